@@ -6,9 +6,10 @@
 # KAFKA_HOME, containers without a Docker engine. Nothing is written into the clone.
 set -uo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit 1
-# shellcheck source=tests/prepare.sh
-. tests/prepare.sh
+# shellcheck source=deploy/prepare.sh
+. deploy/prepare.sh
 
+prepare_build python3 python3-venv kcat iproute2 iptables valgrind || exit
 only=("$@")
 logs=$(mktemp -d)
 trap 'rm -rf "$logs"' EXIT
@@ -75,7 +76,7 @@ skip() { # NAME REASON
 }
 
 prepare() {
-    install_packages "${BUILD_PACKAGES[@]}" "${TEST_PACKAGES[@]}" && need_cargo && tests/python.sh --version
+    tests/python.sh --version
 }
 
 unit_tests() {

@@ -8,6 +8,9 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
+/// Contains no code and only selects features, so no rule applies to it.
+const WORKSPACE_HACK: &str = "ottla-workspace-hack";
+
 /// Each crate and the crates of ours that it may use, from the bottom up.
 const EDGES: &[(&str, &[&str])] = &[
     ("ottla-types", &[]),
@@ -178,6 +181,9 @@ fn check_packages(packages: &[Value]) -> Vec<String> {
     let mut problems = Vec::new();
     for package in packages {
         let name = package["name"].as_str().unwrap_or_default();
+        if name == WORKSPACE_HACK {
+            continue;
+        }
         let Some((_, allowed)) = EDGES.iter().find(|(of, _)| *of == name) else {
             problems.push(format!("{name} is not in the table of crate edges"));
             continue;
