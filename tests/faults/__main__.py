@@ -16,7 +16,17 @@ import traceback
 from pathlib import Path
 
 from faults import (
-    bit_rot, cut, full_disk, hostile, io_error, lost_partition, many_partitions, no_majority, pause, sigterm, slow_disk,
+    bit_rot,
+    cut,
+    full_disk,
+    hostile,
+    io_error,
+    lost_partition,
+    many_partitions,
+    no_majority,
+    pause,
+    sigterm,
+    slow_disk,
     wiped,
 )
 from faults.cases import CASES, SKIPPED, Case, World

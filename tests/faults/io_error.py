@@ -6,7 +6,13 @@ import time
 from faults.cases import World, case
 from faults.flow import flows, run_for, slowest, warm_up
 from faults.verify import (
-    CONTROLLER_LIMIT_S, FAILOVER_LIMIT_S, FOLLOWER_LIMIT_S, HEAL_LIMIT_S, create_topic, leaders, verify,
+    CONTROLLER_LIMIT_S,
+    FAILOVER_LIMIT_S,
+    FOLLOWER_LIMIT_S,
+    HEAL_LIMIT_S,
+    create_topic,
+    leaders,
+    verify,
 )
 from harness import http, topics
 from harness.load import SteadyLoad

@@ -11,7 +11,7 @@ from bench.perf import produce
 from failover.measure import PARTITIONS, RATE, TOPIC, warm_up
 from faults.flow import run_for
 from figures.figure import Bench, Figure, Sample
-from harness import http, raw, topics
+from harness import raw, topics
 from harness.kafka import kafka_home
 from harness.load import SteadyLoad
 from harness.network import Network

@@ -19,7 +19,8 @@ from harness.cluster import Cluster, Violation
 from harness.console import Console
 from harness.history import History, require_verifier
 from harness.logread import LogReader
-from harness.recorded import WANTED, FinalRead, violations as of_history
+from harness.recorded import WANTED, FinalRead
+from harness.recorded import violations as of_history
 
 TOPIC = "flights"
 PARTITIONS = 12

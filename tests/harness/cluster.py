@@ -88,9 +88,18 @@ class Cluster(abc.ABC):
         self.start_node(node)
         self.wait_ready(node)
 
+    def log_tails(self) -> str:
+        """The end of every node's log, for a failure report."""
+        lines = []
+        for node in self.node_ids:
+            lines.append(f"---- {self.name}, node {node}: the end of its log")
+            lines += [line[:_TAIL_COLUMNS] for line in self.log_tail(node, _TAIL_LINES).splitlines()]
+        return "\n".join(lines)
+
     def __enter__(self) -> Self:
         # A terminated test must still end its nodes: turn the signal into an exception that unwinds to `close`.
-        signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
+        if signal.getsignal(signal.SIGTERM) == signal.SIG_DFL:
+            signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
         try:
             self.start()
         except BaseException:
@@ -106,10 +115,7 @@ class Cluster(abc.ABC):
     def _report_and_close(self, failed: bool) -> None:
         try:
             if failed:
-                for node in self.node_ids:
-                    print(f"---- {self.name}, node {node}: the end of its log", file=sys.stderr)
-                    for line in self.log_tail(node, _TAIL_LINES).splitlines():
-                        print(line[:_TAIL_COLUMNS], file=sys.stderr)
+                print(self.log_tails(), file=sys.stderr)
         finally:
             self.close(failed)
 

@@ -15,9 +15,16 @@ from harness.process import Process
 from harness.waiting import LimitExceeded, until
 
 
+def cache_directory() -> Path:
+    """Where the tests keep their files, outside the clone."""
+    root = Path(os.environ.get("OTTLA_TESTS_CACHE", Path.home() / ".cache/ottla-tests"))
+    root.mkdir(parents=True, exist_ok=True)
+    return root
+
+
 def run_directory(name: str) -> Path:
     """A new directory on disk (not on a tmpfs: fsync must cost what it costs)."""
-    root = Path(os.environ.get("OTTLA_TESTS_CACHE", Path.home() / ".cache/ottla-tests")) / "runs"
+    root = cache_directory() / "runs"
     root.mkdir(parents=True, exist_ok=True)
     return Path(tempfile.mkdtemp(prefix=f"{name}-", dir=root))
 

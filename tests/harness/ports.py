@@ -1,25 +1,47 @@
-"""Free port numbers on loopback."""
+"""Port numbers on loopback that no concurrent test process uses.
 
+A process reserves port N by locking byte N of a shared file, and the kernel releases the lock when the process exits.
+So the ports of a stopped node stay reserved, and a client left over from one test cannot reach another test's cluster.
+"""
+
+import fcntl
+import functools
+import itertools
 import os
+import random
 import socket
+import threading
 
-_FIRST, _LAST = 20_000, 31_000
+from harness.local import cache_directory
+
+#: Below the kernel's range for outgoing connections, and clear of the ports that the compose file publishes.
+_FIRST, _END = 20_000, 28_000
+_cursor = itertools.count(random.SystemRandom().randrange(_END - _FIRST))
+_cursor_lock = threading.Lock()
 
 
 def free_block(count: int) -> int:
-    """The first of `count` ports in a row that nobody listens on.
+    """Reserves `count` consecutive unused ports until this process exits, and returns the first."""
+    with _cursor_lock:
+        for _ in range(_FIRST, _END, count):
+            ports = [_FIRST + next(_cursor) % (_END - _FIRST) for _ in range(count)]
+            if ports[0] <= ports[-1] and _reserve(ports[0], count) and all(map(_is_free, ports)):
+                return ports[0]
+    raise RuntimeError(f"no {count} free ports in a row between {_FIRST} and {_END}")
 
-    They lie below the range the kernel takes for outgoing connections: the port of a node that is down must not be
-    taken by a client's connection before the node is back.
-    """
-    first = _FIRST + os.getpid() * 64 % (_LAST - _FIRST)
-    for _ in range(_FIRST, _LAST, count):
-        if first + count > _LAST:
-            first = _FIRST
-        if all(_is_free(port) for port in range(first, first + count)):
-            return first
-        first += count
-    raise RuntimeError(f"no {count} free ports in a row between {_FIRST} and {_LAST}")
+
+@functools.cache
+def _lock_file() -> int:
+    return os.open(cache_directory() / "ports.lock", os.O_RDWR | os.O_CREAT, 0o644)
+
+
+def _reserve(first: int, count: int) -> bool:
+    file = _lock_file()
+    try:
+        fcntl.lockf(file, fcntl.LOCK_EX | fcntl.LOCK_NB, count, first)
+    except (BlockingIOError, PermissionError):
+        return False
+    return True
 
 
 def _is_free(port: int) -> bool:

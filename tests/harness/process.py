@@ -82,3 +82,21 @@ class Process:
         poller = select.poll()
         poller.register(self._pidfd, select.POLLIN)
         return bool(poller.poll(max(0.0, limit_s) * 1000))
+
+
+def run_to_end(command: Sequence[str | Path], env: Mapping[str, str] | None = None) -> int:
+    """Runs a program that starts processes of its own, and returns its exit code.
+
+    If the wait is interrupted, the program gets SIGTERM and 30 s to clean up. Whatever remains of its process group is
+    killed in any case.
+    """
+    child = subprocess.Popen(command, stdin=subprocess.DEVNULL, env=env, process_group=0)
+    try:
+        return child.wait()
+    finally:
+        child.terminate()
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            child.wait(30)
+        with contextlib.suppress(ProcessLookupError):
+            os.killpg(child.pid, signal.SIGKILL)
+        child.wait()

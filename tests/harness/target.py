@@ -5,6 +5,7 @@ import os
 import sys
 from collections.abc import Mapping
 from pathlib import Path
+from typing import Any
 
 from harness import containers
 from harness.cluster import Cluster
@@ -34,22 +35,27 @@ def make(arguments: argparse.Namespace, extra: Mapping[str, str] | None = None, 
 
     `extra`: server properties on top; `brokers`: another number, where the nodes are processes of Ottla.
     """
-    match arguments.target:
+    return create(arguments.target, arguments.binary, extra, brokers=brokers)
+
+
+def create(target: str, binary: Path, extra: Mapping[str, str] | None = None, **layout: Any) -> Cluster:
+    """A cluster of this kind, not yet started. `layout`: arguments of `OttlaProcesses`, ignored by other targets."""
+    match target:
         case "kafka":
             home = kafka_home()
             if home is None:
                 sys.exit("--target kafka: KAFKA_HOME is not set")
             return KafkaNodes(home, extra)
         case "compose":
-            require_binary(arguments.binary)
+            require_binary(binary)
             missing = containers.engine_missing()
             if missing:
                 sys.exit(f"--target compose: {missing}")
-            containers.build_image(arguments.binary)
+            containers.build_image(binary)
             return containers.OttlaContainers()
         case _:
-            require_binary(arguments.binary)
-            return OttlaProcesses(arguments.binary, brokers=brokers, extra=extra)
+            require_binary(binary)
+            return OttlaProcesses(binary, extra=extra, **layout)
 
 
 def require_binary(binary: Path) -> None:

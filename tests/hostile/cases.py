@@ -8,7 +8,6 @@ from harness import raw, topics
 from harness.ottla import OttlaProcesses
 from hostile import wire
 
-
 #: A topic whose batches the leader must open: a lower bound on timestamps, of ten years.
 OPENED = {"message.timestamp.before.max.ms": "315360000000"}
 

@@ -171,7 +171,7 @@ def _is_closed(connection: socket.socket) -> bool:
 def path_tricks(world: World) -> None:
     """names that are no topic's are refused by every request that could make one, and make no file"""
     names = [
-        b"../evil", b"..", ".".encode(), b"a/b", b"/etc/evil", b"a\0b", b"a\nb", b"evil\\b", b"", b"e" * 250,
+        b"../evil", b"..", b".", b"a/b", b"/etc/evil", b"a\0b", b"a\nb", b"evil\\b", b"", b"e" * 250,
         "topic-\u00e9".encode(), b"\xff\xfe", b"a b", b"\x1b[31mred",
     ]
     before = _files(world)

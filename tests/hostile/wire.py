@@ -3,8 +3,9 @@
 import struct
 from dataclasses import dataclass, replace
 
-from harness.raw import RawConnection, text
 from kafka.record.util import calc_crc32c
+
+from harness.raw import RawConnection, text
 
 PRODUCE, FETCH, LIST_OFFSETS, METADATA, OFFSET_COMMIT, CREATE_TOPICS, INIT_PRODUCER_ID = 0, 1, 2, 3, 8, 19, 22
 #: Codes of Kafka that are expected here.

@@ -24,7 +24,8 @@ from harness.load import SteadyLoad, number_in, number_of
 from harness.local import LocalCluster
 from harness.logread import LogReader
 from harness.ottla import OttlaProcesses
-from harness.recorded import FinalRead, violations as of_history
+from harness.recorded import FinalRead
+from harness.recorded import violations as of_history
 from harness.waiting import LimitExceeded, until
 from reassign.moves import Moves, Plan, Tool
 

@@ -25,7 +25,8 @@ from harness.console import Console
 from harness.history import History, require_verifier
 from harness.load import SteadyLoad, number_in, number_of
 from harness.logread import LogReader
-from harness.recorded import WANTED, Down, FinalRead, violations as of_history
+from harness.recorded import WANTED, Down, FinalRead
+from harness.recorded import violations as of_history
 
 TOPIC = "rolling"
 PARTITIONS = 12

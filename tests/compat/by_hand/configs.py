@@ -11,8 +11,24 @@ from confluent_kafka.admin import NewTopic
 from compat.by_hand import case
 from compat.by_hand.one_kafka import OneKafka
 from compat.by_hand.requests import (
-    APPEND, BROKER, BROKER_LOGGER, CLIENT_METRICS, DEFAULT, DELETE, DYNAMIC_BROKER, DYNAMIC_DEFAULT, DYNAMIC_LOGGER,
-    DYNAMIC_TOPIC, GROUP, SET, STATIC, SUBTRACT, TOPIC, ConfigRequests, Entry, Resource,
+    APPEND,
+    BROKER,
+    BROKER_LOGGER,
+    CLIENT_METRICS,
+    DEFAULT,
+    DELETE,
+    DYNAMIC_BROKER,
+    DYNAMIC_DEFAULT,
+    DYNAMIC_LOGGER,
+    DYNAMIC_TOPIC,
+    GROUP,
+    SET,
+    STATIC,
+    SUBTRACT,
+    TOPIC,
+    ConfigRequests,
+    Entry,
+    Resource,
 )
 from compat.cases import Skipped, World, equal, fresh
 from harness import topics

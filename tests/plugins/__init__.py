@@ -1,0 +1,1 @@
+"""Hooks that adapt pytest to tests of clusters. The fixtures are in `conftest.py`."""
