@@ -1,6 +1,7 @@
 """Fixtures for end-to-end tests. README.md shows how to use them; the markers are listed in pyproject.toml."""
 
 import shutil
+import sys
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack
 from pathlib import Path
@@ -9,7 +10,10 @@ from typing import Any
 import pytest
 
 from harness.cluster import Cluster
+from harness.console import Console
 from harness.local import run_directory
+from harness.process import run_to_end
+from harness.scenario import SKIPPED
 from harness.target import create
 from plugins.failures import failed_since, running
 
@@ -64,3 +68,22 @@ def workspace(request: pytest.FixtureRequest) -> Iterator[Path]:
     yield directory
     if not failed_since(request.session, failures):
         shutil.rmtree(directory, ignore_errors=True)
+
+
+@pytest.fixture
+def console() -> Console:
+    """Prints steps with the time since the test began."""
+    return Console()
+
+
+@pytest.fixture
+def run_program(binary: Path) -> Callable[..., None]:
+    """Runs a program of this directory, which must succeed: `run_program("flights", "--duration=25")`."""
+
+    def run(module: str, *arguments: str) -> None:
+        code = run_to_end([sys.executable, "-m", module, *arguments])
+        if code == SKIPPED:
+            pytest.skip(f"{module} cannot run on this machine; `-s` shows what is missing")
+        assert code == 0, f"{module} failed, see its output"
+
+    return run

@@ -73,7 +73,9 @@ def main() -> int:
     if arguments.page:
         page.update(arguments.page, found, arguments.rounds, other)
     if arguments.json:
-        runs = [{"what": w, "mode": m, "system": s, "runs": [asdict(r) for r in all_]} for (w, m, s), all_ in found.items()]
+        runs = [
+            {"what": w, "mode": m, "system": s, "runs": [asdict(r) for r in all_]} for (w, m, s), all_ in found.items()
+        ]
         arguments.json.write_text(json.dumps(runs, indent=2) + "\n")
     return 0
 

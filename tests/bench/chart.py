@@ -26,7 +26,9 @@ def lines(path: Path, title: str, labels: Sequence[str], series: Series) -> None
 
 def _options(title: str, series: Series) -> dict[str, object]:
     colors = tuple(_COLORS.get(name, "#5f6368") for name in series)
-    style = Style(background="#fff", plot_background="#fff", colors=colors, opacity=1.0, value_colors=("#000",) * len(colors))
+    style = Style(
+        background="#fff", plot_background="#fff", colors=colors, opacity=1.0, value_colors=("#000",) * len(colors)
+    )
     return {
         "title": title, "width": 860, "js": (), "style": style, "show_y_guides": True, "legend_at_bottom": True,
         "formatter": lambda value: f"{value:,.0f}" if value >= 100 else f"{value:,.3g}",

@@ -52,7 +52,9 @@ def main() -> int:
     found: dict[tuple[str, int, str], list[tuple[float, ...]]] = defaultdict(list)
     with ExitStack() as stack:
         clusters: dict[str, LocalCluster] = {
-            name: stack.enter_context(KafkaNodes(home, heap="1g") if name == "Kafka" else OttlaProcesses(arguments.binary))
+            name: stack.enter_context(
+                KafkaNodes(home, heap="1g") if name == "Kafka" else OttlaProcesses(arguments.binary)
+            )
             for name in systems
         }
         take_turn = stack.enter_context(turns(clusters))
@@ -73,7 +75,9 @@ def main() -> int:
         curve = CURVES[name]
         impossible = (math.nan,) * len(curve.units)
         medians = {
-            system: [tuple(map(median, zip(*found[name, at, system] or [impossible]))) for at in curve.points]
+            system: [
+                tuple(map(median, zip(*found[name, at, system] or [impossible], strict=False))) for at in curve.points
+            ]
             for system in systems
         }
         header = (name, *(f"{system}, {unit}" for unit in curve.units for system in systems))
@@ -86,9 +90,15 @@ def main() -> int:
             page.replace(arguments.page, name, f"median of {arguments.rounds} rounds", "bench.curves", header, rows)
             labels = [f"{point:,}" for point in curve.points]
             shown = {
-                system: [None if math.isnan(values[0]) else values[0] for values in medians[system]] for system in systems
+                system: [None if math.isnan(values[0]) else values[0] for values in medians[system]]
+                for system in systems
             }
-            chart.lines(arguments.page.parent / f"plots/{name.replace(' ', '-')}.svg", f"{curve.units[0]} by {name}", labels, shown)
+            chart.lines(
+                arguments.page.parent / f"plots/{name.replace(' ', '-')}.svg",
+                f"{curve.units[0]} by {name}",
+                labels,
+                shown,
+            )
     return 0
 
 
@@ -149,7 +159,11 @@ def _members(bench: Bench, count: int) -> tuple[float, ...]:
     with bench.topic() as topic, ExitStack() as stack:
         began, members = time.monotonic(), []
         for number in range(count):
-            config = {"bootstrap.servers": bench.cluster.bootstrap, "group.id": f"{topic}-{number // 10}", "log_level": 0}
+            config = {
+                "bootstrap.servers": bench.cluster.bootstrap,
+                "group.id": f"{topic}-{number // 10}",
+                "log_level": 0,
+            }
             consumer = Consumer(config)
             stack.callback(consumer.close)
             consumer.subscribe([topic])

@@ -45,7 +45,10 @@ def draw(directory: Path, runs: Runs, other: str) -> None:
             system: [median(value(run) for run in runs[what, mode, system]) for what, mode in both]
             for system in (other, "Ottla")
         }
-        shares = {system: [100 * v / (kafka or 1) for v, kafka in zip(series[system], series[other])] for system in series}
+        shares = {
+            system: [100 * v / (kafka or 1) for v, kafka in zip(series[system], series[other], strict=False)]
+            for system in series
+        }
         chart.bars(directory / f"{name}.svg", title.format(other), labels, shares)
 
 

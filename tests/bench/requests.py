@@ -66,7 +66,8 @@ def _produce(bootstrap: str, count: int) -> None:
 def _fetch(bootstrap: str, count: int) -> None:
     """An answer holds one batch at least, and here no more: of one record each."""
     consumer = Consumer({
-        "bootstrap.servers": bootstrap, "group.id": "requests", "enable.auto.commit": False, "fetch.message.max.bytes": 1,
+        "bootstrap.servers": bootstrap, "group.id": "requests", "enable.auto.commit": False,
+        "fetch.message.max.bytes": 1,
         "queued.min.messages": 1, "fetch.queue.backoff.ms": 0,
     })
     consumer.assign([TopicPartition(_TOPIC, 0, 0)])
@@ -95,7 +96,9 @@ def _counted(cluster: OttlaProcesses, work: Callable[[], None]) -> tuple[int, Co
 
 def _switches(pid: int) -> int:
     """Of all threads that live."""
-    lines = (line for task in Path(f"/proc/{pid}/task").iterdir() for line in (task / "status").read_text().splitlines())
+    lines = (
+        line for task in Path(f"/proc/{pid}/task").iterdir() for line in (task / "status").read_text().splitlines()
+    )
     return sum(int(line.split()[1]) for line in lines if "ctxt_switches" in line)
 
 

@@ -1,4 +1,4 @@
-"""Several clusters on one machine, of which one runs at a time: at rest each would still take its share of the cores."""
+"""Several clusters on one machine, of which one runs at a time: even an idle one uses CPU time."""
 
 import time
 from collections.abc import Callable, Iterator, Mapping

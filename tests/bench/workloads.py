@@ -51,7 +51,11 @@ class Bench:
             client = topics.admin(self.cluster.bootstrap)  # Its requests end with it.
             # Where the controller changes meanwhile, the answer may be that nobody knows; the topic goes all the same.
             client.delete_topics([name], operation_timeout=_LIMIT_S)[name].exception(_LIMIT_S)
-            until(f"{name} is gone", _LIMIT_S, lambda: (found := topics.describe_all(client)) is not None and name not in found)
+            until(
+                f"{name} is gone",
+                _LIMIT_S,
+                lambda: (found := topics.describe_all(client)) is not None and name not in found,
+            )
             os.sync()
 
     def own(self, *words: str, warm_up_s: int = _WARM_UP_S) -> Answer:

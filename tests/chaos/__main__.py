@@ -20,10 +20,9 @@ from harness import target
 from harness.console import Console
 from harness.history import require_verifier
 from harness.local import run_directory
-from harness.scenario import Skipped
+from harness.scenario import SKIPPED, Skipped
 
 _RESULT = "outcome.json"
-_SKIPPED = 77
 
 
 def main() -> int:
@@ -80,9 +79,9 @@ def _outside(arguments: argparse.Namespace) -> int:
                 child.terminate()
                 child.wait()
         result = directory / _RESULT
-        if code == _SKIPPED and not outcomes:
-            print("!! SKIPPED chaos: see the reason above\n0 passed, 0 failed, 1 skipped", flush=True)
-            return 0
+        if code == SKIPPED and not outcomes:
+            print("!! SKIPPED chaos: see the reason above", flush=True)
+            return SKIPPED
         outcomes.append(report.load(result) if result.exists() else report.lost(seed, arguments.rig, code))
         if outcomes[-1].is_good:
             shutil.rmtree(directory, ignore_errors=True)
@@ -104,7 +103,7 @@ def _inside(arguments: argparse.Namespace) -> int:
         rig = _rig(arguments)
     except Skipped as reason:
         print(f"!! SKIPPED: {reason}", flush=True)
-        return _SKIPPED
+        return SKIPPED
     outcome = play(rig, settings, directory, console.step)
     outcome.save(directory / _RESULT)
     console.verdict(outcome.findings, f"chaos with seed {settings.seed}")

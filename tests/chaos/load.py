@@ -21,6 +21,7 @@ from harness import topics
 from harness.history import History
 from harness.load import SteadyLoad, number_in
 from harness.recorded import Polls
+from harness.target import default_binary
 from harness.topics import CLIENT
 from harness.waiting import until
 
@@ -37,8 +38,7 @@ _CLOSE_LIMIT_S = 30.0
 
 def program() -> Path:
     """Our client under load, beside the binary that is tested."""
-    target = os.environ.get("CARGO_TARGET_DIR", str(Path.home() / ".cache/ottla-target"))
-    return Path(os.environ.get("OTTLA_CHAOS", Path(target) / "release/ottla-chaos"))
+    return Path(os.environ.get("OTTLA_CHAOS", default_binary().with_name("ottla-chaos")))
 
 
 def require_program() -> None:

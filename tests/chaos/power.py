@@ -30,7 +30,7 @@ from harness.local import run_directory
 from harness.logread import LogReader
 from harness.recorded import FinalRead, violations
 from harness.replicas import unequal
-from harness.scenario import Skipped, play
+from harness.scenario import SKIPPED, Skipped, play
 from harness.waiting import until
 
 PARTITIONS = 12
@@ -59,8 +59,8 @@ def main() -> int:
     try:
         rig = Namespaces(arguments.binary, arguments.inside)
     except Skipped as reason:
-        print(f"!! SKIPPED chaos.power: {reason}\n0 passed, 0 failed, 1 skipped", flush=True)
-        return 0
+        print(f"!! SKIPPED chaos.power: {reason}", flush=True)
+        return SKIPPED
     run = _ack if arguments.flush == "ack" else _page
     what = f"{arguments.rounds} losses of power of all nodes, mode {arguments.flush}"
     code = play(console, rig.cluster, what, lambda: run(rig, arguments, console))
@@ -128,7 +128,9 @@ def _page(rig: Namespaces, arguments: argparse.Namespace, console: Console) -> N
             f"ready after {took:.1f} s, all replicas equal; {elections:.0f} elections with possible loss"
         )
         if lost and elections <= 0:
-            raise Violation([f"P-13: {len(lost)} acknowledged records are gone, and no election counts as a possible loss"])
+            raise Violation(
+                [f"P-13: {len(lost)} acknowledged records are gone, and no election counts as a possible loss"]
+            )
         late = [ack for ack in lost if ack.acked_at > cut_at + took]
         if late or load.acks.errors:
             raise Violation([f"acknowledged after the cut, and lost: {ack}" for ack in late] + load.acks.errors)

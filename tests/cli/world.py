@@ -4,7 +4,7 @@ import json
 import os
 import subprocess
 import tempfile
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -126,16 +126,6 @@ class World:
     def lines(self, topic: str, *arguments: object) -> list[str]:
         """All that is in a topic now."""
         return self.run("consume", topic, "--from-beginning", "--until-end", *arguments).out.splitlines()
-
-
-CaseFunction = Callable[[World], None]
-CASES: list[tuple[str, CaseFunction]] = []
-
-
-def case(function: CaseFunction) -> CaseFunction:
-    """Registers a function as `module.function`."""
-    CASES.append((f"{function.__module__.rpartition('.')[2]}.{function.__name__}", function))
-    return function
 
 
 _names = iter(range(1_000_000))

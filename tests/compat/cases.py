@@ -1,4 +1,4 @@
-"""The list of cases, and what a case is given."""
+"""The `world` that these tests are given."""
 
 import shutil
 import uuid
@@ -7,17 +7,13 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path
 
+import pytest
+
 from compat import api_versions
 from compat.java import Jvm
 from compat.program import Program
 from harness.cluster import Cluster
 from harness.kafka import KafkaNodes
-
-CaseFunction = Callable[["World"], None]
-
-
-class Skipped(Exception):
-    """A case cannot run here; the reason is its message."""
 
 
 @dataclass
@@ -49,9 +45,9 @@ class World:
     def jvm(self) -> Jvm:
         """The one Java machine for Java clients and Kafka's tools."""
         if self.kafka_home is None:
-            raise Skipped("KAFKA_HOME is not set")
+            pytest.skip("KAFKA_HOME is not set")
         if shutil.which("javac") is None:
-            raise Skipped("javac is missing (apt-get install openjdk-17-jdk-headless)")
+            pytest.skip("javac is missing (apt-get install openjdk-17-jdk-headless)")
         if self._jvm is None:
             try:
                 self._jvm = Jvm(self.kafka_home, self.bootstrap)
@@ -65,7 +61,7 @@ class World:
         """Skips the case where the cluster does not serve these."""
         for api in apis:
             if api_versions.KEYS[api] not in self.apis:
-                raise Skipped(f"{api} is not served")
+                pytest.skip(f"{api} is not served")
 
     def program(self, name: str, make: Callable[[], Program]) -> Program:
         """A helper program of this name, made at its first use."""
@@ -78,47 +74,6 @@ class World:
         for program in [*self._programs.values(), self._jvm]:
             if isinstance(program, Program):
                 program.close()
-
-
-@dataclass(frozen=True)
-class Case:
-    """One named claim about one client or tool."""
-
-    #: `client.part.claim`, as `--only` selects it.
-    name: str
-    #: The client, as the table names it.
-    client: str
-    #: What part of the client's work it is, or which tool.
-    part: str
-    claim: str
-    run: CaseFunction
-    #: APIs without which it is skipped.
-    needs: tuple[str, ...] = ()
-    #: How Ottla differs from Kafka here on purpose, and why.
-    difference: str = ""
-
-
-CASES: list[Case] = []
-
-
-def add(name: str, run: CaseFunction, client: str, needs: tuple[str, ...] = (), difference: str = "") -> None:
-    """Registers a case whose name is `client.part.claim`."""
-    _, part, claim = name.rsplit(".", 2)
-    CASES.append(Case(name, client, part.replace("_", " "), claim.replace("_", " "), run, needs, difference))
-
-
-def cases_of(client: str) -> Callable[..., Callable[[CaseFunction], CaseFunction]]:
-    """The decorator for the cases of one client, each registered as `package.module.function`."""
-
-    def decorator(needs: tuple[str, ...] = (), difference: str = "") -> Callable[[CaseFunction], CaseFunction]:
-        def register(function: CaseFunction) -> CaseFunction:
-            module = function.__module__.removeprefix("compat.")
-            add(f"{module}.{function.__name__}", function, client, needs, difference)
-            return function
-
-        return register
-
-    return decorator
 
 
 def fresh(prefix: str) -> str:

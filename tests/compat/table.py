@@ -5,10 +5,6 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from compat.api_versions import NAMES, Range
-from compat.cases import Case
-
-#: (passed, failed or skipped; why).
-Outcome = tuple[str, str]
 
 #: The client of the cases about what is refused; they have a table of their own.
 NOT_YET = "Not yet"
@@ -18,30 +14,34 @@ _HEAD = """\
 
 What was done with which client, on Ottla and on Apache Kafka. Written by
 
-    bash tests/python.sh -m compat --table docs/compatibility.md
+    bash tests/python.sh -m compat.page
 
 which runs every line on three Ottla nodes and on three nodes of Apache Kafka. A line says *yes* where everything in
 the case of that name in [tests/compat](../tests/compat) held, with nothing changed but the address of the cluster, and
 *not yet* where the case needs an API that is not served (the last table says which are), *not tried* where it looks at
-something that only Ottla has. CI runs the cases on Ottla, and fails where this list and the cases are not the same.
+something that only Ottla has. The full test tier runs the cases on both; every tier checks that all are listed.
 """
+
+
+@dataclass(frozen=True)
+class Case:
+    """The row of one test."""
+
+    client: str
+    #: Which part of the client, or which tool.
+    part: str
+    claim: str
+    #: How Ottla differs from Kafka here on purpose, and why.
+    difference: str = ""
 
 
 @dataclass
 class Results:
     """What one run found."""
 
-    outcomes: dict[str, Outcome] = field(default_factory=dict)
+    #: "passed", "failed" or "skipped".
+    outcomes: dict[Case, str] = field(default_factory=dict)
     apis: dict[int, Range] = field(default_factory=dict)
-
-    def count(self, result: str) -> int:
-        """How many cases ended so."""
-        return sum(found == result for found, _ in self.outcomes.values())
-
-    @property
-    def good(self) -> bool:
-        """Whether something was shown and nothing failed."""
-        return self.count("passed") > 0 and self.count("failed") == 0
 
 
 def render(
@@ -49,6 +49,9 @@ def render(
 ) -> str:
     """The page. What this run left out is as it was `before`."""
     old = {line: cells for line, cells in _lines(before)}
+    # Parts keep their order on the page, and new ones follow them.
+    order = {line[:2]: index for index, line in enumerate(old)}
+    cases = sorted(cases, key=lambda case: order.get((case.client, case.part), len(old)))
     parts = [_HEAD, "## Clients and tools\n", _table(("client", "version"), versions)]
     for client in dict.fromkeys(case.client for case in cases if case.client != NOT_YET):
         rows = [
@@ -89,11 +92,11 @@ def _words(
     words = {"passed": "yes", "failed": "**no**", "skipped": "not yet"}
     note = f": {case.difference}" if case.difference else ""
     ran, peer = old.get((case.client, case.part, case.claim), ("not run", "not run"))
-    if case.name in ours.outcomes:
-        ran = words[ours.outcomes[case.name][0]] + note
-    if case.name in theirs.outcomes:
+    if case in ours.outcomes:
+        ran = words[ours.outcomes[case]] + note
+    if case in theirs.outcomes:
         # What Kafka has is not missing: the case looks at something of ours, or does not kill its nodes.
-        peer = (words | {"skipped": "not tried"})[theirs.outcomes[case.name][0]]
+        peer = (words | {"skipped": "not tried"})[theirs.outcomes[case]]
     return ran, peer
 
 

@@ -1,6 +1,6 @@
-"""The list of cases, and what a case is given."""
+"""The `world` that these tests are given."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -8,25 +8,18 @@ from harness.cluster import Violation
 from harness.console import Console
 from harness.ottla import OttlaProcesses
 
-#: How a case ends that cannot run on this machine; the runner shows the reason.
-SKIPPED = 77
-
 
 @dataclass
 class World:
     """What a case runs with, and where it leaves what it found."""
 
     binary: Path
-    #: For file systems, shims and whatever else a case makes; removed afterwards.
+    #: For file systems, shims and whatever else a case makes; kept if it fails.
     directory: Path
     console: Console
-    #: Whether the longer form was asked for.
-    long: bool = False
     violations: list[str] = field(default_factory=list)
     #: Proofs that a fault was real. A case without any proves nothing, and fails.
     probes: list[str] = field(default_factory=list)
-    #: What is worth a line in the table.
-    measured: dict[str, str] = field(default_factory=dict)
 
     def cluster(
         self, extra: Mapping[str, str] | None = None, only: Mapping[int, Mapping[str, str]] | None = None,
@@ -47,8 +40,7 @@ class World:
         self.step(f"IN FORCE: {fault}")
 
     def measure(self, name: str, value: str) -> None:
-        """A figure for the table."""
-        self.measured[name] = value
+        """Prints a measurement."""
         self.step(f"{name}: {value}")
 
     def check(self, holds: bool, promise: str, otherwise: str) -> bool:
@@ -62,36 +54,3 @@ class World:
         """Raises what was found. Called inside the cluster's context, so that the nodes' logs are shown."""
         if self.violations:
             raise Violation(self.violations)
-
-
-CaseFunction = Callable[[World], None]
-
-
-@dataclass(frozen=True)
-class Case:
-    """One fault."""
-
-    name: str
-    run: CaseFunction
-    #: Namespaces of its own ("net", "mount"): what it does to network and mounts ends with it.
-    namespaces: tuple[str, ...]
-    #: Whether it belongs to the long form only.
-    long: bool
-
-    @property
-    def what(self) -> str:
-        """The first line of its description."""
-        return (self.run.__doc__ or "").strip().partition("\n")[0]
-
-
-CASES: list[Case] = []
-
-
-def case(name: str, *namespaces: str, long: bool = False) -> Callable[[CaseFunction], CaseFunction]:
-    """Registers a function."""
-
-    def register(function: CaseFunction) -> CaseFunction:
-        CASES.append(Case(name, function, namespaces, long))
-        return function
-
-    return register

@@ -18,11 +18,10 @@ from figures.figure import Bench, Figure, Measured, Sample, grouped
 from harness import target
 from harness.console import Console
 from harness.local import run_directory
-from harness.scenario import Skipped
+from harness.scenario import SKIPPED, Skipped
 
 FIGURES: tuple[Figure, ...] = failover.FIGURES + restarts.FIGURES + slowness.FIGURES
 _RESULT = "samples.json"
-_SKIPPED = 77
 
 
 def main() -> int:
@@ -44,7 +43,7 @@ def main() -> int:
             continue
         console.step(f"{figure.id}: {figure.what}")
         code, samples = _outside(number, figure, arguments)
-        if code == _SKIPPED:
+        if code == SKIPPED:
             skipped += 1
             continue
         found = grouped(figure, samples)
@@ -82,7 +81,7 @@ def _inside(figure: Figure, directory: Path, arguments: argparse.Namespace, cons
             console.step(f"  {sample.name} {sample.value:,.0f} {figure.unit}")
     except Skipped as reason:
         print(f"!! SKIPPED {figure.id}: {reason}", flush=True)
-        code = 1 if samples else _SKIPPED
+        code = 1 if samples else SKIPPED
     except Exception:  # The other figures are still measured, and what this one found counts.
         traceback.print_exc(file=sys.stdout)
         code = 1

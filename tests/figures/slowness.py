@@ -137,5 +137,6 @@ def _flushing(bench: Bench) -> Iterator[Sample]:
 FIGURES = (
     Figure("F-8", "syncs hang to all leaderships given up", "ms", 10_000, 20_000, _stalled),
     Figure("F-9", "leader changes of a partition", "times", 1, 3, _unsettled, ("net", "mount")),
-    Figure("F-11", "records a second in mode ack, of those in mode page", "%", 50, None, _flushing, more_is_better=True),
+    Figure("F-11", "records a second in mode ack, of those in mode page", "%", 50, None, _flushing,
+           more_is_better=True),
 )

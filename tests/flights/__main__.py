@@ -1,8 +1,8 @@
 """The main job, start to end: `tests/python.sh -m flights --help`."""
 
 import argparse
+import shutil
 import sys
-import tempfile
 import time
 from collections.abc import Sequence
 from pathlib import Path
@@ -18,6 +18,7 @@ from harness.audit import Audit
 from harness.cluster import Cluster, Violation
 from harness.console import Console
 from harness.history import History, require_verifier
+from harness.local import run_directory
 from harness.logread import LogReader
 from harness.recorded import WANTED, FinalRead
 from harness.recorded import violations as of_history
@@ -44,8 +45,13 @@ def main() -> int:
 
     def run() -> None:
         console.step(f"ready at {cluster.bootstrap}; the active controller is node {faults.controller(cluster)}")
-        with tempfile.TemporaryDirectory() as directory:
-            job(cluster, flights, arguments, console, Path(directory))
+        directory = run_directory("flights")
+        try:
+            job(cluster, flights, arguments, console, directory)
+        except BaseException:
+            print(f"---- kept, the clients' files: {directory}", file=sys.stderr)
+            raise
+        shutil.rmtree(directory)
 
     return scenario.play(console, cluster, f"the main job on {cluster.name}", run)
 

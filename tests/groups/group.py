@@ -1,5 +1,6 @@
 """One group: its members, the processes that host them, and who owns what as far as the members know."""
 
+import itertools
 import json
 import subprocess
 import sys
@@ -21,10 +22,13 @@ _WORDS = {
 
 
 class Host:
-    """A process with members in it."""
+    """A process with members in it. Their clients log to `log`."""
 
-    def __init__(self) -> None:
-        self._process = subprocess.Popen([sys.executable, "-m", "groups.host"], stdin=subprocess.PIPE, text=True)
+    def __init__(self, log: Path) -> None:
+        self.log = log
+        with log.open("ab") as output:
+            command = [sys.executable, "-m", "groups.host"]
+            self._process = subprocess.Popen(command, stdin=subprocess.PIPE, stderr=output, text=True)
 
     def command(self, **words: object) -> None:
         """Tells it to start or close a member."""
@@ -98,6 +102,7 @@ class Group:
         self._bootstrap, self._directory, self._config = bootstrap, directory, config or {}
         self._session_ms, self._heartbeat_ms = session_ms, heartbeat_ms
         self._hosts: list[Host] = []
+        self._host_numbers = itertools.count()
 
     def __enter__(self) -> "Group":
         return self
@@ -108,7 +113,7 @@ class Group:
 
     def new_host(self) -> Host:
         """One more process for members."""
-        self._hosts.append(Host())
+        self._hosts.append(Host(self._directory / f"{self.name}-host-{next(self._host_numbers)}.log"))
         return self._hosts[-1]
 
     def start(
@@ -195,10 +200,10 @@ class Group:
             try:
                 code = host.wait(limit_s)
             except subprocess.TimeoutExpired:
-                violations.append(f"{self.name}: a member did not close within {limit_s:.0f} s")
+                violations.append(f"{self.name}: a member did not close within {limit_s:.0f} s: see {host.log}")
                 continue
             if code != 0:
-                violations.append(f"{self.name}: a member's process ended with {code}")
+                violations.append(f"{self.name}: a member's process ended with {code}: see {host.log}")
         self.update()
         return violations
 

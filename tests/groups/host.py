@@ -4,6 +4,7 @@
 stdin closes all and ends the process; SIGKILL is how its members die.
 """
 
+import faulthandler
 import json
 import sys
 import threading
@@ -28,7 +29,8 @@ def main() -> None:
         thread = threading.Thread(target=consume, args=arguments, name=command["start"])
         members[command["start"]] = (thread, stop)
         thread.start()
-    for thread, stop in members.values():
+    faulthandler.dump_traceback_later(30)  # Shows where a member that does not close is stuck.
+    for _, stop in members.values():
         stop.set()
     for thread, _ in members.values():
         thread.join()

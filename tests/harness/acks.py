@@ -95,7 +95,7 @@ class AckLog:
     def oldest_wait(self, now: float) -> float:
         """Seconds that the oldest record without an answer has waited; zero if there is none."""
         waiting = (
-            sent for record, (sent, acked) in enumerate(zip(self.sent_at, self.acked_at))
+            sent for record, (sent, acked) in enumerate(zip(self.sent_at, self.acked_at, strict=False))
             if acked == NEVER and record not in self.implied
         )
         return max(0.0, now - next(waiting, now))

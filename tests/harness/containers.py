@@ -1,5 +1,7 @@
 """The compose cluster of `deploy/docker-compose.yml`."""
 
+import fcntl
+import functools
 import json
 import os
 import re
@@ -12,6 +14,7 @@ from typing import Any
 
 from harness import http
 from harness.cluster import READY_LIMIT_S, STOP_LIMIT_S, Cluster
+from harness.local import cache_directory, run_directory
 from harness.waiting import LimitExceeded, until
 
 DEPLOY = Path(__file__).resolve().parents[2] / "deploy"
@@ -31,8 +34,23 @@ def engine_missing() -> str | None:
     return None
 
 
+def base_image_missing() -> str | None:
+    """Why the base image neither exists nor can be built here, or None."""
+    exists = subprocess.run(["docker", "image", "inspect", BASE_IMAGE], capture_output=True, check=False)
+    if exists.returncode == 0 or (os.geteuid() == 0 and shutil.which("debootstrap")):
+        return None
+    return f"building the image {BASE_IMAGE} needs root and debootstrap"
+
+
+@functools.cache
+def _lock_file() -> int:
+    """Locked from the build of the image until the cluster is removed: the tag and the published ports are fixed."""
+    return os.open(cache_directory() / "compose.lock", os.O_RDWR | os.O_CREAT, 0o644)
+
+
 def build_image(binary: Path) -> None:
     """The runtime image around a binary built on this host, on a base made from Debian packages."""
+    fcntl.flock(_lock_file(), fcntl.LOCK_EX)
     _run(["bash", str(DEPLOY / "make-base-image.sh"), BASE_IMAGE], limit_s=600, show=True)
     _run(["bash", str(DEPLOY / "build-image.sh"), str(binary), IMAGE], limit_s=600)
 
@@ -118,7 +136,15 @@ class OttlaContainers(Cluster):
         return done.stdout
 
     def close(self, failed: bool) -> None:
-        self._compose("down", "--volumes", "--timeout", "1" if failed else "30", limit_s=180)
+        try:
+            if failed:
+                kept = run_directory("compose")
+                for node in self.node_ids:
+                    (kept / f"node-{node}.log").write_text(self.log_tail(node, 1_000_000))
+                print(f"---- kept: {kept}", file=sys.stderr)
+            self._compose("down", "--volumes", "--timeout", "1" if failed else "30", limit_s=180)
+        finally:
+            fcntl.flock(_lock_file(), fcntl.LOCK_UN)
 
     def http(self, node: int) -> tuple[str, int]:
         """The published port where there is one, else the container's own address on its network."""

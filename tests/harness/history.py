@@ -14,6 +14,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from harness.target import default_binary
+
 #: A field's value, as JSON has it.
 Fields = Any
 
@@ -121,8 +123,7 @@ class History:
 
 def verifier() -> Path:
     """The program, beside the binary that is tested."""
-    target = os.environ.get("CARGO_TARGET_DIR", str(Path.home() / ".cache/ottla-target"))
-    return Path(os.environ.get("OTTLA_VERIFIER", Path(target) / "release/ottla-verifier"))
+    return Path(os.environ.get("OTTLA_VERIFIER", default_binary().with_name("ottla-verifier")))
 
 
 def require_verifier() -> None:

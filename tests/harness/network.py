@@ -117,7 +117,7 @@ class Links(abc.ABC):
 
 
 class Network(Links):
-    """The runner put us into a network namespace of our own; here it becomes the hub with the clients."""
+    """A bridge between the clients and one namespace per node. Needs private network and mount namespaces."""
 
     def __init__(self, nodes: Iterable[int]) -> None:
         for tool, package in _TOOLS.items():

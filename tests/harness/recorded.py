@@ -102,7 +102,7 @@ class Down:
         history.note("nemesis", "fault", phase="start", **self._fields)
 
     def is_down(self) -> None:
-        """It is gone: nobody answers at its address. Looks for what that has changed, for as long as a failover takes."""
+        """The node no longer answers. Records the resulting changes, for as long as a failover takes."""
         address = self._cluster.bootstrap.split(",")[self._cluster.broker_ids.index(self._node)]
         host, _, port = address.rpartition(":")
         try:

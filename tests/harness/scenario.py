@@ -6,6 +6,9 @@ from harness.cluster import Cluster, Violation
 from harness.console import Console
 from harness.waiting import LimitExceeded
 
+#: The exit code of a program that cannot run on this machine.
+SKIPPED = 77
+
 
 class Skipped(Exception):
     """This cannot be done on this machine; the reason is the message."""

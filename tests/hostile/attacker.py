@@ -160,7 +160,7 @@ def _busy(_: list[Address], end: float) -> int:
 
 
 def _unserved(targets: list[Address], end: float) -> int:
-    """No attack: as many connections as in a flood, to listeners that nobody serves. What is left is the kernel's part."""
+    """No attack: as many connections as in a flood, to listeners that nobody serves. Measures the kernel's cost."""
     with ExitStack() as stack:
         servers = [stack.enter_context(socket.create_server(("127.0.0.1", 0), backlog=200)) for _ in targets]
         return _flood([server.getsockname() for server in servers], end)

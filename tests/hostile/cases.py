@@ -1,6 +1,5 @@
-"""What is sent, and what must come back: one function a rule."""
+"""The `world` that these tests are given."""
 
-from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -66,17 +65,3 @@ class World:
         """What all nodes have printed so far."""
         paths = [self.cluster.log_path(node) for node in self.cluster.node_ids]
         return "".join(path.read_text(errors="replace") for path in paths)
-
-
-CaseFunction = Callable[[World], None]
-CASES: list[tuple[str, CaseFunction]] = []
-
-
-def case(rule: str) -> Callable[[CaseFunction], CaseFunction]:
-    """Registers what shows a rule."""
-
-    def register(function: CaseFunction) -> CaseFunction:
-        CASES.append((rule, function))
-        return function
-
-    return register

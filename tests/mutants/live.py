@@ -1,4 +1,4 @@
-"""The live part: three processes with a planted bug, a scenario that gives it its chance, and the verifier's verdict."""
+"""The live part: three processes with a planted bug, a scenario that triggers it, and the verifier's verdict."""
 
 import re
 import shutil

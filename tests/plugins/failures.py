@@ -1,7 +1,6 @@
 """What a failed test leaves: the logs of its nodes, its output with the clients' logs, and a command to repeat it."""
 
 import os
-import re
 import shlex
 import signal
 from collections.abc import Generator, Iterator
@@ -42,10 +41,10 @@ def failed_since(session: pytest.Session, failures: int) -> bool:
 
 def arguments_for(item: pytest.Item) -> list[str]:
     """The pytest arguments that select exactly this test."""
-    name = re.sub(r"@[^\]]*$", "", item.nodeid.partition("::")[2])  # pytest-xdist appends the group.
+    name = item.nodeid.partition("::")[2]
     options = item.config.option
     return [
-        f"{os.path.relpath(item.path)}::{name}", *(["--full"] if options.full else []),
+        f"{os.path.relpath(item.path)}::{name}", "--long" if options.long else "--full",
         f"--target={target_of(item)}", f"--binary={options.binary}",
     ]
 

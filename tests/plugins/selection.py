@@ -17,15 +17,22 @@ _TARGET_MARKS = {"processes": [], "kafka": [pytest.mark.kafka_home], "compose": 
 _REQUIREMENTS = {
     "root": lambda: None if os.geteuid() == 0 else "needs root",
     "kafka_home": lambda: None if kafka_home() else "KAFKA_HOME is not set",
-    "docker": functools.cache(containers.engine_missing),
+    "docker": functools.cache(lambda: containers.engine_missing() or containers.base_image_missing()),
 }
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     group = parser.getgroup("ottla")
     group.addoption("--full", action="store_true", help="run the full tier, not only the quick one")
+    group.addoption("--long", action="store_true", help="run the full tier and the soak tests and benchmarks")
     group.addoption("--target", choices=list(_TARGET_MARKS), help="run only against this kind of cluster")
     group.addoption("--binary", type=Path, default=default_binary(), help="the ottla binary (default: %(default)s)")
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    config.option.full |= config.option.long
+    # For the programs that tests start, and to find the verifier and the other binaries beside it.
+    os.environ["OTTLA_BINARY"] = str(config.option.binary.absolute())
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
@@ -39,9 +46,11 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    tiers = {"quick": True, "full": config.option.full, "long": config.option.long}
+
     def is_selected(item: pytest.Item) -> bool:
-        tier = next((mark.name for mark in item.iter_markers() if mark.name in ("quick", "full")), "quick")
-        return (config.option.full or tier == "quick") and config.option.target in (None, target_of(item))
+        tier = next((mark.name for mark in item.iter_markers() if mark.name in tiers), "quick")
+        return tiers[tier] and config.option.target in (None, target_of(item))
 
     config.hook.pytest_deselected(items=[item for item in items if not is_selected(item)])
     items[:] = filter(is_selected, items)
@@ -56,7 +65,7 @@ def target_of(item: pytest.Item) -> str:
 def pytest_runtest_setup(item: pytest.Item) -> None:
     for marker, missing in _REQUIREMENTS.items():
         if item.get_closest_marker(marker) and (reason := missing()):
-            pytest.skip(reason)
+            item.add_marker(pytest.mark.skip(reason=reason))
 
 
 @pytest.hookimpl(wrapper=True)

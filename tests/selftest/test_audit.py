@@ -1,6 +1,5 @@
 """`harness.audit` and `harness.acks` on histories made by hand."""
 
-import unittest
 from collections.abc import Iterator
 
 from harness.acks import ANYWHERE, AckLog, longest_stalls
@@ -28,53 +27,49 @@ def _found(log: _Log, promised: dict[int, tuple[int, int]], sent: int) -> list[s
     return [violation.partition(":")[0] for violation in audited.violations]
 
 
-class AuditFinds(unittest.TestCase):
+class TestAuditFinds:
     def test_nothing_where_nothing_is_wrong(self) -> None:
-        self.assertEqual(_found(_Log(0, 1, 2), {0: (0, 0), 1: (0, 1), 2: (0, 2)}, 3), [])
+        assert _found(_Log(0, 1, 2), {0: (0, 0), 1: (0, 1), 2: (0, 2)}, 3) == []
 
     def test_nothing_wrong_with_an_unacknowledged_record_in_the_log_or_not(self) -> None:
-        self.assertEqual(_found(_Log(0, 2), {0: (0, 0)}, 4), [])
+        assert _found(_Log(0, 2), {0: (0, 0)}, 4) == []
 
     def test_an_acknowledged_record_that_is_not_there(self) -> None:
-        self.assertEqual(_found(_Log(0, 1), {0: (0, 0), 1: (0, 1), 2: (0, 2)}, 3), ["LOST"])
+        assert _found(_Log(0, 1), {0: (0, 0), 1: (0, 1), 2: (0, 2)}, 3) == ["LOST"]
 
     def test_a_record_twice(self) -> None:
-        self.assertEqual(_found(_Log(0, 1, 1), {0: (0, 0), 1: (0, 1)}, 2), ["doubled"])
+        assert _found(_Log(0, 1, 1), {0: (0, 0), 1: (0, 1)}, 2) == ["doubled"]
 
     def test_an_unacknowledged_record_twice(self) -> None:
-        self.assertEqual(_found(_Log(0, 1, 1), {0: (0, 0)}, 2), ["doubled"])
+        assert _found(_Log(0, 1, 1), {0: (0, 0)}, 2) == ["doubled"]
 
     def test_records_out_of_order(self) -> None:
-        self.assertEqual(_found(_Log(0, 2, 1), {0: (0, 0), 1: (0, 2), 2: (0, 1)}, 3), ["order"])
+        assert _found(_Log(0, 2, 1), {0: (0, 0), 1: (0, 2), 2: (0, 1)}, 3) == ["order"]
 
     def test_a_record_elsewhere_than_acknowledged(self) -> None:
-        self.assertEqual(_found(_Log(0, 1), {0: (0, 0), 1: (0, 5)}, 2), ["moved"])
+        assert _found(_Log(0, 1), {0: (0, 0), 1: (0, 5)}, 2) == ["moved"]
 
     def test_a_record_acknowledged_without_an_offset_only_where_it_is_missing_or_in_another_partition(self) -> None:
-        self.assertEqual(_found(_Log(0, 1), {0: (0, 0), 1: (0, ANYWHERE)}, 2), [])
-        self.assertEqual(_found(_Log(0), {0: (0, 0), 1: (0, ANYWHERE)}, 2), ["LOST"])
-        self.assertEqual(_found(_Log(0, 1), {0: (0, 0), 1: (1, ANYWHERE)}, 2), ["moved"])
+        assert _found(_Log(0, 1), {0: (0, 0), 1: (0, ANYWHERE)}, 2) == []
+        assert _found(_Log(0), {0: (0, 0), 1: (0, ANYWHERE)}, 2) == ["LOST"]
+        assert _found(_Log(0, 1), {0: (0, 0), 1: (1, ANYWHERE)}, 2) == ["moved"]
 
     def test_a_record_that_was_never_sent(self) -> None:
-        self.assertEqual(_found(_Log(0, 7), {0: (0, 0)}, 2), ["phantom"])
+        assert _found(_Log(0, 7), {0: (0, 0)}, 2) == ["phantom"]
 
     def test_an_offset_that_is_missing(self) -> None:
-        self.assertEqual(_found(_Log(0, 1, 2, skipping=1), {0: (0, 0), 2: (0, 2)}, 3), ["gap"])
+        assert _found(_Log(0, 1, 2, skipping=1), {0: (0, 0), 2: (0, 2)}, 3) == ["gap"]
 
 
-class Stalls(unittest.TestCase):
+class TestStalls:
     def test_the_wait_begins_with_the_sending_or_the_acknowledgement_before(self) -> None:
         acks = AckLog()
         for sent, acked in ((0.0, 0.5), (0.1, 2.0), (9.0, 9.2)):
             acks.acknowledged(acks.sent(sent), 3, len(acks) - 1, acked)
-        self.assertEqual(longest_stalls(acks), {3: 1.5})
+        assert longest_stalls(acks) == {3: 1.5}
 
     def test_acknowledgements_before_the_moment_do_not_count(self) -> None:
         acks = AckLog()
         for sent, acked in ((0.0, 5.0), (6.0, 6.25)):
             acks.acknowledged(acks.sent(sent), 0, len(acks) - 1, acked)
-        self.assertEqual(longest_stalls(acks, since=5.5), {0: 0.25})
-
-
-if __name__ == "__main__":
-    unittest.main()
+        assert longest_stalls(acks, since=5.5) == {0: 0.25}

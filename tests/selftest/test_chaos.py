@@ -1,7 +1,6 @@
 """The parts of `chaos` that decide: who gets which fault, and what a history says of stalls."""
 
 import tempfile
-import unittest
 from pathlib import Path
 from random import Random
 from types import SimpleNamespace
@@ -22,8 +21,8 @@ def _nemesis(seed: int) -> Nemesis:
     return Nemesis(rig, None, list(FAULTS.values()), Random(seed), ("t",), "g", print)  # type: ignore[arg-type]
 
 
-class Dealing(unittest.TestCase):
-    def setUp(self) -> None:
+class TestDealing:
+    def setup_method(self) -> None:
         # Roles are asked of a cluster, which there is none of here.
         kinds.processes  # noqa: B018 - registers the faults.
         self.nemesis = _nemesis(7)
@@ -33,21 +32,21 @@ class Dealing(unittest.TestCase):
         dealt: list[str] = []
         while len(dealt) < len(FAULTS):
             dealt += [of.name for of, _ in self.nemesis.acts(self.nemesis.deal())]
-        self.assertEqual(set(dealt[: len(FAULTS)]), set(FAULTS))
+        assert set(dealt[:len(FAULTS)]) == set(FAULTS)
 
     def test_no_two_faults_take_hold_of_the_same(self) -> None:
         for _ in range(300):
             taken: set[tuple[Harm, int]] = set()
             acts = self.nemesis.acts(self.nemesis.deal())
-            self.assertTrue(acts)
+            assert acts
             for of, act in acts:
                 held = {(harm, node) for harm in of.harms for node in act.nodes}
-                self.assertFalse(held & taken, [of.name for of, _ in acts])
+                assert not held & taken, [of.name for of, _ in acts]
                 taken |= held
-            self.assertLessEqual(sum(harm is Harm.DATA for harm, _ in taken), 1)
+            assert sum(harm is Harm.DATA for harm, _ in taken) <= 1
 
 
-class Stalls(unittest.TestCase):
+class TestStalls:
     def test_a_stall_is_the_time_in_which_a_record_waited(self) -> None:
         times = iter(int(at * 1e9) for at in (10.0, 10.1, 11.0, 11.0, 12.0, 14.0, 14.1, 20.0, 20.1))
         with tempfile.TemporaryDirectory() as directory:
@@ -62,12 +61,12 @@ class Stalls(unittest.TestCase):
                 third = history.invoke("p", "send", sends=[sent("t", 0, "3")])
                 history.ok(third, sends=[sent("t", 0, "3", 2)])
             found = figures.read(path)
-        self.assertEqual([stall["s"] for stall in found["stalls"]], [3.0, 5.9])
-        self.assertEqual(found["faults"][0]["stall_s"], 5.9)
-        self.assertEqual(found["operations"], {"ok": 3})
+        assert [stall["s"] for stall in found["stalls"]] == [3.0, 5.9]
+        assert found["faults"][0]["stall_s"] == 5.9
+        assert found["operations"] == {"ok": 3}
 
 
-class Watching(unittest.TestCase):
+class TestWatching:
     def _events(self, *leaders: int) -> dict[str, int]:
         """What is noted where these lead a partition one after the other, -1 for nobody."""
         with tempfile.TemporaryDirectory() as directory, History(Path(directory) / "h") as history:
@@ -77,18 +76,14 @@ class Watching(unittest.TestCase):
             return watch.events
 
     def test_a_leader_that_comes_back_is_no_change(self) -> None:
-        self.assertEqual(self._events(1, -1, 1), {})
+        assert self._events(1, -1, 1) == {}
 
     def test_another_one_is_also_after_a_moment_without_any(self) -> None:
-        self.assertEqual(self._events(1, -1, -1, 2), {"leader-change": 1})
+        assert self._events(1, -1, -1, 2) == {"leader-change": 1}
 
 
-class Documented(unittest.TestCase):
+class TestDocumented:
     def test_the_page_has_every_fault(self) -> None:
         page = _DOCS.read_text()
         missing = [of.name for of in FAULTS.values() if f"| `{of.name}` | {of.ids} | {of.what} |" not in page]
-        self.assertEqual(missing, [])
-
-
-if __name__ == "__main__":
-    unittest.main()
+        assert missing == []

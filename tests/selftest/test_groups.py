@@ -1,9 +1,10 @@
 """`groups.verdict` and the verifier on what members saw, made by hand."""
 
 import tempfile
-import unittest
 from pathlib import Path
 from types import SimpleNamespace
+
+import pytest
 
 from groups import recorded
 from groups.events import Event, Kind
@@ -50,41 +51,41 @@ def _owner(name: str, *records: int, stored: int | None = None, history: _Histor
     return history if stored is None else history.tell(name, Kind.COMMITTED, stored)
 
 
-class VerdictFinds(unittest.TestCase):
+class TestVerdictFinds:
     def test_nothing_where_what_was_not_stored_is_read_again(self) -> None:
         history = _owner("a", 0, 1, 2, stored=1).tell("a", Kind.REVOKED)
         found = _owner("b", 1, 2, 3, history=history).read()
-        self.assertEqual((found.violations, found.again), ([], 2))
-        self.assertEqual(unread(found, {number: (0, number) for number in range(4)}), [])
+        assert (found.violations, found.again) == ([], 2)
+        assert unread(found, {number: (0, number) for number in range(4)}) == []
 
     def test_stored_records_that_are_read_again(self) -> None:
         history = _owner("a", 0, 1, 2, stored=3).tell("a", Kind.REVOKED)
-        self.assertIn("3 was stored", _owner("b", 2, 3, history=history).read().violations[0])
+        assert "3 was stored" in _owner("b", 2, 3, history=history).read().violations[0]
 
     def test_records_that_nobody_read(self) -> None:
         history = _owner("a", 0, 1).tell("a", Kind.REVOKED)
         found = _owner("b", 3, history=history).read()
-        self.assertIn("only 2 was reached", found.violations[0])
-        self.assertEqual(len(unread(found, {number: (0, number) for number in range(4)})), 1)
+        assert "only 2 was reached" in found.violations[0]
+        assert len(unread(found, {number: (0, number) for number in range(4)})) == 1
 
     def test_a_gap_and_a_repetition_within_one_ownership(self) -> None:
-        self.assertIn("instead of 1", _owner("a", 0, 2).read().violations[0])
-        self.assertIn("instead of 1", _owner("a", 0, 0).read().violations[0])
+        assert "instead of 1" in _owner("a", 0, 2).read().violations[0]
+        assert "instead of 1" in _owner("a", 0, 0).read().violations[0]
 
     def test_two_owners_at_once(self) -> None:
-        self.assertIn("G-3", _owner("b", 1, history=_owner("a", 0)).read().violations[0])
+        assert "G-3" in _owner("b", 1, history=_owner("a", 0)).read().violations[0]
 
     def test_no_second_owner_where_the_first_died_or_was_told_that_it_lost_its_place(self) -> None:
-        self.assertEqual(_owner("b", 0, history=_owner("a", 0).kill("a")).read().violations, [])
-        self.assertEqual(_owner("b", 0, history=_owner("a", 0).tell("a", Kind.LOST)).read().violations, [])
+        assert _owner("b", 0, history=_owner("a", 0).kill("a")).read().violations == []
+        assert _owner("b", 0, history=_owner("a", 0).tell("a", Kind.LOST)).read().violations == []
 
     def test_a_record_for_somebody_who_does_not_own_the_partition(self) -> None:
         found = _owner("a", 0).tell("a", Kind.REVOKED).tell("a", Kind.RECORD, 1).read()
-        self.assertIn("nobody's", found.violations[0])
+        assert "nobody's" in found.violations[0]
 
 
-@unittest.skipUnless(verifier().exists(), "ottla-verifier is not built")
-class Judged(unittest.TestCase):
+@pytest.mark.skipif(not verifier().exists(), reason="ottla-verifier is not built")
+class TestJudged:
     """The history that members leave, as the verifier takes it."""
 
     def _judge(self, history: _History, committed: int) -> str:
@@ -102,20 +103,16 @@ class Judged(unittest.TestCase):
         return _owner("a", 0, 1, 2).tell("a", Kind.COMMITTING, 3).tell("a", Kind.COMMITTED, 3)
 
     def test_an_offset_that_was_confirmed_must_not_go_back(self) -> None:
-        self.assertNotIn("K-20", self._judge(self._committed(), 3))
-        self.assertIn("K-20", self._judge(self._committed(), 2))
+        assert "K-20" not in self._judge(self._committed(), 3)
+        assert "K-20" in self._judge(self._committed(), 2)
 
     def test_whoever_commits_still_owns_the_partition(self) -> None:
         history = _owner("b", 1, history=_owner("a", 0)).tell("a", Kind.COMMITTING, 1)
         history.tell("b", Kind.COMMITTING, 2).tell("b", Kind.COMMITTED, 2)
-        self.assertNotIn("K-21", self._judge(history, 2))
-        self.assertIn("K-21", self._judge(history.tell("a", Kind.COMMITTED, 1), 2))
+        assert "K-21" not in self._judge(history, 2)
+        assert "K-21" in self._judge(history.tell("a", Kind.COMMITTED, 1), 2)
 
     def test_a_commit_of_one_who_has_lost_its_place_proves_nothing(self) -> None:
         history = _owner("b", 1, history=_owner("a", 0)).tell("a", Kind.COMMITTING, 1).tell("a", Kind.LOST)
         history.tell("b", Kind.COMMITTING, 2).tell("b", Kind.COMMITTED, 2)
-        self.assertNotIn("K-21", self._judge(history.tell("a", Kind.COMMITTED, 1), 2))
-
-
-if __name__ == "__main__":
-    unittest.main()
+        assert "K-21" not in self._judge(history.tell("a", Kind.COMMITTED, 1), 2)

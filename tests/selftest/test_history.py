@@ -3,7 +3,6 @@
 import itertools
 import json
 import tempfile
-import unittest
 from pathlib import Path
 
 from harness.history import History, bounds, place, polled, sent
@@ -52,14 +51,10 @@ def _rest(history: History) -> None:
     history.note("n", "event", event="leader-change", seen="epoch 3")
 
 
-class Agreement(unittest.TestCase):
+class TestAgreement:
     def test_every_line_is_as_in_the_golden_file(self) -> None:
         with tempfile.TemporaryDirectory() as directory:
             path = Path(directory) / "every-op.jsonl"
             write(path)
             lines = [json.loads(line) for line in path.read_text().splitlines()]
-        self.assertEqual(lines, [json.loads(line) for line in GOLDEN.read_text().splitlines()])
-
-
-if __name__ == "__main__":
-    unittest.main()
+        assert lines == [json.loads(line) for line in GOLDEN.read_text().splitlines()]

@@ -4,8 +4,9 @@ import json
 import re
 import shlex
 import tempfile
-import unittest
 from pathlib import Path
+
+import pytest
 
 from mutants import page, simulation
 from mutants.catalogue import MUTANTS
@@ -14,24 +15,24 @@ ROOT = Path(__file__).parents[2]
 PAGE = ROOT / "docs/mutants.md"
 
 
-class Lists(unittest.TestCase):
+class TestLists:
     def test_every_planted_mutant_is_in_the_catalogue(self) -> None:
         planted = re.findall(r"/// (MU-\d+):", (ROOT / "crates/mutants/src/lib.rs").read_text())
-        self.assertEqual([mutant.name for mutant in MUTANTS], planted)
+        assert [mutant.name for mutant in MUTANTS] == planted
 
     def test_the_page_has_a_line_for_each(self) -> None:
         lines = re.findall(r"^\| (MU-\d+) \|.*$", PAGE.read_text(), re.MULTILINE)
-        self.assertEqual([mutant.name for mutant in MUTANTS], lines)
+        assert [mutant.name for mutant in MUTANTS] == lines
 
     def test_an_update_changes_what_ran_and_nothing_else(self) -> None:
         with tempfile.TemporaryDirectory() as directory:
             path = Path(directory) / "page.md"
             path.write_text(PAGE.read_text())
             page.update(path, {}, {})
-            self.assertEqual(path.read_text(), PAGE.read_text())
+            assert path.read_text() == PAGE.read_text()
             page.update(path, {"MU-4": "here"}, {})
             page.update(path, {}, {"MU-4": "there"})
-            self.assertIn(f"| MU-4 | {MUTANTS[3].what} | here | there |", path.read_text())
+            assert f"| MU-4 | {MUTANTS[3].what} | here | there |" in path.read_text()
 
 
 def _simulator(code: int, *results: tuple[str, str | None]) -> list[str]:
@@ -43,21 +44,17 @@ def _simulator(code: int, *results: tuple[str, str | None]) -> list[str]:
     return ["sh", "-c", f"printf '%s\\n' {shlex.join(lines)}; exit {code}"]
 
 
-class Simulation(unittest.TestCase):
+class TestSimulation:
     def test_results_count_once_the_code_as_it_is_was_tried_too(self) -> None:
         found = list(simulation.results(_simulator(0, ("MU-1", "P-2"), ("none", None))))
-        self.assertEqual([result.good for result in found], [True, True])
+        assert [result.good for result in found] == [True, True]
         found = list(simulation.results(_simulator(1, ("MU-1", None), ("none", None))))
-        self.assertEqual([result.good for result in found], [False, True])
+        assert [result.good for result in found] == [False, True]
 
     def test_a_simulator_that_breaks_off_or_contradicts_itself_is_told(self) -> None:
         for command in (
             _simulator(0, ("MU-1", "P-2")), _simulator(101, ("MU-1", "P-2"), ("none", None)),
             _simulator(0, ("MU-1", None), ("none", None)), ["false"],
         ):
-            with self.subTest(command), self.assertRaises(simulation.BrokenOff):
+            with pytest.raises(simulation.BrokenOff):
                 list(simulation.results(command))
-
-
-if __name__ == "__main__":
-    unittest.main()

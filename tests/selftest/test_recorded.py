@@ -1,9 +1,10 @@
 """What the suites write into their histories, and that the verifier finds it when the log is wrong."""
 
 import tempfile
-import unittest
 from dataclasses import dataclass
 from pathlib import Path
+
+import pytest
 
 from harness.acks import AckLog
 from harness.history import History, judge, verifier
@@ -61,12 +62,12 @@ def _run(path: Path, *log: int) -> tuple[int, str]:
     return judge(path)
 
 
-@unittest.skipUnless(verifier().exists(), "ottla-verifier is not built")
-class Judged(unittest.TestCase):
+@pytest.mark.skipif(not verifier().exists(), reason="ottla-verifier is not built")
+class TestJudged:
     def _expect(self, code: int, *log: int) -> str:
         with tempfile.TemporaryDirectory() as directory:
             found, said = _run(Path(directory) / "run.jsonl", *log)
-        self.assertEqual(found, code, said)
+        assert found == code, said
         return said
 
     def test_a_log_with_all_that_was_acknowledged_is_valid(self) -> None:
@@ -74,14 +75,10 @@ class Judged(unittest.TestCase):
         self._expect(0, 0, 1, 2)
 
     def test_a_log_that_lacks_a_record_is_not(self) -> None:
-        self.assertIn("K-4", self._expect(1, 0))
+        assert "K-4" in self._expect(1, 0)
 
     def test_nor_is_one_in_another_order(self) -> None:
-        self.assertIn("K-22", self._expect(1, 1, 0))
+        assert "K-22" in self._expect(1, 1, 0)
 
     def test_nor_is_one_with_a_record_twice(self) -> None:
-        self.assertIn("K-2", self._expect(1, 0, 1, 1))
-
-
-if __name__ == "__main__":
-    unittest.main()
+        assert "K-2" in self._expect(1, 0, 1, 1)

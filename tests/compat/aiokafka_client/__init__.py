@@ -1,31 +1,13 @@
 """aiokafka, kafka-python's protocol under asyncio."""
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
 from typing import Any
 
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
 
-from compat.cases import CaseFunction, World, cases_of
-
-_register = cases_of("aiokafka")
-
-
-def case(needs: tuple[str, ...] = ()) -> Callable[[Callable[[World], Awaitable[None]]], CaseFunction]:
-    """Registers a coroutine."""
-
-    def decorator(coroutine: Callable[[World], Awaitable[None]]) -> CaseFunction:
-        def run(world: World) -> None:
-            async def limited() -> None:
-                await asyncio.wait_for(coroutine(world), 60)
-
-            asyncio.run(limited())
-
-        run.__module__, run.__name__ = coroutine.__module__, coroutine.__name__
-        return _register(needs)(run)
-
-    return decorator
+from compat.cases import World
 
 
 @asynccontextmanager

@@ -3,16 +3,16 @@
 import shutil
 import subprocess
 
-from compat.cases import Skipped, World, cases_of
+import pytest
 
-case = cases_of("kcat")
+from compat.cases import World
 
 
 def _binary() -> str:
     """Where it is."""
     found = shutil.which("kcat") or shutil.which("kafkacat")
     if found is None:
-        raise Skipped("kcat is not installed (apt-get install kcat)")
+        pytest.skip("kcat is not installed (apt-get install kcat)")
     return found
 
 

@@ -5,10 +5,8 @@ from typing import Any
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Producer, TopicPartition
 
-from compat.cases import World, cases_of, equal
+from compat.cases import World, equal
 from harness.waiting import until
-
-case = cases_of("confluent-kafka (librdkafka)")
 
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
 

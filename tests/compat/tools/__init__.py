@@ -1,9 +1,7 @@
 """Kafka's own command-line tools, each doing its job."""
 
-from compat.cases import World, cases_of
+from compat.cases import World
 from compat.java import Output
-
-case = cases_of("Kafka's command-line tools")
 
 #: They want the address before the subcommand.
 _ADDRESS_FIRST = ("features", "metadata-quorum", "transactions")

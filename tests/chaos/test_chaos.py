@@ -1,0 +1,21 @@
+"""Short runs of the chaos programs. `just chaos` runs every kind of fault."""
+
+from collections.abc import Callable
+
+import pytest
+
+pytestmark = pytest.mark.isolated("net", "mount")
+
+
+@pytest.mark.alone
+@pytest.mark.parametrize(("minutes", "faults"), [
+    pytest.param(0.2, "kill,cut", id="2-kinds"),
+    pytest.param(0.8, "kill,pause,cut,partial,power,power-all,slow-disk,stop", id="8-kinds", marks=pytest.mark.full),
+])
+def test_random_faults(run_program: Callable[..., None], minutes: float, faults: str) -> None:
+    run_program("chaos", f"--minutes={minutes}", "--seed=3", f"--faults={faults}", "--report=/dev/null")
+
+
+@pytest.mark.parametrize(("flush", "rounds"), [("ack", 2), pytest.param("page", 1, marks=pytest.mark.full)])
+def test_all_nodes_lose_power(run_program: Callable[..., None], flush: str, rounds: int) -> None:
+    run_program("chaos.power", f"--rounds={rounds}", f"--flush={flush}")

@@ -1,0 +1,73 @@
+"""Our own client against a real cluster: each part of it, then faults.
+
+The example `steady` of crates/client writes and reads while nodes die, freeze and stop. Nothing may be lost, doubled
+or reordered, and no delivery may fail: the client retries, the caller only waits.
+"""
+
+import subprocess
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from harness.cluster import Cluster
+from harness.console import Console
+
+pytestmark = pytest.mark.targets()
+
+_RECOVERY_S = 8.0
+_FROZEN_S = 6.0
+
+
+def _kill(cluster: Cluster, node: int) -> None:
+    cluster.kill(node)
+    time.sleep(1.5)  # Dead for a while: that is the fault.
+    cluster.start_node(node)
+    cluster.wait_ready(node)
+
+
+def _stop(cluster: Cluster, node: int) -> None:
+    cluster.stop(node)
+    cluster.start_node(node)
+    cluster.wait_ready(node)
+
+
+def _freeze(cluster: Cluster, node: int) -> None:
+    cluster.pause(node)
+    time.sleep(_FROZEN_S)
+    cluster.resume(node)
+    cluster.wait_ready(node)
+
+
+def _example(binary: Path, name: str) -> Path:
+    path = binary.parent / "examples" / name
+    assert path.is_file(), f"{path} is missing: build the workspace with --examples"
+    return path
+
+
+def test_every_part_works_without_faults(cluster: Cluster, binary: Path) -> None:
+    subprocess.run([_example(binary, "live"), cluster.bootstrap], check=True)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("fault", [_kill, _stop, _freeze], ids=["killed", "stopped", "frozen"])
+def test_no_delivery_fails_while_nodes_are(
+    cluster: Cluster, binary: Path, console: Console, fault: Callable[[Cluster, int], None]
+) -> None:
+    seconds = 3 + len(cluster.broker_ids) * 12
+    command = [_example(binary, "steady"), cluster.bootstrap, "steady", str(seconds)]
+    load = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+    try:
+        while (line := load.stdout.readline()) and line.strip() != "begun":
+            console.step(line.strip())
+        time.sleep(2)  # The load is in its steady state; there is no event that says so.
+        for node in cluster.broker_ids:
+            began = time.monotonic()
+            fault(cluster, node)
+            console.step(f"node {node} is back after {time.monotonic() - began:.1f} s")
+            time.sleep(max(0.0, _RECOVERY_S - (time.monotonic() - began)))
+        print(load.stdout.read())
+        assert load.wait() == 0
+    finally:
+        load.kill()

@@ -1,0 +1,346 @@
+"""Configs: described as Kafka describes them, changed and refused as Kafka does.
+
+Every expectation here holds on `--target kafka` too, but for the comparison with a Kafka, which needs two clusters.
+"""
+
+from collections.abc import Mapping
+from pathlib import Path
+
+import pytest
+from confluent_kafka.admin import NewTopic
+
+from compat.by_hand.one_kafka import OneKafka
+from compat.by_hand.requests import (
+    APPEND,
+    BROKER,
+    BROKER_LOGGER,
+    CLIENT_METRICS,
+    DEFAULT,
+    DELETE,
+    DYNAMIC_BROKER,
+    DYNAMIC_DEFAULT,
+    DYNAMIC_LOGGER,
+    DYNAMIC_TOPIC,
+    GROUP,
+    SET,
+    STATIC,
+    SUBTRACT,
+    TOPIC,
+    ConfigRequests,
+    Entry,
+    Resource,
+)
+from compat.cases import World, equal, fresh
+from harness import topics
+from harness.kafka import KafkaNodes
+from harness.local import LocalCluster
+from harness.waiting import until
+
+pytestmark = [pytest.mark.full, pytest.mark.targets("kafka")]
+
+_UNKNOWN_TOPIC, _INVALID_TOPIC, _UNSUPPORTED_VERSION, _INVALID_CONFIG, _INVALID_REQUEST = 3, 17, 35, 40, 42
+_KEYS = Path(__file__).parents[3] / "crates/config/src/keys"
+
+
+def _requests(world: World, broker: int | None = None) -> ConfigRequests:
+    ids = world.cluster.broker_ids
+    host, port = world.bootstrap.split(",")[ids.index(broker or ids[0])].rsplit(":", 1)
+    return ConfigRequests((host, int(port)))
+
+
+def _becomes(requests: ConfigRequests, resource: Resource, key: str, expected: tuple[str | None, int]) -> None:
+    """Brokers hear of a change from the controller, in Kafka some time after the answer."""
+    until(f"{resource} {key} = {expected}", 10, lambda: requests.value(resource, key) == expected)
+
+
+@pytest.mark.quick
+def test_alter_configs_replaces_all_of_a_topic(world: World) -> None:
+    topic = (TOPIC, fresh("replace"))
+    topics.create(world.bootstrap, topic[1], 1)
+    with _requests(world) as requests:
+        default = requests.value(topic, "retention.ms")
+        equal(requests.alter([(topic, [("retention.ms", "5000"), ("segment.ms", "7000")])]), [0], "first")
+        _becomes(requests, topic, "retention.ms", ("5000", DYNAMIC_TOPIC))
+        equal(requests.alter([(topic, [("segment.ms", "8000")])]), [0], "second")
+        _becomes(requests, topic, "segment.ms", ("8000", DYNAMIC_TOPIC))
+        equal(requests.value(topic, "retention.ms"), default, "what was not named again")
+        equal(requests.alter([(topic, [("segment.ms", "9000")])], validate_only=True), [0], "validation")
+        equal(requests.value(topic, "segment.ms"), ("8000", DYNAMIC_TOPIC), "after a validation")
+        equal(requests.alter([(topic, [])]), [0], "nothing named")
+        until("no config is left", 10, lambda: requests.value(topic, "segment.ms")[1] != DYNAMIC_TOPIC)
+
+
+def test_alter_configs_sees_what_another_broker_has_just_set(world: World) -> None:
+    topic = (TOPIC, fresh("replace"))
+    topics.create(world.bootstrap, topic[1], 1)
+    one, other = world.cluster.broker_ids[:2]
+    with _requests(world, one) as near, _requests(world, other) as far:
+        for number in range(20):
+            value = str(5000 + number)
+            equal(far.alter_incrementally([(topic, [("retention.ms", SET, value)])]), [0], "set elsewhere")
+            equal(near.alter([(topic, [("segment.ms", value)])]), [0], "replaced here")
+            _becomes(near, topic, "segment.ms", (value, DYNAMIC_TOPIC))
+            equal(near.value(topic, "retention.ms")[1] == DYNAMIC_TOPIC, False, "kept by the replacement")
+
+
+def test_alter_configs_replaces_all_of_a_broker_and_of_the_default(world: World) -> None:
+    broker, everyone = (BROKER, str(world.cluster.broker_ids[0])), (BROKER, "")
+    with _requests(world) as requests:
+        equal(requests.alter([(broker, [("log.retention.ms", "5000")])]), [0], "one broker")
+        _becomes(requests, broker, "log.retention.ms", ("5000", DYNAMIC_BROKER))
+        equal(requests.alter([(broker, [("log.roll.ms", "7000")])]), [0], "another key of it")
+        _becomes(requests, broker, "log.roll.ms", ("7000", DYNAMIC_BROKER))
+        equal(requests.value(broker, "log.retention.ms")[1] == DYNAMIC_BROKER, False, "what was not named again")
+        equal(requests.alter([(broker, [])]), [0], "nothing named")
+        # The number that eligible leader replicas rest on may be changed, but never removed.
+        least = ("min.insync.replicas", "2")
+        equal(requests.alter([(everyone, [("log.roll.ms", "9000"), least])]), [0], "all brokers")
+        _becomes(requests, broker, "log.roll.ms", ("9000", DYNAMIC_DEFAULT))
+        equal(requests.alter([(everyone, [])]), [_INVALID_CONFIG], "min.insync.replicas is not removed")
+        equal(requests.value(everyone, "log.roll.ms"), ("9000", DYNAMIC_DEFAULT), "after the refusal")
+        equal(requests.alter([(everyone, [least])]), [0], "only what may not be removed")
+        until("no default is left", 10, lambda: requests.value(broker, "log.roll.ms")[1] != DYNAMIC_DEFAULT)
+
+
+def test_alter_configs_refuses_with_kafkas_codes(world: World) -> None:
+    topic = (TOPIC, fresh("replace"))
+    topics.create(world.bootstrap, topic[1], 1)
+    own, other = (str(broker) for broker in world.cluster.broker_ids[:2])
+    refused: list[tuple[Resource, list[tuple[str, str | None]], int]] = [
+        (topic, [("segment.ms", None)], _INVALID_REQUEST),
+        (topic, [("segment.ms", "1"), ("segment.ms", "2")], _INVALID_REQUEST),
+        (topic, [("segmentx", "1")], _INVALID_CONFIG),
+        (topic, [("", "1")], _INVALID_CONFIG),
+        (topic, [("segment.ms", "x")], _INVALID_CONFIG),
+        (topic, [("retention.ms", "7"), ("segment.ms", "0")], _INVALID_CONFIG),
+        (topic, [("min.compaction.lag.ms", "9"), ("max.compaction.lag.ms", "8")], _INVALID_CONFIG),
+        ((TOPIC, fresh("nobody")), [("segment.ms", "1")], _UNKNOWN_TOPIC),
+        ((TOPIC, "no topic"), [("segment.ms", "1")], _INVALID_TOPIC),
+        ((TOPIC, ""), [("segment.ms", "1")], _INVALID_REQUEST),
+        ((BROKER, own), [("node.id", "5")], _INVALID_REQUEST),
+        ((BROKER, own), [("min.insync.replicas", "2")], _INVALID_CONFIG),
+        ((BROKER, other), [("log.roll.ms", "5")], _INVALID_REQUEST),
+        ((BROKER, "x"), [("log.roll.ms", "5")], _INVALID_REQUEST),
+        ((BROKER_LOGGER, own), [("root", "DEBUG")], _INVALID_REQUEST),
+        ((99, "x"), [("a", "1")], _INVALID_REQUEST),
+        ((0, "x"), [("a", "1")], _INVALID_REQUEST),
+    ]
+    with _requests(world) as requests:
+        for resource, configs, code in refused:
+            equal(requests.alter([(resource, configs)]), [code], f"{resource} {configs}")
+        good = (topic, [("retention.ms", "5000")])
+        bad = ((TOPIC, fresh("nobody")), [("retention.ms", "5000")])
+        equal(requests.alter([bad, good]), [_UNKNOWN_TOPIC, 0], "resources succeed and fail alone")
+        _becomes(requests, topic, "retention.ms", ("5000", DYNAMIC_TOPIC))
+
+
+def test_incremental_changes_of_lists(world: World) -> None:
+    topic = (TOPIC, fresh("lists"))
+    topics.create(world.bootstrap, topic[1], 1)
+    key = "leader.replication.throttled.replicas"
+    steps = [
+        (APPEND, "0:1", "0:1"), (APPEND, "0:1,1:1", "0:1,1:1"), (SUBTRACT, "0:1,7:7", "1:1"), (SUBTRACT, "1:1", ""),
+        (SET, "5:1", "5:1"),
+    ]
+    with _requests(world) as requests:
+        for op, value, expected in steps:
+            equal(requests.alter_incrementally([(topic, [(key, op, value)])]), [0], f"{op} {value}")
+            _becomes(requests, topic, key, (expected, DYNAMIC_TOPIC))
+        equal(requests.alter_incrementally([(topic, [(key, DELETE, "ignored")])]), [0], "delete")
+        _becomes(requests, topic, key, ("", DEFAULT))
+
+
+def test_incremental_changes_refuse_with_kafkas_codes(world: World) -> None:
+    topic = (TOPIC, fresh("incremental"))
+    topics.create(world.bootstrap, topic[1], 1)
+    own, other = (str(broker) for broker in world.cluster.broker_ids[:2])
+    broker = (BROKER, own)
+    answered: list[tuple[Resource, list[tuple[str, int, str | None]], int]] = [
+        (topic, [("retention.ms", SET, None)], _INVALID_REQUEST),
+        (topic, [("cleanup.policy", APPEND, None)], _INVALID_REQUEST),
+        (topic, [("cleanup.policy", SUBTRACT, None)], _INVALID_REQUEST),
+        (topic, [("retention.ms", DELETE, None)], 0),
+        (topic, [("retentionx", DELETE, None)], 0),
+        (topic, [("retention.ms", APPEND, "7")], _INVALID_CONFIG),
+        (topic, [("retention.ms", SUBTRACT, "7")], _INVALID_CONFIG),
+        (topic, [("retentionx", APPEND, "7")], _INVALID_CONFIG),
+        (topic, [("cleanup.policy", APPEND, "purge")], _INVALID_CONFIG),
+        (topic, [("retention.ms", SET, "7"), ("retention.ms", DELETE, None)], _INVALID_REQUEST),
+        (topic, [("retention.ms", SET, "7"), ("segment.ms", SET, "0")], _INVALID_CONFIG),
+        (topic, [], 0),
+        ((TOPIC, fresh("nobody")), [], _UNKNOWN_TOPIC),
+        ((TOPIC, "no topic"), [("segment.ms", SET, "1")], _INVALID_TOPIC),
+        ((TOPIC, ""), [("segment.ms", SET, "1")], _INVALID_REQUEST),
+        (broker, [("node.id", SET, "5")], _INVALID_REQUEST),
+        (broker, [("node.id", DELETE, None)], 0),
+        (broker, [("log.retention.ms", SET, "x")], _INVALID_REQUEST),
+        (broker, [("log.retention.ms", APPEND, "1")], _INVALID_CONFIG),
+        (broker, [("of.no.plugin", APPEND, "1")], _INVALID_CONFIG),
+        (broker, [("log.retention.ms", SET, None)], _INVALID_REQUEST),
+        (broker, [("min.insync.replicas", SET, "2")], _INVALID_CONFIG),
+        ((BROKER, other), [("log.retention.ms", SET, "1")], _INVALID_REQUEST),
+        ((BROKER, "-1"), [("log.retention.ms", SET, "1")], _INVALID_REQUEST),
+        ((BROKER, ""), [("listeners", SET, "PLAINTEXT://:1")], _INVALID_REQUEST),
+        ((BROKER, ""), [("min.insync.replicas", DELETE, None)], _INVALID_CONFIG),
+        ((99, "x"), [("a", SET, "1")], _INVALID_REQUEST),
+    ]
+    with _requests(world) as requests:
+        for resource, configs, code in answered:
+            equal(requests.alter_incrementally([(resource, configs)]), [code], f"{resource} {configs}")
+        twice = (topic, [("retention.ms", SET, "7")])
+        found = requests.alter_incrementally([twice, (broker, []), twice])
+        equal(found, [_INVALID_REQUEST, 0, _INVALID_REQUEST], "a resource named twice")
+        equal(requests.value(topic, "retention.ms")[1] == DYNAMIC_TOPIC, False, "changed by what was refused")
+
+
+def test_a_key_of_a_plugin_is_stored_and_kept_secret(world: World) -> None:
+    broker = (BROKER, str(world.cluster.broker_ids[0]))
+    with _requests(world) as requests:
+        equal(requests.alter_incrementally([(broker, [("of.some.plugin", SET, "5")])]), [0], "set")
+        until("described", 10, lambda: "of.some.plugin" in requests.describe(broker)[1])
+        entry = requests.describe(broker)[1]["of.some.plugin"]
+        equal((entry.value, entry.sensitive, entry.source), (None, True, DYNAMIC_BROKER), "entry")
+        equal(requests.alter_incrementally([(broker, [("of.some.plugin", DELETE, None)])]), [0], "deleted")
+
+
+def test_config_resources_are_listed_by_type(world: World) -> None:
+    topic = (TOPIC, fresh("listed"))
+    topics.create(world.bootstrap, topic[1], 1)
+    brokers = {str(broker) for broker in world.cluster.broker_ids}
+    with _requests(world) as requests:
+        until("the topic is listed", 10, lambda: topic in requests.list_resources(1, [TOPIC])[1])
+        code, everything = requests.list_resources(1)
+        equal((code, topic in everything), (0, True), "all types")
+        for kind in (BROKER, BROKER_LOGGER):
+            equal({name for found, name in everything if found == kind}, brokers, f"type {kind} among all")
+            equal(sorted(requests.list_resources(1, [kind, kind])[1]), [(kind, b) for b in sorted(brokers)], "alone")
+        for kind in (CLIENT_METRICS, GROUP):
+            equal(requests.list_resources(1, [kind]), (0, []), f"type {kind}")
+        equal(requests.list_resources(0), (0, []), "version 0: client metrics")
+        for kind in (0, 1, 99):
+            equal(requests.list_resources(1, [TOPIC, kind]), (_UNSUPPORTED_VERSION, []), f"type {kind}")
+
+
+def test_describing_refuses_with_kafkas_codes(world: World) -> None:
+    topic = (TOPIC, fresh("described"))
+    topics.create(world.bootstrap, topic[1], 1)
+    other = str(world.cluster.broker_ids[1])
+    codes = [
+        ((TOPIC, fresh("nobody")), _UNKNOWN_TOPIC), ((TOPIC, "no topic"), _INVALID_TOPIC),
+        ((TOPIC, ""), _INVALID_TOPIC),
+        ((BROKER, other), _INVALID_REQUEST), ((BROKER, "x"), _INVALID_REQUEST), ((BROKER, ""), 0),
+        ((BROKER_LOGGER, other), _INVALID_REQUEST), ((BROKER_LOGGER, ""), _INVALID_REQUEST),
+        ((GROUP, ""), _INVALID_REQUEST), ((GROUP, "nobody"), 0), ((CLIENT_METRICS, ""), _INVALID_REQUEST),
+        ((99, "x"), _INVALID_REQUEST),
+    ]
+    with _requests(world) as requests:
+        for resource, code in codes:
+            equal(requests.describe(resource)[0], code, str(resource))
+        until("this broker to know the topic", 10, lambda: requests.describe(topic)[0] == 0)
+        found = requests.describe(topic, ["retention.ms", "retentionx"])[1]
+        equal(list(found), ["retention.ms"], "an unknown key is left out")
+
+
+def test_log_levels_change_while_the_broker_runs(world: World) -> None:
+    broker = world.cluster.broker_ids[-1]
+    loggers = (BROKER_LOGGER, str(broker))
+    with _requests(world, broker) as requests:
+        change = requests.alter_incrementally
+        equal(change([(loggers, [("root", SET, "WARN")])]), [0], "set")
+        equal(requests.value(loggers, "root"), ("WARN", DYNAMIC_LOGGER), "the root's level")
+        equal(change([(loggers, [("root", SET, "INFO")])], validate_only=True), [0], "validation")
+        equal(requests.value(loggers, "root"), ("WARN", DYNAMIC_LOGGER), "after a validation")
+        for configs, code in (
+            ([("root", SET, "LOUD")], _INVALID_CONFIG), ([("root", SET, "OFF")], _INVALID_CONFIG),
+            ([("no.such.logger", SET, "INFO")], _INVALID_CONFIG), ([("root", DELETE, None)], _INVALID_REQUEST),
+            ([("root", APPEND, "INFO")], _INVALID_REQUEST), ([("root", SET, None)], _INVALID_REQUEST),
+            ([("root", SET, "INFO"), ("root", SET, "WARN")], _INVALID_REQUEST),
+        ):
+            equal(change([(loggers, configs)]), [code], str(configs))
+        equal(change([((BROKER_LOGGER, "x"), [("root", SET, "INFO")])]), [_INVALID_REQUEST], "not a broker")
+        equal(change([(loggers, [("root", SET, "INFO")])]), [0], "back")
+
+
+def test_a_logger_at_debug_says_more(world: World) -> None:
+    if isinstance(world.cluster, KafkaNodes) or not isinstance(world.cluster, LocalCluster):
+        pytest.skip("the names of loggers, and the log files, are those of local Ottla processes")
+    cluster, broker = world.cluster, world.cluster.broker_ids[-1]
+    loggers = (BROKER_LOGGER, str(broker))
+
+    def debug_lines() -> int:
+        text = cluster.log_path(broker).read_text(errors="replace")
+        return sum(" DEBUG " in line and "ottla_gateway" in line for line in text.splitlines())
+
+    def closed_connections(expected: bool) -> None:
+        before = debug_lines()
+        _requests(world, broker).__exit__()
+        if expected:
+            until("a line at DEBUG", 10, lambda: debug_lines() > before)
+        else:
+            equal(debug_lines(), before, "lines at DEBUG")
+
+    with _requests(world, broker) as requests:
+        closed_connections(expected=False)
+        equal(requests.alter_incrementally([(loggers, [("ottla_gateway", SET, "DEBUG")])]), [0], "set")
+        closed_connections(expected=True)
+        equal(requests.alter_incrementally([(loggers, [("ottla_gateway", DELETE, None)])]), [0], "taken back")
+        equal(requests.value(loggers, "ottla_gateway"), ("INFO", DYNAMIC_LOGGER), "the level of the start")
+        closed_connections(expected=False)
+
+
+def test_every_key_of_kafka_is_described_as_kafka_does(world: World) -> None:
+    if isinstance(world.cluster, KafkaNodes):
+        pytest.skip("the target is Kafka itself")
+    if world.kafka_home is None:
+        pytest.skip("KAFKA_HOME is not set")
+    topic = (TOPIC, fresh("compared"))
+    broker = (BROKER, str(world.cluster.broker_ids[0]))
+    _create_alone(world.bootstrap, topic[1])
+    with _requests(world) as requests:
+        ours = {"topic": requests.describe(topic)[1], "broker": requests.describe(broker)[1]}
+    with OneKafka(world.kafka_home) as kafka, ConfigRequests(kafka.address) as requests:
+        _create_alone(kafka.bootstrap, topic[1])
+        theirs = {"topic": requests.describe(topic)[1], "broker": requests.describe((BROKER, "1"))[1]}
+    for kind in ("topic", "broker"):
+        problems = _differences(ours[kind], theirs[kind], _kafka_defaults(kind))
+        equal(problems, [], f"{kind} configs")
+
+
+def _create_alone(bootstrap: str, topic: str) -> None:
+    """A topic of one replica that sets nothing."""
+    client = topics.admin(bootstrap)
+    client.create_topics([NewTopic(topic, 1, 1)])[topic].result(30)
+
+
+def _kafka_defaults(kind: str) -> dict[str, str]:
+    """Kafka's default where ours differs on purpose: a column of our tables; `none` for keys of our own."""
+    rows = [line.split("\t") for line in (_KEYS / f"{kind}.tsv").read_text().splitlines()[1:]]
+    return {row[0]: row[3] for row in rows if row[3]}
+
+
+def _differences(ours: Mapping[str, Entry], theirs: Mapping[str, Entry], defaults: Mapping[str, str]) -> list[str]:
+    problems = [f"{name}: only here" for name in ours if name not in theirs and defaults.get(name) != "none"]
+    for name, kafka in theirs.items():
+        our = ours.get(name)
+        if our is None:
+            problems.append(f"{name}: missing")
+            continue
+        if our.type != kafka.type or our.sensitive != kafka.sensitive:
+            problems.append(f"{name}: type {our.type}, {kafka.type} in Kafka")
+        if not our.documentation:
+            problems.append(f"{name}: no documentation")
+        if name in defaults:
+            # A topic's default is that of the broker key behind it.
+            stated = [value for _, value, source in kafka.synonyms if source == DEFAULT]
+            if (stated or [kafka.value]) != [defaults[name]]:
+                problems.append(f"{name}: the table says {defaults[name]} of Kafka, which says {stated}")
+        elif STATIC in (our.source, kafka.source):
+            if _of_default(our) != _of_default(kafka):
+                problems.append(f"{name}: default {_of_default(our)}, {_of_default(kafka)} in Kafka")
+        elif (our.value, our.source, our.synonyms) != (kafka.value, kafka.source, kafka.synonyms):
+            problems.append(f"{name}: {our}, in Kafka {kafka}")
+    return problems
+
+
+def _of_default(entry: Entry) -> list[tuple[str, str | None]]:
+    return [(name, value) for name, value, source in entry.synonyms if source == DEFAULT]

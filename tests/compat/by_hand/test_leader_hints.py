@@ -1,0 +1,351 @@
+"""Who leads, told beside the refusal (KIP-951), and topics by their ids, at every version: frames made by hand."""
+
+import socket
+import struct
+import uuid
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
+
+import pytest
+from confluent_kafka import TopicCollection
+from confluent_kafka.admin import AdminClient, NewTopic
+
+from compat.cases import World, equal, fresh
+from harness import topics
+from harness.waiting import until
+
+pytestmark = [pytest.mark.full, pytest.mark.targets("kafka")]
+
+_PRODUCE, _FETCH, _LIST_OFFSETS, _METADATA = 0, 1, 2, 3
+_FLEXIBLE = {_PRODUCE: 9, _FETCH: 12, _LIST_OFFSETS: 6, _METADATA: 9}
+_NOT_LEADER, _INVALID_REQUEST, _UNKNOWN_TOPIC_ID = 6, 42, 100
+
+
+@dataclass
+class _Out:
+    """A request, field by field."""
+
+    flexible: bool
+    data: bytearray = field(default_factory=bytearray)
+
+    def put(self, form: str, *values: int) -> "_Out":
+        self.data += struct.pack(">" + form, *values)
+        return self
+
+    def length(self, count: int, form: str = "i") -> "_Out":
+        if not self.flexible:
+            return self.put(form, count)
+        rest = count + 1
+        while rest >= 0x80:
+            self.data.append(rest & 0x7F | 0x80)
+            rest >>= 7
+        self.data.append(rest)
+        return self
+
+    def text(self, value: str | None) -> "_Out":
+        self.length(-1 if value is None else len(value), "h")
+        self.data += (value or "").encode()
+        return self
+
+    def raw(self, value: bytes) -> "_Out":
+        self.data += value
+        return self
+
+    def tags(self) -> "_Out":
+        return self.raw(b"\0") if self.flexible else self
+
+
+@dataclass
+class _In:
+    """A response, field by field."""
+
+    data: bytes
+    flexible: bool
+    at: int = 0
+
+    def get(self, form: str) -> int:
+        (value,) = struct.unpack_from(">" + form, self.data, self.at)
+        self.at += struct.calcsize(">" + form)
+        return int(value)
+
+    def varint(self) -> int:
+        value = shift = 0
+        while True:
+            byte = self.get("B")
+            value |= (byte & 0x7F) << shift
+            shift += 7
+            if byte < 0x80:
+                return value
+
+    def length(self, form: str = "i") -> int:
+        return self.varint() - 1 if self.flexible else self.get(form)
+
+    def text(self) -> str | None:
+        length = self.length("h")
+        return None if length < 0 else self.raw(length).decode()
+
+    def raw(self, length: int) -> bytes:
+        self.at += length
+        return self.data[self.at - length : self.at]
+
+    def items(self) -> Iterator[int]:
+        return iter(range(max(0, self.length())))
+
+    def tags(self) -> dict[int, "_In"]:
+        if not self.flexible:
+            return {}
+        return {self.varint(): _In(self.raw(self.varint()), True) for _ in range(self.varint())}
+
+
+@dataclass(frozen=True)
+class _Answer:
+    """What is looked at of one partition's answer, and of the whole."""
+
+    error: int
+    leader: tuple[int, int] | None
+    endpoints: dict[int, tuple[str | None, int]]
+
+
+def _call(world: World, node: int, api: int, version: int, body: Callable[[_Out], object]) -> _In:
+    """Asks one node; what follows the header of its response."""
+    flexible = version >= _FLEXIBLE[api]
+    out = _Out(False).put("hhi", api, version, 7).text("by-hand")
+    out.flexible = flexible
+    body(out.tags())
+    host, port = world.bootstrap.split(",")[world.cluster.broker_ids.index(node)].rsplit(":", 1)
+    with socket.create_connection((host, int(port)), timeout=20) as connection:
+        connection.sendall(struct.pack(">i", len(out.data)) + out.data)
+        with connection.makefile("rb") as stream:
+            (size,) = struct.unpack(">i", stream.read(4))
+            answer = _In(stream.read(size), flexible)
+    equal(answer.get("i"), 7, "correlation id")
+    answer.tags()
+    return answer
+
+
+def _crc32c(data: bytes) -> int:
+    crc = 0xFFFFFFFF
+    for byte in data:
+        crc ^= byte
+        for _ in range(8):
+            crc = crc >> 1 ^ (0x82F63B78 if crc & 1 else 0)
+    return crc ^ 0xFFFFFFFF
+
+
+def _batch() -> bytes:
+    """One record without key or headers."""
+    record = b"\x0e\0\0\0\x01\x02v\0"
+    rest = struct.pack(">hiqqqhii", 0, 0, 1_700_000_000_000, 1_700_000_000_000, -1, -1, -1, 1) + record
+    return struct.pack(">qiibI", 0, len(rest) + 9, -1, 2, _crc32c(rest)) + rest
+
+
+def _topic(out: _Out, by_id: bool, name: str, topic_id: uuid.UUID) -> None:
+    if by_id:
+        out.raw(topic_id.bytes)
+    else:
+        out.text(name)
+
+
+def _skip_topic(answer: _In, by_id: bool) -> None:
+    if by_id:
+        answer.raw(16)
+    else:
+        answer.text()
+
+
+def _leader(tag: _In | None) -> tuple[int, int] | None:
+    return None if tag is None else (tag.get("i"), tag.get("i"))
+
+
+def _endpoints(tag: _In | None) -> dict[int, tuple[str | None, int]]:
+    found = {}
+    for _ in tag.items() if tag is not None else ():
+        node, host, port = tag.get("i"), tag.text(), tag.get("i")
+        tag.text()
+        tag.tags()
+        found[node] = (host, port)
+    return found
+
+
+def _produce(world: World, node: int, version: int, name: str, topic_id: uuid.UUID) -> _Answer:
+    by_id, batch = version >= 13, _batch()
+
+    def body(out: _Out) -> None:
+        out.text(None).put("hi", -1, 5_000).length(1)
+        _topic(out, by_id, name, topic_id)
+        out.length(1).put("i", 0).length(len(batch)).raw(batch).tags().tags().tags()
+
+    answer = _call(world, node, _PRODUCE, version, body)
+    equal(answer.length(), 1, "topics")
+    _skip_topic(answer, by_id)
+    equal((answer.length(), answer.get("i")), (1, 0), "partitions")
+    error = answer.get("h")
+    answer.raw(24 if version >= 5 else 16)
+    if version >= 8:
+        equal(list(answer.items()), [], "record errors")
+        answer.text()
+    leader = _leader(answer.tags().get(0))
+    answer.tags()
+    answer.get("i")
+    return _Answer(error, leader, _endpoints(answer.tags().get(0)))
+
+
+def _fetch(world: World, node: int, version: int, name: str, topic_id: uuid.UUID) -> _Answer:
+    by_id = version >= 13
+
+    def body(out: _Out) -> None:
+        if version <= 14:
+            out.put("i", -1)
+        out.put("iiib", 0, 1, 1 << 20, 0)
+        if version >= 7:
+            out.put("ii", 0, -1)
+        out.length(1)
+        _topic(out, by_id, name, topic_id)
+        out.length(1).put("i", 0)
+        if version >= 9:
+            out.put("i", -1)
+        out.put("q", 0)
+        if version >= 12:
+            out.put("i", -1)
+        if version >= 5:
+            out.put("q", -1)
+        out.put("i", 1 << 20).tags().tags()
+        if version >= 7:
+            out.length(0)
+        if version >= 11:
+            out.text("")
+        out.tags()
+
+    answer = _call(world, node, _FETCH, version, body)
+    answer.get("i")
+    if version >= 7:
+        equal((answer.get("h"), answer.get("i")), (0, 0), "session")
+    equal(answer.length(), 1, "topics")
+    _skip_topic(answer, by_id)
+    equal((answer.length(), answer.get("i")), (1, 0), "partitions")
+    error = answer.get("h")
+    answer.raw(24 if version >= 5 else 16)
+    for _ in answer.items():
+        answer.raw(16)
+        answer.tags()
+    if version >= 11:
+        answer.get("i")
+    answer.raw(max(0, answer.length()))
+    leader = _leader(answer.tags().get(1))
+    answer.tags()
+    return _Answer(error, leader, _endpoints(answer.tags().get(0)))
+
+
+def _list_offsets(world: World, node: int, version: int, name: str, asked: list[int]) -> list[tuple[int, int, int]]:
+    """Error, offset and leader epoch for each timestamp asked of partition 0."""
+
+    def body(out: _Out) -> None:
+        out.put("i", -1)
+        if version >= 2:
+            out.put("b", 0)
+        out.length(1).text(name).length(len(asked))
+        for timestamp in asked:
+            out.put("i", 0)
+            if version >= 4:
+                out.put("i", -1)
+            out.put("q", timestamp).tags()
+        out.tags()
+        if version >= 10:
+            out.put("i", 5_000)
+        out.tags()
+
+    answer = _call(world, node, _LIST_OFFSETS, version, body)
+    if version >= 2:
+        answer.get("i")
+    equal(answer.length(), 1, "topics")
+    answer.text()
+    rows = []
+    for _ in answer.items():
+        answer.get("i")
+        error, _timestamp, offset = answer.get("h"), answer.get("q"), answer.get("q")
+        epoch = answer.get("i") if version >= 4 else -1
+        answer.tags()
+        rows.append((error, offset, epoch))
+    return rows
+
+
+def _metadata_by_id(world: World, node: int, version: int, topic_id: uuid.UUID) -> tuple[int, str | None]:
+    """Error and name of a topic asked for by its id."""
+
+    def body(out: _Out) -> None:
+        out.length(1).raw(topic_id.bytes).text(None).tags().put("bb", 0, 0).tags()
+
+    answer = _call(world, node, _METADATA, version, body)
+    answer.get("i")
+    for _ in answer.items():
+        answer.get("i"), answer.text(), answer.get("i"), answer.text(), answer.tags()
+    answer.text()
+    answer.get("i")
+    equal(answer.length(), 1, "topics")
+    return answer.get("h"), answer.text()
+
+
+def _led_topic(world: World) -> tuple[str, uuid.UUID, int, int]:
+    """A fresh topic of one replica (followers may serve consumers): name, id, leader, and a broker without it."""
+    name = fresh("hint")
+    admin = topics.admin(world.bootstrap)  # Its answers come only as long as it lives.
+    admin.create_topics([NewTopic(name, 1, 1)])[name].result(20)
+    until(f"a leader of {name}", 20, lambda: _is_led(admin, name))
+    found = admin.describe_topics(TopicCollection([name]))[name].result(20)
+    topic_id = uuid.UUID(int=found.topic_id.get_most_significant_bits() % 2**64 << 64
+                         | found.topic_id.get_least_significant_bits() % 2**64)
+    leader = found.partitions[0].leader.id
+    return name, topic_id, leader, next(node for node in world.cluster.broker_ids if node != leader)
+
+
+def _is_led(admin: AdminClient, name: str) -> bool:
+    found = topics.describe(admin, name)
+    return bool(found) and found[0].leader >= 0
+
+
+@pytest.mark.quick
+def test_a_broker_that_does_not_lead_names_the_one_that_does(world: World) -> None:
+    name, topic_id, leader, other = _led_topic(world)
+    host, port = world.bootstrap.split(",")[world.cluster.broker_ids.index(leader)].rsplit(":", 1)
+    for ask, versions, first in ((_produce, range(3, 14), 10), (_fetch, range(4, 19), 16)):
+        for version in versions:
+            answer = ask(world, other, version, name, topic_id)
+            what = f"{ask.__name__} {version}"
+            equal(answer.error, _NOT_LEADER, f"{what}: error")
+            if version < first:
+                equal(answer.endpoints, {}, f"{what}: endpoints before they exist")
+                continue
+            equal(answer.leader, (leader, 0), f"{what}: leader and epoch")
+            equal(answer.endpoints, {leader: (host, int(port))}, f"{what}: endpoints")
+            equal(ask(world, leader, version, name, topic_id), _Answer(0, None, {}), f"{what}: at the leader")
+
+
+def test_a_topic_id_that_means_nothing_is_unknown(world: World) -> None:
+    name, topic_id, leader, _ = _led_topic(world)
+    nobody = uuid.uuid4()
+    equal(_produce(world, leader, 13, name, nobody).error, _UNKNOWN_TOPIC_ID, "produce")
+    for version in range(13, 19):
+        equal(_fetch(world, leader, version, name, nobody).error, _UNKNOWN_TOPIC_ID, f"fetch {version}")
+    for version in (12, 13):
+        equal(_metadata_by_id(world, leader, version, nobody), (_UNKNOWN_TOPIC_ID, None), f"metadata {version}")
+        equal(_metadata_by_id(world, leader, version, topic_id), (0, name), f"metadata {version} of a topic")
+
+
+def test_offsets_are_listed_at_every_version(world: World) -> None:
+    name, topic_id, leader, other = _led_topic(world)
+    equal(_produce(world, leader, 13, name, topic_id).error, 0, "produce")
+    for version in range(1, 11):
+        epoch = 0 if version >= 4 else -1
+        what = f"list offsets {version}"
+        equal(_list_offsets(world, leader, version, name, [-1]), [(0, 1, epoch)], f"{what}: latest")
+        equal(_list_offsets(world, leader, version, name, [-2])[0][:2], (0, 0), f"{what}: earliest")
+        equal(_list_offsets(world, leader, version, name, [0]), [(0, 0, epoch)], f"{what}: by time")
+        if version >= 7:
+            equal(_list_offsets(world, leader, version, name, [-3])[0][:2], (0, 0), f"{what}: greatest timestamp")
+        if version >= 8:
+            equal(_list_offsets(world, leader, version, name, [-4])[0][:2], (0, 0), f"{what}: local log start")
+        if version >= 9:
+            equal(_list_offsets(world, leader, version, name, [-5])[0][:2], (0, -1), f"{what}: end of tiered data")
+        equal(_list_offsets(world, other, version, name, [-1])[0][0], _NOT_LEADER, f"{what}: elsewhere")
+        twice = [row[0] for row in _list_offsets(world, leader, version, name, [-1, -2])]
+        equal(set(twice), {_INVALID_REQUEST}, f"{what}: one partition twice")

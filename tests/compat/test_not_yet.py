@@ -1,0 +1,94 @@
+"""What Kafka has and Ottla does not have yet: that it says so, clearly and at once, instead of hanging."""
+
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+import pytest
+
+from compat import table
+from compat.cases import World
+
+pytestmark = [pytest.mark.full, pytest.mark.targets("kafka"), pytest.mark.kafka_home]
+
+#: A refusal may take this long, a start of the tool's classes included.
+_LIMIT_S = 15.0
+#: How a client says that a broker does not have an API.
+_CLEAR = re.compile(
+    r"UnsupportedVersionException|does not support|is not served|are not served"
+    # What the Java admin client makes of a coordinator's refusal; it drops the text.
+    r"|FindCoordinator request for key .* failed due to an unexpected error",
+)
+
+
+@dataclass(frozen=True)
+class NotYet:
+    """A tool's work that is refused, and what has to be built first."""
+
+    tool: str
+    what: str
+    reason: str
+    arguments: Sequence[str]
+    address_first: bool = False
+
+
+_SECURITY = "there is no security yet: no authorizer, SASL or delegation tokens"
+_QUOTAS = "there are no quotas yet"
+_TRANSACTIONS = "there are no transactions yet"
+_SHARE = "there are no share groups yet"
+_STREAMS = "there is no streams group protocol yet"
+_METRICS = "there is no client telemetry yet"
+
+NOT_YET = (
+    NotYet("acls", "list", _SECURITY, ("--list",)),
+    NotYet("acls", "add", _SECURITY, (
+        "--add", "--allow-principal", "User:a", "--operation", "Read", "--topic", "t", "--force",
+    )),
+    NotYet("delegation-tokens", "describe", _SECURITY, ("--describe", "--command-config", "/dev/null")),
+    NotYet("configs", "users' SCRAM credentials", _SECURITY, (
+        "--entity-type", "users", "--entity-name", "a", "--alter", "--add-config", "SCRAM-SHA-256=[password=p]",
+    )),
+    NotYet("configs", "clients' quotas", _QUOTAS, (
+        "--entity-type", "clients", "--entity-name", "a", "--alter", "--add-config", "producer_byte_rate=1000",
+    )),
+    NotYet("configs", "quotas of ip addresses", _QUOTAS, (
+        "--entity-type", "ips", "--entity-name", "192.0.2.1", "--alter", "--add-config", "connection_creation_rate=9",
+    )),
+    NotYet("get-offsets", "the earliest offset not uploaded yet", "there is no tiered storage", (
+        "--topic", "__consumer_offsets", "--time", "earliest-pending-upload",
+    )),
+    NotYet("client-metrics", "alter", _METRICS, (
+        "--alter", "--name", "m", "--metrics", "org.apache.kafka", "--interval", "1000",
+    )),
+    NotYet("transactions", "list", _TRANSACTIONS, ("list",), True),
+    NotYet("transactions", "describe", _TRANSACTIONS, ("describe", "--transactional-id", "t"), True),
+    NotYet("producer-perf-test", "with a transactional id", _TRANSACTIONS, (
+        "--topic", "not-yet", "--num-records", "10", "--record-size", "10", "--throughput", "-1",
+        "--transactional-id", "t", "--transaction-duration-ms", "100", "--command-property", "max.block.ms=8000",
+    )),
+    NotYet("share-groups", "describe", _SHARE, ("--describe", "--group", "s")),
+    NotYet("console-share-consumer", "consume", _SHARE, ("--topic", "not-yet", "--timeout-ms", "8000")),
+    NotYet("streams-groups", "describe", _STREAMS, ("--describe", "--group", "s")),
+    NotYet("console-consumer", "with the group protocol of KIP-848", "there is no KIP-848 group protocol yet", (
+        "--topic", "not-yet", "--timeout-ms", "8000", "--command-property", "group.protocol=consumer",
+    )),
+)
+
+
+def _parameter(row: NotYet) -> object:
+    claim = re.sub(r"[^a-z]+", " ", row.what.lower()).strip()
+    cells = pytest.mark.row(client=table.NOT_YET, part=row.tool, claim=claim, difference=row.reason)
+    return pytest.param(row, id=f"{row.tool}-{claim.replace(' ', '_')}", marks=cells)
+
+
+@pytest.mark.parametrize("row", [_parameter(row) for row in NOT_YET])
+def test_is_rejected_clearly(world: World, row: NotYet) -> None:
+    address = ("--bootstrap-server", world.bootstrap)
+    line = (*address, *row.arguments) if row.address_first else (*row.arguments, *address)
+    done = world.jvm.tool(f"kafka-{row.tool}", *line, limit_s=_LIMIT_S + 10)
+    if world.is_kafka:
+        return  # There it may work, or be refused for want of a setting.
+    if done.exit == -1 or done.seconds > _LIMIT_S:
+        raise AssertionError(f"no answer within {_LIMIT_S:.0f} s\n{done.all}")
+    if not _CLEAR.search(done.all):
+        raise AssertionError(f"exit {done.exit}, and no clear refusal in\n{done.all}")

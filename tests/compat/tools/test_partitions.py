@@ -1,0 +1,108 @@
+"""Tools that move partitions and leaders."""
+
+import json
+import os
+import re
+import subprocess
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from compat.cases import World, contains, equal, fresh
+from compat.librdkafka import produce
+from compat.tools import refused, tool
+from harness import kafka, topics
+from harness.waiting import until
+
+pytestmark = [pytest.mark.full, pytest.mark.targets("kafka")]
+
+
+@contextmanager
+def _file(content: object) -> Iterator[str]:
+    with tempfile.TemporaryDirectory() as directory:
+        path = Path(directory) / "plan.json"
+        path.write_text(json.dumps(content))
+        yield str(path)
+
+
+@pytest.mark.needs("ElectLeaders")
+@pytest.mark.quick
+def test_leader_election(world: World) -> None:
+    topic = fresh("le")
+    topics.create(world.bootstrap, topic, 2)
+    election = ("--election-type", "preferred")
+    told = tool(world, "leader-election", *election, "--topic", topic, "--partition", "0")
+    contains(told, [f"{topic}-0"], "one partition")
+    with _file({"partitions": [{"topic": topic, "partition": 1}]}) as plan:
+        contains(tool(world, "leader-election", *election, "--path-to-json-file", plan), [f"{topic}-1"], "a file")
+    tool(world, "leader-election", *election, "--all-topic-partitions")
+
+
+@pytest.mark.needs("AlterPartitionReassignments")
+def test_reassign_partitions(world: World) -> None:
+    topic = fresh("rp")
+    topics.create(world.bootstrap, topic, 1)
+    produce(world, topic, [b"x" * 1000] * 50)
+    plan = {"version": 1, "partitions": [{"topic": topic, "partition": 0, "replicas": [2, 1]}]}
+    with _file(plan) as path:
+        given = ("--reassignment-json-file", path)
+        contains(tool(world, "reassign-partitions", *given, "--execute"), ["Successfully started"], "--execute")
+
+        def completed() -> bool:
+            return "is completed" in tool(world, "reassign-partitions", *given, "--verify")
+
+        until("the end of the move", 30, completed)
+        tool(world, "reassign-partitions", *given, "--cancel")
+    found = topics.wait_in_sync(world.cluster, topic)
+    equal(found[0].replicas, (2, 1), "replicas")
+    contains(tool(world, "reassign-partitions", "--list"), ["No partition reassignments found"], "--list")
+
+
+@pytest.mark.needs("AlterPartitionReassignments")
+@pytest.mark.row(difference="replication quotas are not available yet: a throttle is refused, and nothing moves")
+def test_reassign_partitions_with_a_throttle(world: World) -> None:
+    topic = fresh("rp")
+    topics.create(world.bootstrap, topic, 1)
+    before = topics.wait_in_sync(world.cluster, topic)[0].replicas
+    plan = {"version": 1, "partitions": [{"topic": topic, "partition": 0, "replicas": list(before[1:])}]}
+    with _file(plan) as path:
+        given = ("--reassignment-json-file", path, "--execute", "--throttle", "50000000")
+        if world.is_kafka:
+            contains(tool(world, "reassign-partitions", *given), ["throttle"], "--execute --throttle")
+            return
+        contains(refused(world, "reassign-partitions", *given), ["quotas are not available yet"], "--throttle")
+    equal(topics.wait_in_sync(world.cluster, topic)[0].replicas, before, "replicas")
+
+
+def test_reassign_partitions_proposes_a_plan(world: World) -> None:
+    topic = fresh("rp")
+    topics.create(world.bootstrap, topic, 2)
+    with _file({"version": 1, "topics": [{"topic": topic}]}) as path:
+        given = ("--topics-to-move-json-file", path, "--broker-list", "1,2,3", "--generate")
+        printed = tool(world, "reassign-partitions", *given)
+    plans = [json.loads(line) for line in printed.splitlines() if line.startswith("{")]
+    equal([len(plan["partitions"]) for plan in plans], [2, 2], "partitions of the current and the proposed plan")
+
+
+def test_replica_verification(world: World) -> None:
+    topic = fresh("rv")
+    topics.create(world.bootstrap, topic, 2)
+    produce(world, topic, [b"x"] * 100)
+    topics.wait_in_sync(world.cluster, topic)
+    arguments = ("--broker-list", world.bootstrap, "--topics-include", topic, "--report-interval-ms", "500")
+    # It reports until it is ended, so it is a process of its own.
+    if world.kafka_home is None:
+        pytest.skip("KAFKA_HOME is not set")
+    command = [str(world.kafka_home / "bin/kafka-replica-verification.sh"), *arguments]
+    environment = {**os.environ, **kafka.QUICK_JVM}
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=environment) as process:
+        assert process.stdout is not None
+        try:
+            reports = (line for line in process.stdout if "max lag is" in line)
+            lags = [re.findall(r"max lag is (\d+) for partition", next(reports)) for _ in range(2)]
+        finally:
+            process.kill()
+    equal(lags, [["0"], ["0"]], "lags in two reports")

@@ -1,0 +1,77 @@
+"""kafka-topics."""
+
+import re
+
+import pytest
+
+from compat.cases import World, contains, equal, fresh
+from compat.tools import refused, tool
+from harness import topics
+from harness.waiting import until
+
+pytestmark = [pytest.mark.full, pytest.mark.targets("kafka")]
+
+
+def _describe(world: World, *arguments: str) -> str:
+    return tool(world, "topics", "--describe", *arguments)
+
+
+@pytest.mark.quick
+def test_topics_are_created_described_grown_deleted(world: World) -> None:
+    topic = fresh("jt")
+    shape = ("--partitions", "3", "--replication-factor", "3", "--config", "retention.ms=3600000")
+    contains(tool(world, "topics", "--create", "--topic", topic, *shape), [f"Created topic {topic}."], "create")
+    described = _describe(world, "--topic", topic)
+    contains(described, ["PartitionCount: 3", "ReplicationFactor: 3", "retention.ms=3600000"], "describe")
+    equal(len(re.findall(r"Leader: [123]\b", described)), 3, "led partitions")
+    contains(tool(world, "topics", "--list"), [topic], "list")
+    tool(world, "topics", "--alter", "--topic", topic, "--partitions", "6")
+    until("six partitions", 10, lambda: "PartitionCount: 6" in _describe(world, "--topic", topic))
+    tool(world, "topics", "--delete", "--topic", topic)
+    until("the topic is gone", 10, lambda: topic not in tool(world, "topics", "--list").split())
+
+
+def test_topics_with_an_assignment_and_by_id(world: World) -> None:
+    topic = fresh("jt")
+    tool(world, "topics", "--create", "--topic", topic, "--replica-assignment", "3:1,2:3")
+    described = _describe(world, "--topic", topic)
+    contains(described, ["Replicas: 3,1", "Replicas: 2,3"], "describe")
+    found = re.search(r"TopicId: (\S+)", described)
+    contains(_describe(world, "--topic-id", found[1] if found else ""), [f"Topic: {topic}"], "describe by id")
+
+
+def test_if_exists_and_if_not_exists(world: World) -> None:
+    topic = fresh("jt")
+    create = ("--create", "--topic", topic, "--partitions", "1", "--replication-factor", "3")
+    tool(world, "topics", *create)
+    contains(refused(world, "topics", *create), ["already exists"], "creating twice")
+    tool(world, "topics", *create, "--if-not-exists")
+    absent = fresh("absent")
+    contains(refused(world, "topics", "--describe", "--topic", absent), ["does not exist"], "describing nothing")
+    contains(refused(world, "topics", "--delete", "--topic", absent), ["does not exist"], "deleting nothing")
+    tool(world, "topics", "--delete", "--topic", absent, "--if-exists")
+    tool(world, "topics", "--alter", "--topic", absent, "--partitions", "3", "--if-exists")
+
+
+def test_a_bad_config_value_is_refused(world: World) -> None:
+    arguments = ("--create", "--topic", fresh("jtbad"), "--config", "flush.messages=0")
+    contains(refused(world, "topics", *arguments), ["flush.messages"], "the refusal names the key")
+
+
+def test_problems_are_filtered(world: World) -> None:
+    topic = fresh("jt")
+    topics.create(world.bootstrap, topic, 1, {"min.insync.replicas": "3", "retention.ms": "3600000"})
+    topics.wait_in_sync(world.cluster, topic)
+    of_topic = ("--topic", topic)
+    for problem in ("--under-replicated-partitions", "--unavailable-partitions", "--under-min-isr-partitions"):
+        equal(_describe(world, problem, *of_topic).strip(), "", f"partitions with {problem}")
+    contains(_describe(world, "--at-min-isr-partitions", *of_topic), [f"Topic: {topic}"], "at min isr")
+    overrides = _describe(world, "--topics-with-overrides", *of_topic)
+    contains(overrides, ["retention.ms=3600000"], "overrides")
+    equal("Partition: 0" in overrides, False, "partitions among the overrides")
+
+
+def test_internal_topics_are_left_out(world: World) -> None:
+    everything = tool(world, "topics", "--list").split()
+    without = tool(world, "topics", "--list", "--exclude-internal").split()
+    equal([name for name in everything if name not in without], ["__consumer_offsets"], "internal topics")

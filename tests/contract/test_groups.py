@@ -1,0 +1,320 @@
+"""The responses to the group APIs, request by request: the same error codes as Apache Kafka's."""
+
+import time
+
+import pytest
+
+from contract import codec
+from contract.client import Group, subscription
+from contract.codec import Record
+from harness import topics
+from harness.cluster import Cluster
+from harness.waiting import until
+
+pytestmark = pytest.mark.targets("kafka")
+
+NONE, UNKNOWN_TOPIC, METADATA_TOO_LARGE = 0, 3, 12
+ILLEGAL_GENERATION, INCONSISTENT, INVALID_GROUP, UNKNOWN_MEMBER = 22, 23, 24, 25
+INVALID_SESSION, REBALANCING, NON_EMPTY, GROUP_NOT_FOUND = 26, 27, 68, 69
+MEMBER_ID_REQUIRED, FENCED_INSTANCE, SUBSCRIBED = 79, 82, 86
+
+#: Rebalances start at once, and expired offsets are removed soon.
+SETTINGS = {"group.initial.rebalance.delay.ms": "0", "offsets.retention.check.interval.ms": "1000"}
+
+
+@pytest.fixture(scope="module")
+def topic(shared_cluster: Cluster) -> str:
+    topics.create(shared_cluster.bootstrap, "contract", 2)
+    return "contract"
+
+
+@pytest.fixture
+def group(request: pytest.FixtureRequest, shared_cluster: Cluster, topic: str) -> Group:
+    """A group named after the test."""
+    return Group(shared_cluster.bootstrap, request.node.originalname, topic)
+
+
+def same(found: object, wanted: object) -> None:
+    """The one comparison."""
+    if found != wanted:
+        raise AssertionError(f"{found!r}, expected {wanted!r}")
+
+
+def second_member(group: Group, first: str, generation: int) -> tuple[str, str, int]:
+    """A second member of a stable group of one: both ids and the generation, not synced yet."""
+    member, other = group.new_member(), group.connect()
+    group.join(member=member, connection=other)
+    until("the round begins", 10, lambda: group.heartbeat(first, generation) == REBALANCING)
+    joined = group.join(member=first)
+    same((joined["error"], other.receive()["error"]), (NONE, NONE))
+    other.close()
+    return first, member, joined["generation"]
+
+
+def test_a_new_member_is_given_an_id_first_from_version_4_on(group: Group) -> None:
+    for version in range(4, 10):
+        answer = group.join(version)
+        same((answer["error"], answer["generation"]), (MEMBER_ID_REQUIRED, -1))
+        same(answer["member"].startswith("contract-"), True)
+    answer = group.join(9)
+    same((answer["protocol_type"], answer["protocol"], answer["leader"]), (None, None, ""))
+    same(group.join(6)["protocol"], "")
+
+
+def test_every_version_of_join_sync_heartbeat_and_leave_serves_a_member(group: Group) -> None:
+    for version in range(10):
+        joined = group.join(version) if version < 4 else group.admitted(version)
+        same((joined["error"], joined["protocol"]), (NONE, "range"))
+        same(joined["leader"], joined["member"])
+        same([row["metadata"] for row in joined["members"]], [subscription(group.topic)])
+        same(joined.get("protocol_type", "consumer"), "consumer")
+        member, generation = joined["member"], joined["generation"]
+        synced = group.sync(member, generation, min(version, 5))
+        same((synced["error"], synced["assignment"]), (NONE, b"a"))
+        beat = group.ask(codec.HEARTBEAT, min(version, 4), member=member, generation=generation)
+        same(beat["error"], NONE)
+        left = group.ask(codec.LEAVE, min(version, 5), member=member, members=[{"member": member}])
+        same(left["error"], NONE)
+        same([row["error"] for row in left.get("members", [{"error": NONE}])], [NONE])
+
+
+def test_joins_that_cannot_be_are_refused(group: Group) -> None:
+    same(group.join(session_timeout=5_999)["error"], INVALID_SESSION)
+    same(group.join(session_timeout=1_800_001)["error"], INVALID_SESSION)
+    same(group.join(group="")["error"], INVALID_GROUP)
+    same(group.join(member="stranger")["error"], UNKNOWN_MEMBER)
+    same(group.join(3, protocol_type="")["error"], INCONSISTENT)
+    same(group.join(3, protocols=[])["error"], INCONSISTENT)
+    group.stable()
+    same(group.join(member="stranger")["error"], UNKNOWN_MEMBER)
+    same(group.join(protocol_type="connect")["error"], INCONSISTENT)
+    same(group.join(protocols=[{"name": "other", "metadata": b""}])["error"], INCONSISTENT)
+
+
+def test_an_unchanged_follower_gets_the_generation_again_and_a_leader_a_new_one(group: Group) -> None:
+    first, generation = group.stable()
+    same(group.join(member=first)["generation"], generation + 1)
+    generation += 1
+    group.sync(first, generation)
+    first, second, generation = second_member(group, first, generation)
+    group.sync(first, generation, assignments=[{"member": second, "assignment": b"b"}])
+    same(group.sync(second, generation, assignments=[])["assignment"], b"b")
+    joined = group.join(member=second)
+    same((joined["error"], joined["generation"], joined["leader"]), (NONE, generation, first))
+    same(joined["members"], [])
+
+
+def test_syncs_are_refused_where_generation_member_or_protocol_differ(group: Group) -> None:
+    same(group.sync("stranger", 1)["error"], UNKNOWN_MEMBER)
+    same(group.sync("stranger", 1, protocol=None, assignments=[])["error"], INCONSISTENT)
+    member, generation = group.stable()
+    same(group.sync("stranger", generation)["error"], UNKNOWN_MEMBER)
+    same(group.sync(member, generation + 1)["error"], ILLEGAL_GENERATION)
+    same(group.sync(member, generation, protocol="other")["error"], INCONSISTENT)
+    same(group.sync(member, generation, protocol_type="connect")["error"], INCONSISTENT)
+    same(group.sync(member, generation, protocol=None)["error"], INCONSISTENT)
+    same(group.sync(member, generation, protocol_type=None)["error"], INCONSISTENT)
+    again = group.sync(member, generation, assignments=[])
+    same((again["error"], again["assignment"], again["protocol"]), (NONE, b"a", "range"))
+
+
+def test_heartbeats_are_answered_by_the_state_of_the_group(group: Group) -> None:
+    same(group.heartbeat("stranger", 1), UNKNOWN_MEMBER)
+    first, generation = group.stable()
+    same(group.heartbeat(first, generation), NONE)
+    same(group.heartbeat(first, generation - 1), ILLEGAL_GENERATION)
+    same(group.heartbeat("stranger", generation), UNKNOWN_MEMBER)
+    first, second, generation = second_member(group, first, generation)
+    same(group.heartbeat(first, generation), NONE)  # CompletingRebalance.
+    same(group.describe()["state"], "CompletingRebalance")
+    same(group.commit(generation=generation, member=first), REBALANCING)
+
+
+def test_members_leave_one_by_one_and_strangers_are_named(group: Group) -> None:
+    same(group.leave({"member": "x"})["members"][0]["error"], UNKNOWN_MEMBER)
+    same(group.ask(codec.LEAVE, 2, member="x")["error"], UNKNOWN_MEMBER)
+    member, _ = group.stable()
+    left = group.leave({"member": "x"}, {"member": member}, {"member": "", "instance": "nobody"})
+    same(left["error"], NONE)
+    same([row["error"] for row in left["members"]], [UNKNOWN_MEMBER, NONE, UNKNOWN_MEMBER])
+    same(group.describe()["members"], [])
+    same(group.join(member=member)["error"], UNKNOWN_MEMBER)
+
+
+def test_a_static_member_is_replaced_and_its_former_self_fenced(group: Group) -> None:
+    joined = group.join(instance="one")
+    same((joined["error"], joined["member"].startswith("one-")), (NONE, True))
+    old, generation = joined["member"], joined["generation"]
+    group.sync(old, generation, instance="one")
+    again = group.join(instance="one")
+    same((again["error"], again["generation"], again["skip_assignment"]), (NONE, generation, True))
+    new = again["member"]
+    same((new != old, again["leader"], len(again["members"])), (True, new, 1))
+    same(group.heartbeat(old, generation, instance="one"), FENCED_INSTANCE)
+    same(group.sync(old, generation, instance="one")["error"], FENCED_INSTANCE)
+    same(group.commit(generation=generation, member=old, instance="one"), FENCED_INSTANCE)
+    same(group.join(member=old, instance="one")["error"], FENCED_INSTANCE)
+    same(group.leave({"member": old, "instance": "one"})["members"][0]["error"], FENCED_INSTANCE)
+    same(group.heartbeat(new, generation, instance="one"), NONE)
+    same(group.heartbeat(new, generation, instance="two"), UNKNOWN_MEMBER)
+    synced = group.sync(new, generation, instance="one", assignments=[])
+    same((synced["error"], synced["assignment"]), (NONE, b"a"))
+
+
+def test_a_returning_static_leader_of_an_older_version_is_told_that_its_old_self_leads(group: Group) -> None:
+    joined = group.join(8, instance="one")
+    group.sync(joined["member"], joined["generation"], instance="one")
+    again = group.join(8, instance="one")
+    same((again["error"], again["generation"]), (NONE, joined["generation"]))
+    same((again["leader"], again["members"]), (joined["member"], []))
+
+
+def test_an_administrator_removes_a_static_member_by_its_instance(group: Group) -> None:
+    joined = group.join(instance="one")
+    group.sync(joined["member"], joined["generation"], instance="one")
+    left = group.leave({"member": "", "instance": "one"})["members"][0]
+    same((left["error"], left["instance"]), (NONE, "one"))
+    same(group.describe()["members"], [])
+
+
+def test_a_simple_group_takes_commits_of_nobody_in_particular(group: Group) -> None:
+    for version in range(2, 10):
+        same(group.commit(version), NONE)
+        same(group.fetch(min(version, 9))["offset"], 5)
+    found = group.describe()
+    same((found["error"], found["state"], found["protocol_type"]), (NONE, "Empty", ""))
+    same(group.listed(), {"group": group.name, "protocol_type": "", "state": "Empty", "type": "classic"})
+
+
+def test_commits_are_refused_to_strangers_and_old_generations(group: Group) -> None:
+    same(group.commit(9, generation=1, member="x"), GROUP_NOT_FOUND)
+    same(group.commit(8, generation=1, member="x"), ILLEGAL_GENERATION)
+    member, generation = group.stable()
+    same(group.commit(), UNKNOWN_MEMBER)
+    same(group.commit(member="x", generation=generation), UNKNOWN_MEMBER)
+    same(group.commit(member=member, generation=generation - 1), ILLEGAL_GENERATION)
+    same(group.commit(member=member, generation=generation, instance="x"), UNKNOWN_MEMBER)
+    same(group.commit(member=member, generation=generation), NONE)
+    group.leave({"member": member})
+    same(group.commit(), NONE)
+    same(group.commit(member=member, generation=generation), UNKNOWN_MEMBER)
+
+
+def test_each_partition_of_a_commit_has_its_own_fate(group: Group) -> None:
+    same(group.commit(metadata="m" * 4096), NONE)
+    same(group.commit(metadata="m" * 4097), METADATA_TOO_LARGE)
+    same(group.commit(topic="nowhere"), UNKNOWN_TOPIC)
+    same(group.commit(partition=99), UNKNOWN_TOPIC)
+    rows = [{"index": 1, "offset": 7, "epoch": -1, "metadata": ""}, {"index": 99, "offset": 7, "metadata": ""}]
+    answer = group.ask(codec.COMMIT, 8, generation=-1, member="", topics=[{"name": group.topic, "partitions": rows}])
+    found = {row["index"]: row["error"] for row in answer["topics"][0]["partitions"]}
+    same(found, {1: NONE, 99: UNKNOWN_TOPIC})
+    same(group.fetch(partition=1)["offset"], 7)
+
+
+def test_a_member_commits_while_a_round_is_being_prepared(group: Group) -> None:
+    first, generation = group.stable()
+    member, other = group.new_member(), group.connect()
+    group.join(member=member, connection=other)
+    until("the round begins", 10, lambda: group.heartbeat(first, generation) == REBALANCING)
+    same(group.describe()["state"], "PreparingRebalance")
+    same(group.commit(member=first, generation=generation), NONE)
+    same(group.sync(first, generation)["error"], REBALANCING)
+    other.close()
+
+
+def test_what_nobody_committed_is_fetched_as_nothing(group: Group) -> None:
+    for version in range(1, 10):
+        row = group.fetch(version)
+        same((row["offset"], row["metadata"], row["error"], row.get("epoch", -1)), (-1, "", NONE, -1))
+    same(group.describe(5)["state"], "Dead")
+    found = group.describe(6)
+    same((found["error"], found["state"]), (GROUP_NOT_FOUND, "Dead"))
+    same(group.listed(), None)
+
+
+def test_all_offsets_are_fetched_where_no_topic_is_named(group: Group) -> None:
+    group.commit()
+    group.commit(partition=1)
+    for version in range(2, 8):
+        topics = group.ask(codec.FETCH, version, topics=None)["topics"]
+        same([(t["name"], sorted(p["index"] for p in t["partitions"])) for t in topics], [(group.topic, [0, 1])])
+
+
+def test_a_commit_with_a_retention_of_its_own_lapses(group: Group) -> None:
+    same(group.commit(4, retention=1_000), NONE)
+    same(group.commit(4, partition=1), NONE)
+    until("it lapses", 30, lambda: group.fetch()["offset"] == -1, poll_s=0.2)
+    same(group.fetch(partition=1)["offset"], 5)
+
+
+def test_a_group_of_which_nothing_is_left_is_gone(group: Group) -> None:
+    same(group.commit(4, retention=1_000), NONE)
+    until("the group is gone", 30, lambda: group.describe()["error"] == GROUP_NOT_FOUND, poll_s=0.2)
+    same(group.listed(), None)
+
+
+def test_only_empty_groups_are_deleted(group: Group) -> None:
+    same(group.delete(), GROUP_NOT_FOUND)
+    member, generation = group.stable()
+    group.commit(member=member, generation=generation)
+    same(group.delete(), NON_EMPTY)
+    group.leave({"member": member})
+    same(group.delete(), NONE)
+    same((group.delete(), group.fetch()["offset"]), (GROUP_NOT_FOUND, -1))
+
+
+def test_offsets_are_deleted_of_topics_that_no_member_reads(group: Group) -> None:
+    same(group.delete_offset()["error"], GROUP_NOT_FOUND)
+    member, generation = group.stable()
+    group.commit(member=member, generation=generation)
+
+    def code(answer: Record) -> tuple[int, int]:
+        return answer["error"], answer["topics"][0]["partitions"][0]["error"]
+
+    same(code(group.delete_offset()), (NONE, SUBSCRIBED))
+    same(code(group.delete_offset("nowhere")), (NONE, UNKNOWN_TOPIC))
+    group.leave({"member": member})
+    same(code(group.delete_offset()), (NONE, NONE))
+    same(group.fetch()["offset"], -1)
+
+
+def test_offsets_of_active_groups_of_other_kinds_are_not_deleted(group: Group) -> None:
+    other = {"protocol_type": "connect", "protocols": [{"name": "range", "metadata": b"x"}]}
+    joined = group.admitted(**other)
+    group.sync(joined["member"], joined["generation"], protocol_type="connect")
+    same(group.delete_offset()["error"], NON_EMPTY)
+
+
+def test_groups_are_listed_by_state_and_type(group: Group) -> None:
+    member, _ = group.stable()
+    same(group.listed(), {"group": group.name, "protocol_type": "consumer", "state": "Stable", "type": "classic"})
+    same(group.listed(states=["Stable", "Empty"]) is None, False)
+    same(group.listed(states=["stable"]) is None, False)
+    same(group.listed(states=["Empty"]), None)
+    same(group.listed(types=["classic"]) is None, False)
+    same(group.listed(types=["Classic"]) is None, False)
+    same(group.listed(types=["consumer"]), None)
+    same(group.listed(states=["Empty"], types=["classic"]), None)
+    same(group.listed(3), {"group": group.name, "protocol_type": "consumer"})
+    group.leave({"member": member})
+    same(group.listed(states=["Empty"]) is None, False)
+
+
+def test_a_stable_group_shows_its_members_and_what_they_have(group: Group) -> None:
+    member, _ = group.stable()
+    for version in range(7):
+        found = group.describe(version)
+        same((found["state"], found["protocol_type"], found["protocol"]), ("Stable", "consumer", "range"))
+        row = found["members"][0]
+        same((row["member"], row["metadata"], row["assignment"]), (member, subscription(group.topic), b"a"))
+        same((row["client_id"], row["client_host"]), ("contract", "/127.0.0.1"))
+
+
+@pytest.mark.full
+def test_a_silent_member_is_removed_when_its_session_ends(group: Group) -> None:
+    member, generation = group.stable()
+    began = time.monotonic()
+    until("the session ends", 30, lambda: not group.describe()["members"], poll_s=0.1)
+    same(5.5 < time.monotonic() - began < 12, True)
+    same(group.heartbeat(member, generation), UNKNOWN_MEMBER)

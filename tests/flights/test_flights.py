@@ -1,0 +1,11 @@
+"""The main job, as the demo runs it but faster."""
+
+from collections.abc import Callable
+
+import pytest
+
+
+@pytest.mark.targets("compose")
+@pytest.mark.timeout(1200)
+def test_every_flight_arrives_once_and_in_order(run_program: Callable[..., None], target: str) -> None:
+    run_program("flights", f"--target={target}", "--duration=25")

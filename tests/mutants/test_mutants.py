@@ -1,0 +1,12 @@
+"""Runs the mutants program, which builds the binaries with the planted bugs itself."""
+
+from collections.abc import Callable
+
+import pytest
+
+
+@pytest.mark.long
+@pytest.mark.alone
+@pytest.mark.timeout(7200)
+def test_every_planted_bug_is_detected(run_program: Callable[..., None]) -> None:
+    run_program("mutants")

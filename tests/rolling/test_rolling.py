@@ -1,0 +1,183 @@
+"""The nodes restarted one after the other with SIGTERM, again and again, under a producer and two consumer groups.
+
+Each node ends in order, starts again, and every replica is in sync before the next one. No produce fails; in the log
+nothing is lost, doubled or out of order; each group sees every record and its committed offsets never move back.
+"""
+
+import itertools
+import statistics
+import time
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+
+from groups import recorded, verdict
+from groups.group import Group
+from groups.verdict import Reading
+from groups.watch import CommitWatch
+from harness import topics
+from harness.acks import AckLog, longest_stalls, stalls
+from harness.audit import audit
+from harness.cluster import Cluster, Violation
+from harness.console import Console
+from harness.history import History, require_verifier
+from harness.load import SteadyLoad, number_in, number_of
+from harness.logread import LogReader
+from harness.recorded import WANTED, Down, FinalRead
+from harness.recorded import violations as of_history
+
+pytestmark = [pytest.mark.alone, pytest.mark.isolated(), pytest.mark.targets(), pytest.mark.timeout(600)]
+
+TOPIC = "rolling"
+PARTITIONS = 12
+#: Records a second.
+RATE = 1_200
+#: The longest stall of a partition that is allowed (F-4).
+_STALL_MS = 3_000
+#: A member that gets stuck does so rarely, so every run writes the logs that would explain it.
+_DEBUG = {"librdkafka": {"debug": "cgrp,protocol,broker", "log_level": 7}}
+#: Load between two restarts.
+_CALM_S = 1.0
+#: What the history calls a restart.
+_FAULT = "graceful restart"
+
+
+@dataclass(frozen=True)
+class Restart:
+    """One restart, in seconds."""
+
+    node: int
+    led: int
+    was_controller: bool
+    began: float
+    stopped: float
+    ready: float
+    in_sync: float
+
+
+@pytest.mark.parametrize("count", [3, pytest.param(30, marks=pytest.mark.long)])
+def test_rolling_restarts(cluster: Cluster, console: Console, workspace: Path, count: int) -> None:
+    require_verifier()
+    topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
+    cooperative = Group(
+        "rolling-cooperative", cluster.bootstrap, TOPIC, PARTITIONS, workspace,
+        {"partition.assignment.strategy": "cooperative-sticky"},
+    )
+    # Members of a group must know one protocol in common, and kafka-python knows eager ones only.
+    mixed = Group("rolling-mixed", cluster.bootstrap, TOPIC, PARTITIONS, workspace)
+    history = History(workspace / "rolling.jsonl")
+    history.begin("rolling", [_FAULT], WANTED)
+    watches = [
+        CommitWatch(cluster.bootstrap, group.name, TOPIC, PARTITIONS, history) for group in (cooperative, mixed)
+    ]
+    load = SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE, client={"linger.ms": 2}, history=history)
+    with history, cooperative, mixed:
+        for group, second in ((cooperative, "librdkafka"), (mixed, "kafka-python")):
+            for number, client in enumerate(("librdkafka", second, "librdkafka"), 1):
+                group.start(f"{client}-{number}", group.new_host(), client, _DEBUG.get(client))
+        with load, watches[0], watches[1]:
+            for group in (cooperative, mixed):
+                group.settle(60)
+            settled_at = time.monotonic()
+            console.step("both groups have their partitions")
+            restarts = []
+            for number, node in enumerate(itertools.islice(itertools.cycle(cluster.broker_ids), count), 1):
+                restarts.append(_restart(cluster, node, history))
+                _report_restart(console, f"{number}/{count}", restarts[-1], load.acks)
+                if load.acks.errors:
+                    raise Violation([f"produce: {error}" for error in load.acks.errors])
+            load.finish()
+            violations = []
+            for group in (cooperative, mixed):
+                violations += group.drain(len(load.acks))
+                violations += group.leave()
+                recorded.write(history.path, group)
+        violations += _verify(cluster, load.acks, (cooperative, mixed), watches, settled_at, console, history)
+        violations += of_history(history)
+    _report(console, restarts, load.acks)
+    assert not violations, "\n".join(violations)
+
+
+def _restart(cluster: Cluster, node: int, history: History) -> Restart:
+    partitions = topics.wait_in_sync(cluster, TOPIC)
+    was_controller = cluster.active_controller() == node
+    time.sleep(_CALM_S)
+    down = Down(history, cluster, TOPIC, _FAULT, node)
+    began = time.monotonic()
+    cluster.stop(node)
+    stopped = time.monotonic()
+    down.is_down()
+    started = time.monotonic()
+    cluster.start_node(node)
+    cluster.wait_ready(node)
+    ready = time.monotonic()
+    topics.wait_in_sync(cluster, TOPIC)
+    in_sync = time.monotonic()
+    down.is_whole()
+    led = sum(partition.leader == node for partition in partitions.values())
+    return Restart(node, led, was_controller, began, stopped - began, ready - started, in_sync - ready)
+
+
+def _report_restart(console: Console, number: str, restart: Restart, acks: AckLog) -> None:
+    # Restarts do not overlap, and a stall is over soon after its cause: what was acknowledged since belongs here.
+    stall = max(stalls(acks, since=restart.began))
+    calm = max(stalls(acks, since=restart.began - _CALM_S, until=restart.began))
+    role = ", the active controller" if restart.was_controller else ""
+    console.step(
+        f"restart {number}: node {restart.node}, leader of {restart.led}{role}: stopped after "
+        f"{restart.stopped:.2f} s, ready {restart.ready:.2f} s later, in sync {restart.in_sync:.2f} s later; longest "
+        f"stall {stall.seconds * 1000:,.0f} ms (partition {stall.partition}, from {stall.began_at - restart.began:.2f} "
+        f"s on); in the second before {calm.seconds * 1000:,.0f} ms"
+    )
+
+
+def _verify(
+    cluster: Cluster, acks: AckLog, groups: tuple[Group, ...], watches: list[CommitWatch], settled_at: float,
+    console: Console, history: History,
+) -> list[str]:
+    promised = acks.places()
+    reader = LogReader(cluster.bootstrap, TOPIC, recorded=FinalRead(history, TOPIC, number_in))
+    found = audit(reader, promised, lambda: len(acks), number_of)
+    violations = [*found.violations, *(f"produce: {error}" for error in acks.errors)]
+    if acks.acked != len(acks):
+        violations.append(f"{len(acks) - acks.acked:,} records were never acknowledged")
+    console.step(f"in the log: {len(found.places):,} records, {acks.acked:,} acknowledged")
+    for group, watch in zip(groups, watches, strict=True):
+        reading = verdict.read(group)
+        violations += [f"{group.name}: {text}" for text in reading.violations]
+        violations += [f"{group.name}: {text}" for text in verdict.unread(reading, found.places)]
+        violations += watch.violations
+        _report_group(console, group, reading, watch, acks, settled_at)
+    for partition, stall in longest_stalls(acks, since=settled_at).items():
+        if stall * 1000 > _STALL_MS:
+            violations.append(f"partition {partition} stalled for {stall * 1000:,.0f} ms")
+    return violations
+
+
+def _report_group(
+    console: Console, group: Group, reading: Reading, watch: CommitWatch, acks: AckLog, settled_at: float
+) -> None:
+    sent = ((at, acks.sent_at[number]) for number, at in reading.seen_at.items() if number < len(acks))
+    delays = [seen_at - sent_at for seen_at, sent_at in sent if sent_at > settled_at] or [0.0]
+    refused = ", ".join(f"{count} with error {code}" for code, count in sorted(reading.refused.items())) or "none"
+    owners = sum(event.partition < 0 for m in group.members for event in m.events if event.kind == event.kind.ASSIGNED)
+    console.step(
+        f"{group.name}: {len(reading.places):,} records, {reading.again:,} of them again; {owners} assignments; "
+        f"commits refused: {refused}; offsets asked for {watch.answers:,} times; from send to delivery "
+        f"{statistics.median(delays) * 1000:,.0f} ms in the median, {max(delays) * 1000:,.0f} ms at most"
+    )
+
+
+def _report(console: Console, restarts: list[Restart], acks: AckLog) -> None:
+    worst = longest_stalls(acks, since=restarts[0].began)
+    console.table(
+        ("partition", "longest stall, ms"), [(partition, stall * 1000) for partition, stall in worst.items()]
+    )
+    rows = []
+    for name, values in (
+        ("stop", [r.stopped for r in restarts]), ("start to ready", [r.ready for r in restarts]),
+        ("ready to in sync", [r.in_sync for r in restarts]),
+    ):
+        rows.append((name, statistics.median(values) * 1000, max(values) * 1000))
+    console.table(("of a restart", "median, ms", "maximum, ms"), rows)
