@@ -45,7 +45,9 @@ download_rocksdb() {
     echo "downloading RocksDB $1 from conda-forge" >&2
     "$conda" create --yes --quiet --prefix "$2/env" --override-channels --channel conda-forge \
         "rocksdb=$1=*default" "libstdcxx-devel_linux-${platform#x86_}" >&2 &&
-        cp "$2/env/lib/librocksdb.a" "$(find "$2/env" -name libstdc++.a -print -quit)" "$2/lib"
+        cp "$2/env/lib/librocksdb.a" "$(find "$2/env" -name libstdc++.a -print -quit)" "$2/lib" &&
+        c++ -fPIC -c "$OTTLA_ROOT/deploy/snappy-overload.cc" -o "$2/snappy-overload.o" &&
+        ar rs "$2/lib/librocksdb.a" "$2/snappy-overload.o"
 }
 
 # compile_rocksdb VERSION WORK: puts a static library compiled from the crate's sources into WORK/lib.
