@@ -6,7 +6,7 @@ pub struct Numbers(pub u64);
 
 impl Numbers {
     /// The next number.
-    pub fn next(&mut self) -> u64 {
+    pub fn draw(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;
         mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -16,7 +16,7 @@ impl Numbers {
 
     /// A number below `bound`, which is not 0.
     pub fn below(&mut self, bound: usize) -> usize {
-        (self.next() % bound as u64) as usize
+        (self.draw() % bound as u64) as usize
     }
 }
 
@@ -37,15 +37,15 @@ const EDGES: [u64; 9] = [
 pub fn damage(input: &mut Vec<u8>, numbers: &mut Numbers) {
     for _ in 0..=numbers.below(4) {
         if input.is_empty() {
-            input.push(numbers.next() as u8);
+            input.push(numbers.draw() as u8);
             continue;
         }
         let at = numbers.below(input.len());
         match numbers.below(7) {
             0 => input[at] ^= 1 << numbers.below(8),
-            1 => input[at] = numbers.next() as u8,
+            1 => input[at] = numbers.draw() as u8,
             2 => input.truncate(at),
-            3 => input.insert(at, numbers.next() as u8),
+            3 => input.insert(at, numbers.draw() as u8),
             4 => {
                 let width = [1, 2, 4, 8][numbers.below(4)].min(input.len() - at);
                 let edge = EDGES[numbers.below(EDGES.len())].to_be_bytes();

@@ -255,12 +255,12 @@ fn messages_of_nodes() -> Vec<Seed> {
             ..Default::default()
         }),
         subscribe: vec![replication::Subscribe {
-            topic_id: topic_id.clone().into(),
+            topic_id: topic_id.clone(),
             partition: 3,
             ..Default::default()
         }],
         acks: vec![replication::Ack {
-            topic_id: topic_id.clone().into(),
+            topic_id: topic_id.clone(),
             log_end_offset: 9,
             ..Default::default()
         }],
@@ -268,15 +268,15 @@ fn messages_of_nodes() -> Vec<Seed> {
     };
     let leader = replication::LeaderMessage {
         frames: vec![replication::Frame {
-            topic_id: topic_id.clone().into(),
-            records: vec![BatchBuilder::new(1).build().freeze().into()],
+            topic_id: topic_id.clone(),
+            records: vec![BatchBuilder::new(1).build().freeze()],
             ..Default::default()
         }],
     };
     let heartbeat = controller::Heartbeat {
         broker_id: 1,
-        incarnation: topic_id.clone().into(),
-        offline_directories: vec![topic_id.clone().into()],
+        incarnation: topic_id.clone(),
+        offline_directories: vec![topic_id.clone()],
         ..Default::default()
     };
     let update = controller::MetadataUpdate {

@@ -8,8 +8,8 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
-/// Contains no code and only selects features, so no rule applies to it.
-const WORKSPACE_HACK: &str = "ottla-workspace-hack";
+/// No rule applies to these: one only selects features, the other calls every decoder.
+const EXEMPT: [&str; 2] = ["ottla-workspace-hack", "ottla-fuzz"];
 
 /// Each crate and the crates of ours that it may use, from the bottom up.
 const EDGES: &[(&str, &[&str])] = &[
@@ -181,7 +181,7 @@ fn check_packages(packages: &[Value]) -> Vec<String> {
     let mut problems = Vec::new();
     for package in packages {
         let name = package["name"].as_str().unwrap_or_default();
-        if name == WORKSPACE_HACK {
+        if EXEMPT.contains(&name) {
             continue;
         }
         let Some((_, allowed)) = EDGES.iter().find(|(of, _)| *of == name) else {
