@@ -209,6 +209,11 @@ impl Attributes {
         }
     }
 
+    /// The same attributes with the delete horizon flag set or cleared.
+    pub(crate) const fn with_delete_horizon(self, is_set: bool) -> Attributes {
+        Attributes(self.0 & !Self::DELETE_HORIZON | if is_set { Self::DELETE_HORIZON } else { 0 })
+    }
+
     /// The same attributes, transactional.
     #[must_use]
     pub const fn transactional(self) -> Attributes {

@@ -16,6 +16,7 @@
 mod admit;
 mod batches;
 mod builder;
+mod compact;
 mod compression;
 mod control;
 mod decode;
@@ -31,6 +32,7 @@ mod varint;
 pub use admit::{Compression, admit_client_batch, admit_client_batch_of_many};
 pub use batches::{Batches, batches, check_crc};
 pub use builder::BatchBuilder;
+pub use compact::{KeyedRecord, OpenBatch, emptied_batch};
 pub use compression::{compress, decompress};
 pub use control::{
     ControlType, EndTransaction, control_type, end_transaction, end_transaction_marker,

@@ -144,6 +144,11 @@ impl<'a> RecordIter<'a> {
         }
     }
 
+    /// The bytes that have not been parsed yet.
+    pub(crate) fn remaining(&self) -> &'a [u8] {
+        self.rest
+    }
+
     /// The next record with its place in the batch; an error ends the walk.
     #[inline]
     pub(crate) fn next_raw(&mut self) -> Option<Result<(usize, RawRecord<'a>), BatchError>> {

@@ -1,0 +1,229 @@
+//! Removing records from a stored batch, as log compaction does.
+//!
+//! The offset range, leader epoch, producer fields and codec of the batch stay as they are, and so
+//! do the offset and timestamp of every retained record.
+
+use std::borrow::Cow;
+
+use bytes::BufMut;
+
+use crate::compression::{compress, decompress};
+use crate::decode::body_of;
+use crate::header::{BATCH_OVERHEAD, BatchError, BatchHeader, Codec, LENGTH_PREFIX, TimestampType};
+use crate::record::{RecordIter, place_of};
+use crate::stamp::stamp_max_timestamp;
+use crate::validate::DECOMPRESSED_BYTES_MAX;
+use crate::varint;
+
+/// A stored batch with its records decompressed.
+#[derive(Debug)]
+pub struct OpenBatch<'a> {
+    header: BatchHeader,
+    records: Cow<'a, [u8]>,
+}
+
+/// What compaction needs to know of a record.
+#[derive(Clone, Copy, Debug)]
+pub struct KeyedRecord<'a> {
+    /// Offset in the log.
+    pub offset: i64,
+    /// The key; an empty key is an ordinary key.
+    pub key: Option<&'a [u8]>,
+    /// Whether the value is null.
+    pub is_tombstone: bool,
+    create_time: i64,
+    /// The encoded record, from its length on.
+    encoded: &'a [u8],
+}
+
+impl<'a> OpenBatch<'a> {
+    /// Decompresses one whole batch; an uncompressed one is borrowed. The CRC is not checked.
+    ///
+    /// # Errors
+    /// The records cannot be decompressed, or exceed what a producer may send.
+    pub fn new(header: &BatchHeader, batch: &'a [u8]) -> Result<OpenBatch<'a>, BatchError> {
+        let body = body_of(batch, header)?;
+        let records = match header.attributes.codec()? {
+            Codec::None => Cow::Borrowed(body),
+            codec => Cow::Owned(decompress(codec, body, DECOMPRESSED_BYTES_MAX)?),
+        };
+        Ok(OpenBatch {
+            header: *header,
+            records,
+        })
+    }
+
+    /// The records in order. A malformed record yields an error.
+    pub fn records(&self) -> impl Iterator<Item = Result<KeyedRecord<'_>, BatchError>> {
+        let mut records = RecordIter::new(&self.header, &self.records);
+        std::iter::from_fn(move || {
+            let before = records.remaining();
+            Some(records.next_raw()?.and_then(|(index, raw)| {
+                let (offset, _) = place_of(&self.header, raw.offset_delta, raw.timestamp_delta)
+                    .map_err(|reason| BatchError::Record { index, reason })?;
+                Ok(KeyedRecord {
+                    offset,
+                    key: raw.key,
+                    is_tombstone: raw.value.is_none(),
+                    create_time: self.header.base_timestamp.wrapping_add(raw.timestamp_delta),
+                    encoded: before.split_at(before.len() - records.remaining().len()).0,
+                })
+            }))
+        })
+    }
+
+    /// Encodes the batch with the records whose entry in `retained` is true. A `delete_horizon`,
+    /// in milliseconds since 1970, becomes the base timestamp (KIP-534).
+    ///
+    /// # Errors
+    /// A record is malformed, or the codec fails.
+    pub fn retain(
+        &self,
+        retained: &[bool],
+        delete_horizon: Option<i64>,
+    ) -> Result<Vec<u8>, BatchError> {
+        let mut header = self.header;
+        let mut records = Vec::with_capacity(self.records.len());
+        let (mut base_timestamp, mut max_timestamp) = (delete_horizon, i64::MIN);
+        header.record_count = 0;
+        for (record, _) in self.records().zip(retained).filter(|(_, keep)| **keep) {
+            let record = record?;
+            record.encode(
+                *base_timestamp.get_or_insert(record.create_time),
+                &mut records,
+            );
+            max_timestamp = max_timestamp.max(record.create_time);
+            header.record_count += 1;
+        }
+        let Some(base_timestamp) = base_timestamp.filter(|_| header.record_count > 0) else {
+            return Ok(emptied_batch(&header));
+        };
+        header.base_timestamp = base_timestamp;
+        header.attributes = header
+            .attributes
+            .with_delete_horizon(delete_horizon.is_some());
+        if header.attributes.timestamp_type() == TimestampType::CreateTime {
+            header.max_timestamp = max_timestamp;
+        }
+        Ok(match header.attributes.codec()? {
+            Codec::None => encode_batch(&header, &records),
+            codec => encode_batch(&header, &compress(codec, &records)?),
+        })
+    }
+}
+
+impl KeyedRecord<'_> {
+    /// Appends the record with its timestamp delta relative to `base_timestamp`.
+    fn encode(&self, base_timestamp: i64, out: &mut Vec<u8>) {
+        // Skip the length, the attributes byte and the old delta, which were parsed before.
+        let mut rest = self.encoded;
+        varint::read_i32(&mut rest);
+        rest = rest.get(1..).unwrap_or_default();
+        varint::read_i64(&mut rest);
+        let delta = self.create_time.wrapping_sub(base_timestamp);
+        let length = 1 + varint::size_i64(delta) + rest.len();
+        varint::write_i64(out, i64::try_from(length).unwrap_or(i64::MAX));
+        out.push(0);
+        varint::write_i64(out, delta);
+        out.extend_from_slice(rest);
+    }
+}
+
+/// The batch without any record, as Kafka's cleaner leaves it: no codec and base timestamp -1.
+#[must_use]
+pub fn emptied_batch(header: &BatchHeader) -> Vec<u8> {
+    let header = BatchHeader {
+        attributes: header
+            .attributes
+            .with_codec(Codec::None)
+            .with_delete_horizon(false),
+        base_timestamp: -1,
+        record_count: 0,
+        ..*header
+    };
+    encode_batch(&header, &[])
+}
+
+/// Joins a header and a body, computing the length and the CRC.
+fn encode_batch(header: &BatchHeader, body: &[u8]) -> Vec<u8> {
+    let size = BATCH_OVERHEAD + body.len();
+    let mut out = Vec::with_capacity(size);
+    out.put_i64(header.base_offset);
+    out.put_i32(i32::try_from(size - LENGTH_PREFIX).unwrap_or(i32::MAX));
+    out.put_i32(header.partition_leader_epoch);
+    out.put_i8(header.magic);
+    out.put_u32(0);
+    out.put_u16(header.attributes.0);
+    out.put_i32(header.last_offset_delta);
+    out.put_i64(header.base_timestamp);
+    out.put_i64(header.max_timestamp);
+    out.put_i64(header.producer_id);
+    out.put_i16(header.producer_epoch);
+    out.put_i32(header.base_sequence);
+    out.put_i32(header.record_count);
+    out.put_slice(body);
+    stamp_max_timestamp(&mut out, header.max_timestamp);
+    out
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_types::{ProducerEpoch, ProducerId};
+
+    use super::*;
+    use crate::{BatchBuilder, check_crc, decode_records};
+
+    /// The header values are those that Apache Kafka 4.3.1 leaves.
+    #[test]
+    fn a_thinned_batch_keeps_its_range_producer_and_codec() {
+        for codec in [
+            Codec::None,
+            Codec::Gzip,
+            Codec::Snappy,
+            Codec::Lz4,
+            Codec::Zstd,
+        ] {
+            let mut builder = BatchBuilder::new(100).codec(codec).producer(
+                ProducerId(7),
+                ProducerEpoch::saturating(1),
+                40,
+            );
+            for time in [100, 105, 110] {
+                builder.push(time, Some(b"key"), None, &[("header", Some(b"value"))]);
+            }
+            let batch = builder.build();
+            let before = BatchHeader::parse(&batch).unwrap();
+            let records = decode_records(&batch, 1000).unwrap();
+            let open = OpenBatch::new(&before, &batch).unwrap();
+            for horizon in [None, Some(9_000_000), Some(i64::MAX)] {
+                let thinned = open.retain(&[false, true, false], horizon).unwrap();
+                assert!(check_crc(&thinned));
+                assert_eq!(decode_records(&thinned, 1000).unwrap(), records[1..2]);
+                let after = BatchHeader::parse(&thinned).unwrap();
+                assert_eq!(after.attributes.codec(), Ok(codec));
+                assert_eq!(after.attributes.has_delete_horizon(), horizon.is_some());
+                assert_eq!(
+                    (after.base_timestamp, after.max_timestamp),
+                    (horizon.unwrap_or(105), 105)
+                );
+                assert_eq!(
+                    (after.producer(), after.last_sequence()),
+                    (before.producer(), 42)
+                );
+            }
+            let empty = BatchHeader::parse(&open.retain(&[false; 3], Some(5)).unwrap()).unwrap();
+            assert_eq!(
+                (empty.size_bytes(), empty.attributes.0),
+                (BATCH_OVERHEAD, 0)
+            );
+            assert_eq!(
+                (
+                    empty.base_timestamp,
+                    empty.max_timestamp,
+                    empty.last_sequence()
+                ),
+                (-1, 110, 42)
+            );
+        }
+    }
+}
