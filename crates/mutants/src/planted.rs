@@ -20,7 +20,7 @@ static CHOSEN: AtomicU8 = AtomicU8::new(UNREAD);
 
 impl Mutant {
     /// Every mutant.
-    pub const ALL: [Mutant; 18] = [
+    pub const ALL: [Mutant; 20] = [
         Mutant::AckBeforeReplication,
         Mutant::PendingRemovalCounts,
         Mutant::ReportBeforeFlush,
@@ -39,6 +39,8 @@ impl Mutant {
         Mutant::CommitBeforeReplication,
         Mutant::FailedSyncBelieved,
         Mutant::RevokedKept,
+        Mutant::TombstoneRemovedEarly,
+        Mutant::SwapNotAtomic,
     ];
 
     /// Its number: that of MU-`number`.
@@ -63,6 +65,8 @@ impl Mutant {
             Mutant::CommitBeforeReplication => 18,
             Mutant::FailedSyncBelieved => 19,
             Mutant::RevokedKept => 20,
+            Mutant::TombstoneRemovedEarly => 31,
+            Mutant::SwapNotAtomic => 32,
         }
     }
 }

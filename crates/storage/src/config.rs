@@ -6,7 +6,7 @@ use ottla_records::TimestampType;
 pub(crate) const SEGMENT_BYTES_MAX: u64 = i32::MAX as u64;
 
 /// Settings of one log, each named as the topic's key.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct LogConfig {
     /// A segment rolls before it would grow beyond this; a larger batch is refused.
     pub segment_bytes: u64,
@@ -20,6 +20,8 @@ pub struct LogConfig {
     pub segment_index_bytes: u32,
     /// Whether `cleanup.policy` contains `delete`: only then does retention apply.
     pub cleanup_delete: bool,
+    /// Set if `cleanup.policy` contains `compact`.
+    pub compaction: Option<CompactionConfig>,
     /// Segments older than this are deleted; `None` keeps them.
     pub retention_ms: Option<u64>,
     /// The oldest segments beyond this total are deleted; `None` keeps them.
@@ -45,6 +47,19 @@ pub struct LogConfig {
     pub file_delete_delay_ms: u64,
 }
 
+/// When a compacted log is cleaned.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct CompactionConfig {
+    /// `min.cleanable.dirty.ratio`, from 0 to 1: a pass starts when the dirty share exceeds it.
+    pub min_dirty_ratio: f64,
+    /// `min.compaction.lag.ms`.
+    pub min_lag_ms: u64,
+    /// `max.compaction.lag.ms`; `None` is no limit.
+    pub max_lag_ms: Option<u64>,
+    /// `delete.retention.ms`.
+    pub delete_retention_ms: u64,
+}
+
 impl Default for LogConfig {
     fn default() -> LogConfig {
         const DAY_MS: u64 = 24 * 60 * 60 * 1000;
@@ -55,6 +70,7 @@ impl Default for LogConfig {
             index_interval_bytes: 4096,
             segment_index_bytes: 10 << 20,
             cleanup_delete: true,
+            compaction: None,
             retention_ms: Some(7 * DAY_MS),
             retention_bytes: None,
             flush_messages: 1,

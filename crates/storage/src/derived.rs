@@ -73,6 +73,18 @@ impl DerivedFiles {
         self.written.lock().log_deleted
     }
 
+    /// Runs `action`, which may use the directory's path, unless the log was retired or has left
+    /// `generation`. Neither can happen while it runs.
+    pub(crate) fn while_current<T>(
+        &self,
+        generation: Option<u64>,
+        action: impl FnOnce() -> T,
+    ) -> Option<T> {
+        let written = self.written.lock();
+        (!written.log_deleted && generation.is_none_or(|wanted| wanted == written.generation))
+            .then(action)
+    }
+
     /// Sets the version that the list found on disk has.
     pub(crate) fn set_epochs_version(&self, version: u64) {
         self.written.lock().epochs_version = version;

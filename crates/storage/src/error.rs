@@ -171,6 +171,37 @@ pub enum ReadError {
     Io(#[source] io::Error),
 }
 
+/// Why a compaction pass ended early.
+#[derive(Debug, thiserror::Error)]
+pub enum CleanError {
+    /// The log was truncated, trimmed, reconfigured, found damaged or deleted during the pass.
+    #[error("the log changed during compaction")]
+    Interrupted,
+    /// The new segment or the marks cannot be written.
+    #[error(transparent)]
+    Disk(#[from] DiskError),
+    /// The log cannot be read.
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    /// A batch has the right CRC, but malformed records.
+    #[error("the batch at offset {offset} cannot be decoded: {source}")]
+    Undecodable {
+        /// The batch's base offset.
+        offset: Offset,
+        /// What is wrong with it.
+        source: BatchError,
+    },
+    /// The cleaner cannot tell whether the batch was aborted.
+    #[error("the batch at offset {offset} is transactional")]
+    Transactional {
+        /// The batch's base offset.
+        offset: Offset,
+    },
+    /// Delete horizons or recompression made a segment grow beyond what its index can address.
+    #[error("the compacted segment would exceed 2 GiB")]
+    SegmentTooLarge,
+}
+
 /// Why a log directory could not be opened or written.
 #[derive(Debug, thiserror::Error)]
 pub enum LogDirError {

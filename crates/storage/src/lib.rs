@@ -19,6 +19,8 @@
 
 mod active;
 mod checkpoint;
+mod cleaner;
+mod cleaner_marks;
 mod config;
 mod derived;
 mod dir_state;
@@ -44,9 +46,11 @@ pub mod testing;
 #[cfg(test)]
 mod tests;
 
-pub use config::LogConfig;
+pub use cleaner::{CleanLimits, CleanPass, CleanPlan, CleanStats, CleanStep};
+pub use cleaner_marks::CleanerMarks;
+pub use config::{CompactionConfig, LogConfig};
 pub use epoch_cache::{EpochCache, EpochEntry};
-pub use error::{AppendError, DiskError, LogDirError, LogError, ReadError};
+pub use error::{AppendError, CleanError, DiskError, LogDirError, LogError, ReadError};
 pub use files::{Access, DiskSpace, Entry, File, Files, Lock, OsFiles};
 pub use log::{Appended, DeletedSegment, FlushDone, FlushJob, Log, Recovery};
 pub use log_dir::{LogDir, OpenedDir, PartitionMarks};

@@ -28,6 +28,7 @@ use crate::reader::{LogReader, Shared, Snapshot};
 use crate::segment::Segment;
 
 mod append;
+mod compact;
 mod damage;
 mod flush;
 mod open;
@@ -271,6 +272,8 @@ impl Log {
         self.derived.write_epochs(&epochs)?;
         let snapshot = self.snapshot();
         self.derived.write_snapshot(self.generation, &snapshot)?;
+        // A compaction pass in flight must not write after the clean-shutdown marker.
+        self.retire();
         self.state.sync_dir(&self.dir)?;
         self.mark.set(self.log_end_offset());
         self.mark.set_closed();

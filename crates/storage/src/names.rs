@@ -22,6 +22,8 @@ pub(crate) const EPOCHS: &str = "leader-epoch-checkpoint";
 pub(crate) const PARTITION_METADATA: &str = "partition.metadata";
 /// Our own file: below it nothing was rewritten since the recovery point was last written.
 pub(crate) const RECOVERY_FLOOR: &str = "recovery-floor";
+/// Our own file: how far the log is compacted.
+pub(crate) const CLEANER_MARKS: &str = "cleaner-marks";
 
 pub(crate) const DELETED_DIR: &str = "-delete";
 const FUTURE_DIR: &str = "-future";

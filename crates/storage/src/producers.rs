@@ -265,6 +265,21 @@ impl Producers {
         }
     }
 
+    /// Whether a replica needs this batch's header to rebuild the state of its producer: it is one of
+    /// the last five, or the one before them, which is the last if those five are truncated.
+    pub(crate) fn depends_on(&self, header: &BatchHeader) -> bool {
+        let producer = self
+            .producers
+            .get(&header.producer_id)
+            .filter(|producer| producer.epoch == header.producer_epoch);
+        producer
+            .and_then(|producer| producer.batches().first())
+            .is_some_and(|oldest| {
+                header.last_offset().get() >= oldest.last_offset
+                    || next_sequence(header.last_sequence()) == oldest.first_sequence()
+            })
+    }
+
     /// First offset of the oldest open transaction.
     pub(crate) fn first_open_transaction(&self) -> Option<Offset> {
         self.open

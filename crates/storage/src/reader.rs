@@ -19,6 +19,7 @@ use bytes::Bytes;
 use ottla_records::{BatchError, batches, check_crc};
 use ottla_types::Offset;
 
+use crate::cleaner_marks::CleanerCheckpoint;
 use crate::dir_state::DirState;
 use crate::error::ReadError;
 use crate::files::{File, is_unreadable, read_full_at};
@@ -26,6 +27,7 @@ use crate::scan::{Flaw, Found, ScanError};
 use crate::segment::Segment;
 
 mod damage;
+mod marks;
 mod scrub;
 mod timestamps;
 
@@ -53,7 +55,7 @@ impl Snapshot {
     }
 
     /// Where in the list the segment stands that holds `offset`.
-    fn index_of(&self, offset: Offset) -> usize {
+    pub(crate) fn index_of(&self, offset: Offset) -> usize {
         self.segments
             .partition_point(|segment| segment.base_offset <= offset)
             .saturating_sub(1)
@@ -69,6 +71,8 @@ pub(crate) struct Shared {
     pub(crate) dir: PathBuf,
     /// What a read or a scrub has found.
     pub(crate) damage: ArcSwapOption<Damage>,
+    /// What the `cleaner-marks` file durably says.
+    pub(crate) cleaner: ArcSwap<CleanerCheckpoint>,
 }
 
 /// A cheap handle for reading one log.
@@ -421,6 +425,7 @@ fn verify(bytes: &[u8], slice: &LogSlice) -> Option<(usize, Bad)> {
             match before {
                 _ if !check_crc(batch) => Err(BatchError::Crc),
                 Some(before) if !found.follows(&before) => Err(found.bad_offsets()),
+                _ if header.next_offset() > slice.next_offset => Err(found.bad_offsets()),
                 _ => Ok(found),
             }
         });

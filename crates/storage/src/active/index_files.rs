@@ -77,6 +77,17 @@ impl ActiveSegment {
         Ok(())
     }
 
+    /// The content of both index files, as sealing would write them.
+    pub(crate) fn encode_sealed_indexes(&self) -> [Vec<u8>; 2] {
+        self.push_latest_time();
+        let offsets = (0..).map_while(|at| self.indexes.offset(at));
+        let times = (0..).map_while(|at| self.indexes.time(at));
+        [
+            offsets.flat_map(OffsetEntry::encode).collect(),
+            times.flat_map(TimeEntry::encode).collect(),
+        ]
+    }
+
     fn append_entries(
         &mut self,
         which: usize,

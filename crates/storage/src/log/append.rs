@@ -75,6 +75,7 @@ impl Log {
                 found: leader_epoch,
             });
         }
+        self.limit_cleaner_marks()?;
         let own_clock = self.config.timestamp_type == TimestampType::LogAppendTime;
         let mut placed = Vec::with_capacity(batches.len());
         let mut next = self.log_end_offset();
@@ -120,7 +121,8 @@ impl Log {
     }
 
     /// Appends what the leader sent, byte for byte, with one write where it fits one segment: each
-    /// element holds whole batches, one or more.
+    /// element holds whole batches, one or more. Gaps are accepted where the marks given to
+    /// [`Log::continue_from`] allow them.
     ///
     /// # Errors
     /// None of them was appended.
@@ -147,7 +149,11 @@ impl Log {
                 )));
             }
             let found = header.first_offset();
-            if found != expected && !(placed.is_empty() && self.begins_with(&header)) {
+            let follows_gap = found > expected && found <= self.cleaner_marks().touched;
+            if found != expected
+                && !follows_gap
+                && !(placed.is_empty() && self.begins_with(&header))
+            {
                 return Err(AppendError::OutOfOrder { expected, found });
             }
             if let (Some(latest), Some(found)) = (latest, header.leader_epoch())
@@ -261,7 +267,8 @@ impl Log {
         self.active.write(bytes)?;
         for Placed { header, marker, .. } in placed {
             if let Some(epoch) = header.leader_epoch() {
-                self.assign_epoch(epoch, header.first_offset());
+                // A gap left by compaction belongs to the epoch of the batch after it.
+                self.assign_epoch(epoch, self.log_end_offset());
             }
             self.producers.apply(header, *marker);
             // After each batch, as a start does: what is known follows from the batches alone.

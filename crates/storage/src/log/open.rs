@@ -20,6 +20,7 @@ use super::Log;
 use super::recover::{Recovered, recover_segments};
 use super::truncate::decode_floor;
 use crate::active::ActiveSegment;
+use crate::cleaner_marks::CleanerCheckpoint;
 use crate::config::LogConfig;
 use crate::derived::DerivedFiles;
 use crate::dir_state::{DirState, read_of_one};
@@ -66,6 +67,8 @@ pub(crate) struct Marks {
     pub(crate) high_watermark_is_durable: bool,
     /// The log was truncated since, to here: marks above may speak of what was cut.
     pub(crate) durable_floor: Option<Offset>,
+    /// The `cleaner-marks` file; `None` if it is damaged.
+    pub(crate) cleaner: Option<CleanerCheckpoint>,
 }
 
 /// Everything needed to open a log whose directory exists.
@@ -122,6 +125,7 @@ impl OpenLog {
         let floor = read_small_file(&*self.state.files, &floor_path, 64);
         let floor = read_of_one("read", &floor_path, floor)?.map(|bytes| decode_floor(&bytes));
         self.marks.durable_floor = floor;
+        self.marks.cleaner = CleanerCheckpoint::read(&*self.state.files, &self.dir)?;
         if let (Some(floor), Some(point)) = (floor, &mut self.marks.recovery_point) {
             *point = floor.min(*point);
         }
@@ -246,7 +250,14 @@ impl OpenLog {
         let segments = segments
             .chain([Arc::clone(&recovered.active.segment)])
             .collect();
+        let cleaner = self.marks.cleaner.unwrap_or_else(|| {
+tracing::error!(dir = %self.dir.display(), "cleaner-marks is damaged, the whole log counts as dirty");
+let mut assumed = CleanerCheckpoint::default();
+assumed.marks.touched = log_end_offset;
+assumed
+});
         let shared = Shared {
+            cleaner: ArcSwap::from_pointee(cleaner),
             snapshot: ArcSwap::from_pointee(Snapshot {
                 generation,
                 segments,

@@ -80,12 +80,12 @@ impl Log {
         }
         self.producers = producers;
         self.unsnapshotted_bytes = 0;
-        self.walk(from, |log, segment, found| {
+        self.walk(from, |log, segment, found, start| {
             if let Some(epoch) = found.header.leader_epoch()
                 && found.header.last_offset() >= log.log_start_offset
                 && log.epochs.latest().is_none_or(|latest| latest < epoch)
             {
-                let start = found.header.first_offset().max(log.log_start_offset);
+                let start = start.max(log.log_start_offset);
                 log.assign_epoch(epoch, start);
             }
             log.replay(segment, found)
@@ -115,11 +115,12 @@ impl Log {
         Ok(())
     }
 
-    /// Gives every batch from the one that holds `from` on to `each`.
+    /// Gives every batch from the one that holds `from` on to `each`, with the offset at which the
+    /// batch, or the gap before it, begins.
     fn walk(
         &mut self,
         from: Offset,
-        mut each: impl FnMut(&mut Log, &Segment, &Found) -> Result<(), ScanError>,
+        mut each: impl FnMut(&mut Log, &Segment, &Found, Offset) -> Result<(), ScanError>,
     ) -> Result<(), LogError> {
         for segment in self.all_segments() {
             let end = segment.end();
@@ -131,7 +132,7 @@ impl Log {
             let Some(first) = first else { continue };
             let mut scan = HeadScan::new(&*segment.file, first.position, end.position, SCAN_CHUNK);
             while let Some(found) = self.scanned(scan.next(), &segment, at)? {
-                let answer = each(self, &segment, &found);
+                let answer = each(self, &segment, &found, at.min(found.header.first_offset()));
                 self.scanned(answer, &segment, found.header.first_offset())?;
                 at = found.header.next_offset();
             }
@@ -143,9 +144,9 @@ impl Log {
     pub(super) fn rebuild_epochs(&mut self) -> Result<(), LogError> {
         self.epochs.clear();
         self.epochs_version += 1;
-        self.walk(self.log_start_offset, |log, _, found| {
+        self.walk(self.log_start_offset, |log, _, found, start| {
             if let Some(epoch) = found.header.leader_epoch() {
-                let start = found.header.first_offset().max(log.log_start_offset);
+                let start = start.max(log.log_start_offset);
                 log.epochs.assign(epoch, start);
             }
             Ok(())

@@ -265,9 +265,16 @@ impl Work<'_> {
             }
             let start = if at == from { position } else { 0 };
             let mut checked = self.check_segment(candidate, start)?;
-            // Compaction leaves the newest segment alone, and names the others by where they end.
+            // A last batch after a gap is right if the next segment continues it. It is also right
+            // in the compacted range, where a follower's copy may end at any batch.
             let next_base = all.get(at + 1).map(|next| next.base_offset);
-            if next_base != Some(checked.next_offset) {
+            let is_compacted = self
+                .open
+                .marks
+                .cleaner
+                .is_none_or(|cleaner| checked.last_base_offset <= cleaner.marks.touched)
+                && next_base.is_none_or(|next| checked.next_offset < next);
+            if next_base != Some(checked.next_offset) && !is_compacted {
                 checked = checked.without_doubt();
             }
             self.write_again(candidate, start, checked.good_bytes)?;

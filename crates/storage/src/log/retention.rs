@@ -157,7 +157,7 @@ impl Log {
 
     /// The greatest timestamp of the segment at this place; when its file was last written, if it has
     /// none or its index lies about it (S-3).
-    fn newest_timestamp(&self, at: usize) -> Result<i64, LogError> {
+    pub(super) fn newest_timestamp(&self, at: usize) -> Result<i64, LogError> {
         let segment = self.sealed.get(at).unwrap_or(&self.active.segment);
         let known = match self.sealed.get(at) {
             Some(segment) => {
@@ -218,7 +218,7 @@ impl Log {
     }
 
     /// Renames a segment's files, so that readers go on and a start removes them.
-    fn set_aside(&self, segment: &Segment) -> Result<(), DiskError> {
+    pub(super) fn set_aside(&self, segment: &Segment) -> Result<(), DiskError> {
         for suffix in SUFFIXES {
             let name = names::segment_file(segment.base_offset, suffix);
             let (from, to) = (self.dir.join(&name), format!("{name}{}", names::DELETED));

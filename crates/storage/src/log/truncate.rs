@@ -59,6 +59,7 @@ impl Log {
     pub fn truncate_to(&mut self, offset: Offset) -> Result<(), LogError> {
         if self.cut_from(offset)? {
             self.rebuild_producers()?;
+            self.limit_cleaner_marks()?;
         }
         Ok(())
     }
@@ -98,8 +99,13 @@ impl Log {
             self.truncate_fully_and_start_at(asked.min(self.log_start_offset))?;
             return Ok(false);
         }
-        self.write_floor(offset)?;
         let cut = self.reopen_cut(at, &segment, position)?;
+        // In a compacted log the gap before that batch goes too, and may hold the log start.
+        if cut.end().offset < self.log_start_offset {
+            self.truncate_fully_and_start_at(self.log_start_offset)?;
+            return Ok(false);
+        }
+        self.write_floor(offset.min(cut.end().offset))?;
         let later: Vec<Arc<Segment>> = self.sealed.drain(at..).skip(1).collect();
         let old_active = std::mem::replace(&mut self.active, cut);
         let damage = self.damage().filter(|damage| damage.offset < offset);

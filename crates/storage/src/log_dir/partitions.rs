@@ -185,6 +185,7 @@ impl LogDir {
                 high_watermark: checkpoints.high_watermarks.get(&key).copied(),
                 high_watermark_is_durable: !checkpoints.page_logs.contains(&key),
                 durable_floor: None,
+                cleaner: None,
             };
             checkpoints.owners.insert(key.clone(), id.topic_id);
             (marks, checkpoints.opened.insert(key))

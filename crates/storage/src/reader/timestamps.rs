@@ -142,6 +142,7 @@ fn greatest(
         let last = segment.indexes.last_time_where(|_| true)?;
         if let Some(entry) = last
             && let Some(found) = segment.find_timed(entry)?
+            && found.header.record_count > 0
         {
             return Ok(Some(found));
         }
@@ -158,6 +159,7 @@ fn greatest(
             .last_time_where(|entry| entry.relative <= indexed.relative)?;
         if let Some(entry) = known
             && let Some(found) = segment.find_timed(entry)?
+            && found.header.record_count > 0
         {
             best = Some(found);
             from = segment.base_offset.plus(i64::from(indexed.relative));

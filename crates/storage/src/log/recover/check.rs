@@ -12,6 +12,7 @@ use crate::scan::{Flaw, HeadScan, SCAN_CHUNK, ScanError, check_body};
 pub(super) struct Checked {
     pub(super) good_bytes: u64,
     pub(super) next_offset: Offset,
+    pub(super) last_base_offset: Offset,
     pub(super) bad: bool,
     /// The last batch does not begin where the one before it ends. Compaction may have left such a
     /// gap; or the batch's offset has rotted, which no checksum covers. What follows tells. Until then,
@@ -42,6 +43,7 @@ impl Work<'_> {
         let mut checked = Checked {
             good_bytes: from,
             next_offset: candidate.base_offset,
+            last_base_offset: candidate.base_offset,
             bad: false,
             doubt: None,
         };
@@ -82,6 +84,7 @@ impl Work<'_> {
             let gap = header.first_offset() > checked.next_offset && !is_first;
             checked.doubt = gap.then_some((checked.good_bytes, checked.next_offset));
             checked.good_bytes = found.end();
+            checked.last_base_offset = header.first_offset();
             checked.next_offset = header.next_offset();
         }
     }

@@ -1,0 +1,198 @@
+//! The segment that the cleaner writes in place of one or more adjacent segments.
+//!
+//! Its files have temporary names, which a start removes. Renaming the log file to `.swap` commits
+//! it: from then on a start completes the swap (`log/recover/swap.rs`).
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use ottla_mutants::{Mutant, active};
+use ottla_records::{BatchError, BatchHeader};
+use ottla_types::WallClockMs;
+
+use crate::active::ActiveSegment;
+use crate::config::SEGMENT_BYTES_MAX;
+use crate::derived::DerivedFiles;
+use crate::error::{CleanError, DiskError};
+use crate::files::{Access, File, write_bytes_at};
+use crate::index::{IndexFiles, Indexes};
+use crate::names;
+use crate::reader::Shared;
+use crate::segment::{Segment, SegmentEnd};
+
+/// Written data is synced in pieces of this size, so that producers' syncs never queue behind more.
+const SYNC_BYTES: u64 = 2 << 20;
+const SUFFIXES: [&str; 3] = [names::LOG, names::OFFSET_INDEX, names::TIME_INDEX];
+
+/// A new segment and the segments that it replaces.
+#[derive(Debug)]
+pub(crate) struct Replacement {
+    /// Oldest first; never empty.
+    pub(crate) inputs: Vec<Arc<Segment>>,
+    shared: Arc<Shared>,
+    /// Tracks the end and builds the indexes in memory.
+    output: ActiveSegment,
+    index_files: [Arc<dyn File>; 2],
+    index_interval_bytes: u32,
+    /// Batches that are not written yet.
+    buffer: Vec<u8>,
+    synced_bytes: u64,
+}
+
+impl Replacement {
+    pub(super) fn create(
+        shared: &Arc<Shared>,
+        first: Arc<Segment>,
+        index_interval_bytes: u32,
+    ) -> Result<Replacement, DiskError> {
+        let Shared { state, dir, .. } = &**shared;
+        let [log, offsets, times] = SUFFIXES.map(|suffix| {
+            let path = path(shared, &first, suffix, names::TEMPORARY);
+            state.read("create", &path, state.files.open(&path, Access::Replace))
+        });
+        let start = SegmentEnd {
+            position: 0,
+            offset: first.base_offset,
+        };
+        Ok(Replacement {
+            output: ActiveSegment::new(state, dir, start.offset, log?, start, WallClockMs(0)),
+            index_files: [offsets?, times?],
+            inputs: vec![first],
+            shared: Arc::clone(shared),
+            index_interval_bytes,
+            buffer: Vec::new(),
+            synced_bytes: 0,
+        })
+    }
+
+    pub(super) fn size_bytes(&self) -> u64 {
+        self.output.end().position
+    }
+
+    /// Buffers one batch and returns its record count.
+    pub(super) fn push(&mut self, batch: &[u8]) -> Result<i32, BatchError> {
+        let header = BatchHeader::parse(batch)?;
+        self.output.note(&header, self.index_interval_bytes);
+        self.buffer.extend_from_slice(batch);
+        Ok(header.record_count)
+    }
+
+    /// Writes the buffered batches and returns their size in bytes.
+    pub(super) fn write(&mut self, free_bytes_min: u64) -> Result<u64, CleanError> {
+        let Shared { state, dir, .. } = &*self.shared;
+        let (len, end) = (self.buffer.len() as u64, self.size_bytes());
+        if len == 0 {
+            return Ok(0);
+        }
+        if end > SEGMENT_BYTES_MAX {
+            return Err(CleanError::SegmentTooLarge);
+        }
+        if state
+            .files
+            .space(&state.path)
+            .is_ok_and(|space| space.usable_bytes < free_bytes_min + len)
+        {
+            return Err(DiskError::NoSpace.into());
+        }
+        let file = &*self.output.segment.file;
+        self.written(write_bytes_at(file, &self.buffer, end - len))?;
+        self.buffer.clear();
+        if end - self.synced_bytes >= SYNC_BYTES {
+            state.synced("sync", dir, file.sync())?;
+            self.synced_bytes = end;
+        }
+        Ok(len)
+    }
+
+    /// Writes the indexes and makes the content of all three files durable.
+    pub(super) fn complete(&self) -> Result<(), CleanError> {
+        for (file, entries) in self
+            .index_files
+            .iter()
+            .zip(self.output.encode_sealed_indexes())
+        {
+            self.written(write_bytes_at(&**file, &entries, 0))?;
+        }
+        for file in self.index_files.iter().chain([&self.output.segment.file]) {
+            self.shared
+                .state
+                .synced("sync", &self.shared.dir, file.sync())?;
+        }
+        Ok(())
+    }
+
+    /// Gives the new files the names of the first input. An error after the commit fails the log
+    /// directory, because only a start can complete the swap.
+    pub(crate) fn swap(
+        &self,
+        set_aside: impl Fn(&Segment) -> Result<(), DiskError>,
+    ) -> Result<Segment, DiskError> {
+        let Shared { state, dir, .. } = &*self.shared;
+        let path = |suffix, ending| path(&self.shared, &self.inputs[0], suffix, ending);
+        let rename = |suffix, from, to| state.files.rename(&path(suffix, from), &path(suffix, to));
+        let set_all_aside = || self.inputs.iter().try_for_each(|input| set_aside(input));
+        if active(Mutant::SwapNotAtomic) {
+            set_all_aside()?;
+        }
+        state.written(
+            "rename",
+            dir,
+            rename(names::LOG, names::TEMPORARY, names::SWAP),
+        )?;
+        let completed = set_all_aside()
+            .map_err(io::Error::other)
+            .and_then(|()| rename(names::OFFSET_INDEX, names::TEMPORARY, ""))
+            .and_then(|()| rename(names::TIME_INDEX, names::TEMPORARY, ""))
+            .and_then(|()| rename(names::LOG, names::SWAP, ""));
+        // Wrapped, so that not even a full disk counts as retriable.
+        state.written("swap", dir, completed.map_err(io::Error::other))?;
+        let base_offset = self.output.base_offset();
+        let indexes = IndexFiles::new(Arc::clone(&state.files), dir.clone(), base_offset);
+        let file = Arc::clone(&self.output.segment.file);
+        Ok(Segment::new(
+            base_offset,
+            file,
+            Indexes::in_files(indexes),
+            self.output.end(),
+        ))
+    }
+
+    /// Syncs the directory, then removes the inputs if they were swapped out, or else the output.
+    /// Readers that have a removed file open read on.
+    pub(super) fn remove_leftovers(self, derived: &DerivedFiles) -> Result<(), DiskError> {
+        let Shared { state, dir, .. } = &*self.shared;
+        state.refuse_if_failed()?;
+        let remove = |segment, ending| {
+            let mut suffixes = SUFFIXES.into_iter().chain([names::TXN_INDEX]);
+            suffixes.try_for_each(|suffix| {
+                state.remove_file(&path(&self.shared, segment, suffix, ending))
+            })
+        };
+        // The slow part, freeing the blocks, happens outside the lock when the files are closed.
+        let removed = derived.while_current(None, || {
+            remove(&self.inputs[0], names::TEMPORARY)?;
+            state.sync_dir(dir)?;
+            self.inputs
+                .iter()
+                .try_for_each(|input| remove(input, names::DELETED))
+        });
+        removed.unwrap_or(Ok(()))
+    }
+
+    fn written(&self, result: io::Result<()>) -> Result<(), CleanError> {
+        match result {
+            // The partition was deleted, which says nothing about the disk.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Err(CleanError::Interrupted),
+            result => Ok(self
+                .shared
+                .state
+                .written("write", &self.shared.dir, result)?),
+        }
+    }
+}
+
+fn path(log: &Shared, segment: &Segment, suffix: &str, ending: &str) -> PathBuf {
+    log.dir
+        .join(names::segment_file(segment.base_offset, suffix) + ending)
+}

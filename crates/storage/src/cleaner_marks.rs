@@ -1,0 +1,111 @@
+//! What compaction has done to a log, as three offsets, and the file that keeps them (ADR 13).
+
+use std::path::Path;
+
+use bytes::{Buf, BufMut};
+
+use ottla_types::{Offset, WallClockMs};
+
+use crate::dir_state::read_of_one;
+use crate::error::DiskError;
+use crate::files::{Files, is_unreadable, read_small_file};
+use crate::names;
+
+/// Magic and version of the file.
+const PREFIX: &[u8; 6] = b"OTCM\0\x01";
+/// Prefix, three offsets, a timestamp, CRC-32C.
+const FILE_BYTES: usize = PREFIX.len() + 4 * 8 + 4;
+
+/// How far a log is compacted: `purged <= clean <= touched`, all zero if it never was.
+///
+/// On a follower that is copying a compacted log they may lie beyond the log end.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct CleanerMarks {
+    /// Expired tombstones may be missing below this offset.
+    pub purged: Offset,
+    /// No record in the log is superseded by a record below this offset.
+    pub clean: Offset,
+    /// Records may be missing below this offset, and nowhere else.
+    pub touched: Offset,
+}
+
+impl CleanerMarks {
+    /// Whether a log with these marks that ends at `end` may hold a value whose tombstone `source`
+    /// has removed. Such a log cannot be continued from `source`.
+    pub(crate) fn may_miss_tombstones(self, end: Offset, source: CleanerMarks) -> bool {
+        source.purged > end.max(self.clean)
+    }
+
+    /// The marks of this log once it is continued at `end` with batches from `source`.
+    pub(crate) fn continued_from(self, end: Offset, source: CleanerMarks) -> CleanerMarks {
+        let inherit = |own: Offset, other: Offset| if other > end { own.max(other) } else { own };
+        let clean = self.clean.min(source.clean.max(end));
+        CleanerMarks {
+            purged: inherit(self.purged, source.purged).min(clean),
+            clean,
+            touched: inherit(self.touched, source.touched),
+        }
+    }
+
+    /// The marks of this log once its history from `end` on is replaced.
+    pub(crate) fn limited_to(self, end: Offset) -> CleanerMarks {
+        CleanerMarks {
+            purged: self.purged.min(end),
+            clean: self.clean.min(end),
+            touched: self.touched.min(end),
+        }
+    }
+}
+
+/// The content of a partition's `cleaner-marks` file.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct CleanerCheckpoint {
+    pub(crate) marks: CleanerMarks,
+    /// No tombstone below `marks.clean` expires before this time; `None` if there is none.
+    pub(crate) next_horizon: Option<WallClockMs>,
+}
+
+impl CleanerCheckpoint {
+    /// Reads the file of a partition directory; `None` if it is damaged.
+    pub(crate) fn read(files: &dyn Files, dir: &Path) -> Result<Option<Self>, DiskError> {
+        let path = dir.join(names::CLEANER_MARKS);
+        match read_small_file(files, &path, FILE_BYTES) {
+            Ok(None) => Ok(Some(Self::default())),
+            Ok(Some(bytes)) => Ok(Self::decode(&bytes)),
+            Err(error)
+                if is_unreadable(&error) || error.kind() == std::io::ErrorKind::InvalidData =>
+            {
+                Ok(None)
+            }
+            Err(error) => read_of_one("read", &path, Err(error)),
+        }
+    }
+
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let mut out = PREFIX.to_vec();
+        for mark in [self.marks.purged, self.marks.clean, self.marks.touched] {
+            out.put_i64(mark.get());
+        }
+        out.put_i64(self.next_horizon.map_or(i64::MAX, |time| time.0));
+        out.put_u32(crc32c::crc32c(&out));
+        out
+    }
+
+    fn decode(bytes: &[u8]) -> Option<Self> {
+        let (content, crc) = bytes.split_last_chunk()?;
+        let mut body = content.strip_prefix(PREFIX)?;
+        if bytes.len() != FILE_BYTES || crc32c::crc32c(content) != u32::from_be_bytes(*crc) {
+            return None;
+        }
+        let marks = CleanerMarks {
+            purged: Offset::new(body.get_i64())?,
+            clean: Offset::new(body.get_i64())?,
+            touched: Offset::new(body.get_i64())?,
+        };
+        let next_horizon = Some(WallClockMs(body.get_i64())).filter(|time| time.0 != i64::MAX);
+        Some(CleanerCheckpoint {
+            marks,
+            next_horizon,
+        })
+    }
+}

@@ -1,0 +1,216 @@
+//! The owner's side of compaction: planning a pass, swapping segments, and keeping the marks true
+//! when the log is continued from another replica (ADR 13).
+
+use std::sync::Arc;
+
+use ottla_types::{Offset, WallClockMs};
+
+use super::Log;
+use crate::cleaner::{CleanLimits, CleanPass, CleanPlan, CleanTarget};
+use crate::cleaner_marks::{CleanerCheckpoint, CleanerMarks};
+use crate::error::{CleanError, DiskError, LogError};
+use crate::segment::Segment;
+
+impl Log {
+    /// How far the log is compacted.
+    #[must_use]
+    pub fn cleaner_marks(&self) -> CleanerMarks {
+        self.shared.cleaner.load().marks
+    }
+
+    /// Plans a pass over the closed segments that are durable and lie below `high_watermark`, and
+    /// rolls the active segment if it needs cleaning. `None` if the log is not compacted, is
+    /// damaged, or is still being copied from a compacted leader.
+    ///
+    /// # Errors
+    /// The log cannot be read or rolled.
+    pub fn plan_cleaning(
+        &mut self,
+        now: WallClockMs,
+        high_watermark: Offset,
+        keep_tombstones: bool,
+    ) -> Result<Option<CleanPlan>, LogError> {
+        let CleanerCheckpoint {
+            marks,
+            next_horizon,
+        } = **self.shared.cleaner.load();
+        let Some(config) = self.config.compaction else {
+            return Ok(None);
+        };
+        if marks.touched > high_watermark || self.damage().is_some() {
+            return Ok(None);
+        }
+        self.refuse_if_unusable()?;
+        if self.active.base_offset() < marks.touched
+            || self.overdue_ms(&self.active.segment, now)? > 0
+        {
+            self.roll(now)?;
+        }
+        // A record may only replace an older one once no crash or election can take it back.
+        let unsynced = self
+            .unsynced
+            .first()
+            .unwrap_or(&self.active.segment)
+            .base_offset;
+        let stable = high_watermark
+            .min(unsynced)
+            .min(self.first_open_transaction().unwrap_or(unsynced));
+        let stable = &self.sealed[..self
+            .sealed
+            .partition_point(|segment| segment.end().offset <= stable)];
+        if stable
+            .last()
+            .is_none_or(|last| last.end().offset < marks.touched)
+        {
+            return Ok(None);
+        }
+
+        let start = marks.clean.max(self.log_start_offset);
+        let (mut end, mut clean_bytes, mut dirty_bytes, mut overdue_ms) = (start, 0, 0, 0);
+        for (at, segment) in stable.iter().enumerate() {
+            if segment.end().offset <= start {
+                clean_bytes += segment.size_bytes();
+            } else if config.min_lag_ms > 0
+                && age_ms(now, self.newest_timestamp(at)?) < config.min_lag_ms
+            {
+                break;
+            } else {
+                end = segment.end().offset;
+                dirty_bytes += segment.size_bytes();
+                overdue_ms = overdue_ms.max(self.overdue_ms(segment, now)?);
+            }
+        }
+        let total_bytes = clean_bytes + dirty_bytes;
+        let is_dirty = dirty_bytes as f64 > config.min_dirty_ratio * total_bytes as f64
+            || overdue_ms > 0
+            // An interrupted pass, or the leader, has already cleaned beyond the clean offset.
+            || start < end.min(marks.touched);
+        let expire_until = (!keep_tombstones).then_some(now);
+        Ok(Some(CleanPlan {
+            is_due: is_dirty || (next_horizon.is_some() && next_horizon <= expire_until),
+            dirty_percent: dirty_bytes * 100 / total_bytes.max(1),
+            overdue_ms,
+            dirty: start..if is_dirty { end } else { start },
+            expire_until,
+            new_horizon: WallClockMs(now.0.saturating_add_unsigned(config.delete_retention_ms)),
+        }))
+    }
+
+    /// Starts the pass of a plan that was just made. A log may have one pass at a time.
+    #[must_use]
+    pub fn begin_cleaning(&self, plan: CleanPlan, limits: CleanLimits) -> CleanPass {
+        let target = CleanTarget {
+            shared: Arc::clone(&self.shared),
+            derived: Arc::clone(&self.derived),
+            generation: self.generation,
+            config: self.config.clone(),
+            log_start_offset: self.log_start_offset,
+        };
+        CleanPass::new(
+            target,
+            plan,
+            limits,
+            self.epochs.clone(),
+            self.producers.clone(),
+        )
+    }
+
+    /// Checks that `pass` may continue, and swaps in the segment that it has ready, if any. This
+    /// renames files and syncs nothing.
+    ///
+    /// # Errors
+    /// The pass must be closed. The log is unchanged, or its directory has failed.
+    pub fn apply_cleaning(&mut self, pass: &mut CleanPass) -> Result<(), CleanError> {
+        self.refuse_if_unusable()?;
+        // Damage names its segment, which must stay until the replica is repaired.
+        if pass.target.generation != self.generation
+            || pass.target.config.compaction != self.config.compaction
+            || self.damage().is_some()
+        {
+            return Err(CleanError::Interrupted);
+        }
+        let Some(replacement) = pass.take_swap() else {
+            return Ok(());
+        };
+        // Retention deletes from the front, so if the first input is still here, all are.
+        let inputs = &replacement.inputs;
+        let first = self
+            .sealed
+            .iter()
+            .position(|segment| Arc::ptr_eq(segment, &inputs[0]));
+        let first = first.ok_or(CleanError::Interrupted)?;
+        let segment = replacement.swap(|input| self.set_aside(input))?;
+        self.sealed
+            .splice(first..first + inputs.len(), [Arc::new(segment)]);
+        self.publish_segments();
+        Ok(())
+    }
+
+    /// Prepares a follower's log for batches read from a log with the marks `source`. Returns false
+    /// if that would resurrect a deleted key: the log must then be discarded and copied again.
+    ///
+    /// # Errors
+    /// The marks cannot be written, and the batches must not be appended.
+    pub fn continue_from(&mut self, source: CleanerMarks) -> Result<bool, DiskError> {
+        let (own, end) = (self.cleaner_marks(), self.log_end_offset());
+        if own.touched.max(source.touched) <= end {
+            return Ok(true);
+        }
+        let is_empty = self.log_start_offset == end;
+        if !is_empty && own.may_miss_tombstones(end, source) {
+            return Ok(false);
+        }
+        self.update_cleaner_checkpoint(
+            |CleanerCheckpoint {
+                 marks,
+                 next_horizon,
+             }| {
+                *marks = match is_empty {
+                    true if source.touched > end => source,
+                    true => marks.limited_to(end),
+                    false => marks.continued_from(end, source),
+                };
+                if marks.clean > end {
+                    // The next pass finds the horizons of the tombstones that are about to arrive.
+                    *next_horizon = Some(WallClockMs(0));
+                }
+            },
+        )?;
+        Ok(true)
+    }
+
+    /// Lowers marks beyond the log end, which would otherwise describe records of a new history.
+    pub(super) fn limit_cleaner_marks(&self) -> Result<(), DiskError> {
+        let end = self.log_end_offset();
+        if self.cleaner_marks().touched <= end {
+            return Ok(());
+        }
+        self.update_cleaner_checkpoint(|checkpoint| {
+            checkpoint.marks = checkpoint.marks.limited_to(end)
+        })
+    }
+
+    fn update_cleaner_checkpoint(
+        &self,
+        change: impl FnOnce(&mut CleanerCheckpoint),
+    ) -> Result<(), DiskError> {
+        let update = || self.shared.update_cleaner_checkpoint(change);
+        self.derived.while_current(None, update).unwrap_or(Ok(()))
+    }
+
+    /// By how long the first batch of a segment exceeds `max.compaction.lag.ms` (KIP-354).
+    fn overdue_ms(&self, segment: &Segment, now: WallClockMs) -> Result<u64, LogError> {
+        let Some(max_lag_ms) = self.config.compaction.and_then(|config| config.max_lag_ms) else {
+            return Ok(0);
+        };
+        let offset = segment.base_offset.max(self.log_start_offset);
+        let first = self.scanned(segment.find(offset), segment, offset)?;
+        Ok(first.map_or(0, |first| {
+            age_ms(now, first.header.max_timestamp).saturating_sub(max_lag_ms)
+        }))
+    }
+}
+
+fn age_ms(now: WallClockMs, timestamp: i64) -> u64 {
+    u64::try_from(now.0.saturating_sub(timestamp)).unwrap_or(0)
+}

@@ -1,0 +1,150 @@
+//! Crashes, full disks, damage and concurrent changes during a pass (S-9).
+
+use super::*;
+use crate::testing::Faults;
+use crate::tests::support::{offset, segment_path};
+
+/// A log with expired tombstones and new dirty segments, and the pass that is due.
+fn second_pass() -> (Rig, CleanPass) {
+    let mut rig = compacted(EAGER);
+    rig.put("gone=1 gone");
+    rig.put_many(0..30);
+    rig.clean(10).unwrap();
+    rig.put_many(30..50);
+    let pass = rig.begin_pass(after(10 + RETENTION_MS), LIMITS).unwrap();
+    rig.checkpoint();
+    (rig, pass)
+}
+
+fn until_swap(pass: &mut CleanPass) {
+    while pass.step().unwrap() != CleanStep::Swap {}
+}
+
+fn assert_no_leftovers(rig: &Rig) {
+    for path in rig.files.paths(&rig.partition_dir()) {
+        let ending = path.extension().and_then(|ending| ending.to_str());
+        assert!(
+            !matches!(ending, Some("tmp" | "swap" | "deleted")),
+            "{path:?}"
+        );
+    }
+}
+
+#[test]
+fn a_crash_or_power_loss_at_any_call_loses_nothing() {
+    for calls in 0.. {
+        let (mut rig, pass) = second_pass();
+        let (table, epochs) = (rig.table(), rig.log.epochs().clone());
+        rig.files.set_faults(Faults {
+            calls_left: Some(calls),
+            ..Faults::default()
+        });
+        let completed = rig.run_pass(pass).is_ok();
+        for files in [rig.files.after_power_cut(calls), rig.files.after_kill()] {
+            let mut rig = Rig::open(files, rig.log.config().clone());
+            assert!(!rig.recovery.damaged_below_durable, "{calls}");
+            assert_eq!(
+                (&rig.table(), rig.log.epochs()),
+                (&table, &epochs),
+                "{calls}"
+            );
+            assert!(rig.records()[0] == "1:gone" || rig.log.cleaner_marks().purged >= offset(2));
+            rig.clean(2 * RETENTION_MS);
+            rig.clean(4 * RETENTION_MS);
+            assert_eq!(
+                (&rig.table(), rig.records().len()),
+                (&table, table.len()),
+                "{calls}"
+            );
+            assert_no_leftovers(&rig);
+        }
+        if completed {
+            return assert!(calls > 50, "{calls}");
+        }
+    }
+}
+
+#[test]
+fn a_full_disk_ends_the_pass_and_a_later_one_succeeds() {
+    let full = (0..8).map(|n| Faults {
+        space_left: Some(n * 60),
+        ..Faults::default()
+    });
+    for faults in full.chain([Faults {
+        fail_renames: true,
+        ..Faults::default()
+    }]) {
+        let (mut rig, pass) = second_pass();
+        let table = rig.table();
+        rig.files.set_faults(faults);
+        if let Err(error) = rig.run_pass(pass) {
+            assert!(
+                matches!(error, CleanError::Disk(crate::DiskError::NoSpace)),
+                "{error}"
+            );
+        }
+        assert_no_leftovers(&rig);
+        rig.files.set_faults(Faults::default());
+        rig.clean(4 * RETENTION_MS).unwrap();
+        assert_eq!(rig.table(), table);
+    }
+}
+
+#[test]
+fn a_damaged_segment_is_reported_and_not_compacted() {
+    let (mut rig, pass) = second_pass();
+    let path = segment_path(&rig.partition_dir(), 0, "log");
+    rig.files.corrupt(&path, |bytes| bytes[65] ^= 1);
+    let damaged = rig.files.content(&path);
+    assert!(rig.run_pass(pass).is_err());
+    assert!(rig.log.damage().is_some() && !rig.dir.failed());
+    assert_eq!(
+        (rig.clean(4 * RETENTION_MS), rig.files.content(&path)),
+        (None, damaged)
+    );
+}
+
+#[test]
+fn a_change_of_the_log_cancels_the_swap() {
+    let changes: [fn(&mut Rig); 3] = [
+        |rig| rig.log.truncate_to(offset(40)).unwrap(),
+        |rig| drop(rig.log.set_log_start_offset(offset(140)).unwrap()),
+        |rig| rig.log.set_config(config()),
+    ];
+    for change in changes {
+        let (mut rig, mut pass) = second_pass();
+        until_swap(&mut pass);
+        change(&mut rig);
+        let records = rig.records();
+        assert!(matches!(rig.run_pass(pass), Err(CleanError::Interrupted)));
+        assert_eq!(rig.restart().records(), records);
+    }
+}
+
+#[test]
+fn a_pass_over_a_deleted_log_leaves_its_successor_alone() {
+    let (rig, mut pass) = second_pass();
+    let rig = rig.delete();
+    let paths = rig.files.paths(&rig.partition_dir());
+    while let Ok(step) = pass.step() {
+        assert_eq!(step, CleanStep::Continue);
+    }
+    pass.close();
+    assert_eq!(rig.files.paths(&rig.partition_dir()), paths);
+    assert!(!rig.dir.failed());
+}
+
+#[test]
+fn a_fetch_and_a_scrub_that_began_before_a_swap_complete() {
+    let (mut rig, pass) = second_pass();
+    let (reader, end) = (rig.log.reader(), rig.log.log_end_offset());
+    let slice = reader.locate(offset(0), end, 1 << 20, true).unwrap();
+    let (bytes, mut scrub) = (slice.read().unwrap(), reader.scrub(end));
+    scrub.step(&mut [0; 100]).unwrap();
+    rig.run_pass(pass).unwrap();
+    assert_eq!(reader.checked(&slice).unwrap().read().unwrap(), bytes);
+    for mut scrub in [scrub, reader.scrub(end)] {
+        while scrub.step(&mut [0; 100]).unwrap().is_some() {}
+        assert_eq!(scrub.damage(), None);
+    }
+}

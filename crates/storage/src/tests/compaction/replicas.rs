@@ -1,0 +1,112 @@
+//! Copying a compacted log to a follower.
+
+use super::*;
+use crate::AppendError;
+use crate::tests::support::offset;
+
+/// Copies one batch; false if the follower must refill.
+fn copy_batch(leader: &Rig, follower: &mut Rig) -> bool {
+    let (from, to) = (follower.log.log_end_offset(), leader.log.log_end_offset());
+    let (batch, _) = leader.log.reader().read(from, to, 0, true).unwrap();
+    let accepted = follower
+        .log
+        .continue_from(leader.log.cleaner_marks())
+        .unwrap();
+    if accepted {
+        follower.log.append_as_follower(&[batch], NOW).unwrap();
+    }
+    accepted
+}
+
+fn copy_all(leader: &Rig, follower: &mut Rig) {
+    while follower.log.log_end_offset() < leader.log.log_end_offset() {
+        assert!(copy_batch(leader, follower));
+    }
+}
+
+fn uncompacted() -> Rig {
+    let mut rig = compacted(EAGER);
+    for records in ["kept=1", "gone=1", "gone"] {
+        rig.put(records);
+    }
+    rig.put_many(0..50);
+    rig
+}
+
+fn purged() -> Rig {
+    let mut rig = uncompacted();
+    rig.clean(10).unwrap();
+    rig.clean(10 + RETENTION_MS).unwrap();
+    rig
+}
+
+#[test]
+fn a_copy_with_gaps_survives_a_power_loss_after_every_batch() {
+    let (leader, mut follower) = (purged(), compacted(EAGER));
+    while follower.log.log_end_offset() < leader.log.log_end_offset() {
+        assert!(copy_batch(&leader, &mut follower));
+        follower.flush();
+        follower.checkpoint();
+        follower = follower.power_cut(1);
+        assert_eq!(follower.recovery.truncated_bytes, 0);
+    }
+    assert_eq!(follower.contents(), leader.contents());
+    assert_eq!(follower.log.epochs(), leader.log.epochs());
+    assert_eq!(follower.log.cleaner_marks(), leader.log.cleaner_marks());
+}
+
+#[test]
+fn a_follower_that_missed_a_removed_tombstone_must_refill() {
+    let (purged, uncompacted) = (purged(), uncompacted());
+    // Whichever leader it began with, it has received the deleted value.
+    for first_leader in [&uncompacted, &purged] {
+        let mut follower = compacted(EAGER);
+        assert!(copy_batch(first_leader, &mut follower));
+        assert!(copy_batch(&uncompacted, &mut follower));
+        assert!(!copy_batch(&purged, &mut follower));
+        follower.log.truncate_fully_and_start_at(offset(0)).unwrap();
+        copy_all(&purged, &mut follower);
+        assert_eq!(follower.table(), uncompacted.table());
+    }
+}
+
+#[test]
+fn a_follower_expires_the_tombstones_that_it_copied() {
+    for prefix in [0, 2] {
+        let (mut leader, mut follower) = (
+            uncompacted(),
+            compacted(CompactionConfig {
+                min_dirty_ratio: 1.0,
+                max_lag_ms: None,
+                ..EAGER
+            }),
+        );
+        (0..prefix).for_each(|_| assert!(copy_batch(&leader, &mut follower)));
+        leader.clean(10).unwrap();
+        copy_all(&leader, &mut follower);
+        follower.clean(20).unwrap();
+        follower.clean(10 + RETENTION_MS).unwrap();
+        assert_eq!(follower.records(), purged().records());
+    }
+}
+
+#[test]
+fn a_gap_outside_the_compacted_range_is_rejected() {
+    let appended = compacted(EAGER)
+        .log
+        .append_as_follower(&purged().contents(), NOW);
+    assert!(matches!(appended, Err(AppendError::OutOfOrder { .. })));
+}
+
+#[test]
+fn records_of_a_new_history_below_the_old_marks_are_compacted() {
+    let mut partial_copy = compacted(EAGER);
+    assert!(copy_batch(&purged(), &mut partial_copy));
+    let mut truncated = purged();
+    truncated.log.truncate_to(offset(2)).unwrap();
+    for mut rig in [partial_copy, truncated] {
+        rig.put("kept=2");
+        rig.clean(10).unwrap();
+        assert_eq!(rig.restart().records(), ["1:kept=2"]);
+    }
+}
