@@ -389,18 +389,19 @@ pub enum ControllerError {
 }
 
 /// A replica's role.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ReplicaRole {
     /// Leads.
     Leader,
     /// Follows.
     Follower,
     /// Neither: its log directory failed, or it has no role yet.
+    #[default]
     Offline,
 }
 
 /// A replica as last published by its shard.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReplicaStatus {
     /// Its role.
     pub role: ReplicaRole,
@@ -416,6 +417,8 @@ pub struct ReplicaStatus {
     pub log_end_offset: Offset,
     /// Everything below is on disk.
     pub flushed_offset: Offset,
+    /// Compaction may have removed tombstones below this offset.
+    pub purged_offset: Offset,
     /// Size of the log on disk.
     pub size_bytes: u64,
     /// Committed in-sync replicas, as the leader knows them; empty on others.

@@ -30,6 +30,36 @@ impl Default for TopicSettings {
 /// Resolves a topic's settings from its name and the image's dynamic configs.
 pub type TopicSettingsOf = Arc<dyn Fn(&Image, &str) -> TopicSettings + Send + Sync>;
 
+/// The `log.cleaner.*` settings that hold for the whole broker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CleanerSettings {
+    /// Passes that run at a time and share the limits below; 0 turns compaction off.
+    pub threads: usize,
+    /// Time between two searches for dirty logs.
+    pub backoff_ms: u64,
+    /// Memory for key maps.
+    pub dedupe_buffer_bytes: usize,
+    /// Bytes read at a time.
+    pub io_buffer_bytes: usize,
+    /// Limit on bytes read plus bytes written; `None` is no limit.
+    pub io_bytes_per_second_max: Option<u64>,
+}
+
+impl Default for CleanerSettings {
+    fn default() -> CleanerSettings {
+        CleanerSettings {
+            threads: 1,
+            backoff_ms: 15_000,
+            dedupe_buffer_bytes: 128 << 20,
+            io_buffer_bytes: 512 << 10,
+            io_bytes_per_second_max: None,
+        }
+    }
+}
+
+/// Resolves the cleaner's settings from the image's dynamic configs.
+pub type CleanerSettingsOf = Arc<dyn Fn(&Image) -> CleanerSettings + Send + Sync>;
+
 /// A broker's settings.
 #[derive(Clone)]
 pub struct BrokerConfig {
@@ -51,6 +81,8 @@ pub struct BrokerConfig {
     pub rack: Option<String>,
     /// Settings of a topic, dynamic configs included.
     pub topic_settings: TopicSettingsOf,
+    /// Settings of the log cleaner, dynamic configs included.
+    pub cleaner_settings: CleanerSettingsOf,
     /// Settings of the group coordinator.
     pub groups: GroupsConfig,
     /// Threads that own partitions; 0 for min(cores, 4).
@@ -112,6 +144,7 @@ impl BrokerConfig {
             replication_address,
             rack: None,
             topic_settings: Arc::new(|_, _| TopicSettings::default()),
+            cleaner_settings: Arc::new(|_| CleanerSettings::default()),
             groups: GroupsConfig::default(),
             shards: 0,
             flush_threads: 16,

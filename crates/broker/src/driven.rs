@@ -192,6 +192,7 @@ impl DrivenBroker {
             Arc::clone(&self.router),
         ));
         let flushes = Arc::new(Flushes::new(1));
+        let cleaner = self.router.cleaner(Arc::clone(&self.io_pool));
         let count = self.router.all().len();
         for number in 0..count {
             let registration = Arc::clone(&self.registration);
@@ -204,6 +205,7 @@ impl DrivenBroker {
                 log_dir: Arc::clone(&self.log_dir),
                 flush_pool: Arc::clone(&self.flush_pool),
                 flushes: Arc::clone(&flushes),
+                cleaner: Arc::clone(&cleaner),
                 io_pool: Arc::clone(&self.io_pool),
                 fetchers: Arc::clone(&self.fetchers),
                 streams: Arc::clone(&self.streams),

@@ -26,6 +26,7 @@ use crate::{
         Acks, BrokerState, ControllerError, LogDirInfo, ProduceEntry, QuorumDescription,
         ReplicaRole, ReplicaStatus,
     },
+    cleaner::Cleaner,
     completion::ProduceAnswer,
     config::BrokerConfig,
     confirm::ControllerRounds,
@@ -50,6 +51,7 @@ pub(crate) struct Shared {
     pub(crate) registry: Arc<PartitionRegistry>,
     pub(crate) router: Arc<Router>,
     pub(crate) io_pool: Arc<WorkerPool>,
+    pub(crate) cleaner: Arc<Cleaner>,
     /// Lookups by time that may use its threads: each may read long, and fetches need them too.
     pub(crate) lookup_turns: Arc<Semaphore>,
     pub(crate) link: LinkHandle,
@@ -358,6 +360,7 @@ impl BrokerHandle {
             fetch_purgatory_size: shared.registry.purgatory_size.load(Ordering::Relaxed),
             admission_bytes: shared.router.all().iter().map(|m| m.produce_bytes()).sum(),
             metadata_index: image.index,
+            cleaner: shared.cleaner.gauges(),
             metadata_lag: shared.link.metadata_lag(),
             fenced: !shared.link.session().borrow().unfenced,
             offline_log_directories: usize::from(shared.log_dir_failed()),

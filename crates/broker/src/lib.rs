@@ -12,6 +12,7 @@
 
 mod admission;
 mod api;
+mod cleaner;
 mod clock;
 mod completion;
 mod config;
@@ -54,11 +55,14 @@ pub use api::{
     QuorumReplica, Reader, ReplicaRole, ReplicaStatus,
 };
 pub use completion::ProduceAnswer;
-pub use config::{BrokerConfig, TopicSettings, TopicSettingsOf, default_threads};
+pub use config::{
+    BrokerConfig, CleanerSettings, CleanerSettingsOf, TopicSettings, TopicSettingsOf,
+    default_threads,
+};
 pub use groups::GroupsHandle;
 pub use handle::BrokerHandle;
 pub use lifecycle::{Broker, StartError};
-pub use metrics::{BrokerMetrics, Counter, CounterValues, MetricsSnapshot};
+pub use metrics::{BrokerMetrics, CleanerGauges, Counter, CounterValues, MetricsSnapshot};
 pub use ottla_storage::{ActiveProducer, LogConfig, LogSlice};
 pub use scrubber::{DamagedReplica, ScrubStatus};
 pub use worker_pool::panics_are_caught;

@@ -221,12 +221,14 @@ impl Broker {
         let log_dir = self.log_dir;
         let (shards, flush_pool) = (self.shards, self.flush_pool);
         let io_pool = Arc::clone(&shared.io_pool);
+        let cleaner_pool = Arc::clone(&shared.cleaner.pool);
         let closed = tokio::task::spawn_blocking(move || {
             for shard in shards {
                 let _ = shard.join();
             }
             flush_pool.close();
             io_pool.close();
+            cleaner_pool.close();
             log_dir.write_checkpoints(&marks)?;
             match epoch {
                 Some(epoch) if !log_dir.failed() => log_dir.mark_clean_shutdown(Some(epoch)),
@@ -256,12 +258,14 @@ impl Broker {
         self.groups.stop().await;
         let (shards, flush_pool) = (self.shards, self.flush_pool);
         let io_pool = Arc::clone(&shared.io_pool);
+        let cleaner_pool = Arc::clone(&shared.cleaner.pool);
         let _ = tokio::task::spawn_blocking(move || {
             for shard in shards {
                 let _ = shard.join();
             }
             flush_pool.close();
             io_pool.close();
+            cleaner_pool.close();
         })
         .await;
     }

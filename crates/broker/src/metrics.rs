@@ -106,6 +106,18 @@ counters! {
     damaged_replicas_found,
     /// Damaged replicas that were filled again and are back in the ISR.
     damaged_replicas_healed,
+    /// Compaction passes completed.
+    cleaner_passes,
+    /// Microseconds that they took.
+    cleaner_micros,
+    /// Bytes read by the cleaner.
+    cleaner_read_bytes,
+    /// Bytes written by the cleaner.
+    cleaner_written_bytes,
+    /// Records removed by completed passes.
+    cleaner_removed_records,
+    /// Compacted replicas that were discarded and copied again from their leader.
+    cleaner_refills,
     /// Bytes of logs that scrubs have read.
     scrubbed_bytes,
     /// Scrubs of all logs that came to their end.
@@ -151,6 +163,31 @@ pub struct MetricsSnapshot {
     pub offline_log_directories: usize,
     /// Bytes in all logs.
     pub log_bytes: u64,
+    /// The state of compaction.
+    pub cleaner: CleanerGauges,
     /// Groups coordinated here.
     pub groups: crate::groups::GroupNumbers,
+}
+
+/// The state of the compacted logs at the cleaner's last search.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct CleanerGauges {
+    /// Replicas that are damaged, or whose last pass failed.
+    pub uncleanable_partitions: usize,
+    /// The highest dirty ratio, in percent.
+    pub max_dirty_percent: u64,
+    /// The longest time by which a log exceeds `max.compaction.lag.ms`.
+    pub max_compaction_delay_ms: u64,
+}
+
+impl CleanerGauges {
+    pub(crate) fn merge(self, other: CleanerGauges) -> CleanerGauges {
+        CleanerGauges {
+            uncleanable_partitions: self.uncleanable_partitions + other.uncleanable_partitions,
+            max_dirty_percent: self.max_dirty_percent.max(other.max_dirty_percent),
+            max_compaction_delay_ms: self
+                .max_compaction_delay_ms
+                .max(other.max_compaction_delay_ms),
+        }
+    }
 }

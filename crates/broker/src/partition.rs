@@ -4,6 +4,7 @@
 //! * One flush in flight per log; its completion starts the next (group commit).
 //! * Whatever changes is published once per round, before anybody is answered or woken.
 
+mod cleaning;
 mod confirm;
 mod damage;
 mod end;
@@ -114,6 +115,8 @@ pub(crate) struct Partition {
     anew_due: bool,
     /// Damage found since, for which nothing was done yet.
     damage: Option<Damaged>,
+    /// Set after a failed compaction pass.
+    retry_cleaning_at: Option<MonotonicMs>,
     /// Something that the view shows has changed.
     dirty: bool,
     /// What can be read has changed.
@@ -200,6 +203,7 @@ impl Partition {
             damaged: false,
             anew_due: false,
             damage: None,
+            retry_cleaning_at: None,
             dirty: true,
             readable: false,
             marks_due: false,

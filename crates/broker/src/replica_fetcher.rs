@@ -440,6 +440,7 @@ impl Fetchers {
                 id,
                 leader,
                 facts,
+                cleaner_marks: facts::cleaner_marks(&frame),
                 records: frame.records,
                 confirm: frame.confirm,
                 credit,

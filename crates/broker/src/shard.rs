@@ -5,6 +5,7 @@
 //! nothing here waits for anything but its mailbox, the appends themselves, and the making of new
 //! logs, which the flush pool helps with.
 
+mod cleaning;
 mod deleting;
 mod end;
 pub(crate) mod env;
@@ -70,6 +71,7 @@ pub(crate) struct Shard {
     ticks: u64,
     next_maintenance: MonotonicMs,
     retention_clock: RetentionClock,
+    cleaning: cleaning::Cleaning,
 }
 
 impl Shard {
@@ -92,6 +94,7 @@ impl Shard {
             next_opening: BTreeMap::new(),
             undeleted: BTreeMap::new(),
             purge_due: false,
+            cleaning: cleaning::Cleaning::default(),
             added: Vec::new(),
             removed: Vec::new(),
         }
@@ -267,6 +270,8 @@ impl Shard {
                     let _ = reply.send(partition.producers());
                 }
             }
+            Input::CleanAdmitted(id) => self.on_clean_admitted(now, id),
+            Input::CleanStep(running, step) => self.on_clean_step(now, running, step),
             Input::SpaceChanged => self.with_all(|partition, env| partition.on_tick(env, now)),
             Input::DirectoryFailed => self.with_all(|partition, env| {
                 partition.fail(env, &ottla_storage::DiskError::DirectoryFailed);
@@ -343,6 +348,9 @@ impl Shard {
         let image = Arc::clone(&self.image);
         let mut ids: BTreeSet<PartitionId> = BTreeSet::new();
         if changed.all || changed.configs {
+            self.env
+                .cleaner
+                .configure((self.env.config.cleaner_settings)(&image));
             let assigned = image
                 .partitions()
                 .filter(|(_, record)| record.replicas.contains(&self.env.broker_id));
@@ -423,6 +431,7 @@ impl Shard {
             let time = self.retention_clock.time(now.at, now.wall);
             self.with_all(|partition, env| partition.maintain(env, now, time));
         }
+        self.tick_cleaner(now);
         self.delete_again();
         let image = Arc::clone(&self.image);
         // Before there is any metadata nobody knows what is assigned here.

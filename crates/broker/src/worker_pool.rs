@@ -56,12 +56,27 @@ pub(crate) struct WorkerPool {
 
 impl WorkerPool {
     pub(crate) fn start(name: &str, threads: usize) -> std::io::Result<WorkerPool> {
+        WorkerPool::start_with(name, threads, || {})
+    }
+
+    /// A pool whose threads yield the CPU to those that serve requests.
+    pub(crate) fn start_in_background(name: &str, threads: usize) -> std::io::Result<WorkerPool> {
+        // On Linux the nice value belongs to the calling thread. Failure only costs latency.
+        WorkerPool::start_with(name, threads, || {
+            let _ = rustix::process::nice(10);
+        })
+    }
+
+    fn start_with(name: &str, threads: usize, setup: fn()) -> std::io::Result<WorkerPool> {
         let inner = Arc::new(Inner::default());
         let mut started = Vec::new();
         for number in 0..threads.max(1) {
             let inner = Arc::clone(&inner);
             let builder = std::thread::Builder::new().name(format!("{name}-{number}"));
-            started.push(builder.spawn(move || inner.run())?);
+            started.push(builder.spawn(move || {
+                setup();
+                inner.run();
+            })?);
         }
         Ok(WorkerPool {
             inner,

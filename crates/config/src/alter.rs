@@ -181,10 +181,15 @@ mod tests {
     }
 
     #[test]
-    fn compact_is_refused_until_it_is_done() {
-        for policy in ["compact", "delete,compact", "compact, delete"] {
-            let error = check_topic_config("cleanup.policy", policy).unwrap_err();
-            assert!(error.reason.contains("compaction"), "{error}");
+    fn every_cleanup_policy_of_kafka_is_accepted() {
+        for policy in [
+            "compact",
+            "delete,compact",
+            "compact, delete",
+            "compact,compact",
+            "",
+        ] {
+            assert_eq!(check_topic_config("cleanup.policy", policy), Ok(()));
         }
         assert_eq!(check_topic_config("cleanup.policy", "delete"), Ok(()));
     }
@@ -204,7 +209,7 @@ mod tests {
                 ("num.io.threads", "16"),
                 ("listeners", "PLAINTEXT://:9092"),
                 ("ottla.shards", "2"),
-                ("log.cleanup.policy", "compact"),
+                ("log.cleanup.policy", "purge"),
                 ("leader.replication.throttled.rate", "5"),
                 ("max.connections.per.ip.overrides", "x"),
             ] {

@@ -126,7 +126,8 @@ fn topic_entry(
         name: key.name.to_owned(),
         value: own
             .cloned()
-            .or_else(|| layers.topic_default(key, Some(auto))),
+            .or_else(|| layers.topic_default(key, Some(auto)))
+            .map(|value| key.normalized(value)),
         source: synonyms
             .first()
             .map_or(ConfigSource::Default, |synonym| synonym.source),

@@ -141,12 +141,6 @@ impl ConfigKey {
     pub fn check(&self, value: &str) -> Result<(), ConfigError> {
         let value = value.trim();
         self.check_form(value)?;
-        // Internal topics carry `compact` and simply grow, so the form is known and the wish is not.
-        if self.name.ends_with("cleanup.policy") && split_list(value).any(|item| item == "compact")
-        {
-            let reason = "compaction is not available yet".to_owned();
-            return Err(self.refuse(value, reason).accepted("delete"));
-        }
         if self.effect == Effect::DefaultOnly && !self.is_default(value) {
             let default = self.default_text().unwrap_or("unset");
             let accepted = if default.is_empty() { "empty" } else { default };
@@ -162,6 +156,18 @@ impl ConfigKey {
         self.check_kind(value)
             .and_then(|()| self.valid.check(value))
             .map_err(|reason| self.refuse(value, reason).accepted(self.accepted_text()))
+    }
+
+    /// The value as Kafka describes it: a list without spaces and duplicates.
+    pub(crate) fn normalized(&self, value: String) -> String {
+        if self.kind != Kind::List {
+            return value;
+        }
+        let mut seen = std::collections::BTreeSet::new();
+        let items: Vec<&str> = split_list(&value)
+            .filter(|item| seen.insert(*item))
+            .collect();
+        items.join(",")
     }
 
     /// A refusal that does not repeat a secret.

@@ -51,7 +51,8 @@ impl Layers<'_> {
             let setting = self
                 .statics
                 .explicit(name)
-                .filter(|setting| !setting.value.is_empty());
+                // An empty cleanup policy keeps everything; the default would delete.
+                .filter(|setting| !setting.value.is_empty() || *name == "log.cleanup.policy");
             let value = setting.map(|setting| setting.value.as_str());
             add(name, value, ConfigSource::StaticBroker);
         }

@@ -19,6 +19,7 @@
 //! * An unknown key in the file or an override is an error that names the nearest known one.
 
 mod alter;
+mod cleaner;
 mod describe;
 mod docs;
 mod env;
@@ -39,6 +40,7 @@ pub use alter::{
     AlterBrokerError, BrokerScope, check_broker_config, check_broker_config_removal,
     check_topic_config, check_topic_configs,
 };
+pub use cleaner::CleanerConfig;
 pub use describe::{
     ClusterFacts, ConfigEntry, ConfigSource, ConfigSynonym, describe_broker,
     describe_cluster_default, describe_topic, list_base,

@@ -439,7 +439,7 @@ controller.listener.names=CONTROLLER
             ),
             ("remote.log.storage.system.enable=true", "tiering"),
             ("zookeeper.connect=zk:2181", "ZooKeeper"),
-            ("log.cleanup.policy=compact", "compaction"),
+            ("log.cleanup.policy=purge", "purge"),
             ("log.dirs=/a,/b", "one directory"),
         ] {
             let error = errors(&load(line, &[], &[])).remove(0);

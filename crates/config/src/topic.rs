@@ -79,6 +79,8 @@ pub struct TopicConfig {
     pub compression_type: Compression,
     /// `compression.zstd.level`.
     pub compression_zstd_level: i32,
+    /// `delete.retention.ms`.
+    pub delete_retention_ms: u64,
     /// `file.delete.delay.ms`.
     pub file_delete_delay_ms: u64,
     /// `flush.messages`; 1 is mode `ack`.
@@ -87,6 +89,8 @@ pub struct TopicConfig {
     pub flush_ms: u64,
     /// `index.interval.bytes`.
     pub index_interval_bytes: u32,
+    /// `max.compaction.lag.ms`; `None` is no limit.
+    pub max_compaction_lag_ms: Option<u64>,
     /// `max.message.bytes`.
     pub max_message_bytes: u32,
     /// `message.timestamp.after.max.ms`.
@@ -95,6 +99,10 @@ pub struct TopicConfig {
     pub message_timestamp_before_max_ms: u64,
     /// `message.timestamp.type`.
     pub message_timestamp_type: TimestampType,
+    /// `min.cleanable.dirty.ratio`.
+    pub min_cleanable_dirty_ratio: f64,
+    /// `min.compaction.lag.ms`.
+    pub min_compaction_lag_ms: u64,
     /// `min.insync.replicas`.
     pub min_insync_replicas: MinInsyncReplicas,
     /// `preallocate`.
@@ -134,10 +142,14 @@ impl TopicConfig {
                 .filter(|level| *level != -1),
             compression_type: values.compression(),
             compression_zstd_level: values.level("compression.zstd.level"),
+            delete_retention_ms: values.long("delete.retention.ms"),
             file_delete_delay_ms: values.long("file.delete.delay.ms"),
             flush_messages: values.long("flush.messages"),
             flush_ms: values.long("flush.ms"),
             index_interval_bytes: values.int("index.interval.bytes"),
+            max_compaction_lag_ms: values
+                .limit("max.compaction.lag.ms")
+                .filter(|ms| *ms < i64::MAX.unsigned_abs()),
             max_message_bytes: values.int("max.message.bytes"),
             message_timestamp_after_max_ms: values.long("message.timestamp.after.max.ms"),
             message_timestamp_before_max_ms: values.long("message.timestamp.before.max.ms"),
@@ -146,6 +158,11 @@ impl TopicConfig {
             } else {
                 TimestampType::CreateTime
             },
+            min_cleanable_dirty_ratio: values
+                .text("min.cleanable.dirty.ratio")
+                .parse()
+                .unwrap_or_default(),
+            min_compaction_lag_ms: values.long("min.compaction.lag.ms"),
             min_insync_replicas: values.min_insync_replicas(),
             preallocate: values.flag("preallocate"),
             retention_bytes: values.limit("retention.bytes"),
@@ -245,8 +262,7 @@ impl Values<'_> {
 }
 
 impl ConfigKey {
-    /// Whether a value has the key's type and range; it may still ask for what is not available,
-    /// as `cleanup.policy` of the internal topics does.
+    /// Whether a value has the key's type and range; it may still ask for what is not available.
     pub(crate) fn is_well_formed(&self, value: &str) -> bool {
         self.check_form(value).is_ok()
     }

@@ -66,8 +66,7 @@ impl Owner {
             hosted.is_reading = false; // The replica is gone again.
             return;
         };
-        let (start, end) = (status.log_start_offset, status.log_end_offset);
-        hosted.restore(now, start, end, checkpoint);
+        hosted.restore(now, &status, checkpoint);
         self.check_tail = true;
         self.refresh_role(id.partition);
     }
@@ -140,8 +139,7 @@ mod tests {
 
     use ottla_coordinator::Now;
     use ottla_types::{
-        BrokerId, LeaderEpoch, MonotonicMs, Offset, PartitionId, PartitionIndex, TopicId,
-        WallClockMs,
+        BrokerId, LeaderEpoch, MonotonicMs, PartitionId, PartitionIndex, TopicId, WallClockMs,
     };
     use uuid::Uuid;
 
@@ -208,7 +206,7 @@ mod tests {
             partition: INDEX,
         };
         let mut hosted = Hosted::new(id, owner.config.rules());
-        hosted.restore(at(1), Offset::ZERO, Offset::ZERO, None);
+        hosted.restore(at(1), &crate::ReplicaStatus::default(), None);
         owner.partitions.insert(INDEX, hosted);
         let interval = owner.config.checkpoint_interval_ms;
         let mut count = 0;

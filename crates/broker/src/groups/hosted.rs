@@ -9,6 +9,8 @@ use std::collections::{BTreeMap, VecDeque};
 use ottla_coordinator::{Coordinator, GroupError, GroupRules, Now, OffsetsRecord, PersistToken};
 use ottla_types::{LeaderEpoch, MonotonicMs, Offset, PartitionId};
 
+use crate::ReplicaStatus;
+
 use super::{
     checkpoint::{Checkpoint, Draft},
     confirm::Unconfirmed,
@@ -63,6 +65,8 @@ pub(super) struct Hosted {
     position: Option<Position>,
     /// The log has shown that what was folded is its history.
     fits_log: bool,
+    /// The log's purged offset when the replay from the log start began; zero after a checkpoint.
+    purged_offset: Offset,
     /// Its checkpoint is being read.
     pub(super) is_reading: bool,
     /// The checkpoint being made.
@@ -90,6 +94,7 @@ impl Hosted {
             coordinator: Coordinator::new(rules),
             position: None,
             fits_log: false,
+            purged_offset: Offset::ZERO,
             is_reading: false,
             draft: None,
             checkpointed: Offset::ZERO,
@@ -108,7 +113,9 @@ impl Hosted {
     }
 
     /// Begins at the start of the log.
-    fn begin(&mut self, log_start: Offset) {
+    fn begin(&mut self, status: &ReplicaStatus) {
+        let log_start = status.log_start_offset;
+        self.purged_offset = status.purged_offset;
         self.position = Some(Position {
             offset: log_start,
             epoch: None,
@@ -122,25 +129,35 @@ impl Hosted {
     pub(super) fn restore(
         &mut self,
         now: Now,
-        log_start: Offset,
-        log_end: Offset,
+        status: &ReplicaStatus,
         checkpoint: Option<Checkpoint>,
     ) {
         self.is_reading = false;
-        let in_log = |at: Offset| log_start <= at && at <= log_end;
+        let in_log = |at: Offset| {
+            status.log_start_offset.max(status.purged_offset) <= at && at <= status.log_end_offset
+        };
         match checkpoint.filter(|found| in_log(found.position.offset)) {
             Some(checkpoint) => {
                 self.position = Some(checkpoint.position);
                 self.checkpointed = checkpoint.position.offset;
                 checkpoint.apply(now, &mut self.coordinator);
             }
-            None => self.begin(log_start),
+            None => self.begin(status),
         }
     }
 
     /// Whether all that was folded is known to be this log's history.
     pub(super) fn fits_log(&self) -> bool {
         self.fits_log
+    }
+
+    /// Whether compaction has removed tombstones that were not applied yet, so that reading on
+    /// could keep a deleted group or offset.
+    pub(super) fn may_miss_tombstones(&self, status: &ReplicaStatus) -> bool {
+        status.purged_offset != self.purged_offset
+            && self
+                .position
+                .is_some_and(|position| position.offset < status.purged_offset)
     }
 
     /// How many records a restart would replay.
@@ -166,10 +183,10 @@ impl Hosted {
     }
 
     /// Forgets everything and reads the log anew.
-    pub(super) fn reset(&mut self, rules: GroupRules, log_start: Offset) {
+    pub(super) fn reset(&mut self, rules: GroupRules, status: &ReplicaStatus) {
         let id = self.id;
         *self = Hosted::new(id, rules);
-        self.begin(log_start);
+        self.begin(status);
     }
 
     /// Whether records have to be read from the log: always on a standby, on an active coordinator

@@ -312,6 +312,13 @@ impl Owner {
             };
             hosted.tail_after = None;
             match tailed {
+                Tailed::Chunks(_)
+                    if (self.status_of)(id)
+                        .is_some_and(|status| hosted.may_miss_tombstones(&status)) =>
+                {
+                    self.check_tail = true;
+                    self.reload(index, "tombstones expired before they were applied");
+                }
                 Tailed::Chunks(chunks) => {
                     // Without anything new the next read can wait for the next poll.
                     self.check_tail |= !chunks.is_empty();
@@ -324,7 +331,7 @@ impl Owner {
                 }
                 Tailed::Diverged => {
                     hosted.tail_after = Some(backoff);
-                    self.on_diverged(index);
+                    self.reload(index, "the log diverged from the applied records");
                 }
                 Tailed::Failed(error) => {
                     debug!(partition = %id, %error, "read of internal topic failed");

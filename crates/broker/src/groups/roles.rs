@@ -114,7 +114,6 @@ impl Owner {
         index: PartitionIndex,
         log_start: ottla_types::Offset,
     ) {
-        let rules = self.config.rules();
         let Some(hosted) = self.partitions.get_mut(&index) else {
             return;
         };
@@ -125,20 +124,15 @@ impl Owner {
         // A new leader's high watermark may lag behind what was folded: that passes.
         let lost = position.offset < log_start || log_end.is_some_and(|end| end < position.offset);
         if lost {
-            warn!(partition = %index, offset = %position.offset, %log_start, "log lost folded records");
-            hosted.deactivate();
-            self.touched.insert(index);
-            self.flush_replies(index);
-            if let Some(hosted) = self.partitions.get_mut(&index) {
-                hosted.reset(rules, log_start);
-            }
+            self.reload(index, "the log no longer has the applied offset");
         }
     }
 
-    /// The local log's history is another than the one that was folded.
-    pub(super) fn on_diverged(&mut self, index: PartitionIndex) {
+    /// Discards the groups of a partition and replays its log from the start.
+    pub(super) fn reload(&mut self, index: PartitionIndex, reason: &str) {
         let rules = self.config.rules();
-        warn!(partition = %index, "log diverged from folded records");
+        warn!(partition = %index, reason, "reloading groups");
+        self.touched.insert(index);
         if let Some(hosted) = self.partitions.get_mut(&index) {
             hosted.deactivate();
         }
@@ -146,7 +140,7 @@ impl Owner {
         if let Some(hosted) = self.partitions.get_mut(&index)
             && let Some(status) = (self.status_of)(hosted.id)
         {
-            hosted.reset(rules, status.log_start_offset);
+            hosted.reset(rules, &status);
         }
     }
 }

@@ -138,6 +138,11 @@ impl Parts {
         let lookup_turns = Arc::new(Semaphore::new((config.io_threads / 2).max(1)));
         let flush_pool = Arc::new(WorkerPool::start("flush", config.flush_threads)?);
         let flushes = Arc::new(Flushes::new(config.flush_threads.max(1)));
+        let cleaner_threads = (config.cleaner_settings)(&Image::default()).threads;
+        let cleaner = router.cleaner(Arc::new(WorkerPool::start_in_background(
+            "cleaner",
+            cleaner_threads,
+        )?));
         let space = Arc::new(Space::default());
         let log_dir = Arc::new(log_dir);
         let shared = Arc::new(Shared {
@@ -150,6 +155,7 @@ impl Parts {
             registry: Arc::new(PartitionRegistry::default()),
             router: Arc::clone(&router),
             io_pool,
+            cleaner,
             lookup_turns,
             link: link.clone(),
             fetchers: Arc::downgrade(&fetchers),
@@ -203,6 +209,7 @@ impl Parts {
                 flush_pool: Arc::clone(&self.flush_pool),
                 flushes: Arc::clone(&self.flushes),
                 io_pool: Arc::clone(&self.shared.io_pool),
+                cleaner: Arc::clone(&self.shared.cleaner),
                 fetchers: Arc::clone(&self.fetchers),
                 streams: Arc::clone(&self.streams),
                 proposer: Arc::clone(&self.proposer),

@@ -98,7 +98,7 @@ impl Partition {
             }
             FrameVerdict::Append => {
                 self.see_confirmation(input.confirm);
-                self.append_frame(env, now, &input.facts, &input.records);
+                self.append_frame(env, now, input);
             }
             FrameVerdict::Marks => {
                 self.see_confirmation(input.confirm);
@@ -110,7 +110,8 @@ impl Partition {
         self.perform(env, now);
     }
 
-    fn append_frame(&mut self, env: &Env, now: Now, facts: &FrameFacts, records: &[Bytes]) {
+    fn append_frame(&mut self, env: &Env, now: Now, input: &FrameInput) {
+        let FrameInput { facts, records, .. } = input;
         if env.space.replication_blocked() {
             self.on_no_space(env, now);
             return;
@@ -121,7 +122,12 @@ impl Partition {
             return;
         }
         let Some(log) = self.log.as_mut() else { return };
-        match log.append_as_follower(records, now.wall) {
+        let appended = match log.continue_from(input.cleaner_marks) {
+            Ok(true) => log.append_as_follower(records, now.wall),
+            Ok(false) => return self.refill(env, now, "it missed tombstones that have expired"),
+            Err(error) => Err(error.into()),
+        };
+        match appended {
             Ok(()) => {
                 let bytes = records.iter().map(Bytes::len).sum();
                 env.metrics.replication_bytes_in.add_len(bytes);
@@ -197,6 +203,14 @@ impl Partition {
         }
         self.note_truncation(env, to);
         let Some(log) = self.log.as_mut() else { return };
+        if to
+            < log
+                .cleaner_marks()
+                .touched
+                .min(self.replica.high_watermark())
+        {
+            return self.refill(env, now, "records that replaced older values are truncated");
+        }
         let outcome = log.truncate_to(to);
         self.after_truncation(env, now, outcome);
     }

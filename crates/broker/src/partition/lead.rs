@@ -7,7 +7,7 @@ use tracing::{debug, warn};
 
 use ottla_replication::{FollowerReport, lineage, lineage::Position};
 use ottla_rpc::replication as rpc;
-use ottla_storage::{Appended, Log};
+use ottla_storage::Appended;
 use ottla_types::{BrokerId, LeaderEpoch, Offset};
 
 use crate::{
@@ -130,6 +130,7 @@ impl Partition {
             input.subscription,
             Arc::clone(&input.lane),
             input.log_end_offset,
+            now.at,
         );
         self.sessions.insert(input.follower, session);
         // The marks again on every subscription: what was sent before may have been lost.
@@ -184,7 +185,7 @@ impl Partition {
         if session.subscription != ack.subscription || session.incarnation != ack.incarnation {
             return;
         }
-        session.acknowledged(ack.log_end_offset);
+        session.acknowledged(ack.log_end_offset, now.at);
         self.confirmations.heard(ack.follower, ack.confirm);
         self.report(
             env,
@@ -305,6 +306,7 @@ impl Partition {
         }
         let Some(log) = self.log.as_ref() else { return };
         let (reader, generation) = (log.reader(), log.generation());
+        let cleaner_marks = log.cleaner_marks();
         session.state = State::Reading {
             until: log_end,
             pending: Vec::new(),
@@ -320,6 +322,7 @@ impl Partition {
                 follower,
                 subscription,
                 generation,
+                cleaner_marks,
                 from,
                 result,
             };
@@ -329,7 +332,11 @@ impl Partition {
 
     pub(crate) fn on_chunk_read(&mut self, env: &Env, read: ChunkRead) {
         let follower = read.follower;
-        let same_log = self.log.as_ref().map(Log::generation) == Some(read.generation);
+        let marks = read.cleaner_marks;
+        let same_log = self
+            .log
+            .as_ref()
+            .is_some_and(|log| (log.generation(), log.cleaner_marks()) == (read.generation, marks));
         let Some(session) = self.sessions.get_mut(&follower) else {
             return;
         };
@@ -348,7 +355,7 @@ impl Partition {
             return;
         };
         if !same_log {
-            // Its end was cut meanwhile, as after an append that did not fit the disk: once more.
+            // The log was truncated or compacted during the read, so the marks may not describe it.
             self.advance_session(env, follower);
             return;
         }
@@ -359,7 +366,14 @@ impl Partition {
                 return;
             }
         };
-        let at_tail = next >= until && !overflow && session.catch_up_end.is_none();
+        let compacted = (read.from < marks.touched).then_some(rpc::Compacted {
+            from_offset: read.from.get(),
+            purged_offset: marks.purged.get(),
+            clean_offset: marks.clean.get(),
+            touched_offset: marks.touched.get(),
+        });
+        let at_tail =
+            compacted.is_none() && next >= until && !overflow && session.catch_up_end.is_none();
         if at_tail {
             let log_end = self.replica.marks().log_end_offset;
             let mut batches = vec![chunk];
@@ -370,10 +384,17 @@ impl Partition {
             self.send_live(env, follower, &batches, log_end);
             return;
         }
-        self.send_catch_up(env, follower, chunk, next);
+        self.send_catch_up(env, follower, chunk, next, compacted);
     }
 
-    fn send_catch_up(&mut self, env: &Env, follower: BrokerId, chunk: Bytes, next: Offset) {
+    fn send_catch_up(
+        &mut self,
+        env: &Env,
+        follower: BrokerId,
+        chunk: Bytes,
+        next: Offset,
+        compacted: Option<rpc::Compacted>,
+    ) {
         let Some(session) = self.sessions.get(&follower) else {
             return;
         };
@@ -382,6 +403,7 @@ impl Partition {
         let bytes = chunk.len();
         let frame = rpc::Frame {
             records: vec![chunk],
+            compacted,
             ..self.frame(session.subscription)
         };
         let separate = lane.number() != session.lane.number();

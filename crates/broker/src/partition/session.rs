@@ -14,7 +14,7 @@ use std::{collections::VecDeque, sync::Arc};
 
 use bytes::Bytes;
 
-use ottla_types::{BrokerEpoch, Offset};
+use ottla_types::{BrokerEpoch, MonotonicMs, Offset};
 
 use crate::replica_stream::Lane;
 
@@ -56,6 +56,8 @@ pub(super) struct Session {
     pub(super) outstanding_bytes: usize,
     /// End of what was sent on the catch-up lane; acknowledged once the follower is here.
     pub(super) catch_up_end: Option<Offset>,
+    /// When the follower subscribed, or last acknowledged new records.
+    pub(super) progressed_at: MonotonicMs,
 }
 
 impl Session {
@@ -64,6 +66,7 @@ impl Session {
         subscription: u64,
         lane: Arc<Lane>,
         next: Offset,
+        now: MonotonicMs,
     ) -> Session {
         Session {
             incarnation,
@@ -74,6 +77,7 @@ impl Session {
             outstanding: VecDeque::new(),
             outstanding_bytes: 0,
             catch_up_end: None,
+            progressed_at: now,
         }
     }
 
@@ -84,7 +88,7 @@ impl Session {
     }
 
     /// The follower's log end is here.
-    pub(super) fn acknowledged(&mut self, log_end: Offset) {
+    pub(super) fn acknowledged(&mut self, log_end: Offset, now: MonotonicMs) {
         while self
             .outstanding
             .front()
@@ -92,6 +96,7 @@ impl Session {
         {
             if let Some((_, bytes)) = self.outstanding.pop_front() {
                 self.outstanding_bytes -= bytes;
+                self.progressed_at = now;
             }
         }
         if self.catch_up_end.is_some_and(|end| end <= log_end) {

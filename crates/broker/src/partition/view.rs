@@ -68,6 +68,10 @@ impl View {
 
     pub(crate) fn status(&self) -> ReplicaStatus {
         ReplicaStatus {
+            purged_offset: self
+                .reader
+                .as_ref()
+                .map_or(Offset::ZERO, |reader| reader.cleaner_marks().purged),
             role: self.role,
             leader_epoch: self.leader_epoch,
             epoch_start_offset: self.epoch_start_offset,

@@ -3,9 +3,8 @@
 use ottla_records::batches;
 use ottla_replication::{FrameFacts, FrameKind};
 use ottla_rpc::replication::Frame;
+use ottla_storage::CleanerMarks;
 use ottla_types::{LeaderEpoch, Offset};
-
-use bytes::Bytes;
 
 /// A frame without its bytes. Batches that do not parse make it a refusal: the follower asks
 /// again. Their content is checked where they are appended.
@@ -22,7 +21,7 @@ pub(super) fn frame_facts(frame: &Frame) -> Option<FrameFacts> {
     } else if frame.records.is_empty() {
         FrameKind::Marks
     } else {
-        data_kind(&frame.records).unwrap_or(FrameKind::Refused)
+        data_kind(frame).unwrap_or(FrameKind::Refused)
     };
     Some(FrameFacts {
         leader_epoch: LeaderEpoch::new(frame.leader_epoch)?,
@@ -33,11 +32,21 @@ pub(super) fn frame_facts(frame: &Frame) -> Option<FrameFacts> {
     })
 }
 
-fn data_kind(records: &[Bytes]) -> Option<FrameKind> {
+/// The leader's marks, which are zero unless the frame is from its compacted range.
+pub(super) fn cleaner_marks(frame: &Frame) -> CleanerMarks {
+    let compacted = frame.compacted.unwrap_or_default();
+    CleanerMarks {
+        purged: Offset::saturating(compacted.purged_offset),
+        clean: Offset::saturating(compacted.clean_offset),
+        touched: Offset::saturating(compacted.touched_offset),
+    }
+}
+
+fn data_kind(frame: &Frame) -> Option<FrameKind> {
     let mut first = None;
     let mut next = Offset::ZERO;
     let mut batch_epoch = LeaderEpoch::ZERO;
-    for element in records {
+    for element in &frame.records {
         for batch in batches(element) {
             let (header, _) = batch.ok()?;
             first.get_or_insert(header.first_offset());
@@ -45,8 +54,12 @@ fn data_kind(records: &[Bytes]) -> Option<FrameKind> {
             batch_epoch = batch_epoch.max(header.leader_epoch().unwrap_or_default());
         }
     }
+    // The frame also covers the gap before its first batch.
+    let from = frame
+        .compacted
+        .map(|compacted| Offset::saturating(compacted.from_offset));
     Some(FrameKind::Data {
-        base_offset: first?,
+        base_offset: first?.min(from.or(first)?),
         next_offset: next,
         batch_epoch,
     })

@@ -16,6 +16,7 @@ use tokio::sync::Notify;
 
 use crate::{
     api::ProduceError,
+    cleaner::Cleaner,
     clock::Clock,
     config::{BrokerConfig, TopicSettings},
     isr_proposer::IsrProposer,
@@ -53,6 +54,14 @@ impl Router {
 
     pub(crate) fn all(&self) -> &[Arc<Mailbox>] {
         &self.mailboxes
+    }
+
+    /// A cleaner for these shards that works on `pool`.
+    pub(crate) fn cleaner(self: &Arc<Self>, pool: Arc<WorkerPool>) -> Arc<Cleaner> {
+        let router = Arc::clone(self);
+        Arc::new(Cleaner::new(pool, move |id| {
+            router.of(id).post(Input::CleanAdmitted(id))
+        }))
     }
 
     pub(crate) fn post_all(&self, make: impl Fn() -> Input) {
@@ -175,6 +184,7 @@ pub(crate) struct Env {
     pub(crate) flush_pool: Arc<WorkerPool>,
     pub(crate) flushes: Arc<Flushes>,
     pub(crate) io_pool: Arc<WorkerPool>,
+    pub(crate) cleaner: Arc<Cleaner>,
     pub(crate) fetchers: Arc<Fetchers>,
     pub(crate) streams: Arc<FollowerStreams>,
     pub(crate) proposer: Arc<IsrProposer>,

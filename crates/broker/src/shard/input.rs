@@ -8,8 +8,11 @@ use tokio::sync::oneshot;
 use ottla_metadata::{Image, Record};
 use ottla_records::BatchHeader;
 use ottla_replication::{FrameFacts, IsrAnswer, IsrProposal};
-use ottla_storage::{ActiveProducer, FlushDone, Log, PartitionMarks, ReadError};
-use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionId};
+use ottla_storage::{
+    ActiveProducer, CleanError, CleanPass, CleanStep, CleanerMarks, FlushDone, Log, PartitionMarks,
+    ReadError,
+};
+use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, MonotonicMs, Offset, PartitionId};
 
 use crate::{
     api::{Acks, DeleteRecordsError},
@@ -69,6 +72,8 @@ pub(crate) struct FrameInput {
     pub(crate) leader: BrokerId,
     pub(crate) facts: FrameFacts,
     pub(crate) records: Vec<Bytes>,
+    /// The leader's marks if the records are from its compacted range, else zero.
+    pub(crate) cleaner_marks: CleanerMarks,
     /// Newest round of confirmation that its leader has begun.
     pub(crate) confirm: u64,
     /// Returns the frame's credit when the frame is done with, used or refused.
@@ -124,6 +129,8 @@ pub(crate) struct ChunkRead {
     pub(crate) subscription: u64,
     /// The log that was read.
     pub(crate) generation: u64,
+    /// Its marks before the read.
+    pub(crate) cleaner_marks: CleanerMarks,
     pub(crate) from: Offset,
     pub(crate) result: Result<(Bytes, Offset), ReadError>,
 }
@@ -145,6 +152,15 @@ pub(crate) struct LogStartKept {
     pub(crate) life: u64,
     /// It is there; `None` if it could not be written.
     pub(crate) kept: Option<Offset>,
+}
+
+/// A compaction pass on its way between a shard and the cleaner pool.
+pub(crate) struct RunningPass {
+    pub(crate) id: PartitionId,
+    pub(crate) pass: CleanPass,
+    pub(crate) started: MonotonicMs,
+    /// When the I/O limit allows the next step.
+    pub(crate) resume_micros: u64,
 }
 
 /// Anything but a client's request or an acknowledgement.
@@ -205,6 +221,10 @@ pub(crate) enum Input {
         id: PartitionId,
         reply: oneshot::Sender<Option<Vec<ActiveProducer>>>,
     },
+    /// The partition may start a compaction pass.
+    CleanAdmitted(PartitionId),
+    /// A compaction pass is back from the cleaner pool.
+    CleanStep(Box<RunningPass>, Result<CleanStep, CleanError>),
     /// The disk has room again, or none.
     SpaceChanged,
     /// The log directory failed: so has every log in it.

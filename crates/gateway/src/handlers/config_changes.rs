@@ -71,13 +71,6 @@ pub(super) fn value<V: ToString>(key: &str, value: Option<&V>) -> Result<String,
 /// Whether the key may have the value there.
 pub(super) fn check(resource: &ConfigResource, key: &str, value: &str) -> Result<(), Refusal> {
     let scope = match resource {
-        // It was created so, and tools write back what they read.
-        ConfigResource::Topic(name)
-            if name == topic_names::OFFSETS_TOPIC
-                && (key, value.trim()) == ("cleanup.policy", "compact") =>
-        {
-            return Ok(());
-        }
         ConfigResource::Topic(_) => {
             return check_topic_config(key, value)
                 .map_err(|error| (ErrorCode::InvalidConfig, error.to_string()));

@@ -90,6 +90,7 @@ pub(crate) fn broker(page: &mut Page, numbers: &MetricsSnapshot) {
     page.number(&DAMAGED_REPLICAS, numbers.damaged_replicas);
     page.number(&DAMAGED_FOUND, counters.damaged_replicas_found);
     page.number(&DAMAGED_HEALED, counters.damaged_replicas_healed);
+    cleaner(page, numbers);
     page.number(&SCRUBBED_BYTES, counters.scrubbed_bytes);
     page.number(&SCRUBS, counters.scrubs);
     page.number(&CLOCK_JUMPS, counters.clock_jumps);
@@ -147,4 +148,19 @@ pub(crate) fn controller(page: &mut Page, numbers: &ControllerMetrics) {
 
 fn seconds_of_micros(micros: u64) -> f64 {
     std::time::Duration::from_micros(micros).as_secs_f64()
+}
+
+fn cleaner(page: &mut Page, numbers: &MetricsSnapshot) {
+    let MetricsSnapshot {
+        counters, cleaner, ..
+    } = numbers;
+    page.number(&CLEANER_PASSES, counters.cleaner_passes);
+    page.number(&CLEANER_SECONDS, seconds_of_micros(counters.cleaner_micros));
+    page.number(&CLEANER_READ, counters.cleaner_read_bytes);
+    page.number(&CLEANER_WRITTEN, counters.cleaner_written_bytes);
+    page.number(&CLEANER_REMOVED, counters.cleaner_removed_records);
+    page.number(&CLEANER_REFILLS, counters.cleaner_refills);
+    page.number(&UNCLEANABLE, cleaner.uncleanable_partitions);
+    page.number(&MAX_DIRTY, cleaner.max_dirty_percent);
+    page.number(&COMPACTION_DELAY, cleaner.max_compaction_delay_ms / 1_000);
 }

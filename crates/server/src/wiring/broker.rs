@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use ottla_broker::{
-    BrokerConfig, TopicSettings, TopicSettingsOf,
+    BrokerConfig, CleanerSettings, CleanerSettingsOf, TopicSettings, TopicSettingsOf,
     groups::{GroupsConfig, OFFSETS_TOPIC},
 };
-use ottla_config::{ServerConfig, TimestampType, TopicConfig};
+use ottla_config::{CleanerConfig, ServerConfig, TimestampType, TopicConfig};
 use ottla_metadata::{ConfigResource, Endpoint, SecurityProtocol};
 use ottla_records::TimestampType as RecordTimestampType;
-use ottla_storage::LogConfig;
+use ottla_storage::{CompactionConfig, LogConfig};
 use ottla_types::BrokerId;
 
 use crate::{exit::ExitReason, listen::BoundListeners};
@@ -46,6 +46,7 @@ pub(crate) fn broker_config(
     config.endpoints = endpoints(bound);
     config.rack.clone_from(&server.broker_rack);
     config.topic_settings = topic_settings(server);
+    config.cleaner_settings = cleaner_settings(server);
     config.groups = groups(server);
     config.shards = server.threads.shards;
     config.flush_threads = server.threads.flush_threads;
@@ -117,6 +118,22 @@ fn topic_settings(server: &Arc<ServerConfig>) -> TopicSettingsOf {
     })
 }
 
+fn cleaner_settings(server: &Arc<ServerConfig>) -> CleanerSettingsOf {
+    let server = Arc::clone(server);
+    Arc::new(move |image| {
+        let of_broker = image.configs_of(&ConfigResource::Broker(server.node_id));
+        let of_all = image.configs_of(&ConfigResource::ClusterDefault);
+        let config = CleanerConfig::resolve(of_broker, of_all, &server);
+        CleanerSettings {
+            threads: config.threads,
+            backoff_ms: config.backoff_ms,
+            dedupe_buffer_bytes: config.dedupe_buffer_bytes,
+            io_buffer_bytes: config.io_buffer_bytes,
+            io_bytes_per_second_max: config.io_bytes_per_second_max,
+        }
+    })
+}
+
 fn log_config(topic: &TopicConfig, producer_id_expiration_ms: u64) -> LogConfig {
     LogConfig {
         segment_bytes: topic.segment_bytes.into(),
@@ -125,6 +142,12 @@ fn log_config(topic: &TopicConfig, producer_id_expiration_ms: u64) -> LogConfig 
         index_interval_bytes: topic.index_interval_bytes,
         segment_index_bytes: topic.segment_index_bytes,
         cleanup_delete: topic.cleanup_policy.delete,
+        compaction: topic.cleanup_policy.compact.then_some(CompactionConfig {
+            min_dirty_ratio: topic.min_cleanable_dirty_ratio,
+            min_lag_ms: topic.min_compaction_lag_ms,
+            max_lag_ms: topic.max_compaction_lag_ms,
+            delete_retention_ms: topic.delete_retention_ms,
+        }),
         retention_ms: topic.retention_ms,
         retention_bytes: topic.retention_bytes,
         flush_messages: topic.flush_messages,

@@ -121,6 +121,7 @@ impl OffsetsLog for FakeLog {
         let record = image.partition(id)?;
         let leads = record.leader == Some(self.broker_id);
         Some(ReplicaStatus {
+            purged_offset: Offset::ZERO,
             role: if leads {
                 ReplicaRole::Leader
             } else {

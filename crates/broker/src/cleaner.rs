@@ -1,0 +1,97 @@
+//! The broker-wide queue of partitions that need compaction.
+//!
+//! Shards submit their partitions, dirtiest first. At most `log.cleaner.threads` are admitted at a
+//! time, so the limits on memory and I/O hold for the whole broker. The shard drives the pass of
+//! an admitted partition (`shard/cleaning.rs`) and calls [`Cleaner::release`] at the end.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    sync::Arc,
+};
+
+use parking_lot::Mutex;
+
+use ottla_types::PartitionId;
+
+use crate::{config::CleanerSettings, metrics::CleanerGauges, worker_pool::WorkerPool};
+
+/// Admits partitions to cleaning.
+pub(crate) struct Cleaner {
+    /// Runs the steps of all passes.
+    pub(crate) pool: Arc<WorkerPool>,
+    /// Notifies the shard of a partition that it was admitted.
+    admit: Box<dyn Fn(PartitionId) + Send + Sync>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    settings: CleanerSettings,
+    waiting: VecDeque<PartitionId>,
+    /// Partitions that are waiting or admitted.
+    submitted: BTreeSet<PartitionId>,
+    gauges_by_shard: BTreeMap<usize, CleanerGauges>,
+}
+
+impl Cleaner {
+    pub(crate) fn new(
+        pool: Arc<WorkerPool>,
+        admit: impl Fn(PartitionId) + Send + Sync + 'static,
+    ) -> Cleaner {
+        Cleaner {
+            pool,
+            admit: Box::new(admit),
+            state: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn settings(&self) -> CleanerSettings {
+        self.state.lock().settings
+    }
+
+    pub(crate) fn configure(&self, settings: CleanerSettings) {
+        self.update(|state| state.settings = settings);
+    }
+
+    /// Queues the partitions that are not waiting or admitted already.
+    pub(crate) fn submit(&self, ids: impl IntoIterator<Item = PartitionId>) {
+        self.update(|state| {
+            let new = ids.into_iter().filter(|id| state.submitted.insert(*id));
+            state.waiting.extend(new);
+        });
+    }
+
+    /// Ends the admission of a partition. With `requeue` it goes to the back of the queue.
+    pub(crate) fn release(&self, id: PartitionId, requeue: bool) {
+        self.update(|state| {
+            if requeue {
+                state.waiting.push_back(id);
+            } else {
+                state.submitted.remove(&id);
+            }
+        });
+    }
+
+    pub(crate) fn set_gauges(&self, shard: usize, gauges: CleanerGauges) {
+        self.state.lock().gauges_by_shard.insert(shard, gauges);
+    }
+
+    pub(crate) fn gauges(&self) -> CleanerGauges {
+        let state = self.state.lock();
+        state
+            .gauges_by_shard
+            .values()
+            .copied()
+            .fold(CleanerGauges::default(), CleanerGauges::merge)
+    }
+
+    fn update(&self, change: impl FnOnce(&mut State)) {
+        let mut state = self.state.lock();
+        change(&mut state);
+        while state.submitted.len() - state.waiting.len() < state.settings.threads
+            && let Some(id) = state.waiting.pop_front()
+        {
+            (self.admit)(id);
+        }
+    }
+}

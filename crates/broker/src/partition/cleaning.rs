@@ -1,0 +1,114 @@
+//! A replica's part in compaction: when it may be cleaned, and what follows from each step.
+
+use tracing::{error, info, warn};
+
+use ottla_storage::{CleanError, CleanLimits, CleanPass, CleanPlan, CleanStep};
+
+use super::{Now, Partition};
+use crate::shard::{env::Env, input::RunningPass};
+
+/// After a failed pass the partition sits out this many periods of `log.cleaner.backoff.ms`.
+const RETRY_BACKOFFS: u64 = 20;
+
+impl Partition {
+    /// Whether the last pass failed, or the log is damaged.
+    pub(crate) fn is_uncleanable(&self) -> bool {
+        self.settings.log.compaction.is_some()
+            && (self.retry_cleaning_at.is_some() || self.damage.is_some())
+    }
+
+    /// What a pass would do now; `None` if the log is not compacted or cannot be cleaned now.
+    pub(crate) fn plan_cleaning(&mut self, env: &Env, now: Now) -> Option<CleanPlan> {
+        // Without a leader epoch the topic's own configuration has not arrived yet.
+        self.replica.leader_epoch()?;
+        self.settings.log.compaction?;
+        let durable_start = self.kept_log_start();
+        let log = self.log.as_mut()?;
+        // A pass drops what lies below the log start, so a crash must not take that start back.
+        if durable_start != log.log_start_offset() || self.retry_cleaning_at > Some(now.at) {
+            return None;
+        }
+        // Removing tombstones under a follower that is copying them would restart its copy.
+        let clean = log.cleaner_marks().clean;
+        let keep_tombstones = self.sessions.values().any(|session| {
+            session.next < clean
+                && now.at.ms_since(session.progressed_at) <= env.config.replica_lag_time_ms_max
+        });
+        let plan = log.plan_cleaning(now.wall, self.replica.high_watermark(), keep_tombstones);
+        if log.has_unflushed_segment() {
+            self.start_flush(env);
+        }
+        let plan = plan
+            .inspect_err(|error| self.on_log_error(env, error))
+            .ok()??;
+        if !plan.is_due {
+            self.retry_cleaning_at = None;
+        }
+        Some(plan)
+    }
+
+    pub(crate) fn begin_cleaning(&mut self, env: &Env, now: Now) -> Option<CleanPass> {
+        let plan = self.plan_cleaning(env, now).filter(|plan| plan.is_due)?;
+        let settings = env.cleaner.settings();
+        let limits = CleanLimits {
+            key_map_bytes: settings.dedupe_buffer_bytes / settings.threads.max(1),
+            io_buffer_bytes: settings.io_buffer_bytes / settings.threads.max(1),
+            // Cleaning frees space, so it goes on after replication has stopped (P-23).
+            free_bytes_min: env.config.replication_free_bytes_min / 2,
+        };
+        Some(self.log.as_ref()?.begin_cleaning(plan, limits))
+    }
+
+    /// Applies the result of a step; returns whether the pass continues.
+    pub(crate) fn on_clean_step(
+        &mut self,
+        env: &Env,
+        now: Now,
+        running: &mut RunningPass,
+        step: Result<CleanStep, CleanError>,
+    ) -> bool {
+        let Some(log) = self.log.as_mut() else {
+            return false;
+        };
+        let (topic, partition) = (&self.topic, self.id.partition);
+        self.dirty |= matches!(step, Ok(CleanStep::Swap));
+        let step = step.and_then(|step| log.apply_cleaning(&mut running.pass).map(|()| step));
+        match step {
+            Ok(CleanStep::Continue | CleanStep::Swap) => return true,
+            Ok(CleanStep::Done) => {
+                let (stats, elapsed_ms) = (running.pass.stats(), now.at.ms_since(running.started));
+                self.retry_cleaning_at = None;
+                env.metrics.cleaner_passes.one();
+                env.metrics.cleaner_micros.add(elapsed_ms * 1_000);
+                env.metrics
+                    .cleaner_removed_records
+                    .add(stats.removed_records);
+                info!(%topic, %partition, clean_offset = %log.cleaner_marks().clean, read_bytes = stats.read_bytes, written_bytes = stats.written_bytes, removed_records = stats.removed_records, elapsed_ms, "log compacted");
+            }
+            Err(CleanError::Interrupted) => {}
+            Err(error) if env.log_dir.failed() => self.fail(env, &error),
+            Err(error) => {
+                let retry_ms = env
+                    .cleaner
+                    .settings()
+                    .backoff_ms
+                    .max(50)
+                    .saturating_mul(RETRY_BACKOFFS);
+                self.retry_cleaning_at = Some(now.at.plus_ms(retry_ms));
+                error!(%topic, %partition, %error, retry_ms, "log compaction failed");
+            }
+        }
+        false
+    }
+
+    /// Discards the log of a follower that cannot be continued from a compacted leader (ADR 13).
+    pub(super) fn refill(&mut self, env: &Env, now: Now, reason: &str) {
+        let Some(log) = self.log.as_mut() else { return };
+        let (start, end) = (log.log_start_offset(), log.log_end_offset());
+        warn!(topic = %self.topic, partition = %self.id.partition, %end, reason, "refilling compacted replica from its leader");
+        env.metrics.cleaner_refills.one();
+        let outcome = log.truncate_fully_and_start_at(start);
+        let outcome = outcome.and_then(|()| self.keep_new_log_start(env, start));
+        self.after_truncation(env, now, outcome);
+    }
+}

@@ -1,0 +1,139 @@
+//! A shard's part in compaction: finding the partitions that need it and driving their passes.
+//!
+//! A pass alternates between the cleaner pool, which does its I/O, and the shard, which swaps
+//! segments and applies the rate limit. The simulator runs the same code.
+
+use std::{cmp::Reverse, sync::Arc};
+
+use ottla_storage::{CleanError, CleanStep};
+use ottla_types::{MonotonicMs, PartitionId};
+
+use super::{
+    Shard,
+    input::{Input, RunningPass},
+};
+use crate::{metrics::CleanerGauges, partition::Now};
+
+/// Steps of an unthrottled pass between two visits to the shard.
+const STEPS_PER_JOB: usize = 8;
+
+/// The compaction state of a shard.
+#[derive(Default)]
+pub(super) struct Cleaning {
+    last_scan: MonotonicMs,
+    /// Passes that are ahead of `log.cleaner.io.max.bytes.per.second`.
+    throttled: Vec<RunningPass>,
+}
+
+impl Shard {
+    /// Resumes throttled passes, and looks for dirty logs every `log.cleaner.backoff.ms`.
+    pub(super) fn tick_cleaner(&mut self, now: Now) {
+        for running in std::mem::take(&mut self.cleaning.throttled) {
+            self.on_clean_step(now, Box::new(running), Ok(CleanStep::Continue));
+        }
+        if now.at.ms_since(self.cleaning.last_scan) < self.env.cleaner.settings().backoff_ms {
+            return;
+        }
+        self.cleaning.last_scan = now.at;
+        let now = self.with_retention_time(now);
+        let (mut due, mut gauges) = (Vec::new(), CleanerGauges::default());
+        for (id, partition) in &mut self.partitions {
+            let plan = partition.plan_cleaning(&self.env, now);
+            gauges = gauges.merge(CleanerGauges {
+                uncleanable_partitions: usize::from(partition.is_uncleanable()),
+                max_dirty_percent: plan.as_ref().map_or(0, |plan| plan.dirty_percent),
+                max_compaction_delay_ms: plan.as_ref().map_or(0, |plan| plan.overdue_ms),
+            });
+            if let Some(plan) = plan.filter(|plan| plan.is_due) {
+                due.push((Reverse((plan.overdue_ms, plan.dirty_percent)), *id));
+            }
+        }
+        due.sort_unstable();
+        self.env.cleaner.set_gauges(self.number, gauges);
+        self.env.cleaner.submit(due.into_iter().map(|(_, id)| id));
+    }
+
+    /// Starts a pass, unless the partition has gone or no longer needs one.
+    pub(super) fn on_clean_admitted(&mut self, now: Now, id: PartitionId) {
+        let now = self.with_retention_time(now);
+        match self
+            .partitions
+            .get_mut(&id)
+            .and_then(|p| p.begin_cleaning(&self.env, now))
+        {
+            Some(pass) => {
+                let resume_micros = self.env.clock.micros();
+                self.run_steps(Box::new(RunningPass {
+                    id,
+                    pass,
+                    started: now.at,
+                    resume_micros,
+                }));
+            }
+            None => self.env.cleaner.release(id, false),
+        }
+    }
+
+    pub(super) fn on_clean_step(
+        &mut self,
+        now: Now,
+        mut running: Box<RunningPass>,
+        step: Result<CleanStep, CleanError>,
+    ) {
+        let is_partial = matches!(step, Ok(CleanStep::Done)) && running.pass.is_partial();
+        let mut continues = false;
+        self.with(running.id, |partition, env| {
+            continues = partition.on_clean_step(env, now, &mut running, step);
+        });
+        if continues {
+            return self.run_steps(running);
+        }
+        let cleaner = Arc::downgrade(&self.env.cleaner);
+        self.env.cleaner.pool.submit(move || {
+            running.pass.close();
+            if let Some(cleaner) = cleaner.upgrade() {
+                cleaner.release(running.id, is_partial);
+            }
+        });
+    }
+
+    fn run_steps(&mut self, mut running: Box<RunningPass>) {
+        let settings = self.env.cleaner.settings();
+        let rate = settings
+            .io_bytes_per_second_max
+            .map(|rate| (rate / settings.threads.max(1) as u64).max(1));
+        let now_micros = self.env.clock.micros();
+        if rate.is_some() && now_micros < running.resume_micros {
+            self.cleaning.throttled.push(*running);
+            return;
+        }
+        // Unused budget expires, so a pass that was held up does not burst.
+        let floor_micros = now_micros.saturating_sub(2_000 * super::TICK_MS);
+        let (mailbox, metrics) = (Arc::clone(&self.env.mailbox), Arc::clone(&self.env.metrics));
+        self.env.cleaner.pool.submit(move || {
+            let before = running.pass.stats();
+            let step = (0..rate.map_or(STEPS_PER_JOB, |_| 1))
+                .map(|_| running.pass.step())
+                .find(|step| !matches!(step, Ok(CleanStep::Continue)))
+                .unwrap_or(Ok(CleanStep::Continue));
+            let after = running.pass.stats();
+            let (read, written) = (
+                after.read_bytes - before.read_bytes,
+                after.written_bytes - before.written_bytes,
+            );
+            metrics.cleaner_read_bytes.add(read);
+            metrics.cleaner_written_bytes.add(written);
+            let pause_micros = rate.map_or(0, |rate| (read + written) * 1_000_000 / rate);
+            running.resume_micros = running.resume_micros.max(floor_micros) + pause_micros;
+            mailbox.post(Input::CleanStep(running, step));
+        });
+    }
+
+    /// A wall clock that jumps ahead must not expire tombstones early (P-22).
+    fn with_retention_time(&self, now: Now) -> Now {
+        Now {
+            wall: self.retention_clock.time(now.at, now.wall),
+            ..now
+        }
+    }
+}
