@@ -1,0 +1,1 @@
+"""Log compaction as clients and operators see it."""

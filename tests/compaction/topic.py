@@ -1,0 +1,77 @@
+"""A compacted topic of one partition, seen through clients and in the brokers' files."""
+
+import uuid
+from collections.abc import Iterable, Mapping, Sequence
+from pathlib import Path
+
+from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
+from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic, ResourceType
+
+from harness import topics
+from harness.local import LocalCluster
+from harness.waiting import until
+
+#: Server properties that make the cleaner react at once.
+SETTINGS = {"log.cleaner.backoff.ms": "100"}
+EAGER = {"cleanup.policy": "compact", "max.compaction.lag.ms": "200", "delete.retention.ms": "500"}
+LIMIT_S = 60
+
+Record = tuple[int, bytes | None, bytes | None]
+
+
+class Topic:
+    """Created with the given replicas; the first one leads."""
+
+    def __init__(self, cluster: LocalCluster, config: Mapping[str, str], replicas: Sequence[int] = (1, 2, 3)) -> None:
+        self.cluster, self.name = cluster, f"table-{uuid.uuid4().hex[:8]}"
+        self.admin = topics.admin(cluster.bootstrap)
+        self.client = {"bootstrap.servers": cluster.bootstrap, "log_level": 2, **topics.CLIENT}
+        request = NewTopic(self.name, 1, replica_assignment=[list(replicas)], config=dict(config))
+        self.admin.create_topics([request])[self.name].result(LIMIT_S)
+        topics.wait_in_sync(cluster, self.name)
+
+    def configure(self, key: str, value: str) -> None:
+        entry = ConfigEntry(key, value, incremental_operation=AlterConfigOpType.SET)
+        resource = ConfigResource(ResourceType.TOPIC, self.name, incremental_configs=[entry])
+        self.admin.incremental_alter_configs([resource])[resource].result(LIMIT_S)
+
+    def put(self, records: Iterable[tuple[bytes | None, bytes | None]], codec: str = "none", batch: int = 10) -> None:
+        """Produces keys and values, `batch` records at a time; raises the first delivery error."""
+        errors: list[KafkaError] = []
+        producer = Producer({
+            **self.client, "enable.idempotence": True, "compression.type": codec, "batch.num.messages": batch,
+            "delivery.report.only.error": True, "on_delivery": lambda error, _: errors.append(error),
+        })
+        for count, (key, value) in enumerate(records, 1):
+            producer.produce(self.name, value, key)
+            if count % 50_000 == 0:
+                producer.flush(LIMIT_S)
+        assert producer.flush(LIMIT_S) == 0
+        if errors:
+            raise KafkaException(errors[0])
+
+    def read(self) -> list[Record]:
+        """Offset, key and value of every record."""
+        settings = {"group.id": "unused", "enable.auto.commit": False, "enable.partition.eof": True}
+        consumer = Consumer({**self.client, **settings, "fetch.wait.max.ms": 10, "check.crcs": True})
+        consumer.assign([TopicPartition(self.name, 0, 0)])
+        records = []
+        while not (message := consumer.poll(LIMIT_S)).error():
+            records.append((message.offset(), message.key(), message.value()))
+        consumer.close()
+        assert message.error().code() == KafkaError._PARTITION_EOF
+        return records
+
+    def directory(self, node: int) -> Path:
+        return self.cluster.data_dir(node) / f"{self.name}-0"
+
+    def wait_erased(self, text: bytes, *nodes: int) -> None:
+        """Waits until no file of these replicas contains `text`."""
+
+        def erased() -> bool:
+            try:
+                return not any(text in path.read_bytes() for node in nodes for path in self.directory(node).iterdir())
+            except FileNotFoundError:  # A swap came between.
+                return False
+
+        until(f"{text!r} erased on {nodes}", LIMIT_S, erased, poll_s=0.1)
