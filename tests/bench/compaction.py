@@ -96,7 +96,8 @@ def _clean(cluster: LocalCluster, codec: str, mib: int, keys: int) -> dict[str, 
     topic.admin.delete_topics([topic.name])[topic.name].result(_LIMIT_S)
     return {
         "cleaning rate, MiB/s": mib / elapsed, "peak memory of the node, MiB": max(memory) / 2**20,
-        "log afterwards, MiB": left / 2**20, "producer p99 before, ms": usual, "producer p99 while cleaning, ms": during,
+        "log afterwards, MiB": left / 2**20, "producer p99 before, ms": usual,
+        "producer p99 while cleaning, ms": during,
     }
 
 

@@ -29,7 +29,7 @@ def test_a_key_deleted_while_a_replica_was_away_stays_deleted_when_it_leads(star
     cluster.restart(2)
     topics.wait_in_sync(cluster, topic.name)
     cluster.stop(1)
-    until("broker 2 leads", LIMIT_S, lambda: (found := topics.describe(topic.admin, topic.name)) and found[0].leader == 2)
+    until("broker 2 leads", LIMIT_S, lambda: (seen := topics.describe(topic.admin, topic.name)) and seen[0].leader == 2)
     until("no deleted key", LIMIT_S, lambda: topic.read() == [(1, b"kept", b"1"), (102, b"counter", b"99")])
     assert metric(cluster, 2, "ottla_cleaner_refills_total") >= 1
     topic.wait_erased(b"customer-7", 2)
@@ -52,7 +52,8 @@ def test_a_damaged_segment_stops_the_cleaning_of_its_partition_only(start_cluste
 
 
 def test_retention_applies_only_with_delete_in_the_policy(start_cluster: Start) -> None:
-    cluster = start_cluster({**SETTINGS, "log.retention.check.interval.ms": "1000", "log.cleanup.policy": ""}, brokers=1)
+    settings = {"log.retention.check.interval.ms": "1000", "log.cleanup.policy": ""}
+    cluster = start_cluster(SETTINGS | settings, brokers=1)
     short = {"retention.ms": "1", "file.delete.delay.ms": "0"}
     policies = ({}, {"cleanup.policy": "compact"}, {"cleanup.policy": "compact,delete"})
     empty, compact, both = (Topic(cluster, short | policy, [1]) for policy in policies)
