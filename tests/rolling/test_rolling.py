@@ -35,8 +35,12 @@ PARTITIONS = 12
 RATE = 1_200
 #: The longest stall of a partition that is allowed (F-4).
 _STALL_MS = 3_000
-#: A member that gets stuck does so rarely, so every run writes the logs that would explain it.
-_DEBUG = {"librdkafka": {"debug": "cgrp,protocol,broker", "log_level": 7}}
+_CLIENT_CONFIG = {"librdkafka": {
+    # A member that gets stuck does so rarely, so every run writes the logs that would explain it.
+    "debug": "cgrp,protocol,broker", "log_level": 7,
+    # Avoids a deadlock inside librdkafka: see "Known client bugs" in docs/reliability.md.
+    "metadata.recovery.strategy": "none",
+}}
 #: Load between two restarts.
 _CALM_S = 1.0
 #: What the history calls a restart.
@@ -75,7 +79,7 @@ def test_rolling_restarts(cluster: Cluster, console: Console, workspace: Path, c
     with history, cooperative, mixed:
         for group, second in ((cooperative, "librdkafka"), (mixed, "kafka-python")):
             for number, client in enumerate(("librdkafka", second, "librdkafka"), 1):
-                group.start(f"{client}-{number}", group.new_host(), client, _DEBUG.get(client))
+                group.start(f"{client}-{number}", group.new_host(), client, _CLIENT_CONFIG.get(client))
         with load, watches[0], watches[1]:
             for group in (cooperative, mixed):
                 group.settle(60)
