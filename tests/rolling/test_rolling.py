@@ -7,6 +7,7 @@ nothing is lost, doubled or out of order; each group sees every record and its c
 import itertools
 import statistics
 import time
+from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -17,7 +18,7 @@ from groups.group import Group
 from groups.verdict import Reading
 from groups.watch import CommitWatch
 from harness import topics
-from harness.acks import AckLog, longest_stalls, stalls
+from harness.acks import AckLog, Stall, longest_stalls, stalls
 from harness.audit import audit
 from harness.cluster import Cluster, Violation
 from harness.console import Console
@@ -125,15 +126,21 @@ def _restart(cluster: Cluster, node: int, history: History) -> Restart:
 
 def _report_restart(console: Console, number: str, restart: Restart, acks: AckLog) -> None:
     # Restarts do not overlap, and a stall is over soon after its cause: what was acknowledged since belongs here.
-    stall = max(stalls(acks, since=restart.began))
-    calm = max(stalls(acks, since=restart.began - _CALM_S, until=restart.began))
+    stall = _longest(stalls(acks, since=restart.began), restart.began)
+    calm = _longest(stalls(acks, since=restart.began - _CALM_S, until=restart.began), restart.began)
     role = ", the active controller" if restart.was_controller else ""
     console.step(
         f"restart {number}: node {restart.node}, leader of {restart.led}{role}: stopped after "
         f"{restart.stopped:.2f} s, ready {restart.ready:.2f} s later, in sync {restart.in_sync:.2f} s later; longest "
-        f"stall {stall.seconds * 1000:,.0f} ms (partition {stall.partition}, from {stall.began_at - restart.began:.2f} "
-        f"s on); in the second before {calm.seconds * 1000:,.0f} ms"
+        f"stall {stall}; in the second before {calm}"
     )
+
+
+def _longest(found: Iterable[Stall], origin: float) -> str:
+    stall = max(found, default=None)
+    if stall is None:
+        return "unknown (nothing was acknowledged)"
+    return f"{stall.seconds * 1000:,.0f} ms (partition {stall.partition}, at {stall.began_at - origin:.2f} s)"
 
 
 def _verify(
