@@ -84,6 +84,9 @@ class SteadyLoad:
                     break
                 number += 1
                 due += self._interval
+                if number % 100 == 0:
+                    # Poll while catching up, or acknowledgements are recorded late and look like a stall.
+                    self._producer.poll(0)
             self._producer.poll(min(0.005, max(0.0005, due - time.monotonic())))
 
     def _send(self, partition: int) -> bool:
