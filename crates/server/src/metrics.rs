@@ -30,6 +30,7 @@ metrics! {
     VIRTUAL_MEMORY Gauge "process_virtual_memory_bytes" "Address space of the process."
     CPU_SECONDS Counter "process_cpu_seconds_total" "Time on a processor, user and system."
     OPEN_FILES Gauge "process_open_fds" "Open files and sockets."
+    OPEN_FILES_MAX Gauge "process_max_fds" "Limit on open files and sockets; logs use at most half."
     THREADS Gauge "process_threads" "Threads of the process."
     START_TIME Gauge "process_start_time_seconds" "When the process started, since 1970."
     BUILD Gauge "ottla_build_info" "1, labelled with the version."

@@ -20,7 +20,7 @@ use ottla_mutants::{Mutant, active};
 use ottla_types::{Offset, PartitionIndex};
 
 use crate::error::DiskError;
-use crate::files::{Access, Files, is_no_space, is_too_many_files, write_bytes_at};
+use crate::files::{Access, CachedFiles, Files, is_no_space, is_too_many_files, write_bytes_at};
 use crate::names;
 
 /// `EIO` of Linux.
@@ -83,7 +83,7 @@ pub(crate) struct DirState {
 impl DirState {
     pub(crate) fn new(files: Arc<dyn Files>, path: PathBuf) -> DirState {
         DirState {
-            files,
+            files: Arc::new(CachedFiles::new(files)),
             path,
             failed: AtomicBool::new(false),
             temporary: AtomicU64::new(0),

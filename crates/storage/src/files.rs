@@ -3,15 +3,16 @@
 
 use std::fmt;
 use std::io::{self, IoSlice};
-use std::os::fd::BorrowedFd;
 use std::path::Path;
 use std::sync::Arc;
 
 use uuid::Uuid;
 
+mod cache;
 mod os;
 mod uncached;
 
+pub(crate) use cache::{CachedFiles, is_removed};
 pub use os::OsFiles;
 
 /// Most slices that one vectored write takes (`IOV_MAX` of Linux).
@@ -61,6 +62,14 @@ pub trait Files: fmt::Debug + Send + Sync + 'static {
     /// # Errors
     /// As the file system says.
     fn open(&self, path: &Path, access: Access) -> io::Result<Arc<dyn File>>;
+    /// Returns a read-only handle to the file that is at `path` now. It may take no descriptor, and
+    /// report no error, until it is first used.
+    ///
+    /// # Errors
+    /// As the file system says.
+    fn open_lazily(&self, path: &Path) -> io::Result<Arc<dyn File>> {
+        self.open(path, Access::Read)
+    }
     /// Opens a file to read what the disk has of it: past the page cache, which is not filled by
     /// it, as far as the file system knows how.
     ///
@@ -109,6 +118,8 @@ pub trait Files: fmt::Debug + Send + Sync + 'static {
     /// # Errors
     /// [`io::ErrorKind::WouldBlock`] if another process or instance holds it.
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Lock>>;
+    /// How many files one log directory may keep open.
+    fn open_files_max(&self) -> usize;
     /// What the kernel calls this boot of the machine, if it says so.
     fn boot_id(&self) -> Option<String>;
     /// An id that nobody has had before.
@@ -158,7 +169,19 @@ pub trait File: fmt::Debug + Send + Sync {
     /// As the file system says.
     fn modified_ms(&self) -> io::Result<i64>;
     /// The descriptor, for `sendfile`; `None` if there is no real file behind.
-    fn descriptor(&self) -> Option<BorrowedFd<'_>>;
+    ///
+    /// # Errors
+    /// The file cache has closed the file and cannot reopen it.
+    fn descriptor(&self) -> io::Result<Option<Arc<std::fs::File>>> {
+        Ok(None)
+    }
+    /// Opens this same file as [`Files::open_uncached`] does, whatever its name is by now.
+    ///
+    /// # Errors
+    /// `NotFound` if it was removed; `Unsupported` unless it was opened through the file cache.
+    fn reopen_uncached(&self) -> io::Result<Arc<dyn File>> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
 }
 
 /// Whether `error` means that the disk or the quota is full.
@@ -179,6 +202,15 @@ pub(crate) fn is_too_many_files(error: &io::Error) -> bool {
         .is_some_and(|number| NUMBERS.contains(&number))
 }
 
+/// Makes a lack of descriptors a permanent error, for an operation that is already half done.
+fn not_retriable(error: io::Error) -> io::Error {
+    if is_too_many_files(&error) {
+        io::Error::other(error)
+    } else {
+        error
+    }
+}
+
 /// Whether `error` means that the disk has lost what was stored at one place, a bad sector say.
 pub(crate) fn is_unreadable(error: &io::Error) -> bool {
     /// `EIO`, which is all that the page cache ever says, and what a read past it answers: `ENODATA`,
@@ -195,6 +227,7 @@ pub(crate) fn write_all_at(
     mut slices: &mut [IoSlice<'_>],
     mut position: u64,
 ) -> io::Result<()> {
+    let start = position;
     IoSlice::advance_slices(&mut slices, 0);
     while !slices.is_empty() {
         match file.write_at(&slices[..slices.len().min(SLICES_MAX)], position) {
@@ -204,6 +237,7 @@ pub(crate) fn write_all_at(
                 IoSlice::advance_slices(&mut slices, written);
             }
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) if position > start => return Err(not_retriable(error)),
             Err(error) => return Err(error),
         }
     }

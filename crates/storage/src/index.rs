@@ -12,7 +12,7 @@ use std::sync::{Arc, OnceLock};
 
 use ottla_types::Offset;
 
-use crate::files::{Access, File, Files, is_unreadable, read_full_at, read_small_file};
+use crate::files::{File, Files, is_unreadable, read_full_at, read_small_file};
 use crate::memory_index::MemoryIndex;
 use crate::names;
 use crate::scan::{HeadScan, LOOKUP_CHUNK, ScanError};
@@ -129,11 +129,14 @@ impl MemoryIndexes {
 /// The index files of a sealed segment, opened when first asked.
 #[derive(Debug)]
 pub(crate) struct IndexFiles {
-    files: Arc<dyn Files>,
-    dir: PathBuf,
-    base_offset: Offset,
-    offsets: OnceLock<Option<OpenIndex>>,
-    times: OnceLock<Option<OpenIndex>>,
+    offsets: LazyIndex,
+    times: LazyIndex,
+}
+
+#[derive(Debug)]
+struct LazyIndex {
+    file: Option<Arc<dyn File>>,
+    open: OnceLock<OpenIndex>,
 }
 
 #[derive(Debug)]
@@ -154,50 +157,36 @@ impl OpenIndex {
 }
 
 impl IndexFiles {
+    /// Binds to the files that have the segment's names now, and follows them if they are renamed.
     pub(crate) fn new(files: Arc<dyn Files>, dir: PathBuf, base_offset: Offset) -> IndexFiles {
-        let (offsets, times) = (OnceLock::new(), OnceLock::new());
-        IndexFiles {
-            files,
-            dir,
-            base_offset,
-            offsets,
-            times,
-        }
-    }
-
-    fn open(&self, suffix: &str, entry: usize) -> io::Result<Option<OpenIndex>> {
-        let path = self.dir.join(names::segment_file(self.base_offset, suffix));
-        let file = match self.files.open(&path, Access::Read) {
-            // A missing index is an empty hint.
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            opened => opened?,
-        };
-        let count = usize::try_from(file.size()?).unwrap_or(usize::MAX) / entry;
-        Ok(Some(OpenIndex { file, count }))
+        let [offsets, times] = [names::OFFSET_INDEX, names::TIME_INDEX].map(|suffix| {
+            let path = dir.join(names::segment_file(base_offset, suffix));
+            LazyIndex {
+                file: files.open_lazily(&path).ok(),
+                open: OnceLock::new(),
+            }
+        });
+        IndexFiles { offsets, times }
     }
 
     fn offsets(&self) -> Option<&OpenIndex> {
-        opened(&self.offsets, || {
-            self.open(names::OFFSET_INDEX, OFFSET_ENTRY)
-        })
+        self.offsets.get(OFFSET_ENTRY)
     }
 
     fn times(&self) -> Option<&OpenIndex> {
-        opened(&self.times, || self.open(names::TIME_INDEX, TIME_ENTRY))
+        self.times.get(TIME_ENTRY)
     }
 }
 
-/// What is known of an index file, or what `open` finds now. After an error there is no hint this
-/// time, and the next one tries again: descriptors run out for a moment only.
-fn opened(
-    known: &OnceLock<Option<OpenIndex>>,
-    open: impl FnOnce() -> io::Result<Option<OpenIndex>>,
-) -> Option<&OpenIndex> {
-    if let Some(known) = known.get() {
-        return known.as_ref();
+impl LazyIndex {
+    /// `None` if the file cannot be opened: there is no hint this time, and the next call retries.
+    fn get(&self, entry_bytes: usize) -> Option<&OpenIndex> {
+        self.open.get().or_else(|| {
+            let file = self.file.clone()?;
+            let count = usize::try_from(file.size().ok()?).ok()? / entry_bytes;
+            Some(self.open.get_or_init(|| OpenIndex { file, count }))
+        })
     }
-    let found = open().ok()?;
-    known.get_or_init(|| found).as_ref()
 }
 
 /// Index entries found in files, as far as they rise as they must.
@@ -413,7 +402,7 @@ fn last_where<E: Copy>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::files::write_bytes_at;
+    use crate::files::{Access, CachedFiles, write_bytes_at};
     use crate::testing::{Faults, MemFiles};
 
     #[test]
@@ -427,7 +416,8 @@ mod tests {
         };
         let file = files.open(&path, Access::Create).unwrap();
         write_bytes_at(&*file, &entry.encode(), 0).unwrap();
-        let index = IndexFiles::new(Arc::new(files.clone()), dir, Offset::ZERO);
+        let cached = CachedFiles::new(Arc::new(files.clone()));
+        let index = IndexFiles::new(Arc::new(cached), dir, Offset::ZERO);
         let indexes = Indexes::in_files(index);
         files.set_faults(Faults {
             fail_opens: true,

@@ -8,7 +8,6 @@
 //! * After a truncation what was read under the old list is read again.
 
 use std::io;
-use std::os::fd::BorrowedFd;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -22,7 +21,7 @@ use ottla_types::Offset;
 use crate::cleaner_marks::CleanerCheckpoint;
 use crate::dir_state::DirState;
 use crate::error::ReadError;
-use crate::files::{File, is_unreadable, read_full_at};
+use crate::files::{File, is_removed, is_unreadable, read_full_at};
 use crate::scan::{Flaw, Found, ScanError};
 use crate::segment::Segment;
 
@@ -52,6 +51,12 @@ impl Snapshot {
         self.segments
             .last()
             .map_or(Offset::ZERO, |segment| segment.end().offset)
+    }
+
+    /// The segment that is stored in `file`, unless it was deleted or replaced.
+    fn segment_in(&self, base_offset: Offset, file: &Arc<dyn File>) -> Option<&Arc<Segment>> {
+        let segment = self.segments.get(self.index_of(base_offset));
+        segment.filter(|segment| Arc::ptr_eq(&segment.file, file))
     }
 
     /// Where in the list the segment stands that holds `offset`.
@@ -113,8 +118,11 @@ impl LogSlice {
     }
 
     /// The file's descriptor, for `sendfile`; `None` if there is no real file behind.
-    #[must_use]
-    pub fn descriptor(&self) -> Option<BorrowedFd<'_>> {
+    /// Hold it for one call only: it does not count against the file cache's capacity.
+    ///
+    /// # Errors
+    /// The file cache has closed the file and cannot reopen it.
+    pub fn descriptor(&self) -> io::Result<Option<Arc<std::fs::File>>> {
         self.file.descriptor()
     }
 
@@ -248,7 +256,7 @@ impl LogReader {
         })
     }
 
-    /// Runs `read` on the current snapshot, again if a truncation came between.
+    /// Runs `read` on the current snapshot, again if a truncation or a deletion came between.
     fn attempt<T>(
         &self,
         offset: Offset,
@@ -257,7 +265,9 @@ impl LogReader {
         for _ in 0..ATTEMPTS {
             let snapshot = self.shared.snapshot.load_full();
             let answer = read(&snapshot);
-            if self.generation() != snapshot.generation {
+            let removed =
+                matches!(&answer, Err(Interrupted::Scan(ScanError::Io(e))) if is_removed(e));
+            if removed || self.generation() != snapshot.generation {
                 continue;
             }
             return answer.map_err(|interrupted| match interrupted {

@@ -35,6 +35,8 @@ pub struct Faults {
     pub fail_renames: bool,
     /// No file can be opened or created, nor a directory for its sync.
     pub fail_opens: bool,
+    /// Capacity of the file cache; `None` is unlimited.
+    pub open_files_max: Option<usize>,
     /// A write takes a part of what it is given.
     pub short_writes: bool,
     /// After so many calls that change something, the power is off.

@@ -7,6 +7,7 @@ mod compaction;
 mod damage;
 mod directory;
 mod faults;
+mod file_cache;
 mod flush;
 mod kafka;
 mod model;

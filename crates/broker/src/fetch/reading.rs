@@ -5,7 +5,7 @@
 //! (`residency.rs`) and reads it if not. Only a little that was written a moment ago is read by those
 //! threads themselves.
 
-use std::io;
+use std::{fs::File, io, os::fd::AsFd, sync::Arc};
 
 use tracing::warn;
 
@@ -150,8 +150,12 @@ fn read_one(
     // Whoever sends it must not wait for the disk, and what comes from there need not be what was written:
     // both take a read of all of it, here. Of a closed segment nobody knows when that was: a page in
     // memory may have been read ahead.
-    let is_here = |file| is_here(file, slice.position, slice.len);
-    let slice = if slice.is_newest() && slice.descriptor().is_none_or(is_here) {
+    let is_here = |file: Arc<File>| is_here(file.as_fd(), slice.position, slice.len);
+    let slice = if slice.is_newest()
+        && slice
+            .descriptor()
+            .is_ok_and(|file| file.is_none_or(is_here))
+    {
         slice
     } else {
         reader.checked(&slice)?

@@ -40,7 +40,7 @@ pub(crate) struct File(LogSlice);
 
 impl FileSlice for File {
     fn send_to(&self, socket: BorrowedFd<'_>, skip: usize, bytes: usize) -> io::Result<usize> {
-        let Some(file) = self.0.descriptor() else {
+        let Some(file) = self.0.descriptor()? else {
             let mut buffer = vec![0; bytes.min(COPY_BYTES)];
             let read = self.0.read_at(skip, &mut buffer)?;
             return Ok(rustix::io::write(

@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use rustix::process::{Resource, getrlimit};
+
 /// Numbers from `/proc/self`; what cannot be read is `None`.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct ProcessNumbers {
@@ -13,6 +15,8 @@ pub(crate) struct ProcessNumbers {
     pub(crate) cpu_seconds: Option<f64>,
     /// Open files and sockets.
     pub(crate) open_files: Option<u64>,
+    /// The limit on them.
+    pub(crate) open_files_max: Option<u64>,
     /// Threads.
     pub(crate) threads: Option<u64>,
 }
@@ -25,6 +29,7 @@ impl ProcessNumbers {
         numbers.open_files = fs::read_dir("/proc/self/fd")
             .ok()
             .map(|entries| u64::try_from(entries.count()).unwrap_or(u64::MAX));
+        numbers.open_files_max = getrlimit(Resource::Nofile).current;
         numbers
     }
 }
@@ -46,6 +51,7 @@ fn parse_stat(stat: &str, page_bytes: u64, ticks_per_second: f64) -> ProcessNumb
         virtual_bytes: field(23),
         cpu_seconds: ticks.map(|ticks| ticks / ticks_per_second),
         open_files: None,
+        open_files_max: None,
         threads: field(20),
     }
 }

@@ -21,6 +21,7 @@ pub(crate) fn process(page: &mut Page, numbers: &ProcessNumbers, started_at_seco
         (&RESIDENT_MEMORY, numbers.resident_bytes),
         (&VIRTUAL_MEMORY, numbers.virtual_bytes),
         (&OPEN_FILES, numbers.open_files),
+        (&OPEN_FILES_MAX, numbers.open_files_max),
         (&THREADS, numbers.threads),
     ] {
         if let Some(value) = value {

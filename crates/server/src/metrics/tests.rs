@@ -13,6 +13,7 @@ fn whole_page() -> String {
         virtual_bytes: Some(1),
         cpu_seconds: Some(1.0),
         open_files: Some(1),
+        open_files_max: Some(2),
         threads: Some(1),
     };
     process(&mut page, &numbers, 1.0);

@@ -2,24 +2,28 @@
 
 use std::fs;
 use std::io::{self, IoSlice, IoSliceMut};
-use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::UNIX_EPOCH;
 
 use rustix::fs::{FallocateFlags, FlockOperation, OFlags};
 use rustix::io::{Errno, ReadWriteFlags, preadv2};
+use rustix::process::{Resource, getrlimit};
 
 use super::{Access, DiskSpace, Entry, File, Files, Lock, uncached::Uncached};
 use crate::patience::may_wait;
+
+/// Log directories that this process has locked. They share its limit on open files.
+static LOCKED_DIRS: AtomicUsize = AtomicUsize::new(0);
 
 /// The file system of the operating system.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct OsFiles;
 
 #[derive(Debug)]
-struct OsFile(fs::File);
+struct OsFile(Arc<fs::File>);
 
 #[derive(Debug)]
 struct OsLock {
@@ -28,6 +32,12 @@ struct OsLock {
 }
 
 impl Lock for OsLock {}
+
+impl Drop for OsLock {
+    fn drop(&mut self) {
+        LOCKED_DIRS.fetch_sub(1, Ordering::Relaxed);
+    }
+}
 
 fn options(access: Access) -> fs::OpenOptions {
     let mut options = fs::OpenOptions::new();
@@ -40,7 +50,7 @@ fn options(access: Access) -> fs::OpenOptions {
 
 impl Files for OsFiles {
     fn open(&self, path: &Path, access: Access) -> io::Result<Arc<dyn File>> {
-        Ok(Arc::new(OsFile(options(access).open(path)?)))
+        Ok(Arc::new(OsFile(options(access).open(path)?.into())))
     }
 
     fn open_uncached(&self, path: &Path) -> io::Result<Arc<dyn File>> {
@@ -91,7 +101,15 @@ impl Files for OsFiles {
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Lock>> {
         let file = options(Access::Create).open(path)?;
         rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive)?;
+        LOCKED_DIRS.fetch_add(1, Ordering::Relaxed);
         Ok(Box::new(OsLock { _file: file }))
+    }
+
+    /// Logs get half of the process's limit. The rest is for sockets and the controller's store.
+    fn open_files_max(&self) -> usize {
+        let limit = getrlimit(Resource::Nofile).current;
+        let limit = limit.and_then(|limit| usize::try_from(limit).ok());
+        limit.unwrap_or(usize::MAX) / 2 / LOCKED_DIRS.load(Ordering::Relaxed).max(1)
     }
 
     fn boot_id(&self) -> Option<String> {
@@ -147,7 +165,7 @@ impl File for OsFile {
         Ok(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
     }
 
-    fn descriptor(&self) -> Option<BorrowedFd<'_>> {
-        Some(self.0.as_fd())
+    fn descriptor(&self) -> io::Result<Option<Arc<fs::File>>> {
+        Ok(Some(Arc::clone(&self.0)))
     }
 }

@@ -5,7 +5,6 @@
 
 use std::fs;
 use std::io::{self, IoSlice, IoSliceMut};
-use std::os::fd::BorrowedFd;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 
@@ -104,10 +103,6 @@ impl File for Uncached {
 
     fn modified_ms(&self) -> io::Result<i64> {
         Err(io::ErrorKind::Unsupported.into())
-    }
-
-    fn descriptor(&self) -> Option<BorrowedFd<'_>> {
-        None
     }
 }
 

@@ -41,6 +41,7 @@ pub struct FlushDone {
     up_to: Offset,
     sealed: Vec<Arc<Segment>>,
     dir_changes: u64,
+    wrote_snapshots: bool,
     result: Result<(), DiskError>,
 }
 
@@ -80,6 +81,7 @@ impl FlushJob {
             up_to,
             sealed,
             dir_changes,
+            snapshots,
             ..
         } = self;
         FlushDone {
@@ -87,6 +89,7 @@ impl FlushJob {
             up_to,
             sealed,
             dir_changes,
+            wrote_snapshots: !snapshots.is_empty(),
             result,
         }
     }
@@ -227,7 +230,12 @@ impl Log {
         self.dir_synced = self.dir_synced.max(done.dir_changes);
         self.flushed_offset = self.flushed_offset.max(done.up_to);
         self.mark.set(self.flushed_offset);
-        self.remove_outlived()
+        self.remove_outlived_floor()?;
+        // Not after every flush: this takes time in proportion to the number of segments.
+        if done.wrote_snapshots {
+            self.remove_outlived_snapshots()?;
+        }
+        Ok(())
     }
 
     /// Removes the recovery floor once a checkpoint made it needless.
@@ -241,9 +249,8 @@ impl Log {
         Ok(())
     }
 
-    /// Removes that floor, and snapshots that newer ones replaced.
-    fn remove_outlived(&mut self) -> Result<(), LogError> {
-        self.remove_outlived_floor()?;
+    /// Removes snapshots that newer ones replaced.
+    fn remove_outlived_snapshots(&mut self) -> Result<(), LogError> {
         // Those at the start of a segment stay with it, the two newest in any case.
         while self.snapshots.len() > 2 {
             let surplus = self.snapshots.iter().rev().skip(2).copied().find(|offset| {

@@ -113,9 +113,10 @@ impl Log {
         }
         if let Some(retention_bytes) = self.config.retention_bytes {
             let mut size = self.size_bytes() - self.sizes().take(expired).sum::<u64>();
-            while self.may_delete(expired, high_watermark) {
-                let oldest = self.sizes().nth(expired).unwrap_or(0);
-                if size.saturating_sub(oldest) < retention_bytes {
+            for oldest in self.sizes().skip(expired) {
+                if !self.may_delete(expired, high_watermark)
+                    || size.saturating_sub(oldest) < retention_bytes
+                {
                     break;
                 }
                 size -= oldest;
@@ -224,8 +225,8 @@ impl Log {
             let (from, to) = (self.dir.join(&name), format!("{name}{}", names::DELETED));
             match self.state.files.rename(&from, &self.dir.join(to)) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                // A new name, too, may need room, and this is what makes some (P-23). Who reads the file
-                // has it open.
+                // A new name, too, may need room, and this is what makes some (P-23). A reader of the
+                // file has it open, or retries.
                 Err(error) if is_no_space(&error) => self.state.remove_file(&from)?,
                 answer => self.state.written("rename", &from, answer)?,
             }

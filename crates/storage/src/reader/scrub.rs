@@ -11,7 +11,6 @@ use ottla_types::Offset;
 use super::{Bad, Damage, Interrupted, LogReader, LogSlice, Snapshot};
 use crate::error::ReadError;
 use crate::files::{File, is_unreadable, read_full_at};
-use crate::names;
 use crate::scan::{HeadScan, LOOKUP_CHUNK, ScanError};
 use crate::segment::Segment;
 
@@ -104,8 +103,7 @@ impl LogReader {
 /// Where the batch begins that follows a slice, as far as it is in the same segment, else where that
 /// ends; `None` of a segment that is no more.
 fn next_base(snapshot: &Snapshot, slice: &LogSlice) -> io::Result<Option<Offset>> {
-    let mut segments = snapshot.segments.iter();
-    let Some(segment) = segments.find(|segment| segment.base_offset == slice.segment) else {
+    let Some(segment) = snapshot.segment_in(slice.segment, &slice.file) else {
         return Ok(None);
     };
     let (end, position) = (segment.end(), slice.position + slice.len as u64);
@@ -209,13 +207,18 @@ impl LogScrub {
     fn open_next(&mut self) -> Result<bool, io::Error> {
         while let Some(segment) = self.snapshot.segments.get(self.next) {
             self.next += 1;
+            let current = self.reader.shared.snapshot.load_full();
+            if current
+                .segment_in(segment.base_offset, &segment.file)
+                .is_none()
+            {
+                continue;
+            }
             let end = self.flushed_end(segment);
             if end == 0 {
                 continue;
             }
-            let name = names::segment_file(segment.base_offset, names::LOG);
-            let shared = &self.reader.shared;
-            let file = match shared.state.files.open_uncached(&shared.dir.join(name)) {
+            let file = match segment.file.reopen_uncached() {
                 Ok(file) => file,
                 // Its records have expired meanwhile.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,

@@ -1,7 +1,6 @@
 //! The calls to the file system in memory, each with its faults.
 
 use std::io::{self, IoSlice};
-use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -181,6 +180,14 @@ impl Files for MemFiles {
         }))
     }
 
+    fn open_files_max(&self) -> usize {
+        self.inner
+            .lock()
+            .faults
+            .open_files_max
+            .unwrap_or(usize::MAX)
+    }
+
     fn boot_id(&self) -> Option<String> {
         Some(format!("boot-{}", self.inner.lock().boot))
     }
@@ -282,9 +289,5 @@ impl File for MemFile {
     /// Without a clock no file is ever old.
     fn modified_ms(&self) -> io::Result<i64> {
         Ok(i64::MAX)
-    }
-
-    fn descriptor(&self) -> Option<BorrowedFd<'_>> {
-        None
     }
 }

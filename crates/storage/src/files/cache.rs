@@ -1,0 +1,173 @@
+//! A bounded cache of file descriptors, wrapped around the file system of one log directory.
+//!
+//! Callers keep a [`File`] for as long as they like. The cache closes the descriptors that were not
+//! used recently (the CLOCK algorithm) and reopens them on demand.
+//!
+//! # Invariants
+//! * At most [`Files::open_files_max`] descriptors are open, plus those inside a call (S-13).
+//! * A handle always refers to the file that it was opened on. It follows renames of the file and of
+//!   its directories, and never opens another file that has taken the name. This requires that every
+//!   rename and removal goes through the cache.
+//! * A file with unsynced writes is synced before it is evicted, because the kernel may forget a
+//!   write-back error of a closed file. If that sync fails, so does every later sync (S-6).
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::{Arc, Once, OnceLock, Weak};
+use std::{fmt, io};
+
+use parking_lot::Mutex;
+use uuid::Uuid;
+
+use super::{Access, DiskSpace, Entry, File, Files, Lock};
+use crate::patience::may_wait;
+
+mod handle;
+mod paths;
+
+use handle::Handle;
+pub(crate) use paths::is_removed;
+use paths::{HandleId, Paths};
+
+/// An eviction looks at this many files for one that needs no sync before it accepts one that does.
+const CLEAN_CANDIDATES: usize = 64;
+
+/// A file system whose open files share a bounded number of descriptors.
+#[derive(Debug)]
+pub(crate) struct CachedFiles(Arc<Cache>);
+
+struct Cache {
+    files: Arc<dyn Files>,
+    paths: Paths,
+    clock: Mutex<Clock>,
+    /// The error of the first sync that failed during an eviction.
+    sync_error: OnceLock<String>,
+    logged_full: Once,
+}
+
+/// The handles that have a descriptor, and the one at which the next eviction starts.
+#[derive(Default)]
+struct Clock {
+    open: BTreeMap<HandleId, Weak<Handle>>,
+    hand: HandleId,
+}
+
+impl CachedFiles {
+    pub(crate) fn new(files: Arc<dyn Files>) -> CachedFiles {
+        CachedFiles(Arc::new(Cache {
+            files,
+            paths: Paths::default(),
+            clock: Mutex::default(),
+            sync_error: OnceLock::new(),
+            logged_full: Once::new(),
+        }))
+    }
+}
+
+impl Cache {
+    fn open_count(&self) -> usize {
+        self.clock.lock().open.len()
+    }
+
+    /// Evicts files until there is room for one more descriptor, or none can be evicted.
+    fn make_room(&self, may_sync: bool) {
+        let capacity = self.files.open_files_max();
+        while self.open_count() >= capacity && self.evict_one(may_sync) {
+            self.logged_full.call_once(|| {
+                tracing::info!(
+                    capacity,
+                    "file cache is full, log files are reopened on demand; a higher limit on open \
+                     files (ulimit -n) avoids that"
+                );
+            });
+        }
+    }
+
+    /// Closes one descriptor. Returns false if all are in use, or need a sync that is not allowed.
+    fn evict_one(&self, may_sync: bool) -> bool {
+        // Two rounds, because the first may only clear the "recently used" flags.
+        (0..CLEAN_CANDIDATES + 2 * self.open_count()).any(|seen| {
+            self.next_candidate()
+                .is_some_and(|handle| handle.evict(may_sync && seen >= CLEAN_CANDIDATES))
+        })
+    }
+
+    fn next_candidate(&self) -> Option<Arc<Handle>> {
+        let Clock { open, hand } = &mut *self.clock.lock();
+        let (id, handle) = open.range(*hand..).next().or(open.first_key_value())?;
+        *hand = id + 1;
+        handle.upgrade()
+    }
+}
+
+impl fmt::Debug for Cache {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Cache").finish_non_exhaustive()
+    }
+}
+
+impl Files for CachedFiles {
+    fn open(&self, path: &Path, access: Access) -> io::Result<Arc<dyn File>> {
+        let cache = &self.0;
+        cache.make_room(may_wait());
+        let (id, file) = cache.paths.add(path, || cache.files.open(path, access))?;
+        Ok(Handle::new(cache, id, access, Some(file)))
+    }
+
+    fn open_lazily(&self, path: &Path) -> io::Result<Arc<dyn File>> {
+        let (id, ()) = self.0.paths.add(path, || Ok(()))?;
+        Ok(Handle::new(&self.0, id, Access::Read, None))
+    }
+
+    fn open_uncached(&self, path: &Path) -> io::Result<Arc<dyn File>> {
+        self.0.files.open_uncached(path)
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        let Cache { paths, files, .. } = &*self.0;
+        paths.rename(from, to, || files.rename(from, to))
+    }
+
+    fn remove_file(&self, path: &Path) -> io::Result<()> {
+        let Cache { paths, files, .. } = &*self.0;
+        paths.remove(path, || files.remove_file(path))
+    }
+
+    fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
+        let Cache { paths, files, .. } = &*self.0;
+        // Even a removal that fails may have removed some of the files.
+        paths.remove(path, || Ok(files.remove_dir_all(path)))?
+    }
+
+    fn create_dir(&self, path: &Path) -> io::Result<()> {
+        self.0.files.create_dir(path)
+    }
+
+    fn list(&self, path: &Path) -> io::Result<Vec<Entry>> {
+        self.0.files.list(path)
+    }
+
+    fn sync_dir(&self, path: &Path) -> io::Result<()> {
+        self.0.files.sync_dir(path)
+    }
+
+    fn space(&self, path: &Path) -> io::Result<DiskSpace> {
+        self.0.files.space(path)
+    }
+
+    fn lock(&self, path: &Path) -> io::Result<Box<dyn Lock>> {
+        self.0.files.lock(path)
+    }
+
+    fn open_files_max(&self) -> usize {
+        usize::MAX
+    }
+
+    fn boot_id(&self) -> Option<String> {
+        self.0.files.boot_id()
+    }
+
+    fn new_id(&self) -> Uuid {
+        self.0.files.new_id()
+    }
+}

@@ -1,0 +1,161 @@
+//! The file cache: handles keep their file, and eviction hides no sync error (S-13).
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use super::support::{NOW, Rig, config, fill, offset, segment_path};
+use crate::files::{CachedFiles, is_removed, write_bytes_at};
+use crate::index::{IndexFiles, Indexes, OffsetEntry};
+use crate::testing::{Faults, MemFiles};
+use crate::{Access, File, Files, ReadError, names, without_waiting};
+
+fn one_descriptor() -> Faults {
+    Faults {
+        open_files_max: Some(1),
+        ..Faults::default()
+    }
+}
+
+fn cache() -> (MemFiles, CachedFiles) {
+    let disk = MemFiles::new();
+    disk.set_faults(one_descriptor());
+    disk.create_dir(Path::new("/d")).unwrap();
+    (disk.clone(), CachedFiles::new(Arc::new(disk)))
+}
+
+fn create(files: &dyn Files, path: impl AsRef<Path>, bytes: &[u8]) -> Arc<dyn File> {
+    let file = files.open(path.as_ref(), Access::Replace).unwrap();
+    write_bytes_at(&*file, bytes, 0).unwrap();
+    file
+}
+
+fn rename(files: &dyn Files, from: &str, to: &str) {
+    files.rename(Path::new(from), Path::new(to)).unwrap();
+}
+
+fn read(file: &Arc<dyn File>) -> io::Result<u8> {
+    let mut byte = [0];
+    file.read_at(&mut byte, 0).map(|_| byte[0])
+}
+
+#[test]
+fn a_handle_follows_renames_of_its_file_and_directory() {
+    let (_, files) = cache();
+    let neighbor = create(&files, "/d-1", &[3]);
+    let old = create(&files, "/d/a", &[1]);
+    let new = create(&files, "/d/a.swap", &[2]);
+    rename(&files, "/d/a", "/d/a.deleted");
+    rename(&files, "/d/a.swap", "/d/a");
+    rename(&files, "/d", "/e");
+    assert_eq!([&old, &new, &neighbor].map(|f| read(f).unwrap()), [1, 2, 3]);
+    assert_eq!(read(&old.reopen_uncached().unwrap()).unwrap(), 1);
+}
+
+#[test]
+fn a_handle_never_opens_the_successor_of_its_file() {
+    let removals: [fn(&dyn Files); 3] = [
+        |files| files.remove_file(Path::new("/d/a")).unwrap(),
+        |files| files.remove_dir_all(Path::new("/d")).unwrap(),
+        |files| rename(files, "/d/b", "/d/a"),
+    ];
+    for remove in removals {
+        let (_, files) = cache();
+        let old = create(&files, "/d/a", &[1]);
+        create(&files, "/d/b", &[2]);
+        remove(&files);
+        files.create_dir(Path::new("/d")).unwrap();
+        create(&files, "/d/a", &[3]);
+        assert!(is_removed(&read(&old).unwrap_err()));
+        // A flush may still be under way.
+        old.sync().unwrap();
+    }
+}
+
+#[test]
+fn an_index_that_was_never_read_keeps_its_file() {
+    let files = Arc::new(cache().1);
+    let path = segment_path(Path::new("/d"), 0, names::OFFSET_INDEX);
+    let [old, new] = [700, 300].map(|position| OffsetEntry {
+        relative: 9,
+        position,
+    });
+    create(&*files, &path, &old.encode());
+    let indexes = Indexes::in_files(IndexFiles::new(files.clone(), "/d".into(), offset(0)));
+    files.rename(&path, Path::new("/d/aside")).unwrap();
+    create(&*files, &path, &new.encode());
+    assert_eq!(indexes.last_offset_where(|_| true).unwrap(), Some(old));
+}
+
+#[test]
+fn readers_keep_their_file_while_another_thread_swaps_names() {
+    let (_, files) = cache();
+    let handles = [create(&files, "/d/a", &[0]), create(&files, "/d/b", &[1])];
+    std::thread::scope(|scope| {
+        for _ in 0..3 {
+            scope.spawn(|| {
+                for _ in 0..1000 {
+                    assert_eq!(handles.each_ref().map(|f| read(f).unwrap()), [0, 1]);
+                }
+            });
+        }
+        for _ in 0..1000 {
+            for (from, to) in [("/d/a", "/d/c"), ("/d/b", "/d/a"), ("/d/c", "/d/b")] {
+                rename(&files, from, to);
+            }
+        }
+    });
+}
+
+#[test]
+fn s6_a_sync_error_during_eviction_fails_the_next_sync() {
+    let (disk, files) = cache();
+    let dirty = create(&files, "/d/a", &[1]);
+    disk.set_faults(Faults {
+        fail_syncs: true,
+        ..one_descriptor()
+    });
+    create(&files, "/d/b", &[2]);
+    disk.set_faults(one_descriptor());
+    assert!(dirty.sync().is_err());
+}
+
+#[test]
+fn a_read_that_must_not_wait_does_not_reopen() {
+    let (_, files) = cache();
+    let evicted = create(&files, "/d/a", &[1]);
+    create(&files, "/d/b", &[2]);
+    let error = without_waiting(|| read(&evicted)).unwrap_err();
+    assert_eq!(error.kind(), io::ErrorKind::WouldBlock);
+    assert_eq!(read(&evicted).unwrap(), 1);
+}
+
+#[test]
+fn a_log_works_with_one_descriptor() {
+    let mut rig = Rig::open(cache().0, config());
+    let written = fill(&mut rig, 60);
+    let reader = rig.log.reader();
+    let slice = reader.locate(offset(0), offset(2), 1, true).unwrap();
+    rig.log.truncate_to(offset(90)).unwrap();
+    let deleted = rig.log.set_log_start_offset(offset(40)).unwrap();
+    assert!(!deleted.is_empty());
+    rig.flush();
+    rig.checkpoint();
+    assert_eq!(slice.read().unwrap(), written[0]);
+    let found = reader.offset_for_timestamp(NOW.0 + 1, offset(90)).unwrap();
+    assert_eq!(found.unwrap().0, offset(41));
+    let disk = rig.files.after_power_cut(1);
+    disk.set_faults(one_descriptor());
+    assert_eq!(Rig::open(disk, config()).contents(), written[20..45]);
+}
+
+#[test]
+fn p28_a_segment_that_another_process_removed_is_damage() {
+    let mut rig = Rig::open(cache().0, config());
+    fill(&mut rig, 60);
+    let path = segment_path(&rig.partition_dir(), 0, names::LOG);
+    rig.files.remove_file(&path).unwrap();
+    let read = rig.log.reader().read(offset(0), offset(2), 1, true);
+    assert!(matches!(read, Err(ReadError::Corrupt { .. })), "{read:?}");
+    assert!(rig.log.damage().is_some());
+}

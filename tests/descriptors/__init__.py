@@ -1,0 +1,1 @@
+"""A broker with far more files than it may keep open."""
