@@ -7,6 +7,8 @@ mod replicas;
 
 use anyhow::Result;
 
+use ottla_records::Codec;
+
 /// One pass over a path.
 pub(crate) type Once = Box<dyn FnMut() -> Result<()>>;
 
@@ -29,6 +31,26 @@ pub(crate) const PATHS: &[Path] = &[
         name: "validate-batch",
         what: "check a batch of 100 records of 100 B as a client sent it",
         prepare: produce::validate,
+    },
+    Path {
+        name: "validate-gzip",
+        what: "decompress and check a batch of 10 JSON records of 100 B",
+        prepare: || produce::validate_compressed(Codec::Gzip),
+    },
+    Path {
+        name: "validate-snappy",
+        what: "decompress and check a batch of 10 JSON records of 100 B",
+        prepare: || produce::validate_compressed(Codec::Snappy),
+    },
+    Path {
+        name: "validate-lz4",
+        what: "decompress and check a batch of 10 JSON records of 100 B",
+        prepare: || produce::validate_compressed(Codec::Lz4),
+    },
+    Path {
+        name: "validate-zstd",
+        what: "decompress and check a batch of 10 JSON records of 100 B",
+        prepare: || produce::validate_compressed(Codec::Zstd),
     },
     Path {
         name: "append-leader",

@@ -67,7 +67,9 @@ pub(crate) fn invalid_batch(error: &InvalidBatch) -> ErrorCode {
         InvalidBatch::TooLarge { .. } => ErrorCode::MessageTooLarge,
         // As for what was throttled: nothing was written, come again.
         InvalidBatch::Crowded => ErrorCode::NotEnoughReplicas,
-        InvalidBatch::Invalid(_) | InvalidBatch::InvalidRecords { .. } => ErrorCode::InvalidRecord,
+        InvalidBatch::Undecodable(_)
+        | InvalidBatch::Invalid(_)
+        | InvalidBatch::InvalidRecords { .. } => ErrorCode::InvalidRecord,
         InvalidBatch::InvalidTimestamp { .. } => ErrorCode::InvalidTimestamp,
     }
 }

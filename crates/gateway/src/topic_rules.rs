@@ -41,24 +41,6 @@ impl TopicRules {
         }
     }
 
-    /// Whether some batches must be decompressed before they may be stored.
-    pub(crate) fn may_need_decompression(&self) -> bool {
-        self.compression != Compression::Producer || self.looks_inside()
-    }
-
-    /// Whether a batch of this codec must be.
-    pub(crate) fn needs_decompression(&self, codec: Codec) -> bool {
-        let recompress =
-            matches!(self.compression, Compression::Topic { codec: wanted, .. } if wanted != codec);
-        recompress || (codec != Codec::None && self.looks_inside())
-    }
-
-    fn looks_inside(&self) -> bool {
-        self.compacted
-            || (self.timestamp_before_max_ms.is_some()
-                && self.timestamp_type == TimestampType::CreateTime)
-    }
-
     fn resolve(image: &Image, broker_id: BrokerId, server: &ServerConfig, topic: &str) -> Self {
         let config = topic_config(image, broker_id, server, topic);
         // The largest value is Kafka's way of saying that there is no limit.

@@ -1,21 +1,23 @@
 //! From a client's batch to the bytes that will be stored: validated, and rewritten only where
-//! Kafka would rewrite it too.
+//! that is needed (ADR 10).
 //!
-//! The common batch comes back as the very same memory. A wrong greatest timestamp costs a CRC;
-//! sparse offset deltas or another `compression.type` cost a rebuild.
+//! The common batch comes back as the very same memory. A wrong greatest timestamp or attribute bit
+//! costs a CRC; sparse offset deltas, an unusual framing or another `compression.type` cost a rebuild.
 
 use bytes::{BufMut, BytesMut};
 
 use crate::compression::Encoder;
-use crate::header::{BATCH_OVERHEAD, BatchError, BatchHeader, Codec, TimestampType};
+use crate::header::{BATCH_OVERHEAD, BatchHeader, CRC_FROM, Codec};
 use crate::recode::stream;
 use crate::stamp::{put, stamp_max_timestamp};
 use crate::unpacked::Unpacked;
 use crate::validate::{InvalidBatch, ProduceRules, Walked, validate_and_walk};
 
-/// From this level on zstd takes so much memory for a stream of unknown size that it is worth a
-/// walk to find the size out.
-const ZSTD_HEAVY_LEVEL: i32 = 10;
+/// With its default `receive.message.max.bytes`, librdkafka decompresses zstd to at most this size.
+const ZSTD_BYTES_MAX: usize = 100_000_000;
+
+/// The same for a frame without a content size, where it triples its buffer until the limit is passed.
+const ZSTD_UNSIZED_BYTES_MAX: usize = ZSTD_BYTES_MAX / 3;
 
 /// A topic's `compression.type`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -59,55 +61,52 @@ pub fn admit_client_batch_of_many(
     unpacked: &mut Unpacked,
 ) -> Result<BatchHeader, InvalidBatch> {
     unpacked.begin_batch();
-    let (mut header, mut walked) = validate_and_walk(batch, rules, unpacked)?;
+    let (header, mut walked) = validate_and_walk(batch, rules, unpacked)?;
     let stored = header.attributes.codec().map_err(InvalidBatch::Corrupt)?;
     let (wanted, level) = match compression {
         Compression::Topic { codec, level } if !header.attributes.is_control() => (codec, level),
         Compression::Topic { .. } | Compression::Producer => (stored, None),
     };
-    if wanted != stored || walked.is_some_and(|walked| !walked.dense) {
-        let rebuilt = rebuild(batch, &header, rules, (wanted, level), walked, unpacked)?;
-        header = BatchHeader::parse(&rebuilt.0).map_err(InvalidBatch::Corrupt)?;
-        *batch = rebuilt.0;
-        walked = Some(rebuilt.1);
+    if wanted == Codec::Zstd && walked.size_bytes > ZSTD_UNSIZED_BYTES_MAX {
+        // A rebuild writes the content size only if the offset deltas stay as they are.
+        if walked.size_bytes > ZSTD_BYTES_MAX || !walked.dense {
+            return Err(InvalidBatch::Invalid(
+                "records are too large for consumers to decompress with zstd",
+            ));
+        }
+        let body = batch.get(BATCH_OVERHEAD..).unwrap_or_default();
+        walked.portable &= matches!(zstd::zstd_safe::get_frame_content_size(body), Ok(Some(_)));
     }
-    if let Some(walked) = walked
-        && rules.timestamp_type == TimestampType::CreateTime
-        && walked.max_timestamp != header.max_timestamp
-    {
-        stamp_max_timestamp(batch, walked.max_timestamp);
-        header = BatchHeader::parse(batch).map_err(InvalidBatch::Corrupt)?;
+    let attributes = header.attributes.without_broker_bits().with_codec(wanted);
+    if wanted != stored || !walked.dense || !walked.portable {
+        if unpacked.is_inline() {
+            return Err(InvalidBatch::Crowded);
+        }
+        *batch = rebuild(batch, &header, rules, (wanted, level), walked, unpacked)?;
+    } else if attributes == header.attributes && walked.max_timestamp == header.max_timestamp {
+        return Ok(header);
     }
-    Ok(header)
+    put(batch, CRC_FROM, attributes.0.to_be_bytes());
+    stamp_max_timestamp(batch, walked.max_timestamp);
+    BatchHeader::parse(batch).map_err(InvalidBatch::Corrupt)
 }
 
 /// The same records under another codec, with dense offset deltas; no larger than is allowed.
+/// The caller sets the attributes and the CRC.
 fn rebuild(
     batch: &[u8],
     header: &BatchHeader,
     rules: &ProduceRules,
     (wanted, level): (Codec, Option<i32>),
-    walked: Option<Walked>,
+    walked: Walked,
     unpacked: &mut Unpacked,
-) -> Result<(BytesMut, Walked), InvalidBatch> {
+) -> Result<BytesMut, InvalidBatch> {
     let codec = header.attributes.codec().map_err(InvalidBatch::Corrupt)?;
     let body = batch.get(BATCH_OVERHEAD..).unwrap_or_default();
-    let is_heavy = wanted == Codec::Zstd && level >= Some(ZSTD_HEAVY_LEVEL);
-    let known = match walked {
-        None if is_heavy => Some(stream(codec, body, header, rules, None, unpacked)?.walked),
-        walked => walked,
-    };
     // Other offset deltas may take more bytes, or fewer.
-    let size_bytes = known
-        .filter(|known| known.dense)
-        .and_then(|known| known.size_bytes);
-    let encoder = Encoder::new(wanted, level, size_bytes).map_err(|error| {
-        let reason = error.to_string();
-        InvalidBatch::Corrupt(BatchError::Decompress {
-            codec: wanted,
-            reason,
-        })
-    })?;
+    let size_bytes = walked.dense.then_some(walked.size_bytes);
+    let encoder = Encoder::new(wanted, level, size_bytes)
+        .map_err(|error| InvalidBatch::undecodable(wanted, &error))?;
     let streamed = stream(codec, body, header, rules, Some(encoder), unpacked)?;
     let body = streamed.output.unwrap_or_default();
     let length = i32::try_from(body.len() + BATCH_OVERHEAD - crate::header::LENGTH_PREFIX)
@@ -116,12 +115,5 @@ fn rebuild(
     out.extend_from_slice(batch.get(..BATCH_OVERHEAD).unwrap_or_default());
     out.put_slice(&body);
     put(&mut out, 8, length.to_be_bytes());
-    let attributes = header.attributes.with_codec(wanted);
-    put(
-        &mut out,
-        crate::header::CRC_FROM,
-        attributes.0.to_be_bytes(),
-    );
-    stamp_max_timestamp(&mut out, header.max_timestamp);
-    Ok((out, streamed.walked))
+    Ok(out)
 }

@@ -1,14 +1,20 @@
 //! The four codecs, decoded as a stream, into a bounded buffer where all is wanted at once,
 //! and encoded in memory.
 
-use std::io::{self, BufRead, BufReader, Read, Write};
+use std::io::{self, Read, Write};
 
 use crate::header::{BatchError, Codec};
+
+mod framing;
+mod source;
+
+pub(crate) use framing::is_portable;
+pub(crate) use source::{Decoded, with_source};
 
 /// The framing of the Java Snappy library: a magic, two version numbers, then length-prefixed
 /// blocks. Other clients send one raw block.
 const XERIAL_MAGIC: &[u8] = &[0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
-const XERIAL_HEAD: usize = 16;
+const XERIAL_HEAD: &[u8] = b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01";
 const XERIAL_BLOCK: usize = 32 * 1024;
 
 /// Largest window a zstd frame may ask for: 2^27 bytes, what the reference decoder allows.
@@ -35,180 +41,28 @@ pub(crate) fn unpacked_max(codec: Codec, size_bytes: usize) -> usize {
 /// # Errors
 /// The bytes are not what the codec writes, or are larger than allowed when decompressed.
 pub fn decompress(codec: Codec, bytes: &[u8], max_bytes: usize) -> Result<Vec<u8>, BatchError> {
-    let fail = |error: std::io::Error| BatchError::Decompress {
-        codec,
-        reason: error.to_string(),
-    };
-    match codec {
-        Codec::None if bytes.len() > max_bytes => {
-            Err(BatchError::DecompressedTooLarge { max_bytes })
-        }
-        Codec::None => Ok(bytes.to_vec()),
-        // Java reads concatenated members as one stream.
-        Codec::Gzip => bounded(codec, flate2::read::MultiGzDecoder::new(bytes), max_bytes),
-        Codec::Snappy => decompress_snappy(bytes, max_bytes),
-        Codec::Lz4 => bounded(codec, lz4_flex::frame::FrameDecoder::new(bytes), max_bytes),
-        Codec::Zstd => {
-            let mut decoder = zstd::stream::read::Decoder::with_buffer(bytes).map_err(fail)?;
-            decoder.window_log_max(ZSTD_WINDOW_LOG_MAX).map_err(fail)?;
-            bounded(codec, decoder, max_bytes)
-        }
-    }
-}
-
-/// Reads all that `source` gives; memory grows with what came out, not with what was announced.
-fn bounded(codec: Codec, source: impl Read, max_bytes: usize) -> Result<Vec<u8>, BatchError> {
-    let mut out = Vec::new();
-    let limit = u64::try_from(max_bytes)
-        .unwrap_or(u64::MAX)
-        .saturating_add(1);
-    source
-        .take(limit)
-        .read_to_end(&mut out)
-        .map_err(|error| BatchError::Decompress {
+    // Memory grows with what came out, not with what was announced.
+    let mut out = Vec::with_capacity(bytes.len().min(max_bytes));
+    let limit = (max_bytes as u64).saturating_add(1);
+    let read = with_source(codec, bytes, max_bytes, |source| {
+        source.take(limit).read_to_end(&mut out)
+    });
+    match read.and_then(|read| read) {
+        Ok(size) if size <= max_bytes => Ok(out),
+        Err(error) if error.kind() != io::ErrorKind::FileTooLarge => Err(BatchError::Decompress {
             codec,
             reason: error.to_string(),
-        })?;
-    if out.len() > max_bytes {
-        return Err(BatchError::DecompressedTooLarge { max_bytes });
-    }
-    Ok(out)
-}
-
-fn decompress_snappy(bytes: &[u8], max_bytes: usize) -> Result<Vec<u8>, BatchError> {
-    let mut out = Vec::new();
-    if !bytes.starts_with(XERIAL_MAGIC) {
-        snappy_block(bytes, max_bytes, &mut out)?;
-        return Ok(out);
-    }
-    let mut rest = bytes.get(XERIAL_HEAD..).ok_or_else(block_out_of_bounds)?;
-    while !rest.is_empty() {
-        let (block, after) = xerial_block(rest)?;
-        snappy_block(block, max_bytes, &mut out)?;
-        rest = after;
-    }
-    Ok(out)
-}
-
-fn block_out_of_bounds() -> BatchError {
-    BatchError::Decompress {
-        codec: Codec::Snappy,
-        reason: "a block is out of bounds".to_owned(),
+        }),
+        Ok(_) | Err(_) => Err(BatchError::DecompressedTooLarge { max_bytes }),
     }
 }
 
 /// The next block of the Java framing, and what follows it.
-fn xerial_block(bytes: &[u8]) -> Result<(&[u8], &[u8]), BatchError> {
-    let (length, after) = bytes
-        .split_first_chunk::<4>()
-        .ok_or_else(block_out_of_bounds)?;
-    let length = usize::try_from(i32::from_be_bytes(*length)).map_err(|_| block_out_of_bounds())?;
-    after
-        .split_at_checked(length)
-        .ok_or_else(block_out_of_bounds)
-}
-
-fn snappy_block(block: &[u8], max_bytes: usize, out: &mut Vec<u8>) -> Result<(), BatchError> {
-    let fail = |error: snap::Error| BatchError::Decompress {
-        codec: Codec::Snappy,
-        reason: error.to_string(),
-    };
-    let size = snap::raw::decompress_len(block).map_err(fail)?;
-    let total = out.len().saturating_add(size);
-    if total > max_bytes {
-        return Err(BatchError::DecompressedTooLarge { max_bytes });
-    }
-    // A size beyond what the block can hold is a lie, and not worth allocating for.
-    if size > unpacked_max(Codec::Snappy, block.len()) {
-        return Err(fail(snap::Error::Header));
-    }
-    let start = out.len();
-    out.resize(total, 0);
-    let target = out.get_mut(start..).unwrap_or_default();
-    let written = snap::raw::Decoder::new()
-        .decompress(block, target)
-        .map_err(fail)?;
-    out.truncate(start + written);
-    Ok(())
-}
-
-/// What a compressed batch holds, as a stream. It ends with an error where the codec finds one;
-/// the caller counts what comes out, but for Snappy, of which no block is larger than `max_bytes`.
-pub(crate) fn source<'a>(
-    codec: Codec,
-    bytes: &'a [u8],
-    max_bytes: usize,
-) -> io::Result<Box<dyn BufRead + 'a>> {
-    Ok(match codec {
-        Codec::None => Box::new(bytes),
-        Codec::Gzip => Box::new(BufReader::new(flate2::read::MultiGzDecoder::new(bytes))),
-        Codec::Snappy => Box::new(SnappyBlocks {
-            rest: bytes.strip_prefix(XERIAL_MAGIC).map_or(bytes, |framed| {
-                framed
-                    .get(XERIAL_HEAD - XERIAL_MAGIC.len()..)
-                    .unwrap_or_default()
-            }),
-            is_framed: bytes.starts_with(XERIAL_MAGIC),
-            max_bytes,
-            block: Vec::new(),
-            at: 0,
-        }),
-        Codec::Lz4 => Box::new(BufReader::new(lz4_flex::frame::FrameDecoder::new(bytes))),
-        Codec::Zstd => {
-            let mut decoder = zstd::stream::read::Decoder::with_buffer(bytes)?;
-            decoder.window_log_max(ZSTD_WINDOW_LOG_MAX)?;
-            Box::new(BufReader::new(decoder))
-        }
-    })
-}
-
-/// Snappy, block by block.
-struct SnappyBlocks<'a> {
-    rest: &'a [u8],
-    is_framed: bool,
-    max_bytes: usize,
-    block: Vec<u8>,
-    at: usize,
-}
-
-impl SnappyBlocks<'_> {
-    fn next_block(&mut self) -> Result<(), BatchError> {
-        let block = if self.is_framed {
-            let (block, rest) = xerial_block(self.rest)?;
-            self.rest = rest;
-            block
-        } else {
-            std::mem::take(&mut self.rest)
-        };
-        self.block.clear();
-        self.at = 0;
-        snappy_block(block, self.max_bytes, &mut self.block)
-    }
-}
-
-impl BufRead for SnappyBlocks<'_> {
-    fn fill_buf(&mut self) -> io::Result<&[u8]> {
-        while self.at >= self.block.len() && !self.rest.is_empty() {
-            self.next_block().map_err(|error| match error {
-                BatchError::DecompressedTooLarge { .. } => io::ErrorKind::FileTooLarge.into(),
-                error => io::Error::other(error),
-            })?;
-        }
-        Ok(self.block.get(self.at..).unwrap_or_default())
-    }
-
-    fn consume(&mut self, count: usize) {
-        self.at += count;
-    }
-}
-
-impl Read for SnappyBlocks<'_> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let mut bytes = self.fill_buf()?;
-        let read = bytes.read(buffer)?;
-        self.consume(read);
-        Ok(read)
-    }
+fn xerial_block(bytes: &[u8]) -> io::Result<(&[u8], &[u8])> {
+    bytes
+        .split_first_chunk()
+        .and_then(|(length, after)| after.split_at_checked(u32::from_be_bytes(*length) as usize))
+        .ok_or(io::ErrorKind::UnexpectedEof.into())
 }
 
 /// Compresses the records of a batch as Kafka's own producer does.
@@ -232,7 +86,7 @@ pub(crate) enum Encoder {
     None(Vec<u8>),
     Gzip(flate2::write::GzEncoder<Vec<u8>>),
     Snappy(XerialEncoder),
-    Lz4(Box<lz4_flex::frame::FrameEncoder<Vec<u8>>>),
+    Lz4(lz4::Encoder<Vec<u8>>),
     Zstd(zstd::stream::write::Encoder<'static, Vec<u8>>),
 }
 
@@ -254,13 +108,14 @@ impl Encoder {
                 Encoder::Gzip(flate2::write::GzEncoder::new(Vec::new(), level))
             }
             Codec::Snappy => Encoder::Snappy(XerialEncoder::new()),
-            Codec::Lz4 => {
-                let info = lz4_flex::frame::FrameInfo::new()
-                    .block_size(lz4_flex::frame::BlockSize::Max64KB)
-                    .block_mode(lz4_flex::frame::BlockMode::Independent);
-                let encoder = lz4_flex::frame::FrameEncoder::with_frame_info(info, Vec::new());
-                Encoder::Lz4(Box::new(encoder))
-            }
+            Codec::Lz4 => Encoder::Lz4(
+                lz4::EncoderBuilder::new()
+                    .block_size(lz4::BlockSize::Max64KB)
+                    .block_mode(lz4::BlockMode::Independent)
+                    .block_checksum(lz4::liblz4::BlockChecksum::NoBlockChecksum)
+                    .checksum(lz4::ContentChecksum::NoChecksum)
+                    .build(Vec::new())?,
+            ),
             Codec::Zstd => {
                 let level = level.unwrap_or(zstd::DEFAULT_COMPRESSION_LEVEL);
                 let mut encoder = zstd::stream::write::Encoder::new(Vec::new(), level)?;
@@ -277,7 +132,7 @@ impl Encoder {
             Encoder::None(out) => out.len(),
             Encoder::Gzip(encoder) => encoder.get_ref().len(),
             Encoder::Snappy(encoder) => encoder.out.len(),
-            Encoder::Lz4(encoder) => encoder.get_ref().len(),
+            Encoder::Lz4(encoder) => encoder.writer().len(),
             Encoder::Zstd(encoder) => encoder.get_ref().len(),
         }
     }
@@ -287,7 +142,10 @@ impl Encoder {
             Encoder::None(out) => Ok(out),
             Encoder::Gzip(encoder) => encoder.finish(),
             Encoder::Snappy(encoder) => encoder.finish(),
-            Encoder::Lz4(encoder) => encoder.finish().map_err(io::Error::other),
+            Encoder::Lz4(encoder) => {
+                let (out, result) = encoder.finish();
+                result.map(|()| out)
+            }
             Encoder::Zstd(encoder) => encoder.finish(),
         }
     }
@@ -318,11 +176,8 @@ pub(crate) struct XerialEncoder {
 
 impl XerialEncoder {
     fn new() -> XerialEncoder {
-        let mut out = XERIAL_MAGIC.to_vec();
-        out.extend_from_slice(&1i32.to_be_bytes());
-        out.extend_from_slice(&1i32.to_be_bytes());
         XerialEncoder {
-            out,
+            out: XERIAL_HEAD.to_vec(),
             block: Vec::with_capacity(XERIAL_BLOCK),
         }
     }

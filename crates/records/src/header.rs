@@ -189,9 +189,10 @@ impl Attributes {
         self.0 & Self::DELETE_HORIZON != 0
     }
 
-    /// Bits that no producer may set: the delete horizon and those without a meaning.
-    pub(crate) const fn has_broker_only_bits(self) -> bool {
-        self.0 & !(Self::CODEC | Self::LOG_APPEND_TIME | Self::TRANSACTIONAL | Self::CONTROL) != 0
+    /// The same attributes without the bits that a producer does not control: the timestamp type,
+    /// the delete horizon and those without a meaning.
+    pub(crate) const fn without_broker_bits(self) -> Attributes {
+        Attributes(self.0 & (Self::CODEC | Self::TRANSACTIONAL | Self::CONTROL))
     }
 
     /// The same attributes with another codec.

@@ -7,15 +7,20 @@
 //! * Whatever the walk passes holds exactly the records that its head says, as
 //!   [`crate::RecordIter`] finds them in plain bytes.
 
-use std::io::{self, BufRead, Write};
+use std::io::{self, Write};
 
-use crate::compression::{Encoder, source};
+use crate::compression::{Decoded, Encoder, with_source};
 use crate::decode::body_of;
 use crate::header::{BATCH_OVERHEAD, BatchError, BatchHeader, Codec};
-use crate::record::place_of;
+use crate::record::{RawRecord, Summary, check_attributes, place_of};
 use crate::unpacked::Unpacked;
 use crate::validate::{InvalidBatch, Judge, ProduceRules, Walked};
 use crate::varint;
+
+const VARINT_BYTES_MAX: usize = 10;
+
+/// Most bytes that are copied at a time: a Snappy block may be hundreds of megabytes.
+const PIECE_BYTES: usize = 64 << 10;
 
 /// What a walk found.
 pub(crate) struct Streamed {
@@ -34,34 +39,35 @@ pub(crate) fn stream(
     encoder: Option<Encoder>,
     unpacked: &mut Unpacked,
 ) -> Result<Streamed, InvalidBatch> {
-    let corrupt = |error: io::Error| {
-        let reason = error.to_string();
-        InvalidBatch::Corrupt(BatchError::Decompress { codec, reason })
-    };
+    let undecodable = |error: io::Error| InvalidBatch::undecodable(codec, &error);
     let is_shared = unpacked.is_shared();
     let refuse = |fault: Fault| match fault {
         Fault::Bad(reason) => InvalidBatch::Invalid(reason),
         Fault::TooLarge if is_shared => InvalidBatch::Crowded,
         Fault::TooLarge => InvalidBatch::Invalid("records decompress to more than is allowed"),
-        Fault::Codec(error) => corrupt(error),
+        Fault::Codec(error) => undecodable(error),
     };
     let output = Output {
         encoder,
         bytes_max: rules.max_message_bytes.saturating_sub(BATCH_OVERHEAD),
         overflow: None,
     };
-    let mut walk = Walk::new(codec, body, unpacked.left_bytes(), output).map_err(corrupt)?;
-    let mut judge = Judge::new(header, rules);
-    let end = walk.judge_all(&mut judge, header.record_count);
-    unpacked.note(walk.taken);
-    end.map_err(refuse)?;
-    let mut walked = judge.finish()?;
-    walked.size_bytes = Some(walk.taken);
-    let output = walk.output.finish(rules).map_err(|error| match error {
-        Unwritten::TooLarge(error) => error,
-        Unwritten::Codec(error) => corrupt(error),
-    })?;
-    Ok(Streamed { walked, output })
+    let max_bytes = unpacked.left_bytes();
+    with_source(codec, body, max_bytes, |source| {
+        let mut walk = Walk::new(source, max_bytes, output);
+        let mut judge = Judge::new(header, rules);
+        let end = walk.judge_all(&mut judge, header.record_count);
+        unpacked.note(walk.taken);
+        end.map_err(refuse)?;
+        let mut walked = judge.finish(walk.taken)?;
+        walked.portable = walk.source.is_single_stream();
+        let output = walk.output.finish(rules).map_err(|error| match error {
+            Unwritten::TooLarge(error) => error,
+            Unwritten::Codec(error) => undecodable(error),
+        })?;
+        Ok(Streamed { walked, output })
+    })
+    .map_err(undecodable)?
 }
 
 /// Offset and timestamp of the first record of one whole batch that stands at `from` or behind and
@@ -89,17 +95,19 @@ pub fn first_record_since(
             reason: error.to_string(),
         },
     };
-    let walk = Walk::new(codec, body_of(batch, &header)?, max_bytes, Output::none());
-    let mut walk = walk.map_err(|error| refuse(0, error.into()))?;
-    for index in 0..header.record_count {
-        let seen = walk.record(index).map_err(|fault| refuse(index, fault))?;
-        let place = place_of(&header, seen.offset_delta, seen.timestamp_delta);
-        let place = place.map_err(|reason| refuse(index, Fault::Bad(reason)))?;
-        if place.0 >= from && place.1 >= timestamp {
-            return Ok(Some(place));
+    with_source(codec, body_of(batch, &header)?, max_bytes, |source| {
+        let mut walk = Walk::new(source, max_bytes, Output::none());
+        for index in 0..header.record_count {
+            let seen = walk.record(index).map_err(|fault| refuse(index, fault))?;
+            let place = place_of(&header, seen.offset_delta, seen.timestamp_delta);
+            let place = place.map_err(|reason| refuse(index, Fault::Bad(reason)))?;
+            if place.0 >= from && place.1 >= timestamp {
+                return Ok(Some(place));
+            }
         }
-    }
-    Ok(None)
+        Ok(None)
+    })
+    .map_err(|error| refuse(0, error.into()))?
 }
 
 /// Why a walk ended early.
@@ -173,107 +181,120 @@ impl Output {
     }
 }
 
-/// What is judged of a record.
-struct Seen {
-    timestamp_delta: i64,
-    offset_delta: i32,
-    has_key: bool,
-}
-
 struct Walk<'a> {
-    source: Box<dyn BufRead + 'a>,
+    source: &'a mut dyn Decoded,
     /// Bytes that came out of the codec, and how many may.
     taken: usize,
     max_bytes: usize,
     /// Bytes left of the record at hand.
     left: Option<usize>,
     output: Output,
-    /// The head of a record, as it is written.
-    head: Vec<u8>,
+    /// Bytes of the record that were read and are not written yet.
+    pending: Vec<u8>,
 }
 
 impl<'a> Walk<'a> {
-    fn new(codec: Codec, body: &'a [u8], max_bytes: usize, output: Output) -> io::Result<Walk<'a>> {
-        Ok(Walk {
-            source: source(codec, body, max_bytes)?,
+    fn new(source: &'a mut dyn Decoded, max_bytes: usize, output: Output) -> Walk<'a> {
+        Walk {
+            source,
             taken: 0,
             max_bytes,
             left: None,
             output,
-            head: Vec::with_capacity(32),
-        })
+            pending: Vec::new(),
+        }
     }
 
     /// Takes all records, so many, and the end behind them.
     fn judge_all(&mut self, judge: &mut Judge<'_>, record_count: i32) -> Result<(), Fault> {
         for index in 0..record_count {
-            let record = self.record(index)?;
-            judge.see(
-                index,
-                record.timestamp_delta,
-                record.offset_delta,
-                record.has_key,
-            );
+            judge.see(index, self.record(index)?);
         }
         self.end()
     }
 
     /// Takes one record, which becomes number `index` of the batch.
-    fn record(&mut self, index: i32) -> Result<Seen, Fault> {
+    #[inline]
+    fn record(&mut self, index: i32) -> Result<Summary, Fault> {
         self.left = None;
+        let buffered = self.source.fill_buf()?;
+        let buffered = buffered.get(..PIECE_BYTES).unwrap_or(buffered);
+        let mut rest = buffered;
+        let summary = match RawRecord::read(&mut rest) {
+            Ok(record) if record.offset_delta == index => record.summary(),
+            Ok(_) | Err(_) => return self.record_in_pieces(index),
+        };
+        let size = buffered.len() - rest.len();
+        self.output
+            .write(buffered.get(..size).unwrap_or_default())?;
+        self.source.consume(size);
+        self.count(size)?;
+        Ok(summary)
+    }
+
+    /// Takes a record that is not whole in the buffer, needs a new offset delta, or is malformed.
+    fn record_in_pieces(&mut self, index: i32) -> Result<Summary, Fault> {
         let length = self.int("length is not a number")?;
         let length = usize::try_from(length).map_err(|_| Fault::Bad("length is negative"))?;
         self.left = Some(length);
-        if length == 0 {
-            return Err(Fault::Bad("no attributes"));
-        }
-        if self.byte("no attributes")? != 0 {
-            return Err(Fault::Bad("attributes are not zero"));
-        }
-        let timestamp_delta = self.long("timestamp is not a number")?;
+        check_attributes(self.byte("no attributes")?).map_err(Fault::Bad)?;
+        let timestamp_delta = self.number(varint::read_i64, "timestamp is not a number")?;
         let offset_delta = self.int("offset is not a number")?;
-        self.write_head(timestamp_delta, index)?;
-        let has_key = self.nullable("key is out of bounds")?;
-        self.nullable("value is out of bounds")?;
-        let headers = self.copied_int("header count is not a number")?;
+        if offset_delta != index {
+            self.replace_head(timestamp_delta, index);
+        }
+        let has_key = self.nullable("key is out of bounds", |_| {})?;
+        self.nullable("value is out of bounds", |_| {})?;
+        let headers = self.int("header count is not a number")?;
         if headers < 0 {
             return Err(Fault::Bad("header count is negative"));
         }
+        let mut keys = Utf8Check::default();
         for _ in 0..headers {
             let why = "a header is out of bounds";
-            if !self.nullable(why)? {
+            if !self.nullable(why, |piece| keys.push(piece))? {
                 return Err(Fault::Bad(why));
             }
-            self.nullable(why)?;
+            keys.end_string();
+            self.nullable(why, |_| {})?;
         }
+        self.write_pending()?;
         match self.left {
-            Some(0) => Ok(Seen {
+            Some(0) => Ok(Summary {
                 timestamp_delta,
                 offset_delta,
                 has_key,
+                header_keys_are_utf8: !keys.failed,
             }),
             _ => Err(Fault::Bad("bytes are left over")),
         }
     }
 
-    /// Length, attributes, timestamp and offset as they are written; the rest follows as it is.
-    fn write_head(&mut self, timestamp_delta: i64, index: i32) -> Result<(), Fault> {
-        if self.output.encoder.is_none() {
-            return Ok(());
-        }
+    /// Encodes length, attributes, timestamp and offset anew; the rest follows as it is.
+    fn replace_head(&mut self, timestamp_delta: i64, index: i32) {
         let fields = 1 + varint::size_i64(timestamp_delta) + varint::size_i64(i64::from(index));
         let length = fields.saturating_add(self.left.unwrap_or(0));
-        self.head.clear();
-        varint::write_i64(&mut self.head, i64::try_from(length).unwrap_or(i64::MAX));
-        self.head.push(0);
-        varint::write_i64(&mut self.head, timestamp_delta);
-        varint::write_i32(&mut self.head, index);
-        Ok(self.output.write(&self.head)?)
+        self.pending.clear();
+        varint::write_i64(&mut self.pending, i64::try_from(length).unwrap_or(i64::MAX));
+        self.pending.push(0);
+        varint::write_i64(&mut self.pending, timestamp_delta);
+        varint::write_i32(&mut self.pending, index);
     }
 
-    /// Copies a field behind its length; false if it is null.
-    fn nullable(&mut self, why: &'static str) -> Result<bool, Fault> {
-        let length = self.copied_int(why)?;
+    fn write_pending(&mut self) -> io::Result<()> {
+        self.output.write(&self.pending)?;
+        self.pending.clear();
+        Ok(())
+    }
+
+    /// Copies a field behind its length and shows its pieces to `inspect`; false if it is null.
+    fn nullable(
+        &mut self,
+        why: &'static str,
+        mut inspect: impl FnMut(&[u8]),
+    ) -> Result<bool, Fault> {
+        let length = self.int(why)?;
+        self.write_pending()?;
         if length == -1 {
             return Ok(false);
         }
@@ -281,10 +302,11 @@ impl<'a> Walk<'a> {
         self.take(rest, why)?;
         while rest > 0 {
             let bytes = self.source.fill_buf()?;
-            let bytes = bytes.get(..rest.min(bytes.len())).unwrap_or_default();
+            let bytes = bytes.get(..rest.min(PIECE_BYTES)).unwrap_or(bytes);
             if bytes.is_empty() {
                 return Err(Fault::Bad("length is beyond the end of the batch"));
             }
+            inspect(bytes);
             self.output.write(bytes)?;
             let count = bytes.len();
             self.source.consume(count);
@@ -293,41 +315,19 @@ impl<'a> Walk<'a> {
         Ok(true)
     }
 
-    fn copied_int(&mut self, why: &'static str) -> Result<i32, Fault> {
-        let number = self.int(why)?;
-        self.head.clear();
-        varint::write_i32(&mut self.head, number);
-        self.output.write(&self.head)?;
-        Ok(number)
-    }
-
     fn int(&mut self, why: &'static str) -> Result<i32, Fault> {
-        let mut digits = Vec::with_capacity(5);
-        self.digits(&mut digits, 5, why)?;
-        varint::read_i32(&mut digits.as_slice()).ok_or(Fault::Bad(why))
+        self.number(varint::read_i32, why)
     }
 
-    fn long(&mut self, why: &'static str) -> Result<i64, Fault> {
-        let mut digits = Vec::with_capacity(10);
-        self.digits(&mut digits, 10, why)?;
-        varint::read_i64(&mut digits.as_slice()).ok_or(Fault::Bad(why))
-    }
-
-    /// The bytes of one number, at most so many.
-    fn digits(
+    /// Takes a varint. Its bytes are copied unchanged, because the record's length counts them.
+    fn number<T>(
         &mut self,
-        digits: &mut Vec<u8>,
-        most: usize,
+        parse: fn(&mut &[u8]) -> Option<T>,
         why: &'static str,
-    ) -> Result<(), Fault> {
-        for _ in 0..most {
-            let byte = self.byte(why)?;
-            digits.push(byte);
-            if byte & 0x80 == 0 {
-                break;
-            }
-        }
-        Ok(())
+    ) -> Result<T, Fault> {
+        let start = self.pending.len();
+        while self.byte(why)? & 0x80 != 0 && self.pending.len() - start < VARINT_BYTES_MAX {}
+        parse(&mut self.pending.get(start..).unwrap_or_default()).ok_or(Fault::Bad(why))
     }
 
     fn byte(&mut self, why: &'static str) -> Result<u8, Fault> {
@@ -335,6 +335,7 @@ impl<'a> Walk<'a> {
         let byte = self.source.fill_buf()?.first().copied();
         let byte = byte.ok_or(Fault::Bad("length is beyond the end of the batch"))?;
         self.source.consume(1);
+        self.pending.push(byte);
         Ok(byte)
     }
 
@@ -343,6 +344,10 @@ impl<'a> Walk<'a> {
         if let Some(left) = &mut self.left {
             *left = left.checked_sub(count).ok_or(Fault::Bad(why))?;
         }
+        self.count(count)
+    }
+
+    fn count(&mut self, count: usize) -> Result<(), Fault> {
         self.taken = self.taken.saturating_add(count);
         if self.taken > self.max_bytes {
             return Err(Fault::TooLarge);
@@ -357,6 +362,32 @@ impl<'a> Walk<'a> {
         } else {
             Err(Fault::Bad("bytes are left over after the last record"))
         }
+    }
+}
+
+/// Checks strings that arrive in pieces.
+#[derive(Default)]
+struct Utf8Check {
+    /// The start of a character that continues in the next piece.
+    partial: Vec<u8>,
+    failed: bool,
+}
+
+impl Utf8Check {
+    fn push(&mut self, piece: &[u8]) {
+        self.partial.extend_from_slice(piece);
+        let checked = match str::from_utf8(&self.partial) {
+            Err(error) if error.error_len().is_none() => error.valid_up_to(),
+            result => {
+                self.failed |= result.is_err();
+                self.partial.len()
+            }
+        };
+        self.partial.drain(..checked);
+    }
+
+    fn end_string(&mut self) {
+        self.failed |= !self.partial.is_empty();
     }
 }
 

@@ -30,6 +30,15 @@ pub struct Record<'a> {
     pub headers: Vec<Header<'a>>,
 }
 
+/// What validation needs to know of a record.
+#[derive(Clone, Copy)]
+pub(crate) struct Summary {
+    pub(crate) timestamp_delta: i64,
+    pub(crate) offset_delta: i32,
+    pub(crate) has_key: bool,
+    pub(crate) header_keys_are_utf8: bool,
+}
+
 /// A record's fields as they are encoded.
 pub(crate) struct RawRecord<'a> {
     pub(crate) timestamp_delta: i64,
@@ -53,9 +62,7 @@ impl<'a> RawRecord<'a> {
         let body = &mut body;
         let (attributes, after) = body.split_first().ok_or("no attributes")?;
         *body = after;
-        if *attributes != 0 {
-            return Err("attributes are not zero");
-        }
+        check_attributes(*attributes)?;
         let timestamp_delta = read_i64(body).ok_or("timestamp is not a number")?;
         let offset_delta = read_i32(body).ok_or("offset is not a number")?;
         let key = read_nullable(body).ok_or("key is out of bounds")?;
@@ -79,12 +86,35 @@ impl<'a> RawRecord<'a> {
         })
     }
 
+    /// What validation needs to know of the record.
+    #[inline]
+    pub(crate) fn summary(&self) -> Summary {
+        let mut rest = self.header_bytes;
+        let mut headers = (0..self.header_count).map_while(|_| read_header(&mut rest));
+        Summary {
+            timestamp_delta: self.timestamp_delta,
+            offset_delta: self.offset_delta,
+            has_key: self.key.is_some(),
+            header_keys_are_utf8: headers.all(|header| str::from_utf8(header.key).is_ok()),
+        }
+    }
+
     /// The headers; they were walked when the record was read.
     fn headers(&self) -> Vec<Header<'a>> {
         let mut rest = self.header_bytes;
         (0..self.header_count)
             .map_while(|_| read_header(&mut rest))
             .collect()
+    }
+}
+
+/// A record's attributes are unused and ignored, as in Kafka. Some clients parse the byte as a varint.
+#[inline]
+pub(crate) fn check_attributes(attributes: u8) -> Result<(), &'static str> {
+    if attributes < 0x80 {
+        Ok(())
+    } else {
+        Err("record attributes are out of range")
     }
 }
 

@@ -1,16 +1,15 @@
 //! What the leader checks on a client's batch before it may be appended.
 //!
 //! All checks that need no state of the log, in Kafka's order; the first that fails decides the
-//! answer, and nothing of the batch is written. Compressed records are opened only where the topic
-//! demands it: null keys of a compacted topic, and a lower bound on timestamps.
+//! answer, and nothing of the batch is written. Every record is checked, compressed or not.
 
 use ottla_types::WallClockMs;
 
 use crate::batches::check_crc;
-use crate::compression::unpacked_max;
+use crate::compression::{is_portable, unpacked_max};
 use crate::header::{BATCH_OVERHEAD, BatchError, BatchHeader, Codec, TimestampType};
 use crate::recode::stream;
-use crate::record::RecordIter;
+use crate::record::{RecordIter, Summary};
 use crate::unpacked::Unpacked;
 
 /// Largest size of a batch's records once decompressed.
@@ -73,9 +72,12 @@ pub enum InvalidBatch {
         max_bytes: usize,
     },
     /// Those that came with it have decompressed to so much that it cannot be looked at: alone it may
-    /// pass.
+    /// pass. Under [`Unpacked::inline`]: it needs more work than that budget allows.
     #[error("the batches of a request decompress to more than is allowed at once")]
     Crowded,
+    /// The CRC matches, but the codec rejects the records: a retry would send the same bytes.
+    #[error("invalid batch: {0}")]
+    Undecodable(#[source] BatchError),
     /// Against a rule of the format.
     #[error("invalid batch: {0}")]
     Invalid(&'static str),
@@ -90,9 +92,16 @@ pub enum InvalidBatch {
     InvalidTimestamp {
         /// What is wrong.
         reason: &'static str,
-        /// The records concerned, if they were looked at.
+        /// All rejected records, including those rejected for another reason.
         records: Vec<RecordError>,
     },
+}
+
+impl InvalidBatch {
+    pub(crate) fn undecodable(codec: Codec, error: &std::io::Error) -> InvalidBatch {
+        let reason = error.to_string();
+        InvalidBatch::Undecodable(BatchError::Decompress { codec, reason })
+    }
 }
 
 /// What a look at the records found.
@@ -103,7 +112,9 @@ pub(crate) struct Walked {
     /// Whether the offset deltas are 0, 1, 2, ….
     pub(crate) dense: bool,
     /// How large the records are, decompressed.
-    pub(crate) size_bytes: Option<usize>,
+    pub(crate) size_bytes: usize,
+    /// Whether every mainstream consumer reads the codec's framing.
+    pub(crate) portable: bool,
 }
 
 /// Checks one batch as a client sent it.
@@ -117,12 +128,12 @@ pub fn validate_client_batch(
     validate_and_walk(batch, rules, &mut Unpacked::default()).map(|(header, _)| header)
 }
 
-/// As [`validate_client_batch`], also telling what the records said, if they were looked at.
+/// As [`validate_client_batch`], also telling what the records said.
 pub(crate) fn validate_and_walk(
     batch: &[u8],
     rules: &ProduceRules,
     unpacked: &mut Unpacked,
-) -> Result<(BatchHeader, Option<Walked>), InvalidBatch> {
+) -> Result<(BatchHeader, Walked), InvalidBatch> {
     if batch.is_empty() {
         return Err(InvalidBatch::Invalid("no batch"));
     }
@@ -162,7 +173,6 @@ pub(crate) fn validate_and_walk(
     check_head(&header, rules)?;
     let codec = codec.map_err(|_| InvalidBatch::Invalid("unknown compression codec"))?;
     let walked = check_records(batch, &header, codec, rules, unpacked)?;
-    check_header_timestamps(&header, rules)?;
     Ok((header, walked))
 }
 
@@ -176,11 +186,6 @@ fn check_head(header: &BatchHeader, rules: &ProduceRules) -> Result<(), InvalidB
     if header.attributes.is_control() && !rules.allow_control {
         return Err(InvalidBatch::Invalid(
             "a client cannot write control records",
-        ));
-    }
-    if header.attributes.has_broker_only_bits() {
-        return Err(InvalidBatch::Invalid(
-            "attribute bits that no producer may set",
         ));
     }
     if header.producer_id >= 0 && !header.attributes.is_control() {
@@ -199,19 +204,19 @@ fn check_head(header: &BatchHeader, rules: &ProduceRules) -> Result<(), InvalidB
     Ok(())
 }
 
-/// Walks the records where they lie, or decompresses them where the topic needs it.
+/// Walks the records where they lie, or as they are decompressed.
 fn check_records(
     batch: &[u8],
     header: &BatchHeader,
     codec: Codec,
     rules: &ProduceRules,
     unpacked: &mut Unpacked,
-) -> Result<Option<Walked>, InvalidBatch> {
+) -> Result<Walked, InvalidBatch> {
     let body = batch.get(BATCH_OVERHEAD..).unwrap_or_default();
     if codec == Codec::None {
-        return walk(body, header, rules).map(Some);
+        return walk(body, header, rules);
     }
-    // A segment has room for 2^31 offsets: claims that nobody checks would fill one with each batch.
+    // An impossible count is rejected without decompressing anything.
     let records_max =
         unpacked_max(codec, body.len()).min(DECOMPRESSED_BYTES_MAX) / RECORD_BYTES_MIN;
     if usize::try_from(header.record_count).is_ok_and(|count| count > records_max) {
@@ -219,12 +224,12 @@ fn check_records(
             "record count is more than the batch can hold",
         ));
     }
-    let bounded_below = rules.timestamp_type == TimestampType::CreateTime
-        && rules.timestamp_before_max_ms.is_some();
-    if !rules.compacted && !bounded_below {
-        return Ok(None);
-    }
-    stream(codec, body, header, rules, None, unpacked).map(|streamed| Some(streamed.walked))
+    unpacked.begin_decoding(body.len())?;
+    let portable = is_portable(codec, body).map_err(InvalidBatch::Invalid)?;
+    let streamed = stream(codec, body, header, rules, None, unpacked);
+    let mut walked = streamed.inspect_err(|_| unpacked.note_failure())?.walked;
+    walked.portable &= portable;
+    Ok(walked)
 }
 
 fn walk(
@@ -240,12 +245,9 @@ fn walk(
             other => InvalidBatch::Corrupt(other),
         })?;
         let index = i32::try_from(index).unwrap_or(i32::MAX);
-        let has_key = record.key.is_some();
-        judge.see(index, record.timestamp_delta, record.offset_delta, has_key);
+        judge.see(index, record.summary());
     }
-    let mut walked = judge.finish()?;
-    walked.size_bytes = Some(records.len());
-    Ok(walked)
+    judge.finish(records.len())
 }
 
 /// Holds each record of a batch against the rules of its topic.
@@ -255,8 +257,9 @@ pub(crate) struct Judge<'a> {
     /// The oldest and the newest timestamp allowed.
     bounds: (i64, i64),
     walked: Walked,
-    without_key: Vec<RecordError>,
-    out_of_time: Vec<RecordError>,
+    errors: Vec<RecordError>,
+    /// Set if any error is about a timestamp. That decides the error code, as in Kafka.
+    timestamp_error: Option<&'static str>,
 }
 
 impl<'a> Judge<'a> {
@@ -268,78 +271,69 @@ impl<'a> Judge<'a> {
             walked: Walked {
                 max_timestamp: NO_TIMESTAMP,
                 dense: true,
-                size_bytes: None,
+                size_bytes: 0,
+                portable: true,
             },
-            without_key: Vec::new(),
-            out_of_time: Vec::new(),
+            errors: Vec::new(),
+            timestamp_error: None,
         }
+    }
+
+    /// Notes at most one error for each record.
+    #[inline]
+    pub(crate) fn see(&mut self, index: i32, record: Summary) {
+        let timestamp = self
+            .header
+            .base_timestamp
+            .saturating_add(record.timestamp_delta);
+        if self.rules.compacted && !record.has_key && !self.header.attributes.is_control() {
+            self.reject(index, "a record of a compacted topic needs a key");
+        } else if let Some(message) = self.check_timestamp(timestamp) {
+            self.timestamp_error = Some(message);
+            self.reject(index, message);
+        } else if !record.header_keys_are_utf8 {
+            // Kafka stores such a record, and Python consumers cannot get past it.
+            self.reject(index, "a header key is not valid UTF-8");
+        }
+        self.walked.max_timestamp = self.walked.max_timestamp.max(timestamp);
+        self.walked.dense &= record.offset_delta == index;
     }
 
     #[inline]
-    pub(crate) fn see(
-        &mut self,
-        index: i32,
-        timestamp_delta: i64,
-        offset_delta: i32,
-        has_key: bool,
-    ) {
-        if self.rules.compacted && !has_key && !self.header.attributes.is_control() {
-            let message = "a record of a compacted topic needs a key";
-            note(&mut self.without_key, index, message);
-        }
-        let timestamp = self.header.base_timestamp.saturating_add(timestamp_delta);
+    fn check_timestamp(&self, timestamp: i64) -> Option<&'static str> {
         let (oldest, newest) = self.bounds;
-        if self.rules.timestamp_type == TimestampType::CreateTime
-            && timestamp != NO_TIMESTAMP
-            && (timestamp < oldest || timestamp > newest)
-        {
-            let message = "timestamp is out of the topic's bounds";
-            note(&mut self.out_of_time, index, message);
+        match self.rules.timestamp_type {
+            TimestampType::CreateTime => (timestamp != NO_TIMESTAMP
+                && (timestamp < oldest || timestamp > newest))
+                .then_some("timestamp is out of the topic's bounds"),
+            TimestampType::LogAppendTime => (self.header.attributes.timestamp_type()
+                == TimestampType::LogAppendTime)
+                .then_some("a producer cannot set the log append time"),
         }
-        self.walked.max_timestamp = self.walked.max_timestamp.max(timestamp);
-        self.walked.dense &= offset_delta == index;
     }
 
-    pub(crate) fn finish(self) -> Result<Walked, InvalidBatch> {
-        if !self.without_key.is_empty() {
-            return Err(InvalidBatch::InvalidRecords {
-                records: self.without_key,
+    #[cold]
+    fn reject(&mut self, batch_index: i32, message: &'static str) {
+        if self.errors.len() < RECORD_ERRORS_MAX {
+            self.errors.push(RecordError {
+                batch_index,
+                message,
             });
         }
-        if !self.out_of_time.is_empty() {
-            return Err(InvalidBatch::InvalidTimestamp {
-                reason: "out of the topic's bounds",
-                records: self.out_of_time,
-            });
+    }
+
+    /// The verdict on records that took `size_bytes` when decompressed.
+    pub(crate) fn finish(self, size_bytes: usize) -> Result<Walked, InvalidBatch> {
+        let records = self.errors;
+        match self.timestamp_error {
+            Some(reason) => Err(InvalidBatch::InvalidTimestamp { reason, records }),
+            None if !records.is_empty() => Err(InvalidBatch::InvalidRecords { records }),
+            None => Ok(Walked {
+                size_bytes,
+                ..self.walked
+            }),
         }
-        Ok(self.walked)
     }
-}
-
-fn note(errors: &mut Vec<RecordError>, batch_index: i32, message: &'static str) {
-    if errors.len() < RECORD_ERRORS_MAX {
-        errors.push(RecordError {
-            batch_index,
-            message,
-        });
-    }
-}
-
-fn check_header_timestamps(header: &BatchHeader, rules: &ProduceRules) -> Result<(), InvalidBatch> {
-    let refuse = |reason| {
-        Err(InvalidBatch::InvalidTimestamp {
-            reason,
-            records: Vec::new(),
-        })
-    };
-    if header.attributes.timestamp_type() == TimestampType::LogAppendTime {
-        return refuse("a producer cannot choose LogAppendTime");
-    }
-    let (_, newest) = timestamp_bounds(rules);
-    if rules.timestamp_type == TimestampType::CreateTime && header.max_timestamp > newest {
-        return refuse("the greatest timestamp is too far in the future");
-    }
-    Ok(())
 }
 
 /// The oldest and the newest timestamp allowed.

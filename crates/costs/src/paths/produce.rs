@@ -4,7 +4,8 @@ use anyhow::{Context, Result, bail, ensure};
 use bytes::{Bytes, BytesMut};
 
 use ottla_records::{
-    BatchBuilder, Compression, ProduceRules, TimestampType, Unpacked, admit_client_batch_of_many,
+    BatchBuilder, Codec, Compression, ProduceRules, TimestampType, Unpacked,
+    admit_client_batch_of_many,
 };
 use ottla_types::{ProducerEpoch, ProducerId, WallClockMs};
 use ottla_wire::{
@@ -55,7 +56,22 @@ pub(super) fn decode() -> Result<Once> {
 }
 
 pub(super) fn validate() -> Result<Once> {
-    let mut batch = batch(100);
+    validate_batch(batch(100))
+}
+
+pub(super) fn validate_compressed(codec: Codec) -> Result<Once> {
+    let mut builder = BatchBuilder::new(NOW.0).codec(codec);
+    for n in 1..=10_u64 {
+        let id = n.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        let value = format!(
+            r#"{{"order":"{id:016x}","customer":"{id:020}","status":"confirmed","currency":"EUR"}}"#
+        );
+        builder.push(NOW.0, None, Some(value.as_bytes()), &[]);
+    }
+    validate_batch(builder.build())
+}
+
+fn validate_batch(mut batch: BytesMut) -> Result<Once> {
     let rules = ProduceRules {
         max_message_bytes: 1 << 20,
         timestamp_type: TimestampType::CreateTime,
@@ -67,7 +83,7 @@ pub(super) fn validate() -> Result<Once> {
         allow_control: false,
     };
     Ok(Box::new(move || {
-        let mut unpacked = Unpacked::default();
+        let mut unpacked = Unpacked::inline();
         admit_client_batch_of_many(&mut batch, &rules, Compression::Producer, &mut unpacked)?;
         Ok(())
     }))

@@ -1,8 +1,8 @@
 //! Produce: validate each batch, fix its place in the log, answer when the acks are there.
 //!
 //! [`admit`] runs before the connection looks at its next request: when it returns, every batch
-//! stands in the queue of its partition. The answer comes later. Only batches that must be
-//! decompressed are validated elsewhere, and then the connection waits for their admission.
+//! stands in the queue of its partition. The answer comes later. Only batches that take long to
+//! decompress are validated elsewhere, and then the connection waits for their admission.
 
 use std::sync::Arc;
 
@@ -40,7 +40,7 @@ use crate::{
 pub(crate) use topics::METADATA_WAITS_MAX;
 use topics::{Topics, wait_for_metadata};
 pub(crate) use unknown_topics::UnknownTopics;
-use validate::in_turn;
+use validate::{Validation, in_turn};
 
 /// Only this client may write to internal topics, as in Kafka.
 const ADMIN_CLIENT: &str = "__admin_client";
@@ -53,26 +53,34 @@ pub(super) fn admit(cx: RequestContext, body: BytesMut) -> Result<Call<File>, Pr
         return Ok(Call::Admitting(Box::new(|room| {
             Box::pin(async move {
                 let topics = wait_for_metadata(&cx, &request, topics).await;
-                let plan = Plan::new(&cx, request, topics);
-                validate_and_enqueue(cx, plan, room).await
+                let validation = Validation::begin(Plan::new(&cx, request, topics));
+                validate_and_enqueue(cx, validation, room).await
             })
         })));
     }
-    let plan = Plan::new(&cx, request, topics);
-    if !plan.is_heavy() {
-        return Ok(Call::Admitted(plan.validate(|| false).enqueue(cx)));
+    let validation = Validation::begin(Plan::new(&cx, request, topics));
+    if validation.is_done() {
+        return Ok(Call::Admitted(validation.finish(|| false).enqueue(cx)));
     }
     Ok(Call::Admitting(Box::new(|room| {
-        Box::pin(validate_and_enqueue(cx, plan, room))
+        Box::pin(validate_and_enqueue(cx, validation, room))
     })))
 }
 
-/// Validates on a thread that serves no sockets, because batches may have to be decompressed: each may
+/// Validates the remaining batches on a thread that serves no sockets: each may
 /// take a codec's window and a core for a while.
-async fn validate_and_enqueue(cx: RequestContext, plan: Plan, room: Room) -> Admitted<File> {
+async fn validate_and_enqueue(
+    cx: RequestContext,
+    validation: Validation,
+    room: Room,
+) -> Admitted<File> {
+    if validation.is_done() {
+        let answer = validation.finish(|| false).enqueue(cx);
+        return Admitted { answer, room };
+    }
     let shared = &cx.shared;
     let validated = in_turn(&shared.decompressions, &shared.tasks, room, |abandoned| {
-        plan.validate(|| abandoned.is_cancelled())
+        validation.finish(|| abandoned.is_cancelled())
     });
     match validated.await {
         Ok((valid, room)) => Admitted {
@@ -142,6 +150,7 @@ impl Refusal {
             | InvalidBatch::UnsupportedCompression
             | InvalidBatch::TooLarge { .. }
             | InvalidBatch::Crowded
+            | InvalidBatch::Undecodable(_)
             | InvalidBatch::Invalid(_) => Vec::new(),
         };
         Refusal {
@@ -211,21 +220,6 @@ impl Plan {
             topics,
             slots,
         }
-    }
-
-    /// Whether some batch must be decompressed: too long for a thread that serves sockets.
-    fn is_heavy(&self) -> bool {
-        self.slots.iter().any(|slot| {
-            slot.target.as_ref().is_ok_and(|target| {
-                target.rules.may_need_decompression() && {
-                    let header = BatchHeader::parse(&target.records);
-                    let codec = header
-                        .ok()
-                        .and_then(|header| header.attributes.codec().ok());
-                    codec.is_some_and(|codec| target.rules.needs_decompression(codec))
-                }
-            })
-        })
     }
 }
 

@@ -1,7 +1,7 @@
 //! From time to offset: ListOffsets by timestamp, and the greatest timestamp.
 //!
-//! The time index says where to begin; the batches themselves say what is true. Compressed ones are
-//! stored unopened: where the records are not what the head says, the head is believed.
+//! The time index says where to begin; the batches themselves say what is true. Earlier versions
+//! stored compressed batches unchecked: where the records contradict the header, the header is used.
 
 use std::sync::Arc;
 

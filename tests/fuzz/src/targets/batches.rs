@@ -89,9 +89,8 @@ fn admit(flags: u8, bytes: &[u8]) {
     assert_eq!(header.size_bytes(), stored.len());
     assert_eq!(BatchHeader::parse(&stored), Ok(header));
     assert!(check_crc(&stored), "what is stored has a right crc");
-    if header.attributes.codec() == Ok(Codec::None) && !header.attributes.is_control() {
-        let records =
-            decode_records(&stored, stored.len()).expect("uncompressed records were walked");
+    if !header.attributes.is_control() {
+        let records = decode_records(&stored, usize::MAX).expect("every record was validated");
         assert_eq!(i32::try_from(records.len()), Ok(header.record_count));
     }
 }

@@ -5,7 +5,7 @@
 //!   refused records that the answer tells of.
 //! * Of a batch that its client sends again the shard hears before it sees those behind it (P-8).
 
-use std::sync::Arc;
+use std::{collections::VecDeque, sync::Arc};
 
 use tokio::{sync::Semaphore, task::JoinError};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -15,7 +15,7 @@ use ottla_records::{BatchHeader, InvalidBatch, Unpacked, admit_client_batch_of_m
 use ottla_types::{PartitionId, WallClockMs};
 use ottla_wire::ErrorCode;
 
-use super::{Plan, Refusal, Target, Valid};
+use super::{Plan, Refusal, Slot, Target, Valid};
 use crate::{clock::wall_clock, connection::Room};
 
 /// Refused records that one answer tells of: each takes many times the bytes that it came in.
@@ -41,60 +41,76 @@ pub(super) async fn in_turn<T: Send + 'static>(
     tasks.spawn_blocking(job).await
 }
 
-impl Plan {
-    /// Nobody hears of what is left once it `is_abandoned`.
-    pub(super) fn validate(self, is_abandoned: impl Fn() -> bool) -> Valid {
-        let mut check = Check {
-            now: wall_clock(),
-            version: self.version,
-            unpacked: Unpacked::default(),
-            record_errors_left: RECORD_ERRORS_MAX,
-            entries: Vec::with_capacity(self.slots.len()),
-            come_again: Vec::new(),
-        };
-        let slots = self.slots.into_iter().map(|slot| {
-            let state = slot.target.and_then(|target| {
-                if is_abandoned() {
-                    return Err(ErrorCode::RequestTimedOut.into());
-                }
-                check.batch(target)
-            });
-            (slot.topic, slot.index, state)
-        });
-        Valid {
-            slots: slots.collect(),
-            acks: self.acks.unwrap_or(Acks::None),
-            wants_answer: self.acks != Some(Acks::None),
-            timeout_ms: self.timeout_ms,
-            topics: self.topics,
-            entries: check.entries,
-            come_again: check.come_again,
-        }
-    }
-}
-
-/// What is common to the batches of a request.
-struct Check {
+/// The validation of one request. It begins on the connection's task, and moves to another thread at
+/// the first batch that exceeds the inline budget.
+pub(super) struct Validation {
     now: WallClockMs,
     version: i16,
-    unpacked: Unpacked,
     record_errors_left: usize,
-    entries: Vec<ProduceEntry>,
-    /// Refused batches that their clients send again.
-    come_again: Vec<(PartitionId, BatchHeader)>,
+    pending: VecDeque<Slot>,
+    valid: Valid,
 }
 
-impl Check {
-    fn batch(&mut self, target: Target) -> Result<PartitionId, Refusal> {
-        let Target {
-            id,
-            rules,
-            records: mut batch,
-        } = target;
-        let demands = rules.at(self.now, self.version);
-        let compression = rules.compression;
-        let admitted =
-            admit_client_batch_of_many(&mut batch, &demands, compression, &mut self.unpacked);
+impl Validation {
+    /// Validates as many batches as a thread that serves sockets has time for.
+    pub(super) fn begin(plan: Plan) -> Validation {
+        let mut validation = Validation {
+            now: wall_clock(),
+            version: plan.version,
+            record_errors_left: RECORD_ERRORS_MAX,
+            valid: Valid {
+                slots: Vec::with_capacity(plan.slots.len()),
+                acks: plan.acks.unwrap_or(Acks::None),
+                wants_answer: plan.acks != Some(Acks::None),
+                timeout_ms: plan.timeout_ms,
+                topics: plan.topics,
+                entries: Vec::with_capacity(plan.slots.len()),
+                come_again: Vec::new(),
+            },
+            pending: plan.slots.into(),
+        };
+        validation.run(Unpacked::inline(), || false);
+        validation
+    }
+
+    pub(super) fn is_done(&self) -> bool {
+        self.pending.is_empty()
+    }
+
+    /// Validates the remaining batches, or skips them once the request `is_abandoned`.
+    pub(super) fn finish(mut self, is_abandoned: impl Fn() -> bool) -> Valid {
+        self.run(Unpacked::default(), is_abandoned);
+        self.valid
+    }
+
+    fn run(&mut self, mut budget: Unpacked, is_abandoned: impl Fn() -> bool) {
+        while let Some(slot) = self.pending.pop_front() {
+            let state = match slot.target {
+                Err(refusal) => Err(refusal),
+                Ok(_) if is_abandoned() => Err(ErrorCode::RequestTimedOut.into()),
+                Ok(mut target) => {
+                    let rules = target.rules.at(self.now, self.version);
+                    let (batch, compression) = (&mut target.records, target.rules.compression);
+                    let admitted =
+                        admit_client_batch_of_many(batch, &rules, compression, &mut budget);
+                    if budget.is_inline() && matches!(admitted, Err(InvalidBatch::Crowded)) {
+                        let target = Ok(target);
+                        self.pending.push_front(Slot { target, ..slot });
+                        return;
+                    }
+                    self.conclude(target, admitted)
+                }
+            };
+            self.valid.slots.push((slot.topic, slot.index, state));
+        }
+    }
+
+    fn conclude(
+        &mut self,
+        target: Target,
+        admitted: Result<BatchHeader, InvalidBatch>,
+    ) -> Result<PartitionId, Refusal> {
+        let (id, batch) = (target.id, target.records);
         let header = admitted.map_err(|error| self.refuse(id, &batch, error))?;
         if header.attributes.is_transactional() {
             let message = "transactions are not served by this broker yet";
@@ -103,14 +119,16 @@ impl Check {
                 ..ErrorCode::InvalidRecord.into()
             });
         }
-        self.entries.push(ProduceEntry { id, batch, header });
+        self.valid.entries.push(ProduceEntry { id, batch, header });
         Ok(id)
     }
 
     fn refuse(&mut self, id: PartitionId, batch: &[u8], error: InvalidBatch) -> Refusal {
         let header = BatchHeader::parse(batch).ok();
         let again = header.filter(|header| comes_again(&error, header));
-        self.come_again.extend(again.map(|header| (id, header)));
+        self.valid
+            .come_again
+            .extend(again.map(|header| (id, header)));
         let mut refusal = Refusal::invalid(error);
         refusal.records.truncate(self.record_errors_left);
         refusal.records.shrink_to_fit();
@@ -129,6 +147,7 @@ fn comes_again(error: &InvalidBatch, header: &BatchHeader) -> bool {
             // In smaller batches: a single record is given up.
             InvalidBatch::TooLarge { .. } => header.record_count > 1,
             InvalidBatch::UnsupportedCompression
+            | InvalidBatch::Undecodable(_)
             | InvalidBatch::Invalid(_)
             | InvalidBatch::InvalidRecords { .. }
             | InvalidBatch::InvalidTimestamp { .. } => false,
@@ -141,10 +160,10 @@ mod tests {
 
     use bytes::BytesMut;
 
-    use ottla_records::BatchBuilder;
+    use ottla_records::{BatchBuilder, Codec};
     use ottla_types::{PartitionIndex, ProducerEpoch, ProducerId, TopicId};
 
-    use super::{super::Slot, *};
+    use super::*;
     use crate::topic_rules::TopicRules;
 
     /// So many records of a producer's, without keys.
@@ -158,6 +177,10 @@ mod tests {
     }
 
     fn validate(rules: TopicRules, batches: impl IntoIterator<Item = BytesMut>) -> Valid {
+        begin(rules, batches).finish(|| false)
+    }
+
+    fn begin(rules: TopicRules, batches: impl IntoIterator<Item = BytesMut>) -> Validation {
         let rules = Arc::new(rules);
         let slots = batches.into_iter().zip(0..).map(|(records, index)| Slot {
             topic: 0,
@@ -178,7 +201,26 @@ mod tests {
             topics: Vec::new(),
             slots: slots.collect(),
         };
-        plan.validate(|| false)
+        Validation::begin(plan)
+    }
+
+    #[test]
+    fn x5_only_small_compressed_batches_are_validated_inline() {
+        let rules = TopicRules::of_size(1 << 20);
+        for codec in [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
+            let zeros = |size| {
+                let mut builder = BatchBuilder::new(1).codec(codec);
+                builder.push(1, None, Some(&vec![0; size]), &[]);
+                builder.build()
+            };
+            assert!(begin(rules, vec![zeros(16 << 10); 12]).is_done(), "{codec}");
+            assert!(!begin(rules, vec![zeros(1); 1000]).is_done(), "{codec}");
+            let batches = [100, 1 << 20, 200].map(zeros);
+            let validation = begin(rules, batches.clone());
+            assert_eq!(validation.pending.len(), 2, "{codec}");
+            let entries = validation.finish(|| false).entries;
+            assert!(entries.iter().map(|entry| &entry.batch).eq(&batches));
+        }
     }
 
     #[test]

@@ -1,0 +1,93 @@
+//! Which framings of each codec a producer may use (ADR 10).
+//!
+//! The codecs' formats allow more than Kafka's consumers can read. These checks look at frame and
+//! block headers only; the decoder checks the rest.
+
+use super::{XERIAL_HEAD, XERIAL_MAGIC, ZSTD_WINDOW_LOG_MAX, xerial_block};
+use crate::header::Codec;
+
+const LZ4_MAGIC: [u8; 4] = 0x184d_2204_u32.to_le_bytes();
+const LZ4_INDEPENDENT_BLOCKS: u8 = 1 << 5;
+const LZ4_BLOCK_CHECKSUMS: u8 = 1 << 4;
+const LZ4_CONTENT_SIZE: u8 = 1 << 3;
+const LZ4_CONTENT_CHECKSUM: u8 = 1 << 2;
+const LZ4_DICTIONARY: u8 = 1;
+const LZ4_UNCOMPRESSED_BLOCK: u32 = 1 << 31;
+
+const ZSTD_SINGLE_SEGMENT: u8 = 1 << 5;
+
+/// Whether every mainstream consumer reads this framing. If not, the batch must be recompressed.
+///
+/// # Errors
+/// The reason to reject the batch.
+pub(crate) fn is_portable(codec: Codec, body: &[u8]) -> Result<bool, &'static str> {
+    match codec {
+        // Only the decoder can find the end of a gzip member: see `Decoded::is_single_stream`.
+        Codec::None | Codec::Gzip => Ok(true),
+        Codec::Snappy => Ok(snappy(body)),
+        Codec::Lz4 => lz4(body).map(|()| true),
+        Codec::Zstd => zstd(body),
+    }
+}
+
+/// A raw block, or the framing as snappy-java writes it: version 1, with data in every block.
+fn snappy(body: &[u8]) -> bool {
+    let Some(mut rest) = body.strip_prefix(XERIAL_HEAD) else {
+        return !body.starts_with(XERIAL_MAGIC);
+    };
+    while let Ok((block, after)) = xerial_block(rest) {
+        if matches!(snap::raw::decompress_len(block), Ok(0)) {
+            return false;
+        }
+        rest = after;
+    }
+    true
+}
+
+/// Exactly one complete frame of independent blocks, which is all that the Java client reads.
+fn lz4(body: &[u8]) -> Result<(), &'static str> {
+    const TRUNCATED: &str = "the lz4 frame is truncated";
+    let Some([flags, _block_size, rest @ ..]) = body.strip_prefix(&LZ4_MAGIC) else {
+        return Err("the records are not a standard lz4 frame");
+    };
+    if flags & LZ4_INDEPENDENT_BLOCKS == 0 || flags & LZ4_DICTIONARY != 0 {
+        return Err("lz4 blocks must be independent and use no dictionary");
+    }
+    let optional = |flag: u8, bytes: usize| if flags & flag == 0 { 0 } else { bytes };
+    // The frame descriptor ends with one byte of checksum.
+    let mut rest = rest.get(optional(LZ4_CONTENT_SIZE, 8) + 1..);
+    loop {
+        let (size, after) = rest.and_then(<[u8]>::split_first_chunk).ok_or(TRUNCATED)?;
+        let size = match u32::from_le_bytes(*size) {
+            0 if after.len() == optional(LZ4_CONTENT_CHECKSUM, 4) => return Ok(()),
+            0 => return Err("the lz4 frame does not end where the batch ends"),
+            LZ4_UNCOMPRESSED_BLOCK => return Err("an lz4 block is empty"),
+            size => (size & !LZ4_UNCOMPRESSED_BLOCK) as usize,
+        };
+        rest = after.get(size + optional(LZ4_BLOCK_CHECKSUMS, 4)..);
+    }
+}
+
+/// Frames of RFC 8878, and portable if there is only one. Our decoder also knows older formats.
+fn zstd(mut rest: &[u8]) -> Result<bool, &'static str> {
+    let mut frames = 0;
+    while !rest.is_empty() {
+        match *rest {
+            [0x28, 0xb5, 0x2f, 0xfd, flags, window, ..] => {
+                // The descriptor is an exponent above 2^10, then three bits of mantissa.
+                let window_max = (ZSTD_WINDOW_LOG_MAX - 10) << 3;
+                if flags & ZSTD_SINGLE_SEGMENT == 0 && u32::from(window) > window_max {
+                    return Err("the zstd window is larger than 128 MiB");
+                }
+            }
+            // A skippable frame.
+            [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => {}
+            _ => return Err("the records are not standard zstd frames"),
+        }
+        let size = zstd::zstd_safe::find_frame_compressed_size(rest).ok();
+        let after = size.and_then(|size| rest.get(size..));
+        rest = after.ok_or("a zstd frame is truncated or malformed")?;
+        frames += 1;
+    }
+    Ok(frames == 1)
+}

@@ -1,0 +1,1 @@
+"""Generated record batches: Ottla's responses against Apache Kafka's, and what consumers read back."""
