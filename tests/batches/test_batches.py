@@ -1,6 +1,6 @@
 """Ottla treats every generated batch as Kafka does, except where `expected` says otherwise (ADR 10).
 
-kafka.tsv holds what Apache Kafka 4.3.1 did. `--target=kafka` checks the table against the real one, and with
+kafka.tsv holds what Apache Kafka 4.3.1 did. The full tier checks the table against the real one, and with
 `UPDATE_TABLES=1` rewrites it.
 """
 
@@ -17,7 +17,7 @@ from batches.cases import CODECS, TIMES, TOPICS, Case, batch, generate, records,
 from batches.observe import Outcome, observe
 from harness import topics
 from harness.cluster import Cluster
-from harness.kafka import kafka_home
+from harness.kafka import KafkaNodes, kafka_home
 from hostile.wire import INVALID_RECORD
 
 TABLE = Path(__file__).with_name("kafka.tsv")
@@ -41,24 +41,34 @@ def expected(case: Case, kafka: dict[str, str]) -> dict[str, str]:
     return row
 
 
-@pytest.fixture(scope="module")
-def outcomes(shared_cluster: Cluster) -> dict[str, list[Outcome]]:
+def observe_all(cluster: Cluster) -> dict[str, list[Outcome]]:
     """By topic, in the order of its partitions."""
-    cases, bootstrap = generate(), shared_cluster.bootstrap
+    cases, bootstrap = generate(), cluster.bootstrap
     return {topic: observe(bootstrap, topic, [case for case in cases if case.topic == topic]) for topic in TOPICS}
 
 
-@pytest.mark.targets("kafka")
+@pytest.fixture(scope="module")
+def outcomes(shared_cluster: Cluster) -> dict[str, list[Outcome]]:
+    return observe_all(shared_cluster)
+
+
+@pytest.mark.full
+@pytest.mark.kafka_home
+def test_the_table_is_what_kafka_does() -> None:
+    with KafkaNodes(kafka_home()) as cluster:
+        rows = [outcome.row() for found in observe_all(cluster).values() for outcome in found]
+    lines = ["\t".join(fields) for fields in [rows[0].keys(), *map(dict.values, rows)]]
+    if os.environ.get("UPDATE_TABLES"):
+        TABLE.write_text("\n".join(lines) + "\n")
+    assert lines == TABLE.read_text().splitlines()
+
+
 @pytest.mark.parametrize("topic", TOPICS)
-def test_responses_and_stored_batches(outcomes: dict[str, list[Outcome]], target: str, topic: str) -> None:
-    if target == "kafka" and os.environ.get("UPDATE_TABLES"):
-        rows = [outcome.row() for found in outcomes.values() for outcome in found]
-        TABLE.write_text("".join("\t".join(line) + "\n" for line in [rows[0].keys(), *map(dict.values, rows)]))
+def test_responses_and_stored_batches(outcomes: dict[str, list[Outcome]], topic: str) -> None:
     table = {row["case"]: row for row in csv.DictReader(TABLE.read_text().splitlines(), delimiter="\t")}
     wrong = []
     for outcome in outcomes[topic]:
-        kafka = table[outcome.case.name]
-        wanted = kafka if target == "kafka" else expected(outcome.case, kafka)
+        wanted = expected(outcome.case, table[outcome.case.name])
         if outcome.row() != wanted:
             wrong.append(f"{list(outcome.row().values())} instead of {list(wanted.values())[1:]}")
     assert not wrong, f"{len(wrong)} cases differ:\n" + "\n".join(wrong)

@@ -3,12 +3,9 @@
 from dataclasses import dataclass
 from pathlib import Path
 
-from harness import raw, topics
+from harness import raw
 from harness.ottla import OttlaProcesses
 from hostile import wire
-
-#: A topic whose batches the leader must open: a lower bound on timestamps, of ten years.
-OPENED = {"message.timestamp.before.max.ms": "315360000000"}
 
 
 class Broken(Exception):
@@ -51,10 +48,6 @@ class World:
         code, offset = raw.listed_offset(answer)
         expect(code == 0, f"ListOffsets answers {code}")
         return offset
-
-    def create_opened(self, topic: str) -> None:
-        """A topic whose batches the leader must open."""
-        topics.create(self.cluster.bootstrap, topic, 1, OPENED)
 
     def peak_bytes(self, node: int) -> int:
         """The most that a node ever had resident."""

@@ -57,7 +57,7 @@ def test_bad_batches(world: World) -> None:
 def test_bombs(world: World) -> None:
     """X-5: batches that decompress to gigabytes are refused where they are opened, and cost a bounded memory"""
     topic = "opened"
-    world.create_opened(topic)
+    topics.create(world.cluster.bootstrap, topic, 1)
     leader = world.leader(0, topic)
     node = next(n for n in world.cluster.broker_ids if world.address(n) == leader)
     zeros = bytes(64 * _MIB)

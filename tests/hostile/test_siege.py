@@ -15,7 +15,6 @@ from harness import http, topics
 from harness.ottla import OttlaProcesses
 from harness.raw import METADATA
 from hostile import attacker, wire
-from hostile.cases import OPENED
 
 pytestmark = [pytest.mark.full, pytest.mark.alone, pytest.mark.timeout(900)]
 
@@ -96,7 +95,7 @@ def _good_client(cluster: OttlaProcesses, broken: list[str]) -> Iterator[Path]:
     """At work meanwhile; gives the file with what it says."""
     topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
     topics.create(cluster.bootstrap, attacker.TOPIC, 1)
-    topics.create(cluster.bootstrap, f"{attacker.TOPIC}-opened", 1, OPENED)
+    topics.create(cluster.bootstrap, f"{attacker.TOPIC}-opened", 1)
     said = cluster.directory / "good-client.jsonl"
     with said.open("wb") as output:
         good = subprocess.Popen(
