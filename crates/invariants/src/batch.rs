@@ -1,6 +1,6 @@
 //! One stored batch, as far as invariants speak of it.
 
-use ottla_records::{BatchError, batches};
+use ottla_records::{BatchError, BatchHeader, batches};
 
 /// A batch in a log. Two batches are the same where all of this is: the checksum covers the records
 /// and their producer.
@@ -23,7 +23,31 @@ pub struct BatchFacts {
 }
 
 impl BatchFacts {
-    /// How many records it holds.
+    /// The facts in a batch's header.
+    #[must_use]
+    pub fn of(header: &BatchHeader) -> BatchFacts {
+        BatchFacts {
+            base: header.base_offset,
+            next: header.next_offset().get(),
+            leader_epoch: header.partition_leader_epoch,
+            crc: header.crc,
+            producer_id: header.producer_id,
+            producer_epoch: header.producer_epoch,
+            sequence: header.base_sequence,
+        }
+    }
+
+    /// Whether both are equal in everything that compaction preserves.
+    #[must_use]
+    pub fn has_header_of(&self, other: &BatchFacts) -> bool {
+        *self
+            == BatchFacts {
+                crc: self.crc,
+                ..*other
+            }
+    }
+
+    /// How many records it held when it was appended.
     #[must_use]
     pub fn count(&self) -> i64 {
         self.next - self.base
@@ -37,15 +61,7 @@ impl BatchFacts {
 pub fn batch_facts(bytes: &[u8], into: &mut Vec<BatchFacts>) -> Result<(), BatchError> {
     for batch in batches(bytes) {
         let (header, _) = batch?;
-        into.push(BatchFacts {
-            base: header.base_offset,
-            next: header.next_offset().get(),
-            leader_epoch: header.partition_leader_epoch,
-            crc: header.crc,
-            producer_id: header.producer_id,
-            producer_epoch: header.producer_epoch,
-            sequence: header.base_sequence,
-        });
+        into.push(BatchFacts::of(&header));
     }
     Ok(())
 }

@@ -6,6 +6,7 @@
 //!
 //! * [`check_replica`]: one replica by itself (R-9, R-16, R-17, S-1).
 //! * [`check_pair`]: two replicas of one partition.
+//! * [`check_compacted_batches`], [`check_compacted_pair`]: the same for compacted logs (L-1 to L-3).
 //! * [`Committed`]: what has been committed, against every replica that must hold it.
 //! * [`Watch`]: what may not happen from one moment to the next.
 //! * [`Promises`]: what clients were told, against what is read (P-2, P-3, P-6, P-8, P-40 to P-42).
@@ -16,6 +17,7 @@
 
 mod batch;
 mod committed;
+mod compacted;
 mod groups;
 mod promises;
 mod replica;
@@ -25,6 +27,7 @@ use std::fmt;
 
 pub use batch::{BatchFacts, batch_facts};
 pub use committed::Committed;
+pub use compacted::{RecordFacts, check_compacted_batches, check_compacted_pair, record_facts};
 pub use groups::{Assignment, Groups, Moment, Patience};
 pub use promises::{Promises, Value};
 pub use replica::{ReplicaFacts, check_batches, check_marks, check_pair, check_replica};

@@ -34,7 +34,7 @@ pub struct ReplicaFacts<'a> {
 }
 
 impl ReplicaFacts<'_> {
-    fn at(&self) -> String {
+    pub(crate) fn at(&self) -> String {
         format!("broker {} {}", self.broker, self.partition)
     }
 }

@@ -43,7 +43,10 @@ Checked are, by their ids in docs/reliability.md:
   R-16  sequences of each producer have no gap and no repeat
   R-17  log start, last stable offset, high watermark and log end are in order
   R-19  every partition is led, and all of its replicas are in sync
-  S-1   no log has a hole (not asked of topics that are compacted)
+  S-1   no log has a hole (compacted topics: no batches overlap)
+  L-1   compacted replicas agree on every record that both have
+  L-2   compacted replicas agree on the latest value of every key
+  L-3   no replica keeps a value without the tombstone that another one has for it
   P-28  every batch of every replica has its checksum
   C-7   leader, ISR, ELR and replicas fit together
 
@@ -64,6 +67,9 @@ pub(crate) struct DebugCheckArguments {
     /// several; may be repeated
     #[arg(long = "topic", value_name = "PATTERN")]
     topics: Vec<Pattern>,
+    /// Treats these topics as compacted although their cleanup.policy no longer says so; may be repeated
+    #[arg(long, value_name = "PATTERN")]
+    once_compacted: Vec<Pattern>,
     /// Compares so many of the newest records of each partition
     #[arg(long, value_name = "RECORDS", default_value_t = 1_000_000,
         value_parser = clap::value_parser!(i64).range(1..))]
@@ -135,7 +141,11 @@ async fn round(
             partition: &partition,
             description: &description,
             last: arguments.last,
-            is_compacted: compacted.contains(&partition.topic),
+            is_compacted: compacted.contains(&partition.topic)
+                || arguments
+                    .once_compacted
+                    .iter()
+                    .any(|pattern| pattern.matches(&partition.topic)),
         };
         let found = asked.check(&session.admin, &views).await;
         round.insert(partition, found);

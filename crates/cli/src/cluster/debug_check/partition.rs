@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use ottla_client::{Admin, BrokerId, Metadata, PartitionDescription, TopicId, TopicPartition};
 use ottla_invariants::{
-    Committed, ReplicaFacts, Violation, Watch, check_batches, check_marks, check_pair,
+    Committed, ReplicaFacts, Violation, Watch, check_batches, check_compacted_batches,
+    check_compacted_pair, check_marks, check_pair,
 };
 use ottla_types::{PartitionId, PartitionIndex};
 
@@ -74,7 +75,9 @@ impl Asked<'_> {
                 if broker == leader {
                     from = found.high_watermark.saturating_sub(self.last).max(0);
                 }
-                found.fill(admin, self.partition, from).await?;
+                found
+                    .fill(admin, self.partition, from, self.is_compacted)
+                    .await?;
                 Ok::<Read, NotRead>(found)
             };
             match found.await {
@@ -149,14 +152,27 @@ impl Asked<'_> {
         let mut committed = Committed::default();
         for (place, replica) in all.iter().enumerate() {
             check_marks(replica, found);
-            self.check_own_batches(replica, found);
-            for other in &all[..place] {
-                check_pair(replica, other, from, found);
+            if self.is_compacted {
+                check_compacted_batches(replica, found);
+                for (other, theirs) in all[..place].iter().zip(read) {
+                    check_compacted_pair(
+                        [(replica, &read[place].records), (other, &theirs.records)],
+                        from,
+                        found,
+                    );
+                }
+            } else {
+                Self::check_own_batches(replica, found);
+                for other in &all[..place] {
+                    check_pair(replica, other, from, found);
+                }
             }
             if replica.leads {
                 committed.observe(replica, found);
             } else if self.description.isr.contains(&replica.broker) {
-                committed.check_holds("R-4", replica, from, found);
+                // Of a compacted log only the end is compared here; its records were compared above.
+                let floor = if self.is_compacted { i64::MAX } else { from };
+                committed.check_holds("R-4", replica, floor, found);
             }
         }
         checked.replicas = read.len();
@@ -214,7 +230,7 @@ impl Asked<'_> {
     }
 
     /// Each replica by itself, of the part that was read.
-    fn check_own_batches(&self, replica: &ReplicaFacts<'_>, found: &mut Vec<Violation>) {
+    fn check_own_batches(replica: &ReplicaFacts<'_>, found: &mut Vec<Violation>) {
         let (Some(first), Some(last)) = (replica.batches.first(), replica.batches.last()) else {
             return;
         };
@@ -233,9 +249,6 @@ impl Asked<'_> {
             epochs: &epochs,
             ..replica.clone()
         };
-        let mut own = Vec::new();
-        check_batches(&part, &mut own);
-        own.retain(|violation| !(self.is_compacted && violation.id == "S-1"));
-        found.append(&mut own);
+        check_batches(&part, found);
     }
 }

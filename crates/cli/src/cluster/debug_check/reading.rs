@@ -1,7 +1,7 @@
 //! What one replica says of itself: its marks, and a fact for each batch.
 
 use ottla_client::{Admin, AdminError, BrokerId, ErrorCode, TopicPartition};
-use ottla_invariants::{BatchFacts, batch_facts};
+use ottla_invariants::{BatchFacts, RecordFacts, batch_facts, record_facts};
 use ottla_records::{batches, check_crc};
 
 /// Bytes asked for at a time.
@@ -15,6 +15,8 @@ pub(super) struct Read {
     pub(super) high_watermark: i64,
     pub(super) log_end: i64,
     pub(super) batches: Vec<BatchFacts>,
+    /// Filled only for a compacted topic.
+    pub(super) records: Vec<RecordFacts>,
 }
 
 /// Why there is nothing to compare.
@@ -56,6 +58,7 @@ pub(super) async fn marks(
         high_watermark: found.high_watermark,
         log_end: end(admin, partition, broker).await?,
         batches: Vec::new(),
+        records: Vec::new(),
     })
 }
 
@@ -76,6 +79,7 @@ impl Read {
         admin: &Admin,
         partition: &TopicPartition,
         from: i64,
+        is_compacted: bool,
     ) -> Result<(), NotRead> {
         let mut next = from.max(self.log_start);
         while next < self.log_end {
@@ -92,6 +96,9 @@ impl Read {
                 }
             }
             batch_facts(&page.records, &mut self.batches).map_err(|error| damaged(&error))?;
+            if is_compacted {
+                record_facts(&page.records, &mut self.records).map_err(|error| damaged(&error))?;
+            }
             let reached = self.batches.last().map_or(next, |batch| batch.next);
             if reached <= next {
                 // It was cut meanwhile: the next look tells more.

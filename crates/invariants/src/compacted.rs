@@ -1,0 +1,256 @@
+//! Compacted replicas, judged without knowing what their cleaners have removed.
+//!
+//! Replicas clean independently, so their batches differ. They must still agree on every record that
+//! both have, and on the latest value of every key.
+
+use std::{
+    collections::BTreeMap,
+    hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
+};
+
+use ottla_records::{BatchError, batches, decode_records};
+
+use crate::{BatchFacts, ReplicaFacts, Violation};
+
+/// A broker accepts no batch that decompresses to more.
+const BATCH_BYTES_MAX: usize = 256 << 20;
+
+/// A record in a log. The hashes are comparable within one process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RecordFacts {
+    /// Its offset.
+    pub offset: i64,
+    /// Hash of its key; `None` for a null key.
+    pub key: Option<u64>,
+    /// Hash of its timestamp, value and headers.
+    pub content: u64,
+    /// Whether its value is null.
+    pub is_tombstone: bool,
+}
+
+/// Appends the records of whole batches to `into`, without transaction markers.
+///
+/// # Errors
+/// A batch cannot be decoded.
+pub fn record_facts(bytes: &[u8], into: &mut Vec<RecordFacts>) -> Result<(), BatchError> {
+    let hasher = BuildHasherDefault::<DefaultHasher>::default();
+    for batch in batches(bytes) {
+        let (header, batch) = batch?;
+        if header.attributes.is_control() {
+            continue;
+        }
+        for record in decode_records(batch, BATCH_BYTES_MAX)? {
+            let headers: Vec<_> = record.headers.iter().map(|h| (&h.key, &h.value)).collect();
+            into.push(RecordFacts {
+                offset: record.offset,
+                key: record.key.as_ref().map(|key| hasher.hash_one(key)),
+                content: hasher.hash_one((record.timestamp, &record.value, headers)),
+                is_tombstone: record.value.is_none(),
+            });
+        }
+    }
+    Ok(())
+}
+
+/// [`crate::check_batches`] for a log with gaps: offsets (S-1) and leader epochs rise, and a
+/// producer skips no more sequence numbers than offsets are missing.
+pub fn check_compacted_batches(replica: &ReplicaFacts<'_>, found: &mut Vec<Violation>) {
+    let mut report = |id, what| found.push(Violation::new(id, format!("{}: {what}", replica.at())));
+    let (mut previous, mut missing) = (None::<&BatchFacts>, 0);
+    // By producer: its next sequence, and how many offsets were missing before its last batch.
+    let mut producers = BTreeMap::new();
+    for batch in replica.batches {
+        if let Some(previous) = previous.replace(batch) {
+            if batch.base < previous.next {
+                return report("S-1", format!("{batch:?} overlaps {previous:?}"));
+            }
+            if batch.leader_epoch < previous.leader_epoch {
+                report("R-9", format!("{batch:?} follows {previous:?}"));
+            }
+            missing += batch.base - previous.next;
+        }
+        let (producer, sequence) = (
+            (batch.producer_id, batch.producer_epoch),
+            i64::from(batch.sequence),
+        );
+        if sequence >= 0
+            && let Some((next, missing_before)) =
+                producers.insert(producer, (sequence + batch.count(), missing))
+            && (sequence - next) & 0x7fff_ffff > missing - missing_before
+        {
+            report("R-16", format!("{batch:?}, sequence {next} was next"));
+        }
+    }
+}
+
+/// Compares what two compacted replicas both know to be committed, from offset `floor` on: batch
+/// headers, records (L-1), and the latest record of each key (L-2, L-3).
+///
+/// Each replica comes with its records from `floor` to its log end.
+pub fn check_compacted_pair(
+    pair: [(&ReplicaFacts<'_>, &[RecordFacts]); 2],
+    floor: i64,
+    found: &mut Vec<Violation>,
+) {
+    let [(one, ours), (other, theirs)] = pair;
+    let common =
+        floor.max(one.log_start).max(other.log_start)..one.high_watermark.min(other.high_watermark);
+    let mut report = |id, x: &dyn std::fmt::Debug, y: &dyn std::fmt::Debug| {
+        let what = format!(
+            "{} has {x:?} where broker {} has {y:?}",
+            one.at(),
+            other.broker
+        );
+        found.push(Violation::new(id, what));
+    };
+    for x in one.batches.iter().filter(|x| common.contains(&x.base)) {
+        let at = other.batches.partition_point(|y| y.next <= x.base);
+        if let Some(y) = other
+            .batches
+            .get(at)
+            .filter(|y| y.base < x.next && !y.has_header_of(x))
+        {
+            return report("R-2", x, y);
+        }
+    }
+    for x in ours.iter().filter(|x| common.contains(&x.offset)) {
+        if let Ok(at) = theirs.binary_search_by_key(&x.offset, |y| y.offset)
+            && theirs[at] != *x
+        {
+            return report("L-1", x, &theirs[at]);
+        }
+    }
+    let mut latest: BTreeMap<u64, [Option<&RecordFacts>; 2]> = BTreeMap::new();
+    for (side, records) in [ours, theirs].into_iter().enumerate() {
+        for record in records
+            .iter()
+            .filter(|record| record.offset >= common.start)
+        {
+            if let Some(key) = record.key {
+                latest.entry(key).or_default()[side] = Some(record);
+            }
+        }
+    }
+    for [x, y] in latest.into_values().filter(|[x, y]| x != y) {
+        let newest = x.into_iter().chain(y).max_by_key(|record| record.offset);
+        match newest.filter(|newest| newest.offset < common.end) {
+            // Without the tombstone, a resurrected value looks like one that the other side lost.
+            Some(newest) if !newest.is_tombstone => return report("L-2", &x, &y),
+            Some(_) if x.into_iter().chain(y).any(|record| !record.is_tombstone) => {
+                return report("L-3", &x, &y);
+            }
+            Some(_) | None => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_types::{BrokerId, PartitionId, PartitionIndex};
+
+    use super::*;
+
+    fn batch(base: i64, leader_epoch: i32, sequence: i32) -> BatchFacts {
+        BatchFacts {
+            base,
+            next: base + 2,
+            leader_epoch,
+            crc: 7,
+            producer_id: 9,
+            producer_epoch: 0,
+            sequence,
+        }
+    }
+
+    fn replica(batches: &[BatchFacts]) -> ReplicaFacts<'_> {
+        ReplicaFacts {
+            broker: BrokerId(1),
+            partition: PartitionId {
+                topic_id: "AAAAAAAAAAAAAAAAAAAAAQ".parse().unwrap(),
+                partition: PartitionIndex(0),
+            },
+            leads: false,
+            leader_epoch: 3,
+            log_start: 0,
+            last_stable: 10,
+            high_watermark: 10,
+            log_end: 12,
+            flushed: 12,
+            epochs: &[],
+            batches,
+        }
+    }
+
+    fn first_id(check: impl FnOnce(&mut Vec<Violation>)) -> Option<&'static str> {
+        let mut found = Vec::new();
+        check(&mut found);
+        found.first().map(|violation| violation.id)
+    }
+
+    #[test]
+    fn a_gap_excuses_only_the_sequences_that_fit_into_it() {
+        let check = |second| {
+            first_id(|found| check_compacted_batches(&replica(&[batch(0, 2, 0), second]), found))
+        };
+        assert_eq!(check(batch(6, 2, 2)), None);
+        assert_eq!(check(batch(6, 3, 6)), None);
+        assert_eq!(check(batch(6, 2, 7)), Some("R-16"));
+        assert_eq!(check(batch(6, 2, 0)), Some("R-16"));
+        assert_eq!(check(batch(6, 1, 2)), Some("R-9"));
+        assert_eq!(check(batch(1, 2, 2)), Some("S-1"));
+    }
+
+    #[test]
+    fn r2_a_thinned_batch_keeps_its_header() {
+        let ours = [batch(0, 1, 0), batch(2, 1, 2)];
+        let check = |theirs| {
+            first_id(|found| {
+                check_compacted_pair(
+                    [(&replica(&ours), &[]), (&replica(&[theirs]), &[])],
+                    0,
+                    found,
+                )
+            })
+        };
+        assert_eq!(check(BatchFacts { crc: 8, ..ours[1] }), None);
+        assert_eq!(check(batch(2, 2, 2)), Some("R-2"));
+        assert_eq!(check(batch(3, 1, 2)), Some("R-2"));
+    }
+
+    #[test]
+    fn replicas_agree_on_the_latest_value_however_far_each_has_cleaned() {
+        let value = |offset| RecordFacts {
+            offset,
+            key: Some(1),
+            content: 5,
+            is_tombstone: false,
+        };
+        let tombstone = |offset| RecordFacts {
+            is_tombstone: true,
+            ..value(offset)
+        };
+        let changed = RecordFacts {
+            content: 6,
+            ..value(1)
+        };
+        let cases: [(&[RecordFacts], &[RecordFacts], _); 7] = [
+            (&[value(1), value(4)], &[value(4)], None),
+            (&[value(1), tombstone(4)], &[], None),
+            (&[value(1)], &[value(10)], None),
+            (&[value(1), value(4)], &[changed, value(4)], Some("L-1")),
+            (&[value(1), value(4)], &[value(1)], Some("L-2")),
+            (&[value(1)], &[], Some("L-2")),
+            (&[value(1)], &[tombstone(4)], Some("L-3")),
+        ];
+        let log = replica(&[]);
+        for (one, other, expected) in cases {
+            for pair in [[(&log, one), (&log, other)], [(&log, other), (&log, one)]] {
+                assert_eq!(
+                    first_id(|found| check_compacted_pair(pair, 0, found)),
+                    expected,
+                    "{one:?} {other:?}"
+                );
+            }
+        }
+    }
+}
