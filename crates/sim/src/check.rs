@@ -7,7 +7,7 @@ use ottla_invariants::{Violation, check_marks, check_pair, check_replica};
 use ottla_metadata::Image;
 use ottla_types::PartitionId;
 
-use crate::world::World;
+use crate::{compaction::Stored, world::World};
 
 pub(crate) use seen::{AllSeen, Seen};
 use seen::{facts_of, is_same, refreshed};
@@ -29,6 +29,7 @@ impl World {
     /// Looks at one node's replicas after it did something.
     pub(crate) fn check_node(&mut self, node: usize) {
         self.check_failed_disk(node);
+        let has_refilled = self.count_cleaning(node);
         let Some(broker) = &self.nodes[node].broker else {
             return;
         };
@@ -66,21 +67,34 @@ impl World {
                 batches: Vec::new(),
                 epochs: Vec::new(),
                 identity: None,
+                stored: Stored {
+                    offsets: Vec::new(),
+                    ..known.stored
+                },
                 ..known
             };
-            let seen = refreshed(known, life, &replica);
+            let originals = self.compaction.as_mut().map(|it| it.originals_at(self.now));
+            let seen = refreshed(known, life, &replica, originals);
             if seen.unreadable && !replica.failed {
                 let what = format!("broker {} {} cannot be read", node + 1, replica.id);
                 self.violated("S-7", what);
             }
-            self.compare(node, replica.id, &before, &seen);
+            self.compare(node, replica.id, &before, &seen, has_refilled);
+            self.check_keys(node, replica.id, &before, &seen);
             self.seen.insert(key, seen);
             self.check_partition(node, replica.id, before.log_end);
         }
     }
 
     /// What changed in one replica.
-    fn compare(&mut self, node: usize, id: PartitionId, before: &Seen, after: &Seen) {
+    fn compare(
+        &mut self,
+        node: usize,
+        id: PartitionId,
+        before: &Seen,
+        after: &Seen,
+        has_refilled: bool,
+    ) {
         self.trace.mix(&[
             5,
             node as u64,
@@ -97,6 +111,7 @@ impl World {
             } else if after.log_end < before.high_watermark && self.is_rotten(node, id) {
                 self.trace.reach("a damaged replica began anew");
             } else if after.log_end < before.high_watermark
+                && !(has_refilled && self.may_refill(node, id, before))
                 && !self.losses.excuse(id, node, after.leader_epoch)
             {
                 let (end, mark) = (after.log_end, before.high_watermark);
@@ -150,6 +165,14 @@ impl World {
         }
     }
 
+    /// Whether a replica may discard its log because it has missed tombstones. No eligible leader may.
+    fn may_refill(&self, node: usize, id: PartitionId, seen: &Seen) -> bool {
+        let record = self.controllers.image().partition(id);
+        let is_eligible = record.is_some_and(|record| record.elr.contains(&self.nodes[node].id));
+        let compaction = self.compaction.as_ref();
+        !is_eligible && compaction.is_some_and(|it| it.originals.may_refill(id, seen.log_end))
+    }
+
     /// Checks what follows from a change at one replica.
     fn check_partition(&mut self, node: usize, id: PartitionId, old_end: i64) {
         let mut found = Vec::new();
@@ -159,7 +182,7 @@ impl World {
         let broker = self.nodes[node].id;
         let facts = facts_of(seen, broker, id);
         // What was appended is new; all of it only after a cut, and now and then.
-        let all = seen.anew || seen.changes % 500 == 0;
+        let all = seen.anew || seen.stored.is_rewritten || seen.changes % 500 == 0;
         let floor = if all { 0 } else { old_end };
         if all {
             check_replica(&facts, &mut found);

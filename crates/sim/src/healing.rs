@@ -43,7 +43,7 @@ impl World {
     /// with the faults gone, everything comes together again.
     pub(crate) fn judge(&mut self) {
         self.clients.stopping = true;
-        let missing = self.missing();
+        let missing = self.missing().or_else(|| self.missing_in_compaction());
         if missing.is_none() {
             self.finish();
             return;

@@ -12,10 +12,10 @@ use std::{
 
 use indicatif::{ProgressBar, ProgressStyle};
 
-use ottla_sim::{Outcome, run};
+use ottla_sim::{Outcome, Params, run};
 
 /// What should be reached now and then by many seeds.
-const WANTED: [&str; 45] = [
+const WANTED: [&str; 48] = [
     "a log was truncated",
     "a log was cut by several epochs",
     "a leader was elected",
@@ -41,6 +41,9 @@ const WANTED: [&str; 45] = [
     "a damaged replica began anew",
     "the power went off in a call",
     "records were deleted",
+    "a compaction pass completed",
+    "a compacted replica was refilled",
+    "the power went off in a swap",
     "replicas were reassigned",
     "an end was confirmed and told",
     "a topic was deleted",
@@ -68,6 +71,7 @@ pub(crate) struct Search {
     pub(crate) minutes: f64,
     pub(crate) from: Option<u64>,
     pub(crate) seeds: Option<u64>,
+    pub(crate) compacted: bool,
     pub(crate) keep_going: bool,
     pub(crate) demand_coverage: bool,
 }
@@ -121,6 +125,9 @@ pub(crate) fn hunt(search: &Search) -> bool {
             let seed = next.fetch_add(1, Ordering::Relaxed);
             if seed >= end {
                 return;
+            }
+            if search.compacted && !Params::of(seed).is_compacted() {
+                continue;
             }
             let outcome = run(seed, false);
             let Ok(mut sum) = sum.lock() else { return };

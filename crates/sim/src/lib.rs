@@ -11,6 +11,7 @@
 mod admins;
 mod check;
 mod clients;
+mod compaction;
 mod controller;
 mod event;
 mod follower;

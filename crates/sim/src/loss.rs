@@ -142,6 +142,9 @@ impl World {
             epoch,
         };
         self.clients.known.insert(id, known);
+        if let Some(compaction) = &mut self.compaction {
+            compaction.originals.lose_from(id, end);
+        }
         self.committed.forget_above(id, end);
         self.clients.promises.forget_above(id, end);
         self.clients.journal = Journal::default();

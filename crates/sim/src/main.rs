@@ -41,6 +41,9 @@ enum What {
         /// Stop after so many seeds.
         #[arg(long)]
         seeds: Option<u64>,
+        /// Run only seeds with compacted topics.
+        #[arg(long, conflicts_with = "seeds")]
+        compacted: bool,
         /// Go on after a failure.
         #[arg(long)]
         keep_going: bool,
@@ -67,12 +70,14 @@ fn main() -> ExitCode {
             minutes,
             from,
             seeds,
+            compacted,
             keep_going,
             demand_coverage,
         } => hunt::hunt(&hunt::Search {
             minutes,
             from,
             seeds,
+            compacted,
             keep_going,
             demand_coverage,
         }),

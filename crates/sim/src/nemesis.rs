@@ -398,7 +398,7 @@ impl World {
                 broker.turn(shard);
             }
         }
-        self.check_node(node);
+        self.as_written(node, |world| world.check_node(node));
     }
 
     /// Ends cleanly, as controlled shutdown does at its end.

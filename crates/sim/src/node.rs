@@ -230,10 +230,17 @@ fn config(id: BrokerId, files: &MemFiles, params: &Params) -> BrokerConfig {
             FlushMode::Ack
         },
     };
+    let compaction = params.compaction;
+    if let Some(compaction) = compaction {
+        config.cleaner_settings = Arc::new(move |_| compaction.cleaner);
+    }
     config.topic_settings = Arc::new(move |_, topic| {
         let mut settings = settings.clone();
         // Of offsets only the newest counts, however old it is.
         settings.log.cleanup_delete = topic != OFFSETS_TOPIC;
+        if let Some(compaction) = compaction {
+            compaction.apply(&mut settings.log);
+        }
         settings
     });
     config

@@ -1,6 +1,6 @@
 //! What a seed decides before anything happens: the cluster's shape and what will go wrong when.
 
-use crate::{groups::GroupParams, rng::Rng};
+use crate::{compaction::CompactionParams, groups::GroupParams, rng::Rng};
 
 /// Virtual time, in microseconds since the beginning.
 pub(crate) type Micros = u64;
@@ -41,6 +41,8 @@ pub struct Params {
     pub(crate) faults_until: Micros,
     /// Consumer groups, in some runs.
     pub(crate) groups: Option<GroupParams>,
+    /// Compacted topics, in some runs.
+    pub(crate) compaction: Option<CompactionParams>,
 }
 
 /// Something that goes wrong, or is asked for.
@@ -177,7 +179,14 @@ impl Params {
             expiring: rng.chance(500),
             scrub_every: rng.between(1, 20) * SECOND,
             groups: GroupParams::of(seed),
+            compaction: CompactionParams::of(seed),
         }
+    }
+
+    /// Whether its topics are compacted.
+    #[must_use]
+    pub fn is_compacted(&self) -> bool {
+        self.compaction.is_some()
     }
 
     /// Whether this cluster promises to survive it.

@@ -105,6 +105,11 @@ impl World {
         if byte >= UNCHECKED.start {
             byte += UNCHECKED.len();
         }
+        // Next to a gap a wrong base offset cannot be detected (ADR 13).
+        if byte < size_of::<i64>() && next <= self.seen.get(&(node, id))?.stored.marks.touched.get()
+        {
+            return None;
+        }
         rotten[byte] ^= 1 << rng.below(8);
         Some(Rotten {
             id,

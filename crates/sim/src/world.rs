@@ -9,6 +9,7 @@ use ottla_types::PartitionId;
 use crate::{
     check::AllSeen,
     clients::{ClientMessage, Clients},
+    compaction::Compaction,
     controller::Controllers,
     event::{Event, NodeEvent, Queue},
     groups::{GroupMessage, Groups},
@@ -45,6 +46,7 @@ pub(crate) struct World {
     pub(crate) clients: Clients,
     pub(crate) topics: Topics,
     pub(crate) groups: Groups,
+    pub(crate) compaction: Option<Compaction>,
     pub(crate) partitions: Vec<PartitionId>,
     pub(crate) seen: AllSeen,
     pub(crate) watch: Watch,
@@ -83,6 +85,7 @@ impl World {
             clients: Clients::new(params.seed.is_multiple_of(4)),
             topics: Topics::default(),
             groups: Groups::default(),
+            compaction: Compaction::new(&params, &plan),
             partitions: Vec::new(),
             seen: AllSeen::new(),
             watch: Watch::default(),
@@ -206,6 +209,7 @@ impl World {
             self.cut_power_if_off(node);
             if turned {
                 self.as_written(node, |world| world.check_node(node));
+                self.crash_in_swap(node);
             }
         }
     }

@@ -6,6 +6,8 @@ use ottla_broker::driven::ReplicaSnapshot;
 use ottla_invariants::{BatchFacts, ReplicaFacts, batch_facts};
 use ottla_types::{BrokerId, Offset, PartitionId};
 
+use crate::compaction::{Originals, Stored};
+
 /// A replica as it was seen last.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Seen {
@@ -22,7 +24,10 @@ pub(crate) struct Seen {
     /// The version of the partition's record that says so.
     pub(super) partition_epoch: i32,
     pub(super) epochs: Vec<(i32, i64)>,
+    /// In a run with compaction, restored to what was appended.
     pub(crate) batches: Vec<BatchFacts>,
+    /// In a run with compaction, what is left of them.
+    pub(crate) stored: Stored,
     /// Its log cannot be read just now.
     pub(super) unreadable: bool,
     /// Below, it is known to hold what is committed, and to agree with the others.
@@ -30,7 +35,7 @@ pub(crate) struct Seen {
     /// Looks at all of it come now and then.
     pub(super) changes: u64,
     /// Nothing is known of what it held before.
-    pub(super) anew: bool,
+    pub(crate) anew: bool,
     pub(super) identity: Option<Weak<dyn Any + Send + Sync>>,
 }
 
@@ -60,20 +65,28 @@ pub(super) fn is_same(seen: &Seen, life: u32, replica: &ReplicaSnapshot) -> bool
         && seen.log_end == replica.log_end_offset.get()
         && seen.flushed == replica.flushed_offset.get()
         && !seen.unreadable
-        && replica
-            .reader
-            .as_ref()
-            .is_some_and(|reader| reader.generation() == seen.generation)
+        && replica.reader.as_ref().is_some_and(|reader| {
+            reader.generation() == seen.generation
+                && reader.cleaner_marks() == seen.stored.marks
+                && (seen.stored.marks.touched == Offset::ZERO
+                    || reader.size_bytes() == seen.stored.size_bytes)
+        })
 }
 
 /// The replica as it is now; of its log only what is new is read.
-pub(super) fn refreshed(mut seen: Seen, life: u32, replica: &ReplicaSnapshot) -> Seen {
+pub(super) fn refreshed(
+    mut seen: Seen,
+    life: u32,
+    replica: &ReplicaSnapshot,
+    originals: Option<&mut Originals>,
+) -> Seen {
     let generation = replica
         .reader
         .as_ref()
         .map_or(0, |reader| reader.generation());
     if seen.life != life || seen.generation != generation || seen.unreadable {
         seen.batches.clear();
+        seen.stored.offsets.clear();
         seen.held = 0;
         seen.anew = true;
     } else {
@@ -99,12 +112,38 @@ pub(super) fn refreshed(mut seen: Seen, life: u32, replica: &ReplicaSnapshot) ->
         .batches
         .partition_point(|batch| batch.next <= seen.log_start);
     seen.batches.drain(..gone);
-    seen.unreadable = replica.failed || !read_on(&mut seen, replica);
+    seen.unreadable = replica.failed
+        || !match originals {
+            Some(originals) => read_compacted(&mut seen, replica, originals),
+            None => read_on(&mut seen, replica, None),
+        };
     seen
 }
 
+/// Reads what is new, and then everything again if that does not explain the log's size.
+fn read_compacted(seen: &mut Seen, replica: &ReplicaSnapshot, originals: &mut Originals) -> bool {
+    let Some(reader) = &replica.reader else {
+        return false;
+    };
+    let mut is_readable = read_on(seen, replica, Some(originals));
+    seen.stored.is_rewritten = !seen.anew && seen.stored.size_bytes != reader.size_bytes();
+    // The removal of a record and a new delete horizon can cancel out, so new marks count too.
+    if seen.stored.is_rewritten || seen.stored.marks != reader.cleaner_marks() {
+        seen.batches.clear();
+        seen.stored.offsets.clear();
+        is_readable = read_on(seen, replica, Some(originals));
+    }
+    seen.stored.marks = reader.cleaner_marks();
+    seen.stored.size_bytes = reader.size_bytes();
+    is_readable
+}
+
 /// Reads batches from where those that are known end.
-fn read_on(seen: &mut Seen, replica: &ReplicaSnapshot) -> bool {
+fn read_on(
+    seen: &mut Seen,
+    replica: &ReplicaSnapshot,
+    mut originals: Option<&mut Originals>,
+) -> bool {
     let Some(reader) = &replica.reader else {
         return false;
     };
@@ -121,7 +160,18 @@ fn read_on(seen: &mut Seen, replica: &ReplicaSnapshot) -> bool {
             return false;
         };
         let known = seen.batches.len();
-        if batch_facts(&bytes, &mut seen.batches).is_err() || seen.batches.len() == known {
+        seen.stored.size_bytes += bytes.len() as u64;
+        let parsed = match &mut originals {
+            Some(originals) => originals.restore(
+                replica.id,
+                next,
+                &bytes,
+                &mut seen.batches,
+                &mut seen.stored.offsets,
+            ),
+            None => batch_facts(&bytes, &mut seen.batches),
+        };
+        if parsed.is_err() || seen.batches.len() == known {
             return false;
         }
     }

@@ -26,7 +26,8 @@ impl World {
             if before.life == life || before.unreadable {
                 continue;
             }
-            let after = refreshed(Seen::default(), life, &replica);
+            let originals = self.compaction.as_mut().map(|it| it.originals_at(self.now));
+            let after = refreshed(Seen::default(), life, &replica, originals);
             let (broker, id) = (at.id, replica.id);
             if after.unreadable && !replica.failed {
                 let what = format!("broker {broker} {id} recovered what cannot be read");
@@ -43,6 +44,8 @@ impl World {
                 before.flushed
             } else if had_rot || committed <= self.clients.promises.deleted(id) {
                 0 // It may have begun anew in that turn: before what had rotted, or behind what is deleted.
+            } else if self.may_refill(node, id, before) {
+                0
             } else {
                 committed
             };

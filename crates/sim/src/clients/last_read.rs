@@ -1,7 +1,7 @@
 //! The final read: somebody fresh reads each log from its start to its end.
 
 use ottla_broker::{FetchPartition, FetchedRecords};
-use ottla_invariants::{BatchFacts, batch_facts};
+use ottla_invariants::BatchFacts;
 use ottla_types::{Offset, PartitionId};
 
 use crate::world::World;
@@ -15,17 +15,15 @@ impl World {
             if let Some((node, seen)) =
                 leader.and_then(|node| Some((node, self.seen.get(&(node, id))?)))
             {
-                logs.push((id, seen.log_start, self.read_all(node, id, seen.log_start)));
+                let start = seen.log_start;
+                logs.push((id, start, self.read_all(node, id, start)));
             }
         }
         self.clients.journal.last_read(self.now, &logs);
     }
 
-    fn read_all(&self, node: usize, id: PartitionId, start: i64) -> Vec<BatchFacts> {
+    fn read_all(&mut self, node: usize, id: PartitionId, start: i64) -> Vec<BatchFacts> {
         let mut batches: Vec<BatchFacts> = Vec::new();
-        let Some(broker) = &self.nodes[node].broker else {
-            return batches;
-        };
         loop {
             let known = batches.len();
             let partition = FetchPartition {
@@ -35,9 +33,12 @@ impl World {
                 current_leader_epoch: None,
                 last_fetched_epoch: None,
             };
-            if let Ok(found) = broker.fetch(&partition)
+            if let Some(broker) = &self.nodes[node].broker
+                && let Ok(found) = broker.fetch(&partition)
                 && let FetchedRecords::Memory(bytes) = &found.records
-                && batch_facts(bytes, &mut batches).is_err()
+                && self
+                    .fetched_facts(node, id, partition.offset.get(), bytes, &mut batches)
+                    .is_err()
             {
                 batches.truncate(known);
             }

@@ -94,8 +94,15 @@ impl World {
             sequence,
         );
         let value = vec![b'v'; usize::try_from(size).unwrap_or(5)];
+        if let Some(compaction) = &mut self.compaction {
+            builder = builder.codec(compaction.codec());
+        }
         for _ in 0..count {
-            builder.push(timestamp, None, Some(&value), &[]);
+            if let Some(compaction) = &mut self.compaction {
+                compaction.push(&mut builder, now, timestamp, &value);
+            } else {
+                builder.push(timestamp, None, Some(&value), &[]);
+            }
         }
         let value = (producer.producer_id, 0, sequence);
         let count = i64::try_from(count).unwrap_or(1);

@@ -1,7 +1,7 @@
 //! Readers, who must find what others were told, and those who ask where a log ends.
 
 use ottla_broker::{FetchError, FetchPartition, FetchedRecords};
-use ottla_invariants::{Violation, batch_facts};
+use ottla_invariants::Violation;
 use ottla_records::check_crc;
 use ottla_types::{LeaderEpoch, Offset, PartitionId};
 
@@ -122,7 +122,10 @@ impl World {
             let mut batches = Vec::new();
             let mut sound = true;
             if let FetchedRecords::Memory(bytes) = &found.records {
-                sound = batch_facts(bytes, &mut batches).is_ok()
+                let (id, from) = (partition.id, partition.offset.get());
+                sound = self
+                    .fetched_facts(node, id, from, bytes, &mut batches)
+                    .is_ok()
                     && ottla_records::batches(bytes)
                         .flatten()
                         .all(|(_, batch)| check_crc(batch));

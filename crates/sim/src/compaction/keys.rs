@@ -1,0 +1,218 @@
+//! Judges what compaction has removed from a replica, and what it has left (L-2 to L-6).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_invariants::{BatchFacts, Violation, batch_facts};
+use ottla_records::BatchError;
+use ottla_types::PartitionId;
+
+use super::{Compaction, NEVER_MS, Originals};
+use crate::{
+    check::Seen,
+    params::{MS, Micros},
+    world::World,
+};
+
+/// The records of a key that follow the one being judged.
+#[derive(Clone, Copy)]
+struct Later {
+    next_offset: i64,
+    /// The last one is a tombstone that has been removed.
+    is_purged: bool,
+}
+
+impl Compaction {
+    /// The originals, ready to take in the batches that are appended `now`.
+    pub(crate) fn originals_at(&mut self, now: Micros) -> &mut Originals {
+        self.originals.now = now;
+        &mut self.originals
+    }
+
+    /// The newest record that is wrongly missing from a replica, or wrongly still there.
+    fn judge(
+        &self,
+        id: PartitionId,
+        seen: &Seen,
+        now: Micros,
+    ) -> Option<(&'static str, i64, &str)> {
+        let marks = seen.stored.marks;
+        // Monotonic clocks run up to one percent slow, and delete horizons follow them (P-22).
+        let retention =
+            (self.params.config.delete_retention_ms * MS).saturating_sub(now / 100 + 2 * MS);
+        let mut stored = seen.stored.offsets.iter().rev().peekable();
+        let mut keys: BTreeMap<Option<u64>, Later> = BTreeMap::new();
+        for batch in self.originals.newest_first(id, &seen.batches) {
+            for record in batch
+                .records
+                .iter()
+                .rev()
+                .take_while(|it| it.offset >= seen.log_start)
+            {
+                let offset = record.offset;
+                let is_stored = stored.next_if_eq(&&offset).is_some();
+                if offset >= marks.touched.get() {
+                    if is_stored {
+                        continue;
+                    }
+                    return Some(("L-5", offset, "is missing above the touched offset"));
+                }
+                let later = keys.get(&record.key).copied();
+                let is_purged = later.map_or(!is_stored, |later| later.is_purged);
+                keys.insert(
+                    record.key,
+                    Later {
+                        next_offset: offset,
+                        is_purged,
+                    },
+                );
+                let (statement, what) = match (is_stored, later) {
+                    (false, None) if !record.is_tombstone => {
+                        ("L-2", "is the latest of its key and is missing")
+                    }
+                    (false, None) if !self.clocks_jump && now < batch.appended + retention => {
+                        ("L-4", "is a tombstone that was removed early")
+                    }
+                    (false, None) if offset >= marks.purged.get() => {
+                        ("L-5", "is a tombstone missing above the purged offset")
+                    }
+                    (true, Some(_)) if is_purged => ("L-3", "has outlived its tombstone"),
+                    (true, Some(later)) if later.next_offset < marks.clean.get() => {
+                        ("L-5", "is superseded below the clean offset")
+                    }
+                    _ => continue,
+                };
+                return Some((statement, offset, what));
+            }
+        }
+        None
+    }
+
+    /// A record that must still go because of something that was appended before `until`.
+    fn uncleaned(&self, id: PartitionId, seen: &Seen, until: Micros) -> Option<i64> {
+        let tombstones_expire = self.params.config.delete_retention_ms != NEVER_MS;
+        let batches = self
+            .originals
+            .newest_first(id, &seen.batches)
+            .filter(|batch| batch.appended < until);
+        let mut keys = BTreeSet::new();
+        batches
+            .flat_map(|batch| batch.records.iter().rev())
+            .filter(|record| !keys.insert(record.key) || (record.is_tombstone && tombstones_expire))
+            .map(|record| record.offset)
+            .find(|offset| {
+                *offset >= seen.log_start && seen.stored.offsets.binary_search(offset).is_ok()
+            })
+    }
+}
+
+impl World {
+    /// Checks a compacted replica that has changed.
+    pub(crate) fn check_keys(&mut self, node: usize, id: PartitionId, before: &Seen, seen: &Seen) {
+        let Some(compaction) = self
+            .compaction
+            .as_mut()
+            .filter(|_| seen.is_of(self.nodes[node].life))
+        else {
+            return;
+        };
+        if compaction.params.retention_bytes.is_some() {
+            self.clients.promises.deleting(id, seen.log_start);
+        }
+        let (broker, marks) = (self.nodes[node].id, seen.stored.marks);
+        let touched = marks.touched.get();
+        let mut found = std::mem::take(&mut compaction.originals.found);
+        let highest = compaction.originals.highest.entry(id).or_default();
+        highest.high_watermark = highest.high_watermark.max(seen.high_watermark);
+        highest.purged = highest.purged.max(marks.purged.get());
+        highest.touched = highest.touched.max(touched);
+        highest.lost_replacements |= touched > self.losses.counted_up_to(id, node);
+        if ![
+            marks.purged.get(),
+            marks.clean.get(),
+            touched,
+            highest.high_watermark,
+        ]
+        .is_sorted()
+        {
+            found.push(Violation::new(
+                "L-5",
+                format!("broker {broker} {id}: {marks:?}, {highest:?}"),
+            ));
+        }
+        compaction.has_swapped |= seen.stored.is_rewritten;
+        if seen.anew
+            || seen.stored.is_rewritten
+            || marks != before.stored.marks
+            || before.log_end < touched
+        {
+            let count = seen.stored.offsets.len();
+            self.trace.mix(&[21, count as u64]);
+            self.trace.line(self.now, || {
+                format!("broker {broker} {id} stores {count} records, {marks:?}")
+            });
+            // A replica that is still copying lacks the records that explain its gaps. It cannot be
+            // in the ISR, because those are committed.
+            if touched <= seen.log_end
+                && !highest.lost_replacements
+                && let Some((statement, offset, what)) = compaction.judge(id, seen, self.now)
+            {
+                let what =
+                    format!("broker {broker} {id}: the record at {offset} {what}; {marks:?}");
+                found.push(Violation::new(statement, what));
+            }
+        }
+        self.found(found);
+    }
+
+    /// Appends the batches of a fetch from offset `from` to `into`, restored if the log is compacted.
+    /// The fetch must not have skipped a record that the replica stores (P-40).
+    pub(crate) fn fetched_facts(
+        &mut self,
+        node: usize,
+        id: PartitionId,
+        from: i64,
+        bytes: &[u8],
+        into: &mut Vec<BatchFacts>,
+    ) -> Result<(), BatchError> {
+        let Some(compaction) = &mut self.compaction else {
+            return batch_facts(bytes, into);
+        };
+        let mut fetched = Vec::new();
+        compaction
+            .originals_at(self.now)
+            .restore(id, from, bytes, into, &mut fetched)?;
+        let mut found = std::mem::take(&mut compaction.originals.found);
+        if let (Some(seen), Some(last)) = (self.seen.get(&(node, id)), into.last()) {
+            let stored = &seen.stored.offsets;
+            let stored = stored[stored.partition_point(|offset| *offset < from)..].iter();
+            let mut due = stored.take_while(|offset| **offset < last.next);
+            if let Some(skipped) = due.find(|offset| fetched.binary_search(offset).is_err()) {
+                found.push(Violation::new(
+                    "P-40",
+                    format!("{id}: a fetch from {from} skips {skipped}"),
+                ));
+            }
+        }
+        self.found(found);
+        Ok(())
+    }
+
+    /// With `max.compaction.lag.ms` every replica ends fully compacted, without further writes (L-6).
+    pub(crate) fn missing_in_compaction(&self) -> Option<String> {
+        let compaction = self.compaction.as_ref().filter(|it| !it.clocks_jump)?;
+        compaction.params.config.max_lag_ms?;
+        self.seen.iter().find_map(|((node, id), seen)| {
+            // Groups never stop writing.
+            let until = if self.partitions.contains(id) {
+                Micros::MAX
+            } else {
+                self.calm_since
+            };
+            let offset = compaction.uncleaned(*id, seen, until)?;
+            Some(format!(
+                "broker {} {id} keeps the obsolete record at {offset} (L-6)",
+                node + 1
+            ))
+        })
+    }
+}
