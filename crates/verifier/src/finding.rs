@@ -51,6 +51,8 @@ rules! {
     K23 = 23, "leader epochs out of order";
     K25 = 25, "admin operations not linearizable";
     K26 = 26, "lag remains";
+    K27 = 27, "latest value lost";
+    K28 = 28, "deleted key came back";
 }
 
 impl fmt::Display for RuleId {

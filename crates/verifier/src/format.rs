@@ -42,6 +42,8 @@
 //! * A value is sent once: unique per partition for the whole run, per topic where the partition of an
 //!   `invoke` is left out because the client's partitioner chooses. It is a string or an integer (`7` is
 //!   the same as `"7"`).
+//! * A record for a compacted topic has a `key` in its `invoke` line, and `"tombstone":true` if it deletes
+//!   that key. A tombstone needs a unique `value` too, which the client can carry in a record header.
 //! * The records of one `send` share one outcome. Records that may fare differently are operations of
 //!   their own.
 //! * Only an acks=all success is `ok`; acks=0 and acks=1 promise nothing, so their success is `info`.

@@ -110,6 +110,9 @@ pub(crate) struct Send {
     pub(crate) topic: u32,
     pub(crate) partition: u32,
     pub(crate) value: u32,
+    /// A number of [`History::texts`].
+    pub(crate) key: Option<u32>,
+    pub(crate) is_tombstone: bool,
     pub(crate) offset: u64,
     pub(crate) epoch: u32,
 }

@@ -8,6 +8,7 @@ mod admin;
 mod commits;
 mod epochs;
 mod final_read;
+mod keys;
 mod lag;
 mod log_end;
 mod lost;
@@ -30,6 +31,7 @@ const OF_LOG: &[OfLog] = &[
     aborted::check,    // K-5
     send_order::check, // K-12, K-13
     epochs::check,     // K-23
+    keys::check,       // K-27, K-28
 ];
 
 const OF_HISTORY: &[OfHistory] = &[
@@ -41,12 +43,18 @@ const OF_HISTORY: &[OfHistory] = &[
     lag::check,     // K-26
 ];
 
-/// The known offsets of every partition, in order.
+/// The known offsets of every partition, in order; of a compacted one, those that every reader must see.
 pub(crate) struct Known {
     offsets: Vec<Vec<u64>>,
 }
 
 impl Known {
+    fn contains(&self, partition: u32, offset: u64) -> bool {
+        self.offsets[partition as usize]
+            .binary_search(&offset)
+            .is_ok()
+    }
+
     /// How many known offsets of a partition lie between two offsets, both excluded.
     fn between(&self, partition: u32, after: u64, before: u64) -> u64 {
         count_between(&self.offsets[partition as usize], after, before)
@@ -70,7 +78,13 @@ pub(crate) fn check(history: &History, findings: &mut Findings) {
         for rule in OF_LOG {
             rule(&log, findings);
         }
-        known.offsets.push(log.offsets);
+        known
+            .offsets
+            .push(if history.topics.settings(partition).compacted {
+                keys::lasting_offsets(&log)
+            } else {
+                log.offsets
+            });
     }
     for rule in OF_HISTORY {
         rule(history, &known, findings);

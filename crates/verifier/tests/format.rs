@@ -52,6 +52,8 @@ fn send(
         topic: "t".into(),
         partition,
         value: Value(value.into()),
+        key: None,
+        tombstone: false,
         offset: told.map(|(offset, _)| offset),
         epoch: told.map(|(_, epoch)| epoch),
     }

@@ -278,6 +278,8 @@ fn sent(
         topic: topic.clone().into(),
         partition: Some(id.partition.0.unsigned_abs()),
         value: value_of(producer_id, sequence, number),
+        key: None,
+        tombstone: false,
         offset: offset.map(|offset| (offset + number).unsigned_abs()),
         epoch: None,
     };

@@ -25,6 +25,12 @@ pub struct SendRecord<'a> {
     /// What tells it from all other records of the partition.
     #[serde(borrow)]
     pub value: Value<'a>,
+    /// Its key, in a compacted topic. Only that of the `invoke` line counts.
+    #[serde(default, borrow, skip_serializing_if = "Option::is_none")]
+    pub key: Option<Value<'a>>,
+    /// It deletes its key. `value` then only identifies it, for example from a record header.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub tombstone: bool,
     /// Where it was acknowledged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub offset: Option<u64>,

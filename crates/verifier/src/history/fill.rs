@@ -55,6 +55,16 @@ impl Builder {
             }
             let topic = self.topic(at, "sends", &send.topic)?;
             let value = self.value(at, "sends", &send.value.0)?;
+            let key = match &send.key {
+                Some(key) => Some(self.text(at, "sends", &key.0)?),
+                None if send.tombstone => {
+                    return Err(at.error(
+                        format!("sends[{number}].key"),
+                        "missing: a tombstone needs it",
+                    ));
+                }
+                None => None,
+            };
             let partition = match send.partition {
                 Some(partition) => self.history.topics.partition(topic, partition),
                 None => NO_PARTITION,
@@ -64,6 +74,8 @@ impl Builder {
                 topic,
                 partition,
                 value,
+                key,
+                is_tombstone: send.tombstone,
                 offset: NO_OFFSET,
                 epoch: NO_EPOCH,
             });

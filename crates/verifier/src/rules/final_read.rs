@@ -32,7 +32,7 @@ pub(super) fn start(log: &Log<'_>) -> Option<u64> {
     last_final_read(log).map(|last| last.start)
 }
 
-fn last_final_read(log: &Log<'_>) -> Option<FinalRead> {
+pub(super) fn last_final_read(log: &Log<'_>) -> Option<FinalRead> {
     let of_partition = |read: &&FinalRead| read.partition == log.partition;
     log.history
         .final_reads
@@ -43,7 +43,7 @@ fn last_final_read(log: &Log<'_>) -> Option<FinalRead> {
 }
 
 /// Whether a poll is part of a final read.
-fn is_part(log: &Log<'_>, last: &FinalRead, read: &Read) -> bool {
+pub(super) fn is_part(log: &Log<'_>, last: &FinalRead, read: &Read) -> bool {
     let (whole, poll) = (
         log.history.operation(last.operation),
         log.history.operation(read.operation),
@@ -154,7 +154,7 @@ fn known(log: &Log<'_>, from: u64, to: u64) -> u64 {
     before(to) - before(from)
 }
 
-fn end_said(log: &Log<'_>, last: &FinalRead) -> crate::finding::Witness {
+pub(super) fn end_said(log: &Log<'_>, last: &FinalRead) -> crate::finding::Witness {
     debug_assert!(last.end != NO_OFFSET, "bounds are numbers of the file");
     let what = format!("has read from offset {} up to {}", last.start, last.end);
     log.history.said(last.operation, &what)

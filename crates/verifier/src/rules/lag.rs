@@ -37,7 +37,7 @@ struct Window {
     due_at: u64,
 }
 
-pub(super) fn check(history: &History, _: &Known, findings: &mut Findings) {
+pub(super) fn check(history: &History, known: &Known, findings: &mut Findings) {
     let stops = history
         .faults
         .iter()
@@ -50,7 +50,7 @@ pub(super) fn check(history: &History, _: &Known, findings: &mut Findings) {
         healed_at,
         due_at: healed_at.saturating_add(limit_ns),
     };
-    let ends = ends_at(history, healed_at);
+    let ends = ends_at(history, known, healed_at);
     let (readers, groups) = follow(history, window);
     for (process, reader) in &readers {
         for (partition, position) in &reader.positions {
@@ -88,13 +88,16 @@ pub(super) fn check(history: &History, _: &Known, findings: &mut Findings) {
 }
 
 /// The highest offset of each partition that is known to be in the log at this time, and its witness.
-fn ends_at(history: &History, time: u64) -> BTreeMap<u32, (u64, Witness)> {
+fn ends_at(history: &History, offsets: &Known, time: u64) -> BTreeMap<u32, (u64, Witness)> {
     let mut sends: HashMap<u32, (u64, u32)> = HashMap::new();
     let known = |operation: u32| {
         history.is_ok(operation) && history.operation(operation).completed_at <= time
     };
     for (number, send) in (0_u32..).zip(&history.sends) {
-        if send.offset != NO_OFFSET && known(send.operation) {
+        if send.offset != NO_OFFSET
+            && known(send.operation)
+            && offsets.contains(send.partition, send.offset)
+        {
             let highest = sends.entry(send.partition).or_insert((send.offset, number));
             *highest = (*highest).max((send.offset, number));
         }

@@ -95,6 +95,8 @@ impl World {
                 topic: TOPIC.into(),
                 partition: Some(partition),
                 value: Value(format!("v{}", self.values).into()),
+                key: None,
+                tombstone: false,
                 offset: None,
                 epoch: None,
             });
