@@ -119,7 +119,7 @@ def _rig(arguments: argparse.Namespace):
         return Compose(arguments.binary)
     from chaos.namespaces import Namespaces
 
-    often = {"ottla.controller.snapshot.entries": str(kinds.whole.SNAPSHOT_ENTRIES)}
+    often = {"ottla.controller.snapshot.entries": str(kinds.whole.SNAPSHOT_ENTRIES), "log.cleaner.backoff.ms": "500"}
     return Namespaces(arguments.binary, arguments.inside, often)
 
 

@@ -10,7 +10,7 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
-from chaos import figures
+from chaos import figures, keyed
 from chaos.fault import FAULTS, Fault
 from chaos.load import GROUP, OURS, PARTITIONS, THEIRS, Load
 from chaos.names import Names
@@ -90,7 +90,8 @@ def play(rig: Rig, settings: Settings, directory: Path, say: Callable[[str], Non
             if settings.flush_page:
                 config["flush.messages"] = str(2**63 - 1)
             with Load(rig.cluster.bootstrap, directory, body, settings.rate, config) as load:
-                nemesis = Nemesis(rig, body, _chosen(rig, settings), random, TOPICS, GROUP, say, settings.hold_s)
+                names = (*TOPICS, keyed.KEYED)
+                nemesis = Nemesis(rig, body, _chosen(rig, settings), random, names, GROUP, say, settings.hold_s)
                 offsets = Offsets(rig.cluster.bootstrap, GROUP, THEIRS, PARTITIONS, body)
                 with Watch(rig, TOPICS, body) as watch, Names(rig, body, settings.seed), offsets:
                     try:
@@ -102,6 +103,11 @@ def play(rig: Rig, settings: Settings, directory: Path, say: Callable[[str], Non
                 say("faults are over: everybody reads to the end")
                 outcome.findings += load.finish()
             _read_all(rig, body)
+            removed = keyed.final_read(rig.cluster.bootstrap, body)
+            say(f"compaction has removed {removed} records of {keyed.KEYED}")
+            # The containers look for dirty logs only every 15 seconds.
+            if not removed and (rig.name != "compose" or settings.minutes >= 1):
+                outcome.findings.append(f"L-6: {keyed.KEYED} was never compacted")
             outcome.findings += _replicas(rig)
             outcome.findings += broken(rig.binary, rig.cluster.bootstrap)
             outcome.findings += _panics(rig)
@@ -160,7 +166,8 @@ def _judge(
     planned = sorted({name for this in nemesis.rounds for name in this.faults})
     wanted = (*WANTED, "coordinator-move") if any(this.replaces for this in nemesis.rounds) else ()
     with History(whole) as history:
-        history.begin(f"chaos {outcome.settings.seed}", planned, wanted, heal_limit_ms=_HEAL_LIMIT_MS)
+        topics = {keyed.KEYED: {"compacted": True}}
+        history.begin(f"chaos {outcome.settings.seed}", planned, wanted, topics, heal_limit_ms=_HEAL_LIMIT_MS)
     with whole.open("ab") as to, body.path.open("rb") as rest:
         shutil.copyfileobj(rest, to)
     say("the verifier reads the history")

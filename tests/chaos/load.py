@@ -15,6 +15,7 @@ from typing import Any
 
 from confluent_kafka import Consumer, TopicPartition
 
+from chaos import keyed
 from groups import recorded, verdict
 from groups.group import Group
 from harness import topics
@@ -76,10 +77,14 @@ class Load:
         # Why one stands still that could go on.
         self._tail = Tail(bootstrap, THEIRS, history, _said("cgrp,topic,metadata", directory / "reader.log"))
         self.group = Group(GROUP, bootstrap, THEIRS, PARTITIONS, directory, config=IMPATIENT)
-        self._log = directory / "ottla-chaos.log"
-        command = [str(program()), bootstrap, OURS, str(PARTITIONS), str(int(rate)), str(history.path)]
-        with self._log.open("wb") as log:
-            self._ours = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=log, stderr=log)
+        topics.create(bootstrap, keyed.KEYED, keyed.PARTITIONS, {**_ANY_TIME, **config, **keyed.CONFIG})
+        #: The processes of our client, by their log files.
+        self._ours: dict[Path, subprocess.Popen[bytes]] = {}
+        for topic, partitions, workload in ((OURS, PARTITIONS, []), (keyed.KEYED, keyed.PARTITIONS, ["keyed"])):
+            command = [str(program()), bootstrap, topic, str(partitions), str(int(rate)), str(history.path), *workload]
+            path = directory / f"{topic}.log"
+            with path.open("wb") as log:
+                self._ours[path] = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=log, stderr=log)
 
     def __enter__(self) -> "Load":
         host = self.group.new_host()
@@ -87,13 +92,13 @@ class Load:
             self.group.start(f"member-{number}", host)
         self._steady.__enter__()
         self._tail.start()
-        until("our client's load", 60, lambda: "begun" in self._log.read_text())
+        until("our client's load", 60, lambda: all("begun" in log.read_text() for log in self._ours))
         until("acknowledgements", 60, lambda: self._steady.acks.acked > PARTITIONS)
         return self
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, _: TracebackType | None) -> None:
-        if self._ours.poll() is None:
-            self._ours.kill()
+        for process in self._ours.values():
+            process.kill()
         self._steady.finish(limit_s=0 if kind else 10)
         self._tail.stop()
         self.group.__exit__()
@@ -101,25 +106,28 @@ class Load:
     def finish(self) -> list[str]:
         """Sends no more and lets everybody read to the end; what went wrong."""
         found = []
-        assert self._ours.stdin is not None
-        self._ours.stdin.close()
+        for process in self._ours.values():
+            assert process.stdin is not None
+            process.stdin.close()
         self._steady.finish(_FINISH_LIMIT_S)
         found += [f"librdkafka: {error}" for error in self._steady.acks.errors]
         found += self.group.drain(len(self._steady.acks.places()))
         found += self.group.leave()
         self._tail.stop()
-        try:
-            code = self._ours.wait(_FINISH_LIMIT_S)
-        except subprocess.TimeoutExpired:
-            return [*found, f"our client does not come to its end: {self._last_words()}"]
-        if code != 0:
-            found.append(f"our client ended with {code}: {self._last_words()}")
+        for log, process in self._ours.items():
+            try:
+                code = process.wait(_FINISH_LIMIT_S)
+            except subprocess.TimeoutExpired:
+                return [*found, f"our client does not come to its end: {_last_words(log)}"]
+            if code != 0:
+                found.append(f"our client ended with {code}: {_last_words(log)}")
         reading = verdict.read(self.group)
         recorded.write(self._history.path, self.group)
         return found + reading.violations[:20]
 
-    def _last_words(self) -> str:
-        return " | ".join(self._log.read_text(errors="replace").splitlines()[-4:])
+
+def _last_words(log: Path) -> str:
+    return f"{log.stem}: " + " | ".join(log.read_text(errors="replace").splitlines()[-4:])
 
 
 class Tail:

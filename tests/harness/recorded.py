@@ -66,14 +66,20 @@ class Polls:
         """A poll begins."""
         self._poll = self._history.invoke(self._process, "poll")
 
+    def identify(self, message: Message) -> str | None:
+        """The value by which the history knows a record."""
+        value = message.value()
+        return None if value is None else str(self._number_of(value))
+
     def answer(self, messages: Iterable[Message]) -> None:
         """What it delivered."""
         found: dict[int, list[tuple[Fields, ...]]] = defaultdict(list)
         for message in messages:
-            partition, offset, value = message.partition(), message.offset(), message.value()
-            if message.error() is None and partition is not None and offset is not None and value is not None:
+            partition, offset = message.partition(), message.offset()
+            value = self.identify(message) if message.error() is None else None
+            if partition is not None and offset is not None and value is not None:
                 epoch = message.leader_epoch()
-                record = (offset, str(self._number_of(value)))
+                record = (offset, value)
                 found[partition].append(record if epoch is None or epoch < 0 else (*record, epoch))
         self._history.ok(self._poll, polls=[polled(self._topic, number, found[number]) for number in found])
 

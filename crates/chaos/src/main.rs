@@ -1,8 +1,9 @@
 //! Our client under fault: writes and reads one topic at a steady rate until its standard input
 //! closes, and tells the run's history everything (docs/verifier.md).
 //!
-//! `ottla-chaos BOOTSTRAP TOPIC PARTITIONS RECORDS_PER_SECOND HISTORY`. The topic exists, the file
-//! has its header. Started, stopped and judged by `tests/chaos`.
+//! `ottla-chaos BOOTSTRAP TOPIC PARTITIONS RECORDS_PER_SECOND HISTORY [keyed]`. The topic exists, the file
+//! has its header. With `keyed` the records have keys and some are tombstones, for a compacted topic.
+//! Started, stopped and judged by `tests/chaos`.
 //!
 //! # Invariants
 //! * An operation is in the history before the client hears of it, and its outcome right after.
@@ -30,6 +31,7 @@ struct Load {
     partitions: u32,
     records_per_second: u32,
     history: Arc<History>,
+    is_keyed: bool,
     /// Ends the writing; everything else ends by itself afterwards.
     is_over: CancellationToken,
 }
@@ -46,6 +48,7 @@ async fn main() -> Result<()> {
         partitions: next("how many partitions?")?.parse()?,
         records_per_second: next("how many records a second?")?.parse()?,
         history: Arc::new(History::append(&next("which history?")?)?),
+        is_keyed: next("which workload?").is_ok_and(|workload| workload == "keyed"),
         is_over: CancellationToken::new(),
     };
     let admin = Admin::new(load.client.clone())?;

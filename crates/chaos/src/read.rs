@@ -43,7 +43,7 @@ pub(crate) async fn read(load: &Load, acknowledged: watch::Receiver<Option<Ends>
         let poll = load.history.invoke(&process, Op::Poll, Line::default())?;
         let answer = consumer.poll(POLL).await;
         let (kind, line) = match &answer {
-            Ok(polled) => (Kind::Ok, found(load, &polled.records, &mut positions)?),
+            Ok(polled) => (Kind::Ok, found(load, &polled.records)?),
             Err(error) => (
                 Kind::Info,
                 Line {
@@ -52,6 +52,10 @@ pub(crate) async fn read(load: &Load, acknowledged: watch::Receiver<Option<Ends>
                 },
             ),
         };
+        // Positions also move past records that compaction has removed.
+        for (partition, position) in consumer.positions() {
+            positions.insert(u32::try_from(partition.partition)?, position.offset);
+        }
         count += answer.as_ref().map_or(0, |polled| polled.records.len());
         load.history
             .complete(&process, Op::Poll, (poll, kind), line)?;
@@ -72,21 +76,19 @@ fn has_arrived(acknowledged: Option<&Ends>, positions: &BTreeMap<u32, i64>) -> b
     })
 }
 
-/// The line for what a poll brought; moves the positions on.
-fn found<'a>(
-    load: &'a Load,
-    records: &'a [ConsumerRecord],
-    positions: &mut BTreeMap<u32, i64>,
-) -> Result<Line<'a>> {
+/// The line for what a poll brought.
+fn found<'a>(load: &'a Load, records: &'a [ConsumerRecord]) -> Result<Line<'a>> {
     let mut polls: Vec<Polled<'_>> = Vec::new();
     for record in records {
         let partition = u32::try_from(record.partition.partition)?;
-        positions.insert(partition, record.offset + 1);
+        // A tombstone has its number only in its header.
+        let identity = record
+            .value
+            .as_deref()
+            .or_else(|| record.headers.first()?.1.as_deref());
         let read = Record {
             offset: u64::try_from(record.offset)?,
-            value: Value(String::from_utf8_lossy(
-                record.value.as_deref().unwrap_or_default(),
-            )),
+            value: Value(String::from_utf8_lossy(identity.unwrap_or_default())),
             epoch: record
                 .leader_epoch
                 .and_then(|epoch| u32::try_from(epoch).ok()),

@@ -39,9 +39,7 @@ pub(crate) async fn write(load: &Load) -> Result<Ends> {
                     due -= 1.0;
                     let sent = Sent::begin(load, &process, number)?;
                     number += 1;
-                    let record = ProducerRecord::to(load.topic.clone())
-                        .partition(i32::try_from(sent.partition)?)
-                        .value(sent.value.clone());
+                    let record = sent.record(load)?;
                     match producer.send(record).await {
                         Ok(delivery) => under_way.push(async move { (sent, delivery.await) }),
                         Err(error) => sent.end(load, &process, Kind::Fail, None, Some(error.to_string()))?,
@@ -93,19 +91,33 @@ fn answered(
 struct Sent {
     operation: OperationId,
     partition: u32,
-    value: String,
+    number: u64,
 }
 
 impl Sent {
     fn begin(load: &Load, process: &str, number: u64) -> Result<Sent> {
         let partition = u32::try_from(number % u64::from(load.partitions))?;
-        let value = number.to_string();
-        let line = line(load, partition, &value, None);
+        let line = line(load, partition, number, None);
         let operation = load.history.invoke(process, Op::Send, line)?;
         Ok(Sent {
             operation,
             partition,
-            value,
+            number,
+        })
+    }
+
+    fn record(&self, load: &Load) -> Result<ProducerRecord> {
+        let record =
+            ProducerRecord::to(load.topic.clone()).partition(i32::try_from(self.partition)?);
+        let value = self.number.to_string();
+        let Some((key, is_tombstone)) = key_of(load, self.number) else {
+            return Ok(record.value(value));
+        };
+        let record = record.key(key.to_string()).header("id", value.clone());
+        Ok(if is_tombstone {
+            record
+        } else {
+            record.value(value)
         })
     }
 
@@ -119,18 +131,29 @@ impl Sent {
     ) -> Result<()> {
         let line = Line {
             error: error.map(Into::into),
-            ..line(load, self.partition, &self.value, offset)
+            ..line(load, self.partition, self.number, offset)
         };
         let ended = (self.operation, kind);
         Ok(load.history.complete(process, Op::Send, ended, line)?)
     }
 }
 
-fn line<'a>(load: &'a Load, partition: u32, value: &'a str, offset: Option<u64>) -> Line<'a> {
+/// The key of a record in a keyed load, and whether the record is a tombstone. Keys go out of use over
+/// time, so that no later write hides a lost value or a missed tombstone.
+fn key_of(load: &Load, number: u64) -> Option<(u64, bool)> {
+    let scattered = number.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
+    load.is_keyed
+        .then_some((number / 16 + scattered % 61, scattered.is_multiple_of(4)))
+}
+
+fn line(load: &Load, partition: u32, number: u64, offset: Option<u64>) -> Line<'_> {
+    let key = key_of(load, number);
     let record = SendRecord {
         topic: (&*load.topic).into(),
         partition: Some(partition),
-        value: Value(value.into()),
+        value: Value(number.to_string().into()),
+        key: key.map(|(key, _)| Value(key.to_string().into())),
+        tombstone: key.is_some_and(|(_, is_tombstone)| is_tombstone),
         offset,
         epoch: None,
     };
