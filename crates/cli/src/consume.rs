@@ -223,6 +223,10 @@ impl Reading {
             let polled = self.consumer.poll(POLL).await.map_err(failure)?;
             self.note_beginnings(&polled.records);
             self.print(&polled, &mut bytes)?;
+            // With records left over, the positions are past what was printed.
+            if self.commits && self.left != Some(0) {
+                self.printed.skip_to(self.consumer.positions());
+            }
             self.heed(&polled.events).await?;
             if Instant::now() >= self.next_commit {
                 self.commit().await?;

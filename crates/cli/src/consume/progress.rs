@@ -62,6 +62,18 @@ impl Printed {
         self.is_dirty = true;
     }
 
+    /// Moves past offsets that have no record to print, such as those that compaction has removed.
+    pub(super) fn skip_to(&mut self, positions: BTreeMap<TopicPartition, CommittedOffset>) {
+        for (partition, position) in positions {
+            if let Some(next) = self.next.get_mut(&partition)
+                && next.offset < position.offset
+            {
+                *next = position;
+                self.is_dirty = true;
+            }
+        }
+    }
+
     /// What is to be committed; nothing if nothing is new.
     pub(super) fn uncommitted(&self) -> BTreeMap<TopicPartition, CommittedOffset> {
         match self.is_dirty {

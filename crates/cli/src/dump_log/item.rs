@@ -62,6 +62,9 @@ pub(super) struct Batch {
     pub(super) base_sequence: Option<i32>,
     pub(super) transactional: bool,
     pub(super) control: bool,
+    /// When compaction may remove its tombstones, in milliseconds since 1970 (KIP-534).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) delete_horizon: Option<i64>,
     pub(super) crc: u32,
     pub(super) crc_ok: bool,
 }
@@ -191,6 +194,9 @@ impl Batch {
         }
         if self.control {
             write!(out, ", control")?;
+        }
+        if let Some(horizon) = self.delete_horizon {
+            write!(out, ", delete horizon {horizon}")?;
         }
         writeln!(out, ", crc {}", if self.crc_ok { "ok" } else { "WRONG" })
     }

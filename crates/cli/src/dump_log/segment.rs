@@ -204,6 +204,10 @@ fn batch(header: &BatchHeader, position: u64, crc_ok: bool) -> Batch {
         base_sequence: Some(header.base_sequence).filter(|sequence| *sequence >= 0),
         transactional: header.attributes.is_transactional(),
         control: header.attributes.is_control(),
+        delete_horizon: header
+            .attributes
+            .has_delete_horizon()
+            .then_some(header.base_timestamp),
         crc: header.crc,
         crc_ok,
     }

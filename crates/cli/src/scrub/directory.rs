@@ -145,8 +145,10 @@ fn find(directory: &Path, report: &mut Report) -> Outcome<Vec<Segment>> {
 }
 
 fn check(segment: &Segment, report: &mut Report, bar: &ProgressBar) -> io::Result<()> {
-    // As long as it was at the beginning: a broker may be writing it.
-    let mut file = File::open(&segment.path)?.take(segment.size);
+    let file = File::open(&segment.path)?;
+    // A running broker may have appended to the file since it was listed, or compacted it.
+    let size = file.metadata()?.len();
+    let mut file = file.take(size);
     let mut check = StreamCheck::new(segment.base_offset);
     let (mut buffer, mut found) = (vec![0; BUFFER_BYTES], Vec::new());
     loop {
@@ -163,7 +165,7 @@ fn check(segment: &Segment, report: &mut Report, bar: &ProgressBar) -> io::Resul
         }
     }
     check.finish(&mut found);
-    if let Some(end_offset) = segment.end_offset {
+    if let Some(end_offset) = segment.end_offset.filter(|_| size == segment.size) {
         check.end_at(end_offset, &mut found);
     }
     report.segments += 1;
