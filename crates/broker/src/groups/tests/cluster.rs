@@ -55,6 +55,8 @@ struct Log {
     /// How far each broker knows the high watermark.
     known: BTreeMap<BrokerId, Offset>,
     epoch_start: Offset,
+    /// Batches below count as removed by compaction.
+    purged: Offset,
 }
 
 #[derive(Debug)]
@@ -146,6 +148,7 @@ impl Cluster {
                 high_watermark: Offset::ZERO,
                 known: BROKERS.map(|broker| (broker, Offset::ZERO)).into(),
                 epoch_start: Offset::ZERO,
+                purged: Offset::ZERO,
             });
         }
         let index = image.index;
@@ -212,6 +215,13 @@ impl Cluster {
             records
         };
         self.apply(records);
+    }
+
+    /// Compaction removes everything written so far, which must all have been deleted.
+    pub(super) fn purge(&self) {
+        for log in self.lock().logs.values_mut() {
+            log.purged = log.end;
+        }
     }
 
     pub(super) fn set_fate(&self, fate: Fate) {

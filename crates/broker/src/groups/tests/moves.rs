@@ -392,3 +392,45 @@ async fn acknowledged_offsets_survive_any_number_of_moves() {
         groups.stop().await;
     }
 }
+
+#[tokio::test]
+async fn l3_a_standby_that_missed_a_purged_tombstone_forgets_the_deleted_offset() {
+    for restarts in [false, true] {
+        let Two {
+            cluster,
+            groups: [one, mut standby],
+            handles: [first, second],
+        } = two().await;
+        // The standby has provably applied the offset.
+        assert_eq!(commit(&first, "t", 0, 5).await, Ok(()));
+        cluster.lead(BROKERS[1]);
+        assert_eq!(eventually(|| fetch(&second, "t", 0)).await, Some(5));
+        cluster.lead(BROKERS[0]);
+        eventually(|| fetch(&first, "t", 0)).await;
+
+        cluster.set_followers_lag(true);
+        assert_eq!(
+            first.delete_groups(vec![GROUP.to_owned()]).await[0].1,
+            Ok(())
+        );
+        if restarts {
+            standby.stop().await; // Its checkpoint has the offset.
+            cluster.purge();
+            standby = cluster.host(BROKERS[1]);
+        } else {
+            cluster.purge();
+        }
+        assert_eq!(commit(&first, "t", 1, 6).await, Ok(()));
+        cluster.set_followers_lag(false);
+        cluster.lead(BROKERS[1]);
+        let second = standby.handle();
+        assert_eq!(eventually(|| fetch(&second, "t", 1)).await, Some(6));
+        assert_eq!(
+            fetch(&second, "t", 0).await,
+            Ok(None),
+            "restarts: {restarts}"
+        );
+        one.stop().await;
+        standby.stop().await;
+    }
+}

@@ -70,7 +70,7 @@ impl FakeLog {
                         .last_fetched_epoch
                         .is_some_and(|asked| epoch != Some(asked));
                     for (_, next, batch) in &log.batches {
-                        if *next > partition.offset && *next <= high_watermark {
+                        if *next > partition.offset.max(log.purged) && *next <= high_watermark {
                             bytes.extend_from_slice(batch);
                             read += 1;
                         }
@@ -121,7 +121,7 @@ impl OffsetsLog for FakeLog {
         let record = image.partition(id)?;
         let leads = record.leader == Some(self.broker_id);
         Some(ReplicaStatus {
-            purged_offset: Offset::ZERO,
+            purged_offset: log.purged,
             role: if leads {
                 ReplicaRole::Leader
             } else {
