@@ -36,6 +36,8 @@ MUTANTS = (
     Mutant("MU-18", "an offset commit is answered before it is replicated", ("commits",), ("K-20",)),
     Mutant("MU-19", "a failed fsync is tried again and believed"),
     Mutant("MU-20", "a member that did not give up its partitions in time keeps them", ("owners",), ("K-21",)),
+    Mutant("MU-21", "the cleaner removes a tombstone in the first pass that meets it"),
+    Mutant("MU-22", "the cleaner sets the old segments aside before it commits their replacement"),
 )
 
 

@@ -54,9 +54,9 @@ pub enum Mutant {
     FailedSyncBelieved,
     /// MU-20: a member that does not give up its partitions in time keeps them.
     RevokedKept,
-    /// MU-31: the cleaner removes a tombstone in the first pass that meets it.
+    /// MU-21: the cleaner removes a tombstone in the first pass that meets it.
     TombstoneRemovedEarly,
-    /// MU-32: the cleaner sets the old segments aside before it commits their replacement.
+    /// MU-22: the cleaner sets the old segments aside before it commits their replacement.
     SwapNotAtomic,
 }
 

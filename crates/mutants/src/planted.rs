@@ -65,8 +65,8 @@ impl Mutant {
             Mutant::CommitBeforeReplication => 18,
             Mutant::FailedSyncBelieved => 19,
             Mutant::RevokedKept => 20,
-            Mutant::TombstoneRemovedEarly => 31,
-            Mutant::SwapNotAtomic => 32,
+            Mutant::TombstoneRemovedEarly => 21,
+            Mutant::SwapNotAtomic => 22,
         }
     }
 }
