@@ -32,10 +32,16 @@ impl Log {
     /// # Errors
     /// The log may refuse everything but this call, until it succeeds.
     pub fn set_damage_aside(&mut self) -> Result<(), LogError> {
-        let Some(damage) = self.damage() else {
+        let Some(mut damage) = self.damage() else {
             return Ok(());
         };
         self.state.refuse_if_failed()?;
+        // A slow reader may have found it in a segment that compaction has since merged into another.
+        let holder = self
+            .sealed
+            .iter()
+            .find(|segment| (segment.base_offset..segment.end().offset).contains(&damage.segment));
+        damage.segment = holder.map_or(damage.segment, |segment| segment.base_offset);
         let end = damage.segment.max(self.log_start_offset);
         self.announce(damage.segment)?;
         self.write_floor(end)?;

@@ -148,3 +148,25 @@ fn a_fetch_and_a_scrub_that_began_before_a_swap_complete() {
         assert_eq!(scrub.damage(), None);
     }
 }
+
+#[test]
+fn a_scrub_does_not_take_a_replaced_segment_for_a_damaged_one() {
+    let (mut rig, pass) = second_pass();
+    let mut scrub = rig.log.reader().scrub(rig.log.log_end_offset());
+    rig.run_pass(pass).unwrap();
+    while scrub.step(&mut [0; 100]).unwrap().is_some() {}
+    assert_eq!(rig.log.damage(), None);
+}
+
+#[test]
+fn damage_in_a_segment_that_was_merged_away_is_set_aside_at_a_segment_boundary() {
+    let (mut rig, pass) = second_pass();
+    let reader = rig.log.reader();
+    let before = reader.segment_bases();
+    rig.run_pass(pass).unwrap();
+    let after = reader.segment_bases();
+    let merged = offset(*before.iter().find(|base| !after.contains(base)).unwrap());
+    reader.note_met(merged, merged, 0, &"found late");
+    rig.log.set_damage_aside().unwrap();
+    assert!(after.contains(&rig.log.log_end_offset().get()));
+}
