@@ -203,12 +203,8 @@ impl Partition {
         }
         self.note_truncation(env, to);
         let Some(log) = self.log.as_mut() else { return };
-        if to
-            < log
-                .cleaner_marks()
-                .touched
-                .min(self.replica.high_watermark())
-        {
+        // The high watermark is no bound here: after a restart it can be below the touched offset.
+        if to < log.cleaner_marks().touched.min(log.log_end_offset()) {
             return self.refill(env, now, "records that replaced older values are truncated");
         }
         let outcome = log.truncate_to(to);
