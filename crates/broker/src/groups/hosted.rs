@@ -184,8 +184,11 @@ impl Hosted {
 
     /// Forgets everything and reads the log anew.
     pub(super) fn reset(&mut self, rules: GroupRules, status: &ReplicaStatus) {
-        let id = self.id;
-        *self = Hosted::new(id, rules);
+        // Appends may still be in flight: their results must not match a later write.
+        *self = Hosted {
+            next_write: self.next_write,
+            ..Hosted::new(self.id, rules)
+        };
         self.begin(status);
     }
 
