@@ -49,3 +49,26 @@ fn s6_nobody_writes_to_a_disk_that_has_failed() {
     let [failed] = reached(FaultKind::SyncError, true, ["sync-error"]);
     assert!(failed > 5, "{failed}");
 }
+
+#[test]
+fn l3_a_replica_that_misses_tombstones_refills_and_the_run_is_repeatable() {
+    let away = Fault {
+        at: 2 * SECOND,
+        kind: FaultKind::Kill,
+        lasts: 16 * SECOND,
+        choice: 1,
+    };
+    let compacted = (1..).map(Params::of).filter(Params::is_compacted);
+    for mut params in compacted.take(20) {
+        params.faults_until = 6 * SECOND;
+        let outcome = run_plan(params.clone(), vec![away], false);
+        assert_eq!(outcome.violations, [], "seed {}", params.seed);
+        if outcome
+            .reached
+            .contains_key("a compacted replica was refilled")
+        {
+            return assert_eq!(run_plan(params, vec![away], false).hash, outcome.hash);
+        }
+    }
+    panic!("no replica was refilled");
+}
