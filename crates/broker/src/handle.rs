@@ -364,6 +364,7 @@ impl BrokerHandle {
             metadata_lag: shared.link.metadata_lag(),
             fenced: !shared.link.session().borrow().unfenced,
             offline_log_directories: usize::from(shared.log_dir_failed()),
+            stray_partitions: shared.log_dir.upgrade().map_or(0, |dir| dir.stray_count()),
             groups: self
                 .groups
                 .as_ref()

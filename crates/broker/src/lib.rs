@@ -42,8 +42,10 @@ mod retention_clock;
 mod scrubber;
 mod shard;
 mod stall;
+mod strays;
 #[cfg(test)]
 mod testing;
+mod used_counters;
 mod vital;
 mod worker_pool;
 
@@ -63,6 +65,7 @@ pub use groups::GroupsHandle;
 pub use handle::BrokerHandle;
 pub use lifecycle::{Broker, StartError};
 pub use metrics::{BrokerMetrics, CleanerGauges, Counter, CounterValues, MetricsSnapshot};
-pub use ottla_storage::{ActiveProducer, LogConfig, LogSlice};
+pub use ottla_storage::{ActiveProducer, LogConfig, LogSlice, Stray};
 pub use scrubber::{DamagedReplica, ScrubStatus};
+pub use strays::StrayError;
 pub use worker_pool::panics_are_caught;

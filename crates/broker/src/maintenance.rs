@@ -54,6 +54,7 @@ impl Maintenance {
             if now >= next_checkpoint {
                 next_checkpoint = now.plus_ms(every_ms);
                 self.checkpoint(&mut written).await;
+                self.recount_strays();
             }
             tokio::select! {
                 () = self.shutdown.cancelled() => return,
@@ -79,6 +80,18 @@ impl Maintenance {
             Some(Ok(())) => *written = marks,
             Some(Err(error)) => warn!(%error, "write checkpoints"),
             None => {}
+        }
+    }
+
+    /// Lets the gauge fall when an operator removes strays by hand.
+    fn recount_strays(&self) {
+        if self.log_dir.stray_count() > 0 {
+            let log_dir = Arc::clone(&self.log_dir);
+            self.shared.io_pool.submit(move || {
+                if let Err(error) = log_dir.recount_strays() {
+                    warn!(%error, "count stray partitions");
+                }
+            });
         }
     }
 

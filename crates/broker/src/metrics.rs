@@ -161,6 +161,8 @@ pub struct MetricsSnapshot {
     pub fenced: bool,
     /// Failed log directories (M-10).
     pub offline_log_directories: usize,
+    /// Stray partition directories here (S-20).
+    pub stray_partitions: usize,
     /// Bytes in all logs.
     pub log_bytes: u64,
     /// The state of compaction.

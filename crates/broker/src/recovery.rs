@@ -26,6 +26,7 @@ use crate::{
         env::Router,
         input::{Input, RecoveredLog},
     },
+    used_counters::UsedCounters,
 };
 
 /// Between two attempts where only room or a file descriptor is missing.
@@ -36,6 +37,7 @@ const RETRY: Duration = Duration::from_millis(500);
 pub(crate) struct Recovered {
     /// Replicas that are damaged below what was durable, or whose log cannot be opened.
     pub(crate) damaged: Vec<PartitionId>,
+    pub(crate) counters: UsedCounters,
 }
 
 /// Opens every log and gives each to its shard; waits for the disk, so never on an async thread.
@@ -50,10 +52,16 @@ pub(crate) fn recover(
     if let Err(error) = log_dir.purge_deleted() {
         warn!(%error, "remove deleted partitions");
     }
+    match log_dir.recount_strays() {
+        Ok(0) => {}
+        Ok(count) => warn!(count, "found stray partitions, see `ottla stray list`"),
+        Err(error) => warn!(%error, "count stray partitions"),
+    }
     let begun = clock.now();
     let next = AtomicUsize::new(0);
     let damaged = Mutex::new(Vec::new());
     let truncated = AtomicUsize::new(0);
+    let counters = Mutex::new(UsedCounters::default());
     let ahead = Mutex::new(Vec::new());
     let logs: Vec<Mutex<Vec<RecoveredLog>>> = router
         .all()
@@ -90,6 +98,7 @@ pub(crate) fn recover(
                             high_watermark: recovery.high_watermark,
                         });
                     }
+                    counters.lock().add(&log);
                     logs[router.shard_of(*id)].lock().push(RecoveredLog {
                         id: *id,
                         topic: Arc::from(topic.as_str()),
@@ -134,6 +143,7 @@ pub(crate) fn recover(
     }
     Ok(Recovered {
         damaged: damaged.into_inner(),
+        counters: counters.into_inner(),
     })
 }
 

@@ -19,7 +19,7 @@ use std::{
 };
 
 use ottla_metadata::Image;
-use ottla_types::{MonotonicMs, PartitionId};
+use ottla_types::{LeaderEpoch, MonotonicMs, PartitionId};
 use tracing::warn;
 
 use crate::{
@@ -62,6 +62,8 @@ pub(crate) struct Shard {
     next_opening: BTreeMap<PartitionId, MonotonicMs>,
     /// Deleted, but the disk would not have it yet.
     undeleted: BTreeMap<PartitionId, Arc<str>>,
+    /// Partitions that moved away and back, with the removal that is recorded in their directory.
+    readded: BTreeMap<PartitionId, LeaderEpoch>,
     /// Some were set aside, and are still on the disk.
     purge_due: bool,
     added: Vec<Arc<PartitionHandle>>,
@@ -93,6 +95,7 @@ impl Shard {
             missing: BTreeMap::new(),
             next_opening: BTreeMap::new(),
             undeleted: BTreeMap::new(),
+            readded: BTreeMap::new(),
             purge_due: false,
             cleaning: cleaning::Cleaning::default(),
             added: Vec::new(),
@@ -393,6 +396,7 @@ impl Shard {
         let created = self.create_missing(now, image, ids);
         for id in ids {
             if self.is_assigned(image, *id) {
+                self.record_readded(*id);
                 self.with(*id, |partition, env| {
                     partition.on_image(env, now, image, configs || created.contains(id));
                 });

@@ -7,7 +7,8 @@ use clap::{Args, Subcommand, ValueEnum};
 use crate::{
     bench::BenchArguments, cluster::ClusterArguments, config::ConfigArguments,
     consume::ConsumeArguments, dump_log::DumpLogArguments, group::GroupArguments,
-    produce::ProduceArguments, scrub::ScrubArguments, topic::TopicArguments, when::parse_duration,
+    produce::ProduceArguments, scrub::ScrubArguments, stray::StrayArguments, topic::TopicArguments,
+    when::parse_duration,
 };
 
 /// What the exit codes of all commands mean, for the end of each help page.
@@ -36,6 +37,8 @@ pub enum Command {
     DumpLog(DumpLogArguments),
     /// Reads all logs of brokers, or of a directory, to find damage
     Scrub(ScrubArguments),
+    /// List, import or purge partitions that the controllers do not know (Ottla only)
+    Stray(StrayArguments),
 }
 
 /// How the cluster is reached.

@@ -30,6 +30,7 @@ mod run;
 mod scrub;
 mod session;
 mod signals;
+mod stray;
 mod text;
 mod topic;
 mod when;

@@ -6,7 +6,7 @@ use crate::{
     arguments::Command,
     bench, cluster, config, consume, dump_log,
     failure::{Failure, Outcome},
-    group, produce, scrub, topic,
+    group, produce, scrub, stray, topic,
 };
 
 /// Threads of the runtime: one writes and decides, the others talk to brokers.
@@ -44,6 +44,7 @@ fn carry_out(command: Command) -> Outcome {
             Command::Group(arguments) => group::run(arguments).await,
             Command::Config(arguments) => config::run(arguments).await,
             Command::Cluster(arguments) => cluster::run(arguments).await,
+            Command::Stray(arguments) => stray::run(arguments).await,
             Command::Bench(arguments) => bench::run(*arguments).await,
             Command::DumpLog(arguments) => dump_log::run(&arguments),
             Command::Scrub(arguments) => scrub::run(&arguments),

@@ -13,6 +13,7 @@ mod partitions;
 mod replica_log;
 mod replicas;
 mod route;
+mod strays;
 mod topics;
 
 use std::{sync::Arc, time::Duration};

@@ -56,7 +56,7 @@ pub use metadata::{Metadata, Node, Partition, Topic, TopicPartition};
 pub use offsets::{IsolationLevel, ListedOffset, OffsetSpec};
 pub use ottla_records::Codec;
 pub use ottla_types::{BrokerId, TopicId};
-pub use ottla_wire::ErrorCode;
+pub use ottla_wire::{ErrorCode, strays::StrayPartition};
 pub use producer::{
     Acks, ConfigError, Delivery, DeliveryError, Producer, ProducerConfig, ProducerRecord,
     RecordMetadata, SendError, partition_for_key,

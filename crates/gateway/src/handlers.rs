@@ -55,6 +55,7 @@ mod offset_delete;
 mod offset_fetch;
 mod offset_for_leader_epoch;
 mod produce;
+mod strays;
 mod sync_group;
 mod unregister_broker;
 mod update_features;

@@ -11,6 +11,7 @@ mod configs;
 mod damage;
 mod disks;
 mod election_requests;
+mod imports;
 mod partitions;
 mod reassignments;
 mod topic_names;
@@ -22,6 +23,7 @@ use ottla_types::PartitionId;
 use serde::{Deserialize, Serialize};
 
 pub use cluster::PRODUCER_ID_BLOCK;
+pub use imports::{ImportTarget, StraySource};
 pub use partitions::PARTITIONS_PER_REQUEST_MAX;
 
 use crate::{Command, CommandError, Image, Outcome, PartitionRecord, Record};
@@ -152,6 +154,11 @@ impl Draft<'_> {
             } => self.tentative(*validate_only, |draft| {
                 draft.create_partitions(topics, live)
             }),
+            Command::ImportStrays {
+                target,
+                sources,
+                live,
+            } => self.import_strays(target, sources, live),
             Command::AlterConfigs {
                 alterations,
                 validate_only,
@@ -168,6 +175,10 @@ impl Draft<'_> {
                 allow_replication_factor_change,
                 live,
             } => self.reassign(reassignments, *allow_replication_factor_change, live),
+            Command::AdvanceCounters {
+                producer_id,
+                leader_epochs,
+            } => self.advance_counters(*producer_id, leader_epochs),
             Command::AllocateProducerIds {
                 broker_id,
                 broker_epoch,

@@ -13,7 +13,10 @@ use ottla_types::{
     PartitionIndex, ProducerId, TopicId,
 };
 
-use crate::{AlterPartitionError, CommandError, ConfigResource, Endpoint, PartitionRecord};
+use crate::{
+    AlterPartitionError, CommandError, ConfigResource, Endpoint, ImportTarget, PartitionRecord,
+    StraySource,
+};
 
 /// A request to change the cluster. `live` is always the set of brokers that have a live stream
 /// to the active controller when it proposes the command; it is filled in there.
@@ -132,6 +135,16 @@ pub enum Command {
         /// Brokers with a live stream.
         live: BTreeSet<BrokerId>,
     },
+    /// Create a topic or add partitions, with stray directories as their initial logs. The outcome
+    /// is that of [`Command::CreateTopics`] or [`Command::CreatePartitions`].
+    ImportStrays {
+        /// What to create.
+        target: ImportTarget,
+        /// The stray of each new partition; the others start empty.
+        sources: BTreeMap<PartitionIndex, StraySource>,
+        /// Brokers with a live stream.
+        live: BTreeSet<BrokerId>,
+    },
     /// Change dynamic configs; nothing of one resource is applied if one of its keys fails.
     AlterConfigs {
         /// The changes. Values have been checked against the table of configs by the gateway.
@@ -165,6 +178,14 @@ pub enum Command {
         allow_replication_factor_change: bool,
         /// Brokers with a live stream.
         live: BTreeSet<BrokerId>,
+    },
+    /// A starting broker's logs use producer ids or leader epochs that the controllers have not handed
+    /// out, because they were restored from a backup: continue above them (C-6, C-11).
+    AdvanceCounters {
+        /// The highest producer id in use.
+        producer_id: Option<ProducerId>,
+        /// The last leader epoch of each log that is ahead of its partition's.
+        leader_epochs: Vec<(PartitionId, LeaderEpoch)>,
     },
     /// Hand out a block of 1000 producer ids (C-11).
     AllocateProducerIds {

@@ -169,6 +169,10 @@ pub(crate) fn seal(
     if before.leader != after.leader || before.replicas.iter().any(dropped) {
         after.leader_epoch = before.leader_epoch.next();
     }
+    let removed = before.replicas.iter().copied().filter(dropped);
+    after
+        .removals
+        .extend(removed.map(|id| (id, after.leader_epoch)));
     after.partition_epoch = before.partition_epoch.next();
     Some(after)
 }

@@ -1,19 +1,13 @@
 //! A broker's view of the cluster: the fold of all records up to an index.
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    sync::Arc,
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
 use ottla_types::{BrokerId, PartitionId, PartitionIndex, ProducerId, TopicId};
 use uuid::Uuid;
 
-use crate::{BrokerRecord, ConfigResource, PartitionRecord, Record};
-
-/// So many deletions are remembered: far more than happen while an answer is lost.
-const DELETED_TOPICS_MAX: usize = 1_000;
+use crate::{BrokerRecord, ConfigResource, PartitionRecord, Record, Tombstones};
 
 /// One topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,10 +38,10 @@ pub struct Image {
     pub topics: BTreeMap<TopicId, Arc<TopicImage>>,
     /// Topic ids by name.
     pub topic_ids: BTreeMap<String, TopicId>,
-    /// Topics that were deleted last, the latest at the end: a creation that is repeated must not
-    /// bring one back (C-6).
+    /// Deleted topics: brokers delete their logs (S-20), and a retried creation must not bring one
+    /// back (C-6).
     #[serde(default)]
-    pub deleted_topics: VecDeque<TopicId>,
+    pub deleted_topics: Tombstones,
     /// Every registered broker.
     pub brokers: BTreeMap<BrokerId, Arc<BrokerRecord>>,
     /// Dynamic configs.
@@ -80,10 +74,7 @@ impl Image {
                 });
             }
             Record::RemoveTopic { topic_id } => {
-                if self.deleted_topics.len() >= DELETED_TOPICS_MAX {
-                    self.deleted_topics.pop_front();
-                }
-                self.deleted_topics.push_back(*topic_id);
+                self.deleted_topics.insert(*topic_id);
                 if let Some(topic) = self.topics.remove(topic_id) {
                     if self.topic_ids.get(&topic.name) == Some(topic_id) {
                         self.topic_ids.remove(&topic.name);

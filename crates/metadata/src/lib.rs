@@ -27,8 +27,11 @@ pub mod sessions;
 mod settings;
 #[cfg(test)]
 mod tests;
+mod tombstones;
 
-pub use apply::{Applied, ClusterState, PARTITIONS_PER_REQUEST_MAX, PRODUCER_ID_BLOCK};
+pub use apply::{
+    Applied, ClusterState, ImportTarget, PARTITIONS_PER_REQUEST_MAX, PRODUCER_ID_BLOCK, StraySource,
+};
 pub use codec::{COMMAND_BYTES_MAX, CodecError, decode, encode};
 pub use command::{
     AlterConfigOp, AlterPartition, Command, ConfigAlteration, CreatePartitions, CreateTopic,
@@ -41,3 +44,4 @@ pub use record::{
     BrokerRecord, ConfigResource, Endpoint, PartitionRecord, Record, ReportedLog, SecurityProtocol,
 };
 pub use refusal::{AlterPartitionError, CommandError};
+pub use tombstones::Tombstones;

@@ -21,6 +21,7 @@ impl Command {
             | Command::ReportDamage { live, .. }
             | Command::CreateTopics { live, .. }
             | Command::CreatePartitions { live, .. }
+            | Command::ImportStrays { live, .. }
             | Command::AlterPartition { live, .. }
             | Command::ElectLeaders { live, .. }
             | Command::AlterPartitionReassignments { live, .. } => Some(live),
@@ -28,6 +29,7 @@ impl Command {
             | Command::UnregisterBroker { .. }
             | Command::DeleteTopics { .. }
             | Command::AlterConfigs { .. }
+            | Command::AdvanceCounters { .. }
             | Command::AllocateProducerIds { .. } => None,
         }
     }

@@ -1,6 +1,6 @@
 //! Questions that brokers, gateways and controllers ask an [`Image`].
 
-use ottla_types::{BrokerId, PartitionId, TopicId};
+use ottla_types::{BrokerId, LeaderEpoch, PartitionId, TopicId};
 use uuid::Uuid;
 
 use crate::{BrokerRecord, Image, PartitionRecord, Record};
@@ -40,7 +40,7 @@ impl Image {
         for broker in self.brokers.values() {
             records.push(Record::Broker(broker.as_ref().clone()));
         }
-        for &topic_id in &self.deleted_topics {
+        for topic_id in self.deleted_topics.iter() {
             records.push(Record::RemoveTopic { topic_id });
         }
         for topic in self.topics.values() {
@@ -92,6 +92,12 @@ impl Image {
     pub fn is_replica_offline(&self, broker_id: BrokerId) -> bool {
         self.broker(broker_id)
             .is_none_or(|broker| broker.fenced || !broker.offline_directories.is_empty())
+    }
+
+    /// The leader epoch in which a reassignment last removed a broker from a partition's replicas.
+    #[must_use]
+    pub fn last_removal(&self, id: PartitionId, broker_id: BrokerId) -> Option<LeaderEpoch> {
+        self.partition(id)?.removals.get(&broker_id).copied()
     }
 
     /// Every partition, by topic id.

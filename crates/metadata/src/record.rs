@@ -1,5 +1,7 @@
 //! What has been decided: the records that brokers fold into their image, as KRaft's.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -97,6 +99,13 @@ pub struct PartitionRecord {
     /// Replicas being removed by a reassignment.
     #[serde(default)]
     pub removing_replicas: Vec<BrokerId>,
+    /// For each broker that a reassignment has ever removed, the leader epoch of its last removal:
+    /// its evidence that it may delete its log (S-20). The entry stays if the broker is added again.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub removals: BTreeMap<BrokerId, LeaderEpoch>,
+    /// The stray directory that the first leader takes as its log, if the partition was imported.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub imported_from: Option<Uuid>,
     /// Who leads, if anyone can.
     pub leader: Option<BrokerId>,
     /// Rises with each election.

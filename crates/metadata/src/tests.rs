@@ -8,4 +8,5 @@ mod histories;
 mod reassignments;
 mod replicas;
 mod steps;
+mod strays;
 mod world;

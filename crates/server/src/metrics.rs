@@ -45,6 +45,8 @@ metrics! {
         "Partitions led here with exactly min.insync.replicas in sync."
     OFFLINE_REPLICAS Gauge "kafka_server_replicamanager_offlinereplicacount"
         "Replicas here whose log failed."
+    STRAYS Gauge "kafka_server_replicamanager_straypartitionscount"
+        "Partition directories here that are neither assigned nor known to be deleted (S-20)."
     LEADERS Gauge "kafka_server_replicamanager_leadercount" "Partitions led here."
     PARTITIONS Gauge "kafka_server_replicamanager_partitioncount" "Replicas here."
     ISR_SHRINKS Counter "kafka_server_replicamanager_isrshrinks_total"

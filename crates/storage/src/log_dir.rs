@@ -23,8 +23,12 @@ mod holders;
 mod identity;
 mod page_logs;
 mod partitions;
+mod removals;
+mod strays;
 
 pub use checkpoints::PartitionMarks;
+pub use removals::Disposal;
+pub use strays::Stray;
 
 use checkpoints::Checkpoints;
 use holders::Holders;
@@ -62,6 +66,7 @@ pub struct LogDir {
     meta: Mutex<MetaProperties>,
     checkpoints: Mutex<Checkpoints>,
     holders: Holders,
+    strays: strays::Strays,
     _lock: Box<dyn Lock>,
 }
 
@@ -109,6 +114,7 @@ impl LogDir {
             meta: Mutex::new(meta),
             checkpoints: Mutex::new(checkpoints),
             holders: Holders::default(),
+            strays: strays::Strays::default(),
             _lock: lock,
         };
         Ok((dir, opened))

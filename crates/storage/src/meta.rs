@@ -113,24 +113,26 @@ pub(crate) fn decode_clean_shutdown(bytes: &[u8]) -> Option<Option<BrokerEpoch>>
     Some(BrokerEpoch::new(marker.broker_epoch))
 }
 
+/// A one-line file of our own: `magic` (which includes the version), `text` and a checksum.
+pub(crate) fn encode_line(magic: &str, text: &str) -> Vec<u8> {
+    format!("{magic} {text} {:08x}\n", crc32c::crc32c(text.as_bytes())).into_bytes()
+}
+
+/// The text of such a file, if magic and checksum match.
+pub(crate) fn decode_line<'a>(magic: &str, bytes: &'a [u8]) -> Option<&'a str> {
+    let (_, rest) = std::str::from_utf8(bytes).ok()?.split_once(' ')?;
+    let (text, _) = rest.rsplit_once(' ')?;
+    (encode_line(magic, text) == bytes).then_some(text)
+}
+
 /// The record of a boot.
 pub(crate) fn encode_boot(boot_id: &str) -> Vec<u8> {
-    format!(
-        "{BOOT_MAGIC} {boot_id} {:08x}\n",
-        crc32c::crc32c(boot_id.as_bytes())
-    )
-    .into_bytes()
+    encode_line(BOOT_MAGIC, boot_id)
 }
 
 /// Reads the record of a boot.
 pub(crate) fn decode_boot(bytes: &[u8]) -> Option<String> {
-    let text = std::str::from_utf8(bytes).ok()?;
-    let mut words = text.split_whitespace();
-    let boot_id = words
-        .next()
-        .filter(|magic| *magic == BOOT_MAGIC)
-        .and_then(|_| words.next())?;
-    (encode_boot(boot_id) == bytes).then(|| boot_id.to_owned())
+    decode_line(BOOT_MAGIC, bytes).map(str::to_owned)
 }
 
 /// Which topic a partition directory belongs to.

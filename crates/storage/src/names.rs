@@ -1,6 +1,7 @@
 //! Names of files and directories, written and parsed in one place.
 
 use ottla_types::{Offset, PartitionIndex};
+use uuid::Uuid;
 
 pub(crate) const LOG: &str = "log";
 pub(crate) const OFFSET_INDEX: &str = "index";
@@ -17,6 +18,8 @@ pub(crate) const TEMPORARY: &str = ".tmp";
 pub(crate) const DAMAGED: &str = ".damaged";
 /// What becomes of that where nobody else has the records.
 pub(crate) const LOST: &str = ".lost";
+/// What recovery cut off a log without a recovery point: a torn tail, or damaged durable records.
+pub(crate) const CUT: &str = ".cut";
 
 pub(crate) const EPOCHS: &str = "leader-epoch-checkpoint";
 pub(crate) const PARTITION_METADATA: &str = "partition.metadata";
@@ -107,7 +110,21 @@ fn former_dir(topic: &str, partition: PartitionIndex, unique: &str, end: &str) -
 
 /// Whether a directory waits for its removal.
 pub(crate) fn is_deleted_dir(name: &str) -> bool {
-    name.ends_with(DELETED_DIR) && name.contains('.')
+    parse_former_dir(name, DELETED_DIR).is_some()
+}
+
+/// Takes `<topic>-<partition>.<id>-stray` apart. A long topic name is truncated in it.
+pub(crate) fn parse_stray_dir(name: &str) -> Option<(&str, PartitionIndex, Uuid)> {
+    let (topic, partition, unique) = parse_former_dir(name, STRAY_DIR)?;
+    Some((topic, partition, unique.parse().ok()?))
+}
+
+/// Strict, so that an operator's `backup.do-not-delete` is not taken for a deleted partition.
+fn parse_former_dir<'a>(name: &'a str, end: &str) -> Option<(&'a str, PartitionIndex, &'a str)> {
+    let (partition_dir, unique) = name.strip_suffix(end)?.rsplit_once('.')?;
+    let (topic, partition) = parse_partition_dir(partition_dir)?;
+    let is_hex = !unique.is_empty() && unique.bytes().all(|byte| byte.is_ascii_hexdigit());
+    is_hex.then_some((topic, partition, unique))
 }
 
 /// Whether a directory is one of Kafka's that are not partitions being served.
@@ -168,6 +185,8 @@ mod tests {
         let unique = "0".repeat(32);
         let name = deleted_dir(&"t".repeat(249), PartitionIndex(123_456), &unique);
         assert!(name.len() <= 255 && is_deleted_dir(&name) && is_set_aside(&name));
-        assert!(!is_deleted_dir("a-delete"));
+        for name in ["a-delete", "backup.do-not-delete", "orders-0.do-not-delete"] {
+            assert!(!is_deleted_dir(name), "{name}");
+        }
     }
 }

@@ -15,4 +15,5 @@ mod preallocate;
 mod read;
 mod recovery;
 mod retention;
+mod strays;
 mod truncate;

@@ -28,6 +28,7 @@ mod response;
 mod response_shapes;
 mod shape;
 mod shapes;
+pub mod strays;
 
 pub use api::{Api, Versions};
 pub use client::{

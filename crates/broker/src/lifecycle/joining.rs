@@ -78,6 +78,7 @@ impl Joining {
             let _ = turn.await;
         }
         self.keep_cluster_id().await;
+        recovered.counters.report(&self.shared).await;
         self.shared.link.set_ready();
         let mut session = self.shared.link.session();
         if session.wait_for(|session| session.unfenced).await.is_ok() {

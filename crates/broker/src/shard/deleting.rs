@@ -1,7 +1,12 @@
 //! A partition that leaves this broker.
+//!
+//! # Invariant
+//! A log is deleted only if the metadata says that its topic was deleted or this replica was moved
+//! away. Absence from the metadata is no evidence: the controllers may have been restored (S-20).
 
 use std::sync::Arc;
 
+use ottla_storage::{Disposal, LogDirError};
 use ottla_types::PartitionId;
 use tracing::{info, warn};
 
@@ -27,17 +32,61 @@ impl Shard {
             .first_subscription
             .max(partition.last_subscription());
         let why = not_here(&self.image, id);
-        let Some(log) = partition.end(&self.env, &why) else {
-            return;
-        };
-        let topic = &partition.handle().topic;
-        info!(%topic, partition = %id.partition, "deleting partition");
-        if let Err(error) = self.env.log_dir.delete_log(log) {
-            warn!(%topic, partition = %id.partition, %error, "delete log");
-            self.undeleted.insert(id, Arc::clone(topic));
+        self.readded.remove(&id);
+        if let Some(log) = partition.end(&self.env, &why) {
+            self.env.log_dir.release_log(log);
+        }
+        if self.env.log_dir.failed() {
             return;
         }
-        self.purge_due = true;
+        let topic = &partition.handle().topic;
+        let disposed = self.dispose(topic, id).unwrap_or_else(|error| {
+            warn!(%topic, partition = %id.partition, %error, "remove log");
+            false
+        });
+        if disposed {
+            self.purge_due = true;
+        } else {
+            self.undeleted.insert(id, Arc::clone(topic));
+        }
+    }
+
+    /// Deletes a closed log or keeps it as a stray; false if that must be retried.
+    fn dispose(&self, topic: &str, id: PartitionId) -> Result<bool, LogDirError> {
+        let log_dir = &self.env.log_dir;
+        let disposal = if self.image.deleted_topics.contains(&id.topic_id) {
+            Disposal::Delete
+        } else if let Some(removal) = self.image.last_removal(id, self.env.broker_id) {
+            log_dir.disposal_after(topic, id.partition, removal)?
+        } else {
+            Disposal::KeepAsStray
+        };
+        let disposed = log_dir.dispose(topic, id, disposal)?;
+        if disposed && disposal == Disposal::Delete {
+            info!(%topic, partition = %id.partition, "deleting partition");
+        }
+        Ok(disposed)
+    }
+
+    /// Records on disk that an earlier removal does not apply to this assigned partition's log. A
+    /// failure is retried when the partition next changes, as it does when the replica joins the ISR.
+    pub(super) fn record_readded(&mut self, id: PartitionId) {
+        if let Some(removal) = self.image.last_removal(id, self.env.broker_id)
+            && self.readded.get(&id) != Some(&removal)
+            && let Some(partition) = self.partitions.get(&id)
+        {
+            let topic = &partition.handle().topic;
+            match self
+                .env
+                .log_dir
+                .record_readded(topic, id.partition, removal)
+            {
+                Ok(()) => drop(self.readded.insert(id, removal)),
+                Err(error) => {
+                    warn!(%topic, partition = %id.partition, %error, "record re-added replica")
+                }
+            }
+        }
     }
 
     /// Deletes what could not be deleted before: its name is not free until then.
@@ -45,10 +94,10 @@ impl Shard {
         if self.undeleted.is_empty() || self.env.log_dir.failed() {
             return;
         }
-        let log_dir = Arc::clone(&self.env.log_dir);
-        let before = self.undeleted.len();
-        self.undeleted
-            .retain(|id, topic| !matches!(log_dir.delete_remains(topic, *id), Ok(true)));
+        let mut undeleted = std::mem::take(&mut self.undeleted);
+        let before = undeleted.len();
+        undeleted.retain(|id, topic| !matches!(self.dispose(topic, *id), Ok(true)));
+        self.undeleted = undeleted;
         if self.undeleted.len() < before {
             // A topic made anew may have met what was left of the old one.
             self.next_opening.clear();

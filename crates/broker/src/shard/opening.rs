@@ -53,7 +53,14 @@ impl Shard {
             move |number: usize| {
                 let (id, topic, settings) = &missing[number];
                 let counts = counts_here(&image, *id, me);
-                let opened = open(&log_dir, topic, *id, &settings.log, now, counts);
+                let stray = image.partition(*id).and_then(|record| record.imported_from);
+                let opened = stray
+                    .map_or(Ok(()), |stray| log_dir.import_stray(stray, topic, *id))
+                    .and_then(|()| open(&log_dir, topic, *id, &settings.log, now, counts));
+                if let (Ok(_), Some(removal)) = (&opened, image.last_removal(*id, me)) {
+                    // Only saves the shard the syncs: it repeats the call and logs a failure.
+                    let _ = log_dir.record_readded(topic, id.partition, removal);
+                }
                 all.lock().insert(*id, opened);
             }
         };

@@ -108,6 +108,7 @@ fn is_clients(command: &Command) -> bool {
         Command::CreateTopics { .. }
             | Command::DeleteTopics { .. }
             | Command::CreatePartitions { .. }
+            | Command::ImportStrays { .. }
             | Command::AlterConfigs { .. }
             | Command::ElectLeaders { .. }
             | Command::AlterPartitionReassignments { .. }

@@ -15,7 +15,7 @@ use ottla_wire::{
 
 use super::{
     CountErrors,
-    controller_call::{Call, Refusal, answers, execute, named_twice, refuse},
+    controller_call::{Call, Refusal, answers, named_twice, refuse},
     count,
 };
 use crate::{context::RequestContext, topic_names};
@@ -51,7 +51,8 @@ pub(super) async fn handle(
             live: BTreeSet::new(),
         },
     };
-    let created = execute(cx, call, |outcome| match outcome {
+    let tags = &request.unknown_tagged_fields;
+    let created = super::strays::create(cx, call, tags, |outcome| match outcome {
         Outcome::CreatedPartitions(results) => Ok(results),
         other => Err(other),
     })

@@ -18,7 +18,7 @@ use ottla_wire::{
 use super::{
     CountErrors,
     configs::source,
-    controller_call::{self, Call, Refusal, answers, named_twice, refuse},
+    controller_call::{Call, Refusal, answers, named_twice, refuse},
     count,
 };
 use crate::{auto_create::fresh_topic_id, config_layers, context::RequestContext, topic_names};
@@ -198,7 +198,8 @@ async fn execute(
             live: BTreeSet::new(),
         },
     };
-    controller_call::execute(cx, call, |outcome| match outcome {
+    let tags = &request.unknown_tagged_fields;
+    super::strays::create(cx, call, tags, |outcome| match outcome {
         Outcome::CreatedTopics(results) => Ok(results),
         other => Err(other),
     })

@@ -23,6 +23,7 @@ pub(super) async fn handle(
     cx: &RequestContext,
     request: DeleteTopicsRequest,
 ) -> DeleteTopicsResponse {
+    let purged = super::strays::purge(cx, &request.unknown_tagged_fields).await;
     let asked: Vec<DeleteTopicState> = if cx.version() >= 6 {
         request.topics
     } else {
@@ -56,7 +57,9 @@ pub(super) async fn handle(
         .into_iter()
         .zip(answers(checked, deleted))
         .map(|(topic, answer)| row(cx.version(), topic, answer.map(|(_, deleted)| deleted)));
-    DeleteTopicsResponse::default().with_responses(rows.collect())
+    DeleteTopicsResponse::default()
+        .with_responses(rows.collect())
+        .with_unknown_tagged_fields(purged)
 }
 
 /// Topics named twice, be it once by name and once by id.

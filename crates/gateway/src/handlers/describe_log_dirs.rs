@@ -33,7 +33,10 @@ pub(super) async fn handle(
     } else {
         row.with_topics(topics(cx, &image, &request))
     };
-    DescribeLogDirsResponse::default().with_results(vec![row])
+    let strays = super::strays::list(cx, &request.unknown_tagged_fields).await;
+    DescribeLogDirsResponse::default()
+        .with_results(vec![row])
+        .with_unknown_tagged_fields(strays)
 }
 
 fn topics(

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use ottla_types::{BrokerEpoch, BrokerId, ProducerId};
+use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionId, ProducerId};
 use uuid::Uuid;
 
-use super::Draft;
+use super::{Draft, imports::LAST_EPOCH_MAX};
 use crate::{CommandError, Outcome, Record};
 
 /// Producer ids in one block (C-11).
@@ -44,6 +44,30 @@ impl Draft<'_> {
                 name: name.clone(),
                 level,
             });
+        }
+        Outcome::Done
+    }
+
+    pub(super) fn advance_counters(
+        &mut self,
+        producer_id: Option<ProducerId>,
+        leader_epochs: &[(PartitionId, LeaderEpoch)],
+    ) -> Outcome {
+        if let Some(used) = producer_id.filter(|used| *used >= self.image.next_producer_id) {
+            // The rest of its block may have gone to producers that have not written here.
+            let next = ProducerId(used.get().saturating_add(i64::from(PRODUCER_ID_BLOCK)));
+            self.emit(Record::ProducerIds { next });
+        }
+        for &(id, used) in leader_epochs {
+            if let Some(record) = self.image.partition(id)
+                && record.leader_epoch < used
+                && used.get() <= LAST_EPOCH_MAX
+            {
+                let mut state = record.clone();
+                state.leader_epoch = used.next();
+                state.partition_epoch = state.partition_epoch.next();
+                self.emit(Record::Partition { id, state });
+            }
         }
         Outcome::Done
     }

@@ -38,6 +38,7 @@ pub(crate) fn broker(page: &mut Page, numbers: &MetricsSnapshot) {
     page.number(&UNDER_MIN_ISR, numbers.under_min_isr_partitions);
     page.number(&AT_MIN_ISR, numbers.at_min_isr_partitions);
     page.number(&OFFLINE_REPLICAS, numbers.offline_replicas);
+    page.number(&STRAYS, numbers.stray_partitions);
     page.number(&LEADERS, numbers.leader_count);
     page.number(&PARTITIONS, numbers.partition_count);
     page.number(&ISR_SHRINKS, counters.isr_shrinks);

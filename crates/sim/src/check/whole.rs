@@ -1,5 +1,7 @@
 //! Looks at whole logs: after a recovery, and at the end.
 
+use std::path::Path;
+
 use ottla_invariants::{Violation, check_pair, check_replica};
 use ottla_types::PartitionId;
 
@@ -100,6 +102,14 @@ impl World {
                 |other: &&ottla_invariants::ReplicaFacts<'_>| other.partition == one.partition;
             for other in current[..place].iter().filter(same) {
                 check_pair(one, other, 0, &mut found);
+            }
+        }
+        // The controllers never forget here, so every deletion must have come with its evidence.
+        for node in &self.nodes {
+            let paths = node.files.paths(Path::new("/"));
+            if let Some(path) = paths.iter().find(|path| path.ends_with("ottla-stray")) {
+                let what = format!("broker {} kept {}", node.id, path.display());
+                found.push(Violation::new("S-20", what));
             }
         }
         self.found(found);

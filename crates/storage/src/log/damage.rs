@@ -76,7 +76,7 @@ impl Log {
     /// From the newest segment on, so that a crash in the middle leaves no hole.
     fn move_aside(&self, base_offset: Offset) -> Result<(), LogError> {
         let from = self.dir.join(names::segment_file(base_offset, names::LOG));
-        let aside = place_aside(&self.state, &self.dir, base_offset)?;
+        let aside = place_aside(&self.state, &self.dir, base_offset, names::DAMAGED)?;
         match self.state.files.rename(&from, &aside) {
             // An earlier attempt came so far.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -117,11 +117,12 @@ pub(super) fn place_aside(
     state: &DirState,
     dir: &Path,
     base_offset: Offset,
+    suffix: &str,
 ) -> Result<PathBuf, DiskError> {
     let mut number = 0;
     loop {
         let place = |end| dir.join(names::aside_file(base_offset, number, end));
-        let aside = place(names::DAMAGED);
+        let aside = place(suffix);
         // It may be called lost in the end.
         if is_free(state, &aside)? && is_free(state, &place(names::LOST))? {
             return Ok(aside);

@@ -330,11 +330,16 @@ impl Work<'_> {
         self.damaged |= damaged;
         // Where damage was being set aside the floor calls nothing behind it durable, sound or not.
         if damaged || (found_bad && self.was_damaged) {
-            self.move_aside(candidate, good_bytes, &later)?;
+            self.move_aside(candidate, good_bytes, &later, names::DAMAGED)?;
             tracing::error!(
                 dir = %open.dir.display(), offset = %end, bytes = lost,
                 "log is damaged, what follows is moved aside"
             );
+        } else if lost > 0 && open.marks.recovery_point.is_none() {
+            // Without a recovery point there is no evidence that this was never durable (S-20).
+            self.move_aside(candidate, good_bytes, &later, names::CUT)?;
+            tracing::warn!(dir = %open.dir.display(), offset = %end, bytes = lost,
+                "cut a log without a recovery point, the rest is kept in .cut files");
         } else if lost > 0 {
             tracing::info!(dir = %open.dir.display(), offset = %end, bytes = lost, "cut torn tail");
         }

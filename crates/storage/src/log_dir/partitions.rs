@@ -12,7 +12,7 @@ use ottla_types::{PartitionId, PartitionIndex, WallClockMs};
 
 use super::checkpoints::Key;
 use super::holders::Taken;
-use super::{LogDir, SMALL_BYTES_MAX};
+use super::{Disposal, LogDir, SMALL_BYTES_MAX};
 use crate::config::LogConfig;
 use crate::dir_state::read_of_one;
 use crate::error::{DiskError, LogDirError, LogError};
@@ -210,7 +210,7 @@ impl LogDir {
     fn claim_directory(&self, dir: &Path, id: PartitionId) -> Result<bool, LogError> {
         let (state, expected) = (&self.state, id.topic_id);
         let path = dir.join(names::PARTITION_METADATA);
-        if let Some(bytes) = self.partition_metadata(&path)? {
+        if let Some(bytes) = self.read_partition_file(&path)? {
             let found = meta::decode_partition_metadata(&bytes);
             if found == Some(expected) {
                 return Ok(false);
@@ -233,7 +233,7 @@ impl LogDir {
 
     /// What the file says, `None` if there is none; one that is too long or cannot be read says
     /// nothing.
-    fn partition_metadata(&self, path: &Path) -> Result<Option<Vec<u8>>, DiskError> {
+    pub(super) fn read_partition_file(&self, path: &Path) -> Result<Option<Vec<u8>>, DiskError> {
         let bytes = read_small_file(&*self.state.files, path, SMALL_BYTES_MAX);
         match read_of_one("read", path, bytes) {
             Err(error) if !error.is_transient() => Ok(Some(Vec::new())),
@@ -263,24 +263,34 @@ impl LogDir {
         Ok(false)
     }
 
-    /// Deletes a partition: its directory is renamed, and goes with [`LogDir::purge_deleted`], which also
-    /// makes that durable, once for all that were deleted.
-    ///
-    /// # Errors
-    /// The directory cannot be changed. After a transient error it still has its name, and
-    /// [`LogDir::delete_partition`] may be tried again.
-    pub fn delete_log(&self, log: Log) -> Result<(), LogDirError> {
-        let (topic, partition) = (log.topic().to_owned(), log.id().partition);
+    /// Gives up a log whose partition leaves this broker; [`LogDir::dispose`] comes next.
+    pub fn release_log(&self, log: Log) {
         log.retire();
-        drop(log);
-        self.delete_partition(&topic, partition)
+        // A stray takes these with it.
+        let key = (log.topic().to_owned(), log.id().partition);
+        let mut checkpoints = self.checkpoints.lock();
+        checkpoints
+            .log_starts
+            .insert(key.clone(), log.log_start_offset());
+        checkpoints
+            .recovery_points
+            .insert(key, log.flushed_offset());
     }
 
-    /// Deletes a partition that is not open.
+    /// Releases and deletes a log in one step.
+    #[cfg(test)]
+    pub(crate) fn delete_log(&self, log: Log) -> Result<(), LogDirError> {
+        let (topic, id) = (log.topic().to_owned(), log.id());
+        self.release_log(log);
+        self.dispose(&topic, id, Disposal::Delete).map(drop)
+    }
+
+    /// Deletes a partition that is not open: renames its directory for [`LogDir::purge_deleted`],
+    /// which also makes the rename durable.
     ///
     /// # Errors
     /// The directory cannot be changed.
-    pub fn delete_partition(
+    pub(crate) fn delete_partition(
         &self,
         topic: &str,
         partition: PartitionIndex,
@@ -297,23 +307,46 @@ impl LogDir {
         self.state
             .written("rename", &from, self.state.files.rename(&from, &to))?;
         // From here on the name is free, whatever the sync says.
-        self.state.deregister(topic, partition);
-        let key = (topic.to_owned(), partition);
-        self.forget(&key);
-        self.checkpoints.lock().stale_on_disk.insert(key.clone());
-        self.holders.free(&key);
+        self.free_name(topic, partition);
         // Who makes a directory next syncs the names, and so does `purge_deleted`. If power goes before,
         // the start finds a partition that metadata does not assign, and deletes it again.
         Ok(())
     }
 
-    /// Deletes what is left of a partition that is not open, and maybe never was: its directory goes
-    /// if it is still this topic's. False if that cannot be said yet, because another topic of
-    /// the name looks at the directory at this moment.
+    /// Forgets a partition whose directory was renamed.
+    fn free_name(&self, topic: &str, partition: PartitionIndex) {
+        self.state.deregister(topic, partition);
+        let key = (topic.to_owned(), partition);
+        self.forget(&key);
+        self.checkpoints.lock().stale_on_disk.insert(key.clone());
+        self.holders.free(&key);
+    }
+
+    /// Deletes the directory of a partition that is not open, or keeps it as a stray, if it still
+    /// belongs to this topic id. Returns false if the caller must retry, because another
+    /// topic of the same name is inspecting the directory.
     ///
     /// # Errors
-    /// As [`LogDir::delete_partition`].
-    pub fn delete_remains(&self, topic: &str, id: PartitionId) -> Result<bool, LogDirError> {
+    /// The directory cannot be changed. A transient error can be retried.
+    pub fn dispose(
+        &self,
+        topic: &str,
+        id: PartitionId,
+        disposal: Disposal,
+    ) -> Result<bool, LogDirError> {
+        let dispose = || {
+            match disposal {
+                Disposal::Delete => self.delete_partition(topic, id.partition)?,
+                Disposal::KeepAsStray => {
+                    self.save_stray_marks(topic, id.partition)?;
+                    self.rename_to_stray(topic, id.partition, "neither assigned nor deleted")?;
+                    self.free_name(topic, id.partition);
+                    // An import refers to the new name.
+                    self.state.sync_dir(self.path())?;
+                }
+            }
+            Ok(true)
+        };
         if !names::is_topic_name(topic) {
             return Ok(true); // No directory was ever made for it.
         }
@@ -321,16 +354,16 @@ impl LogDir {
         let taken = self.holders.take(&key, id.topic_id);
         if taken == Ok(Taken::Before) {
             // It was open, or this was begun before: nobody else has made a directory since.
-            return self.delete_partition(topic, id.partition).map(|()| true);
+            return dispose();
         }
         let dir = self.path().join(names::partition_dir(topic, id.partition));
-        let known = self.partition_metadata(&dir.join(names::PARTITION_METADATA));
+        let known = self.read_partition_file(&dir.join(names::PARTITION_METADATA));
         let is_ours = known.map(|bytes| {
             let owner = bytes.as_deref().and_then(meta::decode_partition_metadata);
             owner == Some(id.topic_id)
         });
         match (taken, is_ours) {
-            (Ok(_), Ok(true)) => self.delete_partition(topic, id.partition).map(|()| true),
+            (Ok(_), Ok(true)) => dispose(),
             (Ok(_), is_ours) => {
                 self.holders.free(&key);
                 Ok(is_ours.map(|_| true)?)
@@ -372,11 +405,7 @@ impl LogDir {
         if matches!(known, Ok(Some(bytes)) if meta::decode_partition_metadata(&bytes).is_some()) {
             return Ok(()); // Made anew since, and closed again.
         }
-        let unique = state.files.new_id().simple().to_string();
-        let to = names::stray_dir(topic, partition, &unique);
-        tracing::warn!(%topic, %partition, kept = %to, "records without a topic id are set aside");
-        let renamed = state.files.rename(&from, &self.path().join(to));
-        state.written("rename", &from, renamed)?;
+        self.rename_to_stray(topic, partition, "no topic id")?;
         Ok(state.sync_dir(self.path())?)
     }
 

@@ -6,6 +6,7 @@ use ottla_types::{BrokerEpoch, BrokerId, PartitionId, PartitionIndex, TopicId};
 use uuid::Uuid;
 
 use super::support::{NOW, Rig, TOPIC, config, fill, id, offset, read_all, root, segment_path};
+use crate::Disposal::Delete;
 use crate::files::{Access, Files};
 use crate::testing::{Faults, MemFiles};
 use crate::{LogConfig, LogDir, LogDirError, LogError, OpenedDir, PartitionMarks};
@@ -135,12 +136,12 @@ fn b68_what_is_left_of_a_log_that_never_opened_goes_and_no_successor_with_it() {
     assert!(dir.open_log(TOPIC, id(), config(), NOW).is_err());
     let refused = dir.open_log(TOPIC, other(8), config(), NOW);
     assert!(matches!(refused, Err(LogError::TopicIdMismatch { .. })));
-    assert!(dir.delete_remains(TOPIC, other(8)).unwrap());
+    assert!(dir.dispose(TOPIC, other(8), Delete).unwrap());
     let owner = segment.with_file_name(crate::names::PARTITION_METADATA);
     assert!(files.content(&owner).is_some(), "not its own");
-    assert!(dir.delete_remains(TOPIC, id()).unwrap());
+    assert!(dir.dispose(TOPIC, id(), Delete).unwrap());
     let (log, _) = dir.open_log(TOPIC, other(8), config(), NOW).unwrap();
-    assert!(dir.delete_remains(TOPIC, id()).unwrap(), "nothing is left");
+    assert!(dir.dispose(TOPIC, id(), Delete).unwrap(), "nothing is left");
     assert!(files.content(&segment).is_some(), "the successor's stays");
     dir.delete_log(log).unwrap();
 }
@@ -291,7 +292,7 @@ fn a_deleted_partition_is_gone_and_its_name_is_free() {
         if !dir.list_partitions().unwrap().is_empty() {
             assert!(!is_durable, "seed {seed}");
             // Metadata does not assign it: it is deleted once more.
-            assert!(dir.delete_remains(TOPIC, id()).unwrap());
+            assert!(dir.dispose(TOPIC, id(), Delete).unwrap());
         }
         assert_eq!(dir.purge_deleted().unwrap(), 1);
         // The marks of the old one say nothing of the new one.

@@ -16,22 +16,28 @@ impl Work<'_> {
         candidate: &Candidate,
         good_bytes: u64,
         later: &[Candidate],
+        suffix: &str,
     ) -> Result<(), LogError> {
         let open = self.open;
         for candidate in later.iter().rev() {
             let from = open.path(candidate.base_offset, names::LOG);
-            let aside = place_aside(&open.state, &open.dir, candidate.base_offset)?;
+            let aside = place_aside(&open.state, &open.dir, candidate.base_offset, suffix)?;
             let renamed = open.state.files.rename(&from, &aside);
             open.state.written("rename", &from, renamed)?;
         }
-        self.copy_aside(candidate, good_bytes)?;
+        self.copy_aside(candidate, good_bytes, suffix)?;
         Ok(open.state.sync_dir(&open.dir)?)
     }
 
     /// Copies what a segment has behind its good bytes, as far as it can be read.
-    fn copy_aside(&self, candidate: &Candidate, good_bytes: u64) -> Result<(), LogError> {
+    fn copy_aside(
+        &self,
+        candidate: &Candidate,
+        good_bytes: u64,
+        suffix: &str,
+    ) -> Result<(), LogError> {
         let open = self.open;
-        let path = place_aside(&open.state, &open.dir, candidate.base_offset)?;
+        let path = place_aside(&open.state, &open.dir, candidate.base_offset, suffix)?;
         let copy = open.state.files.open(&path, Access::Replace);
         let copy = open.state.read("create", &path, copy)?;
         let (mut buffer, mut position) = (vec![0; SCAN_CHUNK], good_bytes);

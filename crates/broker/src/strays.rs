@@ -1,0 +1,60 @@
+//! Listing and purging this broker's stray partitions. An import is a controller command.
+
+use ottla_storage::{LogDir, LogDirError, Stray};
+use uuid::Uuid;
+
+use crate::handle::BrokerHandle;
+
+/// Why strays could not be listed or purged.
+#[derive(Debug, thiserror::Error)]
+pub enum StrayError {
+    /// The log directory cannot be read or changed.
+    #[error(transparent)]
+    Storage(#[from] LogDirError),
+    /// A partition is about to take this stray as its log. Nothing was purged.
+    #[error("stray {} is being imported", .0.simple())]
+    Importing(Uuid),
+    /// The broker is shutting down.
+    #[error("the broker is shutting down")]
+    ShuttingDown,
+}
+
+impl BrokerHandle {
+    /// Describes the stray partitions in the log directory.
+    ///
+    /// # Errors
+    /// See [`StrayError`].
+    pub async fn list_strays(&self) -> Result<Vec<Stray>, StrayError> {
+        self.on_log_dir(|log_dir| Ok(log_dir.list_strays()?)).await
+    }
+
+    /// Deletes these strays for good; ids that do not exist are ignored.
+    ///
+    /// # Errors
+    /// See [`StrayError`].
+    pub async fn purge_strays(&self, ids: Vec<Uuid>) -> Result<(), StrayError> {
+        let importing = (self.image().partitions_of(self.broker_id()))
+            .filter(|(id, _)| !self.shared.registry.contains(*id))
+            .find_map(|(_, record)| record.imported_from.filter(|stray| ids.contains(stray)));
+        if let Some(stray) = importing {
+            return Err(StrayError::Importing(stray));
+        }
+        self.on_log_dir(move |log_dir| log_dir.purge_strays(&ids))
+            .await
+    }
+
+    async fn on_log_dir<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&LogDir) -> Result<T, LogDirError> + Send + 'static,
+    ) -> Result<T, StrayError> {
+        // Slow work must leave I/O threads for fetches.
+        let _permit = self.shared.lookup_turns.acquire().await;
+        let log_dir = self
+            .shared
+            .log_dir
+            .upgrade()
+            .ok_or(StrayError::ShuttingDown)?;
+        let result = self.shared.io_pool.run(move || work(&log_dir)).await;
+        Ok(result.ok_or(StrayError::ShuttingDown)??)
+    }
+}

@@ -1,0 +1,71 @@
+//! Producer ids and leader epochs found in the logs at start, for controllers restored from a backup.
+//!
+//! Such controllers would hand both out again. A new producer's batches would then be acknowledged
+//! and dropped as duplicates, and a leader could not append below its log's last epoch.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+use tracing::warn;
+
+use ottla_metadata::Command;
+use ottla_storage::Log;
+use ottla_types::{LeaderEpoch, PartitionId, ProducerId};
+
+use crate::handle::Shared;
+
+/// A client can write any producer id. Larger ones are ignored, so that it cannot exhaust them.
+const PRODUCER_ID_MAX: i64 = i64::MAX / 2;
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
+const RETRY: Duration = Duration::from_millis(200);
+
+/// What the recovered logs use.
+#[derive(Debug, Default)]
+pub(crate) struct UsedCounters {
+    producer_id: Option<ProducerId>,
+    leader_epochs: Vec<(PartitionId, LeaderEpoch)>,
+}
+
+impl UsedCounters {
+    pub(crate) fn add(&mut self, log: &Log) {
+        let ids = log.producers().into_iter().map(|known| known.producer_id);
+        let highest = ids.filter(|id| id.get() <= PRODUCER_ID_MAX).max();
+        self.producer_id = self.producer_id.max(highest);
+        self.leader_epochs
+            .extend(log.latest_epoch().map(|epoch| (log.id(), epoch)));
+    }
+
+    /// Returns once the controllers' counters are beyond these; normally at once. The image must
+    /// include this broker's registration.
+    pub(crate) async fn report(self, shared: &Shared) {
+        let image = shared.image.load_full();
+        let producer_id = self.producer_id.filter(|id| *id >= image.next_producer_id);
+        let mut leader_epochs = self.leader_epochs;
+        leader_epochs.retain(|(id, used)| {
+            image
+                .partition(*id)
+                .is_some_and(|record| record.leader_epoch < *used)
+        });
+        if producer_id.is_none() && leader_epochs.is_empty() {
+            return;
+        }
+        warn!(
+            ?producer_id,
+            partitions = leader_epochs.len(),
+            "logs are ahead of the controllers, advancing producer ids and leader epochs"
+        );
+        let command = Command::AdvanceCounters {
+            producer_id,
+            leader_epochs,
+        };
+        let attempt = || {
+            shared
+                .link
+                .execute(command.clone(), Instant::now() + ATTEMPT_TIMEOUT)
+        };
+        while let Err(error) = attempt().await {
+            warn!(%error, "advance counters, retrying");
+            tokio::time::sleep(RETRY).await;
+        }
+    }
+}

@@ -1,0 +1,188 @@
+//! `ottla stray`: list, import and purge logs that are neither assigned nor known to be deleted.
+
+mod import;
+
+use clap::{Args, Subcommand};
+use ottla_client::{BrokerId, StrayPartition};
+
+use crate::{
+    arguments::{Common, EXIT_CODES, Format},
+    failure::{Exit, Failure, Outcome},
+    output::{Columns, Report, print_json},
+    session::Session,
+    text::show_bytes,
+};
+
+const EXAMPLES: &str = "\
+Examples:
+  ottla stray list
+  ottla stray import orders --execute
+  ottla stray purge orders --execute";
+
+const LIST_EXAMPLES: &str = "\
+Examples:
+  ottla stray list
+  ottla stray list orders --broker 2 -o json";
+
+const PURGE_EXAMPLES: &str = "\
+Examples:
+  ottla stray purge orders
+      shows what would be deleted
+  ottla stray purge --all --broker 2 --execute";
+
+/// Stray partitions.
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES, after_long_help = format!("{EXAMPLES}\n\n{EXIT_CODES}"))]
+pub struct StrayArguments {
+    #[command(flatten)]
+    common: Common,
+    #[command(subcommand)]
+    command: StrayCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum StrayCommand {
+    /// List stray partitions
+    #[command(after_help = LIST_EXAMPLES)]
+    List(Selection),
+    /// Serve a topic's strays again, at their original offsets; a dry run without --execute
+    Import(import::ImportArguments),
+    /// Delete strays for good; a dry run without --execute
+    Purge(PurgeArguments),
+}
+
+#[derive(Debug, Args)]
+struct Selection {
+    /// The topic that the strays belonged to
+    #[arg(value_name = "TOPIC")]
+    topic: Option<String>,
+    /// Only strays with this topic id
+    #[arg(long, value_name = "ID", allow_hyphen_values = true)]
+    topic_id: Option<String>,
+    /// Only strays of these partitions, separated by commas
+    #[arg(long, value_name = "NUMBERS", value_delimiter = ',')]
+    partition: Vec<i32>,
+    /// Only strays on these brokers, separated by commas; by default every broker must respond
+    #[arg(long, value_name = "IDS", value_delimiter = ',')]
+    broker: Vec<i32>,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = PURGE_EXAMPLES)]
+struct PurgeArguments {
+    #[command(flatten)]
+    selection: Selection,
+    /// The strays of every topic
+    #[arg(long, conflicts_with = "topic", required_unless_present = "topic")]
+    all: bool,
+    /// Delete them
+    #[arg(long)]
+    execute: bool,
+}
+
+pub(crate) async fn run(arguments: StrayArguments) -> Outcome {
+    let session = Session::open(&arguments.common).await?;
+    match arguments.command {
+        StrayCommand::List(selection) => {
+            let (strays, complete) = selection.query(&session).await?;
+            show(&strays, session.format)?;
+            complete.map_err(|failure| Failure {
+                exit: Exit::Partly,
+                ..failure
+            })
+        }
+        StrayCommand::Import(arguments) => import::run(&session, &arguments).await,
+        StrayCommand::Purge(arguments) => purge(&session, &arguments).await,
+    }
+}
+
+impl Selection {
+    /// The matching strays, and a failure if some broker could not be asked.
+    async fn query(&self, session: &Session) -> Outcome<(Vec<StrayPartition>, Outcome)> {
+        let (mut strays, mut errors) = (Vec::new(), Vec::new());
+        let mut brokers: Vec<BrokerId> = self.broker.iter().copied().map(BrokerId).collect();
+        if brokers.is_empty() {
+            let fenced = session.admin.fenced_brokers().await?;
+            errors.extend(fenced.iter().map(|id| format!("broker {id} is down")));
+            let live = session.admin.describe_cluster().await?.brokers;
+            brokers.extend(live.iter().map(|node| node.id));
+        }
+        for broker in brokers {
+            match session.admin.list_strays(broker).await {
+                Ok(listed) => strays.extend(listed.into_iter().filter(|stray| self.matches(stray))),
+                Err(error) => errors.push(format!("broker {broker}: {error}")),
+            }
+        }
+        strays.sort_by_cached_key(|stray| (stray.topic.clone(), stray.partition, stray.broker));
+        if errors.is_empty() {
+            return Ok((strays, Ok(())));
+        }
+        let failure = Failure::failed(errors.join("; "))
+            .hint("there may be more strays; --broker names the brokers to ask");
+        Ok((strays, Err(failure)))
+    }
+
+    /// The matching strays of all selected brokers: at least one.
+    async fn require(&self, session: &Session) -> Outcome<Vec<StrayPartition>> {
+        let (strays, complete) = self.query(session).await?;
+        complete?;
+        if strays.is_empty() {
+            return Err(Failure::not_found("no stray partition matches"));
+        }
+        Ok(strays)
+    }
+
+    fn matches(&self, stray: &StrayPartition) -> bool {
+        self.topic
+            .as_ref()
+            .is_none_or(|topic| *topic == stray.topic)
+            && (self.topic_id.is_none() || self.topic_id == stray.topic_id)
+            && (self.partition.is_empty() || self.partition.contains(&stray.partition))
+    }
+}
+
+async fn purge(session: &Session, arguments: &PurgeArguments) -> Outcome {
+    let strays = arguments.selection.require(session).await?;
+    if !arguments.execute {
+        show(&strays, session.format)?;
+        eprintln!("nothing was changed: --execute deletes these strays");
+        return Ok(());
+    }
+    let mut report = Report::new(session.format);
+    for stray in &strays {
+        let item = format!("{} on broker {}", stray.directory, stray.broker);
+        report.add(item, "purged", session.admin.purge_stray(stray).await);
+    }
+    report.end()
+}
+
+fn show(strays: &[StrayPartition], format: Format) -> Outcome {
+    if format == Format::Json {
+        return print_json(&strays);
+    }
+    let mut columns = Columns::new(&[
+        "TOPIC",
+        "PARTITION#",
+        "BROKER#",
+        "START#",
+        "END#",
+        "EPOCH#",
+        "SIZE#",
+        "TOPIC-ID",
+        "ERROR",
+    ]);
+    for stray in strays {
+        columns.row([
+            stray.topic.clone(),
+            stray.partition.to_string(),
+            stray.broker.to_string(),
+            stray.log_start_offset.to_string(),
+            stray.log_end_offset.to_string(),
+            stray.last_epoch.to_string(),
+            show_bytes(stray.size_bytes),
+            stray.topic_id.as_deref().unwrap_or("-").to_owned(),
+            stray.error.clone().unwrap_or_default(),
+        ]);
+    }
+    columns.print()
+}

@@ -1,0 +1,191 @@
+//! `stray import`: the most complete copy of each partition becomes the log of a new partition.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use clap::Args;
+use ottla_client::{NewTopic, StrayPartition};
+
+use super::{Selection, show};
+use crate::{
+    failure::{Failure, Outcome},
+    items::{parse_pair, unique_pairs},
+    session::Session,
+};
+
+const EXAMPLES: &str = "\
+Examples:
+  ottla stray import orders
+      shows which copy of each partition would be used
+  ottla stray import orders -r 3 --config min.insync.replicas=2 --execute
+  ottla stray import orders --as orders-recovered --execute
+
+A stray does not hold its topic's configs. Unless --config says otherwise, a new topic gets \
+retention.ms=-1, retention.bytes=-1 and cleanup.policy=delete, so that no record is removed.";
+
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES, mut_arg("topic", |topic| topic.required(true)))]
+pub(super) struct ImportArguments {
+    #[command(flatten)]
+    selection: Selection,
+    /// Import under another topic name
+    #[arg(long = "as", value_name = "TOPIC")]
+    name: Option<String>,
+    /// The topic's partition count afterwards; new partitions without a stray start empty
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(i32).range(1..))]
+    partition_count: Option<i32>,
+    /// Number of replicas of a new topic; the brokers' default if not given
+    #[arg(long, short = 'r', value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
+    replication_factor: Option<i16>,
+    /// A config of a new topic; may be repeated
+    #[arg(long, short = 'c', value_name = "KEY=VALUE", value_parser = parse_pair)]
+    config: Vec<(String, String)>,
+    /// Import them
+    #[arg(long)]
+    execute: bool,
+}
+
+pub(super) async fn run(session: &Session, arguments: &ImportArguments) -> Outcome {
+    let selection = &arguments.selection;
+    let name = (arguments.name.as_deref())
+        .or(selection.topic.as_deref())
+        .unwrap_or_default();
+    let chosen = choose(selection.require(session).await?)?;
+    let metadata = session.admin.describe_topics(Some(&[name])).await?;
+    let last = metadata
+        .topic(name)
+        .and_then(|topic| topic.partitions.keys().last());
+    let existing = last.map_or(0, |last| last.saturating_add(1));
+    let count = partition_count(&chosen, existing, arguments.partition_count)
+        .map_err(|failure| failure.about(name))?;
+    if existing > 0 && (arguments.replication_factor.is_some() || !arguments.config.is_empty()) {
+        return Err(Failure::usage(format!(
+            "{name} exists: added partitions take its replication factor and configs"
+        )));
+    }
+    let mut topic = NewTopic::new(name).partitions(count);
+    topic = if name == "__consumer_offsets" {
+        topic.config("cleanup.policy", "compact")
+    } else {
+        topic
+            .config("cleanup.policy", "delete")
+            .config("retention.ms", "-1")
+            .config("retention.bytes", "-1")
+    };
+    topic.configs.extend(unique_pairs(&arguments.config)?);
+    topic.replication_factor = arguments.replication_factor;
+    if !arguments.execute {
+        show(&chosen, session.format)?;
+        eprintln!("nothing was changed: --execute imports these copies into {name}");
+        return Ok(());
+    }
+    if existing == 0 {
+        session.admin.import_topic(&topic, &chosen).await?;
+    } else {
+        session
+            .admin
+            .import_partitions(name, count, &chosen)
+            .await?;
+    }
+    show(&chosen, session.format)?;
+    eprintln!("imported into {name}; purge the other copies once all replicas are in sync");
+    Ok(())
+}
+
+/// For each partition, in order, the copy with the latest leader epoch and then the highest offset.
+fn choose(mut strays: Vec<StrayPartition>) -> Outcome<Vec<StrayPartition>> {
+    let ids: BTreeSet<_> = strays.iter().map(|stray| &stray.topic_id).collect();
+    if ids.len() > 1 {
+        return Err(
+            Failure::failed("the strays belong to several topics of this name")
+                .hint("choose one with --topic-id; `ottla stray list` shows the ids"),
+        );
+    }
+    for stray in &strays {
+        if let Some(error) = &stray.error {
+            return Err(Failure::failed(format!("broker {}: {error}", stray.broker))
+                .hint("--broker names the brokers whose copies are considered"));
+        }
+    }
+    // Rotating among equal copies spreads the leaders over the brokers.
+    let brokers: BTreeSet<i32> = strays.iter().map(|stray| stray.broker).collect();
+    strays.sort_by_cached_key(|stray| {
+        let turn =
+            brokers.range(..stray.broker).count() + usize::try_from(stray.partition).unwrap_or(0);
+        (
+            stray.last_epoch,
+            stray.log_end_offset,
+            stray.log_start_offset,
+            turn % brokers.len(),
+        )
+    });
+    let mut best = BTreeMap::new();
+    for stray in strays {
+        best.insert(stray.partition, stray);
+    }
+    Ok(best.into_values().collect())
+}
+
+/// How many partitions the topic has after the import; it has `existing` now.
+fn partition_count(chosen: &[StrayPartition], existing: i32, asked: Option<i32>) -> Outcome<i32> {
+    let mut next = existing;
+    for stray in chosen {
+        if stray.partition < existing {
+            return Err(Failure::failed(format!(
+                "partition {} exists, and an import never replaces a log",
+                stray.partition
+            ))
+            .hint("--as imports under another name; --partition selects other partitions"));
+        }
+        if stray.partition > next && asked.is_none() {
+            return Err(Failure::failed(format!("partition {next} has no stray"))
+                .hint("with --partition-count, partitions without a stray start empty"));
+        }
+        next = stray.partition.saturating_add(1);
+    }
+    match asked {
+        Some(count) if count < next => Err(Failure::usage(format!(
+            "--partition-count must be at least {next}"
+        ))),
+        asked => Ok(asked.unwrap_or(next)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn copy(partition: i32, broker: i32, last_epoch: i32, log_end_offset: i64) -> StrayPartition {
+        StrayPartition {
+            partition,
+            broker,
+            last_epoch,
+            log_end_offset,
+            ..StrayPartition::default()
+        }
+    }
+
+    #[test]
+    fn a_later_epoch_beats_a_longer_diverged_log() {
+        let copies = vec![copy(0, 1, 4, 90), copy(0, 2, 5, 70), copy(0, 3, 5, 60)];
+        assert_eq!(choose(copies), Ok(vec![copy(0, 2, 5, 70)]));
+    }
+
+    #[test]
+    fn topics_that_shared_a_name_are_not_mixed() {
+        let other = StrayPartition {
+            topic_id: Some("other".to_owned()),
+            ..copy(1, 1, 0, 1)
+        };
+        assert!(choose(vec![copy(0, 1, 0, 1), other]).is_err());
+    }
+
+    #[test]
+    fn gaps_need_consent_and_existing_partitions_are_rejected() {
+        let chosen = [copy(2, 1, 0, 1)];
+        assert_eq!(partition_count(&chosen, 2, None), Ok(3));
+        assert_eq!(partition_count(&chosen, 0, Some(4)), Ok(4));
+        for (existing, asked) in [(0, None), (3, Some(4)), (0, Some(2))] {
+            assert!(partition_count(&chosen, existing, asked).is_err());
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! The stray-partition extension of four admin APIs: see [`ottla_wire::strays`].
+
+use std::collections::BTreeMap;
+
+use ottla_metadata::{Command, CommandError, ImportTarget, Outcome, StraySource};
+use ottla_types::{BrokerId, LeaderEpoch, PartitionIndex};
+use ottla_wire::{
+    ErrorCode,
+    strays::{StrayImport, StrayPartition, TaggedFields, decode, encode},
+};
+
+use super::controller_call::{Call, Refusal, execute, refuse};
+use crate::context::RequestContext;
+
+/// The tagged fields of a DescribeLogDirs response.
+pub(super) async fn list(cx: &RequestContext, request: &TaggedFields) -> TaggedFields {
+    if decode::<()>(request).is_none() {
+        return TaggedFields::new();
+    }
+    let row = |stray: ottla_broker::Stray| StrayPartition {
+        broker: cx.broker().broker_id().get(),
+        id: stray.id,
+        directory: stray.directory,
+        topic: stray.topic,
+        topic_id: stray.topic_id.map(|id| id.to_string()),
+        partition: stray.partition.get(),
+        size_bytes: stray.size_bytes,
+        log_start_offset: stray.log_start_offset.get(),
+        log_end_offset: stray.log_end_offset.get(),
+        last_epoch: stray.last_epoch.get(),
+        error: stray.error,
+    };
+    encode(&match cx.broker().list_strays().await {
+        Ok(strays) => Ok(strays.into_iter().map(row).collect::<Vec<_>>()),
+        Err(error) => Err(error.to_string()),
+    })
+}
+
+/// Purges the strays that a DeleteTopics request names; returns the response's tagged fields.
+pub(super) async fn purge(cx: &RequestContext, request: &TaggedFields) -> TaggedFields {
+    let result = match decode(request) {
+        None => return TaggedFields::new(),
+        Some(_) if !cx.config().server.topics.delete_topic_enable => {
+            Err("delete.topic.enable is false".to_owned())
+        }
+        Some(Ok(ids)) => cx
+            .broker()
+            .purge_strays(ids)
+            .await
+            .map_err(|error| error.to_string()),
+        Some(Err(reason)) => Err(reason),
+    };
+    encode(&result)
+}
+
+/// Executes a creation of topics or partitions, as an import if the request names strays.
+pub(super) async fn create<T: Clone>(
+    cx: &RequestContext,
+    call: Call,
+    request: &TaggedFields,
+    results: impl FnOnce(Outcome) -> Result<Vec<Result<T, CommandError>>, Outcome>,
+) -> Vec<Result<T, Refusal>> {
+    match with_imports(call.command, request) {
+        Ok(command) => execute(cx, Call { command, ..call }, results).await,
+        Err(refusal) => vec![Err(refusal); call.items],
+    }
+}
+
+fn with_imports(command: Command, request: &TaggedFields) -> Result<Command, Refusal> {
+    let Some(imports) = decode::<Vec<StrayImport>>(request) else {
+        return Ok(command);
+    };
+    let mut sources = BTreeMap::new();
+    for import in imports.map_err(|reason| (ErrorCode::InvalidRequest, reason))? {
+        let source = StraySource {
+            broker_id: BrokerId(import.broker),
+            stray_id: import.id,
+            last_epoch: LeaderEpoch::saturating(import.last_epoch),
+        };
+        if sources
+            .insert(PartitionIndex(import.partition), source)
+            .is_some()
+        {
+            return refuse(ErrorCode::InvalidRequest, "a partition is imported twice");
+        }
+    }
+    let (target, live) = match command {
+        Command::CreateTopics {
+            mut topics,
+            validate_only: false,
+            live,
+        } if topics.len() == 1 => (ImportTarget::Topic(topics.remove(0)), live),
+        Command::CreatePartitions {
+            mut topics,
+            validate_only: false,
+            live,
+        } if topics.len() == 1 => (ImportTarget::Partitions(topics.remove(0)), live),
+        _ => {
+            let message = "an import names exactly one topic and cannot be validate-only";
+            return refuse(ErrorCode::InvalidRequest, message);
+        }
+    };
+    Ok(Command::ImportStrays {
+        target,
+        sources,
+        live,
+    })
+}

@@ -1,0 +1,149 @@
+//! Importing stray directories as the logs of new partitions.
+//!
+//! # Invariants
+//! * Only a partition created by the same command gets a stray: an import never replaces records.
+//! * The broker with the stray is the first leader and the whole ISR, in a leader epoch above the
+//!   stray's, so that no empty replica can be elected cleanly before it has copied the records.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::slice;
+
+use ottla_types::{BrokerId, LeaderEpoch, PartitionIndex};
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::Draft;
+use crate::elections::startable;
+use crate::{CommandError, CreatePartitions, CreateTopic, Outcome, PartitionRecord, Record};
+
+/// The highest leader epoch accepted from a log: the partition needs some for its own elections.
+pub(super) const LAST_EPOCH_MAX: i32 = i32::MAX / 2;
+
+/// What an import creates.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ImportTarget {
+    /// A topic.
+    Topic(CreateTopic),
+    /// More partitions of an existing topic.
+    Partitions(CreatePartitions),
+}
+
+/// The stray directory that becomes a partition's log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StraySource {
+    /// The broker that has it.
+    pub broker_id: BrokerId,
+    /// The id in the directory's name.
+    pub stray_id: Uuid,
+    /// The leader epoch of its last batch; zero for an empty log.
+    pub last_epoch: LeaderEpoch,
+}
+
+type Sources = BTreeMap<PartitionIndex, StraySource>;
+
+impl Draft<'_> {
+    pub(super) fn import_strays(
+        &mut self,
+        target: &ImportTarget,
+        sources: &Sources,
+        live: &BTreeSet<BrokerId>,
+    ) -> Outcome {
+        // Decide an ordinary creation on a copy, then amend its partitions.
+        let mut scratch = self.image.clone();
+        let mut plain = Draft {
+            image: &mut scratch,
+            records: Vec::new(),
+        };
+        let outcome = match target {
+            ImportTarget::Topic(topic) => plain.create_topics(slice::from_ref(topic), live),
+            ImportTarget::Partitions(added) if self.is_imported(&added.name, sources) => {
+                Outcome::CreatedPartitions(vec![Ok(())])
+            }
+            ImportTarget::Partitions(added) => {
+                plain.create_partitions(slice::from_ref(added), live)
+            }
+        };
+        let mut records = plain.records;
+        if records.is_empty() {
+            return outcome; // Rejected, or a retry.
+        }
+        if let Err(reason) = self.attach(&mut records, sources, live) {
+            return Outcome::Refused(CommandError::InvalidRequest(reason));
+        }
+        for record in records {
+            self.emit(record);
+        }
+        outcome
+    }
+
+    fn is_imported(&self, topic: &str, sources: &Sources) -> bool {
+        let origin = |index| {
+            self.image
+                .topic(topic)?
+                .partitions
+                .get(index)?
+                .imported_from
+        };
+        !sources.is_empty()
+            && sources
+                .iter()
+                .all(|(index, source)| origin(index) == Some(source.stray_id))
+    }
+
+    fn attach(
+        &self,
+        records: &mut [Record],
+        sources: &Sources,
+        live: &BTreeSet<BrokerId>,
+    ) -> Result<(), String> {
+        let startable = startable(self.image, live).brokers;
+        let existing = self.image.partitions();
+        let mut used: BTreeSet<Uuid> = existing
+            .filter_map(|(_, state)| state.imported_from)
+            .collect();
+        let mut remaining = sources.clone();
+        for record in records {
+            let Record::Partition { id, state } = record else {
+                continue;
+            };
+            let Some(source) = remaining.remove(&id.partition) else {
+                continue;
+            };
+            if !startable.contains(&source.broker_id) {
+                return Err(format!("broker {} is not in service", source.broker_id));
+            }
+            if source.last_epoch.get() > LAST_EPOCH_MAX {
+                return Err(format!("leader epoch {} is too large", source.last_epoch));
+            }
+            if !used.insert(source.stray_id) {
+                return Err(format!(
+                    "stray {} is already imported",
+                    source.stray_id.simple()
+                ));
+            }
+            self.lead_from(state, source);
+        }
+        match remaining.keys().next() {
+            Some(index) => Err(format!("partition {index} is not created by this request")),
+            None => Ok(()),
+        }
+    }
+
+    fn lead_from(&self, state: &mut PartitionRecord, source: StraySource) {
+        let leader = source.broker_id;
+        let rack = |id| self.image.broker(id).map(|broker| &broker.rack);
+        // Replacing a replica in the leader's rack keeps the spread over racks.
+        let replaced = (state.replicas.iter().position(|id| *id == leader)).or_else(|| {
+            state
+                .replicas
+                .iter()
+                .position(|id| rack(*id) == rack(leader))
+        });
+        state.replicas.remove(replaced.unwrap_or(0));
+        state.replicas.insert(0, leader);
+        state.isr = vec![leader];
+        state.leader = Some(leader);
+        state.leader_epoch = source.last_epoch.next();
+        state.imported_from = Some(source.stray_id);
+    }
+}

@@ -1,0 +1,350 @@
+//! Stray partitions: logs that are neither assigned to this broker nor known to be deleted. They are
+//! kept as `<topic>-<partition>.<id>-stray`, as in Kafka.
+//!
+//! # Invariants
+//! * Only [`LogDir::purge_strays`] deletes a stray (S-20).
+//! * After a crash during an import the records are in the stray or in the partition, and the
+//!   import can be repeated.
+
+use std::path::Path;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use ottla_types::{LeaderEpoch, Offset, PartitionId, PartitionIndex, TopicId};
+use parking_lot::Mutex;
+use uuid::Uuid;
+
+use super::{LogDir, holders::Taken, removals::READDED};
+use crate::dir_state::read_of_one;
+use crate::error::{DiskError, LogDirError, LogError};
+use crate::files::Access;
+use crate::index::KnownEntries;
+use crate::scan::{HeadScan, LOOKUP_CHUNK, ScanError};
+use crate::{meta, names};
+
+/// In a stray: the full topic name, and its entries of the log directory's checkpoints.
+const MARKS: &str = "ottla-stray";
+const MARKS_MAGIC: &str = "ottla-stray-1";
+
+/// One stray directory.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Stray {
+    /// The id in the directory's name.
+    pub id: Uuid,
+    /// The directory's name.
+    pub directory: String,
+    /// The topic that it belonged to.
+    pub topic: String,
+    /// That topic's id, if the directory has a readable one.
+    pub topic_id: Option<TopicId>,
+    /// The partition that it belonged to.
+    pub partition: PartitionIndex,
+    /// Size of its segments.
+    pub size_bytes: u64,
+    /// First offset that was readable.
+    pub log_start_offset: Offset,
+    /// The offset after its last batch.
+    pub log_end_offset: Offset,
+    /// The leader epoch of its last batch; zero for an empty log.
+    pub last_epoch: LeaderEpoch,
+    /// Why its segments cannot be read, in which case the numbers are incomplete.
+    pub error: Option<String>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Strays {
+    count: AtomicUsize,
+    /// Held while strays are counted, created, imported or renamed for a purge.
+    changing: Mutex<()>,
+}
+
+struct Marks {
+    topic: String,
+    log_start_offset: Offset,
+    recovery_point: Option<Offset>,
+}
+
+impl Marks {
+    fn encode(&self) -> Vec<u8> {
+        let point = self.recovery_point.map_or(-1, Offset::get);
+        meta::encode_line(
+            MARKS_MAGIC,
+            &format!("{} {} {point}", self.topic, self.log_start_offset),
+        )
+    }
+
+    fn decode(bytes: &[u8]) -> Option<Marks> {
+        let mut words = meta::decode_line(MARKS_MAGIC, bytes)?.split(' ');
+        Some(Marks {
+            topic: words.next()?.to_owned(),
+            log_start_offset: Offset::new(words.next()?.parse().ok()?)?,
+            recovery_point: Offset::new(words.next()?.parse().ok()?),
+        })
+    }
+}
+
+impl LogDir {
+    /// The number of strays, without touching the disk.
+    #[must_use]
+    pub fn stray_count(&self) -> usize {
+        self.strays.count.load(Ordering::Relaxed)
+    }
+
+    /// Counts the strays on disk, which an operator may have moved by hand.
+    ///
+    /// # Errors
+    /// The log directory cannot be read.
+    pub fn recount_strays(&self) -> Result<usize, DiskError> {
+        let _changing = self.strays.changing.lock();
+        Ok(self.find_strays()?.len())
+    }
+
+    /// Describes every stray, sorted by name. Reads the tail of each and changes nothing.
+    ///
+    /// # Errors
+    /// The log directory cannot be read.
+    pub fn list_strays(&self) -> Result<Vec<Stray>, DiskError> {
+        let mut strays = {
+            let _changing = self.strays.changing.lock();
+            self.find_strays()?
+        };
+        strays.sort_by(|a, b| a.directory.cmp(&b.directory));
+        for stray in &mut strays {
+            stray.error = self.describe(stray).err().map(|error| error.to_string());
+        }
+        Ok(strays)
+    }
+
+    /// Deletes these strays; ids that do not exist are ignored. Blocks until the space is free.
+    ///
+    /// # Errors
+    /// The log directory cannot be changed.
+    pub fn purge_strays(&self, ids: &[Uuid]) -> Result<(), LogDirError> {
+        self.state.refuse_if_failed()?;
+        let changing = self.strays.changing.lock();
+        for stray in self
+            .find_strays()?
+            .iter()
+            .filter(|stray| ids.contains(&stray.id))
+        {
+            let to = names::deleted_dir(
+                &stray.topic,
+                stray.partition,
+                &stray.id.simple().to_string(),
+            );
+            self.move_stray(stray, &self.path().join(to))?;
+            tracing::warn!(directory = %stray.directory, "purging stray partition on request");
+        }
+        drop(changing);
+        self.purge_deleted().map(drop)
+    }
+
+    /// Makes a stray the directory of a partition that has none, before [`LogDir::open_log`]. Does
+    /// nothing if the stray is not here: this is a follower, or the import is complete.
+    ///
+    /// # Errors
+    /// Another topic has the directory name, or the disk fails. The log must not be opened then,
+    /// because that would create an empty one.
+    pub fn import_stray(
+        &self,
+        stray_id: Uuid,
+        topic: &str,
+        id: PartitionId,
+    ) -> Result<(), LogError> {
+        if !names::is_topic_name(topic) {
+            return Err(LogError::TopicName(topic.chars().take(256).collect()));
+        }
+        let key = (topic.to_owned(), id.partition);
+        let taken = self.holders.take(&key, id.topic_id);
+        let taken = taken.map_err(|holder| LogError::TopicIdMismatch {
+            expected: id.topic_id,
+            found: Some(holder),
+        })?;
+        if taken == Taken::Before {
+            return Ok(());
+        }
+        let imported = self.import_held(stray_id, topic, id);
+        self.holders.free(&key);
+        imported
+    }
+
+    fn import_held(&self, stray_id: Uuid, topic: &str, id: PartitionId) -> Result<(), LogError> {
+        let _changing = self.strays.changing.lock();
+        let strays = self.find_strays()?;
+        let Some(stray) = strays.iter().find(|stray| stray.id == stray_id) else {
+            return Ok(());
+        };
+        let (from, to) = (
+            self.path().join(&stray.directory),
+            self.partition_path(topic, id.partition),
+        );
+        match self.topic_id_in(&to)? {
+            None => {}
+            Some(found) if found == id.topic_id => return Ok(()),
+            found => {
+                return Err(LogError::TopicIdMismatch {
+                    expected: id.topic_id,
+                    found,
+                });
+            }
+        }
+        let marks = self.stray_marks(&from)?;
+        let owner = meta::encode_partition_metadata(id.topic_id);
+        self.state
+            .replace_file(&from.join(names::PARTITION_METADATA), &owner)?;
+        self.state.remove_file(&from.join(READDED))?;
+        self.state.sync_dir(&from)?;
+
+        let key = (topic.to_owned(), id.partition);
+        self.forget(&key);
+        let mut checkpoints = self.checkpoints.lock();
+        if let Some(marks) = marks {
+            checkpoints
+                .log_starts
+                .insert(key.clone(), marks.log_start_offset);
+            checkpoints
+                .recovery_points
+                .extend(marks.recovery_point.map(|point| (key.clone(), point)));
+        }
+        // The clean-shutdown marker does not cover a stray.
+        checkpoints.opened.insert(key);
+        self.replace_checkpoints(&mut checkpoints)?;
+        drop(checkpoints);
+
+        // Fails if a non-empty directory is in the way.
+        self.move_stray(stray, &to)?;
+        self.state.sync_dir(self.path())?;
+        tracing::info!(directory = %stray.directory, %topic, partition = %id.partition, "imported stray partition");
+        Ok(self.state.remove_file(&to.join(MARKS))?)
+    }
+
+    /// Saves a partition's checkpoint entries in its directory, before it becomes a stray.
+    pub(super) fn save_stray_marks(
+        &self,
+        topic: &str,
+        partition: PartitionIndex,
+    ) -> Result<(), DiskError> {
+        let key = (topic.to_owned(), partition);
+        let checkpoints = self.checkpoints.lock();
+        let marks = Marks {
+            topic: topic.to_owned(),
+            log_start_offset: checkpoints
+                .log_starts
+                .get(&key)
+                .copied()
+                .unwrap_or_default(),
+            recovery_point: checkpoints.recovery_points.get(&key).copied(),
+        };
+        drop(checkpoints);
+        let dir = self.partition_path(topic, partition);
+        match self.state.replace_file(&dir.join(MARKS), &marks.encode()) {
+            // A full disk is when the operator most needs to see and purge strays.
+            Err(DiskError::NoSpace) => Ok(()),
+            written => written.and_then(|()| self.state.sync_dir(&dir)),
+        }
+    }
+
+    pub(super) fn rename_to_stray(
+        &self,
+        topic: &str,
+        partition: PartitionIndex,
+        reason: &str,
+    ) -> Result<(), DiskError> {
+        let _changing = self.strays.changing.lock();
+        let from = self.partition_path(topic, partition);
+        let unique = self.state.files.new_id().simple().to_string();
+        let directory = names::stray_dir(topic, partition, &unique);
+        let renamed = self
+            .state
+            .files
+            .rename(&from, &self.path().join(&directory));
+        self.state.written("rename", &from, renamed)?;
+        self.strays.count.fetch_add(1, Ordering::Relaxed);
+        tracing::warn!(%topic, %partition, %directory, reason, "partition marked stray, see `ottla stray list`");
+        Ok(())
+    }
+
+    fn move_stray(&self, stray: &Stray, to: &Path) -> Result<(), DiskError> {
+        let from = self.path().join(&stray.directory);
+        self.state
+            .read("rename", &from, self.state.files.rename(&from, to))?;
+        self.strays.count.fetch_sub(1, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// The strays as far as their names describe them. The caller holds `changing`.
+    fn find_strays(&self) -> Result<Vec<Stray>, DiskError> {
+        let entries = read_of_one("list", self.path(), self.state.files.list(self.path()))?;
+        let directories = entries.iter().filter(|entry| entry.is_directory);
+        let strays: Vec<Stray> = directories
+            .filter_map(|entry| {
+                let (topic, partition, id) = names::parse_stray_dir(&entry.name)?;
+                Some(Stray {
+                    id,
+                    directory: entry.name.clone(),
+                    topic: topic.to_owned(),
+                    partition,
+                    ..Stray::default()
+                })
+            })
+            .collect();
+        self.strays.count.store(strays.len(), Ordering::Relaxed);
+        Ok(strays)
+    }
+
+    fn topic_id_in(&self, dir: &Path) -> Result<Option<TopicId>, DiskError> {
+        let bytes = self.read_partition_file(&dir.join(names::PARTITION_METADATA))?;
+        Ok(bytes.as_deref().and_then(meta::decode_partition_metadata))
+    }
+
+    fn stray_marks(&self, dir: &Path) -> Result<Option<Marks>, DiskError> {
+        let bytes = self.read_partition_file(&dir.join(MARKS))?;
+        Ok(bytes.as_deref().and_then(Marks::decode))
+    }
+
+    fn describe(&self, stray: &mut Stray) -> Result<(), DiskError> {
+        let (files, dir) = (&*self.state.files, self.path().join(&stray.directory));
+        stray.topic_id = self.topic_id_in(&dir)?;
+        if let Some(marks) = self.stray_marks(&dir)? {
+            (stray.topic, stray.log_start_offset) = (marks.topic, marks.log_start_offset);
+        }
+        let entries = read_of_one("list", &dir, files.list(&dir))?;
+        let segments = entries
+            .iter()
+            .filter_map(|entry| names::parse_segment_file(&entry.name));
+        let mut bases: Vec<Offset> = segments
+            .filter_map(|(base, suffix)| (suffix == names::LOG).then_some(base))
+            .collect();
+        bases.sort_unstable();
+        let first = bases.first().copied().unwrap_or_default();
+        stray.log_start_offset = stray.log_start_offset.max(first);
+        stray.log_end_offset = stray.log_start_offset;
+        let mut found_batch = false;
+        for base in bases.into_iter().rev() {
+            let path = dir.join(names::segment_file(base, names::LOG));
+            let file = read_of_one("open", &path, files.open(&path, Access::Read))?;
+            let size = read_of_one("stat", &path, file.size())?;
+            stray.size_bytes += size;
+            if found_batch {
+                continue;
+            }
+            let index = KnownEntries::read(files, &dir, base).checked_below(&*file, base, size);
+            let indexed = index
+                .ok()
+                .and_then(|index| index.offsets.last().map(|entry| entry.position));
+            let mut scan = HeadScan::new(&*file, indexed.map_or(0, u64::from), size, LOOKUP_CHUNK);
+            loop {
+                let header = match scan.next() {
+                    Ok(Some(found)) => found.header,
+                    Ok(None) | Err(ScanError::Bad { .. }) => break,
+                    Err(ScanError::Io(error)) => return read_of_one("read", &path, Err(error)),
+                };
+                found_batch = true;
+                stray.log_end_offset = stray.log_end_offset.max(header.next_offset());
+                stray.last_epoch = stray
+                    .last_epoch
+                    .max(header.leader_epoch().unwrap_or_default());
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,123 @@
+//! S-20: what has no evidence of deletion is kept, and can be imported.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ottla_types::{BrokerId, PartitionId, TopicId};
+use uuid::Uuid;
+
+use super::support::{
+    NOW, Rig, TOPIC, config, epoch, fill, id, offset, read_all, root, segment_path,
+};
+use crate::testing::{Faults, MemFiles};
+use crate::{Disposal, LogDir, Stray};
+
+fn open(files: &MemFiles) -> LogDir {
+    LogDir::open(&root(), BrokerId(1), Arc::new(files.clone()))
+        .unwrap()
+        .0
+}
+
+fn new_id() -> PartitionId {
+    PartitionId {
+        topic_id: TopicId::new(Uuid::from_u128(99)).unwrap(),
+        ..id()
+    }
+}
+
+/// A stray with offsets 4 to 60 in epochs up to 3, and its batches.
+fn with_stray() -> (MemFiles, LogDir, Stray, Vec<Bytes>) {
+    let mut rig = Rig::new(config());
+    fill(&mut rig, 30);
+    rig.log.set_log_start_offset(offset(4)).unwrap();
+    rig.flush();
+    let batches = rig.contents();
+    rig.dir.release_log(rig.log);
+    assert!(rig.dir.dispose(TOPIC, id(), Disposal::KeepAsStray).unwrap());
+    let stray = rig.dir.list_strays().unwrap().remove(0);
+    (rig.files, rig.dir, stray, batches)
+}
+
+#[test]
+fn a_stray_stays_until_it_is_purged() {
+    let (files, dir, stray, _) = with_stray();
+    let found = (
+        stray.log_start_offset,
+        stray.log_end_offset,
+        stray.last_epoch,
+    );
+    assert_eq!(found, (offset(4), offset(60), epoch(3)));
+    dir.purge_strays(&[Uuid::nil()]).unwrap();
+    assert_eq!(dir.recount_strays().unwrap(), 1);
+    dir.purge_strays(&[stray.id]).unwrap();
+    assert_eq!(dir.stray_count(), 0);
+    assert!(
+        !files
+            .paths(&root())
+            .iter()
+            .any(|path| path.to_string_lossy().contains(TOPIC))
+    );
+}
+
+#[test]
+fn an_import_survives_a_power_cut_at_every_step() {
+    for calls in 0.. {
+        let (files, dir, stray, batches) = with_stray();
+        files.set_faults(Faults {
+            calls_left: Some(calls),
+            ..Faults::default()
+        });
+        let finished = dir.import_stray(stray.id, TOPIC, new_id()).is_ok();
+        for seed in 0..5 {
+            let dir = open(&files.after_power_cut(seed));
+            dir.import_stray(stray.id, TOPIC, new_id()).unwrap();
+            let (log, _) = dir.open_log(TOPIC, new_id(), config(), NOW).unwrap();
+            assert_eq!(
+                read_all(&log).unwrap(),
+                batches,
+                "{calls} calls, seed {seed}"
+            );
+        }
+        if finished {
+            break;
+        }
+    }
+}
+
+#[test]
+fn an_import_does_not_replace_another_topics_log() {
+    let (files, dir, stray, _) = with_stray();
+    dir.open_log(TOPIC, id(), config(), NOW).unwrap();
+    for dir in [dir, open(&files.after_kill())] {
+        assert!(dir.import_stray(stray.id, TOPIC, new_id()).is_err());
+        assert_eq!(dir.list_strays().unwrap()[0], stray);
+    }
+}
+
+#[test]
+fn a_removal_does_not_apply_to_a_log_that_was_assigned_after_it() {
+    let (rig, partition) = (Rig::new(config()), id().partition);
+    let after = |rig: &Rig, n| rig.dir.disposal_after(TOPIC, partition, epoch(n)).unwrap();
+    assert_eq!(after(&rig, 3), Disposal::Delete);
+    rig.dir.record_readded(TOPIC, partition, epoch(3)).unwrap();
+    let rig = rig.power_cut(1);
+    assert_eq!(after(&rig, 2), Disposal::KeepAsStray);
+    assert_eq!(after(&rig, 3), Disposal::KeepAsStray);
+    assert_eq!(after(&rig, 4), Disposal::Delete);
+}
+
+#[test]
+fn recovery_without_a_recovery_point_keeps_what_it_cuts() {
+    let mut rig = Rig::new(config());
+    let written: usize = fill(&mut rig, 30).iter().map(Bytes::len).sum();
+    rig.flush();
+    let first = segment_path(&rig.partition_dir(), 0, "log");
+    rig.files.corrupt(&first, |bytes| bytes[70] ^= 1);
+    let rig = rig.kill().kill();
+    let paths = rig.files.paths(&root());
+    let cut = paths
+        .iter()
+        .filter(|path| path.extension().is_some_and(|end| end == "cut"));
+    let kept: usize = cut.map(|path| rig.files.content(path).unwrap().len()).sum();
+    assert_eq!(kept, written);
+}

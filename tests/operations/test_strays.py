@@ -1,0 +1,144 @@
+"""docs/operations.md, "Stray partitions": a log is deleted only on evidence of deletion (S-20)."""
+
+import re
+import shutil
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from harness import http
+from harness.ottla import OttlaProcesses
+from harness.waiting import until
+from operations.steps import Operator
+
+CONTROLLER = 101
+
+
+class Site(Operator):
+    """Two brokers and one controller that can be taken back in time."""
+
+    def back_up_controller(self) -> None:
+        self.cluster.stop(CONTROLLER)
+        shutil.copytree(self.cluster.data_dir(CONTROLLER), self.cluster.directory / "backup")
+        self.cluster.restart(CONTROLLER)
+
+    def restore_controller(self) -> None:
+        self.stop_all()
+        shutil.rmtree(self.cluster.data_dir(CONTROLLER))
+        shutil.copytree(self.cluster.directory / "backup", self.cluster.data_dir(CONTROLLER))
+        self.cluster.start()
+
+    def directories(self, broker: int, pattern: str) -> list[str]:
+        return sorted(path.name for path in self.cluster.data_dir(broker).glob(pattern))
+
+    def wait_for_strays(self, count: int) -> None:
+        name = "kafka_server_replicamanager_straypartitionscount"
+        brokers = [self.cluster.nodes[broker].http for broker in self.cluster.broker_ids]
+        until(f"{count} strays", 20, lambda: sum(http.metric(broker, name) or 0 for broker in brokers) == count)
+
+    def move(self, placement: str) -> None:
+        self.run(f"topic reassign execute {placement} --wait 1m")
+
+
+@pytest.fixture
+def site(binary: Path, start_cluster: Callable[..., OttlaProcesses]) -> Site:
+    settings = {"min.insync.replicas": "1", "offsets.topic.num.partitions": "2"}
+    return Site(binary, start_cluster(settings, brokers=2, controllers=1))
+
+
+def test_a_forgotten_topic_is_kept_imported_and_purged(site: Site) -> None:
+    site.back_up_controller()
+    site.run("topic create orders -p 2 -r 2")
+    written = site.write("orders", "before")
+    site.run("topic delete-records orders --before-offset 3")
+    written = {place: value for place, value in written.items() if place[1] >= 3}
+    site.restore_controller()
+
+    site.wait_for_strays(4)
+    assert re.fullmatch(r"orders-0\.[0-9a-f]{32}-stray", site.directories(1, "orders*")[0])
+    assert re.search("WARN.*marked stray", site.cluster.log_path(1).read_text())
+    assert [(row["log_start_offset"], row["log_end_offset"]) for row in site.json("stray list")] == [(3, 20)] * 4
+    site.run("stray purge orders")
+    site.run("stray import orders")
+    site.cluster.stop(2)
+    assert "broker 2" in site.run("stray import orders --execute", code=1)
+    site.cluster.restart(2)
+    site.wait_for_strays(4)
+
+    site.run("stray import orders -r 2 --config min.insync.replicas=2 --execute")
+    more = site.write("orders", "after")
+    assert not more.keys() & written.keys(), "a producer id was reused"
+    site.wait_for_strays(2)
+    site.run("stray purge orders --execute")
+    site.wait_for_strays(0)
+    assert site.directories(1, "orders*") == ["orders-0", "orders-1"]
+    assert site.read("orders") == written | more
+
+
+def test_deletions_and_moves_free_the_space_of_a_broker_that_was_down(site: Site) -> None:
+    site.run("topic create t.deleted t.recreated t.moved --replicas 1,2")
+    site.write("t.recreated", "old")
+    site.cluster.kill(2)
+    (site.cluster.data_dir(2) / "t.backup.do-not-delete").mkdir()
+    site.run("topic delete t.deleted t.recreated")
+    site.run("topic create t.recreated --replicas 1,2")
+    site.move("t.moved:0=1")
+    site.cluster.restart(2)
+    assert site.read("t.recreated") == {}
+    until("free space", 20, lambda: site.directories(2, "t.*") == ["t.backup.do-not-delete", "t.recreated-0"])
+
+
+@pytest.mark.full
+def test_a_deletion_is_remembered_after_a_thousand_others(site: Site) -> None:
+    site.run("topic create orders --replicas 2")
+    site.write("orders", "old")
+    site.cluster.stop(2)
+    site.run("topic delete orders")
+    others = " ".join(f"other{number}" for number in range(1100))
+    site.run(f"topic create {others} --replicas 1")
+    site.run(f"topic delete {others}")
+    site.cluster.restart(2)
+    until("free space", 120, lambda: not site.directories(2, "orders*") + site.directories(1, "other*"), poll_s=0.5)
+
+
+def test_forgotten_partitions_moves_and_epochs(site: Site) -> None:
+    site.run("topic create grown moved returned --replicas 1")
+    written = {topic: site.write(topic, "before") for topic in ("moved", "returned")}
+    site.move("returned:0=2")
+    site.back_up_controller()
+    site.move("moved:0=2 returned:0=1")
+    site.run("topic alter grown --partitions 2")
+    for _ in range(3):  # Raises the leader epoch beyond what the backup knows.
+        site.cluster.stop(1)
+        site.cluster.restart(1)
+    grown = site.write("grown", "before")
+    site.restore_controller()
+
+    site.wait_for_strays(3)
+    site.run("stray import grown --execute")
+    more = site.write("grown", "after")
+    assert not more.keys() & grown.keys(), "a producer id was reused"
+    assert site.read("grown") == grown | more
+    for topic, records in written.items():
+        assert "never replaces" in site.run(f"stray import {topic} --execute", code=1)
+        site.run(f"stray import {topic} --as {topic}-recovered --execute")
+        assert site.read(f"{topic}-recovered") == records
+
+
+@pytest.mark.full
+def test_records_and_group_offsets_outlive_the_loss_of_all_controllers(site: Site) -> None:
+    site.run("topic create orders -p 2 -r 2")
+    written = site.write("orders", "before")
+    site.run("group reset-offsets billing --topic orders --to-offset 15 --execute")
+    site.stop_all()
+    shutil.rmtree(site.cluster.data_dir(CONTROLLER))
+    for broker in site.cluster.broker_ids:
+        (site.cluster.data_dir(broker) / "meta.properties").unlink()
+    site.cluster.start()
+
+    site.wait_for_strays(8)
+    site.run("stray import orders --execute")
+    site.run("stray import __consumer_offsets --execute")
+    assert site.read("orders") == written
+    assert len(site.run("consume orders --group billing --until-end").splitlines()) == 10
