@@ -14,6 +14,7 @@ mod admission;
 mod api;
 mod cleaner;
 mod clock;
+mod cluster_check;
 mod completion;
 mod config;
 mod confirm;
@@ -56,6 +57,7 @@ pub use api::{
     LogDirInfo, OffsetQuery, ProduceEntry, ProduceError, Produced, QuorumDescription,
     QuorumReplica, Reader, ReplicaRole, ReplicaStatus,
 };
+pub use cluster_check::check_cluster;
 pub use completion::ProduceAnswer;
 pub use config::{
     BrokerConfig, CleanerSettings, CleanerSettingsOf, TopicSettings, TopicSettingsOf,

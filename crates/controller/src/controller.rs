@@ -36,7 +36,7 @@ use crate::{
 };
 
 /// The directory of the controller's store within the data directory.
-const STORE_DIRECTORY: &str = "__cluster_metadata";
+pub const STORE_DIRECTORY: &str = "__cluster_metadata";
 /// Largest message from a broker: a command, and what stands around it.
 const REQUEST_BYTES_MAX: usize = COMMAND_BYTES_MAX + (64 << 10);
 /// Connections close by themselves within this time at the end.

@@ -30,5 +30,5 @@ mod tally;
 mod cluster_tests;
 
 pub use config::{ControllerConfig, QuorumTiming, SnapshotPolicy, Voter};
-pub use controller::{Controller, StartError};
+pub use controller::{Controller, STORE_DIRECTORY, StartError};
 pub use handle::{ControllerHandle, ControllerMetrics};

@@ -190,7 +190,12 @@ impl controller_server::Controller for ControllerService {
         let state = self.quorum.state();
         let members = state.all_voters().into_iter().chain(state.learners.clone());
         let observers = members.filter(|key| !state.settled_voters.contains(key));
+        let (cluster_id, formation_id) = self
+            .cluster
+            .read(|image, _| (image.cluster_id.clone(), image.formation_id));
         Ok(Response::new(DescribeQuorumReply {
+            cluster_id: Some(cluster_id.unwrap_or_default()),
+            formation_id: convert::uuid_bytes(formation_id),
             leader_id: state.leader.map_or(-1, |leader| leader.node_id.get()),
             term: state.term,
             committed_index: state.applied.unwrap_or(0),

@@ -18,6 +18,7 @@ mod http;
 mod listen;
 mod metrics;
 mod node;
+mod preflight;
 mod run;
 mod scrub;
 mod signals;

@@ -20,6 +20,7 @@ use crate::{
     http::{self, Pages},
     listen::{Bound, BoundListeners},
     metrics::{self, Page, ProcessNumbers},
+    preflight::Preflight,
     scrub, wiring,
 };
 
@@ -40,12 +41,14 @@ pub(crate) struct Node {
 
 impl Node {
     /// Starts every role that the configuration names. HTTP answers first, so that a node which
-    /// waits for its quorum can say so.
+    /// waits for its quorum can say so. `stopping` ends that wait and leaves the broker unstarted.
     pub(crate) async fn start(
         config: Arc<ServerConfig>,
         bound: BoundListeners,
         loggers: Arc<dyn Loggers>,
         control: &Handle,
+        preflight: Preflight,
+        stopping: &CancellationToken,
     ) -> Result<Node, ExitReason> {
         let state = Arc::new(NodeState::new(&config));
         let mut node = Node {
@@ -57,7 +60,10 @@ impl Node {
             http_shutdown: CancellationToken::new(),
             http_tasks: TaskTracker::new(),
         };
-        match node.start_roles(bound, loggers, control).await {
+        match node
+            .start_roles(bound, loggers, control, &preflight, stopping)
+            .await
+        {
             Ok(()) => Ok(node),
             Err(reason) => {
                 // The process ends next: threads of RocksDB that still ran then would abort it.
@@ -76,6 +82,8 @@ impl Node {
         bound: BoundListeners,
         loggers: Arc<dyn Loggers>,
         control: &Handle,
+        preflight: &Preflight,
+        stopping: &CancellationToken,
     ) -> Result<(), ExitReason> {
         let (config, state) = (Arc::clone(&self.config), Arc::clone(&self.state));
         let broker_config = if config.roles.broker {
@@ -96,16 +104,28 @@ impl Node {
         if let Some(Bound { socket, name, .. }) = controllers.into_iter().next() {
             let address = shown(socket.local_addr());
             info!(listener = name, %address, "controller starts");
-            let controller = Controller::start(
-                wiring::controller_config(&config),
-                socket,
-                CancellationToken::new(),
-            );
+            let mut controller_config = wiring::controller_config(&config);
+            controller_config
+                .cluster_id
+                .clone_from(&preflight.cluster_id);
+            preflight.label_new_store().await;
+            let controller = Controller::start(controller_config, socket, CancellationToken::new());
             let controller = controller
                 .await
                 .map_err(|error| ExitReason::Start(with_causes(&error)))?;
             state.controller.lock().replace(controller.handle());
+            let label = preflight.clone().label_formed_store(controller.handle());
+            let shutdown = self.http_shutdown.clone();
+            self.http_tasks
+                .spawn(shutdown.run_until_cancelled_owned(label));
             self.controller = Some(controller);
+        }
+        if let Some(broker_config) = &broker_config {
+            tokio::select! {
+                checked = preflight.check_controllers(broker_config) => checked?,
+                failure = self.failure() => return Err(ExitReason::Fatal(failure)),
+                () = stopping.cancelled() => return Ok(()),
+            }
         }
         if let (Some(broker_config), Some(replication)) = (broker_config, replication) {
             let address = shown(replication.socket.local_addr());
@@ -210,7 +230,7 @@ async fn refusal(broker: &BrokerHandle) -> String {
 }
 
 /// An error with everything behind it, for the one line that an operator reads.
-fn with_causes(error: &dyn std::error::Error) -> String {
+pub(crate) fn with_causes(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
     while let Some(error) = cause {
@@ -281,7 +301,7 @@ impl NodeState {
 
     fn missing_of_broker(&self) -> Option<String> {
         let Some(broker) = self.broker.lock().clone() else {
-            return Some("broker is starting".to_owned());
+            return Some("broker is starting and looking for the controller quorum".to_owned());
         };
         if broker.is_ready() {
             let gateway = self.gateway.lock();

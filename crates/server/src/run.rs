@@ -4,6 +4,7 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use ottla_config::{ConfigFile, ServerConfig, Sources};
 use ottla_gateway::Loggers;
+use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
 use crate::{
@@ -12,6 +13,7 @@ use crate::{
     hostname,
     listen::BoundListeners,
     node::{Node, shutdown_limit},
+    preflight::Preflight,
     signals::Signals,
     threads::{self, Runtimes},
 };
@@ -127,16 +129,31 @@ async fn serve(
     for config in &configs {
         announce(config);
     }
+    let checks = configs.iter().map(|config| Preflight::check(config));
+    let preflights = checks.collect::<Result<Vec<_>, _>>()?;
+    let stopping = CancellationToken::new();
     // All at once: a quorum forms only when every voter is there.
-    let starts = configs
-        .into_iter()
-        .zip(bound)
-        .map(|(config, bound)| Node::start(config, bound, Arc::clone(&loggers), control));
+    let starts =
+        configs
+            .into_iter()
+            .zip(bound)
+            .zip(preflights)
+            .map(|((config, bound), preflight)| {
+                Node::start(
+                    config,
+                    bound,
+                    Arc::clone(&loggers),
+                    control,
+                    preflight,
+                    &stopping,
+                )
+            });
     let mut starting = std::pin::pin!(futures::future::try_join_all(starts));
     let mut nodes = tokio::select! {
         nodes = &mut starting => nodes?,
         signal = signals.next() => {
             info!(signal, "stopping before the start was over");
+            stopping.cancel();
             // A store that is left while it opens would abort the process. Who insists need not wait.
             let started = tokio::select! {
                 started = tokio::time::timeout(limit, starting) => started.ok(),

@@ -53,7 +53,7 @@ pub use epoch_cache::{EpochCache, EpochEntry};
 pub use error::{AppendError, CleanError, DiskError, LogDirError, LogError, ReadError};
 pub use files::{Access, DiskSpace, Entry, File, Files, Lock, OsFiles};
 pub use log::{Appended, DeletedSegment, FlushDone, FlushJob, Log, Recovery};
-pub use log_dir::{Disposal, LogDir, OpenedDir, PartitionMarks, Stray};
+pub use log_dir::{DirOwner, Disposal, LogDir, OpenedDir, PartitionMarks, Stray};
 pub use patience::without_waiting;
 pub use producers::{ActiveProducer, SequenceChecks, SequenceVerdict};
 pub use reader::{Damage, LogReader, LogScrub, LogSlice};

@@ -21,12 +21,14 @@ use crate::meta::{self, MetaProperties};
 mod checkpoints;
 mod holders;
 mod identity;
+mod owner;
 mod page_logs;
 mod partitions;
 mod removals;
 mod strays;
 
 pub use checkpoints::PartitionMarks;
+pub use owner::DirOwner;
 pub use removals::Disposal;
 pub use strays::Stray;
 
@@ -100,7 +102,7 @@ impl LogDir {
         let opened = OpenedDir {
             directory_id: meta.directory_id,
             cluster_id: meta.cluster_id.clone(),
-            formation_id: meta.cluster_id.as_ref().map(|_| meta.formation_id),
+            formation_id: meta.formation(),
             clean_shutdown: marker.is_some(),
             previous_broker_epoch: marker.flatten(),
             new_directory,

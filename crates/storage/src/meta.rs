@@ -18,6 +18,10 @@ pub(crate) const BOOT: &str = "ottla-boot";
 /// First word of [`BOOT`].
 const BOOT_MAGIC: &str = "ottla-boot-1";
 
+/// The formation of a directory that `kafka-storage.sh format` gave a cluster id, until its broker
+/// joins. It is written before the first partition, which tells the directory from one Kafka used.
+pub(crate) const NOT_JOINED: Uuid = Uuid::max();
+
 /// Whose a log directory is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct MetaProperties {
@@ -29,6 +33,16 @@ pub(crate) struct MetaProperties {
 }
 
 impl MetaProperties {
+    /// The formation of controllers that assigned the directory's partitions, if any did.
+    pub(crate) fn formation(&self) -> Option<Uuid> {
+        (self.cluster_id.is_some() && self.formation_id != NOT_JOINED).then_some(self.formation_id)
+    }
+
+    /// Whether Kafka wrote the file: Ottla writes no cluster id without a formation.
+    pub(crate) fn is_kafkas(&self) -> bool {
+        self.cluster_id.is_some() && self.formation_id.is_nil()
+    }
+
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut text = String::from("#\n");
         if let Some(cluster_id) = &self.cluster_id {
@@ -56,6 +70,11 @@ impl MetaProperties {
             .map(|(key, value)| (key.trim(), value.trim()))
             .collect();
         let version = values.get("version").copied().unwrap_or_default();
+        if version == "0" {
+            return Err(
+                "written by Apache Kafka with ZooKeeper: use an empty directory".to_owned(),
+            );
+        }
         if version != "1" {
             return Err(format!("version {version:?} instead of 1"));
         }

@@ -28,6 +28,8 @@ pub(crate) const RECOVERY_FLOOR: &str = "recovery-floor";
 /// Our own file: how far the log is compacted.
 pub(crate) const CLEANER_MARKS: &str = "cleaner-marks";
 
+/// Kafka's metadata log, which `kafka-storage.sh format` may create. Not a partition.
+pub(crate) const KAFKA_METADATA_DIR: &str = "__cluster_metadata-0";
 pub(crate) const DELETED_DIR: &str = "-delete";
 const FUTURE_DIR: &str = "-future";
 const STRAY_DIR: &str = "-stray";
@@ -85,7 +87,7 @@ pub(crate) fn parse_partition_dir(name: &str) -> Option<(&str, PartitionIndex)> 
     let (topic, partition) = name.rsplit_once('-')?;
     let number: i32 = partition.parse().ok()?;
     // Only the canonical spelling: `t-01` and `t-+1` are not ours.
-    if !is_topic_name(topic) || number.to_string() != partition {
+    if !is_topic_name(topic) || number.to_string() != partition || name == KAFKA_METADATA_DIR {
         return None;
     }
     Some((topic, PartitionIndex::new(number)?))

@@ -25,6 +25,7 @@ impl LogDir {
     pub fn set_cluster(&self, cluster_id: &str, formation_id: Uuid) -> Result<(), LogDirError> {
         let mut meta = self.meta.lock();
         match &meta.cluster_id {
+            Some(found) if found == cluster_id && meta.formation().is_none() => {}
             Some(found) if found == cluster_id && meta.formation_id != formation_id => {
                 return Err(LogDirError::Formation);
             }
@@ -111,7 +112,7 @@ pub(super) fn open_meta(
         state.replace_file(&path, &meta.encode())?;
         return Ok((meta, true));
     };
-    let meta = MetaProperties::decode(&bytes, new_id).map_err(|reason| LogDirError::Meta {
+    let mut meta = MetaProperties::decode(&bytes, new_id).map_err(|reason| LogDirError::Meta {
         path: path.clone(),
         reason,
     })?;
@@ -121,10 +122,14 @@ pub(super) fn open_meta(
             found: meta.node_id,
         });
     }
-    if meta.directory_id == new_id {
+    let only_formatted = meta.is_kafkas() && !super::owner::holds_logs(&*state.files, &state.path)?;
+    if only_formatted {
+        meta.formation_id = meta::NOT_JOINED;
+    }
+    if only_formatted || meta.directory_id == new_id {
         state.replace_file(&path, &meta.encode())?;
     }
-    Ok((meta, false))
+    Ok((meta, only_formatted))
 }
 
 /// Reads the clean-shutdown marker and removes it. The outer option says whether there was one.

@@ -1,0 +1,175 @@
+//! Every reason to refuse a node's directories, checked before anything is written to them (S-21).
+//!
+//! Opening RocksDB rewrites its files, so the controller's store has a `meta.properties` of its own
+//! that can be read instead. The roles repeat these checks under their locks.
+
+use std::{
+    fs::File,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use ottla_broker::{BrokerConfig, check_cluster};
+use ottla_config::ServerConfig;
+use ottla_controller::{ControllerHandle, STORE_DIRECTORY};
+use ottla_metadata::CommandError;
+use ottla_storage::{DirOwner, LogDirError, OsFiles};
+use ottla_types::BrokerId;
+use rustix::{
+    fs::{Access, FlockOperation},
+    io::Errno,
+};
+use tracing::{info, warn};
+
+use crate::{exit::ExitReason, node::with_causes};
+
+/// What the directories of a node that may start say about it.
+#[derive(Clone)]
+pub(crate) struct Preflight {
+    /// From `cluster.id`, or else from a directory, such as one from `kafka-storage.sh format`.
+    pub(crate) cluster_id: Option<String>,
+    node_id: BrokerId,
+    log_owner: Option<DirOwner>,
+    store: PathBuf,
+    store_owner: Option<DirOwner>,
+}
+
+impl Preflight {
+    /// Checks the directories against the configuration and each other. Writes nothing.
+    pub(crate) fn check(config: &ServerConfig) -> Result<Preflight, ExitReason> {
+        let store = config.metadata_log_dir.join(STORE_DIRECTORY);
+        let mut found = Preflight {
+            cluster_id: config.cluster_id.clone(),
+            node_id: config.node_id,
+            log_owner: None,
+            store: store.clone(),
+            store_owner: None,
+        };
+        if config.roles.broker {
+            found.log_owner = found.check_dir(&config.log_dir, ".lock")?;
+        }
+        if !config.roles.controller {
+            return Ok(found);
+        }
+        found.store_owner = found.check_dir(&store, "LOCK")?;
+        // Once the store belongs to a cluster, what was formatted around it no longer matters.
+        let is_new = !found.has_store();
+        let unformed = found
+            .store_owner
+            .as_ref()
+            .is_some_and(|owner| owner.cluster_id.is_none());
+        if is_new || unformed {
+            found.check_dir(&config.metadata_log_dir, ".lock")?;
+        }
+        let joined = found
+            .log_owner
+            .as_ref()
+            .is_some_and(|owner| owner.formation_id.is_some());
+        if joined && is_new && config.controller_quorum_voters.len() == 1 {
+            // The only controller would form a new quorum and then reject its own broker.
+            return Err(rejected(&CommandError::ForgottenByControllers));
+        }
+        Ok(found)
+    }
+
+    fn has_store(&self) -> bool {
+        self.store.join("CURRENT").exists()
+    }
+
+    fn check_dir(&mut self, dir: &Path, lock: &str) -> Result<Option<DirOwner>, ExitReason> {
+        let refuse = |reason: String| {
+            ExitReason::Start(format!(
+                "directory {} {reason}; nothing was changed",
+                dir.display()
+            ))
+        };
+        let failed =
+            |error: LogDirError| refuse(format!("cannot be used: {}", with_causes(&error)));
+        if is_locked(&dir.join(lock)) {
+            return Err(refuse("is locked by another process".to_owned()));
+        }
+        if let Some(existing) = dir.ancestors().find(|path| path.exists()) {
+            rustix::fs::access(existing, Access::WRITE_OK)
+                .map_err(|error| refuse(format!("is not writable: {error}")))?;
+        }
+        let Some(owner) = DirOwner::read(&OsFiles, dir).map_err(failed)? else {
+            return Ok(None);
+        };
+        if owner.used_by_kafka {
+            return Err(refuse("holds data of Apache Kafka, whose metadata Ottla cannot read: use an empty directory".to_owned()));
+        }
+        if owner.node_id != self.node_id {
+            return Err(refuse(format!(
+                "belongs to node {}, this is node {}",
+                owner.node_id, self.node_id
+            )));
+        }
+        if let Some(found) = &owner.cluster_id {
+            let expected = self.cluster_id.get_or_insert_with(|| found.clone());
+            if expected != found {
+                return Err(refuse(format!(
+                    "belongs to cluster {found:?}, this node's cluster.id is {expected:?}"
+                )));
+            }
+        }
+        Ok(Some(owner))
+    }
+
+    /// Waits until the controllers confirm that the broker belongs to them.
+    pub(crate) async fn check_controllers(&self, config: &BrokerConfig) -> Result<(), ExitReason> {
+        let Some(cluster_id) = &self.cluster_id else {
+            return Ok(());
+        };
+        info!(
+            cluster_id,
+            "waiting for a controller to confirm the cluster"
+        );
+        let formation_id = self.log_owner.as_ref().and_then(|owner| owner.formation_id);
+        let checked = check_cluster(config, cluster_id, formation_id).await;
+        checked.map_err(|error| rejected(&error))
+    }
+
+    /// Labels a new store with its node, before the controller opens it.
+    pub(crate) async fn label_new_store(&self) {
+        if !self.has_store() {
+            self.label_store(None).await;
+        }
+    }
+
+    /// Labels the store with its cluster, once the controller belongs to one.
+    pub(crate) async fn label_formed_store(self, controller: ControllerHandle) {
+        if self
+            .store_owner
+            .as_ref()
+            .is_none_or(|owner| owner.cluster_id.is_none())
+            && let Some(cluster_id) = controller.wait_formed().await
+        {
+            self.label_store(Some(cluster_id)).await;
+        }
+    }
+
+    async fn label_store(&self, cluster_id: Option<String>) {
+        let (store, node_id) = (self.store.clone(), self.node_id);
+        let write = move || DirOwner::write(Arc::new(OsFiles), &store, node_id, cluster_id);
+        if let Ok(Err(error)) = tokio::task::spawn_blocking(write).await {
+            warn!(%error, "write meta.properties of the controller's store");
+        }
+    }
+}
+
+fn rejected(error: &CommandError) -> ExitReason {
+    ExitReason::Fatal(format!("the quorum refuses this broker: {error}"))
+}
+
+/// Tries both kinds of lock, which do not exclude each other: Ottla's log directory uses `flock`,
+/// RocksDB and Kafka use `fcntl`.
+fn is_locked(path: &Path) -> bool {
+    let operation = FlockOperation::NonBlockingLockShared;
+    File::open(path).is_ok_and(|file| {
+        rustix::fs::flock(&file, operation) == Err(Errno::WOULDBLOCK)
+            || matches!(
+                rustix::fs::fcntl_lock(&file, operation),
+                Err(Errno::AGAIN | Errno::ACCESS)
+            )
+    })
+}

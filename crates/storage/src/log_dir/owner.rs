@@ -1,0 +1,90 @@
+//! Reading whose a directory is without changing it, so that a start can be refused first (S-21).
+
+use std::path::Path;
+use std::sync::Arc;
+
+use ottla_types::BrokerId;
+use uuid::Uuid;
+
+use super::SMALL_BYTES_MAX;
+use crate::dir_state::{DirState, read_of_one};
+use crate::error::{DiskError, LogDirError};
+use crate::files::{Files, read_small_file};
+use crate::meta::{self, MetaProperties};
+use crate::names;
+
+/// What a directory's `meta.properties` says.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DirOwner {
+    /// The node that it belongs to.
+    pub node_id: BrokerId,
+    /// The cluster that it was formatted for or has joined.
+    pub cluster_id: Option<String>,
+    /// The formation of Ottla controllers that assigned its partitions.
+    pub formation_id: Option<Uuid>,
+    /// Apache Kafka has run on it, rather than only formatted it.
+    pub used_by_kafka: bool,
+}
+
+impl DirOwner {
+    /// Reads the owner of `dir`; `None` if there is no `meta.properties`. Writes nothing.
+    ///
+    /// # Errors
+    /// The file is malformed, or the directory cannot be read.
+    pub fn read(files: &dyn Files, dir: &Path) -> Result<Option<DirOwner>, LogDirError> {
+        let path = dir.join(meta::META);
+        let bytes = read_small_file(files, &path, SMALL_BYTES_MAX);
+        let Some(bytes) = read_of_one("read", &path, bytes)? else {
+            return Ok(None);
+        };
+        let meta = MetaProperties::decode(&bytes, Uuid::nil())
+            .map_err(|reason| LogDirError::Meta { path, reason })?;
+        Ok(Some(DirOwner {
+            node_id: BrokerId(meta.node_id),
+            formation_id: meta.formation().filter(|_| !meta.is_kafkas()),
+            used_by_kafka: meta.is_kafkas() && holds_logs(files, dir)?,
+            cluster_id: meta.cluster_id,
+        }))
+    }
+
+    /// Durably labels a directory that is not a log directory, creating it if missing.
+    ///
+    /// # Errors
+    /// The directory cannot be written.
+    pub fn write(
+        files: Arc<dyn Files>,
+        dir: &Path,
+        node_id: BrokerId,
+        cluster_id: Option<String>,
+    ) -> Result<(), DiskError> {
+        let state = DirState::new(files, dir.to_owned());
+        state.read("create", dir, state.files.create_dir(dir))?;
+        let meta = MetaProperties {
+            cluster_id,
+            formation_id: Uuid::nil(),
+            node_id: node_id.get(),
+            directory_id: Uuid::nil(),
+        };
+        state.replace_file(&dir.join(meta::META), &meta.encode())?;
+        state.sync_dir(dir)
+    }
+}
+
+/// Whether a partition or Kafka's metadata log has a segment. Formatting creates none.
+pub(super) fn holds_logs(files: &dyn Files, dir: &Path) -> Result<bool, DiskError> {
+    for entry in read_of_one("list", dir, files.list(dir))? {
+        let is_log = entry.name == names::KAFKA_METADATA_DIR
+            || names::parse_partition_dir(&entry.name).is_some();
+        if entry.is_directory && is_log {
+            let path = dir.join(&entry.name);
+            let inside = read_of_one("list", &path, files.list(&path))?;
+            let mut parsed = inside
+                .iter()
+                .filter_map(|file| names::parse_segment_file(&file.name));
+            if parsed.any(|(_, suffix)| suffix == names::LOG) {
+                return Ok(true);
+            }
+        }
+    }
+    Ok(false)
+}
