@@ -18,7 +18,7 @@ RUN groupadd --system --gid 10001 ottla \
     && chown ottla:ottla /var/lib/ottla
 ENV KAFKA_LOG_DIRS=/var/lib/ottla
 VOLUME /var/lib/ottla
-EXPOSE 9092 9093 9094 8080
+EXPOSE 9092 9093 8080
 USER ottla
 # SIGTERM hands leadership over first: give it longer than ottla.shutdown.timeout.ms.
 STOPSIGNAL SIGTERM

@@ -13,7 +13,7 @@ from harness.scenario import Skipped
 from harness.waiting import until
 
 #: As `deploy/docker-compose.yml` has them in every container.
-_CONTROLLER, _REPLICATION = 9093, 9094
+_CONTROLLER, _REPLICATION = 9093, 19091
 #: Longer than any fault keeps a node down.
 _AWAY_S = 60.0
 

@@ -38,7 +38,7 @@ class Namespaces(Rig):
             self.cluster.launch[node] = Launch(self.links.launch(node).prefix, disks.shim.launch.env)
         nodes = self.cluster.nodes.values()
         self.ports = Ports(
-            tuple(node.controller_port for node in nodes), tuple(node.replication_port for node in nodes)
+            tuple(node.controller_port for node in nodes), tuple(node.kafka_port for node in nodes)
         )
 
     def http(self, node: int) -> tuple[str, int]:

@@ -82,12 +82,12 @@ def _slowloris(targets: list[Address]) -> str:
 
 
 def _many_connections(targets: list[Address]) -> str:
-    """500 connections to each Kafka port and some to each other port, all open at once, silent."""
+    """600 connections to each Kafka port and some to each other port, all open at once, silent."""
     with ExitStack() as stack:
         connecting = []
         for number, target in enumerate(targets):
-            # The last of each four is HTTP's, where what is over its places and its backlog waits for seconds.
-            for _ in range((500, 100, 100, 40)[number % 4]):
+            # The last of each three is HTTP's, where what is over its places and its backlog waits for seconds.
+            for _ in range((600, 100, 40)[number % 3]):
                 connection = stack.enter_context(socket.socket())
                 connection.setblocking(False)
                 connection.connect_ex(target)
@@ -106,7 +106,7 @@ def _many_connections(targets: list[Address]) -> str:
 
 def _vanish(targets: list[Address]) -> str:
     """Clients that end without a word, as when their machine loses power: no FIN, no RST."""
-    connections = [socket.create_connection(target, timeout=5) for target in targets[::4] for _ in range(20)]
+    connections = [socket.create_connection(target, timeout=5) for target in targets[::3] for _ in range(20)]
     for connection in connections:
         connection.setsockopt(socket.IPPROTO_TCP, _TCP_REPAIR, 1)
         connection.close()
@@ -119,7 +119,7 @@ def _never_reads(targets: list[Address]) -> str:
     asked = 0
     with ExitStack() as stack:
         connections = []
-        for target, _ in itertools.product(targets[::4], range(20)):
+        for target, _ in itertools.product(targets[::3], range(20)):
             connection = socket.socket()
             stack.enter_context(connection)
             connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)

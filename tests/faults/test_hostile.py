@@ -57,7 +57,7 @@ def _attack(world: World, cluster: OttlaProcesses, attack: str, peak: dict[int, 
     """One attack on every port of every node, from a process of its own."""
     ports = [
         f"{node.host}:{port}" for node in cluster.nodes.values()
-        for port in (node.kafka_port, node.controller_port, node.replication_port, node.http[1])
+        for port in (node.kafka_port, node.controller_port, node.http[1])
     ]
     began = time.monotonic()
     client = subprocess.Popen(

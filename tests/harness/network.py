@@ -52,11 +52,11 @@ class Links(abc.ABC):
         self._cut_address(node, self.clients)
 
     def cut_ports(self, node: int, ports: Iterable[int]) -> None:
-        """Drops what goes between this node and these TCP ports of the others, and between them and its own."""
+        """Drops the traffic between this node and the other nodes on these TCP ports. Clients are not affected."""
         for port in ports:
-            for chain in ("INPUT", "OUTPUT"):
+            for chain, link, peer in (("INPUT", "-i", "-s"), ("OUTPUT", "-o", "-d")):
                 for flag in ("--sport", "--dport"):
-                    rule = ["-i" if chain == "INPUT" else "-o", "eth0", "-p", "tcp", flag, str(port), "-j", "DROP"]
+                    rule = [link, "eth0", "!", peer, self.clients, "-p", "tcp", flag, str(port), "-j", "DROP"]
                     self.run_in(node, "iptables", "-w", "-A", chain, *rule)
 
     def reset(self, node: int) -> None:

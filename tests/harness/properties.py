@@ -6,7 +6,7 @@ from pathlib import Path
 
 Properties = dict[str, str]
 
-PORTS_PER_NODE = 4
+PORTS_PER_NODE = 3
 
 
 @dataclass(frozen=True)
@@ -32,7 +32,7 @@ class Node:
 
     @property
     def kafka_port(self) -> int:
-        """Where clients connect."""
+        """Where clients and followers connect."""
         return self.first_port
 
     @property
@@ -41,14 +41,9 @@ class Node:
         return self.first_port + 1
 
     @property
-    def replication_port(self) -> int:
-        """Where followers fetch."""
-        return self.first_port + 2
-
-    @property
     def http(self) -> tuple[str, int]:
         """Health and metrics."""
-        return self.host, self.first_port + 3
+        return self.host, self.first_port + 2
 
     @property
     def data(self) -> Path:
@@ -65,9 +60,7 @@ def render(node: Node, voters: Iterable[Node]) -> str:
     """The file for `node` in a cluster with these voters."""
     listeners, advertised = [], []
     if node.is_broker:
-        advertised = [
-            f"PLAINTEXT://{node.host}:{node.kafka_port}", f"REPLICATION://{node.host}:{node.replication_port}",
-        ]
+        advertised = [f"PLAINTEXT://{node.host}:{node.kafka_port}"]
         listeners += advertised
     if node.is_controller:
         listeners.append(f"CONTROLLER://{node.host}:{node.controller_port}")
@@ -76,13 +69,12 @@ def render(node: Node, voters: Iterable[Node]) -> str:
         "node.id": str(node.id),
         "controller.quorum.voters": ",".join(f"{v.id}@{v.host}:{v.controller_port}" for v in voters),
         "listeners": ",".join(listeners),
-        "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,REPLICATION:PLAINTEXT",
+        "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT",
         "controller.listener.names": "CONTROLLER",
         "http.listener": "{}:{}".format(*node.http),
         "log.dirs": str(node.data),
     }
     if node.is_broker:
         values["advertised.listeners"] = ",".join(advertised)
-        values["inter.broker.listener.name"] = "REPLICATION"
     values |= node.extra
     return "".join(f"{key}={value}\n" for key, value in values.items())

@@ -119,7 +119,7 @@ def _attack(cluster: OttlaProcesses, name: str, seconds: float) -> subprocess.Po
     for node in cluster.nodes.values():
         ports.append(f"{node.host}:{node.kafka_port}")
         if name in attacker.EVERY_PORT:
-            ports += [f"{node.host}:{port}" for port in (node.controller_port, node.replication_port, node.http[1])]
+            ports += [f"{node.host}:{port}" for port in (node.controller_port, node.http[1])]
     command = [sys.executable, "-m", "hostile.attacker", name, str(seconds), *ports]
     return subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
 

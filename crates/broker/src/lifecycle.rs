@@ -12,7 +12,8 @@ use std::{
     time::Duration,
 };
 
-use tokio::{net::TcpListener, sync::oneshot, time::Instant};
+use futures::Stream;
+use tokio::{net::TcpStream, sync::oneshot, time::Instant};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tracing::{error, info, warn};
 use uuid::Uuid;
@@ -63,13 +64,13 @@ pub struct Broker {
 
 impl Broker {
     /// Starts a broker. It registers at once and recovers its logs meanwhile, so its Kafka
-    /// listeners should be bound by now; followers connect to `replication_listener`.
+    /// listeners should be bound by now; `followers` yields the accepted replication connections.
     ///
     /// # Errors
     /// See [`StartError`]. What goes wrong later is logged and seen in [`BrokerHandle::state`].
     pub async fn start(
         config: BrokerConfig,
-        replication_listener: TcpListener,
+        followers: impl Stream<Item = TcpStream> + Send + 'static,
         shutdown: CancellationToken,
     ) -> Result<Broker, StartError> {
         let clock = Clock::new();
@@ -77,7 +78,7 @@ impl Broker {
         let config = Arc::new(with_cluster_id(config, &opened)?);
         let parts = Parts::new(Arc::clone(&config), log_dir, clock, &shutdown)?;
         let shards = parts.start_shards()?;
-        parts.serve_replication(replication_listener)?;
+        parts.serve_replication(followers);
         let link = parts.link.clone();
         let proposer = Arc::clone(&parts.proposer);
         let router = Arc::clone(&parts.router);

@@ -31,13 +31,9 @@ environment, then the file, then the default.
   are set.
 - At run time a key changes where Kafka changes it and where the change acts at once; any other
   change is refused with the reason. The column \"run time\" says which.
-- Which listener speaks what: those named in `controller.listener.names` speak to controllers, the
-  one in `inter.broker.listener.name` replicates and nothing else, all others serve Kafka clients.
-  If that key is unset, or names a listener that clients use too, that listener serves clients and
-  replication listens on port 9094 of the same host. As Kafka's files go, clients use the only one,
-  those named after a protocol (PLAINTEXT, PLAINTEXT_HOST, …) and those with INTERNAL or INSIDE in
-  their name; one on port 9094 is kept for replication whatever its name. The log says at start what
-  was made of it.
+- The listeners in `controller.listener.names` carry controller traffic; all others serve Kafka
+  clients. The inter-broker listener also serves replication, on the same port. Replication is not
+  authenticated and is exempt from the connection limits, so give untrusted clients another listener.
 
 A complete file for node 1 of 3:
 
@@ -45,11 +41,9 @@ A complete file for node 1 of 3:
 process.roles=broker,controller
 node.id=1
 controller.quorum.voters=1@broker-1:9093,2@broker-2:9093,3@broker-3:9093
-listeners=PLAINTEXT://0.0.0.0:9092,CONTROLLER://0.0.0.0:9093,REPLICATION://0.0.0.0:9094
-advertised.listeners=PLAINTEXT://broker-1:9092,REPLICATION://broker-1:9094
-listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,REPLICATION:PLAINTEXT
+listeners=PLAINTEXT://0.0.0.0:9092,CONTROLLER://0.0.0.0:9093
+advertised.listeners=PLAINTEXT://broker-1:9092
 controller.listener.names=CONTROLLER
-inter.broker.listener.name=REPLICATION
 http.listener=0.0.0.0:8080
 log.dirs=/var/lib/ottla
 ```

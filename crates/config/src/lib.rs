@@ -48,7 +48,7 @@ pub use describe::{
 pub use docs::configuration_markdown;
 pub use error::{ConfigError, ConfigErrors};
 pub use key::{ConfigKey, DefaultValue, Dynamic, Effect, Importance, Kind};
-pub use listeners::{DEFAULT_REPLICATION_PORT, Listener, Listeners};
+pub use listeners::{Listener, Listeners};
 pub use load::{ConfigFile, Loaded, Origin, Setting, Sources, StaticConfig};
 pub use properties::{PropertiesError, Property, parse_properties};
 pub use server::{

@@ -1,17 +1,11 @@
 //! Which address speaks what: Kafka's listener keys and their rules.
 //!
-//! The listeners named in `controller.listener.names` speak controller gRPC, the one named in
-//! `inter.broker.listener.name` replication gRPC, all others the Kafka protocol.
+//! The listeners named in `controller.listener.names` speak controller gRPC and all others the
+//! Kafka protocol. The inter-broker listener also serves replication gRPC, on the same port.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{error::ConfigError, key::split_list, load::StaticConfig, server::Roles};
-
-/// Where replication listens if no listener is kept for it.
-pub const DEFAULT_REPLICATION_PORT: u16 = 9094;
-
-/// Name of the listener that replication gets where none is kept for it.
-const REPLICATION: &str = "REPLICATION";
 
 const PROTOCOLS: [&str; 4] = ["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"];
 
@@ -34,8 +28,8 @@ pub struct Listener {
 pub struct Listeners {
     /// Kafka protocol; empty on a pure controller.
     pub clients: Vec<Listener>,
-    /// Replication between brokers; `None` on a pure controller.
-    pub replication: Option<Listener>,
+    /// Name of the client listener that also serves replication; `None` on a pure controller.
+    pub inter_broker: Option<String>,
     /// Controller gRPC; empty on a pure broker.
     pub controllers: Vec<Listener>,
     /// Host and port of `/metrics`, `/healthz` and `/readyz`; `None` is off.
@@ -47,7 +41,6 @@ impl Listeners {
         statics: &StaticConfig,
         roles: Roles,
         hostname: &str,
-        notes: &mut Vec<String>,
     ) -> Result<Listeners, ConfigError> {
         let keys = Keys { statics, hostname };
         let bound = keys.bound()?;
@@ -73,14 +66,14 @@ impl Listeners {
             }
             .push(listener);
         }
-        let replication = if roles.broker {
-            Some(keys.replication(&mut others, notes)?)
+        let inter_broker = if roles.broker {
+            Some(keys.inter_broker(&others)?)
         } else {
             None
         };
         Ok(Listeners {
             clients: others,
-            replication,
+            inter_broker,
             controllers,
             http: keys.http()?,
         })
@@ -260,68 +253,21 @@ impl Keys<'_> {
         Ok(advertised)
     }
 
-    /// Takes the listener kept for replication out of `others`, or makes one at port 9094.
-    fn replication(
-        &self,
-        others: &mut Vec<Listener>,
-        notes: &mut Vec<String>,
-    ) -> Result<Listener, ConfigError> {
+    /// The configured listener, else PLAINTEXT as in Kafka, else the first one.
+    fn inter_broker(&self, clients: &[Listener]) -> Result<String, ConfigError> {
         const KEY: &str = "inter.broker.listener.name";
         self.check_inter_broker_security()?;
-        let name = self.text(KEY).map(str::to_ascii_uppercase);
-        let position = match &name {
-            Some(name) => match others.iter().position(|listener| listener.name == *name) {
-                Some(position) => Some(position),
-                None => return Err(self.error(KEY, format!("{name} is not in listeners"))),
-            },
-            None => None,
+        let configured = self.text(KEY);
+        let name = configured.unwrap_or("PLAINTEXT").to_ascii_uppercase();
+        let named = clients.iter().find(|listener| listener.name == name);
+        let Some(listener) = named.or(clients.first().filter(|_| configured.is_none())) else {
+            return Err(self.error(KEY, format!("{name} is not in listeners")));
         };
-        let kept_for_replication =
-            |position: &usize| others.len() > 1 && !is_shared_with_clients(&others[*position]);
-        if let Some(position) = position.filter(kept_for_replication) {
-            let listener = others.remove(position);
-            if !listener.name.starts_with(REPLICATION) {
-                notes.push(format!(
-                    "{KEY}={}: this listener is for replication only, clients cannot use it",
-                    listener.name
-                ));
-            }
-            if listener.advertised.is_none() {
-                let reason = format!("{} is not in advertised.listeners", listener.name);
-                return Err(self.error(KEY, reason));
-            }
-            return Ok(listener);
-        }
-        let beside = &others[position.unwrap_or(0)];
-        let port = DEFAULT_REPLICATION_PORT;
-        if let Some(taken) = others
-            .iter()
-            .find(|other| other.port == port && overlap(&other.host, &beside.host))
-        {
-            let reason = format!(
-                "replication would listen on port {port}, which listener {} has: add a listener \
-                 for it to listeners and name it here",
-                taken.name
-            );
+        if listener.advertised.is_none() {
+            let reason = format!("{} is not in advertised.listeners", listener.name);
             return Err(self.error(KEY, reason));
         }
-        let Some((host, _)) = &beside.advertised else {
-            let reason = format!("{} is not in advertised.listeners", beside.name);
-            return Err(self.error(KEY, reason));
-        };
-        let why = match &name {
-            Some(name) => format!("{KEY}={name} is a listener for clients"),
-            None => format!("{KEY} is unset"),
-        };
-        notes.push(format!(
-            "{why}: replication listens on port {port} of {host}"
-        ));
-        Ok(Listener {
-            name: REPLICATION.to_owned(),
-            host: beside.host.clone(),
-            port,
-            advertised: Some((host.clone(), port)),
-        })
+        Ok(listener.name.clone())
     }
 
     fn check_inter_broker_security(&self) -> Result<(), ConfigError> {
@@ -354,16 +300,6 @@ impl Keys<'_> {
         })?;
         Ok(Some(address))
     }
-}
-
-/// Whether clients connect there too, going by how Kafka's files name such listeners: after a
-/// protocol (PLAINTEXT, PLAINTEXT_HOST), or INTERNAL and INSIDE for the clients of the same network.
-/// One at the port that replication would get instead is kept for it.
-fn is_shared_with_clients(listener: &Listener) -> bool {
-    let name = listener.name.as_str();
-    let after_protocol = PROTOCOLS.iter().any(|protocol| name.starts_with(protocol));
-    let inside = name.contains("INTERNAL") || name.contains("INSIDE");
-    (after_protocol || inside) && listener.port != DEFAULT_REPLICATION_PORT
 }
 
 /// Two hosts of which one is every interface, or which are the same.

@@ -41,84 +41,28 @@ const OURS: [&str; 4] = [
 ];
 
 #[test]
-fn the_three_kinds_are_told_apart_by_their_names() {
+fn the_inter_broker_listener_is_a_client_listener_whatever_its_name() {
     let (listeners, notes) = load(&OURS).unwrap();
-    assert_eq!(listeners.clients.len(), 1);
-    assert_eq!(
-        listeners.clients[0].advertised,
-        Some(("broker-1".to_owned(), 9092))
-    );
-    assert_eq!(
-        listeners.replication.unwrap().advertised,
-        Some(("broker-1".to_owned(), 9094))
-    );
+    let advertised = listeners.clients.iter().map(|one| one.advertised.clone());
+    assert!(advertised.eq([9092, 9094].map(|port| Some(("broker-1".to_owned(), port)))));
+    assert_eq!(listeners.inter_broker.as_deref(), Some("REPLICATION"));
     assert_eq!(listeners.controllers[0].port, 9093);
     assert_eq!(listeners.http, Some(("0.0.0.0".to_owned(), 8080)));
     assert!(notes.is_empty());
 }
 
 #[test]
-fn a_file_written_for_kafka_gets_a_replication_port() {
-    for inter_broker in ["", "inter.broker.listener.name=PLAINTEXT"] {
-        let (listeners, notes) = load(&[
-            "listeners=PLAINTEXT://:9092,CONTROLLER://:9093",
-            "advertised.listeners=PLAINTEXT://localhost:9092",
-            inter_broker,
+fn the_default_inter_broker_listener_is_plaintext_or_else_the_first() {
+    for (second, expected) in [("PLAINTEXT", "PLAINTEXT"), ("B", "A")] {
+        let (listeners, _) = load(&[
+            &format!("listeners=A://:9094,{second}://:9092,CONTROLLER://:9093"),
+            &format!(
+                "listener.security.protocol.map=A:PLAINTEXT,{second}:PLAINTEXT,CONTROLLER:PLAINTEXT"
+            ),
         ])
         .unwrap();
-        assert_eq!(listeners.clients[0].name, "PLAINTEXT");
-        let replication = listeners.replication.unwrap();
-        assert_eq!((replication.host.as_str(), replication.port), ("", 9094));
-        assert_eq!(replication.advertised, Some(("localhost".to_owned(), 9094)));
-        assert!(notes[0].contains("9094"), "{notes:?}");
-    }
-}
-
-#[test]
-fn a_client_listener_under_another_name_stays_one_if_it_is_the_only_one() {
-    let (listeners, _) = load(&[
-        "listeners=BROKER://a:9092,CONTROLLER://a:9093",
-        "listener.security.protocol.map=BROKER:PLAINTEXT,CONTROLLER:PLAINTEXT",
-        "inter.broker.listener.name=BROKER",
-    ])
-    .unwrap();
-    assert_eq!(listeners.clients[0].name, "BROKER");
-    assert_eq!(listeners.replication.unwrap().port, 9094);
-}
-
-#[test]
-fn a_listener_that_kafkas_files_share_with_clients_stays_theirs() {
-    let file = |inter_broker: &str, port: u16| {
-        load(&[
-            &format!("listeners={inter_broker}://:{port},EXTERNAL://:9092,CONTROLLER://:9093"),
-            &format!(
-                "listener.security.protocol.map={inter_broker}:PLAINTEXT,EXTERNAL:PLAINTEXT,\
-                 CONTROLLER:PLAINTEXT"
-            ),
-            &format!(
-                "advertised.listeners={inter_broker}://kafka:{port},EXTERNAL://localhost:9092"
-            ),
-            &format!("inter.broker.listener.name={inter_broker}"),
-        ])
-        .unwrap()
-    };
-    for name in [
-        "INTERNAL",
-        "INSIDE",
-        "LISTENER_DOCKER_INTERNAL",
-        "PLAINTEXT_HOST",
-    ] {
-        let (listeners, notes) = file(name, 29092);
-        assert_eq!(listeners.clients.len(), 2, "{name}");
-        let replication = listeners.replication.unwrap();
-        assert_eq!(replication.advertised, Some(("kafka".to_owned(), 9094)));
-        assert!(notes[0].contains("9094"), "{notes:?}");
-    }
-    for (name, port) in [("BROKER", 9091), ("INTERNAL", 9094)] {
-        let (listeners, notes) = file(name, port);
-        assert_eq!(listeners.clients.len(), 1, "{name}");
-        assert_eq!(listeners.replication.unwrap().port, port);
-        assert!(notes[0].contains("clients cannot use it"), "{notes:?}");
+        assert_eq!(listeners.clients.len(), 2);
+        assert_eq!(listeners.inter_broker.as_deref(), Some(expected));
     }
 }
 
@@ -164,10 +108,6 @@ fn contradictions_are_refused_by_name() {
         (
             vec!["listeners=PLAINTEXT://a:1,CONTROLLER://:1"],
             "share port 1",
-        ),
-        (
-            vec!["listeners=PLAINTEXT://a:9094,CONTROLLER://a:1"],
-            "9094",
         ),
         (vec!["listeners=PLAINTEXT//a:9094,CONTROLLER://a:1"], "://"),
         (
@@ -232,7 +172,7 @@ fn the_same_port_on_two_addresses_is_no_contradiction() {
 fn pure_roles_have_only_their_listeners() {
     let (listeners, _) =
         load(&["process.roles=controller", "listeners=CONTROLLER://a:9093"]).unwrap();
-    assert!(listeners.clients.is_empty() && listeners.replication.is_none());
+    assert!(listeners.clients.is_empty() && listeners.inter_broker.is_none());
     let (listeners, _) = load(&[
         "process.roles=broker",
         "node.id=4",
@@ -240,7 +180,7 @@ fn pure_roles_have_only_their_listeners() {
         "http.listener=",
     ])
     .unwrap();
-    assert!(listeners.controllers.is_empty() && listeners.replication.is_some());
+    assert!(listeners.controllers.is_empty() && listeners.inter_broker.is_some());
     assert_eq!(listeners.http, None);
 }
 

@@ -133,11 +133,11 @@ impl ServerConfig {
             return Err(ConfigErrors(reader.errors));
         }
         reader.warn_of_keys_without_effect();
-        let mut notes = Vec::new();
+        let notes = Vec::new();
         let statics = StaticConfig {
             settings: reader.settings,
         };
-        let config = ServerConfig::build(statics, &sources.hostname, &mut notes)?;
+        let config = ServerConfig::build(statics, &sources.hostname)?;
         Ok(Loaded {
             config,
             warnings: reader.warnings,

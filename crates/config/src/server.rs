@@ -258,7 +258,6 @@ impl ServerConfig {
     pub(crate) fn build(
         statics: StaticConfig,
         hostname: &str,
-        notes: &mut Vec<String>,
     ) -> Result<ServerConfig, ConfigErrors> {
         let values = Values(&statics);
         let roles = values.roles()?;
@@ -267,7 +266,7 @@ impl ServerConfig {
         let log_dir = values.log_dir()?;
         values.check_pairs()?;
         values.check_overrides_per_ip()?;
-        let listeners = Listeners::resolve(&statics, roles, hostname, notes)?;
+        let listeners = Listeners::resolve(&statics, roles, hostname)?;
         Ok(ServerConfig {
             roles,
             node_id,

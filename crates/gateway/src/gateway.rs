@@ -9,7 +9,7 @@ use std::{
 use socket2::{SockRef, TcpKeepalive};
 use tokio::{
     net::{TcpListener, TcpStream},
-    sync::Semaphore,
+    sync::{Semaphore, mpsc},
     time::Instant,
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -28,6 +28,7 @@ use crate::{
     handlers::{Handlers, METADATA_WAITS_MAX, UnknownTopics},
     limits::{ConnectionCounts, ConnectionPlace, ConnectionRate},
     metrics::GatewayMetrics,
+    shared_port::{self, OverLimit, Protocol},
     topic_rules::TopicRulesCache,
 };
 
@@ -41,9 +42,16 @@ const KEEPALIVE_AFTER: Duration = Duration::from_secs(30);
 /// From one unanswered question to the next; the third ends the connection.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The name of a listener, upper case, as in `listeners`.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct ListenerName(pub String);
+/// A bound socket that the gateway serves.
+#[derive(Debug)]
+pub struct GatewayListener {
+    /// The listener's name, upper case, as in `listeners`.
+    pub name: String,
+    /// Bound, non-blocking and not yet listening.
+    pub socket: std::net::TcpListener,
+    /// On the inter-broker listener: receives the connections that start with the HTTP/2 preface.
+    pub replication: Option<mpsc::Sender<TcpStream>>,
+}
 
 /// Serves Kafka clients.
 pub struct Gateway {
@@ -55,13 +63,14 @@ impl Gateway {
     /// Serves clients on these sockets, which are bound and do not listen: they do once metadata names
     /// this broker among the live ones, and clients are refused until then. What it knows before
     /// that is from an earlier life, and clients that hear of brokers which then vanish for a moment
-    /// drop them (librdkafka may stand still for good). Cancelling `shutdown` ends all as
+    /// drop them (librdkafka may stand still for good). Followers need not connect earlier,
+    /// because a fenced broker leads nothing. Cancelling `shutdown` ends all as
     /// [`Gateway::stop`] does.
     #[must_use]
     pub fn start(
         broker: BrokerHandle,
         config: GatewayConfig,
-        listeners: Vec<(ListenerName, std::net::TcpListener)>,
+        listeners: Vec<GatewayListener>,
         shutdown: CancellationToken,
     ) -> Gateway {
         let network = &config.server.network;
@@ -82,15 +91,17 @@ impl Gateway {
         });
         let counts = Arc::new(ConnectionCounts::default());
         let rate = Arc::new(ConnectionRate::default());
-        for (ListenerName(name), socket) in listeners {
+        for listener in listeners {
             let accept = Accept {
-                listener: name,
+                listener: listener.name,
+                replication: listener.replication,
+                over_limit: OverLimit::default(),
                 shared: Arc::clone(&shared),
                 counts: Arc::clone(&counts),
                 rate: Arc::clone(&rate),
                 shutdown: shutdown.clone(),
             };
-            shared.tasks.spawn(accept.run(socket));
+            shared.tasks.spawn(Arc::new(accept).run(listener.socket));
         }
         Gateway { shared, shutdown }
     }
@@ -135,6 +146,8 @@ fn decompressions_max() -> usize {
 
 struct Accept {
     listener: String,
+    replication: Option<mpsc::Sender<TcpStream>>,
+    over_limit: OverLimit,
     shared: Arc<Shared>,
     counts: Arc<ConnectionCounts>,
     rate: Arc<ConnectionRate>,
@@ -142,7 +155,7 @@ struct Accept {
 }
 
 impl Accept {
-    async fn run(self, socket: std::net::TcpListener) {
+    async fn run(self: Arc<Self>, socket: std::net::TcpListener) {
         let opened = async {
             self.shared.broker.wait_live().await;
             self.open(socket).await
@@ -158,17 +171,7 @@ impl Accept {
             };
             match accepted {
                 Ok((stream, address)) => {
-                    let limits = self.limits();
-                    let rate = limits.max_connection_creation_rate;
-                    let wait = self.rate.admit(Instant::now(), rate);
-                    if !wait.is_zero() {
-                        // Those behind wait in the backlog meanwhile.
-                        tokio::select! {
-                            () = self.shutdown.cancelled() => return,
-                            () = tokio::time::sleep(wait) => {}
-                        }
-                    }
-                    self.admit(stream, address, &limits);
+                    self.admit(stream, address);
                     // A flood of connections has no more turns than anybody who sends something.
                     tokio::task::yield_now().await;
                 }
@@ -185,8 +188,10 @@ impl Accept {
         let backlog = self.shared.config.server.network.socket_listen_backlog_size;
         loop {
             // The runtime takes a socket that does not listen yet for one that is closed.
+            // SO_REUSEADDR was off to reserve the port; `listen` needs it after a restart.
             let opened = SockRef::from(&socket)
-                .listen(backlog)
+                .set_reuse_address(true)
+                .and_then(|()| SockRef::from(&socket).listen(backlog))
                 .and_then(|()| socket.try_clone())
                 .and_then(TcpListener::from_std);
             match opened {
@@ -213,45 +218,136 @@ impl Accept {
         server.connection_limits(layers.broker, layers.cluster)
     }
 
-    fn admit(&self, stream: TcpStream, address: SocketAddr, limits: &ConnectionLimits) {
-        let server = &self.shared.config.server;
-        let metrics = &self.shared.metrics;
-        let Some(place) = self.counts.enter(address.ip(), limits) else {
-            metrics.connections_refused.fetch_add(1, Relaxed);
-            tracing::debug!(listener = self.listener, %address, "connection limit reached");
-            return;
-        };
-        if let Err(error) = prepare(&stream, &server.network) {
-            tracing::debug!(%address, %error, "prepare socket");
+    /// Starts the task of an accepted connection. Never waits: a follower may be next in the backlog.
+    fn admit(self: &Arc<Self>, stream: TcpStream, address: SocketAddr) {
+        if let Err(error) = set_tcp_options(&stream) {
+            tracing::debug!(%address, %error, "set TCP options");
             return;
         }
-        let peer = Peer {
+        let limits = self.limits();
+        let rate = limits.max_connection_creation_rate;
+        let (this, tasks) = (Arc::clone(self), &self.shared.tasks);
+        let span = tracing::debug_span!("connection", listener = self.listener, %address);
+        if let Some(place) = self.counts.enter(address.ip(), &limits) {
+            tasks.spawn(this.serve(stream, address, rate, place).instrument(span));
+        } else if self.replication.is_some() {
+            tasks.spawn(this.serve_over_limit(stream, address).instrument(span));
+        } else {
+            self.count_over_limit(address);
+        }
+    }
+
+    fn count_over_limit(&self, address: SocketAddr) {
+        self.shared
+            .metrics
+            .connections_refused
+            .fetch_add(1, Relaxed);
+        tracing::debug!(listener = self.listener, %address, "connection limit reached");
+    }
+
+    /// Closes the connection unless it is a follower's: client limits must not stop replication.
+    async fn serve_over_limit(self: Arc<Self>, stream: TcpStream, address: SocketAddr) {
+        match &self.replication {
+            Some(replication) if self.over_limit.is_grpc(&stream).await => {
+                let _ = replication.send(stream).await; // Fails only when the broker has stopped.
+            }
+            Some(_) | None => self.count_over_limit(address),
+        }
+    }
+
+    async fn serve(
+        self: Arc<Self>,
+        stream: TcpStream,
+        address: SocketAddr,
+        rate: usize,
+        _place: ConnectionPlace,
+    ) {
+        let metrics = &self.shared.metrics;
+        metrics.connection_opened();
+        let routed = self
+            .shutdown
+            .run_until_cancelled(self.route(stream, address, rate));
+        let closed = match routed.await {
+            Some(Ok(Some(stream))) => Some(self.connection(stream, address).run().await),
+            Some(Err(closed)) => Some(closed),
+            Some(Ok(None)) | None => None,
+        };
+        metrics.connection_closed();
+        let Some(closed) = closed else { return };
+        match &closed {
+            Closed::Idle | Closed::Stalled => {
+                metrics.idle_closed.fetch_add(1, Relaxed);
+            }
+            Closed::Refused | Closed::Frame(_) => {
+                metrics.requests_refused.fetch_add(1, Relaxed);
+            }
+            Closed::ByPeer | Closed::Stopping | Closed::Answer | Closed::Socket(_) => {}
+        }
+        tracing::debug!(reason = %closed, "connection closed");
+    }
+
+    /// Returns the socket of a Kafka client once the connection rate allows it; `None` if the socket
+    /// went to replication, or too many connections are already delayed.
+    async fn route(
+        &self,
+        stream: TcpStream,
+        address: SocketAddr,
+        rate: usize,
+    ) -> Result<Option<TcpStream>, Closed> {
+        let network = &self.shared.config.server.network;
+        if let Some(replication) = &self.replication {
+            let idle = network
+                .connections_max_idle_ms
+                .map_or(Duration::MAX, Duration::from_millis);
+            let detected = tokio::time::timeout(idle, shared_port::detect(&stream)).await;
+            if detected.map_err(|_| Closed::Idle)?? == Protocol::Grpc {
+                let _ = replication.send(stream).await; // Fails only when the broker has stopped.
+                return Ok(None);
+            }
+        }
+        let delayed_max = network.socket_listen_backlog_size.unsigned_abs();
+        let Some(delay) = self.rate.admit(Instant::now(), rate, delayed_max) else {
+            self.count_over_limit(address);
+            return Ok(None);
+        };
+        if !delay.is_zero() {
+            tokio::time::sleep(delay).await;
+        }
+        set_buffer_sizes(&stream, network)?;
+        Ok(Some(stream))
+    }
+
+    fn peer(&self, address: SocketAddr) -> Peer {
+        Peer {
             listener: self.listener.clone(),
             address: address.ip().to_canonical(),
-        };
-        let handlers = Handlers::new(Arc::clone(&self.shared), peer);
-        let connection = Connection::new(
+        }
+    }
+
+    fn connection(&self, stream: TcpStream, address: SocketAddr) -> Connection<Handlers> {
+        Connection::new(
             stream,
-            handlers,
+            Handlers::new(Arc::clone(&self.shared), self.peer(address)),
             settings(&self.shared.config),
-            Arc::clone(metrics),
+            Arc::clone(&self.shared.metrics),
             self.shared.budget.clone(),
             self.shutdown.clone(),
-        );
-        let span = tracing::debug_span!("connection", listener = self.listener, %address);
-        let served = serve(connection, Arc::clone(metrics), place);
-        self.shared.tasks.spawn(served.instrument(span));
+        )
     }
 }
 
-fn prepare(stream: &TcpStream, network: &NetworkConfig) -> std::io::Result<()> {
+fn set_tcp_options(stream: &TcpStream) -> std::io::Result<()> {
     stream.set_nodelay(true)?;
-    let socket = SockRef::from(stream);
     let keepalive = TcpKeepalive::new()
         .with_time(KEEPALIVE_AFTER)
         .with_interval(KEEPALIVE_INTERVAL)
         .with_retries(3);
-    socket.set_tcp_keepalive(&keepalive)?;
+    SockRef::from(stream).set_tcp_keepalive(&keepalive)
+}
+
+/// For clients only: a fixed size turns off the kernel's autotuning, which replication relies on.
+fn set_buffer_sizes(stream: &TcpStream, network: &NetworkConfig) -> std::io::Result<()> {
+    let socket = SockRef::from(stream);
     if let Some(bytes) = network.socket_send_buffer_bytes {
         socket.set_send_buffer_size(bytes)?;
     }
@@ -272,24 +368,4 @@ fn settings(config: &GatewayConfig) -> ConnectionSettings {
         stall_limit: config.stall_limit,
         drain_limit: config.drain_limit,
     }
-}
-
-async fn serve(
-    connection: Connection<Handlers>,
-    metrics: Arc<GatewayMetrics>,
-    _place: ConnectionPlace,
-) {
-    metrics.connection_opened();
-    let closed = connection.run().await;
-    metrics.connection_closed();
-    match &closed {
-        Closed::Idle | Closed::Stalled => {
-            metrics.idle_closed.fetch_add(1, Relaxed);
-        }
-        Closed::Refused | Closed::Frame(_) => {
-            metrics.requests_refused.fetch_add(1, Relaxed);
-        }
-        Closed::ByPeer | Closed::Stopping | Closed::Answer | Closed::Socket(_) => {}
-    }
-    tracing::debug!(reason = %closed, "connection closed");
 }

@@ -28,10 +28,11 @@ mod limits;
 mod loggers;
 mod metrics;
 mod outbox;
+mod shared_port;
 mod topic_names;
 mod topic_rules;
 
 pub use config::GatewayConfig;
-pub use gateway::{Gateway, ListenerName};
+pub use gateway::{Gateway, GatewayListener};
 pub use loggers::{FixedLoggers, LogLevel, Loggers, NotALevel, ROOT_LOGGER};
 pub use metrics::{ApiSnapshot, GatewayMetrics, GatewaySnapshot, LATENCY_BUCKETS_SECONDS};

@@ -77,13 +77,22 @@ pub(crate) struct ConnectionRate {
 impl ConnectionRate {
     const BURST: Duration = Duration::from_secs(1);
 
-    /// How long the connection that is here now must wait.
-    pub(crate) fn admit(&self, now: Instant, a_second: usize) -> Duration {
-        let a_second = u32::try_from(a_second.max(1)).unwrap_or(u32::MAX);
+    /// How long a new connection must wait; `None` if `delayed_max` connections already do.
+    pub(crate) fn admit(
+        &self,
+        now: Instant,
+        a_second: usize,
+        delayed_max: u32,
+    ) -> Option<Duration> {
+        let interval = Self::BURST / u32::try_from(a_second.max(1)).unwrap_or(u32::MAX);
         let mut even = self.even.lock();
-        let at = even.map_or(now, |even| even.max(now)) + Self::BURST / a_second;
+        let at = even.map_or(now, |even| even.max(now)) + interval;
+        let delay = at.saturating_duration_since(now + Self::BURST);
+        if delay > interval * delayed_max {
+            return None;
+        }
         *even = Some(at);
-        at.saturating_duration_since(now + Self::BURST)
+        Some(delay)
     }
 }
 
@@ -125,13 +134,16 @@ mod tests {
     fn connections_beyond_the_rate_come_in_evenly() {
         let rate = ConnectionRate::default();
         let now = Instant::now();
-        let waits: Vec<u128> = (0..7).map(|_| rate.admit(now, 5).as_millis()).collect();
+        let waits: Vec<u128> = (0..7)
+            .map(|_| rate.admit(now, 5, 2).unwrap().as_millis())
+            .collect();
         assert_eq!(waits, [0, 0, 0, 0, 0, 200, 400]);
+        assert_eq!(rate.admit(now, 5, 2), None, "two are delayed already");
         let later = now + Duration::from_secs(10);
-        assert_eq!(rate.admit(later, 5), Duration::ZERO);
+        assert_eq!(rate.admit(later, 5, 2), Some(Duration::ZERO));
         let unlimited = ConnectionRate::default();
         for _ in 0..1000 {
-            assert_eq!(unlimited.admit(now, usize::MAX), Duration::ZERO);
+            assert_eq!(unlimited.admit(now, usize::MAX, 2), Some(Duration::ZERO));
         }
     }
 }

@@ -115,7 +115,7 @@ pub(crate) struct DevArguments {
     /// Where the data goes; a temporary directory, removed at the end, if not given
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
-    /// Kafka port of the first node; controllers are 10 higher, replication 20
+    /// Kafka port of the first node; controllers are 10 higher
     #[arg(long, default_value_t = 9092)]
     pub(crate) port: u16,
     /// HTTP port of the first node

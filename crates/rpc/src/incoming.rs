@@ -27,7 +27,7 @@ const GREETING_BYTES: usize = 24;
 /// What a listener accepts, without Nagle's algorithm, which would hold small answers back.
 pub fn incoming(listener: TcpListener) -> impl Stream<Item = io::Result<Connection>> {
     let accepted = TcpIncoming::from(listener).with_nodelay(Some(true));
-    patient(accepted).map(|accepted| Ok(Connection::new(accepted?, GREETING_LIMIT)))
+    patient(accepted).map(|accepted| accepted.map(Connection::from))
 }
 
 /// Pauses after each failure: without file descriptors every attempt fails at once, and tonic tries again
@@ -53,6 +53,12 @@ pub struct Connection {
 struct Greeting {
     bytes_left: usize,
     limit: Pin<Box<Sleep>>,
+}
+
+impl From<TcpStream> for Connection {
+    fn from(stream: TcpStream) -> Connection {
+        Connection::new(stream, GREETING_LIMIT)
+    }
 }
 
 impl Connection {

@@ -23,9 +23,8 @@ pub struct DevOptions {
     pub overrides: Vec<String>,
 }
 
-/// How far the controller and replication ports lie above the Kafka ports.
+/// How far the controller ports lie above the Kafka ports.
 const CONTROLLER_PORTS: u16 = 10;
-const REPLICATION_PORTS: u16 = 20;
 
 /// The configuration of each node.
 pub fn dev_sources(options: &DevOptions) -> Result<Vec<Sources>, ExitReason> {
@@ -52,7 +51,7 @@ pub fn dev_sources(options: &DevOptions) -> Result<Vec<Sources>, ExitReason> {
         .collect())
 }
 
-/// Every port must exist, and the four ranges of them must not run into each other.
+/// Every port must exist, and the three ranges of them must not run into each other.
 fn check(options: &DevOptions) -> Result<(), ExitReason> {
     let refuse = |reason: String| Err(ExitReason::Config(reason));
     let count = options.brokers;
@@ -60,7 +59,7 @@ fn check(options: &DevOptions) -> Result<(), ExitReason> {
         return refuse(format!("--brokers {count}: from 1 to {CONTROLLER_PORTS}"));
     }
     let highest = |first: u16, above: u16| first.checked_add(above + count - 1).is_some();
-    if options.port == 0 || !highest(options.port, REPLICATION_PORTS) {
+    if options.port == 0 || !highest(options.port, CONTROLLER_PORTS) {
         return refuse(format!(
             "--port {}: the ports above it must exist",
             options.port
@@ -72,7 +71,7 @@ fn check(options: &DevOptions) -> Result<(), ExitReason> {
             options.http_port
         ));
     }
-    for first in [0, CONTROLLER_PORTS, REPLICATION_PORTS].map(|above| options.port + above) {
+    for first in [0, CONTROLLER_PORTS].map(|above| options.port + above) {
         if first < options.http_port + count && options.http_port < first + count {
             return refuse(format!(
                 "--http-port {} is within --port's",
@@ -86,7 +85,6 @@ fn check(options: &DevOptions) -> Result<(), ExitReason> {
 fn node_file(options: &DevOptions, node: u16, voters: &str) -> String {
     let kafka = options.port + node - 1;
     let controller = kafka + CONTROLLER_PORTS;
-    let replication = kafka + REPLICATION_PORTS;
     let http = options.http_port + node - 1;
     // Backslashes are escapes in this format.
     let data = options.data_dir.join(format!("node-{node}"));
@@ -95,13 +93,9 @@ fn node_file(options: &DevOptions, node: u16, voters: &str) -> String {
         "process.roles=broker,controller
 node.id={node}
 controller.quorum.voters={voters}
-listeners=PLAINTEXT://127.0.0.1:{kafka},CONTROLLER://127.0.0.1:{controller},\
-REPLICATION://127.0.0.1:{replication}
-advertised.listeners=PLAINTEXT://localhost:{kafka},REPLICATION://127.0.0.1:{replication}
-listener.security.protocol.map=\
-PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,REPLICATION:PLAINTEXT
+listeners=PLAINTEXT://127.0.0.1:{kafka},CONTROLLER://127.0.0.1:{controller}
+advertised.listeners=PLAINTEXT://localhost:{kafka}
 controller.listener.names=CONTROLLER
-inter.broker.listener.name=REPLICATION
 http.listener=127.0.0.1:{http}
 log.dirs={data}
 group.initial.rebalance.delay.ms=0
@@ -140,7 +134,7 @@ mod tests {
         let last = &nodes[2].listeners;
         assert_eq!(last.clients[0].port, 9094);
         assert_eq!(last.controllers[0].port, 9104);
-        assert_eq!(last.replication.as_ref().unwrap().port, 9114);
+        assert_eq!(last.inter_broker.as_deref(), Some("PLAINTEXT"));
         assert_eq!(last.http, Some(("127.0.0.1".to_owned(), 8082)));
         assert_eq!(nodes[0].groups.group_initial_rebalance_delay_ms, 0);
         assert_eq!(nodes[0].controller_quorum_voters.len(), 3);

@@ -12,10 +12,8 @@ use crate::exit::ExitReason;
 
 /// A node's sockets, bound and, but for those of clients, listening.
 pub(crate) struct BoundListeners {
-    /// Kafka protocol; the gateway lets them listen.
+    /// Kafka protocol and replication; the gateway lets them listen.
     pub(crate) clients: Vec<Bound>,
-    /// Replication, on a broker.
-    pub(crate) replication: Option<Bound>,
     /// Controller gRPC, on a controller.
     pub(crate) controllers: Vec<Bound>,
     /// Metrics and health, unless turned off.
@@ -45,7 +43,6 @@ impl BoundListeners {
                 .iter()
                 .map(bind_only)
                 .collect::<Result<_, _>>()?,
-            replication: listeners.replication.as_ref().map(bind).transpose()?,
             controllers: listeners
                 .controllers
                 .iter()
@@ -114,8 +111,10 @@ fn bind(address: SocketAddr, backlog: Option<i32>) -> io::Result<TcpListener> {
         socket.set_only_v6(false)?;
     }
     socket.bind(&address.into())?;
-    if let Some(backlog) = backlog {
-        socket.listen(backlog)?;
+    match backlog {
+        Some(backlog) => socket.listen(backlog)?,
+        // With SO_REUSEADDR, another process could bind the port until this socket listens.
+        None => socket.set_reuse_address(false)?,
     }
     socket.set_nonblocking(true)?;
     Ok(socket.into())
@@ -157,6 +156,14 @@ mod tests {
             error.contains("listener A") && error.contains(&port.to_string()),
             "{error}"
         );
+    }
+
+    #[test]
+    fn a_port_is_reserved_and_refuses_connections_until_it_listens() {
+        let reserved = bind_address("127.0.0.1", 0, None).unwrap();
+        let address = reserved.local_addr().unwrap();
+        assert!(bind_address("127.0.0.1", address.port(), None).is_err());
+        assert!(std::net::TcpStream::connect(address).is_err());
     }
 
     #[test]

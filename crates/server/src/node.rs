@@ -8,9 +8,13 @@ use std::{
 use ottla_broker::{Broker, BrokerHandle, BrokerState};
 use ottla_config::ServerConfig;
 use ottla_controller::{Controller, ControllerHandle};
-use ottla_gateway::{Gateway, GatewayConfig, GatewayMetrics, ListenerName, Loggers};
+use ottla_gateway::{Gateway, GatewayConfig, GatewayListener, GatewayMetrics, Loggers};
 use parking_lot::Mutex;
-use tokio::{net::TcpListener, runtime::Handle};
+use tokio::{
+    net::{TcpListener, TcpStream},
+    runtime::Handle,
+    sync::mpsc,
+};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tracing::info;
 
@@ -27,6 +31,8 @@ use crate::{
 const REFUSAL_POLL: Duration = Duration::from_millis(250);
 /// What did start may take so long to stop where another part cannot start.
 const FAILED_START_LIMIT: Duration = Duration::from_secs(5);
+/// Replication connections on their way from the gateway to the broker.
+const FOLLOWERS_QUEUED_MAX: usize = 64;
 
 /// A running node.
 pub(crate) struct Node {
@@ -93,7 +99,6 @@ impl Node {
         };
         let BoundListeners {
             clients,
-            replication,
             controllers,
             http,
         } = bound;
@@ -127,14 +132,17 @@ impl Node {
                 () = stopping.cancelled() => return Ok(()),
             }
         }
-        if let (Some(broker_config), Some(replication)) = (broker_config, replication) {
-            let address = shown(replication.socket.local_addr());
-            info!(listener = replication.name, %address, "broker starts");
-            let socket = into_tokio(replication)?;
-            let started = Broker::start(broker_config, socket, CancellationToken::new()).await;
+        if let Some(broker_config) = broker_config {
+            info!(
+                inter_broker_listener = config.listeners.inter_broker,
+                "broker starts"
+            );
+            let (replication, mut accepted) = mpsc::channel(FOLLOWERS_QUEUED_MAX);
+            let followers = futures::stream::poll_fn(move |cx| accepted.poll_recv(cx));
+            let started = Broker::start(broker_config, followers, CancellationToken::new()).await;
             let broker = started.map_err(|error| ExitReason::Start(with_causes(&error)))?;
             state.broker.lock().replace(broker.handle());
-            let gateway = start_gateway(&config, broker.handle(), clients, loggers);
+            let gateway = start_gateway(&config, broker.handle(), clients, &replication, loggers);
             state.gateway.lock().replace(gateway.metrics());
             self.broker = Some(broker);
             self.gateway = Some(gateway);
@@ -248,6 +256,7 @@ fn start_gateway(
     config: &Arc<ServerConfig>,
     broker: BrokerHandle,
     clients: Vec<Bound>,
+    replication: &mpsc::Sender<TcpStream>,
     loggers: Arc<dyn Loggers>,
 ) -> Gateway {
     let mut listeners = Vec::with_capacity(clients.len());
@@ -257,16 +266,16 @@ fn start_gateway(
         let advertised =
             advertised.map_or_else(String::new, |(host, port)| format!("{host}:{port}"));
         info!(listener = bound.name, %address, %advertised, "kafka listens once this broker is live");
-        listeners.push((ListenerName(bound.name), bound.socket));
+        let is_inter_broker = config.listeners.inter_broker.as_ref() == Some(&bound.name);
+        listeners.push(GatewayListener {
+            name: bound.name,
+            socket: bound.socket,
+            replication: is_inter_broker.then(|| replication.clone()),
+        });
     }
     let mut config = GatewayConfig::new(Arc::clone(config));
     config.loggers = loggers;
     Gateway::start(broker, config, listeners, CancellationToken::new())
-}
-
-fn into_tokio(bound: Bound) -> Result<TcpListener, ExitReason> {
-    TcpListener::from_std(bound.socket)
-        .map_err(|error| ExitReason::Start(format!("listener {}: {error}", bound.name)))
 }
 
 /// What HTTP may look at, filled in as the roles come up.

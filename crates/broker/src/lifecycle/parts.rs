@@ -10,9 +10,10 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
+use futures::{Stream, StreamExt as _};
 use parking_lot::Mutex;
 use tokio::{
-    net::TcpListener,
+    net::TcpStream,
     sync::{Notify, Semaphore, watch},
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -229,12 +230,18 @@ impl Parts {
         Ok(threads)
     }
 
-    pub(super) fn serve_replication(&self, listener: TcpListener) -> std::io::Result<()> {
+    pub(super) fn serve_replication(
+        &self,
+        followers: impl Stream<Item = TcpStream> + Send + 'static,
+    ) {
         let service = ReplicationService {
             streams: Arc::clone(&self.streams),
         };
         let service = ReplicateService::new(service, FOLLOWER_MESSAGE_BYTES_MAX);
-        let incoming = ottla_rpc::incoming(listener);
+        // The listener closes before the broker stops; open replica streams must outlive it.
+        let incoming = followers
+            .map(|stream| std::io::Result::Ok(ottla_rpc::Connection::from(stream)))
+            .chain(futures::stream::pending());
         let stop = self.stop.clone();
         let server = tonic::transport::Server::builder()
             .initial_stream_window_size(HTTP2_WINDOW_BYTES)
@@ -254,7 +261,6 @@ impl Parts {
                 }
             }
         });
-        Ok(())
     }
 
     pub(super) fn start_tasks(&self, opened: &OpenedDir) {

@@ -28,12 +28,13 @@ pub(crate) fn broker_config(
         .map(|voter| (voter.id, address(&voter.host, voter.port)))
         .collect();
     let replication = bound
-        .replication
-        .as_ref()
+        .clients
+        .iter()
+        .find(|bound| server.listeners.inter_broker.as_ref() == Some(&bound.name))
         .and_then(|bound| bound.advertised.as_ref());
     let Some((host, port)) = replication else {
         return Err(ExitReason::Start(
-            "a broker needs a replication listener".to_owned(),
+            "a broker needs an inter-broker listener".to_owned(),
         ));
     };
     let mut config = BrokerConfig::new(

@@ -128,7 +128,12 @@ impl Cluster {
             };
             TopicSettings { log, flush_mode }
         });
-        let broker = Broker::start(config, listener, CancellationToken::new())
+        let followers = futures::stream::unfold(listener, |listener| async {
+            let (stream, _) = listener.accept().await.unwrap();
+            stream.set_nodelay(true).unwrap();
+            Some((stream, listener))
+        });
+        let broker = Broker::start(config, followers, CancellationToken::new())
             .await
             .unwrap();
         self.brokers.insert(id, broker);
