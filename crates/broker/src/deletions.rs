@@ -27,21 +27,21 @@ impl BrokerHandle {
         before: Option<Offset>,
         deadline: Instant,
     ) -> Result<Offset, DeleteRecordsError> {
+        let not_here = || match self.leader_of(id) {
+            Some(leader) => DeleteRecordsError::NotLeader { leader },
+            None => DeleteRecordsError::UnknownPartition,
+        };
         if !self.shared.registry.contains(id) {
-            return Err(match self.leader_of(id) {
-                Some(leader) => DeleteRecordsError::NotLeader { leader },
-                None => DeleteRecordsError::UnknownPartition,
-            });
+            return Err(not_here());
         }
         let (reply, answer) = oneshot::channel();
         let input = DeleteRecordsInput { id, before, reply };
         self.shared.router.of(id).post(Input::DeleteRecords(input));
         match timeout_at(deadline, answer).await {
+            Ok(Ok(Err(_))) if !self.is_assigned(id) => Err(not_here()),
             Ok(Ok(answer)) => answer,
             // A shard that has ended, or that has no such partition any more.
-            Ok(Err(_)) => Err(DeleteRecordsError::NotLeader {
-                leader: self.leader_of(id).flatten(),
-            }),
+            Ok(Err(_)) => Err(not_here()),
             Err(_) => Err(DeleteRecordsError::TimedOut),
         }
     }
@@ -70,8 +70,16 @@ impl BrokerHandle {
         known.ok_or(DescribeProducersError::Storage)
     }
 
+    /// Whether the metadata still assigns a replica of the partition to this broker.
+    pub(crate) fn is_assigned(&self, id: PartitionId) -> bool {
+        let image = self.shared.image.load();
+        image
+            .partition(id)
+            .is_some_and(|record| record.replicas.contains(&self.broker_id()))
+    }
+
     /// Who leads a partition by the metadata here; `None` if there is no such partition.
-    fn leader_of(&self, id: PartitionId) -> Option<LeaderHint> {
+    pub(crate) fn leader_of(&self, id: PartitionId) -> Option<LeaderHint> {
         let image = self.shared.image.load();
         let record = image.partition(id)?;
         Some(record.leader.map(|leader| (leader, record.leader_epoch)))

@@ -69,6 +69,12 @@ impl BrokerHandle {
     pub async fn fetch(&self, request: FetchRequest) -> Vec<FetchAnswer> {
         let mut answers = self.fetch_by_deadline(&request).await;
         self.confirm_ends(&request, &mut answers).await;
+        for (partition, answer) in request.partitions.iter().zip(&mut answers) {
+            // A replica removed during the request has no log, which is not a storage error.
+            if answer.result.is_err() && !self.is_assigned(partition.id) {
+                answer.result = Err(not_here(&self.shared.image.load(), partition));
+            }
+        }
         self.counted(&request, answers)
     }
 

@@ -58,7 +58,8 @@ impl BrokerHandle {
                 leader_epoch: Some(view.leader_epoch),
             }));
         }
-        let found = self.find_record(&view, query, upper, deadline).await?;
+        let found = self.find_record(&view, query, upper, deadline).await;
+        let found = found.map_err(|error| self.unless_removed(id, error))?;
         if found.is_none() {
             self.confirm_view(id, &view, deadline).await?;
         }
@@ -130,7 +131,23 @@ impl BrokerHandle {
         let leads = self.confirm_leadership(id, view.leader_epoch, deadline);
         match leads.await {
             true => Ok(()),
-            false => Err(ListOffsetsError::NotLeader { leader: None }),
+            false => Err(self.unless_removed(id, ListOffsetsError::NotLeader { leader: None })),
+        }
+    }
+
+    fn not_hosted(&self, id: PartitionId) -> ListOffsetsError {
+        match self.leader_of(id) {
+            Some(leader) => ListOffsetsError::NotLeader { leader },
+            None => ListOffsetsError::UnknownPartition,
+        }
+    }
+
+    /// `error`, unless the replica was deleted or reassigned during the request.
+    fn unless_removed(&self, id: PartitionId, error: ListOffsetsError) -> ListOffsetsError {
+        if self.is_assigned(id) {
+            error
+        } else {
+            self.not_hosted(id)
         }
     }
 
@@ -141,16 +158,11 @@ impl BrokerHandle {
         current_leader_epoch: Option<LeaderEpoch>,
     ) -> Result<Arc<View>, ListOffsetsError> {
         let Some(handle) = self.shared.registry.get(id) else {
-            return Err(match self.shared.image.load().partition(id) {
-                Some(record) => ListOffsetsError::NotLeader {
-                    leader: record.leader.map(|leader| (leader, record.leader_epoch)),
-                },
-                None => ListOffsetsError::UnknownPartition,
-            });
+            return Err(self.not_hosted(id));
         };
         let view = handle.view.load_full();
         if view.failed {
-            return Err(ListOffsetsError::Storage);
+            return Err(self.unless_removed(id, ListOffsetsError::Storage));
         }
         if view.role != ReplicaRole::Leader {
             return Err(ListOffsetsError::NotLeader {

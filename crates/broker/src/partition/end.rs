@@ -57,7 +57,11 @@ impl Partition {
         }
         self.answer_ready();
         for waiting in self.waiting.drain(..) {
-            waiting.refuse(ProduceError::OutcomeUnknown);
+            // Appended records survive on other replicas, unless the topic is deleted.
+            waiting.refuse(match why {
+                ProduceError::UnknownPartition => ProduceError::UnknownPartition,
+                _ => ProduceError::OutcomeUnknown,
+            });
         }
         self.follow(env, None);
         self.sessions.clear();
