@@ -16,6 +16,7 @@ use crate::{
     fetch_session::FetchSessions,
     handlers::{CountErrors, File, UnknownTopics},
     metrics::GatewayMetrics,
+    rejection_log::RejectionLog,
     topic_rules::TopicRulesCache,
 };
 
@@ -33,6 +34,7 @@ pub(crate) struct Shared {
     /// Places for produce requests that wait for metadata.
     pub(crate) metadata_waits: Semaphore,
     pub(crate) unknown_topics: UnknownTopics,
+    pub(crate) rejections: RejectionLog,
     pub(crate) tasks: TaskTracker,
     /// Requests whose batches may be decompressed at the same time.
     pub(crate) decompressions: Arc<Semaphore>,

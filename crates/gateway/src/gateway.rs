@@ -28,6 +28,7 @@ use crate::{
     handlers::{Handlers, METADATA_WAITS_MAX, UnknownTopics},
     limits::{ConnectionCounts, ConnectionPlace, ConnectionRate},
     metrics::GatewayMetrics,
+    rejection_log::RejectionLog,
     shared_port::{self, OverLimit, Protocol},
     topic_rules::TopicRulesCache,
 };
@@ -85,6 +86,7 @@ impl Gateway {
             auto_create: AutoCreate::default(),
             metadata_waits: Semaphore::new(METADATA_WAITS_MAX),
             unknown_topics: UnknownTopics::new(),
+            rejections: RejectionLog::default(),
             tasks: TaskTracker::new(),
             decompressions: Arc::new(Semaphore::new(decompressions_max())),
             budget,
@@ -274,6 +276,9 @@ impl Accept {
         };
         metrics.connection_closed();
         let Some(closed) = closed else { return };
+        if let Closed::Frame(error) = &closed {
+            self.shared.rejections.log(&self.peer(address), None, error);
+        }
         match &closed {
             Closed::Idle | Closed::Stalled => {
                 metrics.idle_closed.fetch_add(1, Relaxed);

@@ -9,8 +9,8 @@ use bytes::BytesMut;
 use tokio::time::Instant;
 
 use ottla_wire::{
-    Api, DecodeError, HeaderError, ProduceDecodeError, decode_request, decoded_bytes_of_frame,
-    take_header,
+    Api, DecodeError, HeaderError, HeaderSummary, ProduceDecodeError, decode_request,
+    decoded_bytes_of_frame, take_header,
 };
 
 use crate::{
@@ -99,24 +99,9 @@ impl Handlers {
         }
     }
 
-    fn try_call(&self, mut frame: BytesMut) -> Result<Call<File>, Unservable> {
-        let frame_bytes = frame.len();
-        let header = match take_header(&mut frame) {
-            Ok(header) => header,
-            Err(HeaderError::UnsupportedApiVersions { correlation_id, .. }) => {
-                let answer = api_versions::unsupported(correlation_id);
-                return Ok(Call::Admitted(Box::pin(std::future::ready(answer))));
-            }
-            Err(error) => return Err(error.into()),
-        };
-        let cx = RequestContext {
-            shared: Arc::clone(&self.shared),
-            peer: Arc::clone(&self.peer),
-            header: Arc::new(header),
-            arrived: Instant::now(),
-            frame_bytes,
-        };
-        dispatch(cx, frame)
+    fn reject(&self, header: Option<&HeaderSummary>, error: &Unservable) -> Call<File> {
+        self.shared.rejections.log(&self.peer, header, error);
+        Call::Refused
     }
 }
 
@@ -127,11 +112,25 @@ impl Service for Handlers {
         decoded_bytes_of_frame(frame)
     }
 
-    fn call(&mut self, frame: BytesMut) -> Call<File> {
-        self.try_call(frame).unwrap_or_else(|error| {
-            tracing::debug!(%error, "request refused");
-            Call::Refused
-        })
+    fn call(&mut self, mut frame: BytesMut) -> Call<File> {
+        let frame_bytes = frame.len();
+        let header = match take_header(&mut frame) {
+            Ok(header) => Arc::new(header),
+            Err(HeaderError::UnsupportedApiVersions { correlation_id, .. }) => {
+                let answer = api_versions::unsupported(correlation_id);
+                return Call::Admitted(Box::pin(std::future::ready(answer)));
+            }
+            Err(error) => return self.reject(HeaderSummary::peek(&frame).as_ref(), &error.into()),
+        };
+        let cx = RequestContext {
+            shared: Arc::clone(&self.shared),
+            peer: Arc::clone(&self.peer),
+            header: Arc::clone(&header),
+            arrived: Instant::now(),
+            frame_bytes,
+        };
+        dispatch(cx, frame)
+            .unwrap_or_else(|error| self.reject(Some(&HeaderSummary::from(&*header)), &error))
     }
 }
 

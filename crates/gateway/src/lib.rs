@@ -28,6 +28,7 @@ mod limits;
 mod loggers;
 mod metrics;
 mod outbox;
+mod rejection_log;
 mod shared_port;
 mod topic_names;
 mod topic_rules;

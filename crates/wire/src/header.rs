@@ -93,6 +93,45 @@ pub fn take_header(frame: &mut BytesMut) -> Result<RequestHeader, HeaderError> {
     })
 }
 
+/// The fields of a request header that identify it in a log line.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HeaderSummary {
+    /// The API key, which may be unknown.
+    pub api_key: i16,
+    /// The API version, which may be unsupported.
+    pub version: i16,
+    /// The client id, if it is readable; cut to 256 bytes.
+    pub client_id: Option<String>,
+}
+
+impl HeaderSummary {
+    /// Reads what it can of a frame that [`take_header`] rejected; `None` below four bytes.
+    #[must_use]
+    pub fn peek(frame: &[u8]) -> Option<HeaderSummary> {
+        let mut reader = Reader::new(frame);
+        let (api_key, version) = (reader.i16().ok()?, reader.i16().ok()?);
+        let client_id = reader.i32().ok().and_then(|_correlation_id| {
+            let len = usize::try_from(reader.i16().ok()?).ok()?;
+            client_id(reader.take(len).ok()?).ok()
+        });
+        Some(HeaderSummary {
+            api_key,
+            version,
+            client_id,
+        })
+    }
+}
+
+impl From<&RequestHeader> for HeaderSummary {
+    fn from(header: &RequestHeader) -> HeaderSummary {
+        HeaderSummary {
+            api_key: header.api.key(),
+            version: header.version,
+            client_id: header.client_id.clone(),
+        }
+    }
+}
+
 /// API, version and body of a frame whose header would be taken; nothing is kept of the rest.
 pub(crate) fn split(frame: &[u8]) -> (Option<(Api, i16)>, &[u8]) {
     let mut reader = Reader::new(frame);

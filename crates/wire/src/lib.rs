@@ -41,7 +41,7 @@ pub use fetch::{
     NodeEndpoint, Records,
 };
 pub use frame::{Frame, FrameError, next_frame};
-pub use header::{HeaderError, RequestHeader, take_header};
+pub use header::{HeaderError, HeaderSummary, RequestHeader, take_header};
 pub use kafka_protocol::{
     messages,
     protocol::{Decodable, Encodable, Request, StrBytes},

@@ -1,0 +1,85 @@
+//! Logs why a request closed its connection, since the client only sees a disconnect.
+//!
+//! Clients retry such requests in a loop. Each combination of address, API and version gets one
+//! warning per window, so that one client does not hide the others, and the total is bounded too.
+
+use std::{fmt::Display, net::IpAddr, time::Duration};
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use ottla_wire::{Api, HeaderSummary, messages::ApiKey};
+
+use crate::context::Peer;
+
+const WINDOW: Duration = Duration::from_secs(30);
+const WARNINGS_PER_WINDOW: usize = 16;
+
+/// Client address, and API key and version if the request had them.
+type Source = (IpAddr, Option<(i16, i16)>);
+
+/// The rate-limited log of rejected requests.
+#[derive(Default)]
+pub(crate) struct RejectionLog(Mutex<RateLimit>);
+
+impl RejectionLog {
+    pub(crate) fn log(&self, peer: &Peer, header: Option<&HeaderSummary>, error: &dyn Display) {
+        let request = header.map(|header| (header.api_key, header.version));
+        let Some(suppressed) = self.0.lock().admit((peer.address, request), Instant::now()) else {
+            tracing::debug!(?header, %error, "request rejected");
+            return;
+        };
+        let key = header.map(|header| header.api_key);
+        let name = |key| ApiKey::try_from(key).map_or(format!("{key}"), |api| format!("{api:?}"));
+        let supported = key.and_then(Api::from_key).map(Api::versions);
+        // Strings are logged quoted and escaped, so a client cannot forge log lines.
+        tracing::warn!(
+            api = key.map(name),
+            version = header.map(|header| header.version),
+            supported = supported.map(|range| format!("{}-{}", range.min, range.max)),
+            client_id = header.and_then(|header| header.client_id.as_deref()),
+            address = %peer.address,
+            listener = peer.listener,
+            error = error.to_string(),
+            suppressed,
+            "closing connection after an unsupported or malformed request"
+        );
+    }
+}
+
+#[derive(Default)]
+struct RateLimit {
+    recent: Vec<(Source, Instant)>,
+    suppressed: u64,
+}
+
+impl RateLimit {
+    /// If a warning is allowed now, the number of those suppressed since the previous one.
+    fn admit(&mut self, source: Source, now: Instant) -> Option<u64> {
+        self.recent.retain(|(_, at)| now < *at + WINDOW);
+        let repeated = self.recent.iter().any(|(known, _)| *known == source);
+        if repeated || self.recent.len() >= WARNINGS_PER_WINDOW {
+            self.suppressed += 1;
+            return None;
+        }
+        self.recent.push((source, now));
+        Some(std::mem::take(&mut self.suppressed))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn warnings_are_limited_per_source_and_in_total() {
+        let (mut limit, now) = (RateLimit::default(), Instant::now());
+        let source = |version| (IpAddr::from([10, 0, 0, 1]), Some((0, version)));
+        assert_eq!(limit.admit(source(0), now), Some(0));
+        assert_eq!(limit.admit(source(0), now), None);
+        assert_eq!(limit.admit(source(1), now), Some(1));
+        let logged = (2..100).filter_map(|version| limit.admit(source(version), now));
+        assert_eq!(logged.count(), WARNINGS_PER_WINDOW - 2);
+        assert_eq!(limit.admit(source(0), now + WINDOW), Some(84));
+    }
+}
