@@ -71,8 +71,8 @@ pub struct BrokerConfig {
     pub log_dir: PathBuf,
     /// The file system that it is in.
     pub files: Arc<dyn Files>,
-    /// `host:port` of every controller, in the order of `controller.quorum.voters`.
-    pub controllers: Vec<(BrokerId, String)>,
+    /// Node id and `host:port` of every configured controller; bootstrap servers have no id.
+    pub controllers: Vec<(Option<BrokerId>, String)>,
     /// Advertised addresses of the Kafka listeners.
     pub endpoints: Vec<Endpoint>,
     /// Advertised `host:port` of the replication service.
@@ -131,7 +131,7 @@ impl BrokerConfig {
     pub fn new(
         broker_id: BrokerId,
         log_dir: PathBuf,
-        controllers: Vec<(BrokerId, String)>,
+        controllers: Vec<(Option<BrokerId>, String)>,
         replication_address: String,
     ) -> BrokerConfig {
         BrokerConfig {

@@ -61,7 +61,7 @@ struct Inner {
     runtime: tokio::runtime::Handle,
     channels: Mutex<HashMap<String, Channel>>,
     /// The active controller, as far as known.
-    active: watch::Sender<Option<(BrokerId, String)>>,
+    active: watch::Sender<Option<(Option<BrokerId>, String)>>,
     /// Turns when nobody knows who is active.
     next_voter: AtomicUsize,
     /// Addresses that lately could not be connected to.
@@ -230,7 +230,7 @@ impl LinkHandle {
     }
 
     pub(crate) fn active_controller(&self) -> Option<BrokerId> {
-        self.inner.active.borrow().as_ref().map(|(id, _)| *id)
+        self.inner.active.borrow().as_ref().and_then(|(id, _)| *id)
     }
 
     /// How many entries the image is behind what the controller had applied.

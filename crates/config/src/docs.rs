@@ -17,10 +17,14 @@ keys and their meanings. Stronger sources replace weaker ones: `--override key=v
 environment, then the file, then the default.
 
 - In the environment a key is written as in Kafka's official image: `KAFKA_NODE_ID` is `node.id`,
-  `__` stands for `_` and `___` for `-`; `CLUSTER_ID` is `cluster.id`.
-- A key that does not exist, or a value that is not accepted, stops the start with a message that
-  names the key and the nearest known one. In the environment an unknown `KAFKA_…` variable is a
-  warning.
+  `__` stands for `_` and `___` for `-`; `CLUSTER_ID` is `cluster.id`. Bitnami's `KAFKA_CFG_…`
+  (which wins over `KAFKA_…`), `KAFKA_KRAFT_CLUSTER_ID` and `KAFKA_INITIAL_CONTROLLERS` work too.
+  Without `listeners`, the ports of `KAFKA_ADVERTISED_LISTENERS` are bound on every interface.
+- An invalid value stops the start. An unknown or removed key gets a warning with the nearest known
+  key; it is an error if it starts with `ottla.` or looks like a misspelt security key.
+- Addresses bind as on the JVM: a host name prefers its IPv4 address, and an empty host or `0.0.0.0`
+  accepts both IPv4 and IPv6. An empty host is advertised as the machine's name, fully qualified if
+  `/etc/hosts` says how.
 - Topic keys are set per topic when it is created or with `kafka-configs`; where a topic sets none,
   the broker key behind it counts: set for one broker, for all brokers, in the file, or its default.
 - What a key does here is one of three things. Most do what they say. A key whose wish could not be
@@ -47,6 +51,19 @@ controller.listener.names=CONTROLLER
 http.listener=0.0.0.0:8080
 log.dirs=/var/lib/ottla
 ```
+
+## Finding the controllers
+
+No format step is needed. A quorum forms once all of its controllers are running.
+
+| configuration | result |
+|---|---|
+| `controller.quorum.voters` | These are the voters. Bootstrap servers are ignored. |
+| `controller.quorum.bootstrap.servers` on a broker | The broker finds the active controller through any of them. |
+| several bootstrap servers on a controller | These are the voters, so every controller needs the same, complete list. At its first start the node waits for each address to report its node id, and stores the ids. To change the id at an address, use `controller.quorum.voters`. |
+| one bootstrap server on a controller, as in Kafka's stock file | A quorum of one, if the address is the node's own and either `node.id=1` or the directory was formatted with `--standalone`. Other nodes refuse to start, so copies of one file cannot form several clusters. |
+| no role, quorum or ZooKeeper key | A single node, by default node 1 on `localhost:9092`. It refuses a directory of a larger cluster. |
+| a `zookeeper.*` key without `process.roles` | The node refuses to start and prints the lines to use instead. |
 ";
 
 /// The whole page.

@@ -1,4 +1,4 @@
-//! Environment variables to keys, as the official Kafka image maps them.
+//! Environment variables to keys, as the Apache, Confluent and Bitnami images map them.
 
 use crate::tables::broker_key;
 
@@ -17,6 +17,13 @@ const EXEMPT: [&str; 11] = [
     "KAFKA_TOOLS_LOG4J_LOGLEVEL",
 ];
 
+/// Variables that the images pass to `kafka-storage.sh format`, and the keys that replace them.
+const ALIASES: [(&str, &str); 3] = [
+    ("CLUSTER_ID", "cluster.id"),
+    ("KAFKA_KRAFT_CLUSTER_ID", "cluster.id"),
+    ("KAFKA_INITIAL_CONTROLLERS", "controller.quorum.voters"),
+];
+
 /// What a variable means.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Variable {
@@ -29,8 +36,11 @@ pub(crate) enum Variable {
 }
 
 pub(crate) fn variable(name: &str, value: &str) -> Variable {
-    if name == "CLUSTER_ID" {
-        return Variable::Sets("cluster.id".to_owned());
+    if let Some((_, key)) = ALIASES.iter().find(|(alias, _)| *alias == name) {
+        return match value {
+            "" => Variable::Ignored,
+            _ => Variable::Sets((*key).to_owned()),
+        };
     }
     let Some(rest) = name.strip_prefix("KAFKA_") else {
         return Variable::Ignored;
@@ -38,7 +48,7 @@ pub(crate) fn variable(name: &str, value: &str) -> Variable {
     if EXEMPT.contains(&name) {
         return Variable::Ignored;
     }
-    let key = key_of(rest);
+    let key = key_of(rest.strip_prefix("CFG_").unwrap_or(rest));
     if broker_key(&key).is_some() || crate::load::is_open_ended(&key) {
         Variable::Sets(key)
     } else if is_service_link(rest, value) {

@@ -16,7 +16,7 @@
 //!
 //! # Invariants
 //! * A [`ServerConfig`] that exists is valid: every value was checked, alone and against others.
-//! * An unknown key in the file or an override is an error that names the nearest known one.
+//! * No unknown key is ignored silently, and a misspelt `ottla.*` or security key is an error.
 
 mod alter;
 mod cleaner;
@@ -24,17 +24,21 @@ mod describe;
 mod docs;
 mod env;
 mod error;
+mod implied;
 mod key;
 mod layers;
 mod listeners;
 mod load;
 mod properties;
+mod quorum;
 mod server;
 mod tables;
 mod topic;
+mod unknown;
 mod valid;
 mod values;
 mod voters;
+mod zookeeper;
 
 pub use alter::{
     AlterBrokerError, BrokerScope, check_broker_config, check_broker_config_removal,
@@ -48,9 +52,10 @@ pub use describe::{
 pub use docs::configuration_markdown;
 pub use error::{ConfigError, ConfigErrors};
 pub use key::{ConfigKey, DefaultValue, Dynamic, Effect, Importance, Kind};
-pub use listeners::{Listener, Listeners};
+pub use listeners::{Listener, Listeners, address};
 pub use load::{ConfigFile, Loaded, Origin, Setting, Sources, StaticConfig};
 pub use properties::{PropertiesError, Property, parse_properties};
+pub use quorum::QuorumConfig;
 pub use server::{
     ClusterConfig, ConnectionLimits, GroupConfig, NetworkConfig, ReplicationConfig, Roles,
     ServerConfig, StorageConfig, ThreadConfig, TopicCreationConfig,

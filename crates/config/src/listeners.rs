@@ -66,6 +66,8 @@ impl Listeners {
             }
             .push(listener);
         }
+        // The quorum uses the listener that `controller.listener.names` lists first.
+        controllers.sort_by_key(|own| controller_names.iter().position(|name| *name == own.name));
         let inter_broker = if roles.broker {
             Some(keys.inter_broker(&others)?)
         } else {
@@ -170,19 +172,16 @@ impl Keys<'_> {
         for item in split_list(self.text(KEY).unwrap_or_default()) {
             let pair = item
                 .split_once(':')
-                .map(|(name, protocol)| (name.trim(), protocol.trim()));
+                .map(|(name, protocol)| (name.trim(), protocol.trim().to_ascii_uppercase()));
             let Some((name, protocol)) = pair.filter(|(name, _)| !name.is_empty()) else {
                 return Err(self.error(KEY, format!("{item:?} is not NAME:PROTOCOL")));
             };
-            if !PROTOCOLS.contains(&protocol) {
+            if !PROTOCOLS.contains(&protocol.as_str()) {
                 let error = self.error(KEY, format!("{protocol:?} is not a security protocol"));
                 return Err(error.accepted(PROTOCOLS.join(", ")));
             }
             let name = name.to_ascii_uppercase();
-            if protocols
-                .insert(name.clone(), protocol.to_owned())
-                .is_some()
-            {
+            if protocols.insert(name.clone(), protocol).is_some() {
                 return Err(self.error(KEY, format!("listener {name} occurs twice")));
             }
         }
@@ -309,7 +308,7 @@ fn overlap(a: &str, b: &str) -> bool {
 }
 
 /// `NAME://host:port`; the host may be empty, an IPv6 address stands in brackets.
-fn parse_listener(text: &str) -> Result<Bound, &'static str> {
+pub(crate) fn parse_listener(text: &str) -> Result<Bound, &'static str> {
     let (name, address) = text
         .split_once("://")
         .ok_or("no :// after the listener's name")?;
@@ -319,6 +318,16 @@ fn parse_listener(text: &str) -> Result<Bound, &'static str> {
     }
     let (host, port) = parse_address(address)?;
     Ok((name.to_ascii_uppercase(), host, port))
+}
+
+/// Formats `host:port`, with brackets around an IPv6 address.
+#[must_use]
+pub fn address(host: &str, port: u16) -> String {
+    if host.contains(':') {
+        format!("[{host}]:{port}")
+    } else {
+        format!("{host}:{port}")
+    }
 }
 
 /// `host:port`; the host may be empty.

@@ -1,18 +1,19 @@
 //! File, environment and overrides become one set of checked settings.
 //!
-//! Precedence: override, then environment, then file, then default. Unknown keys of a file or an
-//! override are errors; an unknown `KAFKA_…` variable, which may be meant for something else in
-//! the container, is one warning.
+//! Precedence: override, then environment, then file, then default. Unknown keys are warnings,
+//! with the exceptions in `unknown.rs`.
 
 use std::{collections::BTreeMap, fmt};
 
 use crate::{
     env::{Variable, variable},
     error::{ConfigError, ConfigErrors},
+    implied,
     key::{ConfigKey, Effect},
     properties::parse_properties,
     server::ServerConfig,
-    tables::{broker_key, broker_keys, nearest},
+    tables::broker_key,
+    unknown, zookeeper,
 };
 
 /// A configuration file, already read.
@@ -40,6 +41,8 @@ pub struct Sources {
 /// Where a setting comes from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Origin {
+    /// Derived from other settings, or from their absence.
+    Implied,
     /// The command line.
     Override,
     /// This variable.
@@ -56,6 +59,7 @@ pub enum Origin {
 impl fmt::Display for Origin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Origin::Implied => f.write_str("implied"),
             Origin::Override => f.write_str("--override"),
             Origin::Environment(name) => write!(f, "environment variable {name}"),
             Origin::File { name, line } => write!(f, "{name} line {line}"),
@@ -101,6 +105,19 @@ impl StaticConfig {
             .map(|(key, setting)| (key.as_str(), setting))
     }
 
+    /// The value that was set for this key, unless it is empty.
+    pub(crate) fn non_empty(&self, key: &str) -> Option<&str> {
+        let value = self.explicit(key)?.value.as_str();
+        (!value.is_empty()).then_some(value)
+    }
+
+    /// Sets a key to a derived value, which must be valid for it.
+    pub(crate) fn imply(&mut self, key: &str, value: impl Into<String>) {
+        let (value, origin) = (value.into(), Origin::Implied);
+        self.settings
+            .insert(key.to_owned(), Setting { value, origin });
+    }
+
     /// An error about this key that says where its value stands.
     pub(crate) fn error(&self, key: &str, reason: impl Into<String>) -> ConfigError {
         match self.settings.get(key) {
@@ -129,18 +146,39 @@ impl ServerConfig {
         reader.read_file(sources.file.as_ref());
         reader.read_environment(&sources.environment);
         reader.read_overrides(&sources.overrides);
-        if !reader.errors.is_empty() {
-            return Err(ConfigErrors(reader.errors));
-        }
         reader.warn_of_keys_without_effect();
-        let notes = Vec::new();
-        let statics = StaticConfig {
-            settings: reader.settings,
-        };
-        let config = ServerConfig::build(statics, &sources.hostname)?;
+        let Reader {
+            settings,
+            unknown,
+            mut errors,
+            mut warnings,
+        } = reader;
+        let (mut statics, unknown) = (
+            StaticConfig { settings },
+            StaticConfig { settings: unknown },
+        );
+        let single_node = implied::is_single_node(&statics);
+        for (key, setting) in unknown.iter() {
+            match unknown::check(key, &setting.origin, single_node) {
+                Ok(warning) => warnings.push(warning),
+                Err(error) => errors.push(error),
+            }
+        }
+        implied::listeners(&mut statics);
+        errors.extend(zookeeper::check(&statics, &unknown).err());
+        if !errors.is_empty() {
+            return Err(ConfigErrors(errors));
+        }
+        let mut notes = Vec::new();
+        if single_node {
+            implied::single_node(&mut statics);
+            notes.push("no roles or quorum are configured: running as a single node".to_owned());
+        }
+        warnings.extend(implied::heartbeat_interval(&mut statics));
+        let config = ServerConfig::build(statics, &sources.hostname, single_node)?;
         Ok(Loaded {
             config,
-            warnings: reader.warnings,
+            warnings,
             notes,
         })
     }
@@ -149,6 +187,7 @@ impl ServerConfig {
 #[derive(Default)]
 struct Reader {
     settings: BTreeMap<String, Setting>,
+    unknown: BTreeMap<String, Setting>,
     errors: Vec<ConfigError>,
     warnings: Vec<String>,
 }
@@ -180,18 +219,12 @@ impl Reader {
     }
 
     fn read_environment(&mut self, environment: &[(String, String)]) {
+        // Where two variables set one key, `KAFKA_CFG_…` wins, as in Bitnami's image.
+        let mut environment: Vec<_> = environment.iter().collect();
+        environment.sort_by_key(|(name, _)| (name.starts_with("KAFKA_CFG_"), name));
         for (name, value) in environment {
-            match variable(name, value) {
-                Variable::Ignored => {}
-                Variable::Sets(key) => self.set(&key, value, Origin::Environment(name.clone())),
-                Variable::Unknown(key) => {
-                    let hint = nearest(&key, broker_keys())
-                        .map(|near| format!("; did you mean {near}?"))
-                        .unwrap_or_default();
-                    self.warnings.push(format!(
-                        "environment variable {name} is ignored: there is no key {key}{hint}"
-                    ));
-                }
+            if let Variable::Sets(key) | Variable::Unknown(key) = variable(name, value) {
+                self.set(&key, value, Origin::Environment(name.clone()));
             }
         }
     }
@@ -219,7 +252,12 @@ impl Reader {
                 "limits hold for all listeners together: set the key without its prefix",
             )),
             None if is_open_ended(key) => Ok(()),
-            None => Err(unknown_key(key, value)),
+            None => {
+                let value = value.to_owned();
+                self.unknown
+                    .insert(key.to_owned(), Setting { value, origin });
+                return;
+            }
         };
         match checked {
             Err(error) => self.errors.push(error.at(&origin)),
@@ -279,54 +317,6 @@ fn is_limit_of_one_listener(key: &str) -> bool {
     key.starts_with("listener.name.") && LIMITS.iter().any(|limit| key.ends_with(limit))
 }
 
-fn unknown_key(key: &str, value: &str) -> ConfigError {
-    let removed = if key.starts_with("zookeeper.") || key == "broker.id.generation.enable" {
-        Some("there is no ZooKeeper here: see controller.quorum.voters")
-    } else {
-        REMOVED
-            .iter()
-            .find(|(name, _)| *name == key)
-            .map(|(_, reason)| *reason)
-    };
-    match removed {
-        Some(reason) => ConfigError::new(key, value, format!("removed from Kafka: {reason}")),
-        None => {
-            let mut error = ConfigError::new(key, value, "unknown key");
-            error.nearest = nearest(key, broker_keys());
-            error
-        }
-    }
-}
-
-/// Keys of Kafka 3 that old files still carry.
-const REMOVED: [(&str, &str); 7] = [
-    (
-        "inter.broker.protocol.version",
-        "versions follow the finalized features",
-    ),
-    ("log.message.format.version", "there is one record format"),
-    (
-        "log.message.downconversion.enable",
-        "old record formats are not served",
-    ),
-    (
-        "log.message.timestamp.difference.max.ms",
-        "use log.message.timestamp.before.max.ms and log.message.timestamp.after.max.ms",
-    ),
-    (
-        "offsets.commit.required.acks",
-        "offset commits are always replicated",
-    ),
-    (
-        "control.plane.listener.name",
-        "controllers have a listener of their own",
-    ),
-    (
-        "leader.imbalance.per.broker.percentage",
-        "any imbalance is corrected",
-    ),
-];
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -379,13 +369,13 @@ controller.listener.names=CONTROLLER
 
     #[test]
     fn an_unknown_key_names_the_nearest_and_the_place() {
-        let error = errors(&load("log.retension.ms=5", &[], &[])).remove(0);
-        assert_eq!(error.nearest, Some("log.retention.ms"));
+        let loaded = ServerConfig::load(&load("log.retension.ms=5", &[], &[])).unwrap();
         assert_eq!(
-            error.to_string(),
-            "log.retension.ms=5 (f line 7): unknown key; did you mean log.retention.ms?"
+            loaded.warnings,
+            ["log.retension.ms (f line 7): unknown key, ignored; did you mean log.retention.ms?"]
         );
-        let error = errors(&load("", &[], &["num.partition=5"])).remove(0);
+        let error = errors(&load("", &[], &["ottla.shard=5"])).remove(0);
+        assert_eq!(error.nearest, Some("ottla.shards"));
         assert_eq!(error.origin.as_deref(), Some("--override"));
     }
 
@@ -414,7 +404,7 @@ controller.listener.names=CONTROLLER
     #[test]
     fn every_error_is_reported_at_once() {
         assert_eq!(
-            errors(&load("num.partitions=0\nfoo=1\n", &[], &["x"])).len(),
+            errors(&load("num.partitions=0\nottla.foo=1\n", &[], &["x"])).len(),
             3
         );
     }
@@ -430,15 +420,10 @@ controller.listener.names=CONTROLLER
     fn what_is_not_available_is_refused_with_the_reason() {
         for (line, word) in [
             (
-                "controller.quorum.bootstrap.servers=a:9093",
-                "controller.quorum.voters",
-            ),
-            (
                 "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
                 "ACL",
             ),
             ("remote.log.storage.system.enable=true", "tiering"),
-            ("zookeeper.connect=zk:2181", "ZooKeeper"),
             ("log.cleanup.policy=purge", "purge"),
             ("log.dirs=/a,/b", "one directory"),
         ] {

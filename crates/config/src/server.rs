@@ -9,7 +9,7 @@ use ottla_types::BrokerId;
 
 use crate::{
     error::ConfigErrors, key::split_list, layers::Layers, listeners::Listeners, load::StaticConfig,
-    values::Values, voters::Voter,
+    quorum::QuorumConfig, values::Values,
 };
 
 /// What a process is.
@@ -36,8 +36,8 @@ pub struct ServerConfig {
     pub log_dir: PathBuf,
     /// `metadata.log.dir`, or `log_dir`.
     pub metadata_log_dir: PathBuf,
-    /// `controller.quorum.voters`.
-    pub controller_quorum_voters: Vec<Voter>,
+    /// Where the controllers are.
+    pub quorum: QuorumConfig,
     /// Every address.
     pub listeners: Listeners,
     /// Controllers, broker sessions, elections.
@@ -258,11 +258,16 @@ impl ServerConfig {
     pub(crate) fn build(
         statics: StaticConfig,
         hostname: &str,
+        single_node: bool,
     ) -> Result<ServerConfig, ConfigErrors> {
         let values = Values(&statics);
         let roles = values.roles()?;
         let node_id = values.node_id()?;
-        let controller_quorum_voters = values.voters(roles, node_id)?;
+        let quorum = if single_node {
+            QuorumConfig::SingleNode
+        } else {
+            QuorumConfig::read(&statics, roles, node_id)?
+        };
         let log_dir = values.log_dir()?;
         values.check_pairs()?;
         values.check_overrides_per_ip()?;
@@ -276,7 +281,7 @@ impl ServerConfig {
                 .text("metadata.log.dir")
                 .map_or_else(|| log_dir.clone(), PathBuf::from),
             log_dir,
-            controller_quorum_voters,
+            quorum,
             listeners,
             cluster: values.cluster(),
             network: values.network(),

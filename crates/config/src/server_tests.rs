@@ -95,7 +95,7 @@ fn voters_and_roles_agree() {
 
 #[test]
 fn an_interval_is_not_longer_than_the_timeout_it_serves() {
-    let error = refused("broker.heartbeat.interval.ms=3000");
+    let error = refused("broker.heartbeat.interval.ms=3000\nbroker.session.timeout.ms=2000");
     assert_eq!(error.key, "broker.heartbeat.interval.ms");
     assert_eq!(
         refused("group.min.session.timeout.ms=2000000").key,
@@ -145,7 +145,7 @@ fn the_example_of_the_manual_starts() {
     })
     .unwrap();
     assert!(loaded.warnings.is_empty() && loaded.notes.is_empty());
-    assert_eq!(loaded.config.controller_quorum_voters.len(), 3);
+    assert_eq!(loaded.config.quorum.voters().len(), 3);
 }
 
 #[test]

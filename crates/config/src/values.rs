@@ -11,7 +11,6 @@ use crate::{
     server::{
         ClusterConfig, ConnectionLimits, GroupConfig, NetworkConfig, Roles, parse_overrides_per_ip,
     },
-    voters::{Voter, parse_voters},
 };
 
 /// Reads checked values as their types.
@@ -77,38 +76,15 @@ impl Values<'_> {
 
     pub(crate) fn cluster_id(&self) -> Result<Option<String>, ConfigError> {
         const KEY: &str = "cluster.id";
-        let legal = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
+        let legal =
+            |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.' | '+' | '/' | '=');
         match self.text(KEY) {
             Some(id) if id.len() > 64 || !id.chars().all(legal) => {
                 let error = self.0.error(KEY, "not a cluster id");
-                Err(error.accepted("up to 64 letters, digits, - . and _"))
+                Err(error.accepted("up to 64 letters, digits and - . _ + / ="))
             }
             id => Ok(id),
         }
-    }
-
-    pub(crate) fn voters(
-        &self,
-        roles: Roles,
-        node_id: BrokerId,
-    ) -> Result<Vec<Voter>, ConfigError> {
-        const KEY: &str = "controller.quorum.voters";
-        let text = self.text(KEY).unwrap_or_default();
-        let origin = self.0.explicit(KEY).map(|setting| &setting.origin);
-        let voters = parse_voters(&text).map_err(|error| match origin {
-            Some(origin) => error.at(origin),
-            None => error,
-        })?;
-        let votes = voters.iter().any(|voter| voter.id == node_id);
-        if roles.controller && !votes {
-            let reason = format!("node.id={node_id} is a controller and not among the voters");
-            return Err(self.0.error(KEY, reason));
-        }
-        if !roles.controller && votes {
-            let reason = format!("node.id={node_id} is a voter and not a controller");
-            return Err(self.0.error(KEY, reason));
-        }
-        Ok(voters)
     }
 
     pub(crate) fn log_dir(&self) -> Result<PathBuf, ConfigError> {

@@ -1,10 +1,14 @@
 //! `controller.quorum.voters`: who votes, and where they are reached.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, fmt};
 
 use ottla_types::BrokerId;
 
-use crate::{error::ConfigError, key::split_list, listeners::parse_address};
+use crate::{
+    error::ConfigError,
+    key::split_list,
+    listeners::{address, parse_address},
+};
 
 /// One controller that votes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,7 +21,14 @@ pub struct Voter {
     pub port: u16,
 }
 
-/// Reads `1@host:9093,2@host:9093`.
+impl fmt::Display for Voter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}@{}", self.id, address(&self.host, self.port))
+    }
+}
+
+/// Reads `1@host:9093,2@host:9093`. A trailing `:directory-id`, as in Kafka's
+/// `--initial-controllers`, is ignored.
 pub fn parse_voters(text: &str) -> Result<Vec<Voter>, ConfigError> {
     const KEY: &str = "controller.quorum.voters";
     const ACCEPTED: &str = "id@host:port, comma separated";
@@ -30,6 +41,10 @@ pub fn parse_voters(text: &str) -> Result<Vec<Voter>, ConfigError> {
             .ok_or_else(|| error("no @ after the node id".to_owned()))?;
         let id = id.trim().parse().ok().and_then(BrokerId::new);
         let id = id.ok_or_else(|| error("the node id is not a number of 0 or more".to_owned()))?;
+        let address = match address.rsplit_once(':') {
+            Some((address, directory_id)) if directory_id.len() >= 22 => address,
+            _ => address,
+        };
         let (host, port) = parse_address(address).map_err(|reason| error(reason.to_owned()))?;
         if host.is_empty() || host == "0.0.0.0" || host == "::" {
             return Err(error("others cannot connect to this host".to_owned()));

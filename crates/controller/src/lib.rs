@@ -16,6 +16,7 @@ mod cluster;
 mod config;
 mod contact;
 mod controller;
+pub mod discovery;
 mod election;
 mod formation;
 mod handle;

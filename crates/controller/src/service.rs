@@ -196,6 +196,7 @@ impl controller_server::Controller for ControllerService {
         Ok(Response::new(DescribeQuorumReply {
             cluster_id: Some(cluster_id.unwrap_or_default()),
             formation_id: convert::uuid_bytes(formation_id),
+            node_id: self.quorum.me().node_id.get(),
             leader_id: state.leader.map_or(-1, |leader| leader.node_id.get()),
             term: state.term,
             committed_index: state.applied.unwrap_or(0),

@@ -99,7 +99,7 @@ pub(crate) struct CompletionArguments {
 
 #[derive(Debug, Args)]
 pub(crate) struct ServerArguments {
-    /// Properties file with Kafka's keys; the environment alone is enough too
+    /// Properties file with Kafka's keys; without any configuration, runs a single node on localhost:9092
     #[arg(long, short, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
     /// Replaces one key of file and environment; may be repeated

@@ -137,7 +137,7 @@ mod tests {
         assert_eq!(last.inter_broker.as_deref(), Some("PLAINTEXT"));
         assert_eq!(last.http, Some(("127.0.0.1".to_owned(), 8082)));
         assert_eq!(nodes[0].groups.group_initial_rebalance_delay_ms, 0);
-        assert_eq!(nodes[0].controller_quorum_voters.len(), 3);
+        assert_eq!(nodes[0].quorum.voters().len(), 3);
     }
 
     #[test]

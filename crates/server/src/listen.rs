@@ -48,14 +48,23 @@ impl BoundListeners {
                 .iter()
                 .map(bind)
                 .collect::<Result<_, _>>()?,
-            http: match &listeners.http {
-                Some((host, port)) => Some(
-                    bind_address(host, *port, Some(backlog))
-                        .map_err(|error| bind_error("http.listener", host, *port, &error))?,
-                ),
-                None => None,
-            },
+            http: bind_http(config, backlog)?,
         })
+    }
+}
+
+/// A configuration written for Kafka does not expect the default HTTP port, so it may be taken.
+fn bind_http(config: &ServerConfig, backlog: i32) -> Result<Option<TcpListener>, ExitReason> {
+    let Some((host, port)) = &config.listeners.http else {
+        return Ok(None);
+    };
+    match bind_address(host, *port, Some(backlog)) {
+        Ok(socket) => Ok(Some(socket)),
+        Err(error) if config.statics().explicit("http.listener").is_none() => {
+            tracing::warn!(port, %error, "running without metrics and health checks: set http.listener");
+            Ok(None)
+        }
+        Err(error) => Err(bind_error("http.listener", host, *port, &error)),
     }
 }
 
@@ -81,18 +90,22 @@ fn bind_error(name: &str, host: &str, port: u16, error: &io::Error) -> ExitReaso
     ExitReason::Start(format!("listener {name}: bind {host}:{port}: {error}"))
 }
 
-/// An empty host is every interface, over IPv6 with IPv4 mapped in where the kernel has both. Without a
-/// backlog the socket does not listen.
+/// Binds as the JVM does: a wildcard is dual-stack if the kernel has IPv6, and a name prefers its
+/// IPv4 address. Without a backlog the socket does not listen.
 fn bind_address(host: &str, port: u16, backlog: Option<i32>) -> io::Result<TcpListener> {
-    if host.is_empty() {
-        let every = |address: [u16; 8]| SocketAddr::from((address, port));
-        return bind(every([0; 8]), backlog)
-            .or_else(|_| bind(SocketAddr::from(([0, 0, 0, 0], port)), backlog));
-    }
+    let addresses = if matches!(host, "" | "0.0.0.0") {
+        vec![([0_u16; 8], port).into(), ([0_u8; 4], port).into()]
+    } else {
+        let mut resolved: Vec<SocketAddr> = (host, port).to_socket_addrs()?.collect();
+        resolved.sort_by_key(SocketAddr::is_ipv6);
+        resolved
+    };
     let mut last = io::Error::new(io::ErrorKind::NotFound, "the host has no address");
-    for address in (host, port).to_socket_addrs()? {
+    for address in addresses {
         match bind(address, backlog) {
             Ok(listener) => return Ok(listener),
+            // On the next address, two nodes would share one name and port.
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse => return Err(error),
             Err(error) => last = error,
         }
     }

@@ -6,7 +6,7 @@ use std::{
 };
 
 use ottla_broker::{Broker, BrokerHandle, BrokerState};
-use ottla_config::ServerConfig;
+use ottla_config::{QuorumConfig, ServerConfig};
 use ottla_controller::{Controller, ControllerHandle};
 use ottla_gateway::{Gateway, GatewayConfig, GatewayListener, GatewayMetrics, Loggers};
 use parking_lot::Mutex;
@@ -23,9 +23,10 @@ use crate::{
     health::Readiness,
     http::{self, Pages},
     listen::{Bound, BoundListeners},
+    members,
     metrics::{self, Page, ProcessNumbers},
     preflight::Preflight,
-    scrub, wiring,
+    quorum, scrub, wiring,
 };
 
 const REFUSAL_POLL: Duration = Duration::from_millis(250);
@@ -41,8 +42,8 @@ pub(crate) struct Node {
     controller: Option<Controller>,
     broker: Option<Broker>,
     gateway: Option<Gateway>,
-    http_shutdown: CancellationToken,
-    http_tasks: TaskTracker,
+    shutdown: CancellationToken,
+    tasks: TaskTracker,
 }
 
 impl Node {
@@ -63,8 +64,8 @@ impl Node {
             controller: None,
             broker: None,
             gateway: None,
-            http_shutdown: CancellationToken::new(),
-            http_tasks: TaskTracker::new(),
+            shutdown: CancellationToken::new(),
+            tasks: TaskTracker::new(),
         };
         match node
             .start_roles(bound, loggers, control, &preflight, stopping)
@@ -85,12 +86,21 @@ impl Node {
 
     async fn start_roles(
         &mut self,
-        bound: BoundListeners,
+        mut bound: BoundListeners,
         loggers: Arc<dyn Loggers>,
         control: &Handle,
         preflight: &Preflight,
         stopping: &CancellationToken,
     ) -> Result<(), ExitReason> {
+        if let Some(socket) = bound.http.take() {
+            self.start_http(socket, Arc::clone(&self.state), control)?;
+        }
+        if let Some(listener) = bound.controllers.first() {
+            let voters = quorum::voters(&self.config, &listener.socket);
+            let voters = stopping.run_until_cancelled(voters).await;
+            let voters = voters.ok_or(ExitReason::Stopped)??;
+            Arc::make_mut(&mut self.config).quorum = QuorumConfig::Voters(voters);
+        }
         let (config, state) = (Arc::clone(&self.config), Arc::clone(&self.state));
         let broker_config = if config.roles.broker {
             Some(wiring::broker_config(&config, &bound)?)
@@ -100,11 +110,8 @@ impl Node {
         let BoundListeners {
             clients,
             controllers,
-            http,
+            ..
         } = bound;
-        if let Some(socket) = http {
-            self.start_http(socket, Arc::clone(&state), control)?;
-        }
         // A node has one controller listener; more names of it would be more sockets.
         if let Some(Bound { socket, name, .. }) = controllers.into_iter().next() {
             let address = shown(socket.local_addr());
@@ -114,15 +121,15 @@ impl Node {
                 .cluster_id
                 .clone_from(&preflight.cluster_id);
             preflight.label_new_store().await;
+            quorum::record_new(&config).await?;
             let controller = Controller::start(controller_config, socket, CancellationToken::new());
             let controller = controller
                 .await
                 .map_err(|error| ExitReason::Start(with_causes(&error)))?;
             state.controller.lock().replace(controller.handle());
             let label = preflight.clone().label_formed_store(controller.handle());
-            let shutdown = self.http_shutdown.clone();
-            self.http_tasks
-                .spawn(shutdown.run_until_cancelled_owned(label));
+            let shutdown = self.shutdown.clone();
+            self.tasks.spawn(shutdown.run_until_cancelled_owned(label));
             self.controller = Some(controller);
         }
         if let Some(broker_config) = &broker_config {
@@ -147,6 +154,11 @@ impl Node {
             self.broker = Some(broker);
             self.gateway = Some(gateway);
         }
+        if let Some(controller) = &self.controller {
+            let recording = members::keep_current(config, controller.handle());
+            self.tasks
+                .spawn(self.shutdown.clone().run_until_cancelled_owned(recording));
+        }
         Ok(())
     }
 
@@ -161,9 +173,9 @@ impl Node {
         let listener = TcpListener::from_std(socket)
             .map_err(|error| ExitReason::Start(format!("http.listener: {error}")))?;
         info!(%address, "http listens");
-        let tasks = self.http_tasks.clone();
-        let serve = http::serve(listener, state, tasks, self.http_shutdown.clone());
-        self.http_tasks.spawn_on(serve, control);
+        let tasks = self.tasks.clone();
+        let serve = http::serve(listener, state, tasks, self.shutdown.clone());
+        self.tasks.spawn_on(serve, control);
         Ok(())
     }
 
@@ -216,9 +228,9 @@ impl Node {
         if let Some(controller) = self.controller.take() {
             controller.stop().await;
         }
-        self.http_shutdown.cancel();
-        self.http_tasks.close();
-        self.http_tasks.wait().await;
+        self.shutdown.cancel();
+        self.tasks.close();
+        self.tasks.wait().await;
     }
 }
 

@@ -10,7 +10,7 @@ use std::{
 };
 
 use ottla_broker::{BrokerConfig, check_cluster};
-use ottla_config::ServerConfig;
+use ottla_config::{QuorumConfig, ServerConfig};
 use ottla_controller::{ControllerHandle, STORE_DIRECTORY};
 use ottla_metadata::CommandError;
 use ottla_storage::{DirOwner, LogDirError, OsFiles};
@@ -65,7 +65,11 @@ impl Preflight {
             .log_owner
             .as_ref()
             .is_some_and(|owner| owner.formation_id.is_some());
-        if joined && is_new && config.controller_quorum_voters.len() == 1 {
+        let voters = match &config.quorum {
+            QuorumConfig::BootstrapServers(servers) => servers.len(),
+            quorum => quorum.voters().len(),
+        };
+        if joined && is_new && voters == 1 {
             // The only controller would form a new quorum and then reject its own broker.
             return Err(rejected(&CommandError::ForgottenByControllers));
         }

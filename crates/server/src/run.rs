@@ -243,7 +243,6 @@ fn announce(config: &ServerConfig) {
         node_id = %config.node_id,
         roles,
         log_dir = %config.log_dir.display(),
-        voters = config.controller_quorum_voters.len(),
         "ottla starts"
     );
 }

@@ -93,7 +93,8 @@ impl MetaProperties {
             None => Uuid::nil(),
             Some(text) => Uuid::parse_str(text).map_err(|error| format!("{FORMATION}: {error}"))?,
         };
-        let cluster_id = values.get("cluster.id").map(|id| (*id).to_owned());
+        // Java escapes the `=` of a padded id.
+        let cluster_id = values.get("cluster.id").map(|id| id.replace("\\=", "="));
         Ok(MetaProperties {
             cluster_id,
             formation_id,

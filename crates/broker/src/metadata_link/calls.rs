@@ -53,7 +53,7 @@ impl Inner {
 
     /// The active controller's address, or the next voter to ask: of those that could be
     /// connected to lately, if there are any.
-    pub(super) fn controller(&self) -> Option<(BrokerId, String)> {
+    pub(super) fn controller(&self) -> Option<(Option<BrokerId>, String)> {
         if let Some(active) = self.active.borrow().clone() {
             return Some(active);
         }
@@ -84,7 +84,7 @@ impl Inner {
         });
     }
 
-    pub(super) fn found_active(&self, id: BrokerId, address: &str) {
+    pub(super) fn found_active(&self, id: Option<BrokerId>, address: &str) {
         self.active.send_if_modified(|active| {
             let new = (id, address.to_owned());
             let changed = active.as_ref() != Some(&new);
@@ -95,7 +95,7 @@ impl Inner {
 
     /// Follows a hint; without one, asks the next voter.
     pub(super) fn follow_hint(&self, from: &str, hint: &LeaderHint) {
-        let id = BrokerId(hint.node_id);
+        let id = Some(BrokerId(hint.node_id));
         let configured = self
             .config
             .controllers
@@ -293,7 +293,7 @@ pub(super) async fn describe_quorum(
     deadline: Instant,
 ) -> Result<QuorumDescription, ControllerError> {
     let mut last = "no controller is configured".to_owned();
-    while let Some((id, address)) = inner.controller() {
+    while let Some((_, address)) = inner.controller() {
         let left = deadline.saturating_duration_since(Instant::now());
         if left.is_zero() {
             break;
@@ -312,7 +312,7 @@ pub(super) async fn describe_quorum(
                 .map_err(|status| status.to_string())
         };
         match tokio::time::timeout(left.min(ATTEMPT_TIMEOUT), call).await {
-            Ok(Ok(reply)) => match description(id, &reply) {
+            Ok(Ok(reply)) => match description(&reply) {
                 Some(description) => return Ok(description),
                 None => last = "no controller is active".to_owned(),
             },
@@ -326,9 +326,9 @@ pub(super) async fn describe_quorum(
 }
 
 /// The quorum as its leader sees it: nobody else knows how far the others are.
-fn description(asked: BrokerId, reply: &DescribeQuorumReply) -> Option<QuorumDescription> {
-    (reply.leader_id == asked.get()).then(|| QuorumDescription {
-        leader: asked,
+fn description(reply: &DescribeQuorumReply) -> Option<QuorumDescription> {
+    (reply.leader_id == reply.node_id).then(|| QuorumDescription {
+        leader: BrokerId(reply.leader_id),
         term: reply.term,
         committed_index: reply.committed_index,
         voters: reply.voters.iter().filter_map(quorum_replica).collect(),
@@ -354,11 +354,11 @@ mod tests {
         let reply = |leader_id| DescribeQuorumReply {
             leader_id,
             term: 7,
+            node_id: 1,
             ..DescribeQuorumReply::default()
         };
-        let asked = BrokerId(1);
-        assert_eq!(description(asked, &reply(1)).map(|it| it.term), Some(7));
-        assert!(description(asked, &reply(2)).is_none(), "a follower");
-        assert!(description(asked, &reply(-1)).is_none(), "nobody leads");
+        assert_eq!(description(&reply(1)).map(|it| it.term), Some(7));
+        assert!(description(&reply(2)).is_none(), "a follower");
+        assert!(description(&reply(-1)).is_none(), "nobody leads");
     }
 }

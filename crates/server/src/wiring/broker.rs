@@ -6,7 +6,9 @@ use ottla_broker::{
     BrokerConfig, CleanerSettings, CleanerSettingsOf, TopicSettings, TopicSettingsOf,
     groups::{GroupsConfig, OFFSETS_TOPIC},
 };
-use ottla_config::{CleanerConfig, ServerConfig, TimestampType, TopicConfig};
+use ottla_config::{
+    CleanerConfig, QuorumConfig, ServerConfig, TimestampType, TopicConfig, address,
+};
 use ottla_metadata::{ConfigResource, Endpoint, SecurityProtocol};
 use ottla_records::TimestampType as RecordTimestampType;
 use ottla_storage::{CompactionConfig, LogConfig};
@@ -22,11 +24,6 @@ pub(crate) fn broker_config(
     server: &Arc<ServerConfig>,
     bound: &BoundListeners,
 ) -> Result<BrokerConfig, ExitReason> {
-    let controllers = server
-        .controller_quorum_voters
-        .iter()
-        .map(|voter| (voter.id, address(&voter.host, voter.port)))
-        .collect();
     let replication = bound
         .clients
         .iter()
@@ -40,7 +37,7 @@ pub(crate) fn broker_config(
     let mut config = BrokerConfig::new(
         server.node_id,
         server.log_dir.clone(),
-        controllers,
+        controllers(server),
         address(host, *port),
     );
     config.cluster_id.clone_from(&server.cluster_id);
@@ -76,13 +73,17 @@ pub(crate) fn broker_config(
     Ok(config)
 }
 
-/// IPv6 addresses stand in brackets where a port follows.
-fn address(host: &str, port: u16) -> String {
-    if host.contains(':') {
-        format!("[{host}]:{port}")
-    } else {
-        format!("{host}:{port}")
+fn controllers(server: &ServerConfig) -> Vec<(Option<BrokerId>, String)> {
+    if let QuorumConfig::BootstrapServers(servers) = &server.quorum {
+        return servers
+            .iter()
+            .map(|(host, port)| (None, address(host, *port)))
+            .collect();
     }
+    let voters = server.quorum.voters().iter();
+    voters
+        .map(|voter| (Some(voter.id), address(&voter.host, voter.port)))
+        .collect()
 }
 
 fn endpoints(bound: &BoundListeners) -> Vec<Endpoint> {
@@ -179,7 +180,7 @@ fn groups(server: &ServerConfig) -> GroupsConfig {
         offsets_commit_timeout_ms: groups.offsets_commit_timeout_ms,
         offsets_topic_partitions: groups.offsets_topic_num_partitions,
         offsets_topic_replication_factor: groups.offsets_topic_replication_factor,
-        brokers_expected: server.controller_quorum_voters.len().min(3),
+        brokers_expected: controllers(server).len().min(3),
         offsets_topic_segment_bytes: groups.offsets_topic_segment_bytes.into(),
         offsets_batch_bytes_max: usize::try_from(of_topics.max_message_bytes).unwrap_or(usize::MAX),
         ..GroupsConfig::default()

@@ -13,7 +13,7 @@ const FILE_KEYS: [&str; 1] = ["unclean.leader.election.enable"];
 
 /// The controller's part of a node's configuration.
 pub(crate) fn controller_config(server: &ServerConfig) -> ControllerConfig {
-    let voters = server.controller_quorum_voters.iter().map(|voter| Voter {
+    let voters = server.quorum.voters().iter().map(|voter| Voter {
         node_id: voter.id,
         host: voter.host.clone(),
         port: voter.port,

@@ -85,7 +85,7 @@ impl Cluster {
     pub(crate) async fn start_broker(&mut self, id: i32) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let controllers = vec![(BrokerId(100), self.controller.address.clone())];
+        let controllers = vec![(Some(BrokerId(100)), self.controller.address.clone())];
         let mut config =
             BrokerConfig::new(BrokerId(id), self.dirs[&id].clone(), controllers, address);
         if let Some(files) = self.memory.get(&id) {

@@ -1,0 +1,113 @@
+//! Settings that follow from other settings, or from their absence.
+
+use crate::{
+    key::split_list,
+    listeners::parse_listener,
+    load::{Origin, StaticConfig},
+    quorum::{BOOTSTRAP_SERVERS, VOTERS},
+    tables::broker_key,
+    values::Values,
+};
+
+/// Keys that make a node part of a configured cluster.
+pub(crate) const CLUSTER_KEYS: [&str; 3] = ["process.roles", VOTERS, BOOTSTRAP_SERVERS];
+const PROTOCOL_MAP: &str = "listener.security.protocol.map";
+
+/// Whether no role or quorum key is set. An empty value counts as set: it is usually a template
+/// variable that was not filled in.
+pub(crate) fn is_single_node(statics: &StaticConfig) -> bool {
+    CLUSTER_KEYS
+        .iter()
+        .all(|key| statics.explicit(key).is_none())
+}
+
+/// Without `listeners`, the Apache and Confluent images bind the ports of
+/// `KAFKA_ADVERTISED_LISTENERS` on every interface.
+pub(crate) fn listeners(statics: &mut StaticConfig) {
+    let variable = Origin::Environment("KAFKA_ADVERTISED_LISTENERS".to_owned());
+    let advertised = statics.explicit("advertised.listeners");
+    let Some(advertised) = advertised.filter(|setting| setting.origin == variable) else {
+        return;
+    };
+    let listeners: Vec<String> = split_list(&advertised.value)
+        .flat_map(parse_listener)
+        .map(|(name, _, port)| format!("{name}://:{port}"))
+        .collect();
+    if statics.explicit("listeners").is_none() && !listeners.is_empty() {
+        statics.imply("listeners", listeners.join(","));
+    }
+}
+
+/// Makes the node a broker with a private controller on a free loopback port.
+pub(crate) fn single_node(statics: &mut StaticConfig) {
+    if ["listeners", "advertised.listeners"]
+        .iter()
+        .all(|key| statics.non_empty(key).is_none())
+    {
+        // As Kafka's stock file: this works on the host and through a published container port.
+        statics.imply("advertised.listeners", "PLAINTEXT://localhost:9092");
+    }
+    for (key, value) in combined_node(statics, "127.0.0.1:0") {
+        statics.imply(key, value);
+    }
+}
+
+/// `node.id`, else `broker.id`, else 1.
+pub(crate) fn node_id(statics: &StaticConfig) -> &str {
+    let broker_id = statics
+        .non_empty("broker.id")
+        .filter(|id| !id.starts_with('-'));
+    statics.non_empty("node.id").or(broker_id).unwrap_or("1")
+}
+
+/// The name of the controller listener.
+pub(crate) fn controller_listener(statics: &StaticConfig) -> String {
+    let names = statics.non_empty("controller.listener.names");
+    let first = split_list(names.unwrap_or_default()).next();
+    first.unwrap_or("CONTROLLER").to_ascii_uppercase()
+}
+
+/// The settings, except for the quorum, that turn a broker without roles into a combined node.
+/// `address` is for its controller listener, unless it has one.
+pub(crate) fn combined_node(statics: &StaticConfig, address: &str) -> Vec<(&'static str, String)> {
+    let name = controller_listener(statics);
+    let with_controller = |list: &str, rest: &str| {
+        let prefix = format!("{name}:");
+        if split_list(list).any(|item| item.to_ascii_uppercase().starts_with(&prefix)) {
+            list.to_owned()
+        } else {
+            format!("{list},{prefix}{rest}")
+        }
+    };
+    let listeners = statics.value("listeners").unwrap_or_default();
+    let mut settings = vec![
+        ("process.roles", "broker,controller".to_owned()),
+        ("node.id", node_id(statics).to_owned()),
+        ("controller.listener.names", name.clone()),
+        (
+            "listeners",
+            with_controller(listeners, &format!("//{address}")),
+        ),
+    ];
+    if let Some(map) = statics.non_empty(PROTOCOL_MAP) {
+        settings.push((PROTOCOL_MAP, with_controller(map, "PLAINTEXT")));
+    }
+    settings
+}
+
+/// An interval chosen for Kafka's 9 s default session would get the broker fenced under our shorter
+/// default. Replaces it with the default interval and returns a warning.
+pub(crate) fn heartbeat_interval(statics: &mut StaticConfig) -> Option<String> {
+    const INTERVAL: &str = "broker.heartbeat.interval.ms";
+    const SESSION: &str = "broker.session.timeout.ms";
+    let values = Values(statics);
+    let (interval, session): (u64, u64) = (values.number(INTERVAL), values.number(SESSION));
+    if statics.explicit(SESSION).is_some() || interval <= session / 2 {
+        return None;
+    }
+    let default = broker_key(INTERVAL)?.default_text()?;
+    statics.imply(INTERVAL, default);
+    Some(format!(
+        "{INTERVAL}={interval} is too long for {SESSION}={session}: using {default}"
+    ))
+}

@@ -1,0 +1,128 @@
+//! Keys that are not in the table.
+//!
+//! Kafka ignores them, and real files are full of removed, vendor and client keys, so they only get
+//! a warning. They are errors where ignoring a typo is dangerous. Values are never shown, since an
+//! unknown key may hold a secret.
+
+use crate::{
+    error::ConfigError,
+    implied::CLUSTER_KEYS,
+    load::Origin,
+    tables::{broker_keys, nearest},
+};
+
+/// Keys that turn security on, or whose default is an open listener.
+const SECURITY_SWITCHES: [&str; 7] = [
+    "allow.everyone.if.no.acl.found",
+    "authorizer.class.name",
+    "listener.security.protocol.map",
+    "listeners",
+    "security.inter.broker.protocol",
+    "ssl.client.auth",
+    "super.users",
+];
+const SECURITY_PREFIXES: [&str; 5] = [
+    "delegation.token.",
+    "principal.",
+    "sasl.",
+    "security.",
+    "ssl.",
+];
+
+/// Keys of Kafka 3 that old files still carry.
+const REMOVED: [(&str, &str); 7] = [
+    (
+        "inter.broker.protocol.version",
+        "versions follow the finalized features",
+    ),
+    ("log.message.format.version", "there is one record format"),
+    (
+        "log.message.downconversion.enable",
+        "old record formats are not served",
+    ),
+    (
+        "log.message.timestamp.difference.max.ms",
+        "use log.message.timestamp.before.max.ms and log.message.timestamp.after.max.ms",
+    ),
+    (
+        "offsets.commit.required.acks",
+        "offset commits are always replicated",
+    ),
+    (
+        "control.plane.listener.name",
+        "controllers have a listener of their own",
+    ),
+    (
+        "leader.imbalance.per.broker.percentage",
+        "any imbalance is corrected",
+    ),
+];
+
+/// The warning for an unknown key, or the error if it must not be ignored.
+pub(crate) fn check(key: &str, origin: &Origin, single_node: bool) -> Result<String, ConfigError> {
+    let report = |reason: &str, nearest| ConfigError {
+        nearest,
+        ..ConfigError::without_value(key, reason).at(origin)
+    };
+    if let Some(reason) = removal_reason(key) {
+        return Ok(report(&format!("removed from Kafka, ignored: {reason}"), None).to_string());
+    }
+    if key.starts_with("ottla.") {
+        return Err(report("unknown key", nearest(key, broker_keys())));
+    }
+    if let Some(meant) = similar_security_key(key) {
+        return Err(report(
+            "unknown key that resembles a security key",
+            Some(meant),
+        ));
+    }
+    let mut cluster_keys = CLUSTER_KEYS.into_iter();
+    if single_node
+        && let Some(meant) =
+            cluster_keys.find(|known| is_typo(key, known) || is_reworded(key, known))
+    {
+        let reason = "unknown key; ignoring it would make this node a cluster of its own";
+        return Err(report(reason, Some(meant)));
+    }
+    Ok(report("unknown key, ignored", nearest(key, broker_keys())).to_string())
+}
+
+fn removal_reason(key: &str) -> Option<&'static str> {
+    if key.starts_with("zookeeper.") || key == "broker.id.generation.enable" {
+        return Some("ZooKeeper is not used");
+    }
+    let removed = REMOVED.iter().find(|(name, _)| *name == key);
+    removed.map(|(_, reason)| *reason)
+}
+
+fn similar_security_key(key: &str) -> Option<&'static str> {
+    let names = broker_keys().iter().map(|known| known.name);
+    names
+        .filter(|name| {
+            SECURITY_PREFIXES
+                .iter()
+                .any(|prefix| name.starts_with(prefix))
+        })
+        .chain(SECURITY_SWITCHES)
+        .find(|known| is_typo(key, known))
+        .or_else(|| {
+            SECURITY_SWITCHES
+                .into_iter()
+                .find(|known| is_reworded(key, known))
+        })
+}
+
+/// At most two edits apart, ignoring case and the kind of separator.
+fn is_typo(key: &str, known: &str) -> bool {
+    key.len().abs_diff(known.len()) <= 2
+        && strsim::osa_distance(&key.to_ascii_lowercase().replace(['_', '-'], "."), known) <= 2
+}
+
+/// The words of `known` in any order, of which one may be missing.
+fn is_reworded(key: &str, known: &str) -> bool {
+    let count = |name: &str| name.split('.').count();
+    count(key) >= (count(known) - 1).max(2)
+        && key
+            .split('.')
+            .all(|word| known.split('.').any(|other| other == word))
+}

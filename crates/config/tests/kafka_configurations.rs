@@ -1,0 +1,182 @@
+//! Configurations written for Kafka and its container images.
+
+use ottla_config::{ConfigFile, Loaded, QuorumConfig, ServerConfig, Sources};
+
+const COMBINED: &str = "process.roles=broker,controller node.id=1 \
+    controller.listener.names=CONTROLLER listeners=PLAINTEXT://:9092,CONTROLLER://:9093";
+
+/// Loads whitespace-separated settings; those that start with `KAFKA_` are environment variables.
+fn load(settings: &str) -> Result<Loaded, String> {
+    let (variables, lines): (Vec<&str>, _) = settings
+        .split_whitespace()
+        .partition(|line| line.starts_with("KAFKA_"));
+    let variables = variables.iter().filter_map(|line| line.split_once('='));
+    let sources = Sources {
+        file: Some(ConfigFile {
+            name: "f".to_owned(),
+            text: lines.join("\n"),
+        }),
+        environment: variables
+            .map(|(name, value)| (name.into(), value.into()))
+            .collect(),
+        hostname: "here".to_owned(),
+        ..Sources::default()
+    };
+    ServerConfig::load(&sources).map_err(|errors| errors.to_string())
+}
+
+fn combined(settings: &str) -> Result<Loaded, String> {
+    load(&format!(
+        "{COMBINED} controller.quorum.voters=1@a:9093 {settings}"
+    ))
+}
+
+#[test]
+fn removed_vendor_and_client_keys_warn_without_their_values() {
+    for key in [
+        "inter.broker.protocol.version",
+        "zookeeper.connect",
+        "delegation.token.master.key",
+        "confluent.license",
+        "max.request.size",
+        "security.protocol",
+        "sasl.mechanism",
+        "KAFKA_SSL_KEYSTORE_CREDENTIALS",
+        "KAFKA_CFG_MAX_REQUEST_SIZE",
+    ] {
+        let warnings = combined(&format!("{key}=hunter2"))
+            .unwrap()
+            .warnings
+            .concat();
+        assert!(
+            warnings.contains(key) && !warnings.contains("hunter2"),
+            "{warnings}"
+        );
+    }
+}
+
+#[test]
+fn misspelt_security_and_ottla_keys_are_errors() {
+    for (key, meant) in [
+        ("authoriser.class.name", "authorizer.class.name"),
+        ("authorizer.class", "authorizer.class.name"),
+        ("SSL_CLIENT_AUTH", "ssl.client.auth"),
+        ("ssl.keystore.pasword", "ssl.keystore.password"),
+        ("sasl.enabled.mechanism", "sasl.enabled.mechanisms"),
+        (
+            "inter.broker.security.protocol",
+            "security.inter.broker.protocol",
+        ),
+        ("listener", "listeners"),
+        ("KAFKA_SUPER_USER", "super.users"),
+        ("KAFKA_CFG_OTTLA_SHARD", "ottla.shards"),
+    ] {
+        let error = combined(&format!("{key}=hunter2")).unwrap_err();
+        assert!(
+            error.ends_with(&format!("did you mean {meant}?")),
+            "{error}"
+        );
+        assert!(!error.contains("hunter2"), "{error}");
+    }
+}
+
+#[test]
+fn bitnami_variables_win_in_any_order() {
+    let (bitnami, apache) = ("KAFKA_CFG_NUM_PARTITIONS=3", "KAFKA_NUM_PARTITIONS=2");
+    for settings in [[bitnami, apache], [apache, bitnami]] {
+        let config = combined(&settings.join(" ")).unwrap().config;
+        assert_eq!(config.topics.num_partitions, 3);
+    }
+}
+
+#[test]
+fn voters_take_precedence_over_bootstrap_servers() {
+    let servers = "controller.quorum.bootstrap.servers=a:1,CONTROLLER://[::1]:2,a:1";
+    let quorum = |more| {
+        load(&format!("{COMBINED} {servers} {more}"))
+            .unwrap()
+            .config
+            .quorum
+    };
+    let addresses = vec![("a".to_owned(), 1), ("::1".to_owned(), 2)];
+    assert_eq!(quorum(""), QuorumConfig::BootstrapServers(addresses));
+    for voters in [
+        "controller.quorum.voters=1@localhost:9093",
+        "KAFKA_INITIAL_CONTROLLERS=1@localhost:9093:AAAAAAAAAAAAAAAAAAAB0w",
+    ] {
+        assert_eq!(quorum(voters).voters()[0].to_string(), "1@localhost:9093");
+    }
+}
+
+#[test]
+fn only_a_configuration_without_any_sign_of_a_cluster_is_a_single_node() {
+    for settings in [
+        "",
+        "broker.id=7 listeners=PLAINTEXT://:9093",
+        "listeners=A://:9092,CONTROLLER://:9093 listener.security.protocol.map=A:PLAINTEXT",
+    ] {
+        let config = load(settings).unwrap().config;
+        assert_eq!(config.quorum, QuorumConfig::SingleNode);
+        assert_eq!(config.listeners.clients.len(), 1);
+        assert_eq!(config.listeners.controllers.len(), 1);
+    }
+    for settings in [
+        COMBINED,
+        "controller.quorum.voters=1@a:9093",
+        "controller.quorum.bootstrap.servers=a:9093",
+        "KAFKA_CONTROLLER_QUORUM_VOTERS=",
+        "KAFKA_PROCESS_ROLE=broker",
+        "quorum.voters=1@a:9093",
+        "zookeeper.connection.timeout.ms=6000",
+    ] {
+        assert!(load(settings).is_err(), "{settings}");
+    }
+}
+
+#[test]
+fn the_lines_suggested_for_a_zookeeper_configuration_load() {
+    for (settings, line, advertised) in [
+        (
+            "zookeeper.connect=z:2181 broker.id=0",
+            "controller.quorum.voters=0@localhost:9093",
+            ("here", 9092),
+        ),
+        (
+            "zookeeper.connect=z:2181 port=9093 advertised.host.name=k",
+            "listeners=PLAINTEXT://:9093,CONTROLLER://:9094",
+            ("k", 9093),
+        ),
+        (
+            "KAFKA_ZOOKEEPER_CONNECT=z:2181 KAFKA_ADVERTISED_LISTENERS=IN://k:29092 \
+             KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=IN:PLAINTEXT",
+            "KAFKA_LISTENERS=IN://:29092,CONTROLLER://:9093",
+            ("k", 29092),
+        ),
+        (
+            "KAFKA_CFG_ZOOKEEPER_CONNECT=z:2181 KAFKA_BROKER_ID=-1",
+            "KAFKA_CFG_NODE_ID=1",
+            ("here", 9092),
+        ),
+    ] {
+        let error = load(settings).unwrap_err();
+        let lines: Vec<&str> = error
+            .lines()
+            .filter_map(|line| line.strip_prefix("  "))
+            .collect();
+        assert!(lines.contains(&line), "{error}");
+        let config = load(&format!("{settings} {}", lines.join(" ")))
+            .unwrap()
+            .config;
+        let (host, port) = config.listeners.clients[0].advertised.clone().unwrap();
+        assert_eq!((host.as_str(), port), advertised);
+    }
+}
+
+#[test]
+fn kafkas_default_heartbeat_interval_does_not_outlast_the_session() {
+    for (session, expected) in [("", 500), ("broker.session.timeout.ms=9000", 2000)] {
+        let loaded = combined(&format!("broker.heartbeat.interval.ms=2000 {session}")).unwrap();
+        assert_eq!(loaded.config.cluster.broker_heartbeat_interval_ms, expected);
+        assert_eq!(loaded.warnings.len(), usize::from(session.is_empty()));
+    }
+}

@@ -1,0 +1,157 @@
+//! Finds the node ids behind `controller.quorum.bootstrap.servers`, before the controller starts.
+//!
+//! A running controller reports its id through `Identify`. One that is still discovering responds
+//! to every call with UNAVAILABLE, which all callers retry, and adds its id as metadata. Nothing
+//! here touches the disk.
+
+use std::{
+    convert::Infallible,
+    future::{Ready, ready},
+    io,
+    net::TcpListener,
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tonic::{
+    Status,
+    body::Body,
+    codegen::{
+        Service,
+        http::{Request, Response},
+    },
+    transport::{Endpoint, Server},
+};
+
+use ottla_rpc::raft::{IdentifyRequest, raft_client::RaftClient};
+use ottla_types::BrokerId;
+
+const NODE_ID: &str = "ottla-node-id";
+/// A random number by which a process recognizes itself, even if another has the same node id.
+const PROCESS_ID: &str = "ottla-process-id";
+/// Checksum of the bootstrap list. Controllers with different lists could form different quorums.
+const LIST_CHECKSUM: &str = "ottla-list-checksum";
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+const FIRST_WARNING: Duration = Duration::from_secs(1);
+const WARN_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The controller at a bootstrap address.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Discovered {
+    /// Its `node.id`.
+    pub node_id: BrokerId,
+    /// Whether it is this process.
+    pub is_self: bool,
+}
+
+/// Waits until every `host:port` has reported its node id, and meanwhile reports `node_id` on
+/// `listener`, which must be non-blocking. The results are in the order of `addresses`.
+/// A controller that is discovering too counts only if it has the same `list_checksum`.
+///
+/// # Errors
+/// If the listener cannot be served.
+pub async fn discover(
+    node_id: BrokerId,
+    listener: &TcpListener,
+    addresses: &[String],
+    list_checksum: u32,
+) -> io::Result<Vec<Discovered>> {
+    let me = Responder {
+        node_id,
+        process_id: rand::random(),
+        list_checksum,
+    };
+    let incoming = ottla_rpc::incoming(tokio::net::TcpListener::from_std(listener.try_clone()?)?);
+    let done = CancellationToken::new();
+    let serving = Server::builder().serve_with_incoming_shutdown(me, incoming, done.cancelled());
+    let mut serving = std::pin::pin!(serving);
+    let calls = addresses.iter().map(|address| me.wait_for(address));
+    let found = tokio::select! {
+        found = futures::future::join_all(calls) => found,
+        _ = &mut serving => return Err(io::Error::other("the controller listener failed")),
+    };
+    // Close the connections, so that their callers reconnect to the running controller.
+    done.cancel();
+    let _ = tokio::time::timeout(RETRY_BACKOFF, serving).await;
+    Ok(found)
+}
+
+#[derive(Clone, Copy)]
+struct Responder {
+    node_id: BrokerId,
+    process_id: u64,
+    list_checksum: u32,
+}
+
+impl Responder {
+    async fn wait_for(self, address: &str) -> Discovered {
+        let mut warn_at = Instant::now() + FIRST_WARNING;
+        loop {
+            let error = match tokio::time::timeout(CALL_TIMEOUT, self.identify(address)).await {
+                Ok(Ok(found)) => return found,
+                Ok(Err(status)) => status.message().to_owned(),
+                Err(elapsed) => elapsed.to_string(),
+            };
+            if Instant::now() >= warn_at {
+                tracing::warn!(address, error, "waiting for a bootstrap controller");
+                warn_at = Instant::now() + WARN_INTERVAL;
+            }
+            tokio::time::sleep(RETRY_BACKOFF).await;
+        }
+    }
+
+    async fn identify(self, address: &str) -> Result<Discovered, Status> {
+        let endpoint = Endpoint::from_shared(format!("http://{address}"))
+            .map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let request = IdentifyRequest {
+            node_id: self.node_id.get(),
+            directory_id: bytes::Bytes::new(),
+            cluster_id: String::new(),
+        };
+        let status = match RaftClient::new(endpoint.connect_lazy())
+            .identify(request)
+            .await
+        {
+            Ok(reply) => {
+                return Ok(Discovered {
+                    node_id: BrokerId(reply.get_ref().node_id),
+                    is_self: false,
+                });
+            }
+            Err(status) => status,
+        };
+        let field = |name| status.metadata().get(name)?.to_str().ok();
+        if field(LIST_CHECKSUM).is_some_and(|theirs| theirs != self.list_checksum.to_string()) {
+            return Err(Status::failed_precondition(
+                "its controller.quorum.bootstrap.servers differs from this node's",
+            ));
+        }
+        let is_self = field(PROCESS_ID) == Some(&self.process_id.to_string());
+        match field(NODE_ID).and_then(|id| BrokerId::new(id.parse().ok()?)) {
+            Some(node_id) => Ok(Discovered { node_id, is_self }),
+            None => Err(status),
+        }
+    }
+}
+
+impl Service<Request<Body>> for Responder {
+    type Response = Response<Body>;
+    type Error = Infallible;
+    type Future = Ready<Result<Response<Body>, Infallible>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, _: Request<Body>) -> Self::Future {
+        let mut status = Status::unavailable("waiting for the other bootstrap controllers");
+        let metadata = status.metadata_mut();
+        metadata.insert(NODE_ID, self.node_id.get().into());
+        metadata.insert(PROCESS_ID, self.process_id.into());
+        metadata.insert(LIST_CHECKSUM, self.list_checksum.into());
+        ready(Ok(status.into_http()))
+    }
+}

@@ -1,0 +1,115 @@
+//! A controller's record of its cluster's members, readable without opening the store.
+//!
+//! It is used only when the configuration names no voters. A missing or damaged record makes a node
+//! repeat discovery or refuse to start; it never makes a node form a quorum over existing data.
+
+use std::{
+    fs::{self, File},
+    io::{self, Write as _},
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+use ottla_config::{ServerConfig, Voter, parse_voters};
+use ottla_controller::{ControllerHandle, STORE_DIRECTORY};
+
+const FILE: &str = "ottla-members";
+const MAGIC: &str = "ottla-members-1";
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+const RETRY_BACKOFF: Duration = Duration::from_secs(30);
+
+/// The contents of the record.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Members {
+    /// The voters that the controller last ran with.
+    pub(crate) voters: Vec<Voter>,
+    /// Whether the cluster has no other voter and no other registered broker.
+    pub(crate) alone: bool,
+}
+
+/// The directory of the controller's store. The record is inside, so that both are removed together.
+pub(crate) fn store_directory(config: &ServerConfig) -> PathBuf {
+    config.metadata_log_dir.join(STORE_DIRECTORY)
+}
+
+/// The value of `controller.quorum.voters` for these voters.
+pub(crate) fn voter_list(voters: &[Voter]) -> String {
+    let voters: Vec<String> = voters.iter().map(Voter::to_string).collect();
+    voters.join(",")
+}
+
+impl Members {
+    pub(crate) fn read(directory: &Path) -> Option<Members> {
+        let text = fs::read_to_string(directory.join(FILE)).ok()?;
+        let mut words = text.split(' ').skip(1);
+        let members = Members {
+            voters: parse_voters(words.next()?).ok()?,
+            alone: words.next()? == "alone=true",
+        };
+        (members.encode() == text).then_some(members)
+    }
+
+    fn encode(&self) -> String {
+        let text = format!("{MAGIC} {} alone={}", voter_list(&self.voters), self.alone);
+        format!("{text} {:08x}\n", crc32c::crc32c(text.as_bytes()))
+    }
+
+    /// Replaces the record atomically and durably.
+    pub(crate) async fn write(&self, directory: &Path) -> io::Result<()> {
+        let (text, directory) = (self.encode(), directory.to_owned());
+        let write = move || {
+            fs::create_dir_all(&directory)?;
+            let temporary = directory.join(format!("{FILE}.tmp"));
+            let mut file = File::create(&temporary)?;
+            file.write_all(text.as_bytes())?;
+            file.sync_all()?;
+            fs::rename(temporary, directory.join(FILE))?;
+            File::open(directory)?.sync_all()
+        };
+        tokio::task::spawn_blocking(write).await?
+    }
+}
+
+/// Updates the record whenever the quorum has a leader and the members differ from it.
+pub(crate) async fn keep_current(config: Arc<ServerConfig>, controller: ControllerHandle) {
+    let directory = store_directory(&config);
+    let mut recorded = Members::read(&directory);
+    controller.wait_formed().await;
+    loop {
+        let (now, voters) = (controller.metrics(), config.quorum.voters().to_vec());
+        let brokers = now.active_brokers + now.fenced_brokers;
+        let alone =
+            voters.len().max(now.voters) == 1 && brokers <= usize::from(config.roles.broker);
+        let members = Members { voters, alone };
+        if now.leader.is_some() && recorded.as_ref() != Some(&members) {
+            match members.write(&directory).await {
+                Ok(()) => recorded = Some(members),
+                Err(error) => {
+                    tracing::warn!(%error, "record the cluster's members");
+                    tokio::time::sleep(RETRY_BACKOFF).await;
+                }
+            }
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_record_round_trips_and_a_damaged_one_is_ignored() {
+        let directory = tempfile::tempdir().unwrap();
+        let members = Members {
+            voters: parse_voters("1@a:9093,2@[::1]:9093").unwrap(),
+            alone: false,
+        };
+        members.write(directory.path()).await.unwrap();
+        let damaged = members.encode().replace("false", "true");
+        assert_eq!(Members::read(directory.path()), Some(members));
+        fs::write(directory.path().join(FILE), damaged).unwrap();
+        assert_eq!(Members::read(directory.path()), None);
+    }
+}

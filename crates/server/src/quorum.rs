@@ -1,0 +1,208 @@
+//! Determines a controller's voters when `controller.quorum.voters` is not set (ADR 12).
+//!
+//! # Invariants
+//! * Of nodes that each list only one bootstrap server, only node 1, or one formatted with
+//!   `--standalone`, forms a quorum. Node ids are unique, so they cannot form several clusters.
+//! * [`voters`], which makes every refusal, writes nothing.
+
+use std::{collections::BTreeSet, net::TcpListener, path::Path};
+
+use ottla_config::{QuorumConfig, ServerConfig, Voter, address};
+use ottla_controller::discovery::discover;
+use ottla_records::{BATCH_OVERHEAD, RecordIter, batches};
+use ottla_types::BrokerId;
+use tracing::info;
+
+use crate::{
+    exit::ExitReason,
+    members::{Members, store_directory, voter_list},
+};
+
+/// The snapshot in which `kafka-storage.sh format` stores the initial voters (KIP-853).
+const KAFKA_SNAPSHOT: &str = "__cluster_metadata-0/00000000000000000000-0000000000.checkpoint";
+/// The key of its KRAFT_VOTERS control record: version 0, type 6.
+const KAFKA_VOTERS_KEY: &[u8] = &[0, 0, 0, 6];
+
+/// The voters of the controller on `listener`. Waits for bootstrap servers whose ids are unknown.
+pub(crate) async fn voters(
+    config: &ServerConfig,
+    listener: &TcpListener,
+) -> Result<Vec<Voter>, ExitReason> {
+    let recorded = Members::read(&store_directory(config));
+    let voters = match &config.quorum {
+        QuorumConfig::Voters(voters) => return Ok(voters.clone()),
+        QuorumConfig::SingleNode => {
+            check_sole_voter(config, recorded.as_ref())?;
+            let own = listener.local_addr().map_err(listener_error)?;
+            let host = if own.ip().is_unspecified() {
+                "127.0.0.1".to_owned()
+            } else {
+                own.ip().to_string()
+            };
+            vec![Voter {
+                id: config.node_id,
+                host,
+                port: own.port(),
+            }]
+        }
+        QuorumConfig::BootstrapServers(servers) => {
+            if servers.len() == 1 {
+                check_sole_voter(config, recorded.as_ref())?;
+            }
+            let known = recorded.as_ref().map_or(&[][..], |members| &members.voters);
+            identify(config, listener, servers, known).await?
+        }
+    };
+    info!(voters = voter_list(&voters), "controller quorum");
+    Ok(voters)
+}
+
+/// Records the voters before the store is created, or a crash in between would leave a directory
+/// that the next start refuses.
+pub(crate) async fn record_new(config: &ServerConfig) -> Result<(), ExitReason> {
+    if has_store(config) {
+        return Ok(());
+    }
+    let (directory, voters) = (store_directory(config), config.quorum.voters().to_vec());
+    let members = Members {
+        alone: voters.len() == 1,
+        voters,
+    };
+    let written = members.write(&directory).await;
+    written.map_err(|error| ExitReason::Start(format!("write to {}: {error}", directory.display())))
+}
+
+fn listener_error(error: std::io::Error) -> ExitReason {
+    ExitReason::Start(format!("controller listener: {error}"))
+}
+
+fn has_store(config: &ServerConfig) -> bool {
+    store_directory(config).join("CURRENT").exists()
+}
+
+/// Refuses to be the only voter if this node may be meant for a larger cluster.
+fn check_sole_voter(config: &ServerConfig, recorded: Option<&Members>) -> Result<(), ExitReason> {
+    let (id, directory) = (config.node_id, config.log_dir.display());
+    let single_node = config.quorum == QuorumConfig::SingleNode;
+    if let Some(Members { voters, alone }) = recorded {
+        if *alone || (voters.len() == 1 && !single_node) {
+            return Ok(());
+        }
+        return Err(ExitReason::Config(format!(
+            "{directory} belongs to a larger cluster: start this node with its process.roles, \
+             its listeners and\n  controller.quorum.voters={}",
+            voter_list(voters)
+        )));
+    }
+    let problem = if !has_store(config) && is_formatted_standalone(&config.metadata_log_dir) {
+        return Ok(());
+    } else if has_store(config) || config.log_dir.join("meta.properties").exists() {
+        format!("{directory} may belong to a larger cluster")
+    } else if single_node || id == BrokerId(1) {
+        return Ok(());
+    } else {
+        format!("node {id} has only one bootstrap server, and may be meant for a larger cluster")
+    };
+    Err(ExitReason::Config(format!(
+        "{problem}: set process.roles and list all controllers in controller.quorum.voters. If \
+         this node is the only controller, that is\n  controller.quorum.voters={}",
+        own_entry(config)
+    )))
+}
+
+/// This node's entry in `controller.quorum.voters`, for messages.
+fn own_entry(config: &ServerConfig) -> Voter {
+    let listener = config.listeners.controllers.first();
+    let own = listener.map(|own| {
+        own.advertised
+            .clone()
+            .unwrap_or((own.host.clone(), own.port))
+    });
+    let (host, port) = own.unwrap_or_default();
+    let is_wildcard = matches!(host.as_str(), "" | "0.0.0.0" | "::");
+    Voter {
+        id: config.node_id,
+        host: if is_wildcard { crate::hostname() } else { host },
+        port: if port == 0 { 9093 } else { port },
+    }
+}
+
+/// Whether `kafka-storage.sh format` recorded exactly one voter in this directory.
+fn is_formatted_standalone(directory: &Path) -> bool {
+    let snapshot = std::fs::read(directory.join(KAFKA_SNAPSHOT)).unwrap_or_default();
+    batches(&snapshot)
+        .map_while(Result::ok)
+        .any(|(header, batch)| {
+            let records = RecordIter::new(&header, batch.get(BATCH_OVERHEAD..).unwrap_or_default());
+            // The value starts with an int16 version and the number of voters plus one.
+            records.map_while(Result::ok).any(|record| {
+                record.key == Some(KAFKA_VOTERS_KEY) && matches!(record.value, Some([0, 0, 2, ..]))
+            })
+        })
+}
+
+/// A checksum of the list that ignores its order.
+fn checksum(servers: &[(String, u16)]) -> u32 {
+    let mut list: Vec<String> = servers
+        .iter()
+        .map(|(host, port)| address(host, *port))
+        .collect();
+    list.sort();
+    crc32c::crc32c(list.join(",").as_bytes())
+}
+
+/// The voter at each bootstrap server: from `known`, or else by asking it.
+async fn identify(
+    config: &ServerConfig,
+    listener: &TcpListener,
+    servers: &[(String, u16)],
+    known: &[Voter],
+) -> Result<Vec<Voter>, ExitReason> {
+    let (mut voters, mut unknown) = (Vec::new(), Vec::new());
+    for (host, port) in servers {
+        match known
+            .iter()
+            .find(|voter| voter.host == *host && voter.port == *port)
+        {
+            Some(voter) => voters.push(voter.clone()),
+            None => unknown.push((host.clone(), *port)),
+        }
+    }
+    let mut is_listed = voters.iter().any(|voter| voter.id == config.node_id);
+    if !unknown.is_empty() {
+        let addresses: Vec<String> = unknown
+            .iter()
+            .map(|(host, port)| address(host, *port))
+            .collect();
+        info!(
+            ?addresses,
+            "asking the bootstrap controllers for their node ids"
+        );
+        let found = discover(config.node_id, listener, &addresses, checksum(servers)).await;
+        for ((host, port), found) in unknown.into_iter().zip(found.map_err(listener_error)?) {
+            is_listed |= found.is_self;
+            voters.push(Voter {
+                id: found.node_id,
+                host,
+                port,
+            });
+        }
+    }
+    if !is_listed {
+        voters.push(own_entry(config));
+    }
+    let ids: BTreeSet<BrokerId> = voters.iter().map(|voter| voter.id).collect();
+    let list = voter_list(&voters);
+    if ids.len() < voters.len() {
+        Err(ExitReason::Config(format!(
+            "two controllers have the same node.id: {list}"
+        )))
+    } else if !is_listed {
+        Err(ExitReason::Config(format!(
+            "this controller is not in controller.quorum.bootstrap.servers: list all controllers \
+             there, or set on every controller\n  controller.quorum.voters={list}"
+        )))
+    } else {
+        Ok(voters)
+    }
+}
