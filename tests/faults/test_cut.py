@@ -196,8 +196,8 @@ def _cut_from_controllers(scene: _Scene) -> None:
     began = time.monotonic()
     scene.network.cut_ports(victim, sorted({node.controller_port for node in scene.cluster.nodes.values()}))
     node = scene.cluster.nodes[victim]
-    unreachable = not scene.network.reaches(node.host, node.controller_port)
-    alive = scene.network.reaches(node.host, node.kafka_port)
+    unreachable = not scene.network.reaches(node.host, node.controller_port, origin=active)
+    alive = all(scene.network.reaches(node.host, node.kafka_port, origin=origin) for origin in (None, active))
     if scene.world.check(unreachable and alive, "probe", f"controller port cut: {unreachable}, broker alive: {alive}"):
         scene.world.in_force(f"node {victim}: the controllers are out of reach, brokers and clients are not")
     _majority_goes_on(scene, victim, began)
