@@ -24,11 +24,14 @@ mod api_versions;
 mod config_changes;
 mod configs;
 mod controller_call;
+mod create_acls;
 mod create_partitions;
 mod create_topics;
+mod delete_acls;
 mod delete_groups;
 mod delete_records;
 mod delete_topics;
+mod describe_acls;
 mod describe_cluster;
 mod describe_configs;
 mod describe_groups;
@@ -168,6 +171,9 @@ fn dispatch(cx: RequestContext, body: BytesMut) -> Result<Call<File>, Unservable
         Api::DeleteRecords => handler!(delete_records),
         Api::InitProducerId => handler!(init_producer_id),
         Api::OffsetForLeaderEpoch => handler!(offset_for_leader_epoch),
+        Api::DescribeAcls => handler!(describe_acls),
+        Api::CreateAcls => handler!(create_acls),
+        Api::DeleteAcls => handler!(delete_acls),
         Api::DescribeConfigs => handler!(describe_configs),
         Api::AlterConfigs => handler!(alter_configs),
         Api::CreatePartitions => handler!(create_partitions),

@@ -92,6 +92,9 @@ apis! {
     21 DeleteRecords 0..=2 flexible 2 shapes::DELETE_RECORDS;
     22 InitProducerId 0..=5 flexible 2 shapes::INIT_PRODUCER_ID;
     23 OffsetForLeaderEpoch 2..=4 flexible 4 shapes::OFFSET_FOR_LEADER_EPOCH;
+    29 DescribeAcls 1..=3 flexible 2 shapes::DESCRIBE_ACLS;
+    30 CreateAcls 1..=3 flexible 2 shapes::CREATE_ACLS;
+    31 DeleteAcls 1..=3 flexible 2 shapes::DELETE_ACLS;
     32 DescribeConfigs 1..=4 flexible 4 shapes::DESCRIBE_CONFIGS;
     33 AlterConfigs 0..=2 flexible 2 shapes::ALTER_CONFIGS;
     35 DescribeLogDirs 1..=4 flexible 2 shapes::DESCRIBE_LOG_DIRS;

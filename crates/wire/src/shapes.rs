@@ -189,6 +189,15 @@ pub(crate) const OFFSET_FOR_LEADER_EPOCH: &[Field] = &[
     field(Structs(&[TEXT, field(Structs(&[I32, I32, I32]))])),
 ];
 
+// resource_type, resource_name, pattern_type, principal, host, operation, permission_type
+const ACL: &[Field] = &[I8, TEXT, I8, TEXT, TEXT, I8, I8];
+
+pub(crate) const DESCRIBE_ACLS: &[Field] = ACL;
+
+pub(crate) const CREATE_ACLS: &[Field] = &[field(Structs(ACL))];
+
+pub(crate) const DELETE_ACLS: &[Field] = &[field(Structs(ACL))];
+
 pub(crate) const DESCRIBE_CONFIGS: &[Field] = &[
     // resource_type, resource_name, configuration_keys
     field(Structs(&[I8, TEXT, field(Texts)])),

@@ -167,6 +167,20 @@ pub(crate) fn sample(api: Api, v: i16) -> Bytes {
                 &OffsetForLeaderEpochRequest::default().with_topics(vec![topic]),
             )
         }
+        Api::DescribeAcls => {
+            let request = DescribeAclsRequest::default().with_host_filter(Some("*".into()));
+            round_trip(api, v, &request.with_principal_filter(None))
+        }
+        Api::CreateAcls => {
+            let acl = create_acls_request::AclCreation::default().with_host("*".into());
+            let request = CreateAclsRequest::default().with_creations(vec![acl; 2]);
+            round_trip(api, v, &request)
+        }
+        Api::DeleteAcls => {
+            let filter = delete_acls_request::DeleteAclsFilter::default().with_host_filter(None);
+            let request = DeleteAclsRequest::default().with_filters(vec![filter; 2]);
+            round_trip(api, v, &request)
+        }
         Api::DescribeConfigs => {
             let resource = describe_configs_request::DescribeConfigsResource::default()
                 .with_resource_name(text("t"))
