@@ -1,0 +1,71 @@
+"""Starts the example applications, and fails a wait as soon as one of them exits."""
+
+import os
+import signal
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import TypeVar
+
+from harness.kafka import QUICK_JVM, kafka_home
+from harness.process import Process
+from harness.waiting import until
+
+T = TypeVar("T")
+EXAMPLES = Path(__file__).parent
+#: The limit of each wait. It has room for the start of a JVM on a busy machine.
+LIMIT_S = 240
+
+
+class Applications:
+    """The processes of one test, by name. Their configs and logs are in `workspace`."""
+
+    def __init__(self, workspace: Path) -> None:
+        self.workspace = workspace
+        self._running: dict[str, Process] = {}
+
+    def configure(self, name: str, example: str | None, overrides: Mapping[str, object]) -> Path:
+        """Writes a properties file: the example's, if there is one, followed by the overrides."""
+        path = self.workspace / f"{name}.properties"
+        base = (EXAMPLES / example).read_text() if example else ""
+        path.write_text(base + "".join(f"{key}={value}\n" for key, value in overrides.items()))
+        return path
+
+    def start(self, name: str, *command: str | Path, **environment: str) -> None:
+        """Starts a program with additional environment variables."""
+        self._running[name] = Process.spawn(command, self.workspace / f"{name}.log", os.environ | environment)
+
+    def start_script(self, name: str, script: str, *arguments: str | Path) -> None:
+        """Starts a script in `$KAFKA_HOME/bin` with a small JVM."""
+        jvm = QUICK_JVM | {"KAFKA_HEAP_OPTS": "-Xmx384M", "KAFKA_OPTS": f"-Djava.io.tmpdir={self.workspace}"}
+        self.start(name, kafka_home() / "bin" / script, *arguments, **jvm)
+
+    def join(self, name: str) -> int | None:
+        """Waits until a program exits, and returns its exit code."""
+        code = self._running[name].wait(LIMIT_S)
+        del self._running[name]
+        return code
+
+    def stop(self, name: str, how: signal.Signals = signal.SIGTERM) -> None:
+        """Signals a program and waits until it exits."""
+        self._running[name].signal(how)
+        self.join(name)
+
+    def log(self, name: str) -> str:
+        """What a program has printed."""
+        return (self.workspace / f"{name}.log").read_text(errors="replace")
+
+    def until(self, what: str, condition: Callable[[], T | None]) -> T:
+        """Waits for a truthy result of `condition` while all started programs keep running."""
+
+        def check() -> T | None:
+            for name, process in self._running.items():
+                assert process.alive, f"{name} exited during the wait for {what}:\n{self.log(name)[-4000:]}"
+            return condition()
+
+        print(f"waiting for {what}")
+        return until(what, LIMIT_S, check, poll_s=0.5)
+
+    def close(self) -> None:
+        """Kills the programs that still run."""
+        for name in list(self._running):
+            self.stop(name, signal.SIGKILL)

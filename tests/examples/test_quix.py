@@ -1,0 +1,70 @@
+"""quixstreams: quix/mileage.py survives a broker failure and restores its state from a compacted changelog."""
+
+import hashlib
+import json
+import subprocess
+import sys
+import tempfile
+from collections import Counter
+from pathlib import Path
+
+import pytest
+
+from examples import clients
+from examples.applications import EXAMPLES, Applications
+from harness import topics
+from harness.cluster import Cluster
+from harness.local import cache_directory
+
+pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
+
+CHANGELOG = "changelog__mileage--flights--default"
+
+
+@pytest.fixture(scope="module")
+def packages() -> Path:
+    """A directory with the packages of quix/requirements.txt, installed on first use."""
+    requirements = EXAMPLES / "quix/requirements.txt"
+    key = hashlib.sha256(requirements.read_bytes() + sys.version.encode()).hexdigest()[:16]
+    directory = cache_directory() / f"quixstreams-{key}"
+    if not directory.exists():
+        with tempfile.TemporaryDirectory(dir=cache_directory()) as unfinished:
+            install = [sys.executable, "-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-deps"]
+            subprocess.run([*install, "--target", unfinished, "--requirement", requirements], check=True)
+            if not directory.exists():  # Another run may have been faster.
+                Path(unfinished).rename(directory)
+    return directory
+
+
+def test_mileage_equals_an_offline_computation(packages: Path, cluster: Cluster, apps: Applications) -> None:
+    bootstrap = cluster.bootstrap
+    flights = [clients.Record(flight.key, flight.value) for flight in clients.flights(40_000) if flight.key]
+
+    def start(name: str) -> None:
+        state = apps.workspace / f"{name}-state"
+        apps.start(name, sys.executable, EXAMPLES / "quix/mileage.py", bootstrap, state, PYTHONPATH=str(packages))
+
+    def process(quarter: int) -> None:
+        clients.produce(bootstrap, "flights", flights[quarter::4])
+        apps.until("all input to be committed", lambda: clients.caught_up(bootstrap, "mileage", "flights"))
+
+    topics.create(bootstrap, "flights", 3)
+    topics.create(bootstrap, "mileage", 3, clients.COMPACT)
+    start("first")
+    process(0)
+
+    victim = clients.leader(cluster, CHANGELOG)
+    clients.produce(bootstrap, "flights", flights[1::4])
+    cluster.kill(victim)
+    process(2)
+    apps.stop("first")
+
+    clients.compact(cluster, CHANGELOG)
+    cluster.restart(victim)
+    start("second")
+    process(3)
+
+    expected = Counter()
+    for flight in flights:
+        expected[flight.key] += int(json.loads(flight.value)["distance"])
+    assert {tail: int(miles) for tail, miles in clients.table(clients.read(bootstrap, "mileage")).items()} == expected

@@ -1,0 +1,72 @@
+"""Kafka Streams: streams/FlightDelays.java equals an offline computation after a broker and the application crash."""
+
+import json
+import re
+import signal
+from collections import defaultdict
+
+import pytest
+
+from examples import clients
+from examples.applications import EXAMPLES, Applications
+from flights.data import FLIGHTS, manufacturers
+from harness import topics
+from harness.cluster import Cluster
+
+pytestmark = [pytest.mark.kafka_home, pytest.mark.timeout(900)]
+
+GROUP, OUTPUT = "flight-delays", "daily-delays"
+CHANGELOG, REPARTITION = f"{GROUP}-totals-changelog", f"{GROUP}-by-manufacturer-repartition"
+
+
+@pytest.mark.parametrize("count", [6_000, pytest.param(FLIGHTS, marks=pytest.mark.full)])
+def test_daily_delays_equal_an_offline_computation(cluster: Cluster, apps: Applications, count: int) -> None:
+    bootstrap, flights = cluster.bootstrap, clients.flights(count)
+
+    def start(name: str) -> None:
+        overrides = {"bootstrap.servers": bootstrap, "state.dir": apps.workspace / f"{name}-state"}
+        config = apps.configure(name, "streams/streams.properties", overrides)
+        apps.start_script(name, "kafka-run-class.sh", EXAMPLES / "streams/FlightDelays.java", config)
+
+    def feed(quarter: int) -> None:
+        """Returns when the application has begun to process this input. Every quarter has flights of every day."""
+        before = clients.written(bootstrap, OUTPUT)
+        clients.produce(bootstrap, "flights", flights[quarter::4])
+        apps.until("more output", lambda: clients.written(bootstrap, OUTPUT) > before)
+
+    def drain() -> None:
+        apps.until("all input to be committed", lambda: clients.caught_up(bootstrap, GROUP, "flights", REPARTITION))
+
+    for topic, config in {"flights": clients.KEEP, "planes": clients.COMPACT, OUTPUT: clients.COMPACT}.items():
+        topics.create(bootstrap, topic, 3, config)
+    clients.produce(bootstrap, "planes", clients.planes())
+    start("first")
+    feed(0)
+
+    victim = clients.leader(cluster, CHANGELOG)
+    feed(1)
+    cluster.kill(victim)
+    drain()
+    feed(2)
+    apps.stop("first", signal.SIGKILL)
+
+    # The second instance has an empty state directory, and the killed broker catches up from a compacted log.
+    windows = clients.compact(cluster, CHANGELOG)
+    start("second")
+    feed(3)
+    drain()
+    restored = re.findall(rf"restored (\d+) records from {CHANGELOG}", apps.log("second"))
+    assert sum(map(int, restored)) == windows
+    cluster.restart(victim)
+    topics.wait_in_sync(cluster, CHANGELOG)
+    assert clients.table(clients.read(bootstrap, OUTPUT)) == daily_delays(flights)
+
+
+def daily_delays(flights: list[clients.Record]) -> dict[bytes, bytes]:
+    """The expected output: "DAY MANUFACTURER" maps to "DEPARTURES MINUTES"."""
+    built_by, delays = manufacturers(), defaultdict(list)
+    for flight in (json.loads(record.value) for record in flights):
+        if flight["dep_delay"] != "NA":
+            key = f"{flight['time_hour'][:10]} {built_by.get(flight['tailnum'], 'UNKNOWN')}"
+            delays[key].append(int(flight["dep_delay"]))
+    return {key.encode(): f"{len(minutes)} {sum(minutes)}".encode() for key, minutes in delays.items()}
