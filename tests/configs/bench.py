@@ -39,8 +39,9 @@ class Record:
     size: int = 100
     timestamp_ms: int | None = None
     partition: int = 0
-    #: In place of so many times the same letter.
-    value: bytes = b""
+    #: In place of so many times the same letter. None makes a tombstone.
+    value: bytes | None = b""
+    key: bytes | None = None
 
 
 @dataclass
@@ -141,8 +142,8 @@ class Bench:
         })
         for record in records:
             when = {} if record.timestamp_ms is None else {"timestamp": record.timestamp_ms}
-            value = record.value or b"x" * record.size
-            producer.produce(topic, value, partition=record.partition, on_delivery=delivered, **when)
+            value = b"x" * record.size if record.value == b"" else record.value
+            producer.produce(topic, value, record.key, partition=record.partition, on_delivery=delivered, **when)
             producer.poll(0)
         check(producer.flush(30) == 0, "records without an answer")
         return refused

@@ -12,7 +12,7 @@ from harness.waiting import LimitExceeded, until
 
 pytestmark = pytest.mark.full
 
-SETTINGS = {"log.retention.check.interval.ms": "1000"}
+SETTINGS = {"log.retention.check.interval.ms": "1000", "log.cleaner.backoff.ms": "100"}
 
 _HOUR_MS = 3_600_000
 _MESSAGE_TOO_LARGE, _NOT_ENOUGH_REPLICAS, _INVALID_TIMESTAMP = 10, 19, 32
@@ -20,6 +20,7 @@ _CREATE_TIME, _LOG_APPEND_TIME = 1, 2
 _MIB = 1 << 20
 #: Small enough for several segments, as large as Kafka insists on.
 _SMALL = {"segment.bytes": str(_MIB)}
+_COMPACT = {"cleanup.policy": "compact"}
 
 
 @pytest.fixture(params=["at-creation", "altered", "by-default"])
@@ -53,6 +54,51 @@ def test_old_segments_are_deleted(bench: Bench) -> None:
     topic = bench.topic({"cleanup.policy": "delete", "retention.bytes": str(2 * _MIB), **_SMALL})
     bench.fill(topic, [Record(100_000)] * 60)
     until("old segments go", 20, lambda: bench.start_offset(topic) > 0)
+
+
+def _update(key: bytes, hours_ago: int = 0) -> Record:
+    """A keyed record that fills a small segment, so that the next one starts a new segment."""
+    return Record(600_000, now_ms() - hours_ago * _HOUR_MS, key=key)
+
+
+def _is_compacted_up_to(bench: Bench, topic: str, offset: int) -> None:
+    """Waits until the first record has this offset, and checks that the cleaner leaves it there."""
+    until(f"the first record is at {offset}", 30, lambda: bench.first(topic).offset() == offset, poll_s=0.1)
+    never(f"the record at {offset} is removed", 2, lambda: bench.first(topic).offset() != offset)
+
+
+@pytest.mark.config("min.cleanable.dirty.ratio")
+def test_compaction_waits_for_enough_new_data(bench: Bench) -> None:
+    topic = bench.topic({"min.cleanable.dirty.ratio": "0.7", **_COMPACT, **_SMALL})
+    bench.fill(topic, [Record(key=b"a"), _update(b"a"), _update(b"a")])
+    _is_compacted_up_to(bench, topic, 1)
+    bench.fill(topic, [_update(b"b"), _update(b"c")])  # Two of three closed segments are dirty.
+    _is_compacted_up_to(bench, topic, 1)
+    bench.fill(topic, [_update(b"d")])  # Three of four.
+    _is_compacted_up_to(bench, topic, 2)
+
+
+@pytest.mark.config("min.compaction.lag.ms")
+def test_recent_records_are_not_compacted(bench: Bench) -> None:
+    topic = bench.topic({"min.compaction.lag.ms": str(_HOUR_MS), "min.cleanable.dirty.ratio": "0"} | _COMPACT | _SMALL)
+    bench.fill(topic, [_update(b"a", hours_ago) for hours_ago in (2, 2, 0, 0, 0)])
+    _is_compacted_up_to(bench, topic, 1)
+
+
+@pytest.mark.config("max.compaction.lag.ms")
+def test_overdue_records_are_compacted_in_the_active_segment(bench: Bench) -> None:
+    for hours_ago, first_offset in ((0, 0), (2, 1)):
+        topic = bench.topic({"max.compaction.lag.ms": str(_HOUR_MS), **_COMPACT})
+        bench.fill(topic, [Record(timestamp_ms=now_ms() - hours_ago * _HOUR_MS, key=b"a")] * 2)
+        _is_compacted_up_to(bench, topic, first_offset)
+
+
+@pytest.mark.config("delete.retention.ms")
+def test_tombstones_expire(bench: Bench) -> None:
+    for retention_ms, first_offset in ((_HOUR_MS, 1), (100, 2)):
+        topic = bench.topic({"delete.retention.ms": str(retention_ms), **_COMPACT, **_SMALL})
+        bench.fill(topic, [_update(b"a"), Record(key=b"a", value=None), _update(b"b")])
+        _is_compacted_up_to(bench, topic, first_offset)
 
 
 @pytest.mark.config("compression.type")
