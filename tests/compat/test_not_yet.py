@@ -15,7 +15,7 @@ pytestmark = [pytest.mark.full, pytest.mark.targets("kafka"), pytest.mark.kafka_
 _LIMIT_S = 15.0
 #: How a client says that a broker does not have an API.
 _CLEAR = re.compile(
-    r"UnsupportedVersionException|does not support|is not served|are not served"
+    r"UnsupportedVersionException|does not support|is not served|are not served|No Authorizer is configured"
     # What the Java admin client makes of a coordinator's refusal; it drops the text.
     r"|FindCoordinator request for key .* failed due to an unexpected error",
 )

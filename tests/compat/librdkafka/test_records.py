@@ -125,8 +125,6 @@ def test_what_cannot_be_deleted_is_refused(world: World) -> None:
 
 
 def test_records_of_a_topic_that_only_compacts_are_kept(world: World) -> None:
-    if not world.is_kafka:
-        pytest.skip("compaction is not available yet")
     topic = fresh("delcompact")
     topics.create(world.bootstrap, topic, 1, {"cleanup.policy": "compact"})
     _produce(world, topic, [b"v%d" % n for n in range(3)])

@@ -65,8 +65,7 @@ def test_client_compatibility_test(world: World) -> None:
     supported = ("offsets-for-times", "cluster-id", "idempotent-producer", "describe-configs", "create-topics")
     arguments = [word for name in supported for word in (f"--{name}-supported", "true")]
     arguments += ["--expect-record-too-large-exception", "false", "--num-cluster-nodes", "3", "--topic", topic]
-    # Kafka has the API without an authorizer too; here it comes with security.
-    arguments += ["--describe-acls-supported", "true" if world.is_kafka else "false"]
+    arguments += ["--describe-acls-supported", "true"]
     tool(world, "client-compatibility-test", *arguments)
 
 
