@@ -38,6 +38,8 @@ MUTANTS = (
     Mutant("MU-20", "a member that did not give up its partitions in time keeps them", ("owners",), ("K-21",)),
     Mutant("MU-21", "the cleaner removes a tombstone in the first pass that meets it"),
     Mutant("MU-22", "the cleaner sets the old segments aside before it commits their replacement"),
+    Mutant("MU-23", "a broker that starts from an older copy of its directory stays eligible"),
+    Mutant("MU-24", "a follower truncates committed records that a cleanly elected leader lacks"),
 )
 
 

@@ -275,7 +275,8 @@ impl DrivenBroker {
 
     /// The controller has taken a registration.
     pub fn registered(&self, incarnation: Uuid, broker_epoch: BrokerEpoch) {
-        if self.registration.taken(incarnation, broker_epoch) {
+        let recorded = self.log_dir.record_registration(broker_epoch);
+        if self.registration.taken(incarnation, broker_epoch, recorded) {
             self.feed.feed(Changed::default());
         }
     }

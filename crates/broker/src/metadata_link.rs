@@ -12,7 +12,7 @@ mod subscription;
 use std::{
     collections::HashMap,
     sync::{
-        Arc,
+        Arc, Weak,
         atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering},
     },
     time::Duration,
@@ -28,6 +28,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 
 use ottla_metadata::{Command, Image, Outcome, Registration};
+use ottla_storage::LogDir;
 use ottla_types::{BrokerEpoch, BrokerId, PartitionId};
 
 use own_registration::OwnRegistration;
@@ -37,6 +38,7 @@ use crate::{
     config::BrokerConfig,
     metrics::BrokerMetrics,
     shard::input::Changed,
+    worker_pool::WorkerPool,
 };
 
 /// What the controller last said of this broker.
@@ -85,6 +87,8 @@ struct Inner {
     /// Why this broker can never join, if so.
     refused: watch::Sender<Option<String>>,
     feed: Feed,
+    log_dir: Weak<LogDir>,
+    io_pool: Arc<WorkerPool>,
 }
 
 /// A cheap handle on the link.
@@ -99,6 +103,9 @@ pub(crate) struct LinkOutputs {
     pub(crate) image: Arc<ArcSwap<Image>>,
     pub(crate) image_index: watch::Sender<u64>,
     pub(crate) feed: Feed,
+    /// Records each registration. Weak, so that the link never keeps the directory locked.
+    pub(crate) log_dir: Weak<LogDir>,
+    pub(crate) io_pool: Arc<WorkerPool>,
 }
 
 impl LinkHandle {
@@ -135,6 +142,8 @@ impl LinkHandle {
             accepted_at: Mutex::new(None),
             refused: watch::Sender::new(None),
             feed: outputs.feed,
+            log_dir: outputs.log_dir,
+            io_pool: outputs.io_pool,
         });
         let handle = LinkHandle {
             inner: Arc::clone(&inner),

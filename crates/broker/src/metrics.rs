@@ -86,6 +86,10 @@ counters! {
     truncations,
     /// Truncations below the follower's own high watermark: after an unclean election only.
     truncations_below_high_watermark,
+    /// Truncations refused because the leader lacked committed records.
+    truncations_refused,
+    /// Log directories found at start to be an older copy.
+    stale_directories,
     /// Subscriptions of followers that were refused or diverged.
     replica_subscriptions_refused,
     /// Frames dropped: late, repeated or out of order.

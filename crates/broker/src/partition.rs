@@ -16,6 +16,7 @@ mod produce;
 mod publish;
 pub(crate) mod refused;
 mod session;
+mod stale_leader;
 pub(crate) mod view;
 
 pub(crate) use {confirm::Confirmation, lead::Subscribed};
@@ -115,6 +116,7 @@ pub(crate) struct Partition {
     anew_due: bool,
     /// Damage found since, for which nothing was done yet.
     damage: Option<Damaged>,
+    truncation_guard: stale_leader::TruncationGuard,
     /// Set after a failed compaction pass.
     retry_cleaning_at: Option<MonotonicMs>,
     /// Something that the view shows has changed.
@@ -203,6 +205,7 @@ impl Partition {
             damaged: false,
             anew_due: false,
             damage: None,
+            truncation_guard: stale_leader::TruncationGuard::default(),
             retry_cleaning_at: None,
             dirty: true,
             readable: false,
@@ -266,6 +269,7 @@ impl Partition {
             image.flush_mode(&self.topic, leader.broker_id, unset) == FlushMode::Ack
         });
         self.eligible_outside_isr.clone_from(&record.elr);
+        self.truncation_guard.last_unclean_epoch = record.last_unclean_epoch;
         self.sessions
             .retain(|follower, _| record.replicas.contains(follower));
         let start_anew = self.may_start_anew(env, record);

@@ -73,6 +73,7 @@ pub(crate) mod tests {
                 offline_directories: Vec::new(),
                 no_space: false,
                 default_flush_mode: ottla_types::FlushMode::Ack,
+                directory_epoch: Default::default(),
             };
             image.brokers.insert(BrokerId(id), Arc::new(broker));
         }

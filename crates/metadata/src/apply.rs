@@ -14,6 +14,7 @@ mod election_requests;
 mod imports;
 mod partitions;
 mod reassignments;
+mod stale_leaders;
 mod topic_names;
 mod topics;
 
@@ -140,6 +141,12 @@ impl Draft<'_> {
                 partitions,
                 live,
             } => self.report_damage(*broker_id, *broker_epoch, partitions, live),
+            Command::ReportStaleLeaders {
+                broker_id,
+                broker_epoch,
+                partitions,
+                live,
+            } => self.remove_stale_leaders(*broker_id, *broker_epoch, partitions, live),
             Command::UnregisterBroker { broker_id } => self.unregister_broker(*broker_id),
             Command::CreateTopics {
                 topics,

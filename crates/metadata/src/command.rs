@@ -14,8 +14,8 @@ use ottla_types::{
 };
 
 use crate::{
-    AlterPartitionError, CommandError, ConfigResource, Endpoint, ImportTarget, PartitionRecord,
-    StraySource,
+    AlterPartitionError, CommandError, ConfigResource, DirectoryEpoch, Endpoint, ImportTarget,
+    PartitionRecord, StraySource,
 };
 
 /// A request to change the cluster. `live` is always the set of brokers that have a live stream
@@ -104,6 +104,17 @@ pub enum Command {
         broker_epoch: BrokerEpoch,
         /// The partitions.
         partitions: Vec<PartitionId>,
+        /// Brokers with a live stream.
+        live: BTreeSet<BrokerId>,
+    },
+    /// A follower holds committed records that its cleanly elected leader lacks.
+    ReportStaleLeaders {
+        /// The follower.
+        broker_id: BrokerId,
+        /// Its registration.
+        broker_epoch: BrokerEpoch,
+        /// The partitions, each with the epoch of the leader that lacks the records.
+        partitions: Vec<(PartitionId, LeaderEpoch)>,
         /// Brokers with a live stream.
         live: BTreeSet<BrokerId>,
     },
@@ -232,6 +243,9 @@ pub struct Registration {
     /// The mode of a topic whose configs name none.
     #[serde(default)]
     pub default_flush_mode: FlushMode,
+    /// The last registration that its log directory recorded.
+    #[serde(default)]
+    pub directory_epoch: DirectoryEpoch,
     /// Those of its log directories that have failed in this life of the process.
     #[serde(default)]
     pub offline_directories: Vec<Uuid>,

@@ -220,8 +220,8 @@ pub(crate) fn leave_unclean(
     }
 }
 
-/// A replica's disk has been replaced: nothing of what it had is left, and nobody need ask how long
-/// its log is.
+/// A replica's disk was replaced by an empty one or an older copy. It is not even a last known
+/// member: any other replica may have more.
 pub(crate) fn leave_blank(
     record: &mut PartitionRecord,
     broker: BrokerId,
@@ -350,6 +350,7 @@ pub(crate) fn lead(record: &mut PartitionRecord, leader: BrokerId) {
     record.last_known_elr.clear();
     record.reported_logs.clear();
     record.possible_loss = false;
+    record.leader_was_stale = false;
 }
 
 /// Its log is the truth now: nobody else is known to agree with it.
@@ -358,6 +359,7 @@ fn lead_alone(record: &mut PartitionRecord, leader: BrokerId) {
     record.isr = vec![leader];
     record.elr.clear();
     record.recovering = true;
+    record.last_unclean_epoch = Some(record.leader_epoch.next());
 }
 
 /// A leader whose disk is full gives way to a member in sync that has room (P-23); where nobody

@@ -41,7 +41,8 @@ pub use command::{
 pub use image::{Image, TopicImage};
 pub use invariants::violations_between;
 pub use record::{
-    BrokerRecord, ConfigResource, Endpoint, PartitionRecord, Record, ReportedLog, SecurityProtocol,
+    BrokerRecord, ConfigResource, DirectoryEpoch, Endpoint, PartitionRecord, Record, ReportedLog,
+    SecurityProtocol,
 };
 pub use refusal::{AlterPartitionError, CommandError};
 pub use tombstones::Tombstones;

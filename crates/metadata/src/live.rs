@@ -19,6 +19,7 @@ impl Command {
             | Command::ReportSpace { live, .. }
             | Command::ReportLogs { live, .. }
             | Command::ReportDamage { live, .. }
+            | Command::ReportStaleLeaders { live, .. }
             | Command::CreateTopics { live, .. }
             | Command::CreatePartitions { live, .. }
             | Command::ImportStrays { live, .. }

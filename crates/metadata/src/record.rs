@@ -119,6 +119,14 @@ pub struct PartitionRecord {
     /// were acknowledged before they were flushed may be gone (P-13).
     #[serde(default)]
     pub possible_loss: bool,
+    /// The leader epoch of the last election that was allowed to lose committed records (unclean
+    /// or longest-log). Followers may truncate committed records of earlier epochs only.
+    #[serde(default)]
+    pub last_unclean_epoch: Option<LeaderEpoch>,
+    /// The last leader was removed because it lacked committed records. Until the next
+    /// election, a newer leader epoch does not imply a more complete log.
+    #[serde(default)]
+    pub leader_was_stale: bool,
 }
 
 /// How far the log of a replica reaches, as it said when nobody led.
@@ -194,6 +202,22 @@ pub struct BrokerRecord {
     /// The flush mode of its replicas of a topic whose configs name none.
     #[serde(default)]
     pub default_flush_mode: FlushMode,
+    /// What its log directory is known to have recorded.
+    #[serde(default)]
+    pub directory_epoch: DirectoryEpoch,
+}
+
+/// The broker epoch stored in a log directory, which identifies an older copy of that directory
+/// (R-22; the previous broker epoch of KIP-966).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DirectoryEpoch {
+    /// The directory durably holds this epoch or a later one.
+    pub recorded: Option<BrokerEpoch>,
+    /// The broker records the epoch of this registration before it asks to be unfenced. False if
+    /// it cannot write, for example on a full disk.
+    pub will_record: bool,
+    /// Set by the controller: the directory is an older copy. Cleared when the broker is unfenced.
+    pub stale: bool,
 }
 
 impl BrokerRecord {

@@ -7,6 +7,7 @@ mod disks;
 mod histories;
 mod reassignments;
 mod replicas;
+mod stale;
 mod steps;
 mod strays;
 mod world;

@@ -159,6 +159,7 @@ impl Controller {
             damaged: BTreeSet::new(),
             power_cut: power_cut.then_some(mode),
             default_flush_mode: mode,
+            directory_epoch: Default::default(),
             offline_directories: Vec::new(),
             live: self.live.clone(),
         }

@@ -58,6 +58,10 @@ pub enum Mutant {
     TombstoneRemovedEarly,
     /// MU-22: the cleaner sets the old segments aside before it commits their replacement.
     SwapNotAtomic,
+    /// MU-23: a broker that starts from an older copy of its directory stays eligible.
+    StaleDirectoryStaysEligible,
+    /// MU-24: a follower truncates committed records that a cleanly elected leader lacks.
+    CommittedRecordsTruncated,
 }
 
 /// Whether this guard is taken away.

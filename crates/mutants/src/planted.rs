@@ -20,7 +20,7 @@ static CHOSEN: AtomicU8 = AtomicU8::new(UNREAD);
 
 impl Mutant {
     /// Every mutant.
-    pub const ALL: [Mutant; 20] = [
+    pub const ALL: [Mutant; 22] = [
         Mutant::AckBeforeReplication,
         Mutant::PendingRemovalCounts,
         Mutant::ReportBeforeFlush,
@@ -41,6 +41,8 @@ impl Mutant {
         Mutant::RevokedKept,
         Mutant::TombstoneRemovedEarly,
         Mutant::SwapNotAtomic,
+        Mutant::StaleDirectoryStaysEligible,
+        Mutant::CommittedRecordsTruncated,
     ];
 
     /// Its number: that of MU-`number`.
@@ -67,6 +69,8 @@ impl Mutant {
             Mutant::RevokedKept => 20,
             Mutant::TombstoneRemovedEarly => 21,
             Mutant::SwapNotAtomic => 22,
+            Mutant::StaleDirectoryStaysEligible => 23,
+            Mutant::CommittedRecordsTruncated => 24,
         }
     }
 }

@@ -4,6 +4,8 @@
 //! (epoch, start offset), both strictly rising; the last one may be of an epoch without batches:
 //! a leader that has written nothing yet.
 
+use std::ops::Range;
+
 use ottla_mutants::{Mutant, active};
 use ottla_types::{LeaderEpoch, Offset};
 
@@ -143,6 +145,25 @@ pub fn truncation_point(
     }
 }
 
+/// Whether truncating to `to` would remove committed records that the leader must have.
+///
+/// `committed` runs from the follower's log start to its high watermark. An unclean election gives
+/// up records written before `last_unclean_epoch`. A log with a committed record from that epoch or
+/// a later one has already been reconciled with that election, and is protected in full.
+#[must_use]
+pub fn loses_committed_records(
+    epochs: &[EpochStart],
+    committed: Range<Offset>,
+    to: Offset,
+    last_unclean_epoch: Option<LeaderEpoch>,
+) -> bool {
+    let last_committed = last_record_epoch(epochs, committed.start, committed.end);
+    to < committed.end
+        && last_committed.is_some()
+        && last_committed >= last_unclean_epoch
+        && !active(Mutant::CommittedRecordsTruncated)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -153,6 +174,21 @@ mod tests {
 
     fn o(offset: i64) -> Offset {
         Offset::saturating(offset)
+    }
+
+    #[test]
+    fn r23_only_an_unclean_election_gives_up_committed_records() {
+        let (at, epoch) = (Offset::saturating, LeaderEpoch::saturating);
+        let epochs = [(epoch(1), at(0)), (epoch(4), at(10))];
+        let loses = |start, high_watermark, to, unclean| {
+            let committed = at(start)..at(high_watermark);
+            loses_committed_records(&epochs, committed, at(to), LeaderEpoch::new(unclean))
+        };
+        assert!(loses(0, 20, 19, -1));
+        assert!(!loses(0, 20, 20, -1), "only the uncommitted tail goes");
+        assert!(!loses(20, 20, 5, -1), "no committed record is left");
+        assert!(!loses(0, 20, 5, 5), "written before the election");
+        assert!(loses(0, 20, 5, 4), "written after the election");
     }
 
     #[test]

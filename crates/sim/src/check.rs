@@ -29,6 +29,9 @@ impl World {
     /// Looks at one node's replicas after it did something.
     pub(crate) fn check_node(&mut self, node: usize) {
         self.check_failed_disk(node);
+        if self.net.hidden == Some(node) {
+            return;
+        }
         let has_refilled = self.count_cleaning(node);
         let Some(broker) = &self.nodes[node].broker else {
             return;

@@ -15,7 +15,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use ottla_sim::{Outcome, Params, run};
 
 /// What should be reached now and then by many seeds.
-const WANTED: [&str; 48] = [
+const WANTED: [&str; 50] = [
     "a log was truncated",
     "a log was cut by several epochs",
     "a leader was elected",
@@ -38,6 +38,8 @@ const WANTED: [&str; 48] = [
     "a command was committed and its answer lost",
     "recovery found damage",
     "records rotted",
+    "a backup was restored",
+    "a follower reported a stale leader",
     "a damaged replica began anew",
     "the power went off in a call",
     "records were deleted",

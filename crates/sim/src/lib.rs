@@ -24,6 +24,7 @@ mod nemesis;
 mod net;
 mod node;
 mod params;
+mod restore;
 mod rng;
 mod rot;
 mod shrink;

@@ -106,6 +106,9 @@ impl World {
             None
         };
         if let Some(command) = reports {
+            if self.nodes[node].link.reporting.is_none() {
+                self.check_report(&command);
+            }
             let token = self.new_id();
             self.nodes[node].link.reporting = Some((token, command.clone(), self.now));
             let command = Box::new(command);

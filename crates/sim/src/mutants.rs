@@ -18,7 +18,7 @@ use serde_json::json;
 
 /// Each mutant that the simulator reaches, with the statements that may name it: what they say
 /// follows from the bug. Anything else that fails is no proof that the right thing was noticed.
-const EXPECTED: [(Mutant, &[&str]); 19] = [
+const EXPECTED: [(Mutant, &[&str]); 21] = [
     (Mutant::AckBeforeReplication, &["P-1", "P-2", "P-3"]),
     (Mutant::PendingRemovalCounts, &["R-3", "R-4", "R-5"]),
     (Mutant::ReportBeforeFlush, &["R-3", "R-4", "R-5"]),
@@ -38,6 +38,8 @@ const EXPECTED: [(Mutant, &[&str]); 19] = [
     (Mutant::RevokedKept, &["G-2", "G-3"]),
     (Mutant::TombstoneRemovedEarly, &["L-3", "L-4"]),
     (Mutant::SwapNotAtomic, &["S-1", "L-2", "L-3"]),
+    (Mutant::StaleDirectoryStaysEligible, &["R-4", "R-5"]),
+    (Mutant::CommittedRecordsTruncated, &["R-7"]),
 ];
 
 #[derive(Parser)]

@@ -103,6 +103,9 @@ impl World {
                     }
                 }
             }
+            FaultKind::Backup | FaultKind::Snapshot => self.back_up(node, kind, &mut rng),
+            FaultKind::RestoreBackup => self.restore_backup(lasts),
+            FaultKind::RestoreSnapshot => self.restore_snapshot(lasts),
             FaultKind::ClockJump => {
                 let hours = i64::try_from(rng.below(96)).unwrap_or(0) - 48;
                 self.nodes[node].wall_offset_ms += hours * 3_600_000;
@@ -251,7 +254,7 @@ impl World {
 
     /// Whether this disk may be lost: nobody else's is, and each of its partitions has another
     /// replica in sync that is not at risk (P-14).
-    fn may_spoil(&self, node: usize) -> bool {
+    pub(crate) fn may_spoil(&self, node: usize) -> bool {
         if self.nodes.iter().any(|node| node.spoiled) {
             return false;
         }
@@ -284,12 +287,18 @@ impl World {
                 node.spoiled = spoiled;
             }
         }
+        self.net.hidden.take_if(|node| !self.nodes[*node].spoiled);
     }
 
-    fn spoil(&mut self, node: usize, kind: FaultKind, rng: &mut Rng) {
+    /// Forgets what a node's disk held.
+    pub(crate) fn mark_spoiled(&mut self, node: usize) {
         self.nodes[node].spoiled = true;
         self.watch.forget(self.nodes[node].id);
         self.seen.retain(|(of, _), _| *of != node);
+    }
+
+    fn spoil(&mut self, node: usize, kind: FaultKind, rng: &mut Rng) {
+        self.mark_spoiled(node);
         if kind == FaultKind::Wipe {
             self.nodes[node].files = MemFiles::with_seed(rng.draw());
             return;

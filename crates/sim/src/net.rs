@@ -20,6 +20,8 @@ pub(crate) enum Place {
 pub(crate) struct Net {
     /// How many faults cut this direction.
     cuts: BTreeMap<(Place, Place), u32>,
+    /// The node that runs on a restored snapshot and is not in sync yet: clients cannot reach it.
+    pub(crate) hidden: Option<usize>,
 }
 
 impl Net {
@@ -39,6 +41,9 @@ impl Net {
 
     /// Whether what is sent arrives.
     pub(crate) fn passes(&self, from: Place, to: Place) -> bool {
+        if from == Place::Clients && self.hidden.map(Place::Broker) == Some(to) {
+            return false;
+        }
         self.cuts.get(&(from, to)).is_none_or(|cuts| *cuts == 0)
     }
 

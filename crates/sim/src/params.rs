@@ -78,9 +78,15 @@ pub(crate) enum FaultKind {
     /// The topic is deleted, and another one of the same name made.
     TopicAnew,
     PreferredElection,
+    /// A disk is copied, and its broker restarts.
+    Backup,
+    RestoreBackup,
+    /// A disk is copied, and its broker keeps its registration.
+    Snapshot,
+    RestoreSnapshot,
 }
 
-/// All kinds, with the names under which they are left out or reported.
+/// The kinds that are drawn at random, with the names under which they are left out or reported.
 pub(crate) const KINDS: [(FaultKind, &str); 25] = [
     (FaultKind::Kill, "kill"),
     (FaultKind::KillAll, "kill-all"),
@@ -109,9 +115,17 @@ pub(crate) const KINDS: [(FaultKind, &str); 25] = [
     (FaultKind::PreferredElection, "preferred-election"),
 ];
 
+/// The kinds that [`crate::restore`] plans in pairs.
+const PAIRED: [(FaultKind, &str); 4] = [
+    (FaultKind::Backup, "backup"),
+    (FaultKind::RestoreBackup, "restore-backup"),
+    (FaultKind::Snapshot, "snapshot"),
+    (FaultKind::RestoreSnapshot, "restore-snapshot"),
+];
+
 impl FaultKind {
     pub(crate) fn name(self) -> &'static str {
-        let found = KINDS.iter().find(|(kind, _)| *kind == self);
+        let found = KINDS.iter().chain(&PAIRED).find(|(kind, _)| *kind == self);
         found.map_or("?", |(_, name)| name)
     }
 
@@ -120,7 +134,11 @@ impl FaultKind {
     fn spoils(self) -> bool {
         matches!(
             self,
-            FaultKind::Rot | FaultKind::RotRecords | FaultKind::Wipe | FaultKind::SyncError
+            FaultKind::Rot
+                | FaultKind::RotRecords
+                | FaultKind::Wipe
+                | FaultKind::SyncError
+                | FaultKind::RestoreBackup
         )
     }
 
@@ -214,6 +232,7 @@ impl Params {
         loop {
             at += rng.between(1, 2 * mean);
             if at >= self.faults_until {
+                crate::restore::add_to_plan(self, &mut plan);
                 plan.sort_by_key(|fault| fault.at);
                 return plan;
             }

@@ -24,6 +24,7 @@ mod identity;
 mod owner;
 mod page_logs;
 mod partitions;
+mod registration;
 mod removals;
 mod strays;
 
@@ -52,6 +53,8 @@ pub struct OpenedDir {
     pub clean_shutdown: bool,
     /// The incarnation that ended cleanly.
     pub previous_broker_epoch: Option<BrokerEpoch>,
+    /// The last registration recorded here, however the process ended.
+    pub recorded_broker_epoch: Option<BrokerEpoch>,
     /// There was nothing here.
     pub new_directory: bool,
     /// The machine was started anew since, or it cannot be told: what was not synced may be gone.
@@ -105,6 +108,7 @@ impl LogDir {
             formation_id: meta.formation(),
             clean_shutdown: marker.is_some(),
             previous_broker_epoch: marker.flatten(),
+            recorded_broker_epoch: registration::read(&state)?,
             new_directory,
             boot_id_changed,
         };

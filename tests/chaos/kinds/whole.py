@@ -1,5 +1,7 @@
 """What befalls the whole cluster, or goes on for long: storms, kills of all, restarts in turn, moves."""
 
+import shutil
+import tempfile
 import time
 from functools import partial
 
@@ -7,13 +9,14 @@ from confluent_kafka import KafkaException
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, ResourceType
 
 from chaos.fault import Act, Harm, fault
-from chaos.kinds.disks import lose_power
+from chaos.kinds.disks import empty, lose_power
 from harness import http, topics
 from reassign.moves import Moves
 
 #: After how many entries the controllers of these runs take a snapshot.
 SNAPSHOT_ENTRIES = 100
 _CHANGES = 250
+_STALE = "ottla_broker_stale_directories_total"
 _APPLIED = "kafka_controller_kafkacontroller_lastappliedrecordoffset"
 
 
@@ -34,6 +37,32 @@ def kill_all(act: Act) -> None:
 def power_all(act: Act) -> None:
     """every machine loses power at once"""
     lose_power(act)
+
+
+@fault("restore", "R-22", Harm.PROCESS, Harm.DISK, Harm.DATA, everyone=True, local=True, stall_s=60.0)
+def restore(act: Act) -> None:
+    """all nodes are killed in turn; the last one returns first, on an older copy of its log directory"""
+    cluster = act.rig.cluster
+    lagging, healthy, stale = act.random.sample(act.nodes, 3)
+    directory = act.rig.data_dir(stale)
+    with tempfile.TemporaryDirectory() as backup:
+        cluster.kill(stale)
+        shutil.copytree(directory, backup, dirs_exist_ok=True)
+        cluster.restart(stale)
+        act.hold()
+        for node in (lagging, healthy, stale):
+            cluster.kill(node)
+            act.hold(0.5)
+        empty(directory)
+        shutil.copytree(backup, directory, dirs_exist_ok=True)
+    cluster.start_node(stale)
+    cluster.start_node(lagging)
+    act.hold()
+    cluster.start_node(healthy)
+    for node in act.nodes:
+        cluster.wait_ready(node)
+    detected = act.until(lambda: http.metric(act.rig.http(stale), _STALE) == 1, 30)
+    act.seen(detected, f"node {stale} reports a stale directory")
 
 
 @fault("majority", "N-21", Harm.PROCESS, everyone=True, seconds=(1.0, 8.0), stall_s=60.0)

@@ -355,6 +355,7 @@ fn metadata() -> Vec<Seed> {
             damaged: [id].into(),
             power_cut: None,
             default_flush_mode: FlushMode::Ack,
+            directory_epoch: Default::default(),
             offline_directories: Vec::new(),
             live: [BrokerId(1), BrokerId(2)].into(),
         })

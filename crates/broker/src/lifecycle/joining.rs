@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 use uuid::Uuid;
 
-use ottla_metadata::{Image, Registration};
+use ottla_metadata::{DirectoryEpoch, Image, Registration};
 use ottla_storage::{LogDir, OpenedDir};
 
 use crate::{
@@ -44,6 +44,11 @@ pub(crate) fn registration(config: &BrokerConfig, opened: &OpenedDir) -> Registr
         damaged: std::collections::BTreeSet::new(),
         power_cut: power_cut.then_some(default_mode),
         default_flush_mode: default_mode,
+        directory_epoch: DirectoryEpoch {
+            recorded: opened.recorded_broker_epoch,
+            will_record: true,
+            stale: false,
+        },
         // Filled in with each attempt.
         offline_directories: Vec::new(),
         live: std::collections::BTreeSet::new(),
@@ -77,6 +82,7 @@ impl Joining {
             let turn = tokio::time::timeout(Duration::from_millis(20), indexes.changed());
             let _ = turn.await;
         }
+        self.report_stale_directory();
         self.keep_cluster_id().await;
         recovered.counters.report(&self.shared).await;
         self.shared.link.set_ready();
@@ -120,6 +126,17 @@ impl Joining {
                 return None; // The controllers are told of that, and nothing is served from here (S-6).
             }
             tokio::time::sleep(RETRY).await;
+        }
+    }
+
+    /// Alerts the operator if the controller found the directory to be an older copy.
+    fn report_stale_directory(&self) {
+        let image = self.shared.image.load();
+        let broker = image.broker(self.shared.config.broker_id);
+        if broker.is_some_and(|broker| broker.directory_epoch.stale) {
+            self.shared.metrics.stale_directories.one();
+            error!(path = %self.log_dir.path().display(),
+                "log directory is an older copy: its replicas cannot lead until they have caught up");
         }
     }
 

@@ -105,11 +105,15 @@ impl Parts {
         ));
         let image_index = watch::Sender::new(0);
         let feeding = Arc::clone(&feed);
+        let io_pool = Arc::new(WorkerPool::start("io", config.io_threads)?);
+        let log_dir = Arc::new(log_dir);
         let outputs = LinkOutputs {
             broker_epoch: Arc::clone(&broker_epoch),
             image: Arc::clone(&image),
             image_index: image_index.clone(),
             feed: Box::new(move |_, changed| feeding.feed(changed)),
+            log_dir: Arc::downgrade(&log_dir),
+            io_pool: Arc::clone(&io_pool),
         };
         let link = LinkHandle::start(
             Arc::clone(&config),
@@ -135,7 +139,6 @@ impl Parts {
             tasks.clone(),
             stop.clone(),
         ));
-        let io_pool = Arc::new(WorkerPool::start("io", config.io_threads)?);
         let lookup_turns = Arc::new(Semaphore::new((config.io_threads / 2).max(1)));
         let flush_pool = Arc::new(WorkerPool::start("flush", config.flush_threads)?);
         let flushes = Arc::new(Flushes::new(config.flush_threads.max(1)));
@@ -145,7 +148,6 @@ impl Parts {
             cleaner_threads,
         )?));
         let space = Arc::new(Space::default());
-        let log_dir = Arc::new(log_dir);
         let shared = Arc::new(Shared {
             config,
             metrics,

@@ -10,9 +10,11 @@ use std::sync::{
 };
 
 use parking_lot::Mutex;
+use tracing::warn;
 use uuid::Uuid;
 
 use ottla_metadata::{Image, Registration};
+use ottla_storage::DiskError;
 use ottla_types::{BrokerEpoch, PartitionId};
 
 /// What stands for no epoch.
@@ -75,7 +77,15 @@ impl OwnRegistration {
 
     /// The controller has taken the registration of this incarnation; false if another is wanted
     /// by now.
-    pub(crate) fn taken(&self, incarnation: Uuid, broker_epoch: BrokerEpoch) -> bool {
+    ///
+    /// `recorded` is the result of writing the epoch to the log directory. If that failed, the broker
+    /// registers again without the promise to record: a full disk must still serve (P-23).
+    pub(crate) fn taken(
+        &self,
+        incarnation: Uuid,
+        broker_epoch: BrokerEpoch,
+        recorded: Result<(), DiskError>,
+    ) -> bool {
         let mut wanted = self.registration.lock();
         let taken = wanted
             .as_mut()
@@ -88,6 +98,18 @@ impl OwnRegistration {
         registration.unclean = false;
         registration.damaged.clear();
         registration.power_cut = None;
+        let directory = &mut registration.directory_epoch;
+        match recorded {
+            Ok(()) => directory.recorded = Some(broker_epoch),
+            Err(error) if directory.will_record => {
+                warn!(%error, "cannot record the registration in the log directory");
+                directory.will_record = false;
+                registration.incarnation = Uuid::new_v4();
+                return false;
+            }
+            Err(_) => {}
+        }
+        directory.will_record = true;
         self.broker_epoch
             .store(broker_epoch.get(), Ordering::SeqCst);
         true
@@ -140,6 +162,7 @@ mod tests {
             damaged: BTreeSet::new(),
             power_cut: None,
             default_flush_mode: FlushMode::Ack,
+            directory_epoch: Default::default(),
             offline_directories: Vec::new(),
             live: BTreeSet::new(),
         }
@@ -150,14 +173,28 @@ mod tests {
     }
 
     #[test]
+    fn r22_an_epoch_is_not_used_if_the_promised_write_failed() {
+        let own = OwnRegistration::new(Arc::new(AtomicI64::new(UNREGISTERED)));
+        let mut first = registration(1, false);
+        first.directory_epoch.will_record = true;
+        own.replace(first.clone());
+        assert!(!own.taken(first.incarnation, epoch(5), Err(DiskError::NoSpace)));
+        assert_eq!(own.epoch(), None);
+        let second = own.wanted().unwrap();
+        assert!(!second.directory_epoch.will_record && second.incarnation != first.incarnation);
+        assert!(own.taken(second.incarnation, epoch(6), Err(DiskError::NoSpace)));
+        assert_eq!(own.wanted().unwrap().directory_epoch, first.directory_epoch);
+    }
+
+    #[test]
     fn an_answer_to_a_registration_that_was_replaced_gives_no_epoch() {
         let own = OwnRegistration::new(Arc::new(AtomicI64::new(UNREGISTERED)));
         own.replace(registration(1, false));
         // Recovery found damage while the first registration was on its way.
         own.replace(registration(2, true));
-        assert!(!own.taken(Uuid::from_u128(1), epoch(5)));
+        assert!(!own.taken(Uuid::from_u128(1), epoch(5), Ok(())));
         assert_eq!(own.epoch(), None);
-        assert!(own.taken(Uuid::from_u128(2), epoch(6)));
+        assert!(own.taken(Uuid::from_u128(2), epoch(6), Ok(())));
         assert_eq!(own.current(), Some((epoch(6), Uuid::from_u128(2))));
     }
 
@@ -165,11 +202,11 @@ mod tests {
     fn the_end_of_a_former_epoch_leaves_a_registration_that_is_on_its_way_unclean() {
         let own = OwnRegistration::new(Arc::new(AtomicI64::new(UNREGISTERED)));
         own.replace(registration(1, false));
-        own.taken(Uuid::from_u128(1), epoch(5));
+        own.taken(Uuid::from_u128(1), epoch(5), Ok(()));
         own.replace(registration(2, true));
         assert!(!own.end(epoch(5)), "that life is over");
         assert_eq!(own.wanted(), Some(registration(2, true)));
-        own.taken(Uuid::from_u128(2), epoch(6));
+        own.taken(Uuid::from_u128(2), epoch(6), Ok(()));
         assert!(!own.end(epoch(5)));
         assert_eq!(own.epoch(), Some(epoch(6)));
         assert!(own.end(epoch(6)));

@@ -281,6 +281,7 @@ mod tests {
             offline_directories: Vec::new(),
             no_space: false,
             default_flush_mode: FlushMode::Ack,
+            directory_epoch: Default::default(),
         }));
         assert_eq!(repeated(&known).judge(refused(), &gone), Outcome::Done);
     }

@@ -17,6 +17,7 @@ use ottla_rpc::{
     controller::{Heartbeat, HeartbeatReply, heartbeat_reply},
     convert,
 };
+use ottla_storage::DiskError;
 use ottla_types::BrokerEpoch;
 use uuid::Uuid;
 
@@ -62,7 +63,14 @@ async fn register(inner: &Arc<Inner>) -> bool {
     let deadline = Instant::now() + REGISTER_TIMEOUT;
     match calls::execute_until(inner, command, deadline).await {
         Ok((_, Outcome::Registered { broker_epoch })) => {
-            if !inner.registration.taken(incarnation, broker_epoch) {
+            let Some(recorded) = record(inner, broker_epoch).await else {
+                tokio::time::sleep(BACK_OFF_MAX).await;
+                return false;
+            };
+            if !inner
+                .registration
+                .taken(incarnation, broker_epoch, recorded)
+            {
                 return false;
             }
             inner.metrics.registrations.one();
@@ -95,6 +103,13 @@ async fn register(inner: &Arc<Inner>) -> bool {
             false
         }
     }
+}
+
+/// Writes the epoch to the log directory; `None` if the broker is shutting down.
+async fn record(inner: &Inner, broker_epoch: BrokerEpoch) -> Option<Result<(), DiskError>> {
+    let log_dir = inner.log_dir.clone();
+    let write = move || Some(log_dir.upgrade()?.record_registration(broker_epoch));
+    inner.io_pool.run(write).await?
 }
 
 /// The controller does not know our registration. If our image does, that controller has only just

@@ -104,6 +104,9 @@ impl Partition {
                 self.see_confirmation(input.confirm);
                 self.take_marks(env, now, &input.facts);
             }
+            FrameVerdict::Truncate { to } if self.would_lose_committed(to) => {
+                self.refuse_truncation(env, now, input, to);
+            }
             FrameVerdict::Truncate { to } => self.truncate(env, now, to),
             FrameVerdict::RestartAt { offset } => self.restart_at(env, now, offset),
         }

@@ -89,6 +89,7 @@ pub(super) mod tests {
             offline_directories: Vec::new(),
             no_space: false,
             default_flush_mode: Default::default(),
+            directory_epoch: Default::default(),
         }));
         image
     }

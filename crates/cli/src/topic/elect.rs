@@ -17,7 +17,7 @@ Examples:
       every partition goes back to its preferred leader, where that one is in sync
   ottla topic elect-leaders orders:0,1
   ottla topic elect-leaders orders:0 --unclean
-      any replica that is up may lead: records that only others have are lost";
+      without a leader, elect the longest running log: records only on other replicas are lost";
 
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]

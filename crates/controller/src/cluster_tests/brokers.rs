@@ -44,6 +44,7 @@ fn registration(broker_id: BrokerId, address: &str) -> Registration {
         damaged: BTreeSet::new(),
         power_cut: None,
         default_flush_mode: ottla_types::FlushMode::Ack,
+        directory_epoch: Default::default(),
         offline_directories: Vec::new(),
         live: BTreeSet::new(),
     }

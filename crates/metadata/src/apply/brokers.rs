@@ -17,7 +17,7 @@ use crate::elections::{
     revise_each,
 };
 use crate::reassignment::complete;
-use crate::{BrokerRecord, CommandError, Outcome, Record, Registration};
+use crate::{BrokerRecord, CommandError, DirectoryEpoch, Outcome, Record, Registration};
 
 /// How a broker's former life ended, as far as its disks tell.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -26,8 +26,8 @@ enum End {
     Clean,
     /// Some of it may be gone.
     Unclean,
-    /// None of the former directories is there.
-    Blank,
+    /// The former directories are gone, or were replaced by an older copy.
+    Replaced,
 }
 
 impl Draft<'_> {
@@ -56,6 +56,9 @@ impl Draft<'_> {
             }
         }
         let broker_epoch = BrokerEpoch::saturating(i64::try_from(index).unwrap_or(i64::MAX));
+        let stale = former
+            .as_ref()
+            .is_some_and(|former| is_older_copy(former, registration));
         self.emit(Record::Broker(BrokerRecord {
             broker_id,
             epoch: broker_epoch,
@@ -69,10 +72,14 @@ impl Draft<'_> {
             offline_directories: registration.offline_directories.clone(),
             no_space: false,
             default_flush_mode: registration.default_flush_mode,
+            directory_epoch: DirectoryEpoch {
+                stale,
+                ..registration.directory_epoch
+            },
         }));
         let former = former.map_or_else(Vec::new, |former| former.directory_ids.clone());
-        let end = if !share_a_directory(&former, &registration.directory_ids) {
-            End::Blank
+        let end = if stale || !share_a_directory(&former, &registration.directory_ids) {
+            End::Replaced
         } else if registration.unclean || as_set(&former) != as_set(&registration.directory_ids) {
             // Another set of directories may lack any replica that the old set held.
             End::Unclean
@@ -123,7 +130,7 @@ impl Draft<'_> {
                 let unclean = end != End::Clean
                     || registration.damaged.contains(&id)
                     || lost_its_tail(&topic.name);
-                if end == End::Blank && !active(Mutant::UncleanStaysEligible) {
+                if end == End::Replaced && !active(Mutant::UncleanStaysEligible) {
                     leave_blank(record, broker_id, min_isr, &registration.live);
                 } else if unclean && !active(Mutant::UncleanStaysEligible) {
                     leave_unclean(record, broker_id, min_isr, &registration.live);
@@ -180,10 +187,13 @@ impl Draft<'_> {
             return Outcome::Refused(CommandError::InvalidRequest(reason));
         }
         if broker.fenced {
-            let unfenced = BrokerRecord {
-                fenced: false,
-                ..broker.clone()
-            };
+            let mut unfenced = broker.clone();
+            unfenced.fenced = false;
+            unfenced.directory_epoch.stale = false;
+            // Only now is the epoch known to be on disk: a crash during registration is not stale.
+            if broker.directory_epoch.will_record {
+                unfenced.directory_epoch.recorded = Some(broker_epoch);
+            }
             self.emit(Record::Broker(unfenced));
         }
         // It asked over its stream.
@@ -273,6 +283,14 @@ impl Draft<'_> {
             Err(CommandError::StaleBrokerEpoch)
         }
     }
+}
+
+/// Whether the broker's directory lacks a registration that it is known to have recorded.
+fn is_older_copy(former: &BrokerRecord, registration: &Registration) -> bool {
+    let (known, found) = (former.directory_epoch, registration.directory_epoch);
+    share_a_directory(&former.directory_ids, &registration.directory_ids)
+        && (known.stale || found.recorded < known.recorded)
+        && !active(Mutant::StaleDirectoryStaysEligible)
 }
 
 fn is_same_process(former: &BrokerRecord, registration: &Registration) -> bool {

@@ -14,7 +14,9 @@ pub(super) fn longest_first(record: &PartitionRecord) -> Vec<BrokerId> {
         let mut reports = record.reported_logs.iter();
         let log = reports.find(|log| log.broker_id == *broker);
         Reverse(log.map_or((None, Offset::saturating(i64::MAX)), |log| {
-            (log.last_epoch, log.log_end_offset)
+            // One record written by a stale leader must not outrank all those that it lacked.
+            let epoch = log.last_epoch.filter(|_| !record.leader_was_stale);
+            (epoch, log.log_end_offset)
         }))
     });
     candidates

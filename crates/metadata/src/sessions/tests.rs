@@ -35,6 +35,7 @@ fn broker(id: i32, epoch: i64, fenced: bool) -> BrokerRecord {
         offline_directories: Vec::new(),
         no_space: false,
         default_flush_mode: ottla_types::FlushMode::Ack,
+        directory_epoch: Default::default(),
     }
 }
 

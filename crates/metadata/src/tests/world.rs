@@ -96,6 +96,7 @@ impl World {
             damaged: BTreeSet::new(),
             power_cut: None,
             default_flush_mode: FlushMode::Ack,
+            directory_epoch: Default::default(),
             offline_directories: Vec::new(),
             live: self.live.clone(),
         }

@@ -78,6 +78,8 @@ pub(crate) fn broker(page: &mut Page, numbers: &MetricsSnapshot) {
     page.number(&NO_SPACE, counters.no_space_rejections);
     page.number(&BECAME_LEADER, counters.became_leader);
     page.number(&TRUNCATIONS, counters.truncations);
+    page.number(&TRUNCATIONS_REFUSED, counters.truncations_refused);
+    page.number(&STALE_DIRECTORIES, counters.stale_directories);
     page.number(
         &TRUNCATIONS_BELOW,
         counters.truncations_below_high_watermark,

@@ -47,6 +47,7 @@ impl Controllers {
             damaged: BTreeSet::new(),
             power_cut: None,
             default_flush_mode: FlushMode::Ack,
+            directory_epoch: Default::default(),
             offline_directories: Vec::new(),
             live: live(),
         }));

@@ -231,6 +231,10 @@ impl OpenLog {
                 .marks
                 .recovery_point
                 .is_some_and(|point| point > log_end_offset);
+        // After a crash the checkpoint may predate a truncation: records appended since are not
+        // the ones that it calls committed.
+        let cut = self.marks.durable_floor.filter(|_| !self.clean);
+        let high_watermark = cut.map_or(high_watermark, |cut| high_watermark.min(cut));
         recovery.high_watermark = high_watermark.clamp(log_start_offset, log_end_offset);
         let later = snapshots.split_off(&log_end_offset.next());
         let generation = self.state.new_generation();

@@ -278,3 +278,16 @@ fn s9_a_truncation_cut_short_leaves_a_prefix() {
         }
     }
 }
+
+#[test]
+fn r23_a_high_watermark_from_before_a_truncation_does_not_cover_new_records() {
+    let mut rig = Rig::new(config());
+    rig.append("kept", 2);
+    rig.append("given up", 3);
+    rig.flush();
+    rig.dir.write_checkpoints(&[rig.marks(offset(5))]).unwrap();
+    rig.log.truncate_to(offset(2)).unwrap();
+    rig.append("uncommitted", 3);
+    rig.flush();
+    assert_eq!(rig.kill().recovery.high_watermark, offset(2));
+}

@@ -124,6 +124,7 @@ impl Cluster {
                 offline_directories: Vec::new(),
                 no_space: false,
                 default_flush_mode: ottla_types::FlushMode::Ack,
+                directory_epoch: Default::default(),
             })
         };
         cluster.apply(BROKERS.map(broker).to_vec());

@@ -1,0 +1,138 @@
+//! A broker's disk is copied, and later replaced by that copy while the whole cluster is down. The
+//! restored broker returns first, so it would lead if nothing stopped it.
+
+use std::collections::BTreeMap;
+
+use ottla_metadata::Command;
+use ottla_storage::testing::MemFiles;
+use ottla_types::{BrokerEpoch, PartitionId};
+
+use crate::{
+    event::Event,
+    nemesis::End,
+    params::{Fault, FaultKind, MS, Micros, Params, SECOND},
+    rng::Rng,
+    world::World,
+};
+
+/// A crash-consistent copy of one disk.
+pub(crate) struct Backup {
+    node: usize,
+    files: MemFiles,
+    /// The registration under which it was taken.
+    epoch: BrokerEpoch,
+    log_ends: BTreeMap<PartitionId, i64>,
+}
+
+/// Adds a backup and its restore to some plans. Its own random stream leaves the others unchanged.
+pub(crate) fn add_to_plan(params: &Params, plan: &mut Vec<Fault>) {
+    let mut rng = Rng::new(params.seed ^ 0x7265_7374_020d);
+    let percent = rng.below(100);
+    if percent >= 20 || !params.allows(FaultKind::RestoreBackup) {
+        return;
+    }
+    let kinds = if percent < 10 && params.groups.is_none() {
+        // R-23 needs followers that know their high watermark, which other faults may prevent.
+        plan.clear();
+        [FaultKind::Snapshot, FaultKind::RestoreSnapshot]
+    } else {
+        [FaultKind::Backup, FaultKind::RestoreBackup]
+    };
+    let copied = rng.between(SECOND, params.faults_until / 2);
+    let restored = rng.between(copied + SECOND, params.faults_until - SECOND);
+    for (kind, at) in kinds.into_iter().zip([copied, restored]) {
+        let (lasts, choice) = (rng.between(500, 3_000) * MS, rng.draw());
+        plan.push(Fault {
+            at,
+            kind,
+            lasts,
+            choice,
+        });
+    }
+}
+
+impl World {
+    /// Copies the disk of a running broker. After a backup, but not a snapshot, the broker restarts.
+    pub(crate) fn back_up(&mut self, node: usize, kind: FaultKind, rng: &mut Rng) {
+        let at = &self.nodes[node];
+        let registration = at.broker.as_ref().and_then(|broker| broker.registration());
+        let Some((epoch, _)) = registration.filter(|_| !at.spoiled) else {
+            return;
+        };
+        let logs = self.seen.iter().filter(|((of, _), _)| *of == node);
+        self.backup = Some(Backup {
+            node,
+            files: at.files.after_power_cut(rng.draw()),
+            epoch,
+            log_ends: logs.map(|((_, id), seen)| (*id, seen.log_end)).collect(),
+        });
+        if kind == FaultKind::Backup {
+            self.end(node, End::Kill, 0);
+        }
+    }
+
+    /// Kills all brokers and restores a copy from an earlier registration.
+    pub(crate) fn restore_backup(&mut self, others_down: Micros) {
+        let Some(backup) = self.backup.take() else {
+            return;
+        };
+        let broker = self.controllers.image().broker(self.nodes[backup.node].id);
+        let served_since = broker.is_some_and(|it| {
+            !it.fenced && it.epoch > backup.epoch && it.directory_epoch.will_record
+        });
+        if !served_since || !self.may_spoil(backup.node) {
+            return;
+        }
+        for other in (0..self.nodes.len()).filter(|other| *other != backup.node) {
+            self.end(other, End::Kill, others_down);
+        }
+        self.trace.reach("a backup was restored");
+        self.restore(backup);
+    }
+
+    /// Stops all brokers and restores a copy from the current registration.
+    ///
+    /// That broker may lead until a follower reports it. Nothing is promised about what it serves
+    /// meanwhile, so it is hidden from clients and invariants until it is in sync again. The other
+    /// replicas stay under all invariants.
+    pub(crate) fn restore_snapshot(&mut self, others_down: Micros) {
+        let Some(backup) = self.backup.take() else {
+            return;
+        };
+        let detectable = self.seen.iter().all(|((_, id), seen)| {
+            seen.log_end == 0 || seen.high_watermark > backup.log_ends.get(id).copied().unwrap_or(0)
+        });
+        if !detectable || !self.may_spoil(backup.node) {
+            return;
+        }
+        for node in (0..self.nodes.len()).filter(|other| *other != backup.node) {
+            self.nodes[node].starting = true;
+            self.queue
+                .put(self.now + others_down, Event::Start { node });
+            self.stop_now(node);
+        }
+        self.trace.reach("a snapshot was restored");
+        self.net.hidden = Some(backup.node);
+        self.restore(backup);
+    }
+
+    fn restore(&mut self, backup: Backup) {
+        self.end(backup.node, End::Kill, 300 * MS);
+        self.mark_spoiled(backup.node);
+        self.nodes[backup.node].files = backup.files;
+    }
+
+    /// Without a restored snapshot, a report of a stale leader is a false alarm or hides a loss.
+    pub(crate) fn check_report(&mut self, command: &Command) {
+        if !matches!(command, Command::ReportStaleLeaders { .. }) {
+            return;
+        }
+        self.trace.reach("a follower reported a stale leader");
+        if self.net.hidden.is_none() {
+            self.violated(
+                "R-7",
+                format!("told to truncate committed records: {command:?}"),
+            );
+        }
+    }
+}

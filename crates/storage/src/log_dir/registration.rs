@@ -1,0 +1,89 @@
+//! The file that records the broker's last registration, so that the controller can recognize an
+//! older copy of the directory.
+//!
+//! Unlike the clean-shutdown marker it is never removed, so it also identifies a crashed broker.
+
+use ottla_types::BrokerEpoch;
+
+use super::{LogDir, SMALL_BYTES_MAX};
+use crate::dir_state::DirState;
+use crate::error::DiskError;
+use crate::files::read_small_file;
+
+const FILE: &str = "ottla-registration";
+/// First word of the file; the broker epoch and its CRC follow.
+const MAGIC: &str = "ottla-registration-1";
+
+impl LogDir {
+    /// Durably records the epoch of a registration.
+    ///
+    /// # Errors
+    /// The directory cannot be written; it then holds this epoch or the previous one.
+    pub fn record_registration(&self, epoch: BrokerEpoch) -> Result<(), DiskError> {
+        let path = self.path().join(FILE);
+        self.state.replace_file(&path, encode(epoch).as_bytes())?;
+        self.state.sync_dir(self.path())
+    }
+}
+
+/// Reads the recorded epoch. A damaged file counts as missing, which can only cost eligibility.
+pub(super) fn read(state: &DirState) -> Result<Option<BrokerEpoch>, DiskError> {
+    let path = state.path.join(FILE);
+    let bytes = read_small_file(&*state.files, &path, SMALL_BYTES_MAX);
+    Ok(state
+        .read("read", &path, bytes)?
+        .as_deref()
+        .and_then(decode))
+}
+
+fn encode(epoch: BrokerEpoch) -> String {
+    let crc = crc32c::crc32c(&epoch.get().to_be_bytes());
+    format!("{MAGIC} {epoch} {crc:08x}\n")
+}
+
+fn decode(bytes: &[u8]) -> Option<BrokerEpoch> {
+    let text = std::str::from_utf8(bytes).ok()?;
+    let epoch = BrokerEpoch::new(text.split(' ').nth(1)?.parse().ok()?)?;
+    (encode(epoch) == text).then_some(epoch)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{path::Path, sync::Arc};
+
+    use ottla_types::BrokerId;
+
+    use super::*;
+    use crate::testing::{Faults, MemFiles};
+
+    #[test]
+    fn r22_a_power_cut_leaves_the_previous_epoch_or_the_new_one() {
+        let open = |files| LogDir::open(Path::new("/data"), BrokerId(1), Arc::new(files)).unwrap();
+        let [old, new] = [7, 12].map(BrokerEpoch::saturating);
+        for seed in 0..100 {
+            let files = MemFiles::new();
+            let (dir, _) = open(files.clone());
+            dir.record_registration(old).unwrap();
+            files.set_faults(Faults {
+                calls_left: Some(seed % 10),
+                ..Faults::default()
+            });
+            let failed = dir.record_registration(new).is_err();
+            let found = open(files.after_power_cut(seed)).1.recorded_broker_epoch;
+            assert!(
+                found == Some(new) || failed && found == Some(old),
+                "seed {seed}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_damaged_file_names_no_epoch() {
+        let bytes = encode(BrokerEpoch::saturating(42)).into_bytes();
+        for at in 0..bytes.len() {
+            let mut damaged = bytes.clone();
+            damaged[at] ^= 1;
+            assert_eq!(decode(&damaged), None, "byte {at}");
+        }
+    }
+}
