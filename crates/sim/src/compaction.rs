@@ -89,11 +89,17 @@ pub(crate) struct Compaction {
 
 impl Compaction {
     pub(crate) fn new(params: &Params, plan: &[Fault]) -> Option<Compaction> {
+        let has = |kind| plan.iter().any(|fault| fault.kind == kind);
+        let mut own = params.compaction?;
+        // R-23 promises nothing about a restored snapshot that meets other faults.
+        if has(FaultKind::Snapshot) || !params.allows(FaultKind::PowerCut) {
+            own.swap_crashes = 0;
+        }
         Some(Compaction {
-            params: params.compaction?,
+            params: own,
             rng: Rng::new(params.seed ^ 0x6b65_7973),
             originals: Originals::default(),
-            clocks_jump: plan.iter().any(|fault| fault.kind == FaultKind::ClockJump),
+            clocks_jump: has(FaultKind::ClockJump),
             counted: BTreeMap::new(),
             has_swapped: false,
         })
@@ -150,7 +156,6 @@ impl World {
         };
         if std::mem::take(&mut compaction.has_swapped)
             && !self.calm
-            && self.params.allows(FaultKind::PowerCut)
             && compaction.rng.chance(compaction.params.swap_crashes)
         {
             let down = compaction.rng.between(50, 2_000) * MS;
