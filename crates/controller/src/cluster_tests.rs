@@ -2,15 +2,17 @@
 
 mod brokers;
 mod harness;
+mod restored;
 
 use std::{collections::BTreeSet, time::Duration};
 
 use tokio::time::Instant;
 
 use ottla_metadata::Outcome;
+use ottla_rpc::{PROTOCOL_VERSION, convert::uuid_bytes, raft::RaftMessage};
 use ottla_types::BrokerId;
 
-use harness::{LIMIT, Net, create_topic};
+use harness::{LIMIT, Net, create_topic, until};
 
 /// F-3 in CI.
 const FAILOVER_LIMIT: Duration = Duration::from_secs(6);
@@ -155,7 +157,7 @@ async fn a_follower_behind_a_purged_log_converges_by_snapshot() {
     }
     net.start(behind).await;
     net.converge(&[1, 2, 3]).await;
-    assert!(net.handle(behind).metrics().snapshot_index > 0);
+    until(|| net.handle(behind).metrics().snapshot_index > 0).await;
     // And it restarts from what it was sent.
     net.kill(behind).await;
     net.start(behind).await;
@@ -204,4 +206,72 @@ async fn a_configured_cluster_id_is_used_and_then_checked() {
         net.try_start(1).await.err().unwrap(),
         crate::StartError::Store(_)
     ));
+}
+
+/// With a lease this long, only a transfer can produce a successor in time.
+#[tokio::test]
+async fn a_handover_does_not_wait_for_the_lease() {
+    let mut net = Net::new(3);
+    net.configure(|config| {
+        if config.node_id != BrokerId(1) {
+            config.quorum.lease = LIMIT * 10;
+        }
+        config.quorum.lease = config.quorum.lease.max(Duration::from_secs(2));
+        config.quorum.vote_timeout = Duration::from_secs(1);
+    });
+    net.start_all().await;
+    assert_eq!(net.active().await, 1);
+    net.converge(&[1, 2, 3]).await;
+    net.stop(1).await;
+    net.active().await;
+    net.stop_all().await;
+}
+
+/// P-19.
+#[tokio::test]
+async fn a_voter_without_a_majority_does_not_raise_its_term() {
+    let mut net = Net::new(3);
+    net.start_all().await;
+    net.converge(&[1, 2, 3]).await;
+    net.stop_all().await;
+    net.start(2).await;
+    let mut changes = net.handle(2).quorum.changes();
+    let term = changes.borrow().term;
+    let raised = changes.wait_for(|state| state.term > term);
+    assert!(
+        tokio::time::timeout(Duration::from_secs(1), raised)
+            .await
+            .is_err()
+    );
+    net.stop_all().await;
+}
+
+#[tokio::test]
+async fn envelopes_of_another_version_or_identity_are_rejected() {
+    let mut net = Net::new(1);
+    net.start_all().await;
+    let directory = uuid_bytes(net.handle(1).directory_id());
+    for (protocol_version, from_node_id, to_node_id, reason) in [
+        (0, 2, 1, "controller 2 does not speak version"),
+        (
+            PROTOCOL_VERSION + 1,
+            2,
+            1,
+            "controller 2 does not speak version",
+        ),
+        (PROTOCOL_VERSION, 1, 1, "has this controller's identity"),
+        (PROTOCOL_VERSION, 2, 3, "this is 1-"),
+    ] {
+        let empty = RaftMessage {
+            protocol_version,
+            from_node_id,
+            to_node_id,
+            from_directory_id: directory.clone(),
+            to_directory_id: directory.clone(),
+            ..RaftMessage::default()
+        };
+        let status = net.raft_client(1).append_entries(empty).await.unwrap_err();
+        assert!(status.message().contains(reason), "{status}");
+    }
+    net.stop_all().await;
 }

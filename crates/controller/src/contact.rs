@@ -1,4 +1,5 @@
-//! When this controller last heard from a leader: the lease in which it neither stands nor votes.
+//! When this controller last heard from a leader: the lease in which it does not stand.
+//! openraft rejects votes for the same time.
 //!
 //! The lease keeps a controller with a bad connection from deposing a leader that everybody else
 //! hears (P-19). It grants no authority: that always goes through commit (C-12).
@@ -16,8 +17,6 @@ struct Heard {
     at: Instant,
     /// The leader's process is known to have ended.
     gone: bool,
-    /// The leader itself asked for a successor.
-    released: bool,
     /// Somebody else's turn to win an election lasts until then.
     held_until: Instant,
 }
@@ -30,14 +29,13 @@ pub(crate) struct Contact {
 }
 
 impl Contact {
-    /// A process that starts may have promised a lease in its last life, so it honours one.
+    /// A process that starts waits one lease for an existing leader to reach it.
     pub(crate) fn new(lease: Duration) -> Contact {
         let now = Instant::now();
         let heard = Heard {
             leader: None,
             at: now,
             gone: false,
-            released: false,
             held_until: now,
         };
         Contact {
@@ -54,7 +52,6 @@ impl Contact {
             leader: Some(leader),
             at: now,
             gone: false,
-            released: false,
             held_until: now,
         };
         *self.heard.lock() = heard;
@@ -72,20 +69,9 @@ impl Contact {
         self.changed.notify_one();
     }
 
-    /// The leader gives up its leadership: the lease no longer binds.
-    pub(crate) fn release(&self) {
-        self.heard.lock().released = true;
-    }
-
     /// Lets somebody else win: this controller has just voted, or given up its leadership.
     pub(crate) fn hold(&self) {
         self.heard.lock().held_until = Instant::now() + self.lease;
-    }
-
-    /// Whether the lease still binds.
-    pub(crate) fn binds(&self) -> bool {
-        let heard = *self.heard.lock();
-        !heard.released && heard.at.elapsed() < self.lease
     }
 
     /// When this controller may stand, and whether the leader is known to be gone.
@@ -107,21 +93,18 @@ mod tests {
     use uuid::Uuid;
 
     #[tokio::test]
-    async fn the_lease_ends_by_time_or_by_the_leaders_wish_only() {
+    async fn the_lease_ends_by_time_only() {
         let leader = ReplicaKey {
             node_id: BrokerId(1),
             directory_id: Uuid::nil(),
         };
-        let short = Contact::new(Duration::from_millis(1));
-        tokio::time::sleep_until(short.ends().0).await;
-        assert!(!short.binds());
         let contact = Contact::new(Duration::from_secs(600));
         contact.heard(leader);
+        let (end, _) = contact.ends();
+        assert!(end > Instant::now());
         contact.gone(leader);
-        assert!(contact.binds() && contact.ends().1);
-        contact.release();
-        assert!(!contact.binds());
+        assert_eq!(contact.ends(), (end, true));
         contact.heard(leader);
-        assert!(contact.binds() && !contact.ends().1);
+        assert!(contact.ends().0 >= end && !contact.ends().1);
     }
 }

@@ -30,7 +30,7 @@ use crate::{
     handle::ControllerHandle,
     leadership::Leadership,
     peers::{MESSAGE_BYTES_MAX, Peers},
-    raft::{Quorum, QuorumStartError, RaftService, ReplicaKey, StoreError, open_disk},
+    raft::{Probe, Quorum, QuorumStartError, RaftService, ReplicaKey, StoreError, open_disk},
     service::{ControllerService, proposal_permits},
     sessions::SessionHub,
 };
@@ -276,6 +276,12 @@ fn wire(
     // The oldest answer of a majority may be one heartbeat old in good times.
     let quorum_limit = config.quorum.lease + config.quorum.heartbeat;
 
+    let probe = Probe {
+        quorum: quorum.clone(),
+        peers: peers.clone(),
+        quorum_limit,
+    };
+    tasks.spawn(shutdown.clone().run_until_cancelled_owned(probe.run()));
     let elections = Arc::new(Elections {
         quorum: quorum.clone(),
         peers: peers.clone(),
@@ -335,6 +341,7 @@ fn wire(
         peers: peers.clone(),
         contact,
         quorum_limit,
+        snapshot_timeout: config.quorum.snapshot_timeout,
         resigning: resigning.clone(),
         shutdown: shutdown.clone(),
     };
@@ -388,6 +395,8 @@ async fn serve(
             return;
         }
     };
+    let peers = raft.peers.clone();
+    let old_brokers = ottla_rpc::RejectOldBrokers(move || peers.incompatible("a broker"));
     let raft = RaftServer::new(raft)
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
@@ -400,6 +409,7 @@ async fn serve(
         .initial_stream_window_size(4 << 20)
         .initial_connection_window_size(16 << 20)
         .add_service(raft)
+        .add_service(old_brokers)
         .add_service(brokers);
     let incoming = ottla_rpc::incoming(listener);
     let serving = server.serve_with_incoming_shutdown(incoming, shutdown.cancelled());

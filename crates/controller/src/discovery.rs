@@ -108,8 +108,8 @@ impl Responder {
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
         let request = IdentifyRequest {
             node_id: self.node_id.get(),
-            directory_id: bytes::Bytes::new(),
-            cluster_id: String::new(),
+            protocol_version: ottla_rpc::PROTOCOL_VERSION,
+            ..IdentifyRequest::default()
         };
         let status = match RaftClient::new(endpoint.connect_lazy())
             .identify(request)

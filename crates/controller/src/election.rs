@@ -1,14 +1,12 @@
 //! When this controller stands for election, and how it shows itself alive as leader.
 //!
-//! openraft's own timers are off: it waits a lease plus a timeout drawn once per process. Here a
-//! follower stands when the lease has ended, after a short random wait, which is shorter still
-//! when the leader's process is known to have died; and only once a majority has said that it
-//! would vote for it (a pre-vote), so that a controller that cannot be heard, or cannot hear,
-//! does not raise terms (P-19, F-3).
+//! Pre-vote, the vote lease and leader transfer are openraft's (P-19). Only the timers are ours,
+//! because openraft waits a whole election timeout after the lease. Here a follower starts its
+//! pre-vote a short random time after the lease, shorter still when the leader's process is known
+//! to have died (F-3).
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use futures::{StreamExt, stream::FuturesUnordered};
 use rand::Rng;
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
@@ -20,7 +18,7 @@ use crate::{
     config::QuorumTiming,
     contact::Contact,
     peers::Peers,
-    raft::{PreVoteReply, PreVoteRequest, Quorum, QuorumState, ReplicaKey, Role, decode_body},
+    raft::{Quorum, ReplicaKey, Role},
 };
 
 /// Random wait before standing when the leader is known to be gone.
@@ -62,6 +60,7 @@ impl Elections {
         let mut changes = self.quorum.changes();
         let mut not_before = Instant::now();
         let mut led = false;
+        let mut campaign_term = 0;
         loop {
             let state = changes.borrow_and_update().clone();
             if led && state.role != Role::Leader {
@@ -69,6 +68,11 @@ impl Elections {
                 self.contact.hold();
             }
             led = state.role == Role::Leader;
+            if state.role == Role::Candidate && state.term > campaign_term {
+                campaign_term = state.term;
+                tracing::info!(term = state.term, "standing for election");
+                not_before = self.after(self.timing.vote_timeout);
+            }
             let alone = state.all_voters() == BTreeSet::from([self.quorum.me()]);
             let may_stand = matches!(state.role, Role::Follower | Role::Candidate)
                 && state.is_voter(self.quorum.me())
@@ -90,7 +94,8 @@ impl Elections {
             if self.resigning.is_cancelled() || (!alone && self.contact.ends().0 > Instant::now()) {
                 continue; // A leader was heard while waiting, or a vote given.
             }
-            not_before = self.campaign(&state).await;
+            self.quorum.elect(state.term).await;
+            not_before = self.after(self.timing.heartbeat);
         }
     }
 
@@ -105,45 +110,9 @@ impl Elections {
         lease_end + random(jitter)
     }
 
-    /// Asks for a pre-vote and, given a majority, stands. Tells when to try again at the
-    /// earliest.
-    async fn campaign(&self, state: &QuorumState) -> Instant {
-        if self.pre_vote(state).await {
-            tracing::info!(term = state.term + 1, "standing for election");
-            self.quorum.elect().await;
-            return Instant::now() + self.timing.vote_timeout + random(self.timing.election_jitter);
-        }
-        Instant::now() + self.timing.heartbeat + random(self.timing.election_jitter)
-    }
-
-    async fn pre_vote(&self, state: &QuorumState) -> bool {
-        let mut granted = BTreeSet::from([self.quorum.me()]);
-        let body = ottla_metadata::encode(&PreVoteRequest {
-            last_log_id: state.last_log,
-        });
-        let mut calls: FuturesUnordered<_> = state
-            .all_voters()
-            .into_iter()
-            .filter(|voter| *voter != self.quorum.me())
-            .map(|voter| self.ask(voter, body.clone()))
-            .collect();
-        while !state.is_majority(&granted) {
-            match calls.next().await {
-                Some(Some(voter)) => granted.insert(voter),
-                Some(None) => continue,
-                None => return false,
-            };
-        }
-        true
-    }
-
-    async fn ask(&self, voter: ReplicaKey, body: Vec<u8>) -> Option<ReplicaKey> {
-        let mut client = self.peers.client(voter.node_id)?;
-        let request = Request::new(self.peers.envelope(voter, body));
-        let call = tokio::time::timeout(self.timing.vote_timeout, client.pre_vote(request));
-        let reply = call.await.ok()?.ok()?.into_inner();
-        let reply: PreVoteReply = decode_body(&reply.body).ok()?;
-        reply.granted.then_some(voter)
+    /// The time after `pause` and a random wait.
+    fn after(&self, pause: Duration) -> Instant {
+        Instant::now() + pause + random(self.timing.election_jitter)
     }
 
     /// As follower, keeps a stream open to the leader: its end, and a refused connection after
@@ -192,45 +161,21 @@ impl Elections {
         tokio::time::sleep(WATCH_RETRY).await;
     }
 
-    /// As leader that stops and proposes nothing any more, asks the followers to take over.
-    ///
-    /// openraft's own lease makes the others refuse a single candidate: they are all asked to
-    /// stand, which ends their lease, and among equal terms and logs the highest id wins, so it
-    /// is asked last.
+    /// As leader that stops, transfers the leadership to the voter with the longest log.
     pub(crate) async fn resign(&self) {
         let mut changes = self.quorum.changes();
         let state = changes.borrow_and_update().clone();
         let me = self.quorum.me();
-        let reachable = |voter: &ReplicaKey| {
-            self.peers
-                .last_answer(*voter)
-                .is_some_and(|at| at.elapsed() < self.timing.lease)
-        };
-        let mut others = state.all_voters();
-        others.retain(|voter| *voter != me && reachable(voter));
-        if state.role != Role::Leader || others.is_empty() {
-            return;
-        }
-        let level = changes.wait_for(|state| {
-            let last = state.last_log.map(|id| id.index);
-            others
-                .iter()
-                .all(|voter| state.matched.get(voter).copied().flatten() == last)
+        // Among equal logs, the latest response is the best sign of a live voter.
+        let candidates = state.all_voters().into_iter().filter_map(|voter| {
+            let responded = self.peers.last_answer(voter)?;
+            let is_live = responded.elapsed() < self.timing.lease;
+            is_live.then_some((state.matched.get(&voter), responded, voter))
         });
-        let level = tokio::time::timeout(self.timing.append_timeout, level)
-            .await
-            .is_ok();
-        tracing::debug!(level, "giving up leadership");
-        for voter in others {
-            let Some(mut client) = self.peers.client(voter.node_id) else {
-                continue;
-            };
-            let request = Request::new(self.peers.envelope(voter, Vec::new()));
-            let call = tokio::time::timeout(self.timing.vote_timeout, client.take_over(request));
-            if !matches!(call.await, Ok(Ok(_))) {
-                tracing::debug!(%voter, "could not ask to take over");
-            }
-        }
+        let (Role::Leader, Some((_, _, voter))) = (state.role, candidates.max()) else {
+            return;
+        };
+        self.quorum.transfer_leadership(voter).await;
         let successor = changes.wait_for(|state| state.leader.is_some_and(|leader| leader != me));
         let waited = tokio::time::timeout(self.timing.lease, successor)
             .await

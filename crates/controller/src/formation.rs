@@ -15,9 +15,8 @@ use std::{
 
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use tonic::Request;
 
-use ottla_rpc::{convert, raft::IdentifyRequest};
+use ottla_rpc::{PROTOCOL_VERSION, convert};
 use ottla_types::BrokerId;
 
 use crate::{
@@ -125,11 +124,7 @@ impl Formation {
             return Some(Identified { key: me, blank });
         }
         let mut client = self.peers.client(voter.node_id)?;
-        let request = Request::new(IdentifyRequest {
-            node_id: me.node_id.get(),
-            directory_id: convert::uuid_bytes(me.directory_id),
-            cluster_id: self.peers.cluster_id(),
-        });
+        let request = self.peers.identify_request();
         let reply = match tokio::time::timeout(IDENTIFY_LIMIT, client.identify(request)).await {
             Ok(Ok(reply)) => reply.into_inner(),
             Ok(Err(status)) if status.code() == tonic::Code::FailedPrecondition => {
@@ -138,6 +133,11 @@ impl Formation {
             }
             Ok(Err(_)) | Err(_) => return None,
         };
+        if reply.protocol_version != PROTOCOL_VERSION {
+            self.peers
+                .incompatible(&format!("controller {}", voter.node_id));
+            return None;
+        }
         if reply.node_id != voter.node_id.get() {
             let (expected, found) = (voter.node_id.get(), reply.node_id);
             tracing::warn!(expected, found, "another node answers at a voter's address");

@@ -50,6 +50,10 @@ pub struct ControllerMetrics {
     pub last_applied_lag_ms: u64,
     /// Voters of the quorum.
     pub voters: usize,
+    /// This controller's store is an older copy and has not caught up yet (C-15).
+    pub stale_store: bool,
+    /// Responses that showed a follower to have lost entries that it had acknowledged (C-15).
+    pub log_reversions: u64,
     /// `ActiveBrokerCount` (M-8).
     pub active_brokers: usize,
     /// `FencedBrokerCount` (M-8).
@@ -141,6 +145,8 @@ impl ControllerHandle {
             purged_index: state.purged.unwrap_or(0),
             last_applied_lag_ms: *self.lag.borrow(),
             voters: state.all_voters().len(),
+            stale_store: self.quorum.is_stale(),
+            log_reversions: self.quorum.log_reversions(),
             activations: self.activations.load(Ordering::Relaxed),
             broker_fencings: self.sessions.fencings(),
             refused_requests: self.refusals.load(Ordering::Relaxed),

@@ -10,12 +10,15 @@ use std::{
 
 use parking_lot::Mutex;
 use tokio::{net::TcpStream, time::Instant};
-use tonic::transport::{Channel, Endpoint};
+use tonic::{
+    Status,
+    transport::{Channel, Endpoint},
+};
 
 use ottla_metadata::sessions::Dial;
 use ottla_rpc::{
-    convert,
-    raft::{RaftMessage, raft_client::RaftClient},
+    PROTOCOL_VERSION, convert,
+    raft::{IdentifyRequest, RaftMessage, raft_client::RaftClient},
 };
 use ottla_types::BrokerId;
 
@@ -29,6 +32,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// An idle connection to a machine that vanished is noticed after interval plus timeout.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(500);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_millis(1_000);
+/// Shortest time between two log lines about nodes of another protocol version.
+const INCOMPATIBLE_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Names that are being looked up: one whose name server does not answer holds one thread, not
 /// one for each attempt.
@@ -77,6 +82,8 @@ pub(crate) struct Peers {
     /// When a connection to the controller of a node broke.
     broken: Mutex<BTreeMap<BrokerId, Instant>>,
     lookups: Lookups,
+    /// When a node of another protocol version was last logged.
+    incompatible_logged: Mutex<Option<Instant>>,
 }
 
 impl Peers {
@@ -97,6 +104,7 @@ impl Peers {
             answers: Mutex::default(),
             broken: Mutex::default(),
             lookups: Lookups::default(),
+            incompatible_logged: Mutex::default(),
         }
     }
 
@@ -161,8 +169,31 @@ impl Peers {
             from_directory_id: convert::uuid_bytes(self.me.directory_id),
             to_node_id: to.node_id.get(),
             to_directory_id: convert::uuid_bytes(to.directory_id),
+            protocol_version: PROTOCOL_VERSION,
             body: body.into(),
         }
+    }
+
+    /// Asks another controller who it is.
+    pub(crate) fn identify_request(&self) -> IdentifyRequest {
+        IdentifyRequest {
+            node_id: self.me.node_id.get(),
+            directory_id: convert::uuid_bytes(self.me.directory_id),
+            cluster_id: self.cluster_id(),
+            protocol_version: PROTOCOL_VERSION,
+            report: bytes::Bytes::new(),
+        }
+    }
+
+    /// Logs, rate-limited, that `peer` uses another protocol version; returns the error for it.
+    pub(crate) fn incompatible(&self, peer: &str) -> Status {
+        let reason = ottla_rpc::version_mismatch(peer);
+        let mut logged = self.incompatible_logged.lock();
+        if logged.is_none_or(|at| at.elapsed() >= INCOMPATIBLE_LOG_INTERVAL) {
+            *logged = Some(Instant::now());
+            tracing::error!(reason, "rejected a node of another version");
+        }
+        Status::failed_precondition(reason)
     }
 
     /// `replica` answered a call just now.

@@ -1,16 +1,20 @@
-//! The quorum on openraft 0.9: everything that knows openraft's types is in this module, so that
+//! The quorum on openraft 0.10: everything that knows openraft's types is in this module, so that
 //! an upgrade touches one place.
 //!
 //! * [`types`]: who votes, what is proposed; [`layout`], [`store`], [`disk`]: RocksDB and its
 //!   thread; [`log_store`], [`state_machine`]: openraft's traits over it;
-//! * [`message`], [`network`], [`service`]: raft over gRPC;
+//! * [`message`], [`network`], [`service`]: raft over gRPC; [`guards`]: openraft's preconditions;
+//! * [`freshness`], [`probe`]: elections when a store may be an older copy;
 //! * [`quorum`], [`quorum_state`]: the running member in our own words, which the rest of the crate uses.
 
 mod disk;
+mod freshness;
+mod guards;
 mod layout;
 mod log_store;
 mod message;
 mod network;
+mod probe;
 mod quorum;
 mod quorum_state;
 mod service;
@@ -21,7 +25,7 @@ mod types;
 #[cfg(test)]
 mod store_tests;
 
-pub(crate) use message::{PreVoteReply, PreVoteRequest, decode_body};
+pub(crate) use probe::Probe;
 pub(crate) use quorum::{ProposeError, Quorum, QuorumStartError, open_disk};
 pub(crate) use quorum_state::{QuorumState, Role};
 pub(crate) use service::{RaftService, other_cluster};

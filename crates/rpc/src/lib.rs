@@ -6,8 +6,10 @@
 pub mod convert;
 mod incoming;
 pub mod stream;
+mod version;
 
 pub use incoming::{Connection, incoming};
+pub use version::{PROTOCOL_VERSION, RejectOldBrokers, version_mismatch};
 
 #[allow(
     missing_docs,
@@ -32,7 +34,7 @@ pub mod raft {
 )]
 pub mod controller {
     //! Brokers to the active controller.
-    tonic::include_proto!("ottla.controller.v1");
+    tonic::include_proto!("ottla.controller.v2");
 }
 
 #[allow(

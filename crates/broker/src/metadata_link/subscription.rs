@@ -54,6 +54,13 @@ async fn subscribe(inner: &Arc<Inner>) -> bool {
             .await
             .map_err(|error| error.to_string())?;
         let updates = client.subscribe(request).await;
+        // Only a starting broker gives up: one outdated controller must not stop running ones.
+        if matches!(&updates, Err(status) if status.code() == tonic::Code::Unimplemented)
+            && inner.image.load().index == 0
+        {
+            let reason = ottla_rpc::version_mismatch(&format!("the controller at {address}"));
+            inner.refused.send_replace(Some(reason));
+        }
         updates
             .map(tonic::Response::into_inner)
             .map_err(|status| status.to_string())

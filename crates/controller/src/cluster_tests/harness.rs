@@ -3,7 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::{SocketAddr, TcpListener},
-    path::PathBuf,
+    path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
 };
@@ -16,6 +16,7 @@ use uuid::Uuid;
 
 use ottla_metadata::{Command, CreateTopic, Outcome};
 use ottla_rpc::controller::{ExecuteRequest, controller_client::ControllerClient, execute_reply};
+use ottla_rpc::raft::raft_client::RaftClient;
 use ottla_types::{BrokerId, TopicId};
 
 use crate::{Controller, ControllerConfig, ControllerHandle, StartError, Voter, raft::QuorumState};
@@ -70,7 +71,7 @@ impl Net {
         }
     }
 
-    pub(super) fn configure(&mut self, change: impl Fn(&mut ControllerConfig)) {
+    pub(super) fn configure(&mut self, mut change: impl FnMut(&mut ControllerConfig)) {
         self.nodes
             .values_mut()
             .for_each(|node| change(&mut node.config));
@@ -120,6 +121,43 @@ impl Net {
     pub(super) fn wipe(&self, id: i32) {
         let path: PathBuf = self.directory.path().join(id.to_string());
         std::fs::remove_dir_all(path).unwrap();
+    }
+
+    /// The store of a node, and the place of its copy.
+    fn store_and_copy(&self, id: i32) -> [PathBuf; 2] {
+        ["__cluster_metadata", "copy"].map(|name| self.nodes[&id].config.data_dir.join(name))
+    }
+
+    pub(super) fn back_up(&self, id: i32) {
+        let [store, copy] = self.store_and_copy(id);
+        copy_files(&store, &copy);
+    }
+
+    pub(super) fn restore(&self, id: i32) {
+        let [store, copy] = self.store_and_copy(id);
+        std::fs::remove_dir_all(&store).unwrap();
+        copy_files(&copy, &store);
+    }
+
+    /// Waits until all running nodes have saved one generation of `id`'s store, later than `old`.
+    pub(super) async fn generation_exceeds(&self, id: i32, old: u64) -> u64 {
+        let (key, deadline) = (self.handle(id).quorum.me(), Instant::now() + LIMIT);
+        loop {
+            let mut saved = Vec::new();
+            for node in self.running() {
+                saved.push(self.handle(node).quorum.saved_generation(key).await);
+            }
+            if saved[0] > old && saved.iter().all(|generation| *generation == saved[0]) {
+                return saved[0];
+            }
+            assert!(Instant::now() < deadline, "generations: {saved:?}");
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+
+    pub(super) fn raft_client(&self, id: i32) -> RaftClient<Channel> {
+        let endpoint = Endpoint::from_shared(format!("http://{}", self.nodes[&id].address));
+        RaftClient::new(endpoint.unwrap().connect_lazy())
     }
 
     pub(super) fn handle(&self, id: i32) -> ControllerHandle {
@@ -216,6 +254,21 @@ impl Net {
             assert!(Instant::now() < deadline, "applied: {hashes:?}");
             tokio::time::sleep(PAUSE).await;
         }
+    }
+}
+
+fn copy_files(from: &Path, to: &Path) {
+    std::fs::create_dir(to).unwrap();
+    for file in std::fs::read_dir(from).unwrap().map(Result::unwrap) {
+        std::fs::copy(file.path(), to.join(file.file_name())).unwrap();
+    }
+}
+
+pub(super) async fn until(condition: impl Fn() -> bool) {
+    let deadline = Instant::now() + LIMIT;
+    while !condition() {
+        assert!(Instant::now() < deadline, "the condition never held");
+        tokio::time::sleep(PAUSE).await;
     }
 }
 

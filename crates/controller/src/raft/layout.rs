@@ -2,7 +2,7 @@
 //!
 //! | column family | key | value |
 //! |---|---|---|
-//! | `meta` | `identity`, `vote`, `committed`, `purged`, `snapshot` | see the types here |
+//! | `meta` | `identity`, `vote`, `committed`, `purged`, `snapshot`, `generation`, `generations` | see the types here |
 //! | `log` | index, 8 bytes big-endian | entry |
 //! | `snapshot` | snapshot number and chunk number, 8 + 4 bytes big-endian | raw bytes |
 //!
@@ -24,6 +24,8 @@ pub(crate) const KEY_VOTE: &[u8] = b"vote";
 pub(crate) const KEY_COMMITTED: &[u8] = b"committed";
 pub(crate) const KEY_PURGED: &[u8] = b"purged";
 pub(crate) const KEY_SNAPSHOT: &[u8] = b"snapshot";
+pub(crate) const KEY_GENERATION: &[u8] = b"generation";
+pub(crate) const KEY_GENERATIONS: &[u8] = b"generations";
 
 /// Bytes of a snapshot stored under one key, so that no single write is long.
 pub(crate) const SNAPSHOT_CHUNK_BYTES: usize = 1 << 20;
@@ -86,8 +88,8 @@ pub(crate) fn chunk_key(number: u64, chunk: u32) -> [u8; 12] {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::types::{Entry, LogId, Proposal, ReplicaKey, Vote};
-    use openraft::{CommittedLeaderId, EntryPayload, Membership};
+    use crate::raft::types::{Entry, Proposal, ReplicaKey, Vote, log_id};
+    use openraft::{EntryPayload, Membership};
     use ottla_metadata::Command;
     use std::collections::{BTreeMap, BTreeSet};
 
@@ -110,7 +112,7 @@ mod tests {
 
     #[test]
     fn entries_votes_and_memberships_survive_the_round_trip() {
-        let log_id = LogId::new(CommittedLeaderId::new(3, key(1)), 9);
+        let log_id = log_id(3, 9);
         let nodes = BTreeMap::from([(
             key(1),
             crate::raft::types::Address {
@@ -124,7 +126,9 @@ mod tests {
             EntryPayload::Normal(Proposal::Command(Command::UnregisterBroker {
                 broker_id: BrokerId(4),
             })),
-            EntryPayload::Membership(Membership::new(vec![BTreeSet::from([key(1)])], nodes)),
+            EntryPayload::Membership(
+                Membership::new(vec![BTreeSet::from([key(1)])], nodes).unwrap(),
+            ),
         ];
         for payload in payloads {
             let entry = Entry { log_id, payload };

@@ -2,13 +2,12 @@
 
 use std::{fmt::Debug, io, ops::Bound, ops::RangeBounds};
 
-use openraft::storage::{LogFlushed, RaftLogStorage};
-use openraft::{AnyError, LogState, OptionalSend, RaftLogReader};
+use openraft::storage::{IOFlushed, RaftLogStorage};
+use openraft::{LogIdOptionExt, LogState, OptionalSend, RaftLogReader};
 
 use super::disk::Disk;
 use super::layout;
-use super::store::StoreError;
-use super::types::{Entry, LogId, StorageError, StorageIoError, TypeConfig, Vote};
+use super::types::{Entry, LogId, TypeConfig, Vote};
 
 /// Bytes of entries read for one append call: it must fit its deadline on a slow network.
 const APPEND_BYTES_MAX: usize = 1 << 20;
@@ -24,11 +23,7 @@ impl LogStore {
         LogStore { disk }
     }
 
-    async fn read(
-        &self,
-        range: impl RangeBounds<u64>,
-        bytes_max: usize,
-    ) -> Result<Vec<Entry>, StorageError> {
+    async fn read(&self, range: impl RangeBounds<u64>, bytes_max: usize) -> io::Result<Vec<Entry>> {
         let start = match range.start_bound() {
             Bound::Included(start) => *start,
             Bound::Excluded(start) => start.saturating_add(1),
@@ -43,37 +38,27 @@ impl LogStore {
             return Ok(Vec::new());
         }
         let job = move |store: &mut super::store::Store| store.entries(start, end, bytes_max);
-        let values = self.disk.run(job).await.map_err(read_failed)?;
+        let values = self.disk.run(job).await?;
         let decoded = values
             .iter()
             .map(|value| layout::decode::<Entry>("entry", value));
-        decoded
-            .collect::<Result<_, _>>()
-            .map_err(|error| read_failed(error.into()))
+        decoded.collect::<Result<_, _>>().map_err(io::Error::other)
     }
-}
-
-fn read_failed(error: StoreError) -> StorageError {
-    StorageIoError::read_logs(AnyError::new(&error)).into()
-}
-
-fn write_failed(error: StoreError) -> StorageError {
-    StorageIoError::write_logs(AnyError::new(&error)).into()
 }
 
 impl RaftLogReader<TypeConfig> for LogStore {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
-    ) -> Result<Vec<Entry>, StorageError> {
+    ) -> io::Result<Vec<Entry>> {
         self.read(range, usize::MAX).await
     }
 
-    async fn limited_get_log_entries(
-        &mut self,
-        start: u64,
-        end: u64,
-    ) -> Result<Vec<Entry>, StorageError> {
+    async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
+        Ok(self.disk.run(|store| store.vote()).await?)
+    }
+
+    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         self.read(start..end, APPEND_BYTES_MAX).await
     }
 }
@@ -81,12 +66,8 @@ impl RaftLogReader<TypeConfig> for LogStore {
 impl RaftLogStorage<TypeConfig> for LogStore {
     type LogReader = LogStore;
 
-    async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, StorageError> {
-        let bounds = self
-            .disk
-            .run(|store| store.bounds())
-            .await
-            .map_err(read_failed)?;
+    async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
+        let bounds = self.disk.run(|store| store.bounds()).await?;
         Ok(LogState {
             last_purged_log_id: bounds.purged,
             last_log_id: bounds.last,
@@ -97,36 +78,20 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.clone()
     }
 
-    async fn save_vote(&mut self, vote: &Vote) -> Result<(), StorageError> {
+    async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let vote = *vote;
-        let saved = self.disk.run(move |store| store.save_vote(&vote)).await;
-        saved.map_err(|error| StorageIoError::write_vote(AnyError::new(&error)).into())
+        Ok(self.disk.run(move |store| store.save_vote(&vote)).await?)
     }
 
-    async fn read_vote(&mut self) -> Result<Option<Vote>, StorageError> {
-        let vote = self.disk.run(|store| store.vote()).await;
-        vote.map_err(|error| StorageIoError::read_vote(AnyError::new(&error)).into())
+    async fn save_committed(&mut self, id: Option<LogId>) -> io::Result<()> {
+        Ok(self.disk.run(move |store| store.save_committed(id)).await?)
     }
 
-    async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
-        self.disk
-            .run(move |store| store.save_committed(committed))
-            .await
-            .map_err(write_failed)
+    async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
+        Ok(self.disk.run(|store| store.committed()).await?)
     }
 
-    async fn read_committed(&mut self) -> Result<Option<LogId>, StorageError> {
-        self.disk
-            .run(|store| store.committed())
-            .await
-            .map_err(read_failed)
-    }
-
-    async fn append<I>(
-        &mut self,
-        entries: I,
-        callback: LogFlushed<TypeConfig>,
-    ) -> Result<(), StorageError>
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> io::Result<()>
     where
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
@@ -135,29 +100,17 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             .into_iter()
             .map(|entry| (entry.log_id.index, layout::encode(&entry)))
             .collect();
-        match self.disk.run(move |store| store.append(&entries)).await {
-            Ok(()) => {
-                callback.log_io_completed(Ok(()));
-                Ok(())
-            }
-            Err(error) => {
-                callback.log_io_completed(Err(io::Error::other(error.to_string())));
-                Err(write_failed(error))
-            }
-        }
+        let synced = self.disk.run(move |store| store.append(&entries)).await;
+        callback.io_completed(synced.clone().map_err(io::Error::from));
+        Ok(synced?)
     }
 
-    async fn truncate(&mut self, log_id: LogId) -> Result<(), StorageError> {
-        self.disk
-            .run(move |store| store.truncate(log_id.index))
-            .await
-            .map_err(write_failed)
+    async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
+        let since = last.next_index();
+        Ok(self.disk.run(move |store| store.truncate(since)).await?)
     }
 
-    async fn purge(&mut self, log_id: LogId) -> Result<(), StorageError> {
-        self.disk
-            .run(move |store| store.purge(log_id))
-            .await
-            .map_err(write_failed)
+    async fn purge(&mut self, log_id: LogId) -> io::Result<()> {
+        Ok(self.disk.run(move |store| store.purge(log_id)).await?)
     }
 }

@@ -1,71 +1,103 @@
-//! Bodies of raft messages: the metadata crate's codec, snapshot bytes beside it as they are.
+//! Bodies of raft messages, encoded with the metadata crate's codec.
 
-use openraft::raft::InstallSnapshotRequest;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::{Stream, StreamExt};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tonic::Status;
 
-use super::types::{LogId, TypeConfig};
+use super::types::{Snapshot, SnapshotMeta, Vote};
 
-/// Would you vote for me?
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct PreVoteRequest {
-    /// The candidate's last entry.
-    pub(crate) last_log_id: Option<LogId>,
-}
+/// Bytes of one snapshot chunk on the wire.
+const CHUNK_BYTES: usize = 1 << 20;
+/// Largest snapshot that a follower buffers.
+const SNAPSHOT_BYTES_MAX: usize = 2 << 30;
 
-/// Whether it would.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct PreVoteReply {
-    /// No leader is heard here and the candidate's log is at least as long.
-    pub(crate) granted: bool,
+/// The first message of a snapshot stream. Raw chunks follow it.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct SnapshotHeader {
+    pub(super) vote: Vote,
+    pub(super) meta: SnapshotMeta,
+    pub(super) size_bytes: usize,
 }
 
 /// Decodes a body; a broken one is the sender's fault.
-pub(crate) fn decode_body<T: DeserializeOwned>(body: &[u8]) -> Result<T, Status> {
+pub(super) fn decode_body<T: DeserializeOwned>(body: &[u8]) -> Result<T, Status> {
     ottla_metadata::decode(body).map_err(|error| Status::invalid_argument(error.to_string()))
 }
 
-/// Header length, header without data, data: msgpack would store each byte as a number.
-pub(crate) fn encode_snapshot(mut request: InstallSnapshotRequest<TypeConfig>) -> Vec<u8> {
-    let data = std::mem::take(&mut request.data);
-    let header = ottla_metadata::encode(&request);
-    let length = u32::try_from(header.len()).unwrap_or(u32::MAX);
-    let mut body = Vec::with_capacity(4 + header.len() + data.len());
-    body.extend_from_slice(&length.to_be_bytes());
-    body.extend_from_slice(&header);
-    body.extend_from_slice(&data);
-    body
+/// The bodies of a snapshot stream: the header, then the chunks.
+pub(super) fn split_snapshot(vote: Vote, snapshot: Snapshot) -> Vec<Bytes> {
+    let data = Bytes::from(snapshot.snapshot);
+    let header = SnapshotHeader {
+        vote,
+        meta: snapshot.meta,
+        size_bytes: data.len(),
+    };
+    let mut bodies = vec![ottla_metadata::encode(&header).into()];
+    bodies.extend(data.chunks(CHUNK_BYTES).map(|chunk| data.slice_ref(chunk)));
+    bodies
 }
 
-/// The reverse of [`encode_snapshot`].
-pub(crate) fn decode_snapshot(body: &[u8]) -> Result<InstallSnapshotRequest<TypeConfig>, Status> {
-    let short = || Status::invalid_argument("the snapshot chunk is cut short");
-    let (length, rest) = body.split_first_chunk::<4>().ok_or_else(short)?;
-    let length = usize::try_from(u32::from_be_bytes(*length)).map_err(|_| short())?;
-    let (header, data) = rest.split_at_checked(length).ok_or_else(short)?;
-    let mut request: InstallSnapshotRequest<TypeConfig> = decode_body(header)?;
-    request.data = data.to_vec();
-    Ok(request)
+/// The next item of a snapshot stream, which must arrive within `limit`.
+pub(super) async fn next_part<T>(
+    parts: &mut (impl Stream<Item = Result<T, Status>> + Unpin),
+    limit: Duration,
+) -> Result<T, Status> {
+    tokio::time::timeout(limit, parts.next())
+        .await
+        .map_err(|_| Status::deadline_exceeded("the snapshot stream stalled"))?
+        .ok_or_else(|| Status::invalid_argument("the snapshot stream ended early"))?
+}
+
+/// Collects exactly `size_bytes` from `chunks`: openraft accepts complete snapshots only.
+pub(super) async fn collect_snapshot(
+    size_bytes: usize,
+    mut chunks: impl Stream<Item = Result<Bytes, Status>> + Unpin,
+    limit: Duration,
+) -> Result<Vec<u8>, Status> {
+    if size_bytes > SNAPSHOT_BYTES_MAX {
+        return Err(Status::invalid_argument("the snapshot exceeds 2 GiB"));
+    }
+    let mut data = Vec::new();
+    while data.len() < size_bytes {
+        data.extend_from_slice(&next_part(&mut chunks, limit).await?);
+    }
+    if data.len() > size_bytes {
+        return Err(Status::invalid_argument(
+            "the snapshot exceeds its declared size",
+        ));
+    }
+    Ok(data)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::types::{ReplicaKey, SnapshotMeta, Vote};
 
-    #[test]
-    fn a_snapshot_chunk_survives_the_round_trip_and_a_cut_one_is_refused() {
-        let request = InstallSnapshotRequest::<TypeConfig> {
-            vote: Vote::new_committed(3, ReplicaKey::default()),
+    #[tokio::test]
+    async fn a_snapshot_survives_the_round_trip_and_an_incomplete_one_is_rejected() {
+        let data: Vec<u8> = (0..=250).cycle().take(CHUNK_BYTES + 17).collect();
+        let snapshot = Snapshot {
             meta: SnapshotMeta::default(),
-            offset: 17,
-            data: (0..=255).collect(),
-            done: true,
+            snapshot: data.clone(),
         };
-        let body = encode_snapshot(request.clone());
-        assert_eq!(decode_snapshot(&body).unwrap(), request);
-        for cut in 0..40 {
-            assert!(decode_snapshot(&body[..cut]).is_err());
+        let bodies = split_snapshot(Vote::new_committed(3, 1.into()), snapshot);
+        let size = decode_body::<SnapshotHeader>(&bodies[0])
+            .unwrap()
+            .size_bytes;
+        for cut in 0..bodies[0].len() {
+            assert!(decode_body::<SnapshotHeader>(&bodies[0][..cut]).is_err());
         }
+        let collect = |size, end| {
+            let chunks = futures::stream::iter(bodies[1..end].iter().cloned().map(Ok));
+            collect_snapshot(size, chunks, Duration::from_secs(30))
+        };
+        assert_eq!(collect(size, 3).await.unwrap(), data);
+        assert!(collect(size, 2).await.is_err());
+        assert!(collect(size - 1, 3).await.is_err());
+        let stalled = collect_snapshot(size, futures::stream::pending(), Duration::ZERO);
+        assert!(stalled.await.is_err());
     }
 }

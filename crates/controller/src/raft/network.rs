@@ -1,39 +1,36 @@
 //! openraft's calls to other controllers, over gRPC.
 
-use std::{io, sync::Arc, time::Duration};
-
-use openraft::error::{
-    InstallSnapshotError, NetworkError, RPCError, RaftError, RemoteError, Unreachable,
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
 };
-use openraft::network::{Backoff, RPCOption, RaftNetwork, RaftNetworkFactory};
+
+use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use serde::{Serialize, de::DeserializeOwned};
-use tonic::{Code, Request, Response, Status, transport::Channel};
+use tonic::{Response, Status, transport::Channel};
 
 use ottla_rpc::raft::{RaftMessage, raft_client::RaftClient};
 
-use super::message::{decode_body, encode_snapshot};
-use super::types::{Address, ReplicaKey, TypeConfig};
+use super::freshness::Report;
+use super::message::{decode_body, split_snapshot};
+use super::quorum::Shared;
+use super::types::{Address, ReplicaKey, Snapshot, TypeConfig, Vote};
 use crate::peers::Peers;
 
 /// Pause after a call that could not be delivered.
 const BACKOFF: Duration = Duration::from_millis(100);
 
-type CallError<E = openraft::error::Infallible> =
-    RPCError<ReplicaKey, Address, RaftError<ReplicaKey, E>>;
+type CallError = RPCError<TypeConfig>;
 
 /// Makes connections to other controllers.
-pub(crate) struct Network {
-    peers: Arc<Peers>,
-}
-
-impl Network {
-    pub(crate) fn new(peers: Arc<Peers>) -> Network {
-        Network { peers }
-    }
+pub(super) struct Network {
+    pub(super) peers: Arc<Peers>,
+    pub(super) shared: Arc<Shared>,
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
@@ -47,6 +44,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             .or_else(|| self.peers.client_at(&node.host, node.port));
         Link {
             peers: self.peers.clone(),
+            shared: self.shared.clone(),
             target,
             client,
         }
@@ -54,85 +52,161 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 }
 
 /// The way to one replica. Messages name its identity: whoever took its place refuses them.
-pub(crate) struct Link {
+pub(super) struct Link {
     peers: Arc<Peers>,
+    shared: Arc<Shared>,
     target: ReplicaKey,
     client: Option<RaftClient<Channel>>,
 }
 
 impl Link {
-    fn prepare(
+    fn client(&self) -> Result<RaftClient<Channel>, Unreachable<TypeConfig>> {
+        let missing = || Unreachable::from_string(format!("no address for {}", self.target));
+        self.client.clone().ok_or_else(missing)
+    }
+
+    fn message(&self, body: &impl Serialize) -> RaftMessage {
+        self.peers
+            .envelope(self.target, ottla_metadata::encode(body))
+    }
+
+    /// Awaits and decodes a response. openraft leaves deadlines to the transport.
+    async fn response<T: DeserializeOwned>(
         &self,
-        body: Vec<u8>,
         limit: Duration,
-    ) -> Result<(RaftClient<Channel>, Request<RaftMessage>), Unreachable> {
-        let client = self.client.clone().ok_or_else(|| {
-            Unreachable::new(&io::Error::other(format!("no address for {}", self.target)))
-        })?;
-        let mut request = Request::new(self.peers.envelope(self.target, body));
-        request.set_timeout(limit);
-        Ok((client, request))
+        call: impl Future<Output = Result<Response<RaftMessage>, Status>>,
+    ) -> Result<T, CallError> {
+        let reply = tokio::time::timeout(limit, call)
+            .await
+            .map_err(|elapsed| NetworkError::new(&elapsed))?
+            .map_err(|status| Unreachable::new(&status))?;
+        self.peers.answered(self.target);
+        Ok(decode_body(&reply.into_inner().body).map_err(|status| NetworkError::new(&status))?)
     }
 
-    #[allow(clippy::result_large_err, reason = "openraft's own error type")]
-    fn answer<T: DeserializeOwned, E: std::error::Error>(
+    /// A vote counts only if, given the voter's report, this candidate may still stand (C-15).
+    fn count_vote(
         &self,
-        reply: Result<Response<RaftMessage>, Status>,
-    ) -> Result<T, CallError<E>> {
-        match reply {
-            Ok(reply) => {
-                self.peers.answered(self.target);
-                decode_body(&reply.into_inner().body)
-                    .map_err(|status| RPCError::Network(NetworkError::new(&status)))
-            }
-            Err(status) => match status.code() {
-                Code::Cancelled | Code::DeadlineExceeded => {
-                    Err(RPCError::Network(NetworkError::new(&status)))
-                }
-                _ => Err(RPCError::Unreachable(Unreachable::new(&status))),
-            },
-        }
+        request: &VoteRequest<TypeConfig>,
+        (report, response): (Report, VoteResponse<TypeConfig>),
+    ) -> Result<VoteResponse<TypeConfig>, Unreachable<TypeConfig>> {
+        self.shared.on_report(self.target, report);
+        let allowed = self
+            .shared
+            .freshness
+            .lock()
+            .check_candidate(request.last_log_id);
+        allowed.map_err(|reason| Unreachable::new(&reason))?;
+        Ok(response)
     }
 }
 
-fn encode<T: Serialize>(value: &T) -> Vec<u8> {
-    ottla_metadata::encode(value)
-}
+impl RaftNetworkV2<TypeConfig> for Link {
+    type SnapshotData = Vec<u8>;
 
-impl RaftNetwork<TypeConfig> for Link {
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<ReplicaKey>, CallError> {
-        let (mut client, request) = self.prepare(encode(&rpc), option.hard_ttl())?;
-        self.answer(client.append_entries(request).await)
+    ) -> Result<AppendEntriesResponse<TypeConfig>, CallError> {
+        let acknowledged = self.shared.acknowledged.lock().get(self.target, rpc.vote);
+        let mut client = self.client()?;
+        let call = client.append_entries(self.message(&rpc));
+        let response = self.response(option.hard_ttl(), call).await?;
+        match response {
+            AppendEntriesResponse::Success => {
+                let last = rpc
+                    .entries
+                    .last()
+                    .map(|entry| entry.log_id)
+                    .or(rpc.prev_log_id);
+                self.shared
+                    .acknowledged
+                    .lock()
+                    .record(self.target, rpc.vote, last);
+            }
+            AppendEntriesResponse::Conflict if rpc.prev_log_id <= acknowledged => {
+                // This term's replication progress counts entries that the follower no longer has.
+                // Ending the term is always safe, and the next leader starts without that progress.
+                tracing::error!(
+                    follower = %self.target,
+                    acknowledged = acknowledged.map(|id| id.index),
+                    "a controller lost entries that it had acknowledged; starting a new term"
+                );
+                self.shared.log_reversions.fetch_add(1, Ordering::Relaxed);
+                let next = Vote::new(rpc.vote.leader_id.term + 1, self.target);
+                return Ok(AppendEntriesResponse::HigherVote(next));
+            }
+            AppendEntriesResponse::PartialSuccess(_) => {
+                return Err(Unreachable::from_string("a follower appends all or nothing").into());
+            }
+            AppendEntriesResponse::Conflict | AppendEntriesResponse::HigherVote(_) => {}
+        }
+        Ok(response)
     }
 
-    async fn install_snapshot(
+    async fn full_snapshot(
         &mut self,
-        rpc: InstallSnapshotRequest<TypeConfig>,
+        vote: Vote,
+        snapshot: Snapshot,
+        cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         option: RPCOption,
-    ) -> Result<InstallSnapshotResponse<ReplicaKey>, CallError<InstallSnapshotError>> {
-        let (mut client, request) = self.prepare(encode_snapshot(rpc), option.hard_ttl())?;
-        let reply = client.install_snapshot(request).await;
-        let answer: Result<InstallSnapshotResponse<ReplicaKey>, InstallSnapshotError> =
-            self.answer(reply)?;
-        answer.map_err(|error| {
-            RPCError::RemoteError(RemoteError::new(self.target, RaftError::APIError(error)))
-        })
+    ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
+        let last = snapshot.meta.last_log_id;
+        let messages: Vec<RaftMessage> = split_snapshot(vote, snapshot)
+            .into_iter()
+            .map(|body| self.peers.envelope(self.target, body))
+            .collect();
+        let count = u32::try_from(messages.len()).unwrap_or(u32::MAX);
+        let limit = option.hard_ttl().saturating_mul(count); // B-14
+        let mut client = self.client()?;
+        let call = client.install_snapshot(futures::stream::iter(messages));
+        let response: SnapshotResponse<TypeConfig> = tokio::select! {
+            closed = cancel => return Err(closed.into()),
+            response = self.response(limit, call) => {
+                response.map_err(|error| Unreachable::new(&error))?
+            }
+        };
+        if response.vote <= vote {
+            self.shared
+                .acknowledged
+                .lock()
+                .record(self.target, vote, last);
+        }
+        Ok(response)
+    }
+
+    async fn pre_vote(
+        &mut self,
+        rpc: VoteRequest<TypeConfig>,
+        option: RPCOption,
+    ) -> Result<VoteResponse<TypeConfig>, CallError> {
+        let mut client = self.client()?;
+        let call = client.pre_vote(self.message(&(self.shared.report(), &rpc)));
+        Ok(self.count_vote(&rpc, self.response(option.hard_ttl(), call).await?)?)
     }
 
     async fn vote(
         &mut self,
-        rpc: VoteRequest<ReplicaKey>,
+        rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<VoteResponse<ReplicaKey>, CallError> {
-        let (mut client, request) = self.prepare(encode(&rpc), option.hard_ttl())?;
-        self.answer(client.vote(request).await)
+    ) -> Result<VoteResponse<TypeConfig>, CallError> {
+        let mut client = self.client()?;
+        let call = client.vote(self.message(&(self.shared.report(), &rpc)));
+        Ok(self.count_vote(&rpc, self.response(option.hard_ttl(), call).await?)?)
     }
 
-    fn backoff(&self) -> Backoff {
-        Backoff::new(std::iter::repeat(BACKOFF))
+    async fn transfer_leader(
+        &mut self,
+        rpc: TransferLeaderRequest<TypeConfig>,
+        option: RPCOption,
+    ) -> Result<TransferLeaderResponse<TypeConfig>, CallError> {
+        let mut client = self.client()?;
+        let call = client.transfer_leader(self.message(&rpc));
+        self.response(option.hard_ttl(), call).await
+    }
+
+    fn backoff(&self) -> Option<Backoff> {
+        Some(Backoff::new(std::iter::repeat(BACKOFF)))
     }
 }

@@ -1,30 +1,32 @@
-//! A running raft member in our own words: the one place that speaks to openraft's handle.
+//! A running raft member in our own words, for the rest of the crate.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::Path,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
     time::Duration,
 };
 
-use openraft::error::{ClientWriteError, RaftError};
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse,
-    VoteRequest, VoteResponse,
-};
-use openraft::{ChangeMembers, Raft};
-use tokio::sync::watch;
+use openraft::errors::{ClientWriteError, RaftError};
+use openraft::{ChangeMembers, async_runtime::watch::WatchReceiver};
+use parking_lot::Mutex;
+use tokio::sync::{mpsc, watch};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use ottla_metadata::{Command, Outcome};
 use ottla_types::BrokerId;
 
 use super::disk::Disk;
+use super::freshness::{Freshness, Report};
+use super::guards::Acknowledged;
 use super::log_store::LogStore;
 use super::network::Network;
 use super::quorum_state::QuorumState;
 use super::state_machine::StateMachine;
-use super::store::StoreError;
+use super::store::{Store, StoreError};
 use super::types::{Address, Proposal, ReplicaKey, TypeConfig};
 use crate::{
     cluster::Cluster,
@@ -32,8 +34,7 @@ use crate::{
     peers::Peers,
 };
 
-/// Bytes of one snapshot chunk on the wire.
-const SNAPSHOT_CHUNK_BYTES: u64 = 1 << 20;
+type Raft = openraft::Raft<TypeConfig, StateMachine>;
 
 /// Why a proposal was not decided here.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -41,6 +42,9 @@ pub(crate) enum ProposeError {
     /// Not the leader, or no longer: the proposal may yet be decided if it was appended.
     #[error("not the leader")]
     NotLeader { leader: Option<BrokerId> },
+    /// The entry left this log in a leader change; another leader may still commit it.
+    #[error("the leader changed")]
+    Discarded,
     /// A membership change is not possible now.
     #[error("membership change: {0}")]
     Membership(String),
@@ -62,10 +66,35 @@ pub(crate) enum QuorumStartError {
 
 /// A running member.
 pub(crate) struct Quorum {
-    raft: Raft<TypeConfig>,
-    disk: Disk,
+    pub(super) raft: Raft,
+    pub(super) disk: Disk,
+    pub(super) shared: Arc<Shared>,
     me: ReplicaKey,
+    failures: mpsc::Sender<String>,
+}
+
+/// State that outgoing and incoming raft calls share.
+pub(super) struct Shared {
     state: watch::Receiver<Arc<QuorumState>>,
+    pub(super) freshness: Mutex<Freshness>,
+    pub(super) acknowledged: Mutex<Acknowledged>,
+    pub(super) log_reversions: AtomicU64,
+}
+
+impl Shared {
+    fn state(&self) -> Arc<QuorumState> {
+        self.state.borrow().clone()
+    }
+
+    pub(super) fn report(&self) -> Report {
+        let state = self.state();
+        self.freshness.lock().report(&state)
+    }
+
+    pub(super) fn on_report(&self, from: ReplicaKey, report: Report) {
+        let state = self.state();
+        self.freshness.lock().on_report(from, report, &state);
+    }
 }
 
 /// Opens the store, which tells who this member is.
@@ -87,16 +116,34 @@ impl Quorum {
         let settings = settings.map_err(|error| QuorumStartError::Config(error.to_string()))?;
         let machine = StateMachine::open(disk.clone(), cluster).await?;
         let me = peers.me();
-        let (log, network) = (LogStore::new(disk.clone()), Network::new(peers));
+        let (generation, known) = disk.run(|store| store.generations()).await?;
+        let freshness = Freshness::new(me, peers.voters().keys().copied(), generation, known);
+        let (publish, state) = watch::channel(Arc::new(QuorumState::default()));
+        let shared = Arc::new(Shared {
+            state,
+            freshness: Mutex::new(freshness),
+            acknowledged: Mutex::default(),
+            log_reversions: AtomicU64::new(0),
+        });
+        let network = Network {
+            peers,
+            shared: shared.clone(),
+        };
+        let log = LogStore::new(disk.clone());
         let raft = Raft::new(me, Arc::new(settings), network, log, machine).await;
         let raft = raft.map_err(|error| QuorumStartError::Raft(error.to_string()))?;
-        let (publish, state) = watch::channel(Arc::new(QuorumState::default()));
-        tasks.spawn(follow_metrics(raft.clone(), publish, shutdown));
+        // The first report to a peer must show the stored state. Metrics do once raft responds.
+        let running = raft.is_initialized().await;
+        running.map_err(|error| QuorumStartError::Raft(error.to_string()))?;
+        publish_state(&raft, &publish);
+        let (failures, failed) = mpsc::channel(1);
+        tasks.spawn(follow_metrics(raft.clone(), publish, failed, shutdown));
         Ok(Quorum {
             raft,
             disk,
+            shared,
             me,
-            state,
+            failures,
         })
     }
 
@@ -106,12 +153,46 @@ impl Quorum {
 
     /// The quorum now.
     pub(crate) fn state(&self) -> Arc<QuorumState> {
-        self.state.borrow().clone()
+        self.shared.state()
     }
 
     /// Follows the quorum.
     pub(crate) fn changes(&self) -> watch::Receiver<Arc<QuorumState>> {
-        self.state.clone()
+        self.shared.state.clone()
+    }
+
+    /// Reports that this controller cannot continue; the process then ends.
+    pub(super) fn fail(&self, reason: String) {
+        // A full channel already holds a reason.
+        let _ = self.failures.try_send(reason);
+    }
+
+    /// Whether the store is known to be an older copy that has not caught up yet.
+    pub(crate) fn is_stale(&self) -> bool {
+        self.shared.freshness.lock().is_stale()
+    }
+
+    /// Responses that showed a follower to have lost entries that it had acknowledged.
+    pub(crate) fn log_reversions(&self) -> u64 {
+        self.shared.log_reversions.load(Ordering::Relaxed)
+    }
+
+    /// Saves the generations learned from peers, if they changed.
+    pub(super) async fn save_generations(&self) -> Result<(), StoreError> {
+        let shared = self.shared.clone();
+        // Read on the store's thread, so that an older map never overwrites a newer one.
+        let save = move |store: &mut Store| {
+            let unsaved = shared.freshness.lock().take_unsaved();
+            unsaved.map_or(Ok(()), |known| store.save_generations(&known))
+        };
+        self.disk.run(save).await
+    }
+
+    /// The generation of `key`'s store that is saved here.
+    #[cfg(test)]
+    pub(crate) async fn saved_generation(&self, key: ReplicaKey) -> u64 {
+        let (_, known) = self.disk.run(|store| store.generations()).await.unwrap();
+        known.get(&key).copied().unwrap_or(0)
     }
 
     /// Keeps the disk busy, as a slow one would be.
@@ -140,10 +221,26 @@ impl Quorum {
             .map_err(|error| ProposeError::Stopped(error.to_string()))
     }
 
-    /// Stands for election, whatever the lease says here.
-    pub(crate) async fn elect(&self) {
-        if let Err(error) = self.raft.trigger().elect().await {
+    /// Starts a pre-vote, and an election if a majority grants it, unless `term` is over.
+    pub(crate) async fn elect(&self, term: u64) {
+        // The published state lags while a vote is synced; a new round would cancel that election.
+        let vote = self.raft.with_raft_state(|state| *state.vote_ref()).await;
+        if !vote.is_ok_and(|vote| vote.leader_id.term == term) {
+            return;
+        }
+        let last_log = self.state().last_log;
+        let allowed = self.shared.freshness.lock().check_candidate(last_log);
+        if let Err(reason) = allowed {
+            tracing::debug!(%reason, "not standing for election");
+        } else if let Err(error) = self.raft.trigger().elect(true).await {
             tracing::debug!(%error, "could not stand for election");
+        }
+    }
+
+    /// As leader, stops accepting proposals and asks `successor` to stand at once.
+    pub(crate) async fn transfer_leadership(&self, successor: ReplicaKey) {
+        if let Err(error) = self.raft.trigger().transfer_leader(successor).await {
+            tracing::debug!(%error, "could not transfer the leadership");
         }
     }
 
@@ -228,40 +325,6 @@ impl Quorum {
             .map_err(propose_error)
     }
 
-    pub(crate) async fn append_entries(
-        &self,
-        request: AppendEntriesRequest<TypeConfig>,
-    ) -> Result<AppendEntriesResponse<ReplicaKey>, String> {
-        self.raft
-            .append_entries(request)
-            .await
-            .map_err(|error| error.to_string())
-    }
-
-    pub(crate) async fn vote(
-        &self,
-        request: VoteRequest<ReplicaKey>,
-    ) -> Result<VoteResponse<ReplicaKey>, String> {
-        self.raft
-            .vote(request)
-            .await
-            .map_err(|error| error.to_string())
-    }
-
-    pub(crate) async fn install_snapshot(
-        &self,
-        request: InstallSnapshotRequest<TypeConfig>,
-    ) -> Result<
-        Result<InstallSnapshotResponse<ReplicaKey>, openraft::error::InstallSnapshotError>,
-        String,
-    > {
-        match self.raft.install_snapshot(request).await {
-            Ok(reply) => Ok(Ok(reply)),
-            Err(RaftError::APIError(error)) => Ok(Err(error)),
-            Err(RaftError::Fatal(error)) => Err(error.to_string()),
-        }
-    }
-
     /// Stops raft and closes the store.
     pub(crate) async fn stop(&self) {
         if let Err(error) = self.raft.shutdown().await {
@@ -275,7 +338,7 @@ impl Quorum {
     pub(crate) async fn snapshot_and_purge(&self) {
         let index = self.state().applied.unwrap();
         self.raft.trigger().snapshot().await.unwrap();
-        let written = |metrics: &openraft::RaftMetrics<ReplicaKey, Address>| {
+        let written = |metrics: &openraft::RaftMetrics<TypeConfig>| {
             metrics.snapshot.is_some_and(|id| id.index >= index)
         };
         let limit = Some(Duration::from_secs(10));
@@ -293,34 +356,42 @@ impl Quorum {
     }
 }
 
+fn publish_state(raft: &Raft, publish: &watch::Sender<Arc<QuorumState>>) {
+    let mut state = QuorumState::of(&raft.metrics().borrow_watched(), &publish.borrow());
+    state.last_log = raft.data_metrics().borrow_watched().last_log;
+    publish.send_replace(Arc::new(state));
+}
+
+/// The only reader of openraft's metrics: a borrow of them blocks raft, so it is kept short.
 async fn follow_metrics(
-    raft: Raft<TypeConfig>,
+    raft: Raft,
     publish: watch::Sender<Arc<QuorumState>>,
+    mut failed: mpsc::Receiver<String>,
     shutdown: CancellationToken,
 ) {
     let mut metrics = raft.metrics();
-    let data = raft.data_metrics();
     loop {
-        let mut state = QuorumState::of(&metrics.borrow_and_update(), &publish.borrow());
-        state.last_log = data.borrow().last_log;
-        publish.send_replace(Arc::new(state));
+        publish_state(&raft, &publish);
         tokio::select! {
             () = shutdown.cancelled() => return,
             changed = metrics.changed() => if changed.is_err() { return },
+            Some(reason) = failed.recv() => {
+                publish.send_modify(|state| Arc::make_mut(state).failure = Some(reason));
+            }
         }
     }
 }
 
-fn propose_error(
-    error: RaftError<ReplicaKey, ClientWriteError<ReplicaKey, Address>>,
-) -> ProposeError {
+fn propose_error(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> ProposeError {
     match error {
         RaftError::APIError(ClientWriteError::ForwardToLeader(to)) => ProposeError::NotLeader {
             leader: to.leader_id.map(|key| key.node_id),
         },
-        RaftError::APIError(ClientWriteError::ChangeMembershipError(error)) => {
-            ProposeError::Membership(error.to_string())
-        }
+        RaftError::APIError(ClientWriteError::LogEntryDiscarded(_)) => ProposeError::Discarded,
+        RaftError::APIError(
+            error @ (ClientWriteError::ChangeMembershipError(_)
+            | ClientWriteError::PreconditionFailed(_)),
+        ) => ProposeError::Membership(error.to_string()),
         RaftError::Fatal(error) => ProposeError::Stopped(error.to_string()),
     }
 }
@@ -342,15 +413,17 @@ fn raft_config(config: &ControllerConfig) -> openraft::Config {
         // Deadline of an append call; heartbeats are triggered by `crate::election`.
         heartbeat_interval: millis(append_timeout),
         install_snapshot_timeout: millis(snapshot_timeout), // B-14
-        snapshot_max_chunk_size: SNAPSHOT_CHUNK_BYTES,
         max_payload_entries: 1_000,
         replication_lag_threshold: config.snapshots.every_entries.saturating_mul(2),
         snapshot_policy: openraft::SnapshotPolicy::LogsSinceLast(config.snapshots.every_entries),
         max_in_snapshot_log_to_keep: config.snapshots.keep_entries,
         purge_batch_size: 1,
-        enable_tick: true,
+        enable_tick: false,
         enable_heartbeat: false,
         enable_elect: false,
+        // A leader restarted from an older copy would reuse log ids of its own term (B-17, C-15).
+        enable_leader_restore: Some(false),
+        allow_log_reversion: Some(false), // B-16
         ..openraft::Config::default()
     }
 }

@@ -5,10 +5,10 @@ use std::{
     time::Duration,
 };
 
-use openraft::{RaftMetrics, ServerState};
+use openraft::{Instant as _, RaftMetrics, ServerState};
 use tokio::time::Instant;
 
-use super::types::{Address, LogId, ReplicaKey};
+use super::types::{LogId, ReplicaKey, TypeConfig};
 
 /// What this member does in the quorum.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -35,6 +35,7 @@ pub(crate) struct QuorumState {
     /// As leader: the latest time at which a majority is known to have followed.
     pub(crate) quorum_acked: Option<Instant>,
     pub(crate) last_log: Option<LogId>,
+    pub(crate) committed: Option<LogId>,
     pub(crate) applied: Option<u64>,
     pub(crate) snapshot: Option<u64>,
     pub(crate) purged: Option<u64>,
@@ -46,20 +47,17 @@ pub(crate) struct QuorumState {
     pub(crate) learners: BTreeSet<ReplicaKey>,
     /// As leader: the last entry each other member is known to hold.
     pub(crate) matched: BTreeMap<ReplicaKey, Option<u64>>,
-    /// Why raft stopped by itself.
+    /// Why this controller cannot continue.
     pub(crate) failure: Option<String>,
 }
 
 impl QuorumState {
     /// `before` is what it was until now.
-    pub(super) fn of(
-        metrics: &RaftMetrics<ReplicaKey, Address>,
-        before: &QuorumState,
-    ) -> QuorumState {
+    pub(super) fn of(metrics: &RaftMetrics<TypeConfig>, before: &QuorumState) -> QuorumState {
         let membership = metrics.membership_config.membership();
         let acked = metrics
-            .millis_since_quorum_ack
-            .and_then(|ms| Instant::now().checked_sub(Duration::from_millis(ms)));
+            .last_quorum_acked
+            .and_then(|at| Instant::now().checked_sub(at.elapsed()));
         QuorumState {
             role: match metrics.state {
                 ServerState::Learner => Role::Learner,
@@ -72,6 +70,7 @@ impl QuorumState {
             leader: metrics.current_leader,
             quorum_acked: acked,
             last_log: None,
+            committed: metrics.local_committed,
             applied: metrics.last_applied.map(|id| id.index),
             snapshot: metrics.snapshot.map(|id| id.index),
             purged: metrics.purged.map(|id| id.index),
@@ -88,7 +87,7 @@ impl QuorumState {
                         .collect()
                 }),
             failure: match &metrics.running_state {
-                Ok(()) | Err(openraft::error::Fatal::Stopped) => None,
+                Ok(()) | Err(openraft::errors::Fatal::Stopped) => before.failure.clone(),
                 Err(fatal) => Some(fatal.to_string()),
             },
         }
@@ -113,15 +112,29 @@ impl QuorumState {
                 .all(|set| set.intersection(granted).count() * 2 > set.len())
     }
 
-    /// Leads, and a majority followed within `limit`.
+    /// Leads, and a majority followed within `limit`. A single voter is its own majority.
     pub(crate) fn leads_within(&self, limit: Duration) -> bool {
-        self.role == Role::Leader && self.quorum_acked.is_some_and(|at| at.elapsed() <= limit)
+        let alone = self
+            .voters
+            .iter()
+            .flatten()
+            .all(|key| Some(*key) == self.leader);
+        let followed = self.quorum_acked.is_some_and(|at| at.elapsed() <= limit);
+        self.role == Role::Leader && (alone || followed)
+    }
+
+    /// Leads, and has committed in its own term, so `committed` covers every earlier leader's.
+    pub(super) fn has_committed_as_leader(&self, limit: Duration) -> bool {
+        self.leads_within(limit)
+            && self
+                .committed
+                .is_some_and(|id| id.leader_id.term == self.term)
     }
 }
 
 /// The old voters while a change is under way: a new one counts once the end of the change is decided.
 fn settled_voters(
-    metrics: &RaftMetrics<ReplicaKey, Address>,
+    metrics: &RaftMetrics<TypeConfig>,
     before: &BTreeSet<ReplicaKey>,
 ) -> BTreeSet<ReplicaKey> {
     let membership = &metrics.membership_config;
@@ -136,7 +149,7 @@ fn settled_voters(
 mod tests {
     use std::sync::Arc;
 
-    use openraft::{CommittedLeaderId, Membership, StoredMembership};
+    use openraft::{Membership, StoredMembership};
 
     use super::*;
 
@@ -147,9 +160,9 @@ mod tests {
             .map(|set| set.iter().map(|id| ReplicaKey::from(*id)).collect());
         let mut state = QuorumState::default();
         let mut tell = |sets: &[&BTreeSet<ReplicaKey>], written, applied| {
-            let id = |index| LogId::new(CommittedLeaderId::new(1, ReplicaKey::from(1)), index);
+            let id = |index| crate::raft::types::log_id(1, index);
             let sets = sets.iter().map(|set| (*set).clone()).collect();
-            let membership = Membership::new(sets, ());
+            let membership = Membership::new_with_defaults(sets, []);
             let mut metrics = RaftMetrics::new_initial(ReplicaKey::from(1));
             metrics.membership_config =
                 Arc::new(StoredMembership::new(Some(id(written)), membership));

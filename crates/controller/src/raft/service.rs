@@ -3,25 +3,29 @@
 //! # Invariants
 //! * A message of another cluster, or for another identity than this store's, changes nothing
 //!   (C-14, P-30).
-//! * A vote is refused while this controller leads with a majority behind it, or follows within
-//!   the lease (P-19).
+//! * Nor does one of another protocol version, or one that fails [`super::guards`].
+//! * A leader whose log contradicts what is committed here is never followed (C-15).
 
 use std::{pin::Pin, sync::Arc, time::Duration};
 
-use futures::{Stream, StreamExt};
-use openraft::raft::AppendEntriesResponse;
+use futures::{Stream, StreamExt, TryStreamExt};
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest,
+};
 use tokio_util::sync::CancellationToken;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Status, Streaming};
 
 use ottla_rpc::{
-    convert,
+    PROTOCOL_VERSION, convert,
     raft::{IdentifyReply, IdentifyRequest, RaftMessage, raft_server},
 };
 use ottla_types::BrokerId;
 
-use super::message::{PreVoteReply, PreVoteRequest, decode_body, decode_snapshot};
-use super::types::ReplicaKey;
-use super::{quorum::Quorum, quorum_state::Role};
+use super::freshness::Report;
+use super::guards::{check_log, check_sender, same_history};
+use super::message::{SnapshotHeader, collect_snapshot, decode_body, next_part};
+use super::quorum::Quorum;
+use super::types::{LogId, ReplicaKey, Snapshot, TypeConfig, Vote};
 use crate::{contact::Contact, peers::Peers};
 
 /// The gRPC service between controllers.
@@ -31,7 +35,9 @@ pub(crate) struct RaftService {
     pub(crate) contact: Arc<Contact>,
     /// A leader whose majority is older than this no longer counts as one.
     pub(crate) quorum_limit: Duration,
-    /// This leader is about to stop and wants a successor.
+    /// Deadline of one snapshot chunk.
+    pub(crate) snapshot_timeout: Duration,
+    /// This controller is about to stop and must not take over.
     pub(crate) resigning: CancellationToken,
     pub(crate) shutdown: CancellationToken,
 }
@@ -42,12 +48,26 @@ impl RaftService {
         if !self.peers.same_cluster(&message.cluster_id) {
             return Err(other_cluster(&self.peers.cluster_id()));
         }
+        self.check_version(message.from_node_id, message.protocol_version)?;
         let to = key(message.to_node_id, &message.to_directory_id)?;
         if to != self.quorum.me() {
             let me = self.quorum.me();
             return Err(Status::not_found(format!("this is {me}, not {to}")));
         }
-        key(message.from_node_id, &message.from_directory_id)
+        let from = key(message.from_node_id, &message.from_directory_id)?;
+        if from == to {
+            return Err(Status::invalid_argument(
+                "the sender has this controller's identity",
+            ));
+        }
+        Ok(from)
+    }
+
+    fn check_version(&self, node_id: i32, version: u32) -> Result<(), Status> {
+        if version == PROTOCOL_VERSION {
+            return Ok(());
+        }
+        Err(self.peers.incompatible(&format!("controller {node_id}")))
     }
 
     fn reply<T: serde::Serialize>(
@@ -60,18 +80,49 @@ impl RaftService {
         ))
     }
 
-    /// Whether this controller has, or hears, a leader that others should not depose.
-    fn has_leader(&self) -> bool {
-        if self.resigning.is_cancelled() {
-            return false;
+    /// Opens a vote or pre-vote request, and rejects it if this voter must abstain (C-15).
+    fn open_vote(
+        &self,
+        message: &RaftMessage,
+    ) -> Result<(ReplicaKey, VoteRequest<TypeConfig>), Status> {
+        let from = self.open(message)?;
+        let (report, request): (Report, VoteRequest<TypeConfig>) = decode_body(&message.body)?;
+        check_sender(&request.vote, from, false)?;
+        self.quorum.shared.on_report(from, report);
+        let freshness = self.quorum.shared.freshness.lock();
+        freshness
+            .check_candidate(request.last_log_id)
+            .map_err(unavailable)?;
+        Ok((from, request))
+    }
+
+    /// Fails this controller if `ids`, from the current leader's log, contradict its committed log.
+    async fn check_history(&self, vote: Vote, ids: &[LogId]) -> Result<(), Status> {
+        let contradicted = |own: &LogId| ids.iter().any(|id| !same_history(*id, *own));
+        let Some(committed) = self.quorum.state().committed.filter(contradicted) else {
+            return Ok(());
+        };
+        // A deposed leader may have such entries, and openraft rejects it by its vote.
+        let own_vote = self.quorum.raft.with_raft_state(|state| *state.vote_ref());
+        if vote < own_vote.await.map_err(unavailable)? {
+            return Ok(());
         }
-        let state = self.quorum.state();
-        state.leads_within(self.quorum_limit)
-            || (state.role != Role::Leader && self.contact.binds())
+        let reason = format!(
+            "the log of leader {} contradicts metadata committed here up to index {}: a majority \
+             of the voters lost data or was restored from older copies; this controller keeps its \
+             log, see \"Restoring a controller\" in docs/operations.md",
+            vote.leader_id.node_id.node_id, committed.index
+        );
+        self.quorum.fail(reason.clone());
+        Err(Status::failed_precondition(reason))
     }
 }
 
-fn key(node_id: i32, directory_id: &[u8]) -> Result<ReplicaKey, Status> {
+fn unavailable(error: impl ToString) -> Status {
+    Status::unavailable(error.to_string())
+}
+
+pub(super) fn key(node_id: i32, directory_id: &[u8]) -> Result<ReplicaKey, Status> {
     let directory_id = convert::uuid(directory_id, "directory_id")
         .map_err(|error| Status::invalid_argument(error.to_string()))?;
     Ok(ReplicaKey {
@@ -97,14 +148,27 @@ impl raft_server::Raft for RaftService {
         if !self.peers.same_cluster(&request.cluster_id) {
             return Err(other_cluster(&self.peers.cluster_id()));
         }
-        let blank = self.quorum.is_blank().await;
-        let blank = blank.map_err(|error| Status::unavailable(error.to_string()))?;
+        self.check_version(request.node_id, request.protocol_version)?;
+        if !request.report.is_empty() {
+            let from = key(request.node_id, &request.directory_id)?;
+            self.quorum
+                .shared
+                .on_report(from, decode_body(&request.report)?);
+            self.quorum.save_generations().await.map_err(unavailable)?;
+        }
+        let blank = self.quorum.is_blank().await.map_err(unavailable)?;
         let me = self.quorum.me();
         Ok(Response::new(IdentifyReply {
             node_id: me.node_id.get(),
             directory_id: convert::uuid_bytes(me.directory_id),
             cluster_id: self.peers.cluster_id(),
             blank,
+            protocol_version: PROTOCOL_VERSION,
+            leads: self
+                .quorum
+                .state()
+                .has_committed_as_leader(self.quorum_limit),
+            report: ottla_metadata::encode(&self.quorum.shared.report()).into(),
             leader_id: self
                 .quorum
                 .state()
@@ -117,61 +181,79 @@ impl raft_server::Raft for RaftService {
         &self,
         request: Request<RaftMessage>,
     ) -> Result<Response<RaftMessage>, Status> {
-        let message = request.into_inner();
-        let from = self.open(&message)?;
-        let asked: PreVoteRequest = decode_body(&message.body)?;
-        let granted = !self.has_leader() && asked.last_log_id >= self.quorum.state().last_log;
-        self.reply(from, &PreVoteReply { granted })
+        let (from, request) = self.open_vote(request.get_ref())?;
+        let response = self
+            .quorum
+            .raft
+            .pre_vote(request)
+            .await
+            .map_err(unavailable)?;
+        self.reply(from, &(self.quorum.shared.report(), response))
     }
 
     async fn vote(&self, request: Request<RaftMessage>) -> Result<Response<RaftMessage>, Status> {
-        let message = request.into_inner();
-        let from = self.open(&message)?;
-        if self.has_leader() {
-            return Err(Status::failed_precondition("there is a leader"));
-        }
-        let answer = self.quorum.vote(decode_body(&message.body)?).await;
-        let answer = answer.map_err(Status::unavailable)?;
-        if answer.vote_granted {
+        let (from, request) = self.open_vote(request.get_ref())?;
+        let response = self.quorum.raft.vote(request).await.map_err(unavailable)?;
+        if response.vote_granted {
             self.contact.hold();
         }
-        self.reply(from, &answer)
+        self.reply(from, &(self.quorum.shared.report(), response))
     }
 
     async fn append_entries(
         &self,
         request: Request<RaftMessage>,
     ) -> Result<Response<RaftMessage>, Status> {
-        let message = request.into_inner();
-        let from = self.open(&message)?;
-        let answer = self
-            .quorum
-            .append_entries(decode_body(&message.body)?)
-            .await;
-        let answer = answer.map_err(Status::unavailable)?;
-        if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
+        let from = self.open(request.get_ref())?;
+        let request: AppendEntriesRequest<TypeConfig> = decode_body(&request.get_ref().body)?;
+        let mut ids: Vec<LogId> = request.entries.iter().map(|entry| entry.log_id).collect();
+        check_sender(&request.vote, from, true)?;
+        check_log(&request.vote, request.prev_log_id, ids.iter().copied())?;
+        ids.extend(request.prev_log_id);
+        ids.extend(request.leader_commit);
+        self.check_history(request.vote, &ids).await?;
+        let committed_term = {
+            let mut freshness = self.quorum.shared.freshness.lock();
+            freshness.on_committed(request.leader_commit);
+            freshness.committed().map_or(0, |id| id.leader_id.term)
+        };
+        let response = if request.vote.leader_id.term < committed_term {
+            // A restored store may have forgotten the vote that deposed this leader.
+            AppendEntriesResponse::HigherVote(Vote::new(committed_term, self.quorum.me()))
+        } else {
+            self.quorum
+                .raft
+                .append_entries(request)
+                .await
+                .map_err(unavailable)?
+        };
+        if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
             self.contact.heard(from);
         }
-        self.reply(from, &answer)
+        self.reply(from, &response)
     }
 
     async fn install_snapshot(
         &self,
-        request: Request<RaftMessage>,
+        request: Request<Streaming<RaftMessage>>,
     ) -> Result<Response<RaftMessage>, Status> {
-        let message = request.into_inner();
-        let from = self.open(&message)?;
-        let chunk = decode_snapshot(&message.body)?;
-        let vote = chunk.vote;
-        let answer = self
-            .quorum
-            .install_snapshot(chunk)
-            .await
-            .map_err(Status::unavailable)?;
-        if answer.as_ref().is_ok_and(|reply| reply.vote <= vote) {
-            self.contact.heard(from);
-        }
-        self.reply(from, &answer)
+        let mut messages = request.into_inner();
+        let first = next_part(&mut messages, self.snapshot_timeout).await?;
+        let from = self.open(&first)?;
+        let SnapshotHeader {
+            vote,
+            meta,
+            size_bytes,
+        } = decode_body(&first.body)?;
+        check_sender(&vote, from, true)?;
+        check_log(&vote, meta.last_log_id, [])?;
+        let chunks = messages.map_ok(|message| message.body);
+        let snapshot = collect_snapshot(size_bytes, chunks, self.snapshot_timeout).await?;
+        self.check_history(vote, meta.last_log_id.as_slice())
+            .await?;
+        let snapshot = Snapshot { meta, snapshot };
+        let response = self.quorum.raft.install_full_snapshot(vote, snapshot).await;
+        self.reply(from, &response.map_err(unavailable)?)
     }
 
     type WatchStream = Silence;
@@ -183,17 +265,17 @@ impl raft_server::Raft for RaftService {
         Ok(Response::new(Box::pin(silence.take_until(ended))))
     }
 
-    async fn take_over(
+    async fn transfer_leader(
         &self,
         request: Request<RaftMessage>,
     ) -> Result<Response<RaftMessage>, Status> {
         let from = self.open(request.get_ref())?;
-        if self.quorum.state().leader != Some(from) {
-            return Err(Status::failed_precondition("only the leader may resign"));
+        let request: TransferLeaderRequest<TypeConfig> = decode_body(&request.get_ref().body)?;
+        check_sender(request.from_leader(), from, true)?;
+        if self.resigning.is_cancelled() {
+            return Err(Status::unavailable("this controller is stopping"));
         }
-        self.contact.release();
-        self.contact.hold();
-        self.quorum.elect().await;
-        self.reply(from, &())
+        let response = self.quorum.raft.handle_transfer_leader(request).await;
+        self.reply(from, &response.map_err(unavailable)?)
     }
 }

@@ -7,10 +7,11 @@
 //! * A snapshot counts once its head is durable, and then all of it is (C-3).
 //! * `purged <= snapshot <= applied` (C-4): see [`super::store`].
 
-use std::{io::Cursor, sync::Arc};
+use std::{io, sync::Arc};
 
-use openraft::storage::RaftStateMachine;
-use openraft::{AnyError, EntryPayload, OptionalSend, RaftSnapshotBuilder};
+use futures::{Stream, TryStreamExt};
+use openraft::storage::{EntryResponder, RaftStateMachine};
+use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -20,8 +21,7 @@ use super::disk::Disk;
 use super::layout::{self, SNAPSHOT_CHUNK_BYTES, SnapshotHead};
 use super::store::StoreError;
 use super::types::{
-    Decision, Entry, LogId, Membership, Proposal, Snapshot, SnapshotMeta, StorageError,
-    StorageIoError, TypeConfig,
+    Decision, Entry, LogId, Membership, Proposal, Snapshot, SnapshotMeta, TypeConfig,
 };
 use crate::cluster::{ApplyError, Cluster};
 
@@ -98,27 +98,26 @@ impl StateMachine {
 }
 
 impl RaftStateMachine<TypeConfig> for StateMachine {
+    type SnapshotData = Vec<u8>;
     type SnapshotBuilder = SnapshotBuilder;
 
-    async fn applied_state(&mut self) -> Result<(Option<LogId>, Membership), StorageError> {
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, Membership)> {
         let position = self.position.lock().clone();
         Ok((position.last_applied, position.membership))
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<Decision>, StorageError>
+    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
     where
-        I: IntoIterator<Item = Entry> + OptionalSend,
-        I::IntoIter: OptionalSend,
+        S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
     {
-        let mut decisions = Vec::new();
-        for entry in entries {
-            let outcome = self.apply_one(&entry).map_err(|error| {
-                StorageError::from(StorageIoError::apply(entry.log_id, AnyError::new(&error)))
-            })?;
-            decisions.push(Decision { outcome });
+        while let Some((entry, responder)) = entries.try_next().await? {
+            let outcome = self.apply_one(&entry).map_err(io::Error::other)?;
             self.cluster.publish(entry.log_id.index);
+            if let Some(responder) = responder {
+                responder.send(Decision { outcome });
+            }
         }
-        Ok(decisions)
+        Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
@@ -131,35 +130,16 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         }
     }
 
-    async fn begin_receiving_snapshot(&mut self) -> Result<Box<Cursor<Vec<u8>>>, StorageError> {
-        Ok(Box::new(Cursor::new(Vec::new())))
-    }
-
-    async fn install_snapshot(
-        &mut self,
-        meta: &SnapshotMeta,
-        snapshot: Box<Cursor<Vec<u8>>>,
-    ) -> Result<(), StorageError> {
-        let failed = |error: AnyError| -> StorageError {
-            StorageIoError::write_snapshot(Some(meta.signature()), error).into()
-        };
-        let refused = |reason: String| failed(AnyError::error(reason));
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: Vec<u8>) -> io::Result<()> {
         // First of all: a snapshot that cannot be read must not replace one that can.
-        let (body, bytes) = decode(snapshot.into_inner()).await.map_err(refused)?;
-        store(&self.disk, meta.clone(), bytes, true)
-            .await
-            .map_err(|error| failed(AnyError::new(&error)))?;
-        self.adopt(meta, body).map_err(refused)
+        let (body, bytes) = decode(snapshot).await.map_err(io::Error::other)?;
+        store(&self.disk, meta.clone(), bytes, true).await?;
+        self.adopt(meta, body).map_err(io::Error::other)
     }
 
-    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, StorageError> {
-        let loaded = load(&self.disk).await.map_err(|error| {
-            StorageError::from(StorageIoError::read_snapshot(None, AnyError::new(&error)))
-        })?;
-        Ok(loaded.map(|(meta, bytes)| Snapshot {
-            meta,
-            snapshot: Box::new(Cursor::new(bytes)),
-        }))
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
+        let loaded = load(&self.disk).await?;
+        Ok(loaded.map(|(meta, snapshot)| Snapshot { meta, snapshot }))
     }
 }
 
@@ -182,30 +162,20 @@ pub(crate) struct SnapshotBuilder {
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
-    async fn build_snapshot(&mut self) -> Result<Snapshot, StorageError> {
+    type SnapshotData = Vec<u8>;
+
+    async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let last = self.position.last_applied;
-        let snapshot_id = match last {
-            Some(id) => format!("{}-{}", id.leader_id, id.index),
-            None => "empty".to_owned(),
-        };
         let meta = SnapshotMeta {
             last_log_id: last,
             last_membership: self.position.membership.clone(),
-            snapshot_id,
-        };
-        let failed = |error: AnyError| -> StorageError {
-            StorageIoError::write_snapshot(Some(meta.signature()), error).into()
         };
         let body = Body {
             state: std::mem::take(&mut self.state),
         };
         // Encoding a large cluster takes longer than a heartbeat may wait.
-        let bytes = tokio::task::spawn_blocking(move || layout::encode(&body))
-            .await
-            .map_err(|error| failed(AnyError::new(&error)))?;
-        let bytes = store(&self.disk, meta.clone(), bytes, false)
-            .await
-            .map_err(|error| failed(AnyError::new(&error)))?;
+        let bytes = tokio::task::spawn_blocking(move || layout::encode(&body)).await?;
+        let bytes = store(&self.disk, meta.clone(), bytes, false).await?;
         tracing::info!(
             index = last.map(|id| id.index),
             bytes = bytes.len(),
@@ -213,7 +183,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
         );
         Ok(Snapshot {
             meta,
-            snapshot: Box::new(Cursor::new(bytes)),
+            snapshot: bytes,
         })
     }
 }

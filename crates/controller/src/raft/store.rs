@@ -4,11 +4,11 @@
 //!
 //! # Invariants
 //! * Nothing returns `Ok` before it is in the synced WAL, snapshot chunks excepted, which count
-//!   only once their head is (C-5, S-11).
+//!   only once their head is (C-5, S-11), and other stores' generations, which promise nothing.
 //! * Writes happen in the order in which they were asked for: a vote is never behind a later log
 //!   write.
-//! * The log is never purged beyond the durable snapshot: openraft purges before it has installed
-//!   a snapshot it received, so such a purge is remembered and done in the batch that makes the
+//! * The log is never purged beyond the durable snapshot: if openraft purges before it has installed
+//!   a snapshot it received, the purge is remembered and done in the batch that makes the
 //!   snapshot durable (C-3).
 //! * After a failed write nothing is written any more (S-6, S-11).
 
@@ -24,9 +24,10 @@ use uuid::Uuid;
 use ottla_mutants::{Mutant, active};
 use ottla_types::BrokerId;
 
+use super::freshness::Generations;
 use super::layout::{
-    self, BadValue, Identity, KEY_COMMITTED, KEY_IDENTITY, KEY_PURGED, KEY_SNAPSHOT, KEY_VOTE, LOG,
-    META, SNAPSHOT, SnapshotHead,
+    self, BadValue, Identity, KEY_COMMITTED, KEY_GENERATION, KEY_GENERATIONS, KEY_IDENTITY,
+    KEY_PURGED, KEY_SNAPSHOT, KEY_VOTE, LOG, META, SNAPSHOT, SnapshotHead,
 };
 use super::types::{LogId, Vote};
 
@@ -54,6 +55,12 @@ pub(crate) enum StoreError {
     /// The store is closed.
     #[error("the controller's store is closed")]
     Closed,
+}
+
+impl From<StoreError> for std::io::Error {
+    fn from(error: StoreError) -> std::io::Error {
+        std::io::Error::other(error)
+    }
 }
 
 /// First and last of the log.
@@ -146,6 +153,23 @@ impl Store {
         self.write_meta(KEY_COMMITTED, &committed)
     }
 
+    /// This store's generation, and the latest known generation of every store.
+    pub(super) fn generations(&self) -> Result<(u64, Generations), StoreError> {
+        let own = self.read_meta(KEY_GENERATION)?.unwrap_or(0);
+        Ok((own, self.read_meta(KEY_GENERATIONS)?.unwrap_or_default()))
+    }
+
+    pub(super) fn save_generation(&mut self, generation: u64) -> Result<(), StoreError> {
+        self.write_meta(KEY_GENERATION, &generation)
+    }
+
+    /// Not synced: the next vote or append syncs it, and none of them waits for it.
+    pub(super) fn save_generations(&mut self, known: &Generations) -> Result<(), StoreError> {
+        let mut batch = WriteBatch::default();
+        batch.put_cf(self.family(META)?, KEY_GENERATIONS, layout::encode(known));
+        self.write_batch(batch, false)
+    }
+
     pub(crate) fn bounds(&self) -> Result<LogBounds, StoreError> {
         let newest = self
             .db
@@ -166,7 +190,7 @@ impl Store {
     }
 
     /// Entries of `[start, end)` in order, encoded, until `bytes_max` is reached; the first one
-    /// is given whatever its size.
+    /// is given whatever its size. A gap between two entries is an error.
     pub(crate) fn entries(
         &self,
         start: u64,
@@ -180,10 +204,18 @@ impl Store {
         let mode = IteratorMode::From(&from, Direction::Forward);
         let mut found = Vec::new();
         let mut bytes = 0usize;
+        let mut previous = None;
         for item in self.db.iterator_cf(self.family(LOG)?, mode) {
             let (key, value) = item?;
-            if layout::log_index(&key)? >= end {
+            let index = layout::log_index(&key)?;
+            if index >= end {
                 break;
+            }
+            if previous
+                .replace(index)
+                .is_some_and(|previous| previous + 1 != index)
+            {
+                return Err(StoreError::Missing("an entry in the middle of its log"));
             }
             bytes = bytes.saturating_add(value.len());
             if bytes > bytes_max && !found.is_empty() {

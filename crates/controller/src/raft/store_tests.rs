@@ -3,8 +3,8 @@
 use std::sync::{Arc, OnceLock};
 
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt, RaftStateMachine};
-use openraft::testing::{StoreBuilder, Suite};
-use openraft::{CommittedLeaderId, EntryPayload, RaftLogReader, RaftSnapshotBuilder};
+use openraft::testing::log::{StoreBuilder, Suite};
+use openraft::{EntryPayload, RaftLogReader, RaftSnapshotBuilder, StorageError};
 use tempfile::TempDir;
 use uuid::Uuid;
 
@@ -16,9 +16,7 @@ use super::disk::Disk;
 use super::log_store::LogStore;
 use super::state_machine::StateMachine;
 use super::store::{Store, StoreError};
-use super::types::{
-    Entry, LogId, Proposal, ReplicaKey, StorageError, StorageIoError, TypeConfig, Vote,
-};
+use super::types::{Entry, LogId, Proposal, ReplicaKey, TypeConfig, Vote, log_id};
 use crate::cluster::Cluster;
 
 const NODE: BrokerId = BrokerId(0);
@@ -26,10 +24,9 @@ const NODE: BrokerId = BrokerId(0);
 struct Builder;
 
 impl StoreBuilder<TypeConfig, LogStore, StateMachine, TempDir> for Builder {
-    async fn build(&self) -> Result<(TempDir, LogStore, StateMachine), StorageError> {
+    async fn build(&self) -> Result<(TempDir, LogStore, StateMachine), StorageError<TypeConfig>> {
         let directory = tempfile::tempdir().unwrap();
-        let failed = |error: StoreError| StorageIoError::write(openraft::AnyError::new(&error));
-        let opened = open(&directory).await.map_err(failed)?;
+        let opened = open(&directory).await.unwrap();
         Ok((directory, opened.log, opened.machine))
     }
 }
@@ -54,7 +51,7 @@ async fn open(directory: &TempDir) -> Result<Opened, StoreError> {
 }
 
 fn id(index: u64) -> LogId {
-    LogId::new(CommittedLeaderId::new(1, ReplicaKey::from(0)), index)
+    log_id(1, index)
 }
 
 fn entry(index: u64) -> Entry {
@@ -69,9 +66,30 @@ fn entry(index: u64) -> Entry {
     }
 }
 
-#[test]
-fn c4_the_stores_pass_openrafts_suite() {
-    Suite::test_all(Builder).unwrap();
+impl Opened {
+    async fn apply(&mut self, entries: impl IntoIterator<Item = Entry>) -> std::io::Result<()> {
+        let entries: Vec<_> = entries.into_iter().map(|entry| Ok((entry, None))).collect();
+        RaftStateMachine::apply(&mut self.machine, futures::stream::iter(entries)).await
+    }
+}
+
+#[tokio::test]
+async fn a_gap_in_the_log_is_a_read_error() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut opened = open(&directory).await.unwrap();
+    opened
+        .log
+        .blocking_append([1, 2, 4].map(entry))
+        .await
+        .unwrap();
+    assert_eq!(opened.log.try_get_log_entries(0..3).await.unwrap().len(), 2);
+    assert!(opened.log.try_get_log_entries(1..5).await.is_err());
+    opened.disk.close().await;
+}
+
+#[tokio::test]
+async fn c4_the_stores_pass_openrafts_suite() {
+    Suite::test_all(Builder).await.unwrap();
 }
 
 #[tokio::test]
@@ -86,7 +104,7 @@ async fn what_was_claimed_is_there_after_a_restart() {
             .blocking_append((1..=4).map(entry))
             .await
             .unwrap();
-        opened.log.truncate(id(4)).await.unwrap();
+        opened.log.truncate_after(Some(id(3))).await.unwrap();
         opened.log.save_committed(Some(id(2))).await.unwrap();
         opened.disk.close().await;
         opened.disk.identity()
@@ -116,7 +134,7 @@ async fn a_snapshot_and_the_tail_give_the_state_that_the_whole_log_gives() {
             .blocking_append((1..=3).map(entry))
             .await
             .unwrap();
-        opened.machine.apply((1..=2).map(entry)).await.unwrap();
+        opened.apply((1..=2).map(entry)).await.unwrap();
         opened
             .machine
             .get_snapshot_builder()
@@ -125,14 +143,14 @@ async fn a_snapshot_and_the_tail_give_the_state_that_the_whole_log_gives() {
             .await
             .unwrap();
         opened.log.purge(id(2)).await.unwrap();
-        opened.machine.apply([entry(3)]).await.unwrap();
+        opened.apply([entry(3)]).await.unwrap();
         opened.disk.close().await;
         opened.cluster.state().0.state_hash()
     };
     let mut opened = open(&directory).await.unwrap();
     assert_eq!(opened.machine.applied_state().await.unwrap().0, Some(id(2)));
     let tail = opened.log.try_get_log_entries(3..).await.unwrap();
-    opened.machine.apply(tail).await.unwrap();
+    opened.apply(tail).await.unwrap();
     assert_eq!(opened.cluster.state().0.state_hash(), hash);
     assert_eq!(opened.cluster.index(), 3);
     opened.disk.close().await;
@@ -143,7 +161,7 @@ async fn a_snapshot_and_the_tail_give_the_state_that_the_whole_log_gives() {
 async fn a_snapshot_that_is_done_leaves_one_that_is_half_written_alone() {
     let directory = tempfile::tempdir().unwrap();
     let mut opened = open(&directory).await.unwrap();
-    opened.machine.apply((1..=2).map(entry)).await.unwrap();
+    opened.apply((1..=2).map(entry)).await.unwrap();
     let begin = |store: &mut Store| {
         let number = store.next_snapshot_number();
         store.put_snapshot_chunk(number, 0, b"half")?;
@@ -163,12 +181,12 @@ async fn a_snapshot_that_is_done_leaves_one_that_is_half_written_alone() {
     opened.disk.close().await;
 }
 
-/// openraft purges the log as soon as it has received a snapshot, before that is installed.
+/// The store does not rely on openraft installing a received snapshot before it purges the log.
 #[tokio::test]
 async fn a_crash_between_purge_and_installation_leaves_the_old_log() {
     let source = tempfile::tempdir().unwrap();
     let mut leader = open(&source).await.unwrap();
-    leader.machine.apply((1..=9).map(entry)).await.unwrap();
+    leader.apply((1..=9).map(entry)).await.unwrap();
     let snapshot = leader
         .machine
         .get_snapshot_builder()
@@ -242,7 +260,7 @@ async fn a_metadata_version_from_the_future_stops_the_state_machine() {
         log_id: id(1),
         payload: EntryPayload::Normal(Proposal::Command(command)),
     };
-    let error = opened.machine.apply([entry]).await.unwrap_err();
+    let error = opened.apply([entry]).await.unwrap_err();
     assert!(error.to_string().contains("metadata.version 28"), "{error}");
     opened.disk.close().await;
 }

@@ -1,7 +1,8 @@
 //! The words of the quorum in openraft's terms: who votes, what is proposed, what comes back.
 
-use std::{fmt, io::Cursor};
+use std::fmt;
 
+use openraft::type_config::alias;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -47,6 +48,15 @@ pub(crate) enum Proposal {
     Command(Command),
 }
 
+impl fmt::Display for Proposal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Proposal::Activate => "activate",
+            Proposal::Command(_) => "command",
+        })
+    }
+}
+
 /// What applying an entry answered.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Decision {
@@ -61,18 +71,20 @@ openraft::declare_raft_types!(
         R = Decision,
         NodeId = ReplicaKey,
         Node = Address,
-        Entry = openraft::Entry<TypeConfig>,
-        SnapshotData = Cursor<Vec<u8>>,
 );
 
-pub(crate) type Entry = openraft::Entry<TypeConfig>;
-pub(crate) type LogId = openraft::LogId<ReplicaKey>;
-pub(crate) type Vote = openraft::Vote<ReplicaKey>;
-pub(crate) type Membership = openraft::StoredMembership<ReplicaKey, Address>;
-pub(crate) type SnapshotMeta = openraft::SnapshotMeta<ReplicaKey, Address>;
-pub(crate) type Snapshot = openraft::Snapshot<TypeConfig>;
-pub(crate) type StorageError = openraft::StorageError<ReplicaKey>;
-pub(crate) type StorageIoError = openraft::StorageIOError<ReplicaKey>;
+pub(crate) type Entry = alias::EntryOf<TypeConfig>;
+pub(crate) type LogId = alias::LogIdOf<TypeConfig>;
+pub(crate) type Vote = alias::VoteOf<TypeConfig>;
+pub(crate) type Membership = alias::StoredMembershipOf<TypeConfig>;
+pub(crate) type SnapshotMeta = alias::SnapshotMetaOf<TypeConfig>;
+pub(crate) type Snapshot = alias::SnapshotOf<TypeConfig, Vec<u8>>;
+
+/// The id of an entry that node 0 wrote.
+#[cfg(test)]
+pub(crate) fn log_id(term: u64, index: u64) -> LogId {
+    LogId::new(Vote::new(term, 0.into()).leader_id, index)
+}
 
 /// openraft's storage suite names nodes by number.
 #[cfg(test)]

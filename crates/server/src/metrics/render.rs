@@ -143,6 +143,8 @@ pub(crate) fn controller(page: &mut Page, numbers: &ControllerMetrics) {
     page.number(&APPLIED_INDEX, numbers.applied_index);
     page.number(&APPLIED_LAG, numbers.last_applied_lag_ms);
     page.number(&FENCINGS, numbers.broker_fencings);
+    page.number(&STALE_STORE, u64::from(numbers.stale_store));
+    page.number(&LOG_REVERSIONS, numbers.log_reversions);
     page.number(&VOTERS, numbers.voters);
     page.number(&LEADER_ELECTIONS, numbers.leader_elections);
     page.number(&UNCLEAN_ELECTIONS, numbers.unclean_leader_elections);

@@ -1,0 +1,143 @@
+//! Voters that restart from an older copy of their store (C-15).
+
+use std::time::Duration;
+
+use super::harness::{LIMIT, Net, create_topic, until};
+
+/// Long enough for several elections.
+const ELECTIONS: Duration = Duration::from_millis(1_500);
+
+/// A running quorum of three, and its members with the active controller first.
+async fn quorum() -> (Net, [i32; 3]) {
+    let mut net = Net::new(3);
+    net.start_all().await;
+    for id in 1..=3 {
+        net.generation_exceeds(id, 0).await;
+    }
+    let active = net.active().await;
+    let followers = net.followers(active);
+    (net, [active, followers[0], followers[1]])
+}
+
+/// Copies a voter's store while it is stopped, and waits until the others know of its restart.
+async fn back_up(net: &mut Net, id: i32) {
+    let generation = net.generation_exceeds(id, 0).await;
+    net.kill(id).await;
+    net.back_up(id);
+    net.start(id).await;
+    net.generation_exceeds(id, generation).await;
+}
+
+/// Commits more entries than an election writes; returns the last index.
+async fn commit(net: &Net) -> u64 {
+    let mut index = 0;
+    for _ in 0..20 {
+        index = net.execute(create_topic("later", 1)).await.0;
+    }
+    index
+}
+
+async fn assert_kept(net: &Net, index: u64) {
+    assert!(net.execute(create_topic("last", 1)).await.0 > index);
+    net.converge(&[1, 2, 3]).await;
+    until(|| (1..=3).all(|id| !net.handle(id).metrics().stale_store)).await;
+    for id in 1..=3 {
+        assert_eq!(net.handle(id).quorum.state().failure, None);
+    }
+}
+
+#[tokio::test]
+async fn restored_voters_catch_up_from_an_intact_one() {
+    for places in [&[0][..], &[1], &[1, 2]] {
+        let (mut net, members) = quorum().await;
+        let restored: Vec<i32> = places.iter().map(|place| members[*place]).collect();
+        for id in &restored {
+            back_up(&mut net, *id).await;
+        }
+        let index = commit(&net).await;
+        net.converge(&members).await;
+        net.stop_all().await;
+        for id in &restored {
+            net.restore(*id);
+        }
+        net.start_all().await;
+        assert_kept(&net, index).await;
+        net.stop_all().await;
+    }
+}
+
+#[tokio::test]
+async fn a_restored_voter_and_a_lagging_one_wait_for_the_third() {
+    let (mut net, [complete, restored, lagging]) = quorum().await;
+    back_up(&mut net, restored).await;
+    net.kill(lagging).await;
+    let index = commit(&net).await;
+    net.stop_all().await;
+    net.restore(restored);
+    net.start(restored).await;
+    net.start(lagging).await;
+    let elected = tokio::time::timeout(ELECTIONS, net.active()).await;
+    assert!(elected.is_err(), "a majority without the committed entries");
+    until(|| net.handle(restored).metrics().stale_store).await;
+    assert!(!net.handle(lagging).metrics().stale_store);
+    net.start(complete).await;
+    assert_kept(&net, index).await;
+    net.stop_all().await;
+}
+
+#[tokio::test]
+async fn a_voter_that_was_given_up_keeps_its_log_instead_of_following() {
+    let (mut net, [complete, restored, lagging]) = quorum().await;
+    back_up(&mut net, restored).await;
+    net.kill(lagging).await;
+    let index = commit(&net).await;
+    let state = net.handle(complete).quorum.state();
+    until(|| net.handle(complete).cluster.index() >= index).await;
+    net.stop_all().await;
+    net.restore(restored);
+    let mut voters = Vec::new();
+    net.configure(|config| {
+        voters.clone_from(&config.voters);
+        if config.node_id.get() != complete {
+            config
+                .voters
+                .retain(|voter| voter.node_id.get() != complete);
+        }
+    });
+    // The side with the lower term is the one that stops.
+    loop {
+        net.start(restored).await;
+        net.start(lagging).await;
+        if net.active_term(net.active().await) > Some(state.term) {
+            break;
+        }
+        net.stop_all().await;
+    }
+    net.start(complete).await;
+    let handle = net.handle(complete);
+    let failure = tokio::time::timeout(LIMIT, handle.failure()).await.unwrap();
+    assert!(
+        failure.contains("contradicts metadata committed here"),
+        "{failure}"
+    );
+
+    // The operator chooses this voter's history.
+    net.stop_all().await;
+    net.configure(|config| config.voters.clone_from(&voters));
+    net.restore(restored);
+    net.wipe(lagging);
+    net.start_all().await;
+    assert_kept(&net, index).await;
+    net.stop_all().await;
+}
+
+#[tokio::test]
+async fn a_restarted_leader_never_resumes_its_term() {
+    let mut net = Net::new(1);
+    net.start_all().await;
+    let before = net.active_term(net.active().await);
+    net.kill(1).await;
+    net.start(1).await;
+    assert!(net.active_term(net.active().await) > before);
+    net.stop_all().await;
+}

@@ -1,0 +1,221 @@
+//! Whether this voter may take part in an election, given that its store may be an older copy.
+//!
+//! Raft assumes that a voter remembers what it acknowledged. A restored voter does not, and could
+//! form a majority with a lagging one. This state machine has no I/O; [`super::probe`] drives it.
+//!
+//! # Invariants (C-15)
+//! * A voter supports no candidate, itself included, whose log ends before an entry that any
+//!   controller reported as committed. Among intact voters such a candidate cannot win anyway.
+//! * Each store has a generation, which is durable before peers learn of it, so a crash never looks
+//!   stale. If a peer knows a later generation, the store is stale, and the voter supports nobody
+//!   until it has caught up with a leader or heard from every configured voter.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use ottla_types::BrokerId;
+
+use super::quorum_state::QuorumState;
+use super::types::{LogId, ReplicaKey};
+
+/// The latest known generation of each controller's store.
+pub(super) type Generations = BTreeMap<ReplicaKey, u64>;
+
+/// What controllers tell each other when they identify themselves, and with every vote message.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Report {
+    /// The last entry that the sender has committed.
+    committed: Option<LogId>,
+    generations: Generations,
+}
+
+/// Why this voter does not support a candidate.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Abstention {
+    #[error("this controller is still contacting the other voters")]
+    Starting,
+    #[error("this controller's store is stale; waiting for voters {0:?}")]
+    Stale(Vec<i32>),
+    #[error("the candidate lacks the committed entry at index {0}")]
+    Behind(u64),
+}
+
+/// What this voter has learned from the others since it started.
+pub(super) struct Freshness {
+    me: ReplicaKey,
+    /// The generation in this voter's own store.
+    generation: u64,
+    known: Generations,
+    /// `known` has changed since it was last saved.
+    dirty: bool,
+    /// The highest entry that another controller reported as committed.
+    committed: Option<LogId>,
+    /// Configured voters that have not reported yet.
+    unheard: BTreeSet<BrokerId>,
+    /// Every configured voter was asked once.
+    probed: bool,
+}
+
+impl Freshness {
+    pub(super) fn new(
+        me: ReplicaKey,
+        configured: impl Iterator<Item = BrokerId>,
+        generation: u64,
+        mut known: Generations,
+    ) -> Freshness {
+        let own = known.entry(me).or_default();
+        *own = generation.max(*own);
+        Freshness {
+            me,
+            generation,
+            known,
+            dirty: false,
+            committed: None,
+            unheard: configured.filter(|id| *id != me.node_id).collect(),
+            probed: false,
+        }
+    }
+
+    pub(super) fn report(&self, state: &QuorumState) -> Report {
+        Report {
+            committed: state.committed,
+            generations: self.known.clone(),
+        }
+    }
+
+    /// Takes in a peer's report. That of a controller of another quorum says nothing about this one.
+    pub(super) fn on_report(&mut self, from: ReplicaKey, report: Report, state: &QuorumState) {
+        self.unheard.remove(&from.node_id);
+        let is_member = state.is_voter(from) || state.learners.contains(&from);
+        if is_member || report.generations.contains_key(&self.me) {
+            self.on_committed(report.committed);
+            for (key, generation) in report.generations {
+                self.raise(key, generation);
+            }
+        }
+    }
+
+    fn raise(&mut self, key: ReplicaKey, generation: u64) {
+        let known = self.known.entry(key).or_default();
+        self.dirty |= generation > *known;
+        *known = generation.max(*known);
+    }
+
+    pub(super) fn on_committed(&mut self, committed: Option<LogId>) {
+        self.committed = self.committed.max(committed);
+    }
+
+    pub(super) fn on_probed(&mut self) {
+        self.probed = true;
+    }
+
+    /// The highest entry that another controller reported as committed.
+    pub(super) fn committed(&self) -> Option<LogId> {
+        self.committed
+    }
+
+    /// The generation to store once this voter has caught up with a leader.
+    pub(super) fn next_generation(&self) -> u64 {
+        self.known[&self.me].saturating_add(1)
+    }
+
+    pub(super) fn on_generation_stored(&mut self, generation: u64) {
+        self.generation = generation;
+        self.raise(self.me, generation);
+    }
+
+    /// The generations to save, if they changed since the last call.
+    pub(super) fn take_unsaved(&mut self) -> Option<Generations> {
+        std::mem::take(&mut self.dirty).then(|| self.known.clone())
+    }
+
+    pub(super) fn is_stale(&self) -> bool {
+        self.known[&self.me] > self.generation
+    }
+
+    /// Whether this voter may support a candidate whose log ends at `last_log`.
+    pub(super) fn check_candidate(&self, last_log: Option<LogId>) -> Result<(), Abstention> {
+        if !self.unheard.is_empty() {
+            if self.is_stale() {
+                return Err(Abstention::Stale(
+                    self.unheard.iter().map(|id| id.get()).collect(),
+                ));
+            }
+            if !self.probed {
+                return Err(Abstention::Starting);
+            }
+        }
+        match self.committed {
+            Some(committed) if last_log < Some(committed) => {
+                Err(Abstention::Behind(committed.index))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::raft::types::log_id;
+
+    /// Voter 1 of 3, whose store is at generation 5.
+    fn voter(known: Generations) -> Freshness {
+        Freshness::new(1.into(), (1..=3).map(BrokerId), 5, known)
+    }
+
+    fn hear(voter: &mut Freshness, from: u64, committed: u64, generation: u64) {
+        let report = Report {
+            committed: Some(log_id(1, committed)),
+            generations: [(1.into(), generation)].into(),
+        };
+        voter.on_report(from.into(), report, &QuorumState::default());
+    }
+
+    fn supports(voter: &Freshness, last: u64) -> Result<(), Abstention> {
+        voter.check_candidate(Some(log_id(1, last)))
+    }
+
+    #[test]
+    fn an_intact_voter_does_not_wait_for_an_absent_one() {
+        // 4: it crashed between storing its generation and announcing it.
+        for announced in [4, 5] {
+            let mut voter = voter(Generations::new());
+            hear(&mut voter, 2, 10, announced);
+            assert_eq!(supports(&voter, 10), Err(Abstention::Starting));
+            voter.on_probed();
+            assert_eq!(supports(&voter, 10), Ok(()));
+            assert_eq!(supports(&voter, 9), Err(Abstention::Behind(10)));
+        }
+    }
+
+    #[test]
+    fn a_stale_voter_waits_for_all_voters_and_supports_only_a_complete_log() {
+        let mut stale = voter(Generations::new());
+        stale.on_probed();
+        hear(&mut stale, 2, 10, 6);
+        assert_eq!(supports(&stale, 10), Err(Abstention::Stale(vec![3])));
+        assert!(
+            voter(stale.take_unsaved().unwrap()).is_stale(),
+            "also after a restart"
+        );
+        hear(&mut stale, 3, 20, 8);
+        assert_eq!(supports(&stale, 10), Err(Abstention::Behind(20)));
+        assert_eq!(supports(&stale, 20), Ok(()));
+        stale.on_generation_stored(stale.next_generation());
+        assert!(!stale.is_stale());
+    }
+
+    #[test]
+    fn another_quorums_commits_do_not_block_elections() {
+        let mut voter = voter(Generations::new());
+        voter.on_probed();
+        let report = Report {
+            committed: Some(log_id(9, 99)),
+            ..Report::default()
+        };
+        voter.on_report(2.into(), report, &QuorumState::default());
+        assert_eq!(supports(&voter, 1), Ok(()));
+    }
+}

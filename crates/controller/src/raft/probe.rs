@@ -1,0 +1,129 @@
+//! Exchanges [`super::freshness`] reports with the other voters, and advances the generation of
+//! this controller's store: once after each start, and then while the log grows.
+
+use std::{sync::Arc, time::Duration};
+
+use tonic::Status;
+
+use ottla_rpc::{PROTOCOL_VERSION, raft::IdentifyRequest};
+use ottla_types::BrokerId;
+
+use super::message::decode_body;
+use super::quorum::Quorum;
+use super::service::key;
+use super::store::{Store, StoreError};
+use crate::peers::Peers;
+
+/// How long a voter may take to respond.
+const RESPONSE_LIMIT: Duration = Duration::from_millis(500);
+/// Pause between rounds until this controller has caught up with a leader.
+const RETRY: Duration = Duration::from_millis(200);
+/// Shortest time between two generations. Each costs one synced write.
+const GENERATION_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The task that keeps the quorum's `Freshness` up to date.
+pub(crate) struct Probe {
+    pub(crate) quorum: Arc<Quorum>,
+    pub(crate) peers: Arc<Peers>,
+    /// A leader whose majority is older than this no longer counts as one.
+    pub(crate) quorum_limit: Duration,
+}
+
+impl Probe {
+    /// Runs until it is dropped, or the store is closed or fails.
+    pub(crate) async fn run(self) {
+        match self.advance_generations().await {
+            Ok(()) | Err(StoreError::Closed) => {}
+            Err(error) => self.quorum.fail(error.to_string()),
+        }
+    }
+
+    async fn advance_generations(&self) -> Result<(), StoreError> {
+        self.catch_up(true).await?;
+        let mut committed = self.quorum.state().committed;
+        loop {
+            tokio::time::sleep(GENERATION_INTERVAL).await;
+            if self.quorum.is_stale() {
+                self.catch_up(false).await?;
+            } else if self.quorum.state().committed != committed {
+                committed = self.quorum.state().committed;
+                self.advance().await?;
+            }
+        }
+    }
+
+    /// Stores the next generation, and only then announces it.
+    async fn advance(&self) -> Result<(), StoreError> {
+        let freshness = &self.quorum.shared.freshness;
+        let generation = freshness.lock().next_generation();
+        let save = move |store: &mut Store| store.save_generation(generation);
+        self.quorum.disk.run(save).await?;
+        freshness.lock().on_generation_stored(generation);
+        self.round(false).await.map(|_| ())
+    }
+
+    /// Advances once there is a leader and every entry reported as committed is committed here.
+    async fn catch_up(&self, mut starting: bool) -> Result<(), StoreError> {
+        let (mut logged, mut target) = (false, None);
+        loop {
+            let peer_leads = self.round(std::mem::take(&mut starting)).await?;
+            if !logged && self.quorum.is_stale() {
+                logged = true;
+                tracing::error!(
+                    "the controller's store is an older copy; this controller does not vote until \
+                     it has caught up with a leader or reached every configured voter"
+                );
+            }
+            let state = self.quorum.state();
+            // Under steady writes a follower is always a little behind the latest commit index.
+            let reported = self.quorum.shared.freshness.lock().committed();
+            let complete = state.committed >= target.unwrap_or(reported);
+            let has_leader = peer_leads || state.has_committed_as_leader(self.quorum_limit);
+            if has_leader && complete && state.committed.is_some() {
+                self.advance().await?;
+                tracing::info!(was_stale = logged, "the controller has caught up");
+                return Ok(());
+            }
+            target = has_leader.then_some(reported);
+            tokio::time::sleep(RETRY).await;
+        }
+    }
+
+    /// Asks every other configured voter. Returns whether one of them leads.
+    async fn round(&self, starting: bool) -> Result<bool, StoreError> {
+        let others = self
+            .peers
+            .voters()
+            .keys()
+            .filter(|id| **id != self.quorum.me().node_id);
+        let calls = others.map(|id| tokio::time::timeout(RESPONSE_LIMIT, self.ask(*id, starting)));
+        let responses = futures::future::join_all(calls).await;
+        self.quorum.shared.freshness.lock().on_probed();
+        self.quorum.save_generations().await?;
+        Ok(responses.iter().any(|leads| matches!(leads, Ok(Ok(true)))))
+    }
+
+    async fn ask(&self, voter: BrokerId, starting: bool) -> Result<bool, Status> {
+        let Some(mut client) = self.peers.client(voter) else {
+            return Ok(false);
+        };
+        let request = IdentifyRequest {
+            report: ottla_metadata::encode(&self.quorum.shared.report()).into(),
+            ..self.peers.identify_request()
+        };
+        let reply = client.identify(request).await?.into_inner();
+        if reply.protocol_version != PROTOCOL_VERSION {
+            let status = self.peers.incompatible(&format!("controller {voter}"));
+            // The node that joins gives way; one outdated node must not stop a running quorum.
+            if starting {
+                self.quorum.fail(status.message().to_owned());
+            }
+            return Err(status);
+        }
+        let from = key(reply.node_id, &reply.directory_id)?;
+        self.quorum
+            .shared
+            .on_report(from, decode_body(&reply.report)?);
+        Ok(reply.leads)
+    }
+}

@@ -1,0 +1,79 @@
+"""The section "Restoring a controller" of docs/operations.md: committed metadata survives (C-15)."""
+
+import shutil
+from collections.abc import Callable
+
+import pytest
+
+from harness import http, topics
+from harness.ottla import OttlaProcesses
+from harness.waiting import LimitExceeded, until
+
+STALE = "ottla_controller_stale_store"
+APPLIED = "kafka_controller_kafkacontroller_lastappliedrecordoffset"
+LIMIT_S = 30
+
+
+@pytest.fixture(params=[pytest.param(0, id="combined"), pytest.param(3, id="controller-only", marks=pytest.mark.full)])
+def quorum(request: pytest.FixtureRequest, start_cluster: Callable[..., OttlaProcesses]) -> OttlaProcesses:
+    """Three voters and three brokers."""
+    return start_cluster(controllers=request.param)
+
+
+def _voters(cluster: OttlaProcesses) -> list[int]:
+    """The active controller first."""
+    active = until("an active controller", LIMIT_S, cluster.active_controller)
+    return [active, *(node.id for node in cluster.nodes.values() if node.is_controller and node.id != active)]
+
+
+def _metric(cluster: OttlaProcesses, node: int, name: str) -> float | None:
+    return http.metric(cluster.nodes[node].http, name)
+
+
+def _back_up(cluster: OttlaProcesses, node: int) -> None:
+    cluster.stop(node)
+    shutil.copytree(cluster.data_dir(node), cluster.directory / "backup")
+    start = len(cluster.log_path(node).read_text())
+    cluster.restart(node)
+    until("catching up", LIMIT_S, lambda: "the controller has caught up" in cluster.log_path(node).read_text()[start:])
+
+
+def _restore(cluster: OttlaProcesses, node: int) -> None:
+    shutil.rmtree(cluster.data_dir(node))
+    shutil.copytree(cluster.directory / "backup", cluster.data_dir(node))
+    cluster.start_node(node)
+
+
+def test_a_restored_voter_catches_up_and_votes_again(quorum: OttlaProcesses) -> None:
+    active, restored, other = _voters(quorum)
+    _back_up(quorum, restored)
+    topics.create(quorum.bootstrap, "later", 1)
+    index = _metric(quorum, active, APPLIED)
+    until("replication", LIMIT_S, lambda: _metric(quorum, restored, APPLIED) >= index)
+    quorum.kill(active, restored, other)
+    quorum.start_node(active)
+    quorum.restart(other)
+    _restore(quorum, restored)
+    until("the catch-up", LIMIT_S, lambda: (_metric(quorum, restored, APPLIED) or 0) >= index)
+    until("its vote", LIMIT_S, lambda: _metric(quorum, restored, STALE) == 0)
+    topics.wait_in_sync(quorum, "later")
+    assert all(map(quorum.is_running, quorum.node_ids))
+    quorum.kill(other)
+    topics.create(quorum.bootstrap, "needs-the-restored-voter", 1)
+
+
+def test_a_restored_voter_and_a_lagging_one_wait_for_the_third(quorum: OttlaProcesses) -> None:
+    complete, restored, lagging = _voters(quorum)
+    _back_up(quorum, restored)
+    quorum.stop(lagging)
+    topics.create(quorum.bootstrap, "later", 1)
+    quorum.kill(complete, restored)
+    _restore(quorum, restored)
+    quorum.start_node(lagging)
+    with pytest.raises(LimitExceeded):
+        until("an election without the new topic", 2, quorum.active_controller)
+    until("the metric", LIMIT_S, lambda: _metric(quorum, restored, STALE))
+    until("the error", LIMIT_S, lambda: "store is an older copy" in quorum.log_path(restored).read_text())
+    quorum.restart(complete)
+    topics.wait_in_sync(quorum, "later")
+    until("its vote", LIMIT_S, lambda: _metric(quorum, restored, STALE) == 0)
