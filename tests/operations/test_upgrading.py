@@ -104,6 +104,20 @@ def test_a_new_node_exits_beside_an_old_controller(
         cluster.close(failed=False)
 
 
+def test_a_broker_refused_by_an_old_controller_writes_nothing(
+    binary: Path, old_controller: Callable[[int, int], None]
+) -> None:
+    cluster = OttlaProcesses(binary, brokers=1, controllers=1, extra={"cluster.id": "upgraded"})
+    old_controller(cluster.nodes[101].controller_port, 12)
+    try:
+        cluster.start_node(1)
+        assert cluster.await_end(1, LIMIT_S) > 0
+        assert MISMATCH in cluster.log_path(1).read_text()
+        assert not cluster.data_dir(1).exists()
+    finally:
+        cluster.close(failed=False)
+
+
 def test_a_running_controller_rejects_an_old_broker(start_cluster: Callable[..., OttlaProcesses]) -> None:
     cluster = start_cluster(brokers=1)
     call = {":method": "POST", ":scheme": "http", ":authority": "a", ":path": "/ottla.controller.v1.Controller/Execute"}

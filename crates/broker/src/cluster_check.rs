@@ -23,12 +23,12 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 /// is needed for that.
 ///
 /// # Errors
-/// The controllers that respond would reject this broker's registration, with this error.
+/// The controllers that respond would reject this broker, for this reason.
 pub async fn check_cluster(
     config: &BrokerConfig,
     cluster_id: &str,
     formation_id: Option<Uuid>,
-) -> Result<(), CommandError> {
+) -> Result<(), String> {
     let mut replies = JoinSet::new();
     for (_, address) in &config.controllers {
         replies.spawn(describe_once_formed(address.clone()));
@@ -37,45 +37,49 @@ pub async fn check_cluster(
     // After a mismatch the others get a moment: one wrong address must not stop the broker.
     let (mut verdict, mut limit) = (Ok(()), Duration::MAX);
     while let Ok(Some(Ok(reply))) = timeout(limit, replies.join_next()).await {
-        verdict = Err(match reply.cluster_id {
-            Some(expected) if expected != cluster_id => {
-                CommandError::InconsistentClusterId { expected }
+        verdict = reply.and_then(|reply| {
+            if reply.cluster_id != cluster_id {
+                let expected = reply.cluster_id;
+                return Err(CommandError::InconsistentClusterId { expected }.to_string());
             }
-            Some(_)
-                if formation_id
-                    .as_ref()
-                    .is_some_and(|ours| *ours != reply.formation_id) =>
-            {
-                CommandError::ForgottenByControllers
+            match &formation_id {
+                Some(ours) if *ours != reply.formation_id => {
+                    Err(CommandError::ForgottenByControllers.to_string())
+                }
+                Some(_) | None => Ok(()),
             }
-            Some(_) | None => return Ok(()),
         });
+        if verdict.is_ok() {
+            break;
+        }
         limit = ATTEMPT_TIMEOUT;
     }
     verdict
 }
 
-async fn describe_once_formed(address: String) -> DescribeQuorumReply {
+/// Fails only if the controller speaks another protocol version.
+async fn describe_once_formed(address: String) -> Result<DescribeQuorumReply, String> {
     loop {
         match timeout(ATTEMPT_TIMEOUT, describe(&address)).await {
-            Ok(Ok(reply)) if reply.cluster_id.as_deref() != Some("") => return reply,
+            Ok(Ok(reply)) if !reply.cluster_id.is_empty() => return Ok(reply),
+            Ok(Err(status)) if status.code() == tonic::Code::Unimplemented => {
+                let peer = format!("the controller at {address}");
+                return Err(ottla_rpc::version_mismatch(&peer));
+            }
             outcome => debug!(%address, ?outcome, "controller has not named its cluster"),
         }
         tokio::time::sleep(RETRY).await;
     }
 }
 
-async fn describe(
-    address: &str,
-) -> Result<DescribeQuorumReply, Box<dyn std::error::Error + Send + Sync>> {
-    let endpoint = tonic::transport::Endpoint::from_shared(format!("http://{address}"))?;
-    let mut client = ControllerClient::new(endpoint.connect().await?);
-    let reply = client.describe_quorum(DescribeQuorumRequest::default());
-    match reply.await {
-        // Another protocol version: the metadata link reports that.
-        Err(status) if status.code() == tonic::Code::Unimplemented => {
-            Ok(DescribeQuorumReply::default())
-        }
-        reply => Ok(reply?.into_inner()),
-    }
+async fn describe(address: &str) -> Result<DescribeQuorumReply, tonic::Status> {
+    let unavailable =
+        |error: tonic::transport::Error| tonic::Status::unavailable(error.to_string());
+    let endpoint = tonic::transport::Endpoint::from_shared(format!("http://{address}"))
+        .map_err(unavailable)?;
+    let mut client = ControllerClient::new(endpoint.connect().await.map_err(unavailable)?);
+    let reply = client
+        .describe_quorum(DescribeQuorumRequest::default())
+        .await?;
+    Ok(reply.into_inner())
 }

@@ -194,7 +194,7 @@ impl controller_server::Controller for ControllerService {
             .cluster
             .read(|image, _| (image.cluster_id.clone(), image.formation_id));
         Ok(Response::new(DescribeQuorumReply {
-            cluster_id: Some(cluster_id.unwrap_or_default()),
+            cluster_id: cluster_id.unwrap_or_default(),
             formation_id: convert::uuid_bytes(formation_id),
             node_id: self.quorum.me().node_id.get(),
             leader_id: state.leader.map_or(-1, |leader| leader.node_id.get()),

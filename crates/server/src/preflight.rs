@@ -161,7 +161,7 @@ impl Preflight {
     }
 }
 
-fn rejected(error: &CommandError) -> ExitReason {
+fn rejected(error: &dyn std::fmt::Display) -> ExitReason {
     ExitReason::Fatal(format!("the quorum refuses this broker: {error}"))
 }
 
