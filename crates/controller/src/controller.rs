@@ -113,7 +113,17 @@ impl Controller {
     ///
     /// # Errors
     /// If the configuration, the threads, the listener or the store are not usable.
-    pub async fn start(
+    #[inline(never)]
+    pub fn start(
+        config: ControllerConfig,
+        listener: TcpListener,
+        shutdown: CancellationToken,
+    ) -> futures::future::BoxFuture<'static, Result<Controller, StartError>> {
+        // The caller of an `async fn` would compile it again, and all of openraft with it.
+        Box::pin(Controller::launch(config, listener, shutdown))
+    }
+
+    async fn launch(
         config: ControllerConfig,
         listener: TcpListener,
         shutdown: CancellationToken,

@@ -89,7 +89,7 @@ fn run_dev_cluster(arguments: DevArguments, loggers: Arc<dyn Loggers>) -> Result
         overrides: arguments.overrides,
     };
     let http_port = options.http_port;
-    let reason = run_dev(&options, loggers, |bootstrap| {
+    let reason = run_dev(&options, loggers, &|bootstrap| {
         println!("bootstrap.servers={bootstrap}");
         println!("metrics: http://127.0.0.1:{http_port}/metrics");
         println!("data: {shown} ({kept}); stop with ctrl-c");

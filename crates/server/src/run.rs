@@ -27,7 +27,7 @@ pub fn run_server(
 ) -> ExitReason {
     let sources = read_sources(file, overrides);
     match sources.and_then(|sources| load(&sources)) {
-        Ok(config) => run_nodes(vec![config], loggers, |_| {}),
+        Ok(config) => run_nodes(vec![config], loggers, &|_| {}),
         Err(reason) => reason,
     }
 }
@@ -38,7 +38,7 @@ pub fn run_server(
 pub fn run_dev(
     options: &DevOptions,
     loggers: Arc<dyn Loggers>,
-    ready: impl FnOnce(&str),
+    ready: &dyn Fn(&str),
 ) -> ExitReason {
     let configs = dev_sources(options)
         .and_then(|nodes| nodes.iter().map(load).collect::<Result<Vec<_>, _>>());
@@ -88,7 +88,7 @@ fn load(sources: &Sources) -> Result<Arc<ServerConfig>, ExitReason> {
 fn run_nodes(
     configs: Vec<Arc<ServerConfig>>,
     loggers: Arc<dyn Loggers>,
-    ready: impl FnOnce(&str),
+    ready: &dyn Fn(&str),
 ) -> ExitReason {
     let Some(first) = configs.first() else {
         return ExitReason::Config("no node to run".to_owned());
@@ -116,7 +116,7 @@ async fn serve(
     configs: Vec<Arc<ServerConfig>>,
     loggers: Arc<dyn Loggers>,
     control: &tokio::runtime::Handle,
-    ready: impl FnOnce(&str),
+    ready: &dyn Fn(&str),
 ) -> Result<ExitReason, ExitReason> {
     let mut signals = Signals::listen()?;
     let limits = configs.iter().map(|config| shutdown_limit(config));
