@@ -170,6 +170,13 @@ fn read_failed(
     error: &ReadError,
 ) -> Result<FetchedPartition, FetchError> {
     match error {
+        // The log was truncated after the view was taken, so this broker may no longer lead. The
+        // consumer must retry, not reset its offset.
+        ReadError::OutOfRange {
+            offset,
+            log_end_offset,
+            ..
+        } if offset > log_end_offset => Ok(answer),
         ReadError::OutOfRange { .. } => Err(FetchError::OffsetOutOfRange {
             log_start: view.log_start_offset,
             end: view.log_end_offset,
