@@ -270,6 +270,8 @@ impl Partition {
         });
         self.eligible_outside_isr.clone_from(&record.elr);
         self.truncation_guard.last_unclean_epoch = record.last_unclean_epoch;
+        self.truncation_guard.is_electable =
+            record.isr.contains(&env.broker_id) || record.elr.contains(&env.broker_id);
         self.sessions
             .retain(|follower, _| record.replicas.contains(follower));
         let start_anew = self.may_start_anew(env, record);

@@ -207,7 +207,9 @@ impl Partition {
         self.note_truncation(env, to);
         let Some(log) = self.log.as_mut() else { return };
         // The high watermark is no bound here: after a restart it can be below the touched offset.
-        if to < log.cleaner_marks().touched.min(log.log_end_offset()) {
+        // An electable replica only cuts uncommitted records, whatever marks it inherited.
+        let touched = log.cleaner_marks().touched.min(log.log_end_offset());
+        if to < touched && !self.truncation_guard.is_electable {
             return self.refill(env, now, "records that replaced older values are truncated");
         }
         let outcome = log.truncate_to(to);

@@ -21,6 +21,8 @@ const RETRY_MS: u64 = 500;
 pub(super) struct TruncationGuard {
     /// From the partition's metadata.
     pub(super) last_unclean_epoch: Option<LeaderEpoch>,
+    /// Whether this replica is in the ISR or the ELR, and so must keep every committed record.
+    pub(super) is_electable: bool,
     /// The leader epoch of the last refusal: retries are not logged or counted.
     refused_in: Option<LeaderEpoch>,
 }
