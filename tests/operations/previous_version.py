@@ -49,7 +49,9 @@ def _without_rocksdb_logs(member: tarfile.TarInfo) -> tarfile.TarInfo | None:
 
 def main(binary: Path, archive: Path) -> None:
     """Fills a cluster of three combined nodes, stops it, and packs its data directories."""
-    with OttlaProcesses(binary, extra=SETTINGS) as cluster, tarfile.open(archive, "w:xz") as packed:
+    # One address each, because an earlier version may open a fixed replication port.
+    hosts = {node: f"127.0.0.{node}" for node in (1, 2, 3)}
+    with OttlaProcesses(binary, extra=SETTINGS, hosts=hosts) as cluster, tarfile.open(archive, "w:xz") as packed:
         _fill(cluster)
         for node in cluster.node_ids:
             cluster.stop(node)
