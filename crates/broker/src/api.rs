@@ -108,6 +108,9 @@ pub enum ProduceError {
     /// Written here, not known to be replicated: it may yet become durable.
     #[error("leadership ended before the append was replicated")]
     OutcomeUnknown,
+    /// Written here, and possibly committed by a later leader, before the topic was deleted.
+    #[error("the topic was deleted before the append was acknowledged")]
+    DeletedAfterAppend,
     /// Nothing was written: too much is waiting already, or too many files are open.
     #[error("the admission budget is spent")]
     Throttled,

@@ -21,7 +21,9 @@ pub(crate) fn produce(error: &ProduceError) -> ErrorCode {
         // As Kafka: the client refreshes its metadata for this code, and checkers count it "maybe".
         | ProduceError::OutcomeUnknown
         | ProduceError::ShuttingDown => ErrorCode::NotLeaderOrFollower,
-        ProduceError::UnknownPartition => ErrorCode::UnknownTopicOrPartition,
+        ProduceError::UnknownPartition | ProduceError::DeletedAfterAppend => {
+            ErrorCode::UnknownTopicOrPartition
+        }
         // All mean "nothing was written, come again", without a refresh of metadata.
         ProduceError::NotEnoughReplicas { .. }
         | ProduceError::Throttled
@@ -42,6 +44,7 @@ pub(crate) fn produce_hint(error: &ProduceError) -> LeaderHint {
     match error {
         ProduceError::NotLeader { leader } => *leader,
         ProduceError::UnknownPartition
+        | ProduceError::DeletedAfterAppend
         | ProduceError::NotEnoughReplicas { .. }
         | ProduceError::NotEnoughReplicasAfterAppend
         | ProduceError::TimedOut

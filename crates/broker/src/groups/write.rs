@@ -129,6 +129,7 @@ fn group_error(error: &ProduceError) -> GroupError {
         // Another broker coordinates, or soon will: ask who.
         ProduceError::NotLeader { .. }
         | ProduceError::UnknownPartition
+        | ProduceError::DeletedAfterAppend
         | ProduceError::OutcomeUnknown
         | ProduceError::Storage
         | ProduceError::ShuttingDown => GroupError::NotCoordinator,

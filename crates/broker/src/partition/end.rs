@@ -59,7 +59,7 @@ impl Partition {
         for waiting in self.waiting.drain(..) {
             // Appended records survive on other replicas, unless the topic is deleted.
             waiting.refuse(match why {
-                ProduceError::UnknownPartition => ProduceError::UnknownPartition,
+                ProduceError::UnknownPartition => ProduceError::DeletedAfterAppend,
                 _ => ProduceError::OutcomeUnknown,
             });
         }

@@ -340,6 +340,7 @@ impl World {
             ProduceError::NotEnoughReplicasAfterAppend
             | ProduceError::TimedOut
             | ProduceError::Storage
+            | ProduceError::DeletedAfterAppend
             | ProduceError::OutcomeUnknown => {
                 self.trace.reach("a produce had an unknown outcome");
                 self.refresh(id);
