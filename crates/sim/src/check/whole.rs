@@ -44,10 +44,11 @@ impl World {
             let committed = committed.min(self.losses.counted_up_to(id, node));
             let kept = if exact {
                 before.flushed
-            } else if had_rot || committed <= self.clients.promises.deleted(id) {
-                0 // It may have begun anew in that turn: before what had rotted, or behind what is deleted.
-            } else if self.may_refill(node, id, before) {
-                0
+            } else if had_rot
+                || committed <= self.clients.promises.deleted(id)
+                || self.may_refill(node, id, before)
+            {
+                0 // The log may have been restarted in that turn: for damage, deletion or a refill.
             } else {
                 committed
             };
