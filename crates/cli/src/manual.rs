@@ -5,7 +5,7 @@ use clap::{CommandFactory as _, Parser};
 use crate::arguments::{Command, EXIT_CODES};
 
 const HEAD: &str = "\
-<!-- Made from the commands themselves: `OTTLA_WRITE_DOCS=1 cargo test --release -p ottla-cli manual`. -->
+<!-- Made from the commands themselves: `OTTLA_WRITE_DOCS=1 cargo test -p ottla-cli manual`. -->
 
 # Command line
 
@@ -86,7 +86,7 @@ mod tests {
             std::fs::write(path, manual()).unwrap();
         }
         let there = std::fs::read_to_string(path).unwrap_or_default();
-        let how = "run `OTTLA_WRITE_DOCS=1 cargo test --release -p ottla-cli manual`";
+        let how = "run `OTTLA_WRITE_DOCS=1 cargo test -p ottla-cli manual`";
         assert!(there == manual(), "docs/cli.md is not up to date: {how}");
     }
 }

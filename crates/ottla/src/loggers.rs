@@ -218,6 +218,7 @@ mod tests {
                 "chaos",
                 "bench",
                 "costs",
+                "workspace-hack",
             ];
             let logger = format!("ottla_{}", name.replace('-', "_"));
             let logs = !silent.contains(&name.as_str());
