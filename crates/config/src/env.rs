@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn names_are_mapped_as_the_official_image_does() {
-        let sets = |name: &str| match variable(name, "") {
+        let sets = |name: &str| match variable(name, "1") {
             Variable::Sets(key) => key,
             other => panic!("{name}: {other:?}"),
         };
@@ -122,6 +122,7 @@ mod tests {
             ("KAFKA_HOME", "/opt/kafka"),
             ("KAFKA_HEAP_OPTS", "-Xmx1g"),
             ("KAFKA_OPTS", ""),
+            ("KAFKA_INITIAL_CONTROLLERS", ""),
             ("KAFKA_SERVICE_HOST", "10.0.0.1"),
             ("KAFKA_SERVICE_PORT", "9092"),
             ("KAFKA_PORT", "tcp://10.0.0.1:9092"),
