@@ -190,7 +190,7 @@ impl Accept {
         let backlog = self.shared.config.server.network.socket_listen_backlog_size;
         loop {
             // The runtime takes a socket that does not listen yet for one that is closed.
-            // SO_REUSEADDR was off to reserve the port; `listen` needs it after a restart.
+            // Connections inherit SO_REUSEADDR; without it they would block the port after a restart.
             let opened = SockRef::from(&socket)
                 .set_reuse_address(true)
                 .and_then(|()| SockRef::from(&socket).listen(backlog))

@@ -118,16 +118,17 @@ fn bind(address: SocketAddr, backlog: Option<i32>) -> io::Result<TcpListener> {
         Type::STREAM,
         Some(Protocol::TCP),
     )?;
-    // A restarted node takes its ports back while connections of its former life still linger.
-    socket.set_reuse_address(true)?;
     if address.is_ipv6() {
         socket.set_only_v6(false)?;
     }
-    socket.bind(&address.into())?;
-    match backlog {
-        Some(backlog) => socket.listen(backlog)?,
-        // With SO_REUSEADDR, another process could bind the port until this socket listens.
-        None => socket.set_reuse_address(false)?,
+    // With SO_REUSEADDR, another process can bind the port until this socket listens. So a socket
+    // that listens later uses it only if it must: after a restart, while old connections linger.
+    if backlog.is_some() || socket.bind(&address.into()).is_err() {
+        socket.set_reuse_address(true)?;
+        socket.bind(&address.into())?;
+    }
+    if let Some(backlog) = backlog {
+        socket.listen(backlog)?;
     }
     socket.set_nonblocking(true)?;
     Ok(socket.into())
