@@ -44,6 +44,13 @@ pub(crate) const EDITS: &[(&str, Edit)] = &[
     ),
     ("flip a refused create to ok", flip_create),
     ("drop the last polls of a consumer", drop_last_polls),
+    ("compact away the latest value of a key", |world, pick| {
+        compact_latest(world, pick, false)
+    }),
+    (
+        "compact away a tombstone before its value",
+        |world, pick| compact_latest(world, pick, true),
+    ),
 ];
 
 /// One of the candidates.
@@ -372,4 +379,33 @@ fn drop_last_polls(world: &mut World, pick: usize) -> Option<&'static [RuleId]> 
         world.lines.drain(line - 1..=line); // The poll's two lines.
     }
     Some(&[K26])
+}
+
+/// Gives two acknowledged records the same key, and drops the later one from the final read.
+fn compact_latest(world: &mut World, pick: usize, tombstone: bool) -> Option<&'static [RuleId]> {
+    let acked = acked(&world.lines)
+        .into_iter()
+        .filter(|((partition, _), _)| *partition == 0);
+    let mut acked: Vec<(u64, String)> = acked.map(|((_, value), offset)| (offset, value)).collect();
+    acked.sort();
+    let (end, latest) = acked.pop()?;
+    let (_, older) = choose(acked, pick)?;
+    for line in &mut world.lines {
+        for send in line.sends.iter_mut().flatten() {
+            if send.value.0 == older || send.value.0 == latest {
+                send.key = Some(Value("k".into()));
+                send.tombstone = tombstone && send.value.0 == latest;
+            }
+        }
+        for polled in line.polls.iter_mut().flatten() {
+            if line.process == "reader" && polled.partition == 0 {
+                polled.records.retain(|record| record.offset < end);
+            }
+        }
+    }
+    if tombstone {
+        Some(&[K28])
+    } else {
+        Some(&[K27])
+    }
 }

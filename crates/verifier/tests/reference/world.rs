@@ -309,6 +309,9 @@ impl World {
 pub(crate) fn file(lines: &[Line<'_>]) -> Vec<u8> {
     let mut header = Header::new("reference");
     header.heal_limit_ms = 1_000;
+    let mut sends = lines.iter().flat_map(|line| line.sends.iter().flatten());
+    header.topics.entry(TOPIC.to_owned()).or_default().compacted =
+        sends.any(|send| send.key.is_some());
     let mut file = serde_json::to_vec(&header).unwrap();
     for line in lines {
         file.push(b'\n');
