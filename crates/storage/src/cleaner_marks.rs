@@ -23,7 +23,7 @@ const FILE_BYTES: usize = PREFIX.len() + 4 * 8 + 4;
 pub struct CleanerMarks {
     /// Expired tombstones may be missing below this offset.
     pub purged: Offset,
-    /// No record in the log is superseded by a record below this offset.
+    /// A key whose latest record is below this offset has no older record in the log.
     pub clean: Offset,
     /// Records may be missing below this offset, and nowhere else.
     pub touched: Offset,

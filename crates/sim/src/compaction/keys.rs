@@ -13,12 +13,11 @@ use crate::{
     world::World,
 };
 
-/// The records of a key that follow the one being judged.
+/// The latest record of a key below the touched offset.
 #[derive(Clone, Copy)]
-struct Later {
-    next_offset: i64,
-    /// The last one is a tombstone that has been removed.
-    is_purged: bool,
+struct Latest {
+    offset: i64,
+    is_stored: bool,
 }
 
 impl Compaction {
@@ -40,7 +39,7 @@ impl Compaction {
         let retention =
             (self.params.config.delete_retention_ms * MS).saturating_sub(now / 100 + 2 * MS);
         let mut stored = seen.stored.offsets.iter().rev().peekable();
-        let mut keys: BTreeMap<Option<u64>, Later> = BTreeMap::new();
+        let mut keys: BTreeMap<Option<u64>, Latest> = BTreeMap::new();
         for batch in self.originals.newest_first(id, &seen.batches) {
             for record in batch
                 .records
@@ -57,14 +56,8 @@ impl Compaction {
                     return Some(("L-5", offset, "is missing above the touched offset"));
                 }
                 let later = keys.get(&record.key).copied();
-                let is_purged = later.map_or(!is_stored, |later| later.is_purged);
-                keys.insert(
-                    record.key,
-                    Later {
-                        next_offset: offset,
-                        is_purged,
-                    },
-                );
+                keys.entry(record.key)
+                    .or_insert(Latest { offset, is_stored });
                 let (statement, what) = match (is_stored, later) {
                     (false, None) if !record.is_tombstone => {
                         ("L-2", "is the latest of its key and is missing")
@@ -75,8 +68,10 @@ impl Compaction {
                     (false, None) if offset >= marks.purged.get() => {
                         ("L-5", "is a tombstone missing above the purged offset")
                     }
-                    (true, Some(_)) if is_purged => ("L-3", "has outlived its tombstone"),
-                    (true, Some(later)) if later.next_offset < marks.clean.get() => {
+                    (true, Some(later)) if !later.is_stored => {
+                        ("L-3", "has outlived its tombstone")
+                    }
+                    (true, Some(later)) if later.offset < marks.clean.get() => {
                         ("L-5", "is superseded below the clean offset")
                     }
                     _ => continue,
