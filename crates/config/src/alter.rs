@@ -144,6 +144,16 @@ pub(crate) fn changes_at_run_time(name: &str) -> bool {
     use crate::key::Effect;
     name.starts_with("max.connection")
         || name == "producer.id.expiration.ms"
+        || matches!(
+            name.strip_prefix("log.cleaner."),
+            Some(
+                "threads"
+                    | "backoff.ms"
+                    | "dedupe.buffer.size"
+                    | "io.buffer.size"
+                    | "io.max.bytes.per.second"
+            )
+        )
         || topic_keys()
             .iter()
             .any(|key| key.effect == Effect::Used && key.synonyms.first() == Some(&name))
