@@ -138,7 +138,8 @@ def test_records_and_group_offsets_outlive_the_loss_of_all_controllers(site: Sit
     site.cluster.start()
 
     site.wait_for_strays(8)
-    site.run("stray import orders --execute")
     site.run("stray import __consumer_offsets --execute")
+    until("the group is loaded while its topic is unknown", 30, lambda: "billing" in site.run("group list"))
+    site.run("stray import orders --execute")
     assert site.read("orders") == written
     assert len(site.run("consume orders --group billing --until-end").splitlines()) == 10

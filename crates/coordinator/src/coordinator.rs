@@ -32,6 +32,15 @@ pub trait Topics {
     fn topic_id(&self, name: &str) -> Option<TopicId>;
     /// Whether the topic exists and has this partition.
     fn has_partition(&self, name: &str, partition: PartitionIndex) -> bool;
+    /// Whether the topic that had this name and id is known to be deleted. The default suits
+    /// metadata that never forgets a topic (S-20).
+    fn is_deleted(&self, name: &str, topic_id: TopicId) -> bool {
+        self.topic_id(name) != Some(topic_id)
+    }
+    /// The id of the topic whose log this partition continues, if it was imported from a stray.
+    fn former_topic_id(&self, _name: &str, _partition: PartitionIndex) -> Option<TopicId> {
+        None
+    }
 }
 
 /// Coordinates the groups of one offsets partition.

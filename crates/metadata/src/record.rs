@@ -106,6 +106,9 @@ pub struct PartitionRecord {
     /// The stray directory that the first leader takes as its log, if the partition was imported.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub imported_from: Option<Uuid>,
+    /// That stray's topic id: group offsets committed under it stay valid.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub former_topic_id: Option<TopicId>,
     /// Who leads, if anyone can.
     pub leader: Option<BrokerId>,
     /// Rises with each election.

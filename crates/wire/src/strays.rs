@@ -47,7 +47,7 @@ pub struct StrayPartition {
 }
 
 /// The stray that becomes the log of a new partition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StrayImport {
     /// The new partition.
     pub partition: i32,
@@ -55,6 +55,8 @@ pub struct StrayImport {
     pub broker: i32,
     /// See [`StrayPartition::id`].
     pub id: Uuid,
+    /// See [`StrayPartition::topic_id`].
+    pub topic_id: Option<String>,
     /// See [`StrayPartition::last_epoch`].
     pub last_epoch: i32,
 }

@@ -14,6 +14,18 @@ impl Topics for ImageTopics<'_> {
         self.0.topic(name).map(|topic| topic.topic_id)
     }
 
+    fn is_deleted(&self, _name: &str, topic_id: TopicId) -> bool {
+        self.0.deleted_topics.contains(&topic_id)
+    }
+
+    fn former_topic_id(&self, name: &str, partition: PartitionIndex) -> Option<TopicId> {
+        self.0
+            .topic(name)?
+            .partitions
+            .get(&partition)?
+            .former_topic_id
+    }
+
     fn has_partition(&self, name: &str, partition: PartitionIndex) -> bool {
         self.0
             .topic(name)

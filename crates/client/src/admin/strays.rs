@@ -119,6 +119,7 @@ fn imports(strays: &[StrayPartition]) -> TaggedFields {
         partition: stray.partition,
         broker: stray.broker,
         id: stray.id,
+        topic_id: stray.topic_id.clone(),
         last_epoch: stray.last_epoch,
     });
     encode(&imports.collect::<Vec<_>>())

@@ -158,11 +158,10 @@ fn offsets_of(
     })
 }
 
-/// The topic is gone, or another has taken its name.
+/// The offset's topic was deleted; another may have taken its name.
 fn is_orphan(topic: &str, offset: &CommittedOffset, topics: &dyn Topics) -> bool {
-    match (topics.topic_id(topic), offset.topic_id) {
-        (None, _) => true,
-        (Some(current), Some(stored)) => current != stored,
-        (Some(_), None) => false,
+    match offset.topic_id {
+        Some(stored) => topics.is_deleted(topic, stored),
+        None => topics.topic_id(topic).is_none(),
     }
 }

@@ -118,7 +118,10 @@ impl Coordinator {
                 .and_then(|group| group.offset(topic, partition))
                 // An offset in a topic's former life says nothing about its namesake.
                 .filter(|offset| match (offset.topic_id, topics.topic_id(topic)) {
-                    (Some(stored), Some(current)) => stored == current,
+                    (Some(stored), Some(current)) => {
+                        stored == current
+                            || topics.former_topic_id(topic, partition) == Some(stored)
+                    }
                     (None, _) | (_, None) => true,
                 })
                 .cloned(),

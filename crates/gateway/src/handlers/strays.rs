@@ -75,6 +75,7 @@ fn with_imports(command: Command, request: &TaggedFields) -> Result<Command, Ref
         let source = StraySource {
             broker_id: BrokerId(import.broker),
             stray_id: import.id,
+            topic_id: import.topic_id.and_then(|id| id.parse().ok()),
             last_epoch: LeaderEpoch::saturating(import.last_epoch),
         };
         if sources

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::slice;
 
-use ottla_types::{BrokerId, LeaderEpoch, PartitionIndex};
+use ottla_types::{BrokerId, LeaderEpoch, PartitionIndex, TopicId};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -35,6 +35,8 @@ pub struct StraySource {
     pub broker_id: BrokerId,
     /// The id in the directory's name.
     pub stray_id: Uuid,
+    /// The id of the topic that it belonged to, if known.
+    pub topic_id: Option<TopicId>,
     /// The leader epoch of its last batch; zero for an empty log.
     pub last_epoch: LeaderEpoch,
 }
@@ -145,5 +147,6 @@ impl Draft<'_> {
         state.leader = Some(leader);
         state.leader_epoch = source.last_epoch.next();
         state.imported_from = Some(source.stray_id);
+        state.former_topic_id = source.topic_id;
     }
 }

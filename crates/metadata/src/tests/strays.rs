@@ -16,6 +16,7 @@ fn import(
     let source = StraySource {
         broker_id: BrokerId(broker),
         stray_id: Uuid::from_u128(5),
+        topic_id: None,
         last_epoch: LeaderEpoch::saturating(epoch),
     };
     world.apply(Command::ImportStrays {
