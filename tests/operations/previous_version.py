@@ -37,6 +37,8 @@ def _fill(cluster: OttlaProcesses) -> None:
     consumer.commit(offsets=[TopicPartition(TOPIC, 0, OFFSET)], asynchronous=False)
     consumer.close()
     admin = topics.admin(cluster.bootstrap)
+    topics.create(cluster.bootstrap, "deleted", 1)
+    admin.delete_topics(["deleted"])["deleted"].result(LIMIT_S)
     for value in range(CONFIG_VALUE - 120, CONFIG_VALUE + 1):
         entry = ConfigEntry(CONFIG, str(value), incremental_operation=AlterConfigOpType.SET)
         resource = ConfigResource(ResourceType.TOPIC, TOPIC, incremental_configs=[entry])

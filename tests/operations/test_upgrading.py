@@ -36,6 +36,7 @@ def test_data_directories_of_protocol_version_1_open(binary: Path) -> None:
         consumer = Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": GROUP})
         assert consumer.committed([TopicPartition(TOPIC, 0)], LIMIT_S)[0].offset == OFFSET
         consumer.close()
+        assert "deleted" not in topics.describe_all(admin)
         topics.create(cluster.bootstrap, "created-later", 1)
 
         # The rolling procedure, on stores that now hold entries of both versions.
