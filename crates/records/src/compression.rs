@@ -1,6 +1,7 @@
 //! The four codecs, decoded as a stream, into a bounded buffer where all is wanted at once,
 //! and encoded in memory.
 
+use std::cell::RefCell;
 use std::io::{self, Read, Write};
 
 use crate::header::{BatchError, Codec};
@@ -65,16 +66,24 @@ fn xerial_block(bytes: &[u8]) -> io::Result<(&[u8], &[u8])> {
         .ok_or(io::ErrorKind::UnexpectedEof.into())
 }
 
+thread_local! {
+    /// Reused, because a new context must allocate and clear its tables for every batch.
+    static ZSTD_COMPRESSOR: RefCell<zstd::bulk::Compressor<'static>> = RefCell::default();
+}
+
 /// Compresses the records of a batch as Kafka's own producer does.
 ///
 /// # Errors
 /// The codec's library failed.
 pub fn compress(codec: Codec, bytes: &[u8]) -> Result<Vec<u8>, BatchError> {
     let size_bytes = Some(bytes.len());
-    let written = Encoder::new(codec, None, size_bytes).and_then(|mut encoder| {
-        encoder.write_all(bytes)?;
-        encoder.finish()
-    });
+    let written = match codec {
+        Codec::Zstd => ZSTD_COMPRESSOR.with_borrow_mut(|compressor| compressor.compress(bytes)),
+        _ => Encoder::new(codec, None, size_bytes).and_then(|mut encoder| {
+            encoder.write_all(bytes)?;
+            encoder.finish()
+        }),
+    };
     written.map_err(|error| BatchError::Decompress {
         codec,
         reason: error.to_string(),
