@@ -7,14 +7,14 @@
 //! * Every truncation begins another generation, as every log does, also one made anew where a
 //!   deleted one was: what was flushed in another generation counts for nothing.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use ottla_mutants::{Mutant, active};
 use ottla_records::BatchHeader;
-use ottla_types::{LeaderEpoch, MonotonicMs, Offset, PartitionId};
+use ottla_types::{LeaderEpoch, MonotonicMs, Offset, PartitionId, WallClockMs};
 
 use crate::active::ActiveSegment;
 use crate::config::LogConfig;
@@ -85,6 +85,8 @@ pub struct Log {
     floor: Option<u64>,
     /// The segment files are gone and new ones could not be created.
     detached: bool,
+    /// When the cleaner first saw each dirty segment, by base offset; only with a maximum lag.
+    dirty_since: BTreeMap<Offset, WallClockMs>,
 }
 
 impl Log {

@@ -41,6 +41,9 @@ impl Log {
             return Ok(None);
         }
         self.refuse_if_unusable()?;
+        if config.max_lag_ms.is_some() {
+            self.note_dirty_segments(marks.clean, now);
+        }
         if self.active.base_offset() < marks.touched
             || self.overdue_ms(&self.active.segment, now)? > 0
         {
@@ -198,6 +201,17 @@ impl Log {
         self.derived.while_current(None, update).unwrap_or(Ok(()))
     }
 
+    /// Records the broker's time for each dirty segment, so that a record with a timestamp in the
+    /// future cannot postpone the deadline of the records after it.
+    fn note_dirty_segments(&mut self, clean: Offset, now: WallClockMs) {
+        let segments = self.sealed.iter().chain([&self.active.segment]);
+        self.dirty_since = segments
+            .filter(|segment| segment.size_bytes() > 0 && segment.end().offset > clean)
+            .map(|segment| segment.base_offset)
+            .map(|base| (base, *self.dirty_since.get(&base).unwrap_or(&now)))
+            .collect();
+    }
+
     /// By how long the first batch of a segment exceeds `max.compaction.lag.ms` (KIP-354).
     fn overdue_ms(&self, segment: &Segment, now: WallClockMs) -> Result<u64, LogError> {
         let Some(max_lag_ms) = self.config.compaction.and_then(|config| config.max_lag_ms) else {
@@ -205,8 +219,9 @@ impl Log {
         };
         let offset = segment.base_offset.max(self.log_start_offset);
         let first = self.scanned(segment.find(offset), segment, offset)?;
+        let seen = self.dirty_since.get(&segment.base_offset).unwrap_or(&now);
         Ok(first.map_or(0, |first| {
-            age_ms(now, first.header.max_timestamp).saturating_sub(max_lag_ms)
+            age_ms(now, first.header.max_timestamp.min(seen.0)).saturating_sub(max_lag_ms)
         }))
     }
 }

@@ -7,7 +7,7 @@
 //!   until the owner says that the controller knows (S-2, P-28).
 //! * What was recovered is durable before it is shown.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
@@ -296,6 +296,7 @@ assumed
             snapshots,
             floor: None,
             detached: false,
+            dirty_since: BTreeMap::new(),
         };
         // A checkpoint of this process is later than any floor found.
         log.floor = floor.then(|| log.state.checkpoints_begun());

@@ -144,3 +144,12 @@ fn an_emptied_batch_does_not_hide_the_greatest_timestamp() {
     let found = rig.log.reader().max_timestamp(offset(2)).unwrap();
     assert_eq!(found, Some((offset(1), NOW.0, Some(epoch(1)))));
 }
+
+#[test]
+fn a_timestamp_in_the_future_does_not_postpone_the_maximum_lag() {
+    let mut rig = compacted(EAGER);
+    rig.put("a=1 a=2");
+    assert_eq!(rig.clean(-60_000), None);
+    rig.clean(-59_990).unwrap();
+    assert_eq!(rig.records(), ["1:a=2"]);
+}
