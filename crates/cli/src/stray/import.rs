@@ -64,7 +64,10 @@ pub(super) async fn run(session: &Session, arguments: &ImportArguments) -> Outco
     }
     let mut topic = NewTopic::new(name).partitions(count);
     topic = if name == "__consumer_offsets" {
-        topic.config("cleanup.policy", "compact")
+        topic
+            .config("cleanup.policy", "compact")
+            .config("compression.type", "producer")
+            .config("segment.bytes", "104857600")
     } else {
         topic
             .config("cleanup.policy", "delete")
