@@ -20,6 +20,8 @@ which runs every line on three Ottla nodes and on three nodes of Apache Kafka. A
 the case of that name in [tests/compat](../tests/compat) held, with nothing changed but the address of the cluster, and
 *not yet* where the case needs an API that is not served (the last table says which are), *not tried* where it looks at
 something that only Ottla has. The full test tier runs the cases on both; every tier checks that all are listed.
+
+Stateful Kafka Streams, Connect, MirrorMaker 2 and quixstreams are tested as [examples](../tests/examples/README.md).
 """
 
 

@@ -7,10 +7,13 @@ from confluent_kafka import (
     ConsumerGroupState,
     ConsumerGroupTopicPartitions,
     ElectionType,
+    KafkaError,
     TopicCollection,
     TopicPartition,
 )
 from confluent_kafka.admin import (
+    AclBinding,
+    AclBindingFilter,
     AlterConfigOpType,
     ConfigEntry,
     ConfigResource,
@@ -179,3 +182,15 @@ def test_preferred_leaders_are_elected(world: World) -> None:
     topics.create(world.bootstrap, topic, 1)
     found = admin.elect_leaders(ElectionType.PREFERRED, [TopicPartition(topic, 0)]).result(30)
     equal([error.name() for error in found.values() if error], ["ELECTION_NOT_NEEDED"], "the answer")
+
+
+@pytest.mark.quick
+def test_acl_changes_report_that_there_is_no_authorizer(world: World) -> None:
+    admin = topics.admin(world.bootstrap)
+    acls = [AclBinding("topic", name, "literal", "User:a", "*", "read", "allow") for name in "ab"]
+    filters = [AclBindingFilter("topic", name, "any", None, None, "any", "any") for name in ("a", None)]
+    results = [*admin.create_acls(acls).values(), *admin.delete_acls(filters).values()]
+    errors = [(error.code(), error.str()) for result in results for error in result.exception(30).args]
+    assert errors == [(KafkaError.SECURITY_DISABLED, "No Authorizer is configured.")] * 4
+    # librdkafka drops the error of DescribeAcls. The tests of kafka-acls and of MirrorMaker see it.
+    assert admin.describe_acls(filters[0]).result(30) == []
