@@ -1,6 +1,7 @@
 """Segments and partitions are not limited by the limit on open files (S-13)."""
 
 import os
+import struct
 import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
@@ -16,6 +17,8 @@ from harness.waiting import until
 from hostile import wire
 
 TOPIC, FIRST_MS = "many", 1_700_000_000_000
+#: Segments that the broker rolls itself. Each takes several fsyncs, so the test writes the others.
+ROLLED = 260
 
 
 @contextmanager
@@ -60,6 +63,14 @@ def produce(cluster: OttlaProcesses, partitions: int, records: int) -> None:
             assert set(wire.produced(connection.receive(60)).values()) == {(0, number)}
 
 
+def write_segment(directory: Path, offset: int) -> None:
+    """A segment of one batch in leader epoch 0, with its indexes."""
+    path, data = directory / f"{offset:020}.log", batch(offset)
+    path.write_bytes(struct.pack(">qii", offset, len(data) - 12, 0) + data[16:])
+    path.with_suffix(".index").touch()
+    path.with_suffix(".timeindex").write_bytes(struct.pack(">qi", FIRST_MS + 10 * offset, 0))
+
+
 def consume(cluster: OttlaProcesses, partitions: int, records: int) -> None:
     found: list[list[int]] = [[] for _ in range(partitions)]
     with Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": "-", "enable.auto.commit": False}) as consumer:
@@ -77,13 +88,16 @@ def consume(cluster: OttlaProcesses, partitions: int, records: int) -> None:
 )
 def test_more_segments_than_descriptors(binary: Path, segments: int, limit: int) -> None:
     with broker(binary, limit, 1, {"segment.ms": "1"}) as cluster:
-        produce(cluster, 1, segments)
+        produce(cluster, 1, ROLLED)
+        cluster.stop(1)
         directory = cluster.data_dir(1) / f"{TOPIC}-0"
+        for offset in range(ROLLED, segments):
+            write_segment(directory, offset)
         assert len(list(directory.glob("*.log"))) == segments
-        for end in cluster.kill, cluster.stop:
+        for end in cluster.stop, cluster.kill:
+            cluster.restart(1)
             end(1)
-            cluster.start_node(1)
-            cluster.wait_ready(1, 300)
+        cluster.restart(1)
         consume(cluster, 1, segments)
 
         admin, partition = topics.admin(cluster.bootstrap), TopicPartition(TOPIC, 0)
