@@ -60,7 +60,7 @@ def build() -> Path:
     """The server with the planted bugs, under another name than the one without, which is there again afterwards."""
     plain = target_directory() / "release/ottla"
     mutated = plain.with_name("ottla-with-mutants")
-    command = ["cargo", "build", "--locked", "--release", "--workspace", "--bin", "ottla"]
+    command = ["deploy/cargo.sh", "build", "--locked", "--release", "--workspace", "--bin", "ottla"]
     try:
         subprocess.run([*command, "--features", "ottla-mutants/mutants"], check=True)
         shutil.move(plain, mutated)

@@ -43,7 +43,7 @@ def target_directory() -> Path:
 def build() -> None:
     """Builds the simulator with the planted bugs, beside the one without."""
     # For the whole workspace, so that what others made is built as for everything else, once.
-    command = ["cargo", "build", "--locked", "--release", "--workspace", "--bin", _PROGRAM]
+    command = ["deploy/cargo.sh", "build", "--locked", "--release", "--workspace", "--bin", _PROGRAM]
     subprocess.run([*command, "--features", "ottla-sim/mutants"], check=True)
 
 
