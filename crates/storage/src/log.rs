@@ -87,6 +87,8 @@ pub struct Log {
     detached: bool,
     /// When the cleaner first saw each dirty segment, by base offset; only with a maximum lag.
     dirty_since: BTreeMap<Offset, WallClockMs>,
+    /// When the cleaner first saw each dirty segment closed, by end offset: no record in it is newer.
+    closed_since: BTreeMap<Offset, WallClockMs>,
 }
 
 impl Log {

@@ -71,10 +71,12 @@ impl Log {
         let start = marks.clean.max(self.log_start_offset);
         let (mut end, mut clean_bytes, mut dirty_bytes, mut overdue_ms) = (start, 0, 0, 0);
         for (at, segment) in stable.iter().enumerate() {
+            // A timestamp in the future must not hold back the maximum lag.
+            let closed = self.closed_since.get(&segment.end().offset).unwrap_or(&now);
             if segment.end().offset <= start {
                 clean_bytes += segment.size_bytes();
             } else if config.min_lag_ms > 0
-                && age_ms(now, self.newest_timestamp(at)?) < config.min_lag_ms
+                && age_ms(now, self.newest_timestamp(at)?.min(closed.0)) < config.min_lag_ms
             {
                 break;
             } else {
@@ -209,6 +211,11 @@ impl Log {
             .filter(|segment| segment.size_bytes() > 0 && segment.end().offset > clean)
             .map(|segment| segment.base_offset)
             .map(|base| (base, *self.dirty_since.get(&base).unwrap_or(&now)))
+            .collect();
+        let ends = self.sealed.iter().map(|segment| segment.end().offset);
+        self.closed_since = ends
+            .filter(|end| *end > clean)
+            .map(|end| (end, *self.closed_since.get(&end).unwrap_or(&now)))
             .collect();
     }
 

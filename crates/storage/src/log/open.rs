@@ -297,6 +297,7 @@ assumed
             floor: None,
             detached: false,
             dirty_since: BTreeMap::new(),
+            closed_since: BTreeMap::new(),
         };
         // A checkpoint of this process is later than any floor found.
         log.floor = floor.then(|| log.state.checkpoints_begun());

@@ -153,3 +153,20 @@ fn a_timestamp_in_the_future_does_not_postpone_the_maximum_lag() {
     rig.clean(-59_990).unwrap();
     assert_eq!(rig.records(), ["1:a=2"]);
 }
+
+#[test]
+fn l6_a_future_timestamp_delays_cleaning_only_by_the_minimum_lag() {
+    let mut rig = compacted(CompactionConfig {
+        min_lag_ms: 100,
+        max_lag_ms: Some(200),
+        ..EAGER
+    });
+    rig.put("k=1 k=2");
+    // The records are a day ahead of the clock. The second search closes their segment.
+    let mut cleans = |ms: i64| rig.clean(ms - 86_400_000).is_some();
+    assert_eq!(
+        [0, 201, 300, 301].map(&mut cleans),
+        [false, false, false, true]
+    );
+    assert_eq!(rig.records(), ["1:k=2"]);
+}
