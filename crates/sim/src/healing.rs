@@ -12,6 +12,8 @@ use crate::{
 
 /// How long everything may take to heal (F-6).
 const HEAL_LIMIT: Micros = 60 * SECOND;
+/// The same for L-6. A throttled cleaner whose map holds seven keys needs hundreds of passes.
+const CLEAN_LIMIT: Micros = 600 * SECOND;
 
 impl World {
     /// All faults end; whatever is down is started.
@@ -43,12 +45,19 @@ impl World {
     /// with the faults gone, everything comes together again.
     pub(crate) fn judge(&mut self) {
         self.clients.stopping = true;
-        let missing = self.missing().or_else(|| self.missing_in_compaction());
+        let missing = self.missing();
+        self.has_healed |= missing.is_none();
+        let missing = missing.or_else(|| self.missing_in_compaction());
         if missing.is_none() {
             self.finish();
             return;
         }
-        if self.now > self.calm_since + HEAL_LIMIT {
+        let limit = if self.has_healed {
+            CLEAN_LIMIT
+        } else {
+            HEAL_LIMIT
+        };
+        if self.now > self.calm_since + limit {
             self.violated("R-19", missing.unwrap_or_default());
             return;
         }

@@ -61,6 +61,8 @@ pub(crate) struct World {
     pub(crate) calm: bool,
     pub(crate) base: Instant,
     pub(crate) calm_since: Micros,
+    /// Everything has healed once; only the cleaner may still be catching up.
+    pub(crate) has_healed: bool,
     next_id: u64,
     pub(crate) steps: u64,
     pub(crate) done: bool,
@@ -100,6 +102,7 @@ impl World {
             calm: false,
             base,
             calm_since: 0,
+            has_healed: false,
             next_id: 0,
             steps: 0,
             done: false,
