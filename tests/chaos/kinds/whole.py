@@ -39,7 +39,8 @@ def power_all(act: Act) -> None:
     lose_power(act)
 
 
-@fault("restore", "R-22", Harm.PROCESS, Harm.DISK, Harm.DATA, everyone=True, local=True, stall_s=60.0)
+# Only one node loses data. Holding every process already excludes the other faults that lose data.
+@fault("restore", "R-22", Harm.PROCESS, Harm.DISK, everyone=True, local=True, stall_s=60.0)
 def restore(act: Act) -> None:
     """all nodes are killed in turn; the last one returns first, on an older copy of its log directory"""
     cluster = act.rig.cluster
