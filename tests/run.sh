@@ -41,7 +41,7 @@ step_one-build() {
             grep --only-matching '[^/"]*\.rlib' | sort --unique
     }
     dependencies --workspace --tests >"$logs/workspace" || return
-    for manifest in crates/*/Cargo.toml; do
+    for manifest in {,tests/}crates/*/Cargo.toml; do
         if { dependencies --manifest-path "$manifest" || true; } | grep --fixed-strings --invert-match --file "$logs/workspace"; then
             echo "error: $manifest builds these with other features than the workspace"
             return 1
@@ -63,7 +63,7 @@ step_costs() {
 }
 
 step_sim-known() {
-    "$release/ottla-sim" seeds crates/sim/seeds.txt
+    "$release/ottla-sim" seeds tests/crates/sim/seeds.txt
 }
 
 # 500 seeds derived from the content of crates/, so that every change gets new ones and a run can be repeated.

@@ -207,19 +207,7 @@ mod tests {
         let crates = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
         for entry in std::fs::read_dir(crates).unwrap() {
             let name = entry.unwrap().file_name().into_string().unwrap();
-            let silent = [
-                "ottla",
-                "xtask",
-                "verifier",
-                "sim",
-                "model",
-                "mutants",
-                "invariants",
-                "chaos",
-                "bench",
-                "costs",
-                "workspace-hack",
-            ];
+            let silent = ["ottla", "mutants", "invariants", "bench", "workspace-hack"];
             let logger = format!("ottla_{}", name.replace('-', "_"));
             let logs = !silent.contains(&name.as_str());
             assert!(!logs || LOGGERS.contains(&logger.as_str()), "{logger}");

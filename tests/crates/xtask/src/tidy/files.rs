@@ -23,6 +23,7 @@ pub(crate) fn check() -> Result<Vec<String>> {
     let root = crate::root();
     let mut sources = Vec::new();
     collect(&root.join("crates"), &mut sources)?;
+    collect(&root.join("tests/crates"), &mut sources)?;
     sources.sort();
     let mut problems = Vec::new();
     for path in &sources {

@@ -45,5 +45,5 @@ fn main() -> ExitCode {
 fn root() -> std::path::PathBuf {
     let package = std::env::var_os("CARGO_MANIFEST_DIR");
     let here = std::path::PathBuf::from(package.unwrap_or_else(|| ".".into()));
-    here.ancestors().nth(2).unwrap_or(&here).to_owned()
+    here.ancestors().nth(3).unwrap_or(&here).to_owned()
 }
