@@ -36,7 +36,7 @@ fix:
     {{ cargo }} fmt --all
     {{ cargo }} xtask docs
 
-# Writes docs/configuration.md and the documentation of the crates.
+# Writes docs/reference/configuration.md and the documentation of the crates.
 docs:
     {{ cargo }} xtask docs
     {{ cargo }} doc --workspace --no-deps
@@ -45,31 +45,31 @@ docs:
 ci *ARGUMENTS:
     .ci/run {{ ARGUMENTS }}
 
-# The same clients on Ottla and on the Apache Kafka of KAFKA_HOME, in turn: docs/benchmarks.md.
+# The same clients on Ottla and on the Apache Kafka of KAFKA_HOME, in turn: docs/reference/benchmarks.md.
 bench:
     {{ cargo }} build --release --package ottla
-    tests/python.sh -m bench --page docs/benchmarks.md
-    tests/python.sh -m bench.life --page docs/benchmarks.md
-    tests/python.sh -m bench.curves --page docs/benchmarks.md
-    tests/python.sh -m bench.compaction --page docs/benchmarks.md
+    tests/python.sh -m bench --page docs/reference/benchmarks.md
+    tests/python.sh -m bench.life --page docs/reference/benchmarks.md
+    tests/python.sh -m bench.curves --page docs/reference/benchmarks.md
+    tests/python.sh -m bench.compaction --page docs/reference/benchmarks.md
 
 # Whether this build is faster than BINARY, an older one.
 bench-against BINARY *ARGUMENTS:
     {{ cargo }} build --release --package ottla
     tests/python.sh -m bench --baseline {{ BINARY }} {{ ARGUMENTS }}
 
-# Instructions of the hot paths next to docs/costs.tsv; with --write it is brought up to date: docs/performance.md.
+# Instructions of the hot paths next to docs/internals/costs.tsv; with --write it is brought up to date: docs/internals/performance.md.
 costs *ARGUMENTS:
     {{ cargo }} run --release --package ottla-costs -- count {{ ARGUMENTS }}
 
-# The verdict on the history of a run: docs/verifier.md.
+# The verdict on the history of a run: docs/internals/verifier.md.
 verify HISTORY:
     {{ cargo }} run --release --package ottla-verifier -- {{ HISTORY }}
 
-# Faults at random on three nodes under load, judged by the history (docs/chaos.md); a line goes into its ledger.
+# Faults at random on three nodes under load, judged by the history (docs/internals/chaos.md); a line goes into its ledger.
 chaos MINUTES="10" *ARGUMENTS="":
     {{ cargo }} build --release --package ottla --package ottla-verifier --package ottla-chaos
-    tests/python.sh -m chaos --minutes {{ MINUTES }} --ledger docs/chaos.md {{ ARGUMENTS }}
+    tests/python.sh -m chaos --minutes {{ MINUTES }} --ledger docs/internals/chaos.md {{ ARGUMENTS }}
 
 # All three nodes lose power at once under load, so many times, on file systems of their own.
 power ROUNDS="20" *ARGUMENTS="":
@@ -88,7 +88,7 @@ sim-hunt MINUTES:
 model *BOUNDS:
     {{ cargo }} run --release --package ottla-model -- {{ BOUNDS }}
 
-# Bugs planted on purpose, each of which a test must find: docs/mutants.md.
+# Bugs planted on purpose, each of which a test must find: docs/internals/mutants.md.
 mutants *ARGUMENTS:
     {{ cargo }} build --release --package ottla-verifier
     tests/python.sh -m mutants {{ ARGUMENTS }}

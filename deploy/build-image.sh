@@ -7,7 +7,7 @@ cd "$(dirname "$0")/.."
 binary="${1:?usage: deploy/build-image.sh BINARY [TAG]}"
 tag="${2:-ottla:latest}"
 if grep --quiet --text OTTLA_MUTANT "$binary"; then
-    echo "build-image.sh: $binary has bugs planted for tests (docs/mutants.md): build it without the feature" >&2
+    echo "build-image.sh: $binary has bugs planted for tests (docs/internals/mutants.md): build it without the feature" >&2
     exit 1
 fi
 base="${OTTLA_BASE_IMAGE:-debian:bookworm-slim}"

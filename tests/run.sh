@@ -51,14 +51,14 @@ step_one-build() {
 
 step_build() {
     cargo build --locked --release --workspace --exclude xtask --exclude ottla-model --exclude ottla-fuzz --bins --examples || return
-    # The binary that ships must not contain the bugs planted for tests: docs/mutants.md.
+    # The binary that ships must not contain the bugs planted for tests: docs/internals/mutants.md.
     ! grep --text --only-matching --max-count=1 OTTLA_MUTANT "$release/ottla"
 }
 
 step_costs() {
     "$release/ottla-costs" count && return
-    echo "error: instruction counts differ from docs/costs.tsv. Commits since it was written:"
-    git log --oneline "$(git log -1 --format=%H -- docs/costs.tsv)..HEAD" -- crates
+    echo "error: instruction counts differ from docs/internals/costs.tsv. Commits since it was written:"
+    git log --oneline "$(git log -1 --format=%H -- docs/internals/costs.tsv)..HEAD" -- crates
     return 1
 }
 

@@ -35,7 +35,7 @@ def main() -> int:
     parser.add_argument("--modes", default=",".join(MODES), help="default: %(default)s")
     parser.add_argument("--rounds", type=int, default=5, help="after the one that warms up (default: %(default)s)")
     parser.add_argument("--mebibytes", type=int, default=512, help="written in each run, times three replicas (512)")
-    parser.add_argument("--page", type=Path, help="bring the table of this page up to date: docs/benchmarks.md")
+    parser.add_argument("--page", type=Path, help="bring the table of this page up to date: docs/reference/benchmarks.md")
     parser.add_argument("--json", type=Path, help="write every run here")
     arguments = parser.parse_args()
     target.require_binary(arguments.binary)

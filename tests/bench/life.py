@@ -46,7 +46,7 @@ def main() -> int:
     parser.add_argument("--partitions", default="1000,10000", help="how many, in steps (default: %(default)s)")
     parser.add_argument("--rounds", type=int, default=3, help="default: %(default)s")
     parser.add_argument("--rest", type=float, default=20, help="seconds measured at rest (default: %(default)s)")
-    parser.add_argument("--page", type=Path, help="bring the table of this page up to date: docs/benchmarks.md")
+    parser.add_argument("--page", type=Path, help="bring the table of this page up to date: docs/reference/benchmarks.md")
     arguments = parser.parse_args()
     target.require_binary(arguments.binary)
     home = kafka_home()

@@ -1,4 +1,4 @@
-"""Medians and ratios: on the console, and between the marks in docs/benchmarks.md."""
+"""Medians and ratios: on the console, and between the marks in docs/reference/benchmarks.md."""
 
 import re
 import subprocess

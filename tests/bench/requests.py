@@ -31,7 +31,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="bench.requests", description=__doc__)
     parser.add_argument("--binary", type=Path, default=target.default_binary(), help="default: %(default)s")
     parser.add_argument("--requests", type=int, default=2_000, help="of each kind (default: %(default)s)")
-    parser.add_argument("--page", type=Path, help="bring the table of this page up to date: docs/performance.md")
+    parser.add_argument("--page", type=Path, help="bring the table of this page up to date: docs/internals/performance.md")
     arguments = parser.parse_args()
     target.require_binary(arguments.binary)
     if shutil.which("strace") is None:

@@ -1,6 +1,6 @@
 """Faults at random under load, judged by what the clients saw: `just chaos`, `tests/python.sh -m chaos --help`.
 
-A run is a series of episodes, each with a cluster, a seed and a history of its own. docs/chaos.md has the faults.
+A run is a series of episodes, each with a cluster, a seed and a history of its own. docs/internals/chaos.md has the faults.
 """
 
 import argparse

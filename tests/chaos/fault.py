@@ -80,7 +80,7 @@ class Fault:
     """One kind of fault."""
 
     name: str
-    #: Its numbers in docs/reliability.md.
+    #: Its numbers in docs/reference/reliability.md.
     ids: str
     course: Course
     harms: frozenset[Harm]

@@ -1,4 +1,4 @@
-"""The ledger in docs/chaos.md: a line a run, so that runs add up."""
+"""The ledger in docs/internals/chaos.md: a line a run, so that runs add up."""
 
 import subprocess
 import time

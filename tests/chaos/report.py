@@ -25,7 +25,7 @@ class Tally:
 
     @property
     def limit_s(self) -> float:
-        """What section "Figures" of docs/reliability.md allows where it comes alone."""
+        """What section "Figures" of docs/reference/reliability.md allows where it comes alone."""
         return FAULTS[self.name].stall_s
 
     @property

@@ -1,4 +1,4 @@
-"""Runs the compatibility tests on Ottla and on Apache Kafka, and updates docs/compatibility.md.
+"""Runs the compatibility tests on Ottla and on Apache Kafka, and updates docs/reference/compatibility.md.
 
 Other arguments go to pytest: `-k NAME` or `--target=processes` updates some cells and keeps the others.
 """
@@ -13,7 +13,7 @@ import pytest
 from compat import table, versions
 from harness.kafka import kafka_home
 
-PAGE = Path(__file__).parents[2] / "docs/compatibility.md"
+PAGE = Path(__file__).parents[2] / "docs/reference/compatibility.md"
 #: The client of each package. Other tests name theirs with the `row` marker.
 _CLIENTS = {
     "aiokafka_client": "aiokafka", "by_hand": "Requests made by hand", "kcat": "kcat",

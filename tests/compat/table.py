@@ -1,4 +1,4 @@
-"""`docs/compatibility.md`, written from what a run on both clusters found."""
+"""`docs/reference/compatibility.md`, written from what a run on both clusters found."""
 
 import re
 from collections.abc import Iterator, Mapping, Sequence

@@ -1,4 +1,4 @@
-"""MirrorMaker 2 as in docs/migration.md: a migration from Kafka to Ottla, then a failover from Ottla to Kafka."""
+"""MirrorMaker 2 as in docs/guide/migration.md: a migration from Kafka to Ottla, then a failover from Ottla to Kafka."""
 
 import signal
 from contextlib import closing

@@ -15,7 +15,7 @@ from harness.replicas import unequal
 from harness.statements import broken
 from harness.waiting import LimitExceeded, until
 
-#: Hard limits of docs/reliability.md, in seconds.
+#: Hard limits of docs/reference/reliability.md, in seconds.
 FAILOVER_LIMIT_S = 10.0  # F-1
 FOLLOWER_LIMIT_S = 15.0  # F-2
 CONTROLLER_LIMIT_S = 6.0  # F-3

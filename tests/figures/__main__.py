@@ -1,4 +1,4 @@
-"""The figures F-1 to F-11 of docs/reliability.md, each measured again and again: median and worst.
+"""The figures F-1 to F-11 of docs/reference/reliability.md, each measured again and again: median and worst.
 
 Three nodes on this machine with their defaults, librdkafka as the client. A figure beyond its hard limit fails the run.
 """
@@ -29,7 +29,7 @@ def main() -> int:
     parser.add_argument("figures", nargs="*", metavar="FIGURE", help="F-1 to F-11 (default: all)")
     parser.add_argument("--binary", type=Path, default=target.default_binary(), help="default: %(default)s")
     parser.add_argument("--repeat", type=int, default=10, help="measurements of each (default: %(default)s)")
-    parser.add_argument("--markdown", action="store_true", help="print the table as docs/benchmarks.md has it")
+    parser.add_argument("--markdown", action="store_true", help="print the table as docs/reference/benchmarks.md has it")
     parser.add_argument("--inside", nargs=2, metavar=("NUMBER", "DIRECTORY"), help=argparse.SUPPRESS)
     arguments = parser.parse_args()
     target.require_binary(arguments.binary)

@@ -1,4 +1,4 @@
-"""What a figure is: a number of docs/reliability.md, measured again and again on one cluster."""
+"""What a figure is: a number of docs/reference/reliability.md, measured again and again on one cluster."""
 
 import statistics
 from collections.abc import Callable, Iterator

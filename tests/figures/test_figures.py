@@ -1,4 +1,4 @@
-"""Measures F-1 to F-11 of docs/reliability.md once each."""
+"""Measures F-1 to F-11 of docs/reference/reliability.md once each."""
 
 from collections.abc import Callable
 

@@ -1,6 +1,6 @@
 """Compares a log with what its producer was told.
 
-The promises, by their numbers in docs/reliability.md: what was acknowledged is there, at the offset acknowledged (P-2,
+The promises, by their numbers in docs/reference/reliability.md: what was acknowledged is there, at the offset acknowledged (P-2,
 P-3); each record once and in order of sending (P-8, P-50); no gap between offsets and no record nobody sent (P-40).
 """
 

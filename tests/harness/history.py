@@ -1,4 +1,4 @@
-"""Writes the history of a run, which `ottla-verifier` judges: see docs/verifier.md and `tests/crates/verifier/src/format.rs`.
+"""Writes the history of a run, which `ottla-verifier` judges: see docs/internals/verifier.md and `tests/crates/verifier/src/format.rs`.
 
 An operation has two lines: `invoke` gives its id, and `ok`, `fail` (surely not done) or `info` (unknown) end it.
 Everything else is one line, a `note`. Several processes may append to one file: each line is one write.

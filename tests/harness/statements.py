@@ -1,4 +1,4 @@
-"""What can be asked of a live cluster, by the ids of docs/reliability.md: `ottla cluster debug-check`."""
+"""What can be asked of a live cluster, by the ids of docs/reference/reliability.md: `ottla cluster debug-check`."""
 
 import subprocess
 from pathlib import Path

@@ -19,7 +19,7 @@ def main() -> int:
     parser.add_argument("--seeds", type=int, default=400, help="a mutant that survives so many has escaped (400)")
     parser.add_argument("--only", choices=("simulation", "live"), help="one of the two parts")
     parser.add_argument("--binary", type=Path, help="a server that was built with the planted bugs, not to build one")
-    parser.add_argument("--page", type=Path, help="bring the table of this page up to date: docs/mutants.md")
+    parser.add_argument("--page", type=Path, help="bring the table of this page up to date: docs/internals/mutants.md")
     arguments = parser.parse_args()
     console = Console()
     wanted = chosen(arguments.mutants)

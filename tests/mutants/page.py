@@ -1,4 +1,4 @@
-"""The table in docs/mutants.md: a run brings the cells of its mutants up to date and leaves the others."""
+"""The table in docs/internals/mutants.md: a run brings the cells of its mutants up to date and leaves the others."""
 
 from collections.abc import Mapping
 from pathlib import Path

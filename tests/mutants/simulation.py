@@ -17,7 +17,7 @@ class Simulated:
     """What became of one mutant, or of the code as it is."""
 
     name: str
-    #: The statement of docs/reliability.md that did not hold.
+    #: The statement of docs/reference/reliability.md that did not hold.
     caught_by: str | None
     says: str
     seeds: int

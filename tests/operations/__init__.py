@@ -1,1 +1,1 @@
-"""The procedures of docs/operations.md."""
+"""The procedures of docs/operations/procedures.md."""

@@ -1,4 +1,4 @@
-"""docs/operations.md: replacing a disk, replacing a node, growing a cluster."""
+"""docs/operations/procedures.md: replacing a disk, replacing a node, growing a cluster."""
 
 import shutil
 from collections.abc import Callable, Iterable

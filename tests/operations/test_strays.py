@@ -1,4 +1,4 @@
-"""docs/operations.md, "Stray partitions": a log is deleted only on evidence of deletion (S-20)."""
+"""docs/operations/procedures.md, "Stray partitions": a log is deleted only on evidence of deletion (S-20)."""
 
 import re
 import shutil

@@ -1,4 +1,4 @@
-"""The section "Upgrading" of docs/operations.md."""
+"""The section "Upgrading" of docs/operations/procedures.md."""
 
 import socket
 import socketserver

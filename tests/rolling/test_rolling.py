@@ -39,7 +39,7 @@ _STALL_MS = 3_000
 _CLIENT_CONFIG = {"librdkafka": {
     # A member that gets stuck does so rarely, so every run writes the logs that would explain it.
     "debug": "cgrp,protocol,broker", "log_level": 7,
-    # Avoids a deadlock inside librdkafka: see "Known client bugs" in docs/reliability.md.
+    # Avoids a deadlock inside librdkafka: see "Known client bugs" in docs/reference/reliability.md.
     "metadata.recovery.strategy": "none",
 }}
 #: Load between two restarts.

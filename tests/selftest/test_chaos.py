@@ -12,7 +12,7 @@ from chaos.watch import Watch
 from harness.history import History, sent
 from harness.topics import Partition
 
-_DOCS = Path(__file__).resolve().parents[2] / "docs/chaos.md"
+_DOCS = Path(__file__).resolve().parents[2] / "docs/internals/chaos.md"
 
 
 def _nemesis(seed: int) -> Nemesis:

@@ -1,4 +1,4 @@
-"""docs/compatibility.md lists the cases that there are."""
+"""docs/reference/compatibility.md lists the cases that there are."""
 
 import subprocess
 import sys

@@ -12,7 +12,7 @@ from mutants import page, simulation
 from mutants.catalogue import MUTANTS
 
 ROOT = Path(__file__).parents[2]
-PAGE = ROOT / "docs/mutants.md"
+PAGE = ROOT / "docs/internals/mutants.md"
 
 
 class TestLists:

@@ -1,4 +1,4 @@
-//! The commands as a page of Markdown, `docs/cli.md`, so that the page says what `--help` says.
+//! The commands as a page of Markdown, `docs/reference/cli.md`, so that the page says what `--help` says.
 
 use clap::{CommandFactory as _, Parser};
 
@@ -23,7 +23,7 @@ struct Page {
     _command: Command,
 }
 
-/// `docs/cli.md`.
+/// `docs/reference/cli.md`.
 fn manual() -> String {
     let mut page = format!("{HEAD}{EXIT_CODES}\n");
     let mut root = Page::command().term_width(96);
@@ -81,12 +81,15 @@ mod tests {
 
     #[test]
     fn the_page_in_docs_is_up_to_date() {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/cli.md");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/cli.md");
         if std::env::var_os("OTTLA_WRITE_DOCS").is_some() {
             std::fs::write(path, manual()).unwrap();
         }
         let there = std::fs::read_to_string(path).unwrap_or_default();
         let how = "run `OTTLA_WRITE_DOCS=1 cargo test -p ottla-cli manual`";
-        assert!(there == manual(), "docs/cli.md is not up to date: {how}");
+        assert!(
+            there == manual(),
+            "docs/reference/cli.md is not up to date: {how}"
+        );
     }
 }

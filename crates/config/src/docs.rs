@@ -1,4 +1,4 @@
-//! `docs/configuration.md`, from the same rows that check the values.
+//! `docs/reference/configuration.md`, from the same rows that check the values.
 
 use std::fmt::Write as _;
 

@@ -3,7 +3,7 @@
 //! The operator's keys are Kafka's. They stand once, as rows of `keys/broker.tsv` and
 //! `keys/topic.tsv`: type, default, Kafka's default where ours differs, what is accepted, whether
 //! it can change at run time, what it does here, and one sentence of documentation.
-//! `docs/configuration.md` is generated from the same rows.
+//! `docs/reference/configuration.md` is generated from the same rows.
 //!
 //! What a key does is its row's `effect`. `used`: what its documentation says. `default`: what it
 //! would turn on cannot be had, so any other value is refused, for a setting that silently does

@@ -1,6 +1,6 @@
 //! What must be true of a cluster at every moment, as functions over plain snapshots.
 //!
-//! The statements are those of `docs/reliability.md`; each [`Violation`] carries the id of the one
+//! The statements are those of `docs/reference/reliability.md`; each [`Violation`] carries the id of the one
 //! that is broken. Whoever can look at a cluster can ask: the simulator after every event, a tool
 //! on a live cluster.
 //!
@@ -36,7 +36,7 @@ pub use watch::Watch;
 /// A statement that does not hold.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// Its id in `docs/reliability.md`.
+    /// Its id in `docs/reference/reliability.md`.
     pub id: &'static str,
     /// What is wrong, with the numbers.
     pub what: String,

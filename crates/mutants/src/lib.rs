@@ -5,7 +5,7 @@
 //! compiled; a binary that has the feature contains the name of the variable that chooses one
 //! (`OTTLA_` and `MUTANT`), which is how tests and image builds recognize it.
 //!
-//! `just mutants` runs them all; `docs/mutants.md` says what finds each.
+//! `just mutants` runs them all; `docs/internals/mutants.md` says what finds each.
 
 #[cfg(feature = "mutants")]
 mod planted;
@@ -15,7 +15,7 @@ use std::borrow::Cow;
 #[cfg(feature = "mutants")]
 pub use planted::{active, choose};
 
-/// A guard that is taken away, by its number in `docs/mutants.md`.
+/// A guard that is taken away, by its number in `docs/internals/mutants.md`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutant {
     /// MU-1: acks=all is answered before followers have the record.

@@ -21,7 +21,7 @@ pub fn version_mismatch(peer: &str) -> String {
     format!(
         "{peer} does not speak version {PROTOCOL_VERSION} of the inter-node protocol; a cluster \
          cannot mix these Ottla versions: stop all nodes, upgrade them, and start them again \
-         (\"Upgrading\" in docs/operations.md)"
+         (\"Upgrading\" in docs/operations/procedures.md)"
     )
 }
 

@@ -34,7 +34,7 @@ Examples:
   ottla cluster debug-check --topic 'orders-*' --last 100000
   ottla cluster debug-check --patience 2m -o json
 
-Checked are, by their ids in docs/reliability.md:
+Checked are, by their ids in docs/reference/reliability.md:
   R-1   no two brokers name different leaders for one leader epoch
   R-2   replicas with a batch of equal offset and epoch are equal up to it
   R-4   every in-sync replica holds what was committed when the check began

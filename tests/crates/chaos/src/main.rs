@@ -1,5 +1,5 @@
 //! Our client under fault: writes and reads one topic at a steady rate until its standard input
-//! closes, and tells the run's history everything (docs/verifier.md).
+//! closes, and tells the run's history everything (docs/internals/verifier.md).
 //!
 //! `ottla-chaos BOOTSTRAP TOPIC PARTITIONS RECORDS_PER_SECOND HISTORY [keyed]`. The topic exists, the file
 //! has its header. With `keyed` the records have keys and some are tombstones, for a compacted topic.

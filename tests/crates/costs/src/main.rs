@@ -2,7 +2,7 @@
 //!
 //! `count` runs each path under callgrind, so many times and twice as often; the difference is the path's
 //! own cost, without that of its preparation. The numbers of the last commit that changed them are in
-//! `docs/costs.tsv`.
+//! `docs/internals/costs.tsv`.
 
 mod callgrind;
 mod paths;
@@ -28,7 +28,7 @@ enum Command {
     /// Counts all paths and compares them with a table.
     Count {
         /// The table.
-        #[arg(default_value = "docs/costs.tsv")]
+        #[arg(default_value = "docs/internals/costs.tsv")]
         table: PathBuf,
         /// Brings it up to date.
         #[arg(long)]

@@ -11,7 +11,7 @@
 //! and input. States are compared whole, not by a hash.
 //!
 //! Start at [`search`]; what a state can turn into stands in `world/successors.rs`, what must hold
-//! in `checks.rs`. What is covered, and what is not: `docs/model.md`.
+//! in `checks.rs`. What is covered, and what is not: `docs/internals/model.md`.
 
 mod checks;
 mod controller;

@@ -6,7 +6,7 @@
 //! quorum and the clients are simulated; chance comes from the seed alone, so that a run can be
 //! repeated event by event. After every event `ottla-invariants` looks at all of it.
 //!
-//! Start at [`run`]; how to use it stands in `docs/simulation.md`.
+//! Start at [`run`]; how to use it stands in `docs/internals/simulation.md`.
 
 mod admins;
 mod check;

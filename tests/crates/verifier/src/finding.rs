@@ -9,7 +9,7 @@ const KEPT: usize = 4;
 
 macro_rules! rules {
     ($($id:ident = $number:literal, $title:literal;)+) => {
-        /// A rule of `docs/verifier.md`.
+        /// A rule of `docs/internals/verifier.md`.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         #[expect(missing_docs, reason = "the titles say it")]
         pub enum RuleId { $($id,)+ }

@@ -2,7 +2,7 @@
 //!
 //! The checker knows nothing of servers. A history is a file of JSON lines that any client can write
 //! ([`mod@format`]); [`read_history`] takes it in, [`judge`] applies the rules K-1 to K-26 of
-//! `docs/verifier.md` and asks whether the run was hard enough to prove anything.
+//! `docs/internals/verifier.md` and asks whether the run was hard enough to prove anything.
 //!
 //! # Invariants
 //! * What a client was not told is no evidence: an operation of unknown outcome never makes a rule fire

@@ -18,7 +18,7 @@ struct Arguments {
 enum Command {
     /// Crate edges, file lengths, file heads and unsafe code against their tables.
     Tidy,
-    /// Writes docs/configuration.md from the tables of keys.
+    /// Writes docs/reference/configuration.md from the tables of keys.
     Docs {
         /// Only says whether it is up to date.
         #[arg(long)]

@@ -22,7 +22,7 @@ Examples:
   ottla-verifier --output json run.jsonl | jq '.groups[].rule'
   zstdcat run.jsonl.zst | ottla-verifier -
 
-docs/verifier.md has the rules and the format.";
+docs/internals/verifier.md has the rules and the format.";
 
 /// Judges the history of a run: lost, doubled, reordered, or never proven
 #[derive(Debug, Parser)]
