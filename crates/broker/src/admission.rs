@@ -14,12 +14,10 @@ use ottla_types::{BrokerId, PartitionId};
 use crate::{
     api::{Acks, ProduceEntry, ProduceError},
     completion::Completion,
+    env::not_here,
+    mailbox::{ProduceInput, Router},
     metrics::BrokerMetrics,
-    partition::view::PartitionRegistry,
-    shard::{
-        env::{Router, not_here},
-        input::ProduceInput,
-    },
+    view::PartitionRegistry,
 };
 
 /// What admission looks at.
@@ -91,7 +89,7 @@ mod tests {
     use ottla_types::{PartitionIndex, TopicId};
 
     use super::*;
-    use crate::shard::mailbox::Mailbox;
+    use crate::mailbox::Mailbox;
 
     #[test]
     fn p8_what_is_not_known_here_yet_is_for_the_shard_to_refuse_and_remember() {

@@ -13,14 +13,18 @@ use parking_lot::Mutex;
 
 use ottla_types::PartitionId;
 
-use crate::{config::CleanerSettings, metrics::CleanerGauges, worker_pool::WorkerPool};
+use crate::{
+    config::CleanerSettings,
+    mailbox::{Input, Router},
+    metrics::CleanerGauges,
+    worker_pool::WorkerPool,
+};
 
 /// Admits partitions to cleaning.
 pub(crate) struct Cleaner {
     /// Runs the steps of all passes.
     pub(crate) pool: Arc<WorkerPool>,
-    /// Notifies the shard of a partition that it was admitted.
-    admit: Box<dyn Fn(PartitionId) + Send + Sync>,
+    router: Arc<Router>,
     state: Mutex<State>,
 }
 
@@ -34,13 +38,10 @@ struct State {
 }
 
 impl Cleaner {
-    pub(crate) fn new(
-        pool: Arc<WorkerPool>,
-        admit: impl Fn(PartitionId) + Send + Sync + 'static,
-    ) -> Cleaner {
+    pub(crate) fn new(pool: Arc<WorkerPool>, router: Arc<Router>) -> Cleaner {
         Cleaner {
             pool,
-            admit: Box::new(admit),
+            router,
             state: Mutex::default(),
         }
     }
@@ -91,7 +92,7 @@ impl Cleaner {
         while state.submitted.len() - state.waiting.len() < state.settings.threads
             && let Some(id) = state.waiting.pop_front()
         {
-            (self.admit)(id);
+            self.router.of(id).post(Input::CleanAdmitted(id));
         }
     }
 }

@@ -15,7 +15,9 @@ use ottla_metadata::Command;
 use ottla_types::{LeaderEpoch, PartitionId};
 
 use crate::{
-    api::ProduceError, handle::BrokerHandle, partition::Confirmation, shard::input::Input,
+    api::ProduceError,
+    handle::BrokerHandle,
+    mailbox::{Confirmation, Input},
 };
 
 /// How long a confirmation may take. Within it a dead member of the ISR has been fenced.

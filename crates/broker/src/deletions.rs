@@ -11,7 +11,7 @@ use ottla_types::{Offset, PartitionId};
 use crate::{
     api::{DeleteRecordsError, DescribeProducersError, LeaderHint},
     handle::BrokerHandle,
-    shard::input::{DeleteRecordsInput, Input},
+    mailbox::{DeleteRecordsInput, Input},
 };
 
 impl BrokerHandle {

@@ -28,27 +28,25 @@ use ottla_storage::{LogDir, LogDirError, OpenedDir, PartitionMarks};
 use ottla_types::{BrokerEpoch, MonotonicMs, PartitionId};
 
 use crate::{
+    cleaner::Cleaner,
     clock::Clock,
     config::BrokerConfig,
+    disk::{Flushes, LogStarts, Space, Trash},
+    env::Env,
     feed::MetadataFeed,
     groups::{Around, DrivenGroups},
     isr_proposer::{self, IsrProposer},
     lifecycle::joining,
-    log_starts::LogStarts,
+    mailbox::{Changed, Input, Mailbox, Router},
     maintenance::Floors,
     metadata_link::own_registration::OwnRegistration,
     metrics::BrokerMetrics,
-    partition::view::{PartitionHandle, PartitionRegistry},
     recovery,
     replica_fetcher::Fetchers,
     replica_stream::FollowerStreams,
-    shard::{
-        Shard,
-        env::{Env, Router, Space, Trash},
-        input::{Changed, Input},
-        mailbox::Mailbox,
-    },
-    stall::{Flushes, Judge},
+    shard::Shard,
+    stall::Judge,
+    view::{PartitionHandle, PartitionRegistry},
     worker_pool::{Job, WorkerPool},
 };
 
@@ -192,7 +190,10 @@ impl DrivenBroker {
             Arc::clone(&self.router),
         ));
         let flushes = Arc::new(Flushes::new(1));
-        let cleaner = self.router.cleaner(Arc::clone(&self.io_pool));
+        let cleaner = Arc::new(Cleaner::new(
+            Arc::clone(&self.io_pool),
+            Arc::clone(&self.router),
+        ));
         let count = self.router.all().len();
         for number in 0..count {
             let registration = Arc::clone(&self.registration);

@@ -15,10 +15,7 @@ use parking_lot::Mutex;
 
 use ottla_metadata::Image;
 
-use crate::shard::{
-    env::Router,
-    input::{Changed, Input},
-};
+use crate::mailbox::{Changed, Input, Router};
 
 #[derive(Default)]
 struct State {

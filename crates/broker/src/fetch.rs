@@ -8,6 +8,7 @@
 //! the view before the file is read.
 
 mod reading;
+mod residency;
 
 use std::sync::{Arc, atomic::Ordering};
 
@@ -26,7 +27,7 @@ use crate::{
     },
     confirm::CONFIRMATION_WAIT,
     handle::BrokerHandle,
-    partition::view::{PartitionHandle, PartitionRegistry, View, Waiter},
+    view::{PartitionHandle, PartitionRegistry, View, Waiter},
 };
 
 use reading::{How, Read, Wanted};

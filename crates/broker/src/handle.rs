@@ -30,13 +30,14 @@ use crate::{
     completion::ProduceAnswer,
     config::BrokerConfig,
     confirm::ControllerRounds,
+    disk::Space,
     groups::GroupsHandle,
+    mailbox::Router,
     metadata_link::LinkHandle,
     metrics::{BrokerMetrics, MetricsSnapshot},
-    partition::view::PartitionRegistry,
     replica_fetcher::Fetchers,
     scrubber::{DamagedReplica, ScrubStatus, Scrubbing},
-    shard::env::{Router, Space},
+    view::PartitionRegistry,
     worker_pool::WorkerPool,
 };
 

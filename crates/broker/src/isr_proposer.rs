@@ -18,8 +18,8 @@ use ottla_types::{BrokerEpoch, BrokerId, PartitionId};
 use crate::{
     damage_reporter::DamageReporter,
     log_reporter::LogReporter,
+    mailbox::{Input, Router},
     metadata_link::LinkHandle,
-    shard::{env::Router, input::Input},
 };
 
 /// How long one attempt may take before its outcome counts as unknown.

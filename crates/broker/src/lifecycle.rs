@@ -23,7 +23,7 @@ use ottla_types::BrokerId;
 
 use crate::{
     api::BrokerState, clock::Clock, config::BrokerConfig, groups::Groups, handle::BrokerHandle,
-    shard::input::Input, vital::vital, worker_pool::WorkerPool,
+    mailbox::Input, vital::vital, worker_pool::WorkerPool,
 };
 
 use parts::Parts;

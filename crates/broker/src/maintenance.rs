@@ -12,12 +12,10 @@ use ottla_types::MonotonicMs;
 
 use crate::{
     clock::Clock,
+    disk::{Space, Trash},
     handle::Shared,
-    partition::view::PartitionRegistry,
-    shard::{
-        env::{Space, Trash},
-        input::Input,
-    },
+    mailbox::Input,
+    view::PartitionRegistry,
 };
 
 const TURN: Duration = Duration::from_millis(500);

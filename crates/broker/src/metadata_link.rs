@@ -36,8 +36,8 @@ use own_registration::OwnRegistration;
 use crate::{
     api::{ControllerError, QuorumDescription},
     config::BrokerConfig,
+    mailbox::Changed,
     metrics::BrokerMetrics,
-    shard::input::Changed,
     worker_pool::WorkerPool,
 };
 

@@ -11,7 +11,7 @@ use crate::{
     api::{FoundOffset, Isolation, ListOffsetsError, OffsetQuery, ReplicaRole},
     confirm::CONFIRMATION_WAIT,
     handle::BrokerHandle,
-    partition::view::View,
+    view::View,
 };
 
 impl BrokerHandle {

@@ -17,7 +17,7 @@ use crate::{
     config::BrokerConfig,
     groups::{OFFSETS_TOPIC, OffsetsLog},
     handle::BrokerHandle,
-    partition::view::PartitionRegistry,
+    view::PartitionRegistry,
 };
 
 /// Where the files of a partition of the internal topic are; `None` once the disk has failed (S-6).

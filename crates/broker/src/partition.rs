@@ -17,9 +17,8 @@ mod publish;
 pub(crate) mod refused;
 mod session;
 mod stale_leader;
-pub(crate) mod view;
 
-pub(crate) use {confirm::Confirmation, lead::Subscribed};
+pub(crate) use lead::Subscribed;
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -43,7 +42,8 @@ use tracing::info;
 use crate::{
     api::{DeleteRecordsError, LeaderHint, ProduceError, Produced, ReplicaRole},
     config::TopicSettings,
-    shard::env::Env,
+    env::Env,
+    view::{PartitionHandle, View},
 };
 
 use confirm::Confirmations;
@@ -53,7 +53,6 @@ use produce::{QueuedProduce, Ticket, WaitingProduce};
 use publish::epoch_starts;
 use refused::RefusedBatches;
 use session::Session;
-use view::{PartitionHandle, View};
 
 /// The moment of a round, on both clocks.
 #[derive(Clone, Copy)]

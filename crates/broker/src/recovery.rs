@@ -22,10 +22,7 @@ use ottla_types::PartitionId;
 use crate::{
     clock::Clock,
     config::BrokerConfig,
-    shard::{
-        env::Router,
-        input::{Input, RecoveredLog},
-    },
+    mailbox::{Input, RecoveredLog, Router},
     used_counters::UsedCounters,
 };
 
@@ -197,7 +194,7 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::{TopicSettings, shard::mailbox::Mailbox};
+    use crate::{TopicSettings, mailbox::Mailbox};
 
     const TOPIC: &str = "t";
 

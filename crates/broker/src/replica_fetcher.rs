@@ -13,7 +13,7 @@ pub(crate) mod driven;
 mod facts;
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::HashMap,
     sync::{
         Arc, Weak,
         atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering},
@@ -32,14 +32,14 @@ use tracing::{debug, info};
 use ottla_metadata::Image;
 use ottla_rpc::{
     convert,
-    replication::{Ack, FollowerMessage, Hello, LeaderMessage, Subscribe},
+    replication::{Ack, Hello, LeaderMessage, Subscribe},
     stream::{HTTP2_FRAME_BYTES_MAX, replicate},
 };
 use ottla_types::{BrokerId, PartitionId};
 
-use crate::shard::{
-    env::Router,
-    input::{FrameInput, Input},
+use crate::{
+    lane::{CreditGuard, Out, Outbound},
+    mailbox::{FrameInput, Input, Router},
 };
 
 use facts::frame_facts;
@@ -55,101 +55,6 @@ const SUSPECT_FOR: Duration = Duration::from_secs(3);
 const MESSAGE_BYTES_MAX: usize = 256 << 20;
 /// HTTP/2 windows: the streams have their own credit, so these only must not be in the way.
 pub(crate) const HTTP2_WINDOW_BYTES: u32 = 64 << 20;
-
-/// Credit of the live lane waits for an acknowledgement to go with it, up to so much.
-const CREDIT_ALONE_BYTES: u64 = 1 << 20;
-
-/// What goes out on one stream next.
-#[derive(Default)]
-struct Outbound {
-    hello: Option<Hello>,
-    subscribes: Vec<Subscribe>,
-    acks: BTreeMap<PartitionId, Ack>,
-    credit: u64,
-    closed: bool,
-}
-
-/// One stream's way out.
-#[derive(Default)]
-struct Out {
-    /// Acknowledgements go this way, too.
-    is_live: bool,
-    outbound: Mutex<Outbound>,
-    notify: Notify,
-}
-
-impl Out {
-    fn new(lane: u32) -> Out {
-        Out {
-            is_live: lane == 0,
-            ..Out::default()
-        }
-    }
-
-    fn with(&self, change: impl FnOnce(&mut Outbound)) {
-        change(&mut self.outbound.lock());
-        self.notify.notify_one();
-    }
-
-    fn return_credit(&self, bytes: u64) {
-        let mut outbound = self.outbound.lock();
-        outbound.credit += bytes;
-        let may_wait = self.is_live && outbound.credit < CREDIT_ALONE_BYTES;
-        drop(outbound);
-        if !may_wait {
-            self.notify.notify_one();
-        }
-    }
-
-    /// Sends credit that no acknowledgement has taken along.
-    fn return_rest(&self) {
-        if self.outbound.lock().credit > 0 {
-            self.notify.notify_one();
-        }
-    }
-
-    /// The next message; `None` once closed.
-    async fn next(&self) -> Option<FollowerMessage> {
-        while !self.outbound.lock().closed {
-            if let Some(message) = self.take() {
-                return Some(message);
-            }
-            self.notify.notified().await;
-        }
-        None
-    }
-
-    /// What has gathered, if anything has.
-    fn take(&self) -> Option<FollowerMessage> {
-        let mut outbound = self.outbound.lock();
-        let idle = outbound.hello.is_none()
-            && outbound.subscribes.is_empty()
-            && outbound.acks.is_empty()
-            && outbound.credit == 0;
-        (!idle).then(|| FollowerMessage {
-            hello: outbound.hello.take(),
-            subscribe: std::mem::take(&mut outbound.subscribes),
-            acks: std::mem::take(&mut outbound.acks).into_values().collect(),
-            credit_bytes: std::mem::take(&mut outbound.credit),
-        })
-    }
-}
-
-/// Gives a frame's bytes back to the leader when it is dropped.
-pub(crate) struct CreditGuard {
-    bytes: u64,
-    out: Weak<Out>,
-}
-
-impl Drop for CreditGuard {
-    fn drop(&mut self) {
-        if self.bytes > 0
-            && let Some(out) = self.out.upgrade()
-        {
-            out.return_credit(self.bytes);
-        }
-    }
-}
 
 /// The streams to one leader.
 struct Link {

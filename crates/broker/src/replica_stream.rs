@@ -7,7 +7,6 @@
 //! * Credit belongs to the lane: it ends with the stream.
 
 mod hello;
-mod lane;
 
 use std::{
     collections::HashMap,
@@ -34,11 +33,9 @@ use ottla_rpc::{
 };
 use ottla_types::{BrokerId, LeaderEpoch, Offset};
 
-pub(crate) use lane::Lane;
-
-use crate::shard::{
-    env::Router,
-    input::{AckInput, Input, SubscribeInput},
+use crate::{
+    lane::Lane,
+    mailbox::{AckInput, Input, Router, SubscribeInput},
 };
 
 /// Largest message accepted from a follower, whose acknowledgements of a hundred thousand partitions
@@ -108,8 +105,7 @@ impl FollowerStreams {
             self.catch_up_window
         };
         let number = self.next_number.fetch_add(1, Ordering::Relaxed);
-        let router = Arc::clone(&self.router);
-        let lane = Arc::new(Lane::new(number, follower, incarnation, window, router));
+        let lane = Arc::new(Lane::new(number, follower, incarnation, window));
         let mut lanes = self.lanes.lock();
         let slot = (follower, hello.lane);
         if lanes
@@ -160,7 +156,10 @@ impl FollowerStreams {
 
     pub(crate) fn receive(&self, lane: &Arc<Lane>, message: FollowerMessage) {
         if message.credit_bytes > 0 {
-            lane.return_credit(message.credit_bytes);
+            let follower = lane.follower;
+            for id in lane.return_credit(message.credit_bytes) {
+                self.router.of(id).post(Input::Credit { id, follower });
+            }
         }
         for subscribe in message.subscribe {
             self.receive_subscribe(lane, &subscribe);

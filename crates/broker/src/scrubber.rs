@@ -19,7 +19,7 @@ use tracing::{info, warn};
 use ottla_storage::Damage;
 use ottla_types::{Offset, PartitionIndex, WallClockMs};
 
-use crate::{clock::Clock, handle::Shared, partition::view::PartitionHandle};
+use crate::{clock::Clock, handle::Shared, view::PartitionHandle};
 
 /// Read at a time.
 const PIECE_BYTES: usize = 1 << 20;

@@ -8,9 +8,6 @@
 mod cleaning;
 mod deleting;
 mod end;
-pub(crate) mod env;
-pub(crate) mod input;
-pub(crate) mod mailbox;
 mod opening;
 
 use std::{
@@ -24,15 +21,15 @@ use tracing::warn;
 
 use crate::{
     api::ProduceError,
-    partition::{Now, Partition, refused::EarlyBatches, view::PartitionHandle},
+    env::{Env, not_here},
+    mailbox::{Batch, Changed, FrameInput, Input, RecoveredLog, SubscribeInput, shard_of},
+    partition::{Now, Partition, refused::EarlyBatches},
     retention_clock::RetentionClock,
+    view::PartitionHandle,
 };
 
 pub(crate) use end::End;
 use end::refuse_all;
-use env::{Env, not_here, shard_of};
-use input::{Changed, FrameInput, Input, RecoveredLog, SubscribeInput};
-use mailbox::Batch;
 
 /// The regular turn of every partition.
 const TICK_MS: u64 = 200;
@@ -332,7 +329,9 @@ impl Shard {
         if let Some(partition) = self.partitions.get(&input.id) {
             partition.refuse_parked(&self.env, input);
         } else {
-            input.lane.push_unknown(input);
+            input
+                .lane
+                .push_unknown(input.id, input.leader_epoch, input.subscription);
         }
     }
 

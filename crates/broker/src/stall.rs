@@ -6,13 +6,7 @@
 //! * A stalled disk counts as well again only after a calm while, so that one that stalls now and
 //!   then does not move leaderships to and fro.
 
-use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    },
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use ottla_types::MonotonicMs;
 use tokio_util::sync::CancellationToken;
@@ -20,11 +14,9 @@ use tracing::{info, warn};
 
 use crate::{
     clock::Clock,
+    disk::{Flushes, Space},
+    mailbox::{Input, Router},
     metadata_link::LinkHandle,
-    shard::{
-        env::{Router, Space},
-        input::Input,
-    },
 };
 
 const LOOK_EVERY: Duration = Duration::from_millis(250);
@@ -34,53 +26,6 @@ const STALLED_AFTER_MS: u64 = 5_000;
 const CALM_BELOW_MS: u64 = 1_000;
 /// How long a disk must be calm before it counts as well again.
 const CALM_FOR_MS: u64 = 5_000;
-
-const IDLE: u64 = 0;
-
-/// The flushes under way, by when they began.
-pub(crate) struct Flushes {
-    begun_ms: Box<[AtomicU64]>,
-}
-
-impl Flushes {
-    /// For at most so many at once; what is beyond is not seen.
-    pub(crate) fn new(at_once: usize) -> Flushes {
-        Flushes {
-            begun_ms: (0..at_once).map(|_| AtomicU64::new(IDLE)).collect(),
-        }
-    }
-
-    /// Runs a flush that is seen while it lasts.
-    pub(crate) fn during<T>(&self, now: MonotonicMs, flush: impl FnOnce() -> T) -> T {
-        let begun = now.0.max(1);
-        let free = self.begun_ms.iter().find(|slot| {
-            slot.compare_exchange(IDLE, begun, Ordering::Relaxed, Ordering::Relaxed)
-                .is_ok()
-        });
-        // Freed also where the flush panics: a stall that never ends would be seen.
-        let _freed = free.map(Freed);
-        flush()
-    }
-
-    /// How long the oldest has been under way; zero if there is none.
-    fn longest_ms(&self, now: MonotonicMs) -> u64 {
-        let begun = self
-            .begun_ms
-            .iter()
-            .map(|slot| slot.load(Ordering::Relaxed));
-        let oldest = begun.filter(|begun| *begun != IDLE).min();
-        oldest.map_or(0, |begun| now.ms_since(MonotonicMs(begun)))
-    }
-}
-
-/// Frees the place when it is dropped.
-struct Freed<'a>(&'a AtomicU64);
-
-impl Drop for Freed<'_> {
-    fn drop(&mut self) {
-        self.0.store(IDLE, Ordering::Relaxed);
-    }
-}
 
 /// The judgement over time.
 #[derive(Debug, Default)]

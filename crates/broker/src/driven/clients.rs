@@ -14,8 +14,7 @@ use crate::{
     },
     completion::Completion,
     fetch::fetch_at_once,
-    partition::Confirmation,
-    shard::input::{DeleteRecordsInput, Input},
+    mailbox::{Confirmation, DeleteRecordsInput, Input},
 };
 
 use super::DrivenBroker;

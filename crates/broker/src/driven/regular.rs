@@ -7,8 +7,8 @@ use ottla_types::MonotonicMs;
 use uuid::Uuid;
 
 use crate::{
+    mailbox::Input,
     maintenance::{Floors, published_marks},
-    shard::input::Input,
     stall::Judge,
 };
 

@@ -6,8 +6,9 @@ use ottla_rpc::replication::{FollowerMessage, Hello, LeaderMessage};
 use ottla_types::BrokerId;
 
 use crate::{
+    lane::Lane,
     replica_fetcher::driven::{Call, Uplink},
-    replica_stream::{FollowerStreams, Lane},
+    replica_stream::FollowerStreams,
 };
 
 use super::DrivenBroker;

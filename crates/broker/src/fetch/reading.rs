@@ -12,11 +12,10 @@ use tracing::warn;
 use ottla_storage::{LogReader, ReadError, without_waiting};
 use ottla_types::Offset;
 
-use super::Look;
+use super::{Look, residency::is_here};
 use crate::{
     api::{FetchError, FetchRequest, FetchedPartition, FetchedRecords},
-    partition::view::View,
-    residency::is_here,
+    view::View,
 };
 
 /// More partitions than this are not read on a thread that serves sockets.

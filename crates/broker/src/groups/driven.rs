@@ -13,8 +13,8 @@ use ottla_metadata::{Command, Image};
 use ottla_types::{BrokerId, LeaderEpoch, MonotonicMs, Offset, PartitionId};
 
 use crate::{
-    clock::Clock, config::BrokerConfig, confirm::nothing, metrics::BrokerMetrics,
-    partition::view::PartitionRegistry, shard::env::Router, worker_pool::WorkerPool,
+    clock::Clock, config::BrokerConfig, confirm::nothing, mailbox::Router, metrics::BrokerMetrics,
+    view::PartitionRegistry, worker_pool::WorkerPool,
 };
 
 use super::{

@@ -25,27 +25,25 @@ use ottla_storage::{LogDir, OpenedDir};
 
 use crate::{
     api::BrokerState,
+    cleaner::Cleaner,
     clock::Clock,
     config::BrokerConfig,
     confirm::ControllerRounds,
+    disk::{Flushes, LogStarts, Space, Trash},
+    env::Env,
     feed::MetadataFeed,
     handle::Shared,
     isr_proposer::IsrProposer,
-    log_starts::LogStarts,
+    mailbox::{Input, Mailbox, Router},
     maintenance::Maintenance,
     metadata_link::{LinkHandle, LinkOutputs},
     metrics::BrokerMetrics,
-    partition::view::PartitionRegistry,
     replica_fetcher::{Fetchers, HTTP2_WINDOW_BYTES},
     replica_stream::{FOLLOWER_MESSAGE_BYTES_MAX, FollowerStreams, ReplicationService},
     scrubber::{Scrubber, Scrubbing},
-    shard::{
-        Shard,
-        env::{Env, Router, Space, Trash},
-        input::Input,
-        mailbox::Mailbox,
-    },
-    stall::{Flushes, StallWatch},
+    shard::Shard,
+    stall::StallWatch,
+    view::PartitionRegistry,
     vital::vital,
     worker_pool::WorkerPool,
 };
@@ -143,10 +141,8 @@ impl Parts {
         let flush_pool = Arc::new(WorkerPool::start("flush", config.flush_threads)?);
         let flushes = Arc::new(Flushes::new(config.flush_threads.max(1)));
         let cleaner_threads = (config.cleaner_settings)(&Image::default()).threads;
-        let cleaner = router.cleaner(Arc::new(WorkerPool::start_in_background(
-            "cleaner",
-            cleaner_threads,
-        )?));
+        let cleaner_pool = Arc::new(WorkerPool::start_in_background("cleaner", cleaner_threads)?);
+        let cleaner = Arc::new(Cleaner::new(cleaner_pool, Arc::clone(&router)));
         let space = Arc::new(Space::default());
         let shared = Arc::new(Shared {
             config,

@@ -13,7 +13,7 @@ use ottla_rpc::{
     convert,
 };
 
-use crate::shard::input::Changed;
+use crate::mailbox::Changed;
 
 use super::Inner;
 

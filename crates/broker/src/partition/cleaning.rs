@@ -5,7 +5,7 @@ use tracing::{error, info, warn};
 use ottla_storage::{CleanError, CleanLimits, CleanPass, CleanPlan, CleanStep};
 
 use super::{Now, Partition};
-use crate::shard::{env::Env, input::RunningPass};
+use crate::{env::Env, mailbox::RunningPass};
 
 /// After a failed pass the partition sits out this many periods of `log.cleaner.backoff.ms`.
 const RETRY_BACKOFFS: u64 = 20;

@@ -19,20 +19,9 @@ use tokio::sync::oneshot;
 
 use ottla_types::{BrokerId, LeaderEpoch};
 
-use crate::shard::env::Env;
+use crate::{env::Env, mailbox::Confirmation};
 
 use super::Partition;
-
-/// What is known about the leadership.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Confirmation {
-    /// It held at some instant after the question.
-    Leads,
-    /// It is over, or was never ours.
-    NotLeader,
-    /// Only the controllers know.
-    AskController,
-}
 
 type Reply = oneshot::Sender<Confirmation>;
 

@@ -15,7 +15,7 @@ use ottla_metadata::PartitionRecord;
 use ottla_storage::{Damage, Log};
 use ottla_types::MonotonicMs;
 
-use crate::shard::env::Env;
+use crate::env::Env;
 
 use super::{Now, Partition};
 

@@ -5,7 +5,7 @@ use tracing::{error, warn};
 
 use crate::{
     api::{DeleteRecordsError, ProduceError},
-    shard::env::Env,
+    env::Env,
 };
 
 use super::Partition;

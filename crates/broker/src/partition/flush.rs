@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ottla_storage::{FlushDone, Log};
 use ottla_types::FlushMode;
 
-use crate::shard::{env::Env, input::Input};
+use crate::{env::Env, mailbox::Input};
 
 use super::{Now, Partition};
 

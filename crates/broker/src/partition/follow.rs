@@ -9,7 +9,7 @@ use ottla_rpc::replication as rpc;
 use ottla_storage::{AppendError, Log, LogError};
 use ottla_types::{BrokerId, FlushMode, LeaderEpoch, Offset};
 
-use crate::shard::{env::Env, input::FrameInput};
+use crate::{env::Env, mailbox::FrameInput};
 
 use super::{Now, Partition, log_marks};
 

@@ -11,11 +11,9 @@ use ottla_storage::Appended;
 use ottla_types::{BrokerId, LeaderEpoch, Offset};
 
 use crate::{
-    replica_stream::Lane,
-    shard::{
-        env::Env,
-        input::{AckInput, ChunkRead, Input, SubscribeInput},
-    },
+    env::Env,
+    lane::Lane,
+    mailbox::{AckInput, ChunkRead, Input, SubscribeInput},
 };
 
 use super::{

@@ -14,10 +14,8 @@ use tokio::sync::oneshot;
 
 use crate::{
     api::DeleteRecordsError,
-    shard::{
-        env::Env,
-        input::{DeleteRecordsInput, LogStartKept},
-    },
+    env::Env,
+    mailbox::{DeleteRecordsInput, LogStartKept},
 };
 
 use super::{Now, Partition};

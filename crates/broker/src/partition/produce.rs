@@ -12,7 +12,8 @@ use ottla_types::{LeaderEpoch, Offset, WallClockMs};
 use crate::{
     api::{Acks, ProduceError, Produced},
     completion::Completion,
-    shard::{env::Env, input::ProduceInput},
+    env::Env,
+    mailbox::ProduceInput,
 };
 
 use super::{Now, Partition};

@@ -6,9 +6,9 @@ use ottla_metadata::{Image, LogReport, PartitionRecord};
 use ottla_replication::{Role, lineage, lineage::EpochStart};
 use ottla_storage::{Log, PartitionMarks};
 
-use crate::{api::ReplicaRole, shard::env::Env};
+use crate::{api::ReplicaRole, env::Env, view::View};
 
-use super::{Partition, view::View};
+use super::Partition;
 
 impl Partition {
     pub(super) fn publish(&self) {

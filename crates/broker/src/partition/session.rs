@@ -16,7 +16,7 @@ use bytes::Bytes;
 
 use ottla_types::{BrokerEpoch, MonotonicMs, Offset};
 
-use crate::replica_stream::Lane;
+use crate::lane::Lane;
 
 /// One chunk read from files.
 pub(super) const CHUNK_BYTES: usize = 1 << 20;

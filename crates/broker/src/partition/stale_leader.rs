@@ -9,7 +9,7 @@ use tracing::error;
 use ottla_replication::lineage;
 use ottla_types::{LeaderEpoch, Offset};
 
-use crate::shard::{env::Env, input::FrameInput};
+use crate::{env::Env, mailbox::FrameInput};
 
 use super::{Now, Partition};
 

@@ -8,11 +8,12 @@ use std::{cmp::Reverse, sync::Arc};
 use ottla_storage::{CleanError, CleanStep};
 use ottla_types::{MonotonicMs, PartitionId};
 
-use super::{
-    Shard,
-    input::{Input, RunningPass},
+use super::Shard;
+use crate::{
+    mailbox::{Input, RunningPass},
+    metrics::CleanerGauges,
+    partition::Now,
 };
-use crate::{metrics::CleanerGauges, partition::Now};
 
 /// Steps of an unthrottled pass between two visits to the shard.
 const STEPS_PER_JOB: usize = 8;

@@ -4,9 +4,9 @@ use ottla_storage::PartitionMarks;
 use tokio::sync::oneshot;
 use tracing::warn;
 
-use crate::api::ProduceError;
+use crate::{api::ProduceError, mailbox::ProduceInput};
 
-use super::{Shard, input::ProduceInput};
+use super::Shard;
 
 /// How a shard's thread ends.
 pub(crate) enum End {

@@ -19,9 +19,8 @@ use crate::{
         tail::{self, Position, understand},
         write::{acks, appended},
     },
+    mailbox::{Confirmation, Input},
     offsets_log::partition_dir,
-    partition::Confirmation,
-    shard::input::Input,
 };
 
 use super::DrivenGroups;

@@ -17,9 +17,7 @@ use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, MonotonicMs, Offset, Parti
 use crate::{
     api::{Acks, DeleteRecordsError},
     completion::Completion,
-    partition::Confirmation,
-    replica_fetcher::CreditGuard,
-    replica_stream::Lane,
+    lane::{CreditGuard, Lane},
 };
 
 /// One batch of a producer.
@@ -161,6 +159,17 @@ pub(crate) struct RunningPass {
     pub(crate) started: MonotonicMs,
     /// When the I/O limit allows the next step.
     pub(crate) resume_micros: u64,
+}
+
+/// What is known about the leadership.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Confirmation {
+    /// It held at some instant after the question.
+    Leads,
+    /// It is over, or was never ours.
+    NotLeader,
+    /// Only the controllers know.
+    AskController,
 }
 
 /// Anything but a client's request or an acknowledgement.

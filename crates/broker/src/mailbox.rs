@@ -8,6 +8,9 @@
 //! * Followers' acknowledgements are coalesced: one per partition and follower, the latest of the
 //!   newest subscription. Two lanes of one follower may overlap for a moment, in any order.
 
+mod input;
+mod router;
+
 use std::collections::{BTreeMap, btree_map::Entry};
 
 use parking_lot::{Condvar, Mutex};
@@ -15,7 +18,8 @@ use parking_lot::{Condvar, Mutex};
 use ottla_records::BatchHeader;
 use ottla_types::{BrokerId, PartitionId};
 
-use super::input::{AckInput, Input, ProduceInput};
+pub(crate) use input::*;
+pub(crate) use router::{Router, shard_of};
 
 /// Refused batches that one round is told of.
 const REFUSED_MAX: usize = 16_384;

@@ -13,10 +13,7 @@ use ottla_storage::LogDir;
 use ottla_types::{Offset, PartitionId};
 
 use crate::{
-    shard::{
-        env::Router,
-        input::{Input, LogStartKept},
-    },
+    mailbox::{Input, LogStartKept, Router},
     worker_pool::WorkerPool,
 };
 

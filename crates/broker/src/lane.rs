@@ -1,5 +1,7 @@
 //! One stream to a follower: what waits to be sent on it, and what the follower has not given back.
 
+mod follower;
+
 use std::{
     collections::{BTreeMap, VecDeque},
     sync::Arc,
@@ -13,12 +15,9 @@ use ottla_rpc::{
     convert,
     replication::{Frame, FrameError, LeaderMessage},
 };
-use ottla_types::{BrokerEpoch, BrokerId, PartitionId};
+use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionId};
 
-use crate::shard::{
-    env::Router,
-    input::{Input, SubscribeInput},
-};
+pub(crate) use follower::{CreditGuard, Out, Outbound};
 
 /// Records in one message at most, unless a single frame is larger.
 const MESSAGE_BYTES_MAX: usize = 2 << 20;
@@ -42,22 +41,20 @@ struct LaneState {
 
 /// One stream to one follower.
 pub(crate) struct Lane {
-    pub(super) number: u64,
-    pub(super) follower: BrokerId,
-    pub(super) incarnation: BrokerEpoch,
+    pub(crate) number: u64,
+    pub(crate) follower: BrokerId,
+    pub(crate) incarnation: BrokerEpoch,
     window: usize,
     state: Mutex<LaneState>,
     notify: Notify,
-    router: Arc<Router>,
 }
 
 impl Lane {
-    pub(super) fn new(
+    pub(crate) fn new(
         number: u64,
         follower: BrokerId,
         incarnation: BrokerEpoch,
         window: usize,
-        router: Arc<Router>,
     ) -> Lane {
         Lane {
             number,
@@ -66,12 +63,11 @@ impl Lane {
             window,
             state: Mutex::new(LaneState::default()),
             notify: Notify::new(),
-            router,
         }
     }
 
     #[cfg(test)]
-    pub(super) fn is_closed(&self) -> bool {
+    pub(crate) fn is_closed(&self) -> bool {
         self.state.lock().closed
     }
 
@@ -137,38 +133,36 @@ impl Lane {
     }
 
     /// Answers a subscription to a partition that is not here.
-    pub(crate) fn push_unknown(&self, input: &SubscribeInput) {
+    pub(crate) fn push_unknown(
+        &self,
+        id: PartitionId,
+        leader_epoch: LeaderEpoch,
+        subscription: u64,
+    ) {
         self.push_control(Frame {
-            topic_id: convert::uuid_bytes(input.id.topic_id.uuid()),
-            partition: input.id.partition.get(),
-            leader_epoch: input.leader_epoch.get(),
-            subscription: input.subscription,
+            topic_id: convert::uuid_bytes(id.topic_id.uuid()),
+            partition: id.partition.get(),
+            leader_epoch: leader_epoch.get(),
+            subscription,
             error: FrameError::UnknownPartition.into(),
             ..Frame::default()
         });
     }
 
-    pub(super) fn return_credit(&self, bytes: u64) {
+    /// Credits `bytes` back to the lane and returns the blocked partitions that may send again.
+    pub(crate) fn return_credit(&self, bytes: u64) -> Vec<PartitionId> {
         let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
-        let woken = {
-            let mut state = self.state.lock();
-            state.used = state.used.saturating_sub(bytes);
-            // Half a window at once, so that a stalled session does not trickle.
-            if state.waiting.is_empty() || state.used > self.window / 2 {
-                return;
-            }
-            std::mem::take(&mut state.waiting)
-        };
-        for id in woken {
-            self.router.of(id).post(Input::Credit {
-                id,
-                follower: self.follower,
-            });
+        let mut state = self.state.lock();
+        state.used = state.used.saturating_sub(bytes);
+        // Wait until half the window is free, so that blocked sessions resume with large frames.
+        if state.used > self.window / 2 {
+            return Vec::new();
         }
+        std::mem::take(&mut state.waiting)
     }
 
     /// False if it was closed before.
-    pub(super) fn close(&self) -> bool {
+    pub(crate) fn close(&self) -> bool {
         let mut state = self.state.lock();
         let was_closed = std::mem::replace(&mut state.closed, true);
         state.frames.clear();
@@ -210,7 +204,7 @@ impl Lane {
         Ok(Some(LeaderMessage { frames }))
     }
 
-    pub(super) async fn next(&self) -> Option<LeaderMessage> {
+    pub(crate) async fn next(&self) -> Option<LeaderMessage> {
         loop {
             match self.take(Instant::now()) {
                 Ok(message) => return message,

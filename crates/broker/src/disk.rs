@@ -1,0 +1,92 @@
+//! State shared by all partitions of one log directory.
+
+mod flushes;
+mod log_starts;
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use ottla_storage::DeletedSegment;
+use ottla_types::MonotonicMs;
+
+pub(crate) use {flushes::Flushes, log_starts::LogStarts};
+
+/// Whether the disk has room: produce stops first, then replication, metadata never (P-23). And
+/// whether it answers (P-24).
+#[derive(Debug, Default)]
+pub(crate) struct Space {
+    produce_blocked: AtomicBool,
+    replication_blocked: AtomicBool,
+    stalled: AtomicBool,
+    denied: Notify,
+}
+
+impl Space {
+    /// The disk refused a write for lack of room: nothing more is tried until it is found to have
+    /// some.
+    pub(crate) fn deny(&self) {
+        self.set(true, true);
+        self.denied.notify_one();
+    }
+
+    /// Waits until the disk has refused a write.
+    pub(crate) async fn denied(&self) {
+        self.denied.notified().await;
+    }
+
+    /// Flushes do not come back: the ISR should not wait for what is stored here.
+    pub(crate) fn stalled(&self) -> bool {
+        self.stalled.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_stalled(&self, stalled: bool) {
+        self.stalled.store(stalled, Ordering::Relaxed);
+    }
+
+    pub(crate) fn produce_blocked(&self) -> bool {
+        self.produce_blocked.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn replication_blocked(&self) -> bool {
+        self.replication_blocked.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set(&self, produce_blocked: bool, replication_blocked: bool) {
+        self.produce_blocked
+            .store(produce_blocked, Ordering::Relaxed);
+        self.replication_blocked
+            .store(replication_blocked, Ordering::Relaxed);
+    }
+}
+
+/// Files of deleted segments, until nobody can be reading them.
+#[derive(Default)]
+pub(crate) struct Trash {
+    files: Mutex<Vec<(MonotonicMs, DeletedSegment)>>,
+}
+
+impl Trash {
+    pub(crate) fn put(&self, deleted: Vec<DeletedSegment>, due: MonotonicMs) {
+        if !deleted.is_empty() {
+            self.files
+                .lock()
+                .extend(deleted.into_iter().map(|segment| (due, segment)));
+        }
+    }
+
+    /// Removes what is due; waits for the disk.
+    pub(crate) fn empty(&self, now: MonotonicMs) {
+        let due: Vec<_> = self
+            .files
+            .lock()
+            .extract_if(.., |(at, _)| *at <= now)
+            .collect();
+        for (_, segment) in due {
+            if let Err(error) = segment.remove() {
+                tracing::warn!(%error, "remove a deleted segment");
+            }
+        }
+    }
+}

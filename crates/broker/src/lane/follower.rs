@@ -1,0 +1,104 @@
+//! The follower's send queue on a replica stream: subscriptions, acknowledgements and credit.
+
+use std::{collections::BTreeMap, sync::Weak};
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use ottla_rpc::replication::{Ack, FollowerMessage, Hello, Subscribe};
+use ottla_types::PartitionId;
+
+/// Credit of the live lane waits for an acknowledgement to go with it, up to so much.
+const CREDIT_ALONE_BYTES: u64 = 1 << 20;
+
+/// What goes out on one stream next.
+#[derive(Default)]
+pub(crate) struct Outbound {
+    pub(crate) hello: Option<Hello>,
+    pub(crate) subscribes: Vec<Subscribe>,
+    pub(crate) acks: BTreeMap<PartitionId, Ack>,
+    credit: u64,
+    pub(crate) closed: bool,
+}
+
+/// One stream's way out.
+#[derive(Default)]
+pub(crate) struct Out {
+    /// Acknowledgements go this way, too.
+    is_live: bool,
+    outbound: Mutex<Outbound>,
+    notify: Notify,
+}
+
+impl Out {
+    pub(crate) fn new(lane: u32) -> Out {
+        Out {
+            is_live: lane == 0,
+            ..Out::default()
+        }
+    }
+
+    pub(crate) fn with(&self, change: impl FnOnce(&mut Outbound)) {
+        change(&mut self.outbound.lock());
+        self.notify.notify_one();
+    }
+
+    pub(crate) fn return_credit(&self, bytes: u64) {
+        let mut outbound = self.outbound.lock();
+        outbound.credit += bytes;
+        let may_wait = self.is_live && outbound.credit < CREDIT_ALONE_BYTES;
+        drop(outbound);
+        if !may_wait {
+            self.notify.notify_one();
+        }
+    }
+
+    /// Sends credit that no acknowledgement has taken along.
+    pub(crate) fn return_rest(&self) {
+        if self.outbound.lock().credit > 0 {
+            self.notify.notify_one();
+        }
+    }
+
+    /// The next message; `None` once closed.
+    pub(crate) async fn next(&self) -> Option<FollowerMessage> {
+        while !self.outbound.lock().closed {
+            if let Some(message) = self.take() {
+                return Some(message);
+            }
+            self.notify.notified().await;
+        }
+        None
+    }
+
+    /// What has gathered, if anything has.
+    pub(crate) fn take(&self) -> Option<FollowerMessage> {
+        let mut outbound = self.outbound.lock();
+        let idle = outbound.hello.is_none()
+            && outbound.subscribes.is_empty()
+            && outbound.acks.is_empty()
+            && outbound.credit == 0;
+        (!idle).then(|| FollowerMessage {
+            hello: outbound.hello.take(),
+            subscribe: std::mem::take(&mut outbound.subscribes),
+            acks: std::mem::take(&mut outbound.acks).into_values().collect(),
+            credit_bytes: std::mem::take(&mut outbound.credit),
+        })
+    }
+}
+
+/// Gives a frame's bytes back to the leader when it is dropped.
+pub(crate) struct CreditGuard {
+    pub(crate) bytes: u64,
+    pub(crate) out: Weak<Out>,
+}
+
+impl Drop for CreditGuard {
+    fn drop(&mut self) {
+        if self.bytes > 0
+            && let Some(out) = self.out.upgrade()
+        {
+            out.return_credit(self.bytes);
+        }
+    }
+}
