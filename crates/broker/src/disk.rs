@@ -3,15 +3,57 @@
 mod flushes;
 mod log_starts;
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
+};
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use ottla_storage::DeletedSegment;
+use ottla_storage::{DeletedSegment, LogDir};
 use ottla_types::MonotonicMs;
 
+use crate::{mailbox::Router, worker_pool::WorkerPool};
 pub(crate) use {flushes::Flushes, log_starts::LogStarts};
+
+/// One log directory, with its thread pools, free-space state and pending background writes.
+///
+/// The directory stays locked while a `Disk` exists.
+pub(crate) struct Disk {
+    pub(crate) log_dir: Arc<LogDir>,
+    /// Thread pool for fsync, and for creating and closing logs.
+    pub(crate) flush_pool: Arc<WorkerPool>,
+    /// Thread pool for reads, file deletions and checkpoints.
+    pub(crate) io_pool: Arc<WorkerPool>,
+    pub(crate) space: Arc<Space>,
+    pub(crate) flushes: Arc<Flushes>,
+    pub(crate) trash: Arc<Trash>,
+    pub(crate) log_starts: Arc<LogStarts>,
+    /// Notified when the log directory fails (S-6).
+    pub(crate) failed: Arc<Notify>,
+}
+
+impl Disk {
+    pub(crate) fn new(
+        log_dir: Arc<LogDir>,
+        flush_pool: Arc<WorkerPool>,
+        io_pool: Arc<WorkerPool>,
+        router: Arc<Router>,
+        flush_threads: usize,
+    ) -> Disk {
+        Disk {
+            log_starts: Arc::new(LogStarts::new(&log_dir, Arc::clone(&io_pool), router)),
+            log_dir,
+            flush_pool,
+            io_pool,
+            space: Arc::default(),
+            flushes: Arc::new(Flushes::new(flush_threads.max(1))),
+            trash: Arc::default(),
+            failed: Arc::default(),
+        }
+    }
+}
 
 /// Whether the disk has room: produce stops first, then replication, metadata never (P-23). And
 /// whether it answers (P-24).

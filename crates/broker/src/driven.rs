@@ -18,7 +18,7 @@ mod streams;
 use std::sync::{Arc, atomic::AtomicI64};
 
 use arc_swap::ArcSwap;
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::oneshot;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use uuid::Uuid;
 
@@ -31,8 +31,8 @@ use crate::{
     cleaner::Cleaner,
     clock::Clock,
     config::BrokerConfig,
-    disk::{Flushes, LogStarts, Space, Trash},
-    env::Env,
+    disk::Disk,
+    env::{Env, Peers},
     feed::MetadataFeed,
     groups::{Around, DrivenGroups},
     isr_proposer::{self, IsrProposer},
@@ -83,11 +83,7 @@ pub struct DrivenBroker {
     fetchers: Arc<Fetchers>,
     streams: Arc<FollowerStreams>,
     proposer: Arc<IsrProposer>,
-    log_dir: Arc<LogDir>,
-    flush_pool: Arc<WorkerPool>,
-    io_pool: Arc<WorkerPool>,
-    space: Arc<Space>,
-    trash: Arc<Trash>,
+    disk: Arc<Disk>,
     metrics: Arc<BrokerMetrics>,
     regular: regular::Regular,
     groups: DrivenGroups,
@@ -157,10 +153,13 @@ impl DrivenBroker {
             shards: Vec::new(),
             registry,
             proposer: Arc::new(IsrProposer::default()),
-            flush_pool: Arc::new(WorkerPool::by_hand()),
-            io_pool,
-            space: Arc::new(Space::default()),
-            trash: Arc::new(Trash::default()),
+            disk: Arc::new(Disk::new(
+                log_dir,
+                Arc::new(WorkerPool::by_hand()),
+                io_pool,
+                Arc::clone(&router),
+                1,
+            )),
             metrics,
             groups,
             regular: regular::Regular {
@@ -177,50 +176,40 @@ impl DrivenBroker {
             image,
             fetchers,
             streams,
-            log_dir,
         };
         broker.make_shards(first_subscription);
         Ok(broker)
     }
 
     fn make_shards(&mut self, first_subscription: u64) {
-        let log_starts = Arc::new(LogStarts::new(
-            &self.log_dir,
-            Arc::clone(&self.io_pool),
-            Arc::clone(&self.router),
-        ));
-        let flushes = Arc::new(Flushes::new(1));
         let cleaner = Arc::new(Cleaner::new(
-            Arc::clone(&self.io_pool),
+            Arc::clone(&self.disk.io_pool),
             Arc::clone(&self.router),
         ));
         let count = self.router.all().len();
         for number in 0..count {
             let registration = Arc::clone(&self.registration);
             let env = Env {
-                broker_id: self.config.broker_id,
                 config: Arc::clone(&self.config),
                 clock: self.clock.clone(),
                 metrics: Arc::clone(&self.metrics),
                 mailbox: Arc::clone(self.router.mailbox(number)),
-                log_dir: Arc::clone(&self.log_dir),
-                flush_pool: Arc::clone(&self.flush_pool),
-                flushes: Arc::clone(&flushes),
+                disk: Arc::clone(&self.disk),
                 cleaner: Arc::clone(&cleaner),
-                io_pool: Arc::clone(&self.io_pool),
-                fetchers: Arc::clone(&self.fetchers),
-                streams: Arc::clone(&self.streams),
+                peers: Peers {
+                    fetchers: Arc::clone(&self.fetchers),
+                    streams: Arc::clone(&self.streams),
+                },
                 proposer: Arc::clone(&self.proposer),
-                log_starts: Arc::clone(&log_starts),
-                space: Arc::clone(&self.space),
-                trash: Arc::clone(&self.trash),
-                registry: Arc::clone(&self.registry),
-                first_subscription,
-                directory_failed: Arc::new(Notify::new()),
-                last_settings: std::cell::RefCell::default(),
                 report_damage: Box::new(move |damaged| registration.report_damage(damaged)),
             };
-            self.shards.push(Shard::new(number, count, env));
+            self.shards.push(Shard::new(
+                number,
+                count,
+                env,
+                Arc::clone(&self.registry),
+                first_subscription,
+            ));
         }
     }
 
@@ -241,7 +230,7 @@ impl DrivenBroker {
         stop.cancel();
         let recovered = recovery::recover(
             &self.config,
-            &self.log_dir,
+            &self.disk.log_dir,
             &self.router,
             &self.clock,
             &stop,
@@ -276,7 +265,7 @@ impl DrivenBroker {
 
     /// The controller has taken a registration.
     pub fn registered(&self, incarnation: Uuid, broker_epoch: BrokerEpoch) {
-        let recorded = self.log_dir.record_registration(broker_epoch);
+        let recorded = self.disk.log_dir.record_registration(broker_epoch);
         if self.registration.taken(incarnation, broker_epoch, recorded) {
             self.feed.feed(Changed::default());
         }
@@ -364,13 +353,13 @@ impl DrivenBroker {
     /// A flush that waits to be done.
     #[must_use]
     pub fn take_flush(&self) -> Option<DiskJob> {
-        self.flush_pool.take().map(DiskJob)
+        self.disk.flush_pool.take().map(DiskJob)
     }
 
     /// Other work that waits for the disk.
     #[must_use]
     pub fn take_io(&self) -> Option<DiskJob> {
-        self.io_pool.take().map(DiskJob)
+        self.disk.io_pool.take().map(DiskJob)
     }
 
     /// ISR proposals to take to the controller, under the registration of this moment.
@@ -434,8 +423,8 @@ impl DrivenBroker {
     /// # Errors
     /// A log could not be closed, or the directory not be written: then there is no marker.
     pub fn stop(mut self) -> Result<(), LogDirError> {
-        self.flush_pool.do_at_once();
-        self.io_pool.do_at_once();
+        self.disk.flush_pool.do_at_once();
+        self.disk.io_pool.do_at_once();
         self.groups.stop();
         let mut marks: Vec<PartitionMarks> = Vec::new();
         for (number, shard) in std::mem::take(&mut self.shards).into_iter().enumerate() {
@@ -448,9 +437,11 @@ impl DrivenBroker {
             }
             marks.extend(closed.try_recv().unwrap_or_default());
         }
-        self.log_dir.write_checkpoints(&marks)?;
+        self.disk.log_dir.write_checkpoints(&marks)?;
         match self.registration.epoch() {
-            Some(epoch) if !self.log_dir.failed() => self.log_dir.mark_clean_shutdown(Some(epoch)),
+            Some(epoch) if !self.disk.log_dir.failed() => {
+                self.disk.log_dir.mark_clean_shutdown(Some(epoch))
+            }
             Some(_) | None => Ok(()),
         }
     }
@@ -467,7 +458,7 @@ impl DrivenBroker {
     }
 
     fn offline_directories(&self) -> Vec<Uuid> {
-        if self.log_dir.failed() {
+        if self.disk.log_dir.failed() {
             vec![self.opened.directory_id]
         } else {
             Vec::new()

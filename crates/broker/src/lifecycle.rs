@@ -112,7 +112,7 @@ impl Broker {
             stop_link: parts.stop_link,
             tasks: parts.tasks,
             shards,
-            flush_pool: parts.flush_pool,
+            flush_pool: Arc::clone(&parts.disk.flush_pool),
         })
     }
 

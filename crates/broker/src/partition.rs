@@ -35,7 +35,7 @@ use ottla_replication::{
 };
 use ottla_storage::Log;
 use ottla_types::{
-    BrokerId, FlushMode, LeaderEpoch, MonotonicMs, Offset, PartitionEpoch, PartitionId, WallClockMs,
+    BrokerId, FlushMode, LeaderEpoch, MonotonicMs, PartitionEpoch, PartitionId, WallClockMs,
 };
 use tracing::info;
 
@@ -43,6 +43,7 @@ use crate::{
     api::{DeleteRecordsError, LeaderHint, ProduceError, Produced, ReplicaRole},
     config::TopicSettings,
     env::Env,
+    mailbox::RecoveredLog,
     view::{PartitionHandle, View},
 };
 
@@ -132,12 +133,18 @@ pub(crate) struct Partition {
 impl Partition {
     pub(crate) fn new(
         env: &Env,
-        id: PartitionId,
-        topic: Arc<str>,
-        log: Log,
-        high_watermark: Offset,
+        recovered: RecoveredLog,
         settings: TopicSettings,
+        first_subscription: u64,
     ) -> Partition {
+        let RecoveredLog {
+            id,
+            topic,
+            log,
+            high_watermark,
+            damaged,
+        } = recovered;
+        env.metrics.damaged_replicas_found.add(u64::from(damaged));
         let marks = log_marks(&log);
         let replication = Settings {
             flush_mode: settings.flush_mode,
@@ -145,11 +152,11 @@ impl Partition {
             replica_lag_time_ms_max: env.config.replica_lag_time_ms_max,
         };
         let replica = Replica::new(
-            env.broker_id,
+            env.config.broker_id,
             replication,
             marks,
             high_watermark,
-            env.first_subscription,
+            first_subscription,
         );
         let epochs = epoch_starts(&log);
         let log_start = LogStart::new(&log);
@@ -201,7 +208,7 @@ impl Partition {
             ack_due: false,
             no_space: false,
             stalled: false,
-            damaged: false,
+            damaged,
             anew_due: false,
             damage: None,
             truncation_guard: stale_leader::TruncationGuard::default(),
@@ -212,12 +219,6 @@ impl Partition {
             at_rest: false,
             effects: Vec::new(),
         }
-    }
-
-    /// Recovery has found it to be, or not.
-    pub(crate) fn set_damaged(&mut self, env: &Env, damaged: bool) {
-        self.damaged = damaged;
-        env.metrics.damaged_replicas_found.add(u64::from(damaged));
     }
 
     /// What was refused before it was here.
@@ -235,7 +236,13 @@ impl Partition {
 
     /// Metadata says what this replica is; settings before roles, because the configs of an update
     /// bind the leaders it names.
-    pub(crate) fn on_image(&mut self, env: &Env, now: Now, image: &Image, configs: bool) {
+    pub(crate) fn on_image(
+        &mut self,
+        env: &Env,
+        now: Now,
+        image: &Image,
+        settings: Option<TopicSettings>,
+    ) {
         let Some(record) = image.partition(self.id) else {
             return;
         };
@@ -254,11 +261,15 @@ impl Partition {
             registered: registered.collect(),
         };
         let factor = record.replication_factor();
-        if configs || factor != self.replication_factor {
+        if settings.is_some() || factor != self.replication_factor {
             self.replication_factor = factor;
-            self.on_settings(env, image);
+            self.on_settings(
+                env,
+                image,
+                settings.unwrap_or_else(|| self.settings.clone()),
+            );
         }
-        if self.damaged && record.isr.contains(&env.broker_id) {
+        if self.damaged && record.isr.contains(&env.config.broker_id) {
             self.forget_damage(env, record);
         }
         self.leader_hint = record.leader.map(|leader| (leader, record.leader_epoch));
@@ -269,8 +280,8 @@ impl Partition {
         });
         self.eligible_outside_isr.clone_from(&record.elr);
         self.truncation_guard.last_unclean_epoch = record.last_unclean_epoch;
-        self.truncation_guard.is_electable =
-            record.isr.contains(&env.broker_id) || record.elr.contains(&env.broker_id);
+        self.truncation_guard.is_electable = record.isr.contains(&env.config.broker_id)
+            || record.elr.contains(&env.config.broker_id);
         self.sessions
             .retain(|follower, _| record.replicas.contains(follower));
         let start_anew = self.may_start_anew(env, record);
@@ -284,8 +295,7 @@ impl Partition {
         self.report_log(env, image, record);
     }
 
-    fn on_settings(&mut self, env: &Env, image: &Image) {
-        let settings = env.topic_settings(image, &self.topic);
+    fn on_settings(&mut self, env: &Env, image: &Image, settings: TopicSettings) {
         let replication = Settings {
             flush_mode: settings.flush_mode,
             min_insync_replicas: image.min_insync_replicas(&self.topic, self.replication_factor),
@@ -328,12 +338,12 @@ impl Partition {
         self.log_start.on_tick();
         self.flush_failed = false;
         self.look_for_damage(env, now);
-        if self.no_space && !env.space.replication_blocked() {
+        if self.no_space && !env.disk.space.replication_blocked() {
             self.no_space = false;
             self.ack_due = true;
         }
-        if self.stalled != env.space.stalled() {
-            self.stalled = env.space.stalled();
+        if self.stalled != env.disk.space.stalled() {
+            self.stalled = env.disk.space.stalled();
             self.ack_due = true;
         }
         // Without room it would only ask for what it cannot keep.
@@ -418,7 +428,7 @@ impl Partition {
                     self.truncate(env, now, self.replica.high_watermark());
                 }
                 self.start_flush_in_mode_ack(env);
-                self.follow(env, leader.filter(|leader| *leader != env.broker_id));
+                self.follow(env, leader.filter(|leader| *leader != env.config.broker_id));
                 self.readable = true;
             }
             Effect::HighWatermark(_) => {

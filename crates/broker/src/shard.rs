@@ -21,11 +21,12 @@ use tracing::warn;
 
 use crate::{
     api::ProduceError,
+    config::TopicSettings,
     env::{Env, not_here},
     mailbox::{Batch, Changed, FrameInput, Input, RecoveredLog, SubscribeInput, shard_of},
     partition::{Now, Partition, refused::EarlyBatches},
     retention_clock::RetentionClock,
-    view::PartitionHandle,
+    view::{PartitionHandle, PartitionRegistry},
 };
 
 pub(crate) use end::End;
@@ -45,6 +46,12 @@ pub(crate) struct Shard {
     number: usize,
     shards: usize,
     env: Env,
+    registry: Arc<PartitionRegistry>,
+    /// First subscription id for a new replica. It exceeds every id used by an earlier process or by
+    /// a deleted replica, so that their late frames are ignored.
+    first_subscription: u64,
+    /// Cache for [`Shard::topic_settings`]: image index, topic name and resolved settings.
+    last_settings: Option<(u64, String, TopicSettings)>,
     /// Boxed: the map's nodes have room for eleven, and thousands of partitions may rest.
     partitions: BTreeMap<PartitionId, Box<Partition>>,
     /// Partitions with something to settle at the end of the round.
@@ -74,11 +81,20 @@ pub(crate) struct Shard {
 }
 
 impl Shard {
-    pub(crate) fn new(number: usize, shards: usize, env: Env) -> Shard {
+    pub(crate) fn new(
+        number: usize,
+        shards: usize,
+        env: Env,
+        registry: Arc<PartitionRegistry>,
+        first_subscription: u64,
+    ) -> Shard {
         let now = env.clock.now();
         Shard {
             number,
             shards,
+            registry,
+            first_subscription,
+            last_settings: None,
             next_tick: now,
             ticks: 0,
             next_maintenance: now.plus_ms(env.config.retention_check_interval_ms),
@@ -204,7 +220,10 @@ impl Shard {
 
     fn handle(&mut self, now: Now, input: Input) {
         match input {
-            Input::Adopt(logs) => self.adopt(logs),
+            Input::Adopt(logs) => {
+                logs.into_iter().for_each(|log| self.adopt(log));
+                self.publish_registry();
+            }
             Input::Unopened { id, topic } => {
                 self.missing.insert(id, topic);
             }
@@ -280,23 +299,28 @@ impl Shard {
         }
     }
 
-    fn adopt(&mut self, logs: Vec<RecoveredLog>) {
-        for RecoveredLog {
-            id,
-            topic,
-            log,
-            high_watermark,
-            damaged,
-        } in logs
+    /// Takes ownership of an opened log and creates its partition.
+    fn adopt(&mut self, recovered: RecoveredLog) {
+        let id = recovered.id;
+        let settings = self.topic_settings(&recovered.topic);
+        let mut partition = Partition::new(&self.env, recovered, settings, self.first_subscription);
+        partition.set_refused(self.early.take(id));
+        self.added.push(Arc::clone(partition.handle()));
+        self.partitions.insert(id, Box::new(partition));
+    }
+
+    /// Resolves a topic's settings in the current image. Caches the last result, because a topic's
+    /// partitions are processed consecutively.
+    fn topic_settings(&mut self, topic: &str) -> TopicSettings {
+        if let Some((index, name, settings)) = &self.last_settings
+            && *index == self.image.index
+            && name == topic
         {
-            let settings = self.env.topic_settings(&self.image, &topic);
-            let mut partition = Partition::new(&self.env, id, topic, log, high_watermark, settings);
-            partition.set_damaged(&self.env, damaged);
-            partition.set_refused(self.early.take(id));
-            self.added.push(Arc::clone(partition.handle()));
-            self.partitions.insert(id, Box::new(partition));
+            return settings.clone();
         }
-        self.publish_registry();
+        let settings = (self.env.config.topic_settings)(&self.image, topic);
+        self.last_settings = Some((self.image.index, topic.to_owned(), settings.clone()));
+        settings
     }
 
     fn on_frames(&mut self, now: Now, frames: Vec<FrameInput>) {
@@ -355,7 +379,7 @@ impl Shard {
                 .configure((self.env.config.cleaner_settings)(&image));
             let assigned = image
                 .partitions()
-                .filter(|(_, record)| record.replicas.contains(&self.env.broker_id));
+                .filter(|(_, record)| record.replicas.contains(&self.env.config.broker_id));
             ids.extend(assigned.map(|(id, _)| id).filter(|id| self.owns(*id)));
             ids.extend(self.partitions.keys());
         } else {
@@ -387,17 +411,19 @@ impl Shard {
     fn is_assigned(&self, image: &Image, id: PartitionId) -> bool {
         image
             .partition(id)
-            .is_some_and(|record| record.replicas.contains(&self.env.broker_id))
+            .is_some_and(|record| record.replicas.contains(&self.env.config.broker_id))
     }
 
     /// Brings partitions in line with the image.
     fn assign(&mut self, now: Now, image: &Arc<Image>, ids: &[PartitionId], configs: bool) {
-        let created = self.create_missing(now, image, ids);
+        self.create_missing(now, image, ids);
         for id in ids {
             if self.is_assigned(image, *id) {
                 self.record_readded(*id);
+                let topic = image.topics.get(&id.topic_id).filter(|_| configs);
+                let settings = topic.map(|topic| self.topic_settings(&topic.name));
                 self.with(*id, |partition, env| {
-                    partition.on_image(env, now, image, configs || created.contains(id));
+                    partition.on_image(env, now, image, settings);
                 });
             } else {
                 self.delete(*id);
@@ -409,7 +435,7 @@ impl Shard {
     fn publish_registry(&mut self) {
         let added = std::mem::take(&mut self.added);
         let removed = std::mem::take(&mut self.removed);
-        self.env.registry.change(&added, &removed);
+        self.registry.change(&added, &removed);
     }
 
     fn tick(&mut self, now: Now) {

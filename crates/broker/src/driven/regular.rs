@@ -40,7 +40,7 @@ impl DrivenBroker {
     /// flush has been under way.
     pub fn do_regular_work(&mut self, longest_flush_ms: u64) {
         let now = self.clock.now();
-        if self.log_dir.failed() {
+        if self.disk.log_dir.failed() {
             if !std::mem::replace(&mut self.regular.failure_told, true) {
                 self.router.post_all(|| Input::DirectoryFailed);
             }
@@ -48,8 +48,8 @@ impl DrivenBroker {
         }
         self.look_at_space(now);
         self.look_at_flushes(now, longest_flush_ms);
-        let trash = Arc::clone(&self.trash);
-        self.io_pool.submit(move || trash.empty(now));
+        let trash = Arc::clone(&self.disk.trash);
+        self.disk.io_pool.submit(move || trash.empty(now));
         if now >= self.regular.next_checkpoint {
             let every_ms = self.config.high_watermark_checkpoint_interval_ms;
             self.regular.next_checkpoint = now.plus_ms(every_ms);
@@ -68,7 +68,7 @@ impl DrivenBroker {
                 continue;
             };
             let mut scrub = reader.scrub(view.flushed_offset);
-            self.io_pool.submit(move || {
+            self.disk.io_pool.submit(move || {
                 let mut buffer = vec![0; SCRUB_PIECE_BYTES];
                 while matches!(scrub.step(&mut buffer), Ok(Some(_))) {}
             });
@@ -79,8 +79,11 @@ impl DrivenBroker {
     pub fn keep_cluster_id(&self) {
         let image = self.image();
         if let Some(cluster_id) = &image.cluster_id {
-            let kept = self.log_dir.set_cluster(cluster_id, image.formation_id);
-            if let Err(error) = kept.and_then(|()| self.log_dir.confirm_boot()) {
+            let kept = self
+                .disk
+                .log_dir
+                .set_cluster(cluster_id, image.formation_id);
+            if let Err(error) = kept.and_then(|()| self.disk.log_dir.confirm_boot()) {
                 tracing::warn!(%error, "remember the cluster and the boot");
             }
         }
@@ -91,16 +94,16 @@ impl DrivenBroker {
     pub fn disk_state(&self) -> DiskState {
         DiskState {
             offline_directories: self.offline_directories(),
-            no_space: self.regular.floors.produce_blocked() || self.space.stalled(),
+            no_space: self.regular.floors.produce_blocked() || self.disk.space.stalled(),
         }
     }
 
     fn look_at_space(&mut self, now: MonotonicMs) {
-        let Ok(found) = self.log_dir.space() else {
+        let Ok(found) = self.disk.log_dir.space() else {
             return;
         };
         let floors = &mut self.regular.floors;
-        if self.space.replication_blocked() && !floors.replication_blocked() {
+        if self.disk.space.replication_blocked() && !floors.replication_blocked() {
             floors.denied(now);
         }
         let before = (floors.produce_blocked(), floors.replication_blocked());
@@ -109,7 +112,7 @@ impl DrivenBroker {
             self.config.replication_free_bytes_min,
         );
         let after = floors.judge(found.usable_bytes, minima, now);
-        self.space.set(after.0, after.1);
+        self.disk.space.set(after.0, after.1);
         if before != after {
             self.router.post_all(|| Input::SpaceChanged);
         }
@@ -117,8 +120,8 @@ impl DrivenBroker {
 
     fn look_at_flushes(&mut self, now: MonotonicMs, longest_ms: u64) {
         let stalled = self.regular.judge.look(now, longest_ms);
-        if stalled != self.space.stalled() {
-            self.space.set_stalled(stalled);
+        if stalled != self.disk.space.stalled() {
+            self.disk.space.set_stalled(stalled);
             self.router.post_all(|| Input::SpaceChanged);
         }
     }
@@ -128,7 +131,7 @@ impl DrivenBroker {
         if marks == self.regular.written {
             return;
         }
-        if self.log_dir.write_checkpoints(&marks).is_ok() {
+        if self.disk.log_dir.write_checkpoints(&marks).is_ok() {
             self.regular.written = marks;
         }
     }

@@ -14,7 +14,7 @@ use futures::{Stream, StreamExt as _};
 use parking_lot::Mutex;
 use tokio::{
     net::TcpStream,
-    sync::{Notify, Semaphore, watch},
+    sync::{Semaphore, watch},
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tracing::error;
@@ -29,8 +29,8 @@ use crate::{
     clock::Clock,
     config::BrokerConfig,
     confirm::ControllerRounds,
-    disk::{Flushes, LogStarts, Space, Trash},
-    env::Env,
+    disk::Disk,
+    env::{Env, Peers},
     feed::MetadataFeed,
     handle::Shared,
     isr_proposer::IsrProposer,
@@ -65,11 +65,7 @@ pub(super) struct Parts {
     pub(super) proposer: Arc<IsrProposer>,
     pub(super) fetchers: Arc<Fetchers>,
     pub(super) streams: Arc<FollowerStreams>,
-    pub(super) space: Arc<Space>,
-    pub(super) trash: Arc<Trash>,
-    pub(super) flush_pool: Arc<WorkerPool>,
-    pub(super) flushes: Arc<Flushes>,
-    pub(super) directory_failed: Arc<Notify>,
+    pub(super) disk: Arc<Disk>,
     pub(super) stop: CancellationToken,
     pub(super) stop_link: CancellationToken,
     pub(super) tasks: TaskTracker,
@@ -139,11 +135,16 @@ impl Parts {
         ));
         let lookup_turns = Arc::new(Semaphore::new((config.io_threads / 2).max(1)));
         let flush_pool = Arc::new(WorkerPool::start("flush", config.flush_threads)?);
-        let flushes = Arc::new(Flushes::new(config.flush_threads.max(1)));
+        let disk = Arc::new(Disk::new(
+            Arc::clone(&log_dir),
+            flush_pool,
+            Arc::clone(&io_pool),
+            Arc::clone(&router),
+            config.flush_threads,
+        ));
         let cleaner_threads = (config.cleaner_settings)(&Image::default()).threads;
         let cleaner_pool = Arc::new(WorkerPool::start_in_background("cleaner", cleaner_threads)?);
         let cleaner = Arc::new(Cleaner::new(cleaner_pool, Arc::clone(&router)));
-        let space = Arc::new(Space::default());
         let shared = Arc::new(Shared {
             config,
             metrics,
@@ -160,7 +161,7 @@ impl Parts {
             fetchers: Arc::downgrade(&fetchers),
             log_dir: Arc::downgrade(&log_dir),
             producer_ids: tokio::sync::Mutex::default(),
-            space: Arc::clone(&space),
+            space: Arc::clone(&disk.space),
             space_bytes: Mutex::new(None),
             controller_rounds: ControllerRounds::default(),
             scrubbing: Scrubbing::default(),
@@ -175,11 +176,7 @@ impl Parts {
             proposer: Arc::new(IsrProposer::default()),
             fetchers,
             streams,
-            space,
-            trash: Arc::new(Trash::default()),
-            flush_pool,
-            flushes,
-            directory_failed: Arc::new(Notify::new()),
+            disk,
             stop,
             stop_link,
             tasks,
@@ -191,37 +188,30 @@ impl Parts {
         // Above every subscription of an earlier life of this process, whose frames may be late.
         let first_subscription = self.clock.wall().0.unsigned_abs() << 20;
         let mut threads = Vec::with_capacity(count);
-        let log_starts = Arc::new(LogStarts::new(
-            &self.log_dir,
-            Arc::clone(&self.shared.io_pool),
-            Arc::clone(&self.router),
-        ));
+
         for number in 0..count {
             let link = self.link.clone();
             let env = Env {
-                broker_id: self.shared.config.broker_id,
                 config: Arc::clone(&self.shared.config),
                 clock: self.clock.clone(),
                 metrics: Arc::clone(&self.shared.metrics),
                 mailbox: Arc::clone(self.router.mailbox(number)),
-                log_dir: Arc::clone(&self.log_dir),
-                flush_pool: Arc::clone(&self.flush_pool),
-                flushes: Arc::clone(&self.flushes),
-                io_pool: Arc::clone(&self.shared.io_pool),
+                disk: Arc::clone(&self.disk),
                 cleaner: Arc::clone(&self.shared.cleaner),
-                fetchers: Arc::clone(&self.fetchers),
-                streams: Arc::clone(&self.streams),
+                peers: Peers {
+                    fetchers: Arc::clone(&self.fetchers),
+                    streams: Arc::clone(&self.streams),
+                },
                 proposer: Arc::clone(&self.proposer),
-                log_starts: Arc::clone(&log_starts),
-                space: Arc::clone(&self.space),
-                trash: Arc::clone(&self.trash),
-                registry: Arc::clone(&self.shared.registry),
-                first_subscription,
-                directory_failed: Arc::clone(&self.directory_failed),
-                last_settings: std::cell::RefCell::default(),
                 report_damage: Box::new(move |damaged| link.report_damage(damaged)),
             };
-            let shard = Shard::new(number, count, env);
+            let shard = Shard::new(
+                number,
+                count,
+                env,
+                Arc::clone(&self.shared.registry),
+                first_subscription,
+            );
             let thread = std::thread::Builder::new().name(format!("shard-{number}"));
             threads.push(thread.spawn(move || shard.run())?);
         }
@@ -275,10 +265,10 @@ impl Parts {
         let maintenance = Maintenance {
             shared: Arc::clone(&self.shared),
             log_dir: Arc::clone(&self.log_dir),
-            space: Arc::clone(&self.space),
-            trash: Arc::clone(&self.trash),
+            space: Arc::clone(&self.disk.space),
+            trash: Arc::clone(&self.disk.trash),
             clock: self.clock.clone(),
-            directory_failed: Arc::clone(&self.directory_failed),
+            directory_failed: Arc::clone(&self.disk.failed),
             shutdown: self.stop.clone(),
         };
         self.tasks.spawn(vital("maintenance", maintenance.run()));
@@ -289,15 +279,15 @@ impl Parts {
         };
         self.tasks.spawn(vital("scrubber", scrubber.run()));
         let watch = StallWatch {
-            flushes: Arc::clone(&self.flushes),
-            space: Arc::clone(&self.space),
+            flushes: Arc::clone(&self.disk.flushes),
+            space: Arc::clone(&self.disk.space),
             link: self.link.clone(),
             router: Arc::clone(&self.router),
             clock: self.clock.clone(),
             shutdown: self.stop.clone(),
         };
         self.tasks.spawn(vital("stall watch", watch.run()));
-        let (failed, router) = (Arc::clone(&self.directory_failed), Arc::clone(&self.router));
+        let (failed, router) = (Arc::clone(&self.disk.failed), Arc::clone(&self.router));
         let (link, directory_id) = (self.link.clone(), opened.directory_id);
         self.spawn(async move {
             failed.notified().await;

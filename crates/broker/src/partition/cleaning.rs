@@ -86,7 +86,7 @@ impl Partition {
                 info!(%topic, %partition, clean_offset = %log.cleaner_marks().clean, read_bytes = stats.read_bytes, written_bytes = stats.written_bytes, removed_records = stats.removed_records, elapsed_ms, "log compacted");
             }
             Err(CleanError::Interrupted) => {}
-            Err(error) if env.log_dir.failed() => self.fail(env, &error),
+            Err(error) if env.disk.log_dir.failed() => self.fail(env, &error),
             Err(error) => {
                 let retry_ms = env
                     .cleaner

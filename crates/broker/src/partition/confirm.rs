@@ -130,7 +130,7 @@ impl Partition {
                 return;
             };
             let mut others = leader.maximal_isr();
-            others.remove(&env.broker_id);
+            others.remove(&env.config.broker_id);
             if !others
                 .iter()
                 .all(|member| self.confirmations.is_heard_by(*member))

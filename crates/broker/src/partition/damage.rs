@@ -68,12 +68,14 @@ impl Partition {
     /// Whether the log may be cut before its damage once `record` is taken in.
     pub(super) fn may_start_anew(&self, env: &Env, record: &PartitionRecord) -> bool {
         let member = [&record.isr, &record.elr, &record.last_known_elr];
-        let counts = member.iter().any(|of| of.contains(&env.broker_id));
+        let counts = member.iter().any(|of| of.contains(&env.config.broker_id));
         let unheard = self
             .replica
             .leader_epoch()
             .is_none_or(|known| record.leader_epoch > known);
-        let follows = record.leader.is_some_and(|leader| leader != env.broker_id);
+        let follows = record
+            .leader
+            .is_some_and(|leader| leader != env.config.broker_id);
         unheard && follows && !counts && self.found_damage().is_some()
     }
 
@@ -94,7 +96,7 @@ impl Partition {
     /// The controller was told, took this replica out of the ISR, and has let it in again: whole,
     /// unless it leads because nobody had more.
     pub(super) fn forget_damage(&mut self, env: &Env, record: &PartitionRecord) {
-        let refilled = record.leader != Some(env.broker_id);
+        let refilled = record.leader != Some(env.config.broker_id);
         let Some(log) = self.log.as_mut() else { return };
         let forgotten = log.forget_damage(refilled);
         // Else it is tried again: a file that stays says at the next start that this replica is damaged.

@@ -13,7 +13,7 @@ use super::Partition;
 impl Partition {
     /// An operation failed: if the disk is to blame, the replica is gone until the next start.
     pub(super) fn on_log_error(&mut self, env: &Env, error: &ottla_storage::LogError) {
-        if env.log_dir.failed() {
+        if env.disk.log_dir.failed() {
             self.fail(env, error);
         } else {
             warn!(topic = %self.topic, partition = %self.id.partition, %error, "log operation");
@@ -43,8 +43,8 @@ impl Partition {
         self.log = None;
         self.dirty = true;
         self.readable = true;
-        if env.log_dir.failed() {
-            env.on_directory_failed();
+        if env.disk.log_dir.failed() {
+            env.disk.failed.notify_one();
         } else {
             (env.report_damage)(&[self.id]);
         }

@@ -47,8 +47,8 @@ impl Partition {
         };
         self.flushing = Some(job.generation());
         let (id, mailbox, clock) = (self.id, Arc::clone(&env.mailbox), env.clock.clone());
-        let flushes = Arc::clone(&env.flushes);
-        env.flush_pool.submit(move || {
+        let flushes = Arc::clone(&env.disk.flushes);
+        env.disk.flush_pool.submit(move || {
             let begun = clock.micros();
             let done = flushes.during(clock.now(), || job.run());
             let micros = clock.micros().saturating_sub(begun);

@@ -23,12 +23,12 @@ impl Partition {
             return;
         }
         if let Some(old) = self.following.take() {
-            env.fetchers.release(old);
+            env.peers.fetchers.release(old);
         }
         if let Some(new) = leader {
-            env.fetchers.acquire(new);
+            env.peers.fetchers.acquire(new);
             let subscribed = self.replica.follower().is_some_and(|f| f.is_subscribed());
-            if !subscribed && env.fetchers.is_up(new) {
+            if !subscribed && env.peers.fetchers.is_up(new) {
                 self.replica.on_link_up(new, &mut self.effects);
             }
         }
@@ -77,9 +77,9 @@ impl Partition {
             log_start_offset: Some(self.kept_log_start().get()),
             unsubscribe: false,
             no_space: self.no_space,
-            stalled: env.space.stalled(),
+            stalled: env.disk.space.stalled(),
         };
-        env.fetchers.subscribe(leader, message);
+        env.peers.fetchers.subscribe(leader, message);
     }
 
     /// A frame from the leader; its credit returns when `input` is dropped.
@@ -115,7 +115,7 @@ impl Partition {
 
     fn append_frame(&mut self, env: &Env, now: Now, input: &FrameInput) {
         let FrameInput { facts, records, .. } = input;
-        if env.space.replication_blocked() {
+        if env.disk.space.replication_blocked() {
             self.on_no_space(env, now);
             return;
         }
@@ -149,7 +149,7 @@ impl Partition {
     fn on_append_failed(&mut self, env: &Env, now: Now, error: &AppendError) {
         match error {
             AppendError::NoSpace => {
-                env.space.deny();
+                env.disk.space.deny();
                 self.on_no_space(env, now);
             }
             AppendError::TooManyFiles => {
@@ -283,10 +283,10 @@ impl Partition {
                 marks.flushed_offset.get()
             },
             no_space: self.no_space,
-            stalled: env.space.stalled(),
+            stalled: env.disk.space.stalled(),
             confirm: self.confirm_seen,
             log_start_offset: Some(self.kept_log_start().get()),
         };
-        env.fetchers.ack(leader, self.id, ack);
+        env.peers.fetchers.ack(leader, self.id, ack);
     }
 }

@@ -313,7 +313,7 @@ impl Partition {
         };
         let (id, subscription, from) = (self.id, session.subscription, session.next);
         let mailbox = Arc::clone(&env.mailbox);
-        env.io_pool.submit(move || {
+        env.disk.io_pool.submit(move || {
             let result = reader.read(from, log_end, CHUNK_BYTES, true);
             let read = ChunkRead {
                 id,
@@ -397,7 +397,7 @@ impl Partition {
             return;
         };
         let live = Arc::clone(&session.lane);
-        let lane: Arc<Lane> = env.streams.catch_up_lane(&live).unwrap_or(live);
+        let lane: Arc<Lane> = env.peers.streams.catch_up_lane(&live).unwrap_or(live);
         let bytes = chunk.len();
         let frame = rpc::Frame {
             records: vec![chunk],

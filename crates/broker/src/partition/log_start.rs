@@ -165,7 +165,7 @@ impl Partition {
             Ok(deleted) => {
                 // Their files stay for a while: readers may still hold them.
                 let due = now.at.plus_ms(self.settings.log.file_delete_delay_ms);
-                env.trash.put(deleted, due);
+                env.disk.trash.put(deleted, due);
             }
             Err(error) => self.on_log_error(env, &error),
         }
@@ -193,7 +193,7 @@ impl Partition {
         self.log_start.life = log.generation();
         self.log_start.asked = None;
         if offset < self.log_start.kept {
-            env.log_dir.write_log_starts()?;
+            env.disk.log_dir.write_log_starts()?;
         }
         self.log_start.kept = offset;
         Ok(())
@@ -214,7 +214,7 @@ impl Partition {
     pub(super) fn keep_start_inside(&self, env: &Env, frame: &FrameFacts) -> Result<(), LogError> {
         let start = self.replica.marks().log_start_offset;
         if matches!(frame.kind, FrameKind::Data { base_offset, .. } if base_offset < start) {
-            env.log_dir.write_log_starts()?;
+            env.disk.log_dir.write_log_starts()?;
         }
         Ok(())
     }
@@ -241,7 +241,9 @@ impl Partition {
             let start = log.log_start_offset();
             if start > self.log_start.kept && self.log_start.asked < Some(start) {
                 self.log_start.asked = Some(start);
-                env.log_starts.keep(self.id, self.log_start.life, start);
+                env.disk
+                    .log_starts
+                    .keep(self.id, self.log_start.life, start);
             }
         }
         if self.log_start.deletions.is_empty() {

@@ -140,7 +140,9 @@ impl Partition {
     fn check_may_append(&self, env: &Env, queued: &QueuedProduce) -> Result<(), ProduceError> {
         if self.log.is_none() {
             // Once the controller has moved the leadership, its clients are told where to.
-            let elsewhere = self.leader_hint.filter(|hint| hint.0 != env.broker_id);
+            let elsewhere = self
+                .leader_hint
+                .filter(|hint| hint.0 != env.config.broker_id);
             return Err(match elsewhere {
                 Some(hint) => ProduceError::NotLeader { leader: Some(hint) },
                 None => ProduceError::Storage,
@@ -158,7 +160,7 @@ impl Partition {
             let (in_sync, required) = (leader.isr().len(), leader.min_isr());
             return Err(ProduceError::NotEnoughReplicas { in_sync, required });
         }
-        if env.space.produce_blocked() {
+        if env.disk.space.produce_blocked() {
             env.metrics.no_space_rejections.one();
             return Err(ProduceError::NoSpace);
         }
@@ -298,7 +300,7 @@ impl Partition {
                 }
                 match &error {
                     AppendError::Io(_) => self.fail(env, &error),
-                    AppendError::NoSpace => env.space.deny(),
+                    AppendError::NoSpace => env.disk.space.deny(),
                     AppendError::Corrupt(_)
                     | AppendError::TooManyFiles
                     | AppendError::BatchTooLarge { .. }

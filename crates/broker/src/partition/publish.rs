@@ -68,14 +68,20 @@ impl Partition {
 
     /// Tells the controller how long this log is, if it cannot name a leader before it knows.
     pub(super) fn report_log(&self, env: &Env, image: &Image, record: &PartitionRecord) {
-        let Some(broker_epoch) = image.broker(env.broker_id).map(|broker| broker.epoch) else {
+        let Some(broker_epoch) = image
+            .broker(env.config.broker_id)
+            .map(|broker| broker.epoch)
+        else {
             return;
         };
         let said = record
             .reported_logs
             .iter()
-            .any(|log| log.broker_id == env.broker_id && log.broker_epoch == broker_epoch);
-        if said || self.log.is_none() || !image.asks_for_log(&self.topic, record, env.broker_id) {
+            .any(|log| log.broker_id == env.config.broker_id && log.broker_epoch == broker_epoch);
+        if said
+            || self.log.is_none()
+            || !image.asks_for_log(&self.topic, record, env.config.broker_id)
+        {
             return;
         }
         let marks = self.replica.marks();

@@ -27,16 +27,13 @@ impl Shard {
         self.touched.remove(&id);
         self.removed.push(id);
         // Should it come back, nothing late may be taken for its new log's.
-        self.env.first_subscription = self
-            .env
-            .first_subscription
-            .max(partition.last_subscription());
+        self.first_subscription = self.first_subscription.max(partition.last_subscription());
         let why = not_here(&self.image, id);
         self.readded.remove(&id);
         if let Some(log) = partition.end(&self.env, &why) {
-            self.env.log_dir.release_log(log);
+            self.env.disk.log_dir.release_log(log);
         }
-        if self.env.log_dir.failed() {
+        if self.env.disk.log_dir.failed() {
             return;
         }
         let topic = &partition.handle().topic;
@@ -53,10 +50,10 @@ impl Shard {
 
     /// Deletes a closed log or keeps it as a stray; false if that must be retried.
     fn dispose(&self, topic: &str, id: PartitionId) -> Result<bool, LogDirError> {
-        let log_dir = &self.env.log_dir;
+        let log_dir = &self.env.disk.log_dir;
         let disposal = if self.image.deleted_topics.contains(&id.topic_id) {
             Disposal::Delete
-        } else if let Some(removal) = self.image.last_removal(id, self.env.broker_id) {
+        } else if let Some(removal) = self.image.last_removal(id, self.env.config.broker_id) {
             log_dir.disposal_after(topic, id.partition, removal)?
         } else {
             Disposal::KeepAsStray
@@ -71,13 +68,14 @@ impl Shard {
     /// Records on disk that an earlier removal does not apply to this assigned partition's log. A
     /// failure is retried when the partition next changes, as it does when the replica joins the ISR.
     pub(super) fn record_readded(&mut self, id: PartitionId) {
-        if let Some(removal) = self.image.last_removal(id, self.env.broker_id)
+        if let Some(removal) = self.image.last_removal(id, self.env.config.broker_id)
             && self.readded.get(&id) != Some(&removal)
             && let Some(partition) = self.partitions.get(&id)
         {
             let topic = &partition.handle().topic;
             match self
                 .env
+                .disk
                 .log_dir
                 .record_readded(topic, id.partition, removal)
             {
@@ -91,7 +89,7 @@ impl Shard {
 
     /// Deletes what could not be deleted before: its name is not free until then.
     pub(super) fn delete_again(&mut self) {
-        if self.undeleted.is_empty() || self.env.log_dir.failed() {
+        if self.undeleted.is_empty() || self.env.disk.log_dir.failed() {
             return;
         }
         let mut undeleted = std::mem::take(&mut self.undeleted);
@@ -110,8 +108,8 @@ impl Shard {
         if !std::mem::take(&mut self.purge_due) {
             return;
         }
-        let log_dir = Arc::clone(&self.env.log_dir);
-        self.env.io_pool.submit(move || {
+        let log_dir = Arc::clone(&self.env.disk.log_dir);
+        self.env.disk.io_pool.submit(move || {
             if let Err(error) = log_dir.purge_deleted() {
                 warn!(%error, "purge deleted logs");
             }

@@ -35,7 +35,7 @@ impl Shard {
                 continue;
             };
             let closed = closed.clone();
-            self.env.flush_pool.submit(move || {
+            self.env.disk.flush_pool.submit(move || {
                 let end = log.log_end_offset();
                 match log.close() {
                     Ok(()) => {

@@ -1,9 +1,6 @@
 //! A partition that is new to its shard: its log is opened, or made.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 use ottla_metadata::Image;
 use ottla_storage::{Log, LogConfig, LogDir, LogError, Recovery};
@@ -12,10 +9,7 @@ use parking_lot::Mutex;
 use tracing::warn;
 
 use super::Shard;
-use crate::{
-    config::TopicSettings,
-    partition::{Now, Partition},
-};
+use crate::{mailbox::RecoveredLog, partition::Now};
 
 /// Between two attempts to open a log that the disk cannot read.
 const REOPEN_MS: u64 = 30_000;
@@ -28,28 +22,26 @@ impl Shard {
     ///
     /// Every new log waits for the disk several times, so all of them are opened at once: a thousand
     /// one after the other would keep the shard from its other partitions for seconds.
-    pub(super) fn create_missing(
-        &mut self,
-        now: Now,
-        image: &Arc<Image>,
-        ids: &[PartitionId],
-    ) -> BTreeSet<PartitionId> {
+    pub(super) fn create_missing(&mut self, now: Now, image: &Arc<Image>, ids: &[PartitionId]) {
         let mut missing = Vec::new();
         for id in ids {
             let known = self.partitions.contains_key(id) || !self.is_assigned(image, *id);
             if let Some(topic) = image.topics.get(&id.topic_id).filter(|_| !known) {
-                let settings = self.env.topic_settings(image, &topic.name);
+                let settings = self.topic_settings(&topic.name);
                 missing.push((*id, topic.name.clone(), settings));
             }
         }
         if missing.is_empty() {
-            return BTreeSet::new();
+            return;
         }
         let missing = Arc::new(missing);
         let all = Arc::new(Mutex::new(BTreeMap::new()));
         let open_one = {
             let (missing, image, all) = (Arc::clone(&missing), Arc::clone(image), Arc::clone(&all));
-            let (log_dir, me) = (Arc::clone(&self.env.log_dir), self.env.broker_id);
+            let (log_dir, me) = (
+                Arc::clone(&self.env.disk.log_dir),
+                self.env.config.broker_id,
+            );
             move |number: usize| {
                 let (id, topic, settings) = &missing[number];
                 let counts = counts_here(&image, *id, me);
@@ -64,47 +56,25 @@ impl Shard {
                 all.lock().insert(*id, opened);
             }
         };
-        self.env.flush_pool.for_each(missing.len(), open_one);
+        self.env.disk.flush_pool.for_each(missing.len(), open_one);
         let mut all = std::mem::take(&mut *all.lock());
-        let mut created = BTreeSet::new();
-        for (id, topic, settings) in &*missing {
-            if let Some(opened) = all.remove(id)
-                && self.take_opened(now, *id, topic, settings, opened)
-            {
-                created.insert(*id);
-            }
-        }
-        created
-    }
-
-    fn take_opened(
-        &mut self,
-        now: Now,
-        id: PartitionId,
-        topic: &str,
-        settings: &TopicSettings,
-        opened: Opened,
-    ) -> bool {
-        match opened {
-            Ok((log, recovery)) => {
-                self.missing.remove(&id);
-                self.next_opening.remove(&id);
-                // It is back before its old log was gone, and has that.
-                self.undeleted.remove(&id);
-                let (topic, settings) = (Arc::from(topic), settings.clone());
-                let high_watermark = recovery.high_watermark;
-                let mut partition =
-                    Partition::new(&self.env, id, topic, log, high_watermark, settings);
-                // It could not be opened before: that was told.
-                partition.set_damaged(&self.env, recovery.damaged_below_durable);
-                partition.set_refused(self.early.take(id));
-                self.added.push(Arc::clone(partition.handle()));
-                self.partitions.insert(id, Box::new(partition));
-                true
-            }
-            Err(error) => {
-                self.not_opened(now, topic, id, &error);
-                false
+        for (id, topic, _) in &*missing {
+            match all.remove(id) {
+                Some(Ok((log, recovery))) => {
+                    self.missing.remove(id);
+                    self.next_opening.remove(id);
+                    // The replica was assigned again before its old log was deleted, and reuses that log.
+                    self.undeleted.remove(id);
+                    self.adopt(RecoveredLog {
+                        id: *id,
+                        topic: Arc::from(&**topic),
+                        log,
+                        high_watermark: recovery.high_watermark,
+                        damaged: recovery.damaged_below_durable,
+                    });
+                }
+                Some(Err(error)) => self.not_opened(now, topic, *id, &error),
+                None => {}
             }
         }
     }
@@ -114,8 +84,8 @@ impl Shard {
     /// recovery has told the controller; of records that nobody knows whose they are, not yet. Once
     /// nothing counts on them here, they make room.
     fn not_opened(&mut self, now: Now, topic: &str, id: PartitionId, error: &LogError) {
-        if self.env.log_dir.failed() {
-            self.env.on_directory_failed();
+        if self.env.disk.log_dir.failed() {
+            self.env.disk.failed.notify_one();
         }
         let lasts = matches!(error, LogError::Disk(error) if !error.is_transient());
         if lasts {
