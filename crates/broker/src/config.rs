@@ -6,8 +6,6 @@ use ottla_metadata::{Endpoint, Image};
 use ottla_storage::{Files, LogConfig, OsFiles};
 use ottla_types::{BrokerId, FlushMode};
 
-use crate::groups::GroupsConfig;
-
 /// Settings of one topic as they are in force: dynamic ones over static ones. The one that decides
 /// what is committed, `min.insync.replicas`, comes from the image, as the controllers see it.
 #[derive(Clone, Debug)]
@@ -83,8 +81,6 @@ pub struct BrokerConfig {
     pub topic_settings: TopicSettingsOf,
     /// Settings of the log cleaner, dynamic configs included.
     pub cleaner_settings: CleanerSettingsOf,
-    /// Settings of the group coordinator.
-    pub groups: GroupsConfig,
     /// Threads that own partitions; 0 for min(cores, 4).
     pub shards: usize,
     /// Threads that wait for fsync.
@@ -145,7 +141,6 @@ impl BrokerConfig {
             rack: None,
             topic_settings: Arc::new(|_, _| TopicSettings::default()),
             cleaner_settings: Arc::new(|_| CleanerSettings::default()),
-            groups: GroupsConfig::default(),
             shards: 0,
             flush_threads: 16,
             io_threads: 8,

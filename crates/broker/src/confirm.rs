@@ -21,10 +21,10 @@ use crate::{
 };
 
 /// How long a confirmation may take. Within it a dead member of the ISR has been fenced.
-pub(crate) const CONFIRMATION_WAIT: Duration = Duration::from_secs(5);
+pub const CONFIRMATION_WAIT: Duration = Duration::from_secs(5);
 
 /// How long the in-sync replicas are asked before the controller is.
-pub(crate) const ROUND_WAIT: Duration = Duration::from_secs(1);
+pub const ROUND_WAIT: Duration = Duration::from_secs(1);
 
 /// What the controllers were asked, for everybody who asks at the same time: one command answers
 /// all who had asked before it was sent.

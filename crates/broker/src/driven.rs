@@ -1,7 +1,7 @@
 //! A broker without threads, sockets and timers: whoever drives it decides what happens next.
 //!
 //! It is the same code that [`crate::Broker`] runs: the shards' turns, their partitions, admission,
-//! replica streams with their frames and credit, hosted groups, proposals to the controller, the log
+//! replica streams with their frames and credit, proposals to the controller, the log
 //! directory.
 //! Only the carrying is left out: jobs for the disk wait to be taken and done, messages to other
 //! nodes wait to be taken and brought, and the clock stands still until it is set. The simulator
@@ -11,6 +11,7 @@
 //! Equal calls in equal order give equal answers.
 
 mod clients;
+mod handle;
 mod regular;
 mod snapshot;
 mod streams;
@@ -34,7 +35,6 @@ use crate::{
     disk::Disk,
     env::{Env, Peers},
     feed::MetadataFeed,
-    groups::{Around, DrivenGroups},
     isr_proposer::{self, IsrProposer},
     lifecycle::joining,
     mailbox::{Changed, Input, Mailbox, Router},
@@ -52,6 +52,7 @@ use crate::{
 
 pub use crate::{clock::DrivenClock, metadata_link::repeated::Repeated};
 pub use clients::{PendingConfirmation, PendingDeletion, PendingProduce};
+pub use handle::DrivenHandle;
 pub use regular::DiskState;
 pub use snapshot::ReplicaSnapshot;
 pub use streams::{DrivenCall, DrivenLane, DrivenUplink, ToSend};
@@ -86,7 +87,6 @@ pub struct DrivenBroker {
     disk: Arc<Disk>,
     metrics: Arc<BrokerMetrics>,
     regular: regular::Regular,
-    groups: DrivenGroups,
 }
 
 impl DrivenBroker {
@@ -134,15 +134,6 @@ impl DrivenBroker {
             Arc::new(BrokerMetrics::default()),
         );
         let registry = Arc::new(PartitionRegistry::default());
-        let groups = DrivenGroups::new(Around {
-            config: Arc::clone(&config),
-            clock: clock.clone(),
-            registry: Arc::clone(&registry),
-            image: Arc::clone(&image),
-            router: Arc::clone(&router),
-            io_pool: Arc::clone(&io_pool),
-            metrics: Arc::clone(&metrics),
-        });
         let mut broker = DrivenBroker {
             feed: MetadataFeed::new(
                 Arc::clone(&image),
@@ -161,7 +152,6 @@ impl DrivenBroker {
                 1,
             )),
             metrics,
-            groups,
             regular: regular::Regular {
                 floors: Floors::default(),
                 judge: Judge::default(),
@@ -425,7 +415,6 @@ impl DrivenBroker {
     pub fn stop(mut self) -> Result<(), LogDirError> {
         self.disk.flush_pool.do_at_once();
         self.disk.io_pool.do_at_once();
-        self.groups.stop();
         let mut marks: Vec<PartitionMarks> = Vec::new();
         for (number, shard) in std::mem::take(&mut self.shards).into_iter().enumerate() {
             let (done, mut closed) = oneshot::channel();
@@ -444,11 +433,6 @@ impl DrivenBroker {
             }
             Some(_) | None => Ok(()),
         }
-    }
-
-    /// Hosted groups.
-    pub fn groups(&mut self) -> &mut DrivenGroups {
-        &mut self.groups
     }
 
     /// The counters.

@@ -31,7 +31,6 @@ use crate::{
     config::BrokerConfig,
     confirm::ControllerRounds,
     disk::Space,
-    groups::GroupsHandle,
     mailbox::Router,
     metadata_link::LinkHandle,
     metrics::{BrokerMetrics, MetricsSnapshot},
@@ -86,8 +85,6 @@ pub(crate) struct ProducerIdBlock {
 #[derive(Clone)]
 pub struct BrokerHandle {
     pub(crate) shared: Arc<Shared>,
-    /// `None` only in the handle that the groups themselves hold.
-    pub(crate) groups: Option<GroupsHandle>,
 }
 
 impl BrokerHandle {
@@ -333,15 +330,14 @@ impl BrokerHandle {
         }
     }
 
-    /// The group coordinator.
-    ///
-    /// # Panics
-    /// Never on a handle from [`crate::Broker::handle`]: groups start before it is given out.
+    /// Returns the directory of a local replica, or `None` if there is no such replica or its log
+    /// directory has failed (S-6).
     #[must_use]
-    pub fn groups(&self) -> &GroupsHandle {
-        self.groups
-            .as_ref()
-            .expect("groups are started before the handle is given out")
+    pub fn partition_dir(&self, id: PartitionId) -> Option<std::path::PathBuf> {
+        self.shared
+            .registry
+            .get(id)?
+            .dir(&self.shared.config.log_dir)
     }
 
     /// The counters.
@@ -366,11 +362,6 @@ impl BrokerHandle {
             fenced: !shared.link.session().borrow().unfenced,
             offline_log_directories: usize::from(shared.log_dir_failed()),
             stray_partitions: shared.log_dir.upgrade().map_or(0, |dir| dir.stray_count()),
-            groups: self
-                .groups
-                .as_ref()
-                .map(GroupsHandle::numbers)
-                .unwrap_or_default(),
             ..MetricsSnapshot::default()
         };
         for handle in shared.registry.all().values() {

@@ -1,4 +1,4 @@
-//! Shards of partitions, replica streams, hosted groups, the link to the controller.
+//! Shards of partitions, replica streams, the link to the controller.
 //!
 //! A produce enters at [`BrokerHandle::produce`], goes to the shard that owns the partition
 //! (`shard.rs`), is appended (`partition/produce.rs`), pushed to followers (`partition/lead.rs`) and
@@ -25,7 +25,6 @@ pub mod driven;
 mod env;
 mod feed;
 mod fetch;
-pub mod groups;
 mod handle;
 mod isr_proposer;
 mod lane;
@@ -36,7 +35,6 @@ mod maintenance;
 mod metadata_link;
 mod metrics;
 mod offsets;
-mod offsets_log;
 mod partition;
 mod recovery;
 mod replica_fetcher;
@@ -66,11 +64,12 @@ pub use config::{
     BrokerConfig, CleanerSettings, CleanerSettingsOf, TopicSettings, TopicSettingsOf,
     default_threads,
 };
-pub use groups::GroupsHandle;
+pub use confirm::{CONFIRMATION_WAIT, ROUND_WAIT};
 pub use handle::BrokerHandle;
 pub use lifecycle::{Broker, StartError};
 pub use metrics::{BrokerMetrics, CleanerGauges, Counter, CounterValues, MetricsSnapshot};
 pub use ottla_storage::{ActiveProducer, LogConfig, LogSlice, Stray};
 pub use scrubber::{DamagedReplica, ScrubStatus};
 pub use strays::StrayError;
+pub use vital::vital;
 pub use worker_pool::panics_are_caught;

@@ -22,8 +22,8 @@ use ottla_storage::{LogDir, LogDirError, OpenedDir, PartitionMarks};
 use ottla_types::BrokerId;
 
 use crate::{
-    api::BrokerState, clock::Clock, config::BrokerConfig, groups::Groups, handle::BrokerHandle,
-    mailbox::Input, vital::vital, worker_pool::WorkerPool,
+    api::BrokerState, clock::Clock, config::BrokerConfig, handle::BrokerHandle, mailbox::Input,
+    vital::vital, worker_pool::WorkerPool,
 };
 
 use parts::Parts;
@@ -50,7 +50,6 @@ pub enum StartError {
 /// A running broker.
 pub struct Broker {
     handle: BrokerHandle,
-    groups: Groups,
     log_dir: Arc<LogDir>,
     directory_id: Uuid,
     /// Ends tasks, streams and the link.
@@ -89,23 +88,12 @@ impl Broker {
                 () = vital("isr proposer", proposer.run(link, router)) => {}
             }
         });
-        let base = BrokerHandle {
-            shared: Arc::clone(&parts.shared),
-            groups: None,
-        };
-        let groups = Groups::start(
-            Arc::new(base),
-            config.groups.clone(),
-            parts.stop.child_token(),
-        );
         let handle = BrokerHandle {
             shared: Arc::clone(&parts.shared),
-            groups: Some(groups.handle()),
         };
         parts.start_tasks(&opened);
         Ok(Broker {
             handle,
-            groups,
             log_dir: parts.log_dir,
             directory_id: opened.directory_id,
             stop: parts.stop,
@@ -204,7 +192,6 @@ impl Broker {
         shared
             .state
             .store(state_number(BrokerState::ShuttingDown), Ordering::SeqCst);
-        self.groups.stop().await;
         let mut marks: Vec<PartitionMarks> = Vec::new();
         let mut closing = Vec::new();
         for mailbox in shared.router.all() {
@@ -256,7 +243,6 @@ impl Broker {
         shared.router.post_all(|| Input::Kill);
         self.tasks.close();
         self.tasks.wait().await;
-        self.groups.stop().await;
         let (shards, flush_pool) = (self.shards, self.flush_pool);
         let io_pool = Arc::clone(&shared.io_pool);
         let cleaner_pool = Arc::clone(&shared.cleaner.pool);

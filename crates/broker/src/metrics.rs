@@ -171,8 +171,6 @@ pub struct MetricsSnapshot {
     pub log_bytes: u64,
     /// The state of compaction.
     pub cleaner: CleanerGauges,
-    /// Groups coordinated here.
-    pub groups: crate::groups::GroupNumbers,
 }
 
 /// The state of the compacted logs at the cleaner's last search.

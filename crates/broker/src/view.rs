@@ -129,6 +129,13 @@ pub(crate) struct PartitionHandle {
 }
 
 impl PartitionHandle {
+    /// Returns the replica's directory under `log_dir`, or `None` after a disk failure (S-6).
+    pub(crate) fn dir(&self, log_dir: &std::path::Path) -> Option<std::path::PathBuf> {
+        let view = self.view.load();
+        let failed = view.reader.as_ref().is_none_or(LogReader::directory_failed);
+        (!failed).then(|| log_dir.join(format!("{}-{}", self.topic, self.id.partition)))
+    }
+
     pub(crate) fn new(id: PartitionId, topic: Arc<str>, view: View) -> PartitionHandle {
         PartitionHandle {
             id,

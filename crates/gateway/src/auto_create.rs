@@ -47,11 +47,7 @@ impl AutoCreate {
 async fn create(shared: &Shared, name: &str, deadline: Instant) {
     if name == topic_names::OFFSETS_TOPIC {
         // The group coordinator creates its topic with the configs that it needs.
-        let found = shared
-            .broker
-            .groups()
-            .find_coordinator(name, deadline)
-            .await;
+        let found = shared.groups.find_coordinator(name, deadline).await;
         tracing::debug!(?found, "internal topic asked for by name");
         return;
     }

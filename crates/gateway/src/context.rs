@@ -6,6 +6,7 @@ use tokio::{sync::Semaphore, time::Instant};
 use tokio_util::task::TaskTracker;
 
 use ottla_broker::BrokerHandle;
+use ottla_coordinator_runtime::groups::GroupsHandle;
 use ottla_metadata::Image;
 use ottla_wire::{Encodable, RequestHeader, encode_response};
 
@@ -26,6 +27,7 @@ const CONTROLLER_WAIT_MAX: Duration = Duration::from_secs(600);
 /// What all connections share.
 pub(crate) struct Shared {
     pub(crate) broker: BrokerHandle,
+    pub(crate) groups: GroupsHandle,
     pub(crate) config: GatewayConfig,
     pub(crate) metrics: Arc<GatewayMetrics>,
     pub(crate) sessions: FetchSessions,
@@ -66,6 +68,10 @@ pub(crate) struct RequestContext {
 impl RequestContext {
     pub(crate) fn broker(&self) -> &BrokerHandle {
         &self.shared.broker
+    }
+
+    pub(crate) fn groups(&self) -> &GroupsHandle {
+        &self.shared.groups
     }
 
     pub(crate) fn image(&self) -> Arc<Image> {

@@ -5,9 +5,10 @@
 
 use ottla_broker::{
     ControllerError, DeleteRecordsError, DescribeProducersError, FetchError, LeaderHint,
-    ListOffsetsError, ProduceError, groups::GroupError,
+    ListOffsetsError, ProduceError,
 };
 use ottla_config::AlterBrokerError;
+use ottla_coordinator_runtime::groups::GroupError;
 use ottla_metadata::CommandError;
 use ottla_records::InvalidBatch;
 use ottla_wire::ErrorCode;

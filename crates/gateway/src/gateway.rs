@@ -17,6 +17,7 @@ use tracing::Instrument as _;
 
 use ottla_broker::BrokerHandle;
 use ottla_config::{ConnectionLimits, NetworkConfig};
+use ottla_coordinator_runtime::groups::GroupsHandle;
 
 use crate::{
     GatewayConfig,
@@ -70,6 +71,7 @@ impl Gateway {
     #[must_use]
     pub fn start(
         broker: BrokerHandle,
+        groups: GroupsHandle,
         config: GatewayConfig,
         listeners: Vec<GatewayListener>,
         shutdown: CancellationToken,
@@ -79,6 +81,7 @@ impl Gateway {
         let budget = budget(network);
         let shared = Arc::new(Shared {
             broker,
+            groups,
             config,
             metrics: Arc::new(GatewayMetrics::new(listeners.len())),
             sessions: FetchSessions::new(slots),

@@ -14,7 +14,7 @@ use ottla_server::{LogLevel, Loggers, ROOT_LOGGER};
 use tracing_subscriber::filter::LevelFilter;
 
 /// What logs here: our crates, and the libraries that say something worth reading.
-const LOGGERS: [&str; 21] = [
+const LOGGERS: [&str; 22] = [
     "h2",
     "hyper",
     "openraft",
@@ -25,6 +25,7 @@ const LOGGERS: [&str; 21] = [
     "ottla_config",
     "ottla_controller",
     "ottla_coordinator",
+    "ottla_coordinator_runtime",
     "ottla_gateway",
     "ottla_metadata",
     "ottla_records",

@@ -5,9 +5,10 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use ottla_broker::{Broker, BrokerHandle, BrokerState};
+use ottla_broker::{Broker, BrokerConfig, BrokerHandle, BrokerState};
 use ottla_config::{QuorumConfig, ServerConfig};
 use ottla_controller::{Controller, ControllerHandle};
+use ottla_coordinator_runtime::groups::{Groups, GroupsHandle};
 use ottla_gateway::{Gateway, GatewayConfig, GatewayListener, GatewayMetrics, Loggers};
 use parking_lot::Mutex;
 use tokio::{
@@ -41,6 +42,7 @@ pub(crate) struct Node {
     state: Arc<NodeState>,
     controller: Option<Controller>,
     broker: Option<Broker>,
+    groups: Option<Groups>,
     gateway: Option<Gateway>,
     shutdown: CancellationToken,
     tasks: TaskTracker,
@@ -63,6 +65,7 @@ impl Node {
             state,
             controller: None,
             broker: None,
+            groups: None,
             gateway: None,
             shutdown: CancellationToken::new(),
             tasks: TaskTracker::new(),
@@ -144,21 +147,46 @@ impl Node {
                 inter_broker_listener = config.listeners.inter_broker,
                 "broker starts"
             );
-            let (replication, mut accepted) = mpsc::channel(FOLLOWERS_QUEUED_MAX);
-            let followers = futures::stream::poll_fn(move |cx| accepted.poll_recv(cx));
-            let started = Broker::start(broker_config, followers, CancellationToken::new()).await;
-            let broker = started.map_err(|error| ExitReason::Start(with_causes(&error)))?;
-            state.broker.lock().replace(broker.handle());
-            let gateway = start_gateway(&config, broker.handle(), clients, &replication, loggers);
-            state.gateway.lock().replace(gateway.metrics());
-            self.broker = Some(broker);
-            self.gateway = Some(gateway);
+            self.start_broker(broker_config, clients, loggers).await?;
         }
         if let Some(controller) = &self.controller {
             let recording = members::keep_current(config, controller.handle());
             self.tasks
                 .spawn(self.shutdown.clone().run_until_cancelled_owned(recording));
         }
+        Ok(())
+    }
+
+    /// Starts the broker, the coordinators on top of it, and the gateway in front of both.
+    async fn start_broker(
+        &mut self,
+        config: BrokerConfig,
+        clients: Vec<Bound>,
+        loggers: Arc<dyn Loggers>,
+    ) -> Result<(), ExitReason> {
+        let (replication, mut accepted) = mpsc::channel(FOLLOWERS_QUEUED_MAX);
+        let followers = futures::stream::poll_fn(move |cx| accepted.poll_recv(cx));
+        let started = Broker::start(config, followers, CancellationToken::new()).await;
+        let broker = started.map_err(|error| ExitReason::Start(with_causes(&error)))?;
+        let groups = Groups::start(
+            Arc::new(broker.handle()),
+            wiring::groups_config(&self.config),
+            CancellationToken::new(),
+        );
+        let gateway = start_gateway(
+            &self.config,
+            broker.handle(),
+            groups.handle(),
+            clients,
+            &replication,
+            loggers,
+        );
+        self.state.groups.lock().replace(groups.handle());
+        self.state.broker.lock().replace(broker.handle());
+        self.state.gateway.lock().replace(gateway.metrics());
+        self.broker = Some(broker);
+        self.groups = Some(groups);
+        self.gateway = Some(gateway);
         Ok(())
     }
 
@@ -218,6 +246,9 @@ impl Node {
         if let Some(gateway) = self.gateway.take() {
             gateway.stop().await;
         }
+        if let Some(groups) = self.groups.take() {
+            groups.stop().await;
+        }
         if let Some(broker) = self.broker.take() {
             broker.stop().await;
         }
@@ -267,6 +298,7 @@ pub(crate) fn with_causes(error: &dyn std::error::Error) -> String {
 fn start_gateway(
     config: &Arc<ServerConfig>,
     broker: BrokerHandle,
+    groups: GroupsHandle,
     clients: Vec<Bound>,
     replication: &mpsc::Sender<TcpStream>,
     loggers: Arc<dyn Loggers>,
@@ -287,7 +319,7 @@ fn start_gateway(
     }
     let mut config = GatewayConfig::new(Arc::clone(config));
     config.loggers = loggers;
-    Gateway::start(broker, config, listeners, CancellationToken::new())
+    Gateway::start(broker, groups, config, listeners, CancellationToken::new())
 }
 
 /// What HTTP may look at, filled in as the roles come up.
@@ -297,6 +329,7 @@ struct NodeState {
     started_at_seconds: f64,
     controller: Mutex<Option<ControllerHandle>>,
     broker: Mutex<Option<BrokerHandle>>,
+    groups: Mutex<Option<GroupsHandle>>,
     gateway: Mutex<Option<Arc<GatewayMetrics>>>,
 }
 
@@ -316,6 +349,7 @@ impl NodeState {
                 .as_secs_f64(),
             controller: Mutex::new(None),
             broker: Mutex::new(None),
+            groups: Mutex::new(None),
             gateway: Mutex::new(None),
         }
     }
@@ -358,7 +392,12 @@ impl Pages for NodeState {
         let mut page = Page::default();
         metrics::process(&mut page, &ProcessNumbers::read(), self.started_at_seconds);
         if let Some(broker) = self.broker.lock().clone() {
-            metrics::broker(&mut page, &broker.metrics_snapshot());
+            let groups = self.groups.lock().as_ref().map(GroupsHandle::numbers);
+            metrics::broker(
+                &mut page,
+                &broker.metrics_snapshot(),
+                &groups.unwrap_or_default(),
+            );
         }
         if let Some(gateway) = self.gateway.lock().clone() {
             metrics::gateway(&mut page, &gateway.snapshot());

@@ -7,7 +7,6 @@ use tokio::sync::oneshot;
 use ottla_types::{Offset, PartitionId};
 
 use crate::{
-    admission::Admission,
     api::{
         Acks, DeleteRecordsError, FetchError, FetchPartition, FetchRequest, FetchedPartition,
         Isolation, ProduceEntry, ProduceError, Produced, Reader,
@@ -20,7 +19,7 @@ use crate::{
 use super::DrivenBroker;
 
 /// A produce whose answer may not be there yet. Dropping it stops only the waiting.
-pub struct PendingProduce(Arc<Completion>);
+pub struct PendingProduce(pub(super) Arc<Completion>);
 
 impl PendingProduce {
     /// One answer per entry, once all are there.
@@ -54,7 +53,7 @@ impl PendingDeletion {
 }
 
 /// A question whether this broker leads.
-pub struct PendingConfirmation(oneshot::Receiver<Confirmation>);
+pub struct PendingConfirmation(pub(super) oneshot::Receiver<Confirmation>);
 
 impl PendingConfirmation {
     /// Whether it did at some instant after the question; `Some(None)` if only the controllers
@@ -76,15 +75,7 @@ impl DrivenBroker {
     /// As [`crate::BrokerHandle::produce`].
     #[must_use]
     pub fn produce(&self, entries: Vec<ProduceEntry>, acks: Acks) -> PendingProduce {
-        let admission = Admission {
-            broker_id: self.config.broker_id,
-            closing: false,
-            registry: &self.registry,
-            image: &self.image,
-            router: &self.router,
-            metrics: &self.metrics,
-        };
-        PendingProduce(admission.admit(entries, acks))
+        self.handle().produce(entries, acks)
     }
 
     /// As [`crate::BrokerHandle::fetch`] of one partition by a consumer, without waiting for more;
@@ -121,14 +112,7 @@ impl DrivenBroker {
         if view.role != crate::ReplicaRole::Leader {
             return None;
         }
-        let (reply, answer) = oneshot::channel();
-        let leader_epoch = view.leader_epoch;
-        self.router.of(id).post(Input::Confirm {
-            id,
-            leader_epoch,
-            reply,
-        });
-        Some(PendingConfirmation(answer))
+        Some(self.handle().confirm(id, view.leader_epoch))
     }
 
     /// The end that ListOffsets would tell once [`DrivenBroker::confirm`] has said yes; `None`

@@ -19,7 +19,7 @@ pub(super) async fn handle(
         .iter()
         .map(|id| id.to_string())
         .collect();
-    let deleted = cx.broker().groups().delete_groups(names).await;
+    let deleted = cx.groups().delete_groups(names).await;
     let rows = request
         .groups_names
         .into_iter()

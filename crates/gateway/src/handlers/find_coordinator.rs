@@ -62,7 +62,6 @@ async fn find(cx: &RequestContext, key_type: i8, key: &str) -> Result<Found, Ref
         _ => return Err((ErrorCode::InvalidRequest, "unknown coordinator type")),
     }
     let found = cx
-        .broker()
         .groups()
         .find_coordinator(key, cx.default_deadline())
         .await;

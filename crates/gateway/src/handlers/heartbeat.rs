@@ -1,6 +1,6 @@
 //! Heartbeat: a member of a group is alive.
 
-use ottla_broker::groups::{GenerationId, HeartbeatRequest as Alive};
+use ottla_coordinator_runtime::groups::{GenerationId, HeartbeatRequest as Alive};
 use ottla_wire::{
     ErrorCode,
     messages::{HeartbeatRequest, HeartbeatResponse},
@@ -16,7 +16,7 @@ pub(super) async fn handle(cx: &RequestContext, request: HeartbeatRequest) -> He
         member_id: request.member_id.to_string(),
         group_instance_id: request.group_instance_id.map(|id| id.to_string()),
     };
-    let result = cx.broker().groups().heartbeat(alive).await;
+    let result = cx.groups().heartbeat(alive).await;
     let code = result.map_or_else(|error| error_code::group(&error), |()| ErrorCode::None);
     HeartbeatResponse::default().with_error_code(code.code())
 }

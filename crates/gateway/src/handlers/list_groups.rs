@@ -13,7 +13,7 @@ const CLASSIC: &str = "classic";
 
 pub(super) async fn handle(cx: &RequestContext, request: ListGroupsRequest) -> ListGroupsResponse {
     let response = ListGroupsResponse::default();
-    let groups = match cx.broker().groups().list().await {
+    let groups = match cx.groups().list().await {
         Ok(groups) => groups,
         Err(error) => return response.with_error_code(error_code::group(&error).code()),
     };

@@ -1,6 +1,6 @@
 //! OffsetCommit: a group stores how far it has read.
 
-use ottla_broker::groups::{
+use ottla_coordinator_runtime::groups::{
     CommitPartition, CommitRequest, CommitTopic, CommittedTopic, GenerationId, GroupError,
 };
 use ottla_types::{LeaderEpoch, PartitionIndex};
@@ -32,7 +32,7 @@ pub(super) async fn handle(
         retention_ms: own_retention.filter(|ms| *ms >= 0),
         topics: request.topics.iter().map(commit_topic).collect(),
     };
-    let topics = match cx.broker().groups().commit_offsets(commit).await {
+    let topics = match cx.groups().commit_offsets(commit).await {
         Ok(committed) => committed.into_iter().map(committed_topic).collect(),
         Err(error) => {
             let code = group_code(&error, cx.version());

@@ -24,12 +24,7 @@ pub(super) async fn handle(
         (topic.name.to_string(), indexes.collect())
     });
     let asked: Vec<(String, Vec<PartitionIndex>)> = asked.collect();
-    let deleted = match cx
-        .broker()
-        .groups()
-        .delete_offsets(&request.group_id, asked)
-        .await
-    {
+    let deleted = match cx.groups().delete_offsets(&request.group_id, asked).await {
         Ok(deleted) => deleted,
         Err(error) => {
             let code = error_code::group(&error);

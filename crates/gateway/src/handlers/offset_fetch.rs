@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use ottla_broker::groups::{FetchOffsetsRequest, FetchedOffset, FetchedTopic, GroupError};
+use ottla_coordinator_runtime::groups::{
+    FetchOffsetsRequest, FetchedOffset, FetchedTopic, GroupError,
+};
 use ottla_types::{LeaderEpoch, PartitionIndex};
 use ottla_wire::{
     ErrorCode, StrBytes,
@@ -47,7 +49,7 @@ async fn many_groups(cx: &RequestContext, mut request: OffsetFetchRequest) -> Of
         }),
         require_stable,
     });
-    let fetched = cx.broker().groups().fetch_offsets(asked.collect()).await;
+    let fetched = cx.groups().fetch_offsets(asked.collect()).await;
     let groups = request
         .groups
         .into_iter()
@@ -76,7 +78,6 @@ async fn one_group(cx: &RequestContext, request: OffsetFetchRequest) -> OffsetFe
         require_stable: request.require_stable,
     };
     let fetched = cx
-        .broker()
         .groups()
         .fetch_offsets(vec![asked])
         .await

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use ottla_broker::groups::{GenerationId, GroupError, SyncRequest};
+use ottla_coordinator_runtime::groups::{GenerationId, GroupError, SyncRequest};
 use ottla_wire::messages::{SyncGroupRequest, SyncGroupResponse};
 
 use super::{CountErrors, count};
@@ -29,7 +29,7 @@ pub(super) async fn handle(cx: &RequestContext, request: SyncGroupRequest) -> Sy
         assignments: assignments.collect(),
     };
     let response = SyncGroupResponse::default();
-    match cx.broker().groups().sync(sync).await {
+    match cx.groups().sync(sync).await {
         Ok(synced) => {
             let response = response.with_assignment(synced.assignment);
             if cx.version() >= 5 {

@@ -2,6 +2,7 @@
 
 use ottla_broker::MetricsSnapshot;
 use ottla_controller::ControllerMetrics;
+use ottla_coordinator_runtime::groups::GroupNumbers;
 use ottla_gateway::{GatewaySnapshot, LATENCY_BUCKETS_SECONDS};
 
 use super::*;
@@ -31,7 +32,7 @@ pub(crate) fn process(page: &mut Page, numbers: &ProcessNumbers, started_at_seco
 }
 
 /// The broker role.
-pub(crate) fn broker(page: &mut Page, numbers: &MetricsSnapshot) {
+pub(crate) fn broker(page: &mut Page, numbers: &MetricsSnapshot, groups: &GroupNumbers) {
     let counters = &numbers.counters;
     page.number(&UNDER_REPLICATED, numbers.under_replicated_partitions);
     page.number(&REASSIGNING, numbers.reassigning_partitions);
@@ -57,7 +58,6 @@ pub(crate) fn broker(page: &mut Page, numbers: &MetricsSnapshot) {
         "delayedoperation=\"Fetch\"",
         numbers.fetch_purgatory_size,
     );
-    let groups = &numbers.groups;
     page.number(&GROUPS, groups.groups);
     page.number(&GROUPS_PREPARING, groups.preparing_rebalance);
     page.number(&GROUPS_COMPLETING, groups.completing_rebalance);

@@ -17,7 +17,11 @@ fn whole_page() -> String {
         threads: Some(1),
     };
     process(&mut page, &numbers, 1.0);
-    broker(&mut page, &ottla_broker::MetricsSnapshot::default());
+    broker(
+        &mut page,
+        &ottla_broker::MetricsSnapshot::default(),
+        &Default::default(),
+    );
     let api = ApiSnapshot {
         api: "Produce",
         requests: 1,

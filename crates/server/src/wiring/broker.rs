@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use ottla_broker::{
     BrokerConfig, CleanerSettings, CleanerSettingsOf, TopicSettings, TopicSettingsOf,
-    groups::{GroupsConfig, OFFSETS_TOPIC},
 };
 use ottla_config::{
     CleanerConfig, QuorumConfig, ServerConfig, TimestampType, TopicConfig, address,
 };
+use ottla_coordinator_runtime::groups::{GroupsConfig, OFFSETS_TOPIC};
 use ottla_metadata::{ConfigResource, Endpoint, SecurityProtocol};
 use ottla_records::TimestampType as RecordTimestampType;
 use ottla_storage::{CompactionConfig, LogConfig};
@@ -45,7 +45,6 @@ pub(crate) fn broker_config(
     config.rack.clone_from(&server.broker_rack);
     config.topic_settings = topic_settings(server);
     config.cleaner_settings = cleaner_settings(server);
-    config.groups = groups(server);
     config.shards = server.threads.shards;
     config.flush_threads = server.threads.flush_threads;
     config.io_threads = server.threads.io_threads;
@@ -166,7 +165,7 @@ fn log_config(topic: &TopicConfig, producer_id_expiration_ms: u64) -> LogConfig 
     }
 }
 
-fn groups(server: &ServerConfig) -> GroupsConfig {
+pub(crate) fn groups_config(server: &ServerConfig) -> GroupsConfig {
     let groups = &server.groups;
     let of_topics = TopicConfig::resolve(None, None, None, server);
     GroupsConfig {

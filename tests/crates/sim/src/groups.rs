@@ -1,6 +1,6 @@
 //! Consumer groups in the world: an offsets topic, members as clients, and what is checked of them.
 //!
-//! Only some seeds have them. The coordinators are the brokers' own ([`ottla_broker::groups`]);
+//! Only some seeds have them. The coordinators are the brokers' own ([`ottla_coordinator_runtime::groups`]);
 //! members behave as Kafka's classic consumers do, and crash, fall silent and leave now and then.
 
 mod answers;
@@ -11,7 +11,7 @@ mod requests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_broker::groups::GroupsConfig;
+use ottla_coordinator_runtime::groups::GroupsConfig;
 use ottla_invariants::Patience;
 use ottla_types::PartitionId;
 
@@ -148,8 +148,8 @@ impl World {
         self.collect_group_answers(node);
         self.ask_who_leads(node);
         let at = &mut self.nodes[node];
-        let Some(broker) = &mut at.broker else { return };
-        let next = broker.groups().next_turn();
+        let Some(groups) = &mut at.groups else { return };
+        let next = groups.next_turn();
         let when = if next <= at.clock.now() {
             self.now + self.rng.between(2, 200)
         } else {
@@ -171,8 +171,8 @@ impl World {
             return;
         }
         self.groups.turn_at.remove(&key);
-        if let Some(broker) = &mut self.nodes[node].broker {
-            broker.groups().turn();
+        if let Some(groups) = &mut self.nodes[node].groups {
+            groups.turn();
         }
         self.look_at_coordinators(node);
         self.pump(node);

@@ -1,6 +1,6 @@
 //! What goes wrong, and how it ends.
 
-use ottla_broker::groups::OFFSETS_TOPIC;
+use ottla_coordinator_runtime::groups::OFFSETS_TOPIC;
 use ottla_metadata::{Command, ElectLeaders, ElectionKind, Reassignment};
 use ottla_storage::testing::{Faults, MemFiles};
 use ottla_types::BrokerId;
@@ -388,6 +388,7 @@ impl World {
         at.dark = !tells;
         at.jobs.clear();
         at.requests.clear();
+        at.groups = None;
         at.broker = None;
         // What was seen last may be of an earlier life, if this one had not recovered yet.
         at.exact_recovery = how != End::PowerCutInCall && (at.recovered || at.exact_recovery);
@@ -420,6 +421,9 @@ impl World {
         let at = &mut self.nodes[node];
         at.jobs.clear();
         at.requests.clear();
+        if let Some(mut groups) = at.groups.take() {
+            groups.stop();
+        }
         let stopped = at.broker.take().map(|broker| broker.stop());
         if matches!(stopped, Some(Ok(()))) {
             self.trace.reach("a broker stopped cleanly");

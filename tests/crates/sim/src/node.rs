@@ -9,8 +9,8 @@ use std::{
 use ottla_broker::{
     BrokerConfig, LogConfig, TopicSettings,
     driven::{DiskJob, DrivenBroker, DrivenClock, Proposals},
-    groups::OFFSETS_TOPIC,
 };
+use ottla_coordinator_runtime::groups::{DrivenGroups, OFFSETS_TOPIC};
 use ottla_metadata::{Command, Outcome};
 use ottla_storage::testing::{Faults, MemFiles};
 use ottla_types::{BrokerId, FlushMode, MonotonicMs, PartitionId, WallClockMs};
@@ -57,6 +57,8 @@ pub(crate) struct Node {
     /// How often its process has been started.
     pub(crate) life: u32,
     pub(crate) broker: Option<DrivenBroker>,
+    /// The group coordinator, while the broker runs in a simulation with groups.
+    pub(crate) groups: Option<DrivenGroups>,
     pub(crate) clock: Arc<DrivenClock>,
     started: Micros,
     /// Its monotonic clock runs that much too fast, in millionths.
@@ -103,6 +105,7 @@ impl Node {
             files: MemFiles::with_seed(seed),
             life: 0,
             broker: None,
+            groups: None,
             clock: Arc::new(DrivenClock::default()),
             started: 0,
             drift,
@@ -179,6 +182,9 @@ impl Node {
         let first_subscription = u64::from(self.life) << 32;
         let opened = DrivenBroker::open(config, Arc::clone(&self.clock), first_subscription);
         self.broker = opened.ok();
+        let hosted = self.broker.as_ref().zip(params.groups.as_ref());
+        self.groups =
+            hosted.map(|(broker, groups)| DrivenGroups::new(broker.handle(), groups.config()));
         if let Some(broker) = &self.broker {
             let (id, life) = (
                 u64::try_from(self.id.get()).unwrap_or(0),
@@ -210,9 +216,7 @@ fn config(id: BrokerId, files: &MemFiles, params: &Params) -> BrokerConfig {
     config.catch_up_window_bytes = params.window_bytes;
     config.produce_free_bytes_min = 40_000;
     config.replication_free_bytes_min = 20_000;
-    if let Some(groups) = &params.groups {
-        config.groups = groups.config();
-    }
+
     let settings = TopicSettings {
         log: LogConfig {
             segment_bytes: params.segment_bytes,

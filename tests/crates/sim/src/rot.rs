@@ -5,7 +5,7 @@
 
 use std::path::{Path, PathBuf};
 
-use ottla_broker::groups::OFFSETS_TOPIC;
+use ottla_coordinator_runtime::groups::OFFSETS_TOPIC;
 use ottla_records::batches;
 use ottla_storage::testing::MemFiles;
 use ottla_types::PartitionId;

@@ -1,6 +1,6 @@
 //! What members make of answers, and what must be true of each.
 
-use ottla_broker::groups::{CommittedTopic, FetchedTopic, GroupError, Joined, Synced};
+use ottla_coordinator_runtime::groups::{CommittedTopic, FetchedTopic, GroupError, Joined, Synced};
 use ottla_invariants::{Assignment, Violation};
 
 use crate::{

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_broker::groups::OFFSETS_TOPIC;
 use ottla_coordinator::{OffsetsRecord, partition_for_group};
+use ottla_coordinator_runtime::groups::OFFSETS_TOPIC;
 use ottla_metadata::{Command, CreateTopic};
 use ottla_records::{batches, decode_records};
 use ottla_types::{Offset, PartitionId, PartitionIndex, TopicId};
@@ -130,9 +130,9 @@ impl World {
     /// A coordinator that begins must have applied all that earlier epochs committed (G-6).
     pub(super) fn look_at_coordinators(&mut self, node: usize) {
         let at = &mut self.nodes[node];
-        let Some(broker) = &mut at.broker else { return };
+        let Some(groups) = &mut at.groups else { return };
         let mut found = Vec::new();
-        for begun in broker.groups().coordinations() {
+        for begun in groups.coordinations() {
             let epoch = begun.leader_epoch.get();
             if !self.groups.begun.insert((node, at.life, begun.id, epoch)) {
                 continue;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use ottla_broker::groups::{
+use ottla_coordinator_runtime::groups::{
     CommitPartition, CommitRequest, CommitTopic, FetchOffsetsRequest, GenerationId,
     HeartbeatRequest, JoinRequest, Joined, LeaveRequest, LeavingMember, Protocol, SyncRequest,
 };
@@ -251,11 +251,11 @@ impl World {
         {
             return;
         }
-        let Some(broker) = &mut self.nodes[node].broker else {
+        let Some(groups) = &mut self.nodes[node].groups else {
             return;
         };
         let at = &mut self.groups.members[member];
-        let found = broker.groups().find_coordinator(&at.group).ok();
+        let found = groups.find_coordinator(&at.group).ok();
         at.coordinator = self.nodes.iter().position(|node| Some(node.id) == found);
     }
 

@@ -1,7 +1,7 @@
 //! Processes whose place in their group another one of the same instance id has taken while they
 //! stood still: they go on as if nothing had happened, and must be told (G-2).
 
-use ottla_broker::groups::{GenerationId, GroupError, HeartbeatRequest};
+use ottla_coordinator_runtime::groups::{GenerationId, GroupError, HeartbeatRequest};
 use ottla_invariants::Violation;
 
 use crate::{

@@ -1,6 +1,6 @@
 //! What members ask of coordinators, on its way there and back.
 
-use ottla_broker::groups::{
+use ottla_coordinator_runtime::groups::{
     CommitRequest, CommittedTopic, DrivenGroups, FetchOffsetsRequest, FetchedTopic, GroupError,
     HeartbeatRequest, JoinRequest, Joined, LeaveRequest, PendingGroup, SyncRequest, Synced,
 };
@@ -160,8 +160,7 @@ impl World {
         let unique = self.new_id().to_string();
         let served = self.served(&self.groups.members[member].group);
         let at = &mut self.nodes[node];
-        let Some(broker) = &mut at.broker else { return };
-        let groups = broker.groups();
+        let Some(groups) = &mut at.groups else { return };
         let pending = match question {
             Question::Join(request) => Pending::Join(groups.join(request, unique)),
             Question::Sync(request) => Pending::Sync(groups.sync(request)),
@@ -202,10 +201,10 @@ impl World {
             if asked.life != life {
                 continue; // It died with its coordinator.
             }
-            let Some(broker) = &mut self.nodes[node].broker else {
+            let Some(groups) = &mut self.nodes[node].groups else {
                 continue;
             };
-            if let Some(reply) = asked.pending.take(broker.groups()) {
+            if let Some(reply) = asked.pending.take(groups) {
                 if let (Reply::Heartbeat(Ok(()), _), Pending::Heartbeat(_, grant)) =
                     (&reply, &asked.pending)
                 {
@@ -258,7 +257,7 @@ impl World {
 
     /// Takes a broker's question to the controllers.
     pub(super) fn ask_who_leads(&mut self, node: usize) {
-        let Some(broker) = &mut self.nodes[node].broker else {
+        let Some(groups) = &mut self.nodes[node].groups else {
             return;
         };
         if let Some((_, sent)) = self.groups.questions.get(&node) {
@@ -266,9 +265,9 @@ impl World {
                 return;
             }
             self.groups.questions.remove(&node);
-            broker.groups().answer_question(None);
+            groups.answer_question(None);
         }
-        let Some(command) = broker.groups().take_question() else {
+        let Some(command) = groups.take_question() else {
             return;
         };
         let (token, command) = (self.new_id(), Box::new(command));
@@ -285,9 +284,9 @@ impl World {
             return;
         }
         self.groups.questions.remove(&node);
-        if let Some(broker) = &mut self.nodes[node].broker {
+        if let Some(groups) = &mut self.nodes[node].groups {
             let index = decided.map(|(index, _)| index);
-            broker.groups().answer_question(index);
+            groups.answer_question(index);
         }
     }
 }

@@ -6,31 +6,10 @@ use futures::{FutureExt, future::BoxFuture};
 use tokio::{sync::watch, time::Instant};
 
 use ottla_metadata::{Command, Image, Outcome};
-use ottla_storage::LogReader;
+
 use ottla_types::{BrokerId, LeaderEpoch, PartitionId};
 
-use crate::{
-    api::{
-        Acks, ControllerError, FetchAnswer, FetchRequest, ProduceEntry, ProduceError, Produced,
-        ReplicaStatus,
-    },
-    config::BrokerConfig,
-    groups::{OFFSETS_TOPIC, OffsetsLog},
-    handle::BrokerHandle,
-    view::PartitionRegistry,
-};
-
-/// Where the files of a partition of the internal topic are; `None` once the disk has failed (S-6).
-pub(crate) fn partition_dir(
-    config: &BrokerConfig,
-    registry: &PartitionRegistry,
-    id: PartitionId,
-) -> Option<PathBuf> {
-    let view = registry.get(id)?.view.load_full();
-    let failed = view.reader.as_ref().is_none_or(LogReader::directory_failed);
-    let name = format!("{OFFSETS_TOPIC}-{}", id.partition);
-    (!failed).then(|| config.log_dir.join(name))
-}
+use crate::{groups::OffsetsLog, *};
 
 impl OffsetsLog for BrokerHandle {
     fn broker_id(&self) -> BrokerId {
@@ -50,7 +29,7 @@ impl OffsetsLog for BrokerHandle {
     }
 
     fn partition_dir(&self, id: PartitionId) -> Option<PathBuf> {
-        partition_dir(&self.shared.config, &self.shared.registry, id)
+        BrokerHandle::partition_dir(self, id)
     }
 
     fn produce(

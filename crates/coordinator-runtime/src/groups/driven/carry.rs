@@ -2,25 +2,18 @@
 
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
 
-use tokio::sync::oneshot;
-
 use ottla_storage::Files;
 use ottla_types::{LeaderEpoch, MonotonicMs, PartitionId};
 
 use crate::{
-    admission::Admission,
-    api::{FetchRequest, ProduceError},
-    completion::Completion,
-    confirm::ROUND_WAIT,
-    fetch::{fetch_at_once, has_answer},
+    FetchRequest, ProduceError, ROUND_WAIT,
+    driven::{PendingConfirmation, PendingProduce},
     groups::{
         checkpoints::DiskJob,
         owner::{Event, Work},
         tail::{self, Position, understand},
         write::{acks, appended},
     },
-    mailbox::{Confirmation, Input},
-    offsets_log::partition_dir,
 };
 
 use super::DrivenGroups;
@@ -32,13 +25,13 @@ pub(super) struct Appending {
     pub(super) id: PartitionId,
     pub(super) number: u64,
     pub(super) deadline: MonotonicMs,
-    pub(super) pending: Arc<Completion>,
+    pub(super) pending: PendingProduce,
 }
 
 /// Who is asked whether this broker leads.
 pub(super) enum Asked {
     Replicas {
-        answer: oneshot::Receiver<Confirmation>,
+        answer: PendingConfirmation,
         until: MonotonicMs,
     },
     /// The controllers, with the next question or with the one under way.
@@ -73,15 +66,7 @@ impl DrivenGroups {
                 deadline,
             } => {
                 let id = entry.id;
-                let admission = Admission {
-                    broker_id: self.around.config.broker_id,
-                    closing: false,
-                    registry: &self.around.registry,
-                    image: &self.around.image,
-                    router: &self.around.router,
-                    metrics: &self.around.metrics,
-                };
-                let pending = admission.admit(vec![entry], acks());
+                let pending = self.around.produce(vec![entry], acks());
                 self.appends.push(Appending {
                     id,
                     number,
@@ -94,13 +79,8 @@ impl DrivenGroups {
                 epoch,
                 deadline,
             } => {
-                let (reply, answer) = oneshot::channel();
-                self.around.router.of(id).post(Input::Confirm {
-                    id,
-                    leader_epoch: epoch,
-                    reply,
-                });
-                let until = self.around.clock.now().plus_ms(ROUND_WAIT_MS);
+                let answer = self.around.confirm(id, epoch);
+                let until = self.around.now().0.plus_ms(ROUND_WAIT_MS);
                 self.confirming.push(Confirming {
                     id,
                     epoch,
@@ -137,27 +117,21 @@ impl DrivenGroups {
 
     /// Where a partition's files are, asked when its turn at the disk comes.
     fn dir_of(&self, id: PartitionId) -> impl FnOnce() -> Option<PathBuf> + Send + use<> {
-        let (config, registry) = (
-            Arc::clone(&self.around.config),
-            Arc::clone(&self.around.registry),
-        );
-        move || partition_dir(&config, &registry, id)
+        let broker = self.around.clone();
+        move || broker.partition_dir(id)
     }
 
     fn on_disk(&self, read: Option<u64>, job: impl FnOnce(&dyn Files) -> Event + Send + 'static) {
-        let (files, done) = (
-            Arc::clone(&self.around.config.files),
-            Arc::clone(&self.done),
-        );
-        self.around.io_pool.submit(move || {
-            let event = job(files.as_ref());
+        let (broker, done) = (self.around.clone(), Arc::clone(&self.done));
+        self.around.submit_io(move || {
+            let event = job(broker.files());
             done.lock().push((read, event));
         });
     }
 
     /// Everything that has happened since the last time, in a fixed order.
     pub(super) fn collect(&mut self) {
-        let image = self.around.image.load_full();
+        let image = self.around.image();
         if self.image_index != Some(image.index) {
             self.image_index = Some(image.index);
             self.ready.push_back(Event::Image(image));
@@ -183,14 +157,14 @@ impl DrivenGroups {
     }
 
     fn collect_appends(&mut self) {
-        let now = self.around.clock.now();
+        let now = self.around.now().0;
         let ready = &mut self.ready;
         self.appends.retain(|append| {
             let late = || (now >= append.deadline).then(|| vec![Err(ProduceError::TimedOut)]);
-            let Some(results) = append.pending.take_if_done().or_else(late) else {
+            let Some(results) = append.pending.take().or_else(late) else {
                 return true;
             };
-            append.pending.abandon();
+
             ready.push_back(appended(append.id, append.number, results));
             false
         });
@@ -198,18 +172,15 @@ impl DrivenGroups {
 
     /// As [`crate::BrokerHandle::confirm_leadership`].
     fn collect_confirmations(&mut self) {
-        let (now, image) = (self.around.clock.now(), self.around.image.load_full());
-        let (ready, me) = (&mut self.ready, self.around.config.broker_id);
+        let (now, image) = (self.around.now().0, self.around.image());
+        let (ready, me) = (&mut self.ready, self.around.broker_id());
         self.confirming.retain_mut(|asking| {
             let mut leads = (now >= asking.deadline).then_some(false);
             match &mut asking.asked {
-                Asked::Replicas { answer, until } => match answer.try_recv() {
-                    Ok(Confirmation::Leads) => leads = Some(true),
-                    Ok(Confirmation::NotLeader) | Err(oneshot::error::TryRecvError::Closed) => {
-                        leads = Some(false);
-                    }
-                    Err(oneshot::error::TryRecvError::Empty) if now < *until => {}
-                    Ok(Confirmation::AskController) | Err(oneshot::error::TryRecvError::Empty) => {
+                Asked::Replicas { answer, until } => match answer.take() {
+                    Some(Some(confirmed)) => leads = Some(confirmed),
+                    None if now < *until => {}
+                    Some(None) | None => {
                         asking.asked = Asked::Controllers { under_way: false };
                     }
                 },
@@ -228,27 +199,23 @@ impl DrivenGroups {
     }
 
     fn read_if_there_is_news(&mut self) {
-        let now = self.around.clock.now();
+        let now = self.around.now().0;
         let Some(reading) = &mut self.reading else {
             return;
         };
-        let due = || now >= reading.deadline || has_answer(&self.around.registry, &reading.request);
+        let due = || now >= reading.deadline || self.around.is_fetch_ready(&reading.request);
         if reading.number.is_some() || !due() {
             return;
         }
         self.next_read += 1;
         let number = Some(self.next_read);
         reading.number = number;
-        let (registry, image) = (
-            Arc::clone(&self.around.registry),
-            self.around.image.load_full(),
-        );
+        let broker = self.around.clone();
         let (request, positions) = (reading.request.clone(), reading.positions.clone());
         self.on_disk(number, move |_| {
-            let read = |partition| fetch_at_once(&registry, &image, &request, partition);
-            let wanted = request.partitions.iter().zip(positions.values());
+            let wanted = broker.fetch(&request).into_iter().zip(positions.values());
             let answers = wanted.map(|(partition, position)| {
-                let tailed = understand(partition.id, position.offset, read(partition));
+                let tailed = understand(partition.id, position.offset, partition.result);
                 (partition.id, tailed)
             });
             Event::Tailed(answers.collect())

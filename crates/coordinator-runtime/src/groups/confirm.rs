@@ -8,7 +8,7 @@
 use ottla_coordinator::GroupError;
 use ottla_types::{LeaderEpoch, PartitionId, PartitionIndex};
 
-use crate::confirm::CONFIRMATION_WAIT;
+use crate::CONFIRMATION_WAIT;
 
 use super::owner::{Owner, Work};
 

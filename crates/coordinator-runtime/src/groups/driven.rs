@@ -4,18 +4,14 @@ mod carry;
 
 use std::{collections::VecDeque, sync::Arc};
 
-use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use ottla_coordinator::Now;
-use ottla_metadata::{Command, Image};
+use ottla_metadata::Command;
 use ottla_types::{BrokerId, LeaderEpoch, MonotonicMs, Offset, PartitionId};
 
-use crate::{
-    clock::Clock, config::BrokerConfig, confirm::nothing, mailbox::Router, metrics::BrokerMetrics,
-    view::PartitionRegistry, worker_pool::WorkerPool,
-};
+use crate::driven::DrivenHandle;
 
 use super::{
     CommitRequest, CommittedTopic, FetchOffsetsRequest, FetchedTopic, GroupDescription, GroupError,
@@ -56,24 +52,13 @@ pub struct Coordination {
     pub applied: Offset,
 }
 
-/// The broker around the groups.
-pub(crate) struct Around {
-    pub(crate) config: Arc<BrokerConfig>,
-    pub(crate) clock: Clock,
-    pub(crate) registry: Arc<PartitionRegistry>,
-    pub(crate) image: Arc<ArcSwap<Image>>,
-    pub(crate) router: Arc<Router>,
-    pub(crate) io_pool: Arc<WorkerPool>,
-    pub(crate) metrics: Arc<BrokerMetrics>,
-}
-
 /// What the disk has done, with the number of the read that it was.
 type Done = (Option<u64>, Event);
 
 /// Hosted groups without a task: whoever drives them decides when they take their turns.
 pub struct DrivenGroups {
     owner: Owner,
-    around: Around,
+    around: DrivenHandle,
     inbox: Vec<Request>,
     /// The last image that the owner was given.
     image_index: Option<u64>,
@@ -85,22 +70,18 @@ pub struct DrivenGroups {
     ready: VecDeque<Event>,
 }
 
-impl Around {
-    fn now(&self) -> Now {
-        Now {
-            monotonic: self.clock.now(),
-            wall: self.clock.wall(),
-        }
-    }
+fn now(broker: &DrivenHandle) -> Now {
+    let (monotonic, wall) = broker.now();
+    Now { monotonic, wall }
 }
 
 impl DrivenGroups {
-    pub(crate) fn new(around: Around) -> DrivenGroups {
-        let registry = Arc::clone(&around.registry);
-        let status_of = Box::new(move |id| Some(registry.get(id)?.view.load().status()));
-        let (config, id) = (around.config.groups.clone(), around.config.broker_id);
+    /// Hosts groups on a driven broker.
+    pub fn new(around: DrivenHandle, config: super::GroupsConfig) -> DrivenGroups {
+        let (replicas, id) = (around.clone(), around.broker_id());
+        let status_of = Box::new(move |id| replicas.replica_status(id));
         DrivenGroups {
-            owner: Owner::new(id, status_of, config, around.now(), Arc::default()),
+            owner: Owner::new(id, status_of, config, now(&around), Arc::default()),
             around,
             inbox: Vec::new(),
             image_index: None,
@@ -135,7 +116,7 @@ impl DrivenGroups {
     /// # Errors
     /// `CoordinatorNotAvailable`.
     pub fn find_coordinator(&self, group_id: &str) -> Result<BrokerId, GroupError> {
-        coordinator_of(&self.around.image.load(), group_id)
+        coordinator_of(&self.around.image(), group_id)
     }
 
     /// As [`crate::GroupsHandle::join`]; `unique` makes a new member's id unique.
@@ -217,7 +198,7 @@ impl DrivenGroups {
         if self.ready.is_empty() {
             self.next_deadline()
         } else {
-            self.around.clock.now()
+            self.around.now().0
         }
     }
 
@@ -225,7 +206,7 @@ impl DrivenGroups {
     pub fn turn(&mut self) {
         self.collect();
         let event = self.ready.pop_front().unwrap_or(Event::Time);
-        let now = self.around.now();
+        let now = now(&self.around);
         for work in self.owner.step(now, event) {
             self.begin(work);
         }
@@ -240,7 +221,10 @@ impl DrivenGroups {
                 any |= !std::mem::replace(under_way, true);
             }
         }
-        any.then(nothing)
+        any.then(|| Command::AlterConfigs {
+            alterations: Vec::new(),
+            validate_only: true,
+        })
     }
 
     /// The index at which the controllers have answered all questions that were taken; `None` if
@@ -257,20 +241,16 @@ impl DrivenGroups {
     }
 
     /// Answers everybody and writes the last checkpoints; the disk does its work at once.
-    pub(crate) fn stop(&mut self) {
+    pub fn stop(&mut self) {
         self.owner.shut_down();
         // What was under way was done, or given up by whoever drove the disk.
         self.owner.is_writing = false;
-        loop {
-            for (_, event) in std::mem::take(&mut *self.done.lock()) {
-                if let Event::Disk(written @ DiskJob::Written(..)) = event {
-                    self.owner.on_disk_job(written);
-                }
-            }
-            let Some(work) = self.owner.last_checkpoint() else {
-                return;
-            };
-            self.begin(work);
+        while let Some(super::owner::Work::WriteCheckpoint(id, draft)) =
+            self.owner.last_checkpoint()
+        {
+            let dir = self.around.partition_dir(id);
+            self.owner
+                .on_disk_job(DiskJob::write(self.around.files(), dir, id, draft));
         }
     }
 }

@@ -44,7 +44,7 @@ pub use self::{
     numbers::GroupNumbers,
     offsets_log::OffsetsLog,
 };
-pub(crate) use driven::Around;
+
 pub use ottla_coordinator::{
     CommitPartition, CommitRequest, CommitTopic, CommittedOffset, CommittedTopic, DeletedOffset,
     DescribedMember, FetchOffsetsRequest, FetchedOffset, FetchedTopic, GenerationId,

@@ -13,7 +13,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use ottla_metadata::Image;
 use ottla_types::{BrokerId, PartitionIndex};
 
-use crate::vital::vital;
+use crate::vital;
 
 use super::{
     CommitRequest, CommittedTopic, DeletedOffset, FetchOffsetsRequest, FetchedTopic,
