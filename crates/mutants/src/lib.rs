@@ -1,11 +1,12 @@
-//! Bugs planted on purpose, to prove that the simulator and the history checker would notice them.
+//! Deliberately injected bugs, which show that the simulator and the history verifier detect such
+//! bugs.
 //!
-//! Each [`Mutant`] takes away one guard that the product's code keeps, in one line where the guard
-//! stands. Without the feature `mutants` [`active`] is a constant `false` and nothing of it is
-//! compiled; a binary that has the feature contains the name of the variable that chooses one
-//! (`OTTLA_` and `MUTANT`), which is how tests and image builds recognize it.
+//! Each [`Mutant`] disables one safeguard in production code. Without the `mutants` feature,
+//! [`active`] is a constant `false` and the bugs are compiled out. A binary with the feature
+//! contains the name of the selecting environment variable (`OTTLA_` followed by `MUTANT`), which
+//! tests and image builds check for.
 //!
-//! `just mutants` runs them all; `docs/internals/mutants.md` says what finds each.
+//! `just mutants` runs them all. `docs/internals/mutants.md` lists the check that detects each.
 
 #[cfg(feature = "mutants")]
 mod planted;
@@ -15,56 +16,57 @@ use std::borrow::Cow;
 #[cfg(feature = "mutants")]
 pub use planted::{active, choose};
 
-/// A guard that is taken away, by its number in `docs/internals/mutants.md`.
+/// An injected bug, numbered as in `docs/internals/mutants.md`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutant {
-    /// MU-1: acks=all is answered before followers have the record.
+    /// MU-1: the leader acknowledges acks=all before followers have the record.
     AckBeforeReplication,
-    /// MU-2: the high watermark moves as if a proposed removal from the ISR were committed.
+    /// MU-2: the high watermark advances as if a pending ISR shrink were committed.
     PendingRemovalCounts,
-    /// MU-3: in mode `ack` a follower reports what it has not flushed yet.
+    /// MU-3: in flush mode `ack` a follower acknowledges records before flushing them.
     ReportBeforeFlush,
-    /// MU-4: a follower cuts its log to its own high watermark when the epoch changes.
+    /// MU-4: a follower truncates to its own high watermark on a new leader epoch.
     TruncateToOwnHighWatermark,
-    /// MU-5: a follower whose last epoch the leader does not know is taken for a prefix.
+    /// MU-5: a follower does not truncate if the leader does not know its last epoch.
     UnknownEpochMatches,
-    /// MU-6: a deposed leader takes appends, and frames and reports of another leader epoch count.
+    /// MU-6: a deposed leader keeps accepting appends, and replication ignores leader epochs.
     EpochNotChecked,
-    /// MU-7: any live replica may be elected.
+    /// MU-7: any live replica may be elected leader.
     AnyReplicaElected,
-    /// MU-8: a replica joins the ISR for what an earlier life of its broker stored.
+    /// MU-8: a replica joins the ISR based on its progress in an earlier broker epoch.
     IncarnationNotChecked,
-    /// MU-9: a replica that may have lost its tail stays eligible.
+    /// MU-9: a replica that may have lost its log tail stays eligible for leadership.
     UncleanStaysEligible,
-    /// MU-10: consumers are given records that are not committed.
+    /// MU-10: consumers can fetch above the high watermark.
     FetchBeyondHighWatermark,
-    /// MU-11: a new leader knows nothing of the producers of its log.
+    /// MU-11: a new leader loses the producer state of its log.
     ProducersForgotten,
-    /// MU-12: a coordinator answers before it has applied its whole log.
+    /// MU-12: a group coordinator responds before it has loaded its whole log.
     AnswerBeforeLoaded,
-    /// MU-15: raft's log and vote are not synced before they are claimed to be.
+    /// MU-15: the Raft log and vote are not fsynced.
     RaftNotSynced,
-    /// MU-16: who is elected depends on the order of a hash map.
+    /// MU-16: leader election depends on hash map iteration order.
     HashOrder,
-    /// MU-17: recovery keeps batches whose checksum is wrong.
+    /// MU-17: log recovery keeps batches with an invalid CRC.
     TornBatchKept,
-    /// MU-18: an offset commit is answered before it is replicated.
+    /// MU-18: an offset commit is acknowledged before it is replicated.
     CommitBeforeReplication,
-    /// MU-19: a sync that failed is tried again and believed.
+    /// MU-19: a failed fsync is retried and the retry is trusted.
     FailedSyncBelieved,
-    /// MU-20: a member that does not give up its partitions in time keeps them.
+    /// MU-20: a member that misses the rebalance timeout keeps its partitions.
     RevokedKept,
-    /// MU-21: the cleaner removes a tombstone in the first pass that meets it.
+    /// MU-21: the cleaner removes a tombstone in its first pass, ignoring `delete.retention.ms`.
     TombstoneRemovedEarly,
-    /// MU-22: the cleaner sets the old segments aside before it commits their replacement.
+    /// MU-22: the cleaner removes the old segments before it commits their replacement.
     SwapNotAtomic,
-    /// MU-23: a broker that starts from an older copy of its directory stays eligible.
+    /// MU-23: a broker restored from an old copy of its log directory stays eligible for
+    /// leadership.
     StaleDirectoryStaysEligible,
     /// MU-24: a follower truncates committed records that a cleanly elected leader lacks.
     CommittedRecordsTruncated,
 }
 
-/// Whether this guard is taken away.
+/// Returns whether the injected bug is enabled: never, without the `mutants` feature.
 #[cfg(not(feature = "mutants"))]
 #[inline]
 #[must_use]
@@ -72,7 +74,7 @@ pub const fn active(_: Mutant) -> bool {
     false
 }
 
-/// `members` in their order; under [`Mutant::HashOrder`] in that of a hash map.
+/// Returns `members` unchanged, or in hash order if [`Mutant::HashOrder`] is enabled.
 #[inline]
 #[must_use]
 pub fn in_order<T: Clone + Eq + std::hash::Hash>(members: &[T]) -> Cow<'_, [T]> {

@@ -1,4 +1,4 @@
-//! Which mutant is active in this process.
+//! Selects the mutant (injected bug) that is enabled in this process.
 
 use std::{
     collections::HashSet,
@@ -8,18 +8,18 @@ use std::{
 
 use crate::Mutant;
 
-/// Names the mutant of a process, as `MU-4`.
+/// Environment variable that selects a mutant, such as `MU-4`.
 const VARIABLE: &str = "OTTLA_MUTANT";
 
-/// The variable has not been looked at.
+/// Value of `CHOSEN` before the environment variable has been read.
 const UNREAD: u8 = 255;
-/// Every guard stands.
+/// Value of `CHOSEN` when no mutant is enabled.
 const NONE: u8 = 0;
 
 static CHOSEN: AtomicU8 = AtomicU8::new(UNREAD);
 
 impl Mutant {
-    /// Every mutant.
+    /// All mutants, ordered by number.
     pub const ALL: [Mutant; 22] = [
         Mutant::AckBeforeReplication,
         Mutant::PendingRemovalCounts,
@@ -45,7 +45,7 @@ impl Mutant {
         Mutant::CommittedRecordsTruncated,
     ];
 
-    /// Its number: that of MU-`number`.
+    /// Returns the number in the mutant's name, such as 4 for MU-4.
     #[must_use]
     pub const fn number(self) -> u8 {
         match self {
@@ -75,7 +75,7 @@ impl Mutant {
     }
 }
 
-/// Whether this guard is taken away.
+/// Returns whether this injected bug is enabled.
 #[must_use]
 pub fn active(mutant: Mutant) -> bool {
     let chosen = CHOSEN.load(Ordering::Relaxed);
@@ -83,13 +83,13 @@ pub fn active(mutant: Mutant) -> bool {
     chosen == mutant.number()
 }
 
-/// Takes away this guard from now on, or none, whatever the environment says.
+/// Enables one mutant or none for the whole process, overriding the environment variable.
 pub fn choose(mutant: Option<Mutant>) {
     CHOSEN.store(mutant.map_or(NONE, Mutant::number), Ordering::Relaxed);
 }
 
-/// What the environment chooses. A name that means nothing ends the process: a test of it would
-/// prove nothing.
+/// Reads the selected mutant from the environment. Panics on an unknown name, so that a typo cannot
+/// test unmodified code.
 fn read() -> u8 {
     let chosen = match std::env::var(VARIABLE) {
         Err(_) => None,
@@ -105,7 +105,7 @@ fn read() -> u8 {
     chosen.map_or(NONE, Mutant::number)
 }
 
-/// The members in an order that differs from call to call.
+/// Returns `members` in an order that differs from call to call.
 pub(crate) fn in_hash_order<T: Clone + Eq + Hash>(members: &[T]) -> Vec<T> {
     let members: HashSet<T> = members.iter().cloned().collect();
     members.into_iter().collect()

@@ -1,4 +1,4 @@
-//! What must hold in every state.
+//! The invariants checked in every model state.
 
 use ottla_invariants::Violation;
 use ottla_types::FlushMode;
@@ -9,7 +9,8 @@ use crate::{
 };
 
 impl World {
-    /// Takes down what leaders call committed. It agrees with all that was committed before (P-2).
+    /// Records each leader's committed prefix and checks that it agrees with all earlier commits
+    /// (P-2).
     pub(crate) fn note_committed(&mut self, state: &mut State) -> Result<(), Violation> {
         for number in state.nodes {
             let Some(leading) = &self.nodes.facts(number).leads else {
@@ -31,7 +32,7 @@ impl World {
         Ok(())
     }
 
-    /// Judges a state by itself.
+    /// Checks the invariants that depend on a single state.
     pub(crate) fn check(&self, state: &State) -> Result<(), Violation> {
         let nodes = [0, 1, 2].map(|at| self.node(state, at));
         for (one, other) in [(0, 1), (0, 2), (1, 2)] {
@@ -44,7 +45,7 @@ impl World {
             if in_sync || record.elr.contains(at) {
                 self.check_member(node, committed, if in_sync { "R-4" } else { "R-5" })?;
             }
-            // a leader counts every member that is committed.
+            // the leader's maximal ISR must include the controller's ISR.
             let leads = self.nodes.facts(state.nodes[at]).leads.as_ref();
             if let Some(leading) = leads.filter(|it| it.epoch == record.leader_epoch)
                 && !leading.maximal_isr.contains_all(record.isr)
@@ -57,8 +58,8 @@ impl World {
         Ok(())
     }
 
-    /// who may be elected has everything that was committed. One that has just lost it
-    /// is not asked: it leaves before it returns.
+    /// Checks that an electable replica stores all committed records. Skips a crashed
+    /// replica that lost data, because it leaves the ISR when it registers again.
     fn check_member(
         &self,
         node: &Node,
@@ -81,7 +82,8 @@ impl World {
         Err(Violation::new(id, what))
     }
 
-    /// one leader an epoch. R-2: equal epochs at an offset mean equal logs up to there.
+    /// Checks that two brokers never lead in the same epoch, and that their logs match up to
+    /// any offset with the same leader epoch.
     fn check_pair(&self, state: &State, one: usize, other: usize) -> Result<(), Violation> {
         let epoch_of = |at: usize| {
             let leads = self.nodes.facts(state.nodes[at]).leads.as_ref();
@@ -102,7 +104,7 @@ impl World {
     }
 }
 
-/// A log as the epochs of its records.
+/// Formats a log as the leader epochs of its records, such as `[e0 e2]`.
 pub(crate) fn told(log: &[Entry]) -> String {
     let epochs: Vec<String> = log.iter().map(|(epoch, _)| format!("e{epoch}")).collect();
     format!("[{}]", epochs.join(" "))

@@ -1,4 +1,4 @@
-//! The controllers' state machine with one partition, and what makes it move.
+//! The model's controller: the metadata state machine with a single partition.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,29 +19,29 @@ use crate::{
     world::BROKERS,
 };
 
-/// Registrations are so far apart: epochs then tell which registration it is, not how many
-/// commands came before it.
+/// Log index spacing between broker registrations. It makes broker epochs independent of the number
+/// of other commands, which reduces the state space.
 const INDEX_STEP: u64 = 1_000;
 
-/// What the active controller hears.
+/// An input to the active controller.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Event {
-    /// A broker's stream breaks.
+    /// A broker's heartbeat stream breaks.
     Fence(BrokerId),
-    /// A broker is ready.
+    /// A broker reports that it is ready to serve.
     Unfence(BrokerId),
-    /// A broker starts after a stop.
+    /// A broker registers after a restart.
     Register(BrokerId, Loss),
-    /// A leader proposes an ISR.
+    /// A leader proposes an ISR change.
     Alter(BrokerId, BrokerEpoch, IsrProposal),
 }
 
-/// The active controller: what all have agreed on, and the streams that it knows to be live.
+/// The active controller: committed metadata and the set of live brokers.
 #[derive(Clone)]
 pub(crate) struct Controller {
     state: ClusterState,
     live: BTreeSet<BrokerId>,
-    /// The state without the number of commands that led to it.
+    /// The encoded metadata without its log index, used to compare states.
     contents: Vec<u8>,
 }
 
@@ -68,7 +68,7 @@ fn partition() -> PartitionId {
 }
 
 impl Controller {
-    /// Every broker in service, the partition on all of them, the first one leading.
+    /// Creates a cluster with all brokers unfenced and one partition led by the first broker.
     pub(crate) fn new(rules: &Rules) -> Controller {
         let mut controller = Controller {
             state: ClusterState::default(),
@@ -97,7 +97,7 @@ impl Controller {
         controller
     }
 
-    /// Decides; a proposal has an answer.
+    /// Applies an event. Returns a response only for an ISR proposal.
     pub(crate) fn hear(&mut self, rules: &Rules, event: &Event) -> Option<IsrAnswer> {
         match event {
             Event::Fence(broker) => {
@@ -205,13 +205,13 @@ impl Controller {
         }
     }
 
-    /// The partition as it is decided.
+    /// Returns the partition's committed metadata.
     pub(crate) fn record(&self) -> &PartitionRecord {
         let record = self.state.image().partition(partition());
         record.expect("the partition is there from the start")
     }
 
-    /// The registration of a broker.
+    /// Returns a broker's current broker epoch.
     pub(crate) fn incarnation(&self, broker: BrokerId) -> BrokerEpoch {
         let broker = self.state.image().broker(broker);
         broker.map_or(BrokerEpoch::ZERO, |broker| broker.epoch)
@@ -222,7 +222,7 @@ impl Controller {
         broker.is_none_or(|broker| broker.fenced)
     }
 
-    /// What a broker makes of the record: as `Partition::on_image` of `crates/broker`.
+    /// Converts the partition's metadata into a replica's assignment, as the real broker does.
     pub(crate) fn assignment(&self) -> Assignment {
         let record = self.record();
         let registered = record.replicas.iter().filter_map(|id| {

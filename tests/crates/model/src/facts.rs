@@ -1,4 +1,4 @@
-//! What of a broker and of the controller is asked for in every state, read off once.
+//! Cached summaries of broker and controller states, which the search reads in every state.
 
 use ottla_types::{BrokerId, LeaderEpoch, PartitionEpoch};
 
@@ -27,22 +27,22 @@ fn place_of(broker: &BrokerId) -> Option<usize> {
     BROKERS.iter().position(|id| id == broker)
 }
 
-/// One broker.
+/// Cached summary of one broker's state.
 pub(crate) struct NodeFacts {
     pub(crate) is_up: bool,
     pub(crate) leads: Option<Leading>,
-    /// The leader that it is subscribed to, and in which epoch.
+    /// The leader that this broker follows, and the leader epoch.
     pub(crate) follows: Option<(usize, LeaderEpoch)>,
-    /// The version that its proposal builds on.
+    /// Leader epoch and partition epoch of the broker's pending ISR proposal.
     pub(crate) proposal: Option<(LeaderEpoch, PartitionEpoch)>,
 }
 
-/// One that believes to lead.
+/// State of a broker that considers itself the leader.
 pub(crate) struct Leading {
     pub(crate) epoch: LeaderEpoch,
-    /// So many records it calls committed.
+    /// The leader's high watermark, as a record count.
     pub(crate) committed: usize,
-    /// It waits for all of these.
+    /// The replicas that the high watermark waits for (KIP-497).
     pub(crate) maximal_isr: Members,
 }
 
@@ -64,14 +64,13 @@ impl From<&Node> for NodeFacts {
     }
 }
 
-/// The partition as the controller has it.
+/// Cached summary of the partition's metadata at the controller.
 pub(crate) struct RecordFacts {
     pub(crate) leader_epoch: LeaderEpoch,
     pub(crate) partition_epoch: PartitionEpoch,
     pub(crate) leader: Option<usize>,
     pub(crate) isr: Members,
     pub(crate) elr: Members,
-    /// Brokers out of service.
     pub(crate) fenced: Members,
 }
 

@@ -1,17 +1,15 @@
-//! Every interleaving of one partition's replication, up to stated bounds.
+//! A bounded model checker for the replication of one partition.
 //!
-//! Three brokers and the controller run the very state machines that are shipped
-//! (`ottla_replication::Replica`, `ottla_metadata::ClusterState`), so the model cannot drift from
-//! the code: a change of theirs is searched the next time the tests run. An abstract model would
-//! have fewer states and a second truth, whose agreement with the first would have to be tested.
-//! What `crates/broker` does between the machines is done in `node.rs` in its shortest form.
+//! Three brokers and a controller run the production state machines (`ottla_replication::Replica`,
+//! `ottla_metadata::ClusterState`), so the model cannot drift from the code. `node.rs` is a minimal
+//! version of the glue that `crates/broker` puts around a replica.
 //!
-//! Running the machines for each of millions of states would take hours. Therefore a state is a
-//! few numbers that name its parts (`world.rs`), and the machines run once for each distinct part
-//! and input. States are compared whole, not by a hash.
+//! Running the state machines for millions of states would take hours. Instead, components are
+//! interned and a state is a few ids (`world.rs`), so each machine runs once per distinct component
+//! and input. States are compared exactly, not by hash.
 //!
-//! Start at [`search`]; what a state can turn into stands in `world/successors.rs`, what must hold
-//! in `checks.rs`. What is covered, and what is not: `docs/internals/model.md`.
+//! Start at [`search`]. Transitions are in `world/successors.rs` and invariants in `checks.rs`. See
+//! `docs/internals/model.md` for what is covered.
 
 mod checks;
 mod controller;

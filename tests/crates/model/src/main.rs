@@ -1,4 +1,4 @@
-//! `ottla-model`: looks at every state within the bounds given as arguments.
+//! `ottla-model`: explores every state within the bounds given as arguments.
 
 use std::process::ExitCode;
 
@@ -10,36 +10,36 @@ use ottla_types::FlushMode;
 #[derive(Parser)]
 #[command(about = "Every interleaving of one partition's replication, up to stated bounds")]
 struct Arguments {
-    /// When an offset counts as stored.
+    /// Flush mode, which determines when a record counts as stored
     mode: Mode,
-    /// Records that are produced.
+    /// Maximum number of records produced
     #[arg(long, default_value_t = 2)]
     records: u8,
-    /// Leaders that are elected after the first.
+    /// Maximum number of leader changes
     #[arg(long, default_value_t = 2)]
     leader_changes: u8,
-    /// Versions of the partition's record after the first: elections, and changes of the ISR.
+    /// Maximum number of partition epoch bumps (elections and ISR changes)
     #[arg(long, default_value_t = 3)]
     versions: u8,
-    /// Brokers that stop, with or without loss; two losses may lose what was committed.
+    /// Maximum number of broker crashes (0 or 1; two lost disks may lose committed records)
     #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u8).range(..=1))]
     crashes: u8,
-    /// Messages, flushes and proposals that are overtaken by what comes after them.
+    /// Maximum number of delayed messages, flushes and ISR proposals
     #[arg(long, default_value_t = 0)]
     late: u8,
-    /// Give up after so many states; a hundred million take about 8 GiB.
+    /// Stop after this many states (100 million need about 8 GiB)
     #[arg(long, default_value_t = 50_000_000)]
     states_max: usize,
-    /// Do without the guard of this number, within the bounds that show what it is for.
+    /// Disable the protocol safeguard with this number, using bounds that expose the resulting bug
     #[arg(long, value_parser = clap::value_parser!(u8).range(1..=7))]
     without: Option<u8>,
 }
 
 #[derive(Clone, Copy, ValueEnum)]
 enum Mode {
-    /// After its fsync.
+    /// A record is stored after fsync
     Ack,
-    /// Once it is in the page cache.
+    /// A record is stored once it is in the page cache
     Page,
 }
 

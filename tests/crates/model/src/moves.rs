@@ -1,10 +1,10 @@
-//! What happens from one state to the next, in words.
+//! State transitions and their descriptions in counterexamples.
 
 use std::fmt;
 
 use crate::{node::Loss, world::BROKERS};
 
-/// One move; brokers by their place in the assignment.
+/// A state transition. Brokers are identified by their index in the replica assignment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Move {
     Learn(usize),

@@ -1,7 +1,7 @@
-//! One broker: the replica under test, its log in memory, and what a leader keeps of followers.
+//! A model broker: the replica under test, its in-memory log and the leader's follower sessions.
 //!
-//! What `crates/broker` does around the replica is done here in its shortest form, in the same
-//! order: append or cut first, then tell the replica, then perform its effects.
+//! Follows the same order as `crates/broker`: append or truncate, notify the replica, then perform
+//! its effects.
 
 use std::collections::BTreeMap;
 
@@ -17,26 +17,26 @@ use crate::rules::{Guard, Rules};
 
 mod sends;
 
-/// Time stands still but for [`Input::LongTime`], which shows a replica a moment far ahead: what
-/// times out may do so at any moment, and no state differs by its clock alone.
+/// The model's constant time. Only [`Input::LongTime`] passes a later one, so timeouts can fire in
+/// any state and states never differ by their clock alone.
 const NOW: MonotonicMs = MonotonicMs(0);
 const FAR_AHEAD: MonotonicMs = MonotonicMs(1_000_000);
 
-/// A record: who wrote it, in which epoch. With its offset that is its identity.
+/// A record, represented by its writer's leader epoch and broker epoch. Unique per offset.
 pub(crate) type Entry = (LeaderEpoch, BrokerEpoch);
 
-/// What a broker that stops leaves behind.
+/// The data that a broker loses in a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Loss {
-    /// The process died, nothing is lost.
+    /// The process is killed and loses no data.
     Nothing,
-    /// The power went: of what was not flushed so many records are left.
+    /// Power fails, and only `kept` of the unflushed records survive.
     Unflushed { kept: usize },
-    /// The disk was replaced.
+    /// The disk is replaced with an empty one.
     Disk,
 }
 
-/// Something that happens to a broker.
+/// An input to a model broker.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Input {
     Assignment(Assignment),
@@ -44,7 +44,7 @@ pub(crate) enum Input {
     Flush,
     /// A flush that began earlier completes.
     Flushed {
-        /// A completion dies with its process.
+        /// Broker epoch that started the flush. The completion is ignored after a restart.
         life: BrokerEpoch,
         generation: u8,
         up_to: usize,
@@ -64,7 +64,7 @@ pub(crate) enum Input {
     Start(BrokerEpoch),
 }
 
-/// A follower asks for what comes after its log end.
+/// A follower's request to replicate from its log end offset.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Subscribe {
     subscription: u64,
@@ -72,7 +72,7 @@ pub(crate) struct Subscribe {
     report: FollowerReport,
 }
 
-/// A frame from a leader, with its records.
+/// A replication frame from a leader, with its records.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Frame {
     facts: FrameFacts,
@@ -85,25 +85,25 @@ struct Session {
     subscription: u64,
 }
 
-/// One broker.
+/// The state of one model broker.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Node {
     pub(crate) id: BrokerId,
     pub(crate) incarnation: BrokerEpoch,
     pub(crate) log: Vec<Entry>,
-    /// Records that are on disk.
+    /// Number of records actually on disk.
     pub(crate) durable: usize,
-    /// Records that the broker believes to be on disk.
+    /// Number of records that the broker considers flushed.
     flushed: usize,
-    /// Rises with each truncation.
+    /// Log generation, incremented by each truncation.
     generation: u8,
     epochs: Vec<EpochStart>,
-    /// `None` while the process is down.
+    /// The replica state machine; `None` while the broker is down.
     pub(crate) replica: Option<Replica>,
     sessions: BTreeMap<BrokerId, Session>,
-    /// On its way to the controller.
+    /// The ISR proposal in flight to the controller.
     pub(crate) proposal: Option<IsrProposal>,
-    /// How it stopped, until the controller has registered it anew.
+    /// Data lost in the last crash. Reset when the broker registers again.
     pub(crate) loss: Loss,
     kept_high_watermark: Offset,
 }
@@ -136,7 +136,7 @@ impl Node {
         node
     }
 
-    /// Takes one input; a subscription is answered with a frame.
+    /// Applies one input. Returns the leader's response frame if the input is a subscription.
     pub(crate) fn step(
         &mut self,
         rules: &Rules,
@@ -255,7 +255,7 @@ impl Node {
         };
         if kind == FrameKind::Marks {
             self.sessions.insert(from, session);
-            // Refused or not: nothing hangs on it here.
+            // A rejected follower report needs no handling in the model.
             let _ = replica.on_report(NOW, report, effects);
         }
         let entries = Vec::new();
@@ -339,7 +339,7 @@ impl Node {
                     }
                     self.proposal = Some(proposal);
                 }
-                // Who may send what follows from the state: `sends.rs`.
+                // Outgoing messages are derived from the state instead (`sends.rs`).
                 Effect::Subscribe { .. } | Effect::Acknowledge => {}
                 Effect::HighWatermark(_) | Effect::IsrChanged { .. } => {}
             }
@@ -374,7 +374,7 @@ impl Node {
             replica_lag_time_ms_max: 1_000,
         };
         let (marks, known) = (self.marks(), std::mem::take(&mut self.kept_high_watermark));
-        // No frame for a former life fits this one.
+        // Use new subscription ids, so that frames for an earlier incarnation are ignored.
         let first_subscription = incarnation.get().unsigned_abs() << 32;
         let mut replica = Replica::new(self.id, settings, marks, known, first_subscription);
         for other in crate::world::BROKERS {
@@ -416,7 +416,7 @@ impl Node {
     }
 }
 
-/// What a leader would do that takes its own proposal for decided.
+/// Simulates a buggy leader that applies its ISR proposal before the controller commits it.
 fn pretend_committed(replica: &mut Replica, proposal: &IsrProposal) {
     let answer = IsrAnswer::Committed {
         partition_epoch: proposal.partition_epoch.next(),
@@ -425,7 +425,8 @@ fn pretend_committed(replica: &mut Replica, proposal: &IsrProposal) {
     replica.on_isr_answer(NOW, proposal, &answer, &mut Vec::new());
 }
 
-/// from one moment to the next.
+/// Checks that a leader's high watermark never decreases within an epoch, and that no high
+/// watermark exceeds the log end.
 fn check_marks(id: BrokerId, before: &Replica, after: &Replica) -> Result<(), Violation> {
     let (from, to) = (before.high_watermark(), after.high_watermark());
     let same_leader = after.leader().is_some() && before.leader().is_some();

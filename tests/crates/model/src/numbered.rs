@@ -1,11 +1,11 @@
-//! A set that numbers its members in the order in which they came: states and their parts are
-//! compared once, and a number stands for them from then on.
+//! Interning: assigns sequential ids to distinct values, so that states can be stored and compared
+//! as ids.
 
 use std::hash::{Hash, Hasher};
 
 use hashbrown::HashTable;
 
-/// Members by number, and numbers by member.
+/// A two-way mapping between distinct values and sequential ids.
 pub(crate) struct Numbered<T> {
     members: Vec<T>,
     places: HashTable<u32>,
@@ -21,7 +21,7 @@ impl<T> Default for Numbered<T> {
 }
 
 impl<T: Eq + Hash> Numbered<T> {
-    /// The member's number, and whether it is new.
+    /// Interns a value. Returns its id and whether it is new.
     pub(crate) fn number(&mut self, member: T) -> (u32, bool) {
         let members = &self.members;
         let at = |place: &u32| &members[*place as usize];
@@ -46,7 +46,7 @@ impl<T: Eq + Hash> Numbered<T> {
     }
 }
 
-/// Numbered members with what is often asked of them.
+/// An interner that also caches a summary of each value.
 pub(crate) struct Described<T, F> {
     members: Numbered<T>,
     facts: Vec<F>,
@@ -89,7 +89,7 @@ fn hash_of(value: &impl Hash) -> u64 {
     mix.finish()
 }
 
-/// Fast on the small numbers that states are made of; nobody chooses them to collide.
+/// A fast non-cryptographic hasher for the small integers that make up a state.
 #[derive(Clone, Default)]
 pub(crate) struct Mix(u64);
 
@@ -121,7 +121,8 @@ impl Hasher for Mix {
     }
 
     fn finish(&self) -> u64 {
-        // The table looks at the highest and the lowest bits; the middle ones are mixed best.
+        // The hash table uses the highest and lowest bits, so rotate the well-mixed middle bits
+        // there.
         (self.0 ^ (self.0 >> 32))
             .wrapping_mul(0x9e37_79b9_7f4a_7c15)
             .rotate_left(26)

@@ -1,30 +1,31 @@
-//! What a search covers, and the guards that it can be asked to do without.
+//! The bounds of a search, and the protocol safeguards that it can disable.
 
 use std::fmt;
 
 use ottla_types::FlushMode;
 
-/// How far a search goes. Within these bounds nothing is left out.
+/// Limits of a search, which is exhaustive within them.
 #[derive(Clone, Copy, Debug)]
 pub struct Bounds {
-    /// When an offset counts as stored.
+    /// Flush mode, which determines when a record counts as stored.
     pub mode: FlushMode,
-    /// Records that are produced, over all leaders.
+    /// Maximum number of records produced, across all leaders.
     pub records: u8,
-    /// Leaders that the controller elects after the first.
+    /// Maximum number of leader changes.
     pub leader_changes: u8,
-    /// Versions of the partition's record after the first: elections, and changes of the ISR.
+    /// Maximum number of partition epoch bumps (elections and ISR changes).
     pub versions: u8,
-    /// Brokers that stop, with or without loss.
+    /// Maximum number of broker crashes, with or without data loss.
     pub crashes: u8,
-    /// Messages, flushes and proposals that are overtaken by what comes after them.
+    /// Maximum number of delayed messages, flushes and ISR proposals.
     pub late: u8,
-    /// States after which the search gives up.
+    /// Number of states after which the search stops.
     pub states_max: usize,
 }
 
 impl Bounds {
-    /// Bounds in the order of the fields, without an end to the states.
+    /// Creates bounds without a state limit from `[records, leader_changes, versions, crashes,
+    /// late]`.
     #[must_use]
     pub const fn new(mode: FlushMode, counts: [u8; 5]) -> Bounds {
         let [records, leader_changes, versions, crashes, late] = counts;
@@ -54,30 +55,30 @@ impl fmt::Display for Bounds {
     }
 }
 
-/// A rule of the protocol that can be switched off, to see that the search finds what it is for.
+/// A protocol safeguard that can be disabled to verify that the search finds the resulting bug.
 ///
-/// The machines stay as they are: what a guard would have refused is made to look acceptable on
-/// its way in, or what it would have demanded is done on its way out.
+/// The state machines are not modified. The model bypasses a safeguard by altering their inputs or
+/// effects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Guard {
-    /// A removal from the ISR counts only once it is committed (R-12, B-9).
+    /// An ISR shrink takes effect only after the controller commits it (R-12, B-9).
     PendingRemovalBinds,
-    /// A follower cuts where the leader's lineage says, not at its own high watermark (R-8, B-1).
+    /// A follower truncates by leader epoch history, not to its own high watermark (R-8, B-1).
     LineageTruncates,
-    /// Nobody leads from outside ISR and ELR.
+    /// Leaders are elected only from the ISR and ELR.
     ElectionFromMembers,
-    /// An acknowledgement counts in its own leader epoch only.
+    /// A follower acknowledgement is valid only in its own leader epoch.
     EpochOfReports,
-    /// Who joins the ISR is registered as it was when it was seen (R-13, B-3).
+    /// A replica joins the ISR only with the broker epoch in which it caught up (R-13, B-3).
     IncarnationOfJoins,
-    /// A flush that began before a truncation counts for nothing.
+    /// A flush that started before a truncation is ignored.
     FlushOfThisLog,
-    /// Who lost what it had leaves ISR and ELR before it returns (R-14, B-4).
+    /// A broker that lost data is removed from the ISR and ELR when it registers (R-14, B-4).
     UncleanRestartLeaves,
 }
 
 impl Guard {
-    /// Every guard.
+    /// All safeguards, in the order that `--without` numbers them.
     pub const ALL: [Guard; 7] = [
         Guard::PendingRemovalBinds,
         Guard::LineageTruncates,
@@ -88,7 +89,7 @@ impl Guard {
         Guard::UncleanRestartLeaves,
     ];
 
-    /// The smallest bounds that show what the guard is for.
+    /// Returns the smallest bounds in which disabling this safeguard violates an invariant.
     #[must_use]
     pub fn bounds(self) -> Bounds {
         let (mode, counts) = match self {
@@ -104,12 +105,12 @@ impl Guard {
     }
 }
 
-/// The rules of one search.
+/// The configuration of one search.
 #[derive(Clone, Copy, Debug)]
 pub struct Rules {
-    /// How far it goes.
+    /// Limits on the explored states.
     pub bounds: Bounds,
-    /// The guard that is missing.
+    /// The protocol safeguard to disable, if any.
     pub without: Option<Guard>,
 }
 

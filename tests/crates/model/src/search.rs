@@ -1,4 +1,4 @@
-//! The search: breadth first, so that the first counterexample is a shortest one.
+//! Breadth-first state search, so that the first counterexample is a shortest one.
 
 use std::fmt;
 
@@ -11,24 +11,24 @@ use crate::{
     world::{State, World},
 };
 
-/// What a search found.
+/// The result of a state search.
 #[derive(Debug)]
 pub struct Report {
-    /// Distinct states.
+    /// Number of distinct states visited.
     pub states: usize,
-    /// Moves between them.
+    /// Number of transitions explored.
     pub moves: usize,
-    /// The longest of the shortest ways to a state.
+    /// Maximum depth of the breadth-first search.
     pub depth: usize,
-    /// Distinct brokers and controllers, and how often the machines ran.
+    /// Numbers of distinct broker states, distinct controller states and state machine executions.
     pub parts: [usize; 3],
     complete: bool,
-    /// The shortest way to break a promise.
+    /// The shortest path to an invariant violation, if one was found.
     pub counterexample: Option<Counterexample>,
 }
 
 impl Report {
-    /// Whether every state within the bounds was seen, and none breaks a promise.
+    /// Returns whether every state within the bounds was visited without a violation.
     #[must_use]
     pub fn is_complete(&self) -> bool {
         self.complete
@@ -55,12 +55,12 @@ impl fmt::Display for Report {
     }
 }
 
-/// A way to break a promise.
+/// A sequence of transitions that violates an invariant.
 #[derive(Debug)]
 pub struct Counterexample {
-    /// What does not hold.
+    /// The violated invariant.
     pub violation: Violation,
-    /// Each step with what it changed.
+    /// A description of each transition and the state it changed.
     pub steps: Vec<String>,
 }
 
@@ -79,7 +79,7 @@ struct Search {
     parents: Vec<u32>,
 }
 
-/// Looks at every state within the bounds, until a promise is broken.
+/// Explores every state within the bounds, stopping at the first invariant violation.
 #[must_use]
 pub fn search(rules: Rules) -> Report {
     let (world, first) = World::new(rules);
@@ -135,7 +135,7 @@ impl Search {
         }
     }
 
-    /// The way to a state, told anew, and the move that breaks a promise there.
+    /// Builds a counterexample from the path to state `at` and the violating transition `last`.
     fn explain(&mut self, at: u32, last: Move, violation: Violation) -> Counterexample {
         let mut way = vec![at];
         while let Some(place) = way.last().copied().filter(|place| *place != 0) {

@@ -1,4 +1,4 @@
-//! What a move changed, for people.
+//! Describes state changes for counterexample output.
 
 use crate::{
     checks::told,
@@ -7,7 +7,7 @@ use crate::{
 };
 
 impl World {
-    /// One line for each part that is not as before.
+    /// Returns one line for each component that differs between two states.
     pub(crate) fn difference(&self, from: &State, to: &State) -> String {
         let mut lines = String::new();
         let mut add = |line: String| {

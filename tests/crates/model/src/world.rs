@@ -1,8 +1,8 @@
-//! The whole cluster as a few numbers, and the machines behind them.
+//! The model state as a few ids, and the memoized state machines behind them.
 //!
-//! A state names its parts by number (`numbered.rs`): three brokers, the controller, what is on
-//! its way. The machines run once for each distinct pair of part and input; after that a move is
-//! a look-up, and millions of states cost little more than their numbers.
+//! A state refers to its components by interned id: three brokers, the controller and delayed
+//! messages. A state machine runs once per distinct component and input; afterwards the transition
+//! is a table lookup.
 
 use std::{
     collections::HashMap,
@@ -27,26 +27,26 @@ mod successors;
 /// Brokers in the order of the partition's assignment.
 pub(crate) const BROKERS: [BrokerId; 3] = [BrokerId(1), BrokerId(2), BrokerId(3)];
 
-/// Messages that can be late at once.
+/// Maximum number of delayed messages in flight at the same time.
 const LATE_MAX: usize = 2;
 
-/// One state of the cluster: numbers of its parts.
+/// A cluster state, as the interned ids of its components.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct State {
     pub(crate) controller: u32,
     pub(crate) nodes: [u32; 3],
-    /// Versions of the record that each broker has yet to learn.
+    /// For each broker, the id of its queue of undelivered metadata updates.
     unread: [u32; 3],
-    /// Late messages in rising order; zero is none.
+    /// Ids of delayed messages in ascending order; zero marks an empty slot.
     late: [u32; LATE_MAX],
-    /// Everything that a leader has ever called committed.
+    /// Id of the longest log prefix that any leader has committed.
     pub(crate) committed: u32,
     produced: u8,
     stopped: u8,
     overtaken: u8,
 }
 
-/// What is late, and for whom.
+/// A delayed message and its recipient.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Late {
     Nothing,
@@ -54,7 +54,7 @@ pub(crate) enum Late {
     ToController(Event),
 }
 
-/// A step of one broker, or of two that talk to each other.
+/// A step of one broker, or a message exchange between two.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Step {
     Learn,
@@ -72,7 +72,7 @@ enum Step {
     Report,
 }
 
-/// A decision of the controller about one broker.
+/// A controller action concerning one broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Decree {
     Fence(usize),
@@ -91,7 +91,7 @@ struct Ruling {
 
 type Memo<K, V> = HashMap<K, V, BuildHasherDefault<Mix>>;
 
-/// Every part seen so far, and what became of each.
+/// All interned components and memoized transitions.
 pub(crate) struct World {
     rules: Rules,
     pub(crate) nodes: Described<Node, NodeFacts>,
@@ -147,7 +147,8 @@ impl World {
         &self.rules
     }
 
-    /// How many distinct brokers, controllers and steps the machines were run for.
+    /// Returns the numbers of distinct broker states, controller states and state machine
+    /// executions.
     pub(crate) fn parts(&self) -> [usize; 3] {
         let runs = self.steps.len() + self.rulings.len();
         [self.nodes.len(), self.controllers.len(), runs]
@@ -157,8 +158,8 @@ impl World {
         self.nodes.get(state.nodes[at])
     }
 
-    /// A proposal on an older version than the last can only be refused as such, which tells its
-    /// leader nothing before the metadata does: it counts as decided.
+    /// Drops ISR proposals with a stale epoch. The controller can only reject them, which gives the
+    /// leader no information beyond the metadata update.
     fn forget_outdated(&mut self, next: &mut State) {
         let record = self.controllers.facts(next.controller);
         let current = (record.leader_epoch, record.partition_epoch);
@@ -171,12 +172,12 @@ impl World {
         }
     }
 
-    /// Runs the machines, or remembers what came of it.
+    /// Runs a broker step, or returns its memoized result.
     fn step(&mut self, step: Step, one: u32, other: u32) -> Result<(u32, u32), Violation> {
         if let Some(known) = self.steps.get(&(step, one, other)) {
             return Ok(*known);
         }
-        // An assertion of the machines is a finding as any other: it comes with the way there.
+        // Report a panic in a state machine as a violation, so that it gets a counterexample.
         let run = panic::AssertUnwindSafe(|| self.run(step, one, other));
         let done = panic::catch_unwind(run).unwrap_or_else(|said| {
             let what = said.downcast_ref::<String>().map_or("", String::as_str);
@@ -219,7 +220,7 @@ impl World {
         Ok(done)
     }
 
-    /// One broker sends what it can to the other, and hears the reply if there is one.
+    /// Delivers one message between two brokers, and the reply if there is one.
     fn talk(&mut self, step: Step, sender: &mut Node, receiver: u32) -> Result<u32, Violation> {
         let mut receiver = self.nodes.get(receiver).clone();
         let message = match step {
@@ -235,7 +236,8 @@ impl World {
         Ok(self.nodes.number(receiver))
     }
 
-    /// The state after a decision, and the answer to who asked; `None` beyond the bounds.
+    /// Applies a controller action. Returns the next state and the response id, or `None` if that
+    /// state exceeds the bounds.
     fn decree(&mut self, from: &State, decree: Decree, about: u32) -> Option<(State, u32)> {
         let key = (decree, from.controller, about);
         let ruling = match self.rulings.get(&key) {
@@ -293,8 +295,8 @@ impl World {
         }
     }
 
-    /// A broker that has not read the last version yet reads only what has become of it, where
-    /// nothing but registrations changed since.
+    /// Queues a metadata update for a broker. It replaces the last queued update if only broker
+    /// registrations changed.
     fn tell(&mut self, unread: u32, assignment: u32, same_version: bool) -> u32 {
         let mut versions = self.unread.get(unread).clone();
         if versions.last() == Some(&assignment) {

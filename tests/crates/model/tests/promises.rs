@@ -1,5 +1,5 @@
-//! Every state within small bounds keeps the promises, and without any one guard some state breaks
-//! them: a search that finds nothing because it looks at nothing would fail here.
+//! Checks that the invariants hold within small bounds, and that disabling any one safeguard
+//! violates them. The second part shows that the search is not vacuous.
 
 #![allow(clippy::unwrap_used, reason = "a test may fail where it stands")]
 
@@ -33,7 +33,7 @@ fn r3_r11_r12_hold_when_something_is_late() {
     holds(Bounds::new(FlushMode::Page, [2, 1, 1, 0, 1]));
 }
 
-/// The statement that breaks once a guard is missing.
+/// Returns the id of the invariant that is violated when `guard` is disabled.
 fn breaks(guard: Guard) -> &'static str {
     let report = search(Rules {
         bounds: guard.bounds(),

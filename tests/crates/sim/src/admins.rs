@@ -1,9 +1,9 @@
-//! Administrators who ask for changes while controllers come and go: what they are told must be so (C-10).
+//! Checks that admin clients get truthful responses across controller failovers (C-10).
 //!
-//! A small world of its own beside each run, with the same seed. Several clients change the same few
-//! topics at once; of each command the controllers may have heard or not, and its answer may be lost
-//! either way. What is decided, and what a broker that repeats a command makes of the second answer,
-//! is the real code; the loop around it follows the broker's `execute_until`.
+//! This small simulation runs after each main run, with the same seed. Several clients change the
+//! same few topics concurrently, and any command or response may be lost. The metadata state
+//! machine and the broker's interpretation of a retried command are production code; the retry loop
+//! mirrors the controller link's.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,7 +27,7 @@ const NAMES: [&str; 2] = ["x", "y"];
 const CONFIG: &str = "retention.ms";
 const ANSWERED: u64 = 600;
 
-/// Plays them all; what was told and was not so.
+/// Runs the admin clients and returns a violation for each untruthful response.
 pub(crate) fn play(seed: u64, trace: &mut Trace) -> Vec<Violation> {
     let mut admins = Admins {
         controllers: Controllers::default(),
@@ -48,23 +48,23 @@ struct Admins<'a> {
     controllers: Controllers,
     rng: Rng,
     clients: [Option<Request>; CLIENTS],
-    /// How many requests there have been.
+    /// Number of requests generated so far.
     drawn: u64,
     trace: &'a mut Trace,
     found: Vec<Violation>,
 }
 
-/// What one client waits for.
+/// An admin client's pending request.
 struct Request {
     command: Command,
     repeated: Repeated,
-    /// An attempt was made of which nobody knows what became of it.
+    /// Whether an earlier attempt ended with an unknown outcome.
     unknown: bool,
-    /// The state in which it was asked.
+    /// Index into the metadata history at which the request was first sent.
     since: usize,
-    /// How many of its attempts changed something.
+    /// Number of attempts that changed the metadata.
     changes: u32,
-    /// What was decided, on its way to the client.
+    /// The controller's response, not yet delivered to the client.
     outcome: Option<Outcome>,
 }
 
@@ -75,7 +75,7 @@ impl Admins<'_> {
             return;
         };
         if let Some(outcome) = request.outcome.take() {
-            // Its broker waits until its metadata has what was decided.
+            // A real broker waits for its image to include the outcome, so use the latest image.
             let outcome = match request.unknown {
                 true => request.repeated.judge(outcome, self.controllers.image()),
                 false => outcome,
@@ -96,7 +96,7 @@ impl Admins<'_> {
             if !request.unknown {
                 match request.repeated.pin() {
                     Some(command) => request.command = command.clone(),
-                    // The client is told that nobody knows.
+                    // The command cannot be retried safely: the client gets an unknown outcome.
                     None => return,
                 }
             }
@@ -107,7 +107,7 @@ impl Admins<'_> {
         self.clients[client] = Some(request);
     }
 
-    /// A change of something, by somebody whose metadata may be a little old.
+    /// Creates a random admin request, sent through a broker whose metadata may be slightly stale.
     fn ask(&mut self) -> Option<Request> {
         let since = self.controllers.states().len() - 1;
         let known = since.saturating_sub(self.rng.index(3));
@@ -179,8 +179,9 @@ impl Admins<'_> {
         })
     }
 
-    /// A success must have been so at some time since it was asked for, and a refusal means that
-    /// nothing was done; "nobody knows" is always true.
+    /// Checks an admin response. After a success, the change must have been in effect at some point
+    /// since the request. After an error, nothing may have changed. An unknown outcome is always
+    /// valid.
     fn told(&mut self, now: u64, request: &Request, outcome: Outcome) {
         let told = only(outcome);
         self.trace.line(now, || {
@@ -207,7 +208,7 @@ impl Admins<'_> {
     }
 }
 
-/// The answer to a command that changes one thing.
+/// Extracts the result from the outcome of a single-item command.
 fn only(outcome: Outcome) -> Option<Result<(), CommandError>> {
     match outcome {
         Outcome::Done => Some(Ok(())),
@@ -221,7 +222,7 @@ fn only(outcome: Outcome) -> Option<Result<(), CommandError>> {
     }
 }
 
-/// Whether what was asked for is so in this state.
+/// Returns whether the change that `command` requests is in effect in `image`.
 fn holds(command: &Command, image: &Image) -> bool {
     match command {
         Command::CreateTopics { topics, .. } => topics
@@ -260,7 +261,7 @@ fn moves_as_asked(asked: &Reassignment, record: &PartitionRecord) -> bool {
 mod tests {
     use super::*;
 
-    /// Alone it is fast enough for thousands of seeds.
+    /// Without the main simulation, the admin check is fast enough for thousands of seeds.
     #[test]
     fn c10_what_administrators_are_told_is_so() {
         for seed in 0..3_000 {

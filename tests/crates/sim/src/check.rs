@@ -1,4 +1,4 @@
-//! The invariants, looked at after every event that may have moved something.
+//! Invariant checks, run after every event that may have changed a replica or the metadata.
 
 mod seen;
 mod whole;
@@ -13,7 +13,7 @@ pub(crate) use seen::{AllSeen, Seen};
 use seen::{facts_of, is_same, refreshed};
 
 impl World {
-    /// Notes a violation.
+    /// Records a violation of the invariant `id`, which ends the run.
     pub(crate) fn violated(&mut self, id: &'static str, what: String) {
         self.found(vec![Violation::new(id, what)]);
     }
@@ -26,7 +26,7 @@ impl World {
         }
     }
 
-    /// Looks at one node's replicas after it did something.
+    /// Checks the replicas of one node after its broker has run.
     pub(crate) fn check_node(&mut self, node: usize) {
         self.check_failed_disk(node);
         if self.net.hidden == Some(node) {
@@ -38,7 +38,7 @@ impl World {
         };
         let life = self.nodes[node].life;
         let replicas = broker.replicas();
-        // Of a partition that was moved away nothing is asked any more.
+        // Stop tracking replicas that were reassigned away from this node.
         let recovered = self.nodes[node].recovered;
         let (broker, watch) = (self.nodes[node].id, &mut self.watch);
         self.seen.retain(|(of, id), seen| {
@@ -51,7 +51,8 @@ impl World {
         });
         for replica in replicas {
             let key = (node, replica.id);
-            // Moved away and back in one turn: the log is another one, and none was cut.
+            // The replica was removed and added again within one step. Its log is new, so a lower
+            // log end offset is not a truncation.
             let was = self.seen.get(&key).filter(|seen| seen.life == life);
             let was = was.and_then(|seen| seen.identity.as_ref());
             if was.is_some_and(|was| !was.ptr_eq(&replica.identity)) {
@@ -89,7 +90,7 @@ impl World {
         }
     }
 
-    /// What changed in one replica.
+    /// Checks and traces the change between two snapshots of one replica.
     fn compare(
         &mut self,
         node: usize,
@@ -109,7 +110,8 @@ impl World {
         if before.life == after.life && after.log_end < before.log_end {
             self.trace.reach("a log was truncated");
             if before.log_start == before.log_end {
-                // Nothing was cut. Who counts on this replica misses what it lacks.
+                // An empty log was reset, so no records were lost. R-4 still applies if it is in
+                // the ISR.
                 self.trace.reach("a replica without records began anew");
             } else if after.log_end < before.high_watermark && self.is_rotten(node, id) {
                 self.trace.reach("a damaged replica began anew");
@@ -130,7 +132,8 @@ impl World {
             self.trace.reach("a replica became leader");
         }
         let goes_on = before.leads && after.leads && before.leader_epoch == after.leader_epoch;
-        // It may have heard of several changes at once, and committed under one of them.
+        // If the leader skipped a partition epoch, it may have committed under an ISR that was
+        // never observed here.
         let all_seen = after.partition_epoch <= before.partition_epoch + 1;
         let too_few = all_seen && before.isr.max(after.isr) < self.params.min_isr;
         if goes_on && too_few && after.high_watermark > before.high_watermark {
@@ -168,7 +171,8 @@ impl World {
         }
     }
 
-    /// Whether a replica may discard its log because it has missed tombstones. No eligible leader may.
+    /// Returns whether a replica may discard its log because it has missed tombstones. An eligible
+    /// leader replica (ELR) may not.
     fn may_refill(&self, node: usize, id: PartitionId, seen: &Seen) -> bool {
         let record = self.controllers.image().partition(id);
         let is_eligible = record.is_some_and(|record| record.elr.contains(&self.nodes[node].id));
@@ -176,7 +180,7 @@ impl World {
         !is_eligible && compaction.is_some_and(|it| it.originals.may_refill(id, seen.log_end))
     }
 
-    /// Checks what follows from a change at one replica.
+    /// Checks a changed replica on its own and against the partition's other replicas.
     fn check_partition(&mut self, node: usize, id: PartitionId, old_end: i64) {
         let mut found = Vec::new();
         let Some(seen) = self.seen.get(&(node, id)).filter(|seen| !seen.unreadable) else {
@@ -184,7 +188,8 @@ impl World {
         };
         let broker = self.nodes[node].id;
         let facts = facts_of(seen, broker, id);
-        // What was appended is new; all of it only after a cut, and now and then.
+        // Normally check only newly appended batches. Check the whole log after a truncation or
+        // compaction, and periodically.
         let all = seen.anew || seen.stored.is_rewritten || seen.changes % 500 == 0;
         let floor = if all { 0 } else { old_end };
         if all {
@@ -213,8 +218,8 @@ impl World {
         at.broker.is_some() && at.life == seen.life && !seen.unreadable && !at.spoiled
     }
 
-    /// Every member of the ISR holds all that is committed, the leader too, and in mode
-    /// `ack` on its disk.
+    /// Checks that the leader and every other ISR member hold all committed records,
+    /// flushed to disk in flush mode `ack`.
     pub(crate) fn check_members(&mut self, id: PartitionId) {
         let image = self.controllers.image();
         let Some(record) = image.partition(id) else {
@@ -262,7 +267,7 @@ impl World {
         self.found(found);
     }
 
-    /// The controllers have decided something.
+    /// Checks the partition changes made by one controller command.
     pub(crate) fn check_decision(&mut self, before: &Image, after: &Image) {
         let mut found = Vec::new();
         let mut changed = Vec::new();
@@ -314,7 +319,7 @@ impl World {
         }
     }
 
-    /// A process that did not stop cleanly leaves no word that it did (S-5).
+    /// Checks that a crashing broker leaves no clean-shutdown marker (S-5).
     pub(crate) fn check_marker(&mut self, node: usize) {
         let marker = std::path::Path::new("/data/.kafka_cleanshutdown");
         if self.nodes[node].files.content(marker).is_some() {
@@ -323,8 +328,10 @@ impl World {
         }
     }
 
-    /// Nobody writes to a disk again that has failed once (S-6). With groups that counts from where the
-    /// broker knows: their checkpoints may meet the failure first, and tell nobody.
+    /// Checks that a broker never writes to a disk after it has failed (S-6).
+    ///
+    /// In runs with consumer groups, only writes after the broker has detected the failure count: a
+    /// coordinator checkpoint may hit the failure first and does not report it.
     fn check_failed_disk(&mut self, node: usize) {
         let at = &mut self.nodes[node];
         let (asked, Some(broker)) = (at.files.asked_after_failure(), &at.broker) else {

@@ -1,4 +1,4 @@
-//! Clients: producers that retry as Kafka's do, readers, and those who ask where a log ends.
+//! Simulated clients: idempotent producers, consumers, ListOffsets and DeleteRecords.
 
 mod deletions;
 mod journal;
@@ -30,7 +30,7 @@ use producer_ids::ProducerIds;
 pub(crate) use producers::Producer;
 pub(crate) use readers::Reader;
 
-/// A request that a broker has yet to answer.
+/// A client request that a broker has not responded to yet.
 pub(crate) enum PendingRequest {
     Produce {
         client: usize,
@@ -51,13 +51,13 @@ pub(crate) enum PendingRequest {
     },
 }
 
-/// What goes between clients and brokers.
+/// A client timer, or a message between a client and a broker.
 pub(crate) enum ClientMessage {
-    /// A client does what it has to do.
+    /// A producer's timer fires.
     Wake {
         client: usize,
     },
-    /// A connection's next batch arrives.
+    /// A produce request arrives at a broker.
     Produce {
         node: usize,
         client: usize,
@@ -87,15 +87,15 @@ pub(crate) enum ClientMessage {
         token: u64,
         result: Result<Fetched, FetchError>,
     },
-    /// Somebody asks where the log ends.
+    /// A client requests the partition's latest offset (ListOffsets).
     AskEnd {
         id: PartitionId,
     },
 }
 
-/// What a reader gets.
+/// A fetch response as seen by a simulated consumer.
 pub(crate) struct Fetched {
-    /// Every checksum holds.
+    /// Whether all batches parse and pass their CRC check.
     pub(crate) sound: bool,
     pub(crate) batches: Vec<BatchFacts>,
     pub(crate) high_watermark: i64,
@@ -103,37 +103,38 @@ pub(crate) struct Fetched {
     pub(crate) diverging: bool,
 }
 
-/// Who leads, as far as clients know.
+/// A partition's leader according to the clients' metadata cache.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Known {
     pub(crate) leader: Option<usize>,
     pub(crate) epoch: i32,
 }
 
-/// All clients.
+/// State of all simulated producers and consumers.
 #[derive(Default)]
 pub(crate) struct Clients {
     pub(crate) producers: Vec<Producer>,
     pub(crate) readers: Vec<Reader>,
     pub(crate) promises: Promises,
     pub(crate) journal: Journal,
-    /// Connections that broke: nothing more arrives on them.
+    /// Broken client connections. Further requests on them are dropped.
     pub(crate) broken: BTreeMap<u64, bool>,
     pub(crate) known: BTreeMap<PartitionId, Known>,
     producer_ids: ProducerIds,
-    /// Nobody begins anything new.
+    /// Set at the end of a run: clients finish pending requests but start no new writes.
     pub(crate) stopping: bool,
 }
 
 impl PendingRequest {
-    /// It asks where this partition ends.
+    /// Returns whether this is a ListOffsets request for `partition`.
     pub(crate) fn asks_end_of(&self, partition: PartitionId) -> bool {
         matches!(self, PendingRequest::End { id, .. } if *id == partition)
     }
 }
 
 impl Clients {
-    /// None yet; some runs keep a history of what they will do, which costs time.
+    /// Creates an empty set of clients. With `with_history`, their operations are recorded for the
+    /// history verifier, which is slow.
     pub(crate) fn new(with_history: bool) -> Clients {
         Clients {
             journal: if with_history {
@@ -147,8 +148,8 @@ impl Clients {
 }
 
 impl World {
-    /// Power took what a partition had from this offset on. Clients notice and begin anew; what
-    /// they had asked before counts no more.
+    /// Resets the clients of a partition after a power failure lost its records from offset `end`
+    /// on.
     pub(crate) fn clients_lost(&mut self, id: PartitionId, end: i64) {
         for client in 0..self.clients.producers.len() {
             if self.clients.producers[client].id == id {
@@ -161,7 +162,8 @@ impl World {
         }
     }
 
-    /// Learns who leads from some broker that can be reached; never back to an older epoch.
+    /// Refreshes the cached leader of a partition from a random reachable broker. Ignores older
+    /// leader epochs.
     pub(crate) fn refresh(&mut self, id: PartitionId) {
         let reachable: Vec<usize> = (0..self.nodes.len())
             .filter(|node| {
@@ -191,7 +193,7 @@ impl World {
         self.clients.known.get(&id).copied().unwrap_or_default()
     }
 
-    /// Answers that brokers have by now.
+    /// Delivers the responses that a node's broker has completed.
     pub(crate) fn collect_answers(&mut self, node: usize) {
         let requests = std::mem::take(&mut self.nodes[node].requests);
         for request in requests {
@@ -268,7 +270,7 @@ impl World {
         self.queue.put(self.now + delay, Event::Client(message));
     }
 
-    /// Something between clients and brokers arrives.
+    /// Handles a client timer or message.
     pub(crate) fn client_event(&mut self, message: ClientMessage) {
         match message {
             ClientMessage::Wake { client } => self.producer_wakes(client),
@@ -311,7 +313,7 @@ impl World {
         }
     }
 
-    /// The node that a client's request arrives at, if it is there and listens.
+    /// Returns whether the node's broker is running and reachable by clients.
     pub(crate) fn listens(&self, node: usize) -> bool {
         self.nodes[node].broker.is_some() && self.net.passes(Place::Clients, Place::Broker(node))
     }

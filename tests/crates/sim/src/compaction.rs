@@ -1,7 +1,8 @@
-//! Runs with compacted topics: their settings, the keyed workload, and power cuts in a swap.
+//! Simulation of compacted topics: settings, a keyed workload, and power failures during a segment
+//! swap.
 //!
-//! A quarter of the seeds compact both the clients' topic and the offsets topic. All choices come from
-//! random streams of their own, so the other seeds are unaffected.
+//! A quarter of the seeds compact both the clients' topic and the offsets topic. All choices use
+//! separate random number generators, so the other seeds are unaffected.
 
 mod keys;
 mod originals;
@@ -21,7 +22,7 @@ use crate::{
 
 pub(crate) use originals::{Originals, Stored};
 
-/// A `delete.retention.ms` that no run outlasts.
+/// A `delete.retention.ms` longer than any simulation run.
 const NEVER_MS: u64 = 3_600_000;
 
 /// The compaction settings of one run.
@@ -30,13 +31,13 @@ pub(crate) struct CompactionParams {
     config: CompactionConfig,
     pub(crate) cleaner: CleanerSettings,
     segment_bytes: u64,
-    /// Makes the policy of the clients' topic `compact,delete`.
+    /// If set, the clients' topic uses `cleanup.policy=compact,delete` with this size limit.
     pub(crate) retention_bytes: Option<u64>,
-    /// Keys in use at a time.
+    /// Number of distinct keys in use at any time.
     keys: u64,
     /// Tombstones per thousand records.
     tombstones: u64,
-    /// Power cuts per thousand swaps.
+    /// Power failures per thousand segment swaps.
     swap_crashes: u64,
 }
 
@@ -65,7 +66,8 @@ impl CompactionParams {
         })
     }
 
-    /// Makes a log compacted. It keeps `delete` in its policy only in runs with a retention.
+    /// Enables compaction in a log config. The `delete` policy stays only in runs with a size
+    /// limit.
     pub(crate) fn apply(&self, log: &mut LogConfig) {
         log.compaction = Some(self.config);
         log.segment_bytes = self.segment_bytes;
@@ -79,11 +81,12 @@ pub(crate) struct Compaction {
     params: CompactionParams,
     rng: Rng,
     pub(crate) originals: Originals,
-    /// Lags and delete horizons go by the wall clock, so their checks need one that is right.
+    /// Whether wall clocks jump in this run, which disables the checks of compaction lag and
+    /// tombstone retention.
     clocks_jump: bool,
-    /// Passes and refills counted so far, by node and life.
+    /// Compaction passes and log refills counted so far, by node and incarnation.
     counted: BTreeMap<(usize, u32), [u64; 2]>,
-    /// The turn that is being checked swapped a segment.
+    /// Whether the shard step being checked swapped in a compacted segment.
     has_swapped: bool,
 }
 
@@ -91,7 +94,7 @@ impl Compaction {
     pub(crate) fn new(params: &Params, plan: &[Fault]) -> Option<Compaction> {
         let has = |kind| plan.iter().any(|fault| fault.kind == kind);
         let mut own = params.compaction?;
-        // R-23 promises nothing about a restored snapshot that meets other faults.
+        // R-23 does not cover a restored disk snapshot combined with other faults.
         if has(FaultKind::Snapshot) || !params.allows(FaultKind::PowerCut) {
             own.swap_crashes = 0;
         }
@@ -131,7 +134,8 @@ impl Compaction {
 }
 
 impl World {
-    /// Counts the passes and refills of a node since the last call; true if there was a refill.
+    /// Counts a node's compaction passes and log refills since the last call. Returns whether a log
+    /// was refilled.
     pub(crate) fn count_cleaning(&mut self, node: usize) -> bool {
         let at = &self.nodes[node];
         let (Some(compaction), Some(broker)) = (&mut self.compaction, &at.broker) else {
@@ -149,7 +153,8 @@ impl World {
         before[1] < refills
     }
 
-    /// Sometimes cuts the power right after a swap, when any prefix of its renames may be on disk.
+    /// Sometimes cuts the power right after a segment swap, when only some of its renames may be
+    /// durable.
     pub(crate) fn crash_in_swap(&mut self, node: usize) {
         let Some(compaction) = &mut self.compaction else {
             return;

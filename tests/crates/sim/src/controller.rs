@@ -1,5 +1,7 @@
-//! The controllers as one ideal log: what is committed stays, but leaders come and go, and with them
-//! sessions, commands on their way, and answers. Who is fenced when the real code decides.
+//! The controller quorum, simulated as one ideal log.
+//!
+//! Committed entries are never lost, but a failover loses broker sessions and may lose in-flight
+//! commands and responses. The metadata state machine and broker fencing are production code.
 
 use std::{
     collections::BTreeSet,
@@ -22,20 +24,20 @@ use crate::{
     world::World,
 };
 
-/// As `ControllerConfig` has them by default.
+/// Broker session timeout. This and `GRACE` match the defaults of `ControllerConfig`.
 const SESSION: Duration = Duration::from_secs(2);
 const GRACE: Duration = Duration::from_millis(250);
 
-/// The quorum.
+/// State of the simulated controller quorum.
 pub(crate) struct Controllers {
     pub(crate) state: ClusterState,
     follower: Follower,
-    /// Every change, by index.
+    /// The metadata records of each committed command, by log index.
     pub(crate) log: Vec<(u64, Arc<Vec<Record>>)>,
     pub(crate) term: u64,
-    /// Since when somebody leads, if anybody does.
+    /// When the active controller was elected; `None` during an election.
     pub(crate) active: Option<Micros>,
-    /// What he knows of the brokers.
+    /// The active controller's broker sessions.
     sessions: Option<Sessions>,
 }
 
@@ -75,7 +77,7 @@ impl Controllers {
 }
 
 impl World {
-    /// Commits a command and tells everybody.
+    /// Commits a command, checks the metadata invariants and schedules delivery to all brokers.
     pub(crate) fn commit(&mut self, mut command: Command) -> (u64, Outcome) {
         let mut candidates = None;
         if let Some(live) = command.live_mut() {
@@ -119,7 +121,7 @@ impl World {
             let named = ["C-8", "C-11"].into_iter().find(|id| what.starts_with(*id));
             self.violated(named.unwrap_or("C-6"), what);
         }
-        // Clients that lost something ask for another producer id at once.
+        // Append before checking: the check may restart producers, which commits further commands.
         self.controllers
             .log
             .push((index, Arc::new(applied.records)));
@@ -142,11 +144,11 @@ impl World {
             .put(self.now + delay, Event::Node { node, life, what });
     }
 
-    /// Metadata reaches a broker, perhaps not all that there is.
+    /// Delivers metadata to a broker, sometimes holding back the newest entries.
     pub(crate) fn metadata_arrives(&mut self, node: usize) {
         self.nodes[node].link.metadata_scheduled = false;
         let passes = self.net.passes(Place::Controllers, Place::Broker(node));
-        // The controllers may have purged what it lacks.
+        // Occasionally send a snapshot, as if the controller had purged the missing entries.
         let purged = self.rng.chance(10);
         let index = self.controllers.index();
         let up_to = if self.rng.chance(200) {
@@ -194,7 +196,7 @@ impl World {
         self.pump_soon(node);
     }
 
-    /// A broker asks.
+    /// Handles a broker's request at the controller.
     pub(crate) fn requested(&mut self, from: usize, life: u32, request: Request) {
         if !self.net.passes(Place::Broker(from), Place::Controllers) {
             return;
@@ -227,7 +229,7 @@ impl World {
         }
     }
 
-    /// The time has come at which a command is committed.
+    /// Commits a proposed command after its replication delay, unless a failover has lost it.
     pub(crate) fn commit_comes(
         &mut self,
         from: usize,
@@ -239,7 +241,7 @@ impl World {
         let same = self.controllers.term == term && self.controllers.active.is_some();
         let later = self.controllers.active.is_none() && self.rng.chance(500);
         if later {
-            // It is in some log; whoever leads next commits it with its own first entry.
+            // The entry survives in a voter's log, so the next active controller may commit it.
             let event = Event::Commit {
                 from,
                 life,
@@ -250,7 +252,7 @@ impl World {
             self.queue.put(self.now + 100 * MS, event);
             return;
         }
-        // A successor has the entry or has not; the answer is lost with its proposer.
+        // After a failover the entry may or may not survive. The response is lost either way.
         if !same && (self.controllers.active.is_none() || self.rng.chance(500)) {
             self.trace.reach("a command was lost with its controller");
             return;
@@ -271,7 +273,7 @@ impl World {
         self.queue.put(self.now + delay, event);
     }
 
-    /// Virtual time, as sessions count it.
+    /// Returns the current virtual time as an `Instant`.
     fn instant(&self) -> Instant {
         self.base + Duration::from_micros(self.now)
     }
@@ -304,7 +306,8 @@ impl World {
         self.look_at_sessions();
     }
 
-    /// A process ended on a machine that lives on: its heartbeat stream breaks at once.
+    /// Closes a broker's heartbeat stream immediately, as when its process exits but the host stays
+    /// up.
     pub(crate) fn session_broke(&mut self, node: usize) {
         if !self.net.passes(Place::Broker(node), Place::Controllers) {
             return;
@@ -322,7 +325,7 @@ impl World {
         }
     }
 
-    /// Tries the addresses of brokers that have no stream.
+    /// Simulates the controller's TCP probes of brokers that have no heartbeat stream.
     pub(crate) fn probe_brokers(&mut self) {
         let now = self.instant();
         let Some(sessions) = &mut self.controllers.sessions else {
@@ -337,7 +340,7 @@ impl World {
             let answer = match (joined, &at.broker) {
                 (false, _) => Dial::Unknown,
                 (true, None) if at.dark => Dial::Unknown,
-                // The machine of a process that stands still takes connections.
+                // The kernel accepts connections even while the process is paused.
                 (true, Some(_)) => Dial::Accepted,
                 (true, None) => Dial::Refused,
             };
@@ -350,11 +353,11 @@ impl World {
         }
     }
 
-    /// Proposes what is due for brokers.
+    /// Commits the commands that broker sessions call for, such as fencing and unfencing.
     pub(crate) fn look_at_sessions(&mut self) {
         let now = self.instant();
         self.controllers.sync(now);
-        // What is decided may make something else due.
+        // Loop, because one committed command can make another due.
         for _ in 0..16 {
             let sessions = self.controllers.sessions.as_mut();
             let due = sessions.map_or_else(Vec::new, |sessions| sessions.due(now));
@@ -376,7 +379,8 @@ impl World {
         }
     }
 
-    /// Nobody is fenced for silence before a full session under this controller (C-9).
+    /// Checks that a new controller waits a full session timeout before fencing a broker for missed
+    /// heartbeats (C-9).
     fn check_fencing(&mut self, action: Action) {
         let Action::Fence(gone) = action else { return };
         let (reached, silent) = match gone {
@@ -394,7 +398,7 @@ impl World {
         }
     }
 
-    /// The leader of the quorum is gone; another one leads after a while.
+    /// Removes the active controller and schedules the next election after the given time.
     pub(crate) fn controllers_change(&mut self, lasts: Micros) {
         self.controllers.active = None;
         self.controllers.term += 1;
@@ -414,7 +418,7 @@ impl World {
     }
 }
 
-/// A value in one line, not too long.
+/// Formats a value for the trace, truncated to 400 bytes.
 pub(crate) fn show(what: &impl std::fmt::Debug) -> String {
     let mut line = format!("{what:?}");
     if line.len() > 400 {

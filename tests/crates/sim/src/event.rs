@@ -1,4 +1,4 @@
-//! What can happen next, and when.
+//! Simulation events and the time-ordered event queue.
 
 use std::collections::BTreeMap;
 
@@ -7,55 +7,55 @@ use ottla_types::BrokerEpoch;
 
 use crate::{clients::ClientMessage, groups::GroupMessage, params::Micros};
 
-/// Something that happens at one node, in one life of its process.
+/// An event for one incarnation of a broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NodeEvent {
-    /// A shard takes its turn.
+    /// A shard processes its mailbox and timers.
     Turn { shard: usize },
-    /// Somebody has to look what the node wants to be sent.
+    /// The simulator collects the broker's outgoing messages and disk jobs.
     Pump,
-    /// A job of the disk comes to its end.
+    /// A disk job completes.
     Disk { job: u64 },
-    /// Regular work.
+    /// The broker runs periodic maintenance.
     Regular,
-    /// The node looks after its streams and its link to the controllers.
+    /// The broker polls its replica streams and controller link.
     Tend,
-    /// Logs are recovered.
+    /// The broker recovers its logs.
     Recover,
-    /// Metadata arrives.
+    /// The broker receives metadata from the controller.
     Metadata,
-    /// Hosted groups take their turn.
+    /// The group coordinator runs one step.
     Groups,
-    /// The broker begins to read all of its logs.
+    /// The broker starts a scrub, which verifies the checksums of all its logs.
     Scrub,
 }
 
-/// Something that happens.
+/// A simulation event.
 pub(crate) enum Event {
     Node {
         node: usize,
         life: u32,
         what: NodeEvent,
     },
-    /// The head of a replica stream's queue arrives.
+    /// The next message on a replica stream arrives.
     Arrive { conn: u64, to_leader: bool },
-    /// A request arrives at the controllers.
+    /// A broker's request arrives at the controller.
     Request {
         from: usize,
         life: u32,
         request: Request,
     },
-    /// The controllers' answer arrives.
+    /// A controller response arrives at a broker.
     Answer {
         to: usize,
         life: u32,
         answer: Answer,
     },
-    /// The active controller looks whom to fence.
+    /// The active controller checks broker sessions for fencing.
     Controller,
-    /// A period of leadership among the controllers begins.
+    /// A new active controller is elected.
     Elected { term: u64 },
-    /// A command is committed, if its proposer still leads.
+    /// A proposed metadata command finishes replicating in the quorum.
     Commit {
         from: usize,
         life: u32,
@@ -63,51 +63,51 @@ pub(crate) enum Event {
         term: u64,
         command: Box<Command>,
     },
-    /// Something between clients and brokers arrives.
+    /// A producer or consumer timer fires, or a message arrives.
     Client(ClientMessage),
-    /// Something between members of groups and their coordinators arrives.
+    /// A group member's timer fires, or a group request or response arrives.
     Group(GroupMessage),
     /// A planned fault begins.
     Fault { number: usize },
-    /// It ends.
+    /// A planned fault ends.
     Heal { number: usize },
-    /// A process is started.
+    /// A broker process starts.
     Start { node: usize },
-    /// Faults are over.
+    /// Fault injection ends.
     Calm,
-    /// Has all healed?
+    /// The simulator checks whether the cluster has converged after the faults.
     Judge,
 }
 
-/// What brokers ask of the controllers.
+/// A request from a broker to the controller.
 pub(crate) enum Request {
     Execute {
         token: u64,
         command: Box<Command>,
     },
-    /// A heartbeat of this registration.
+    /// A broker heartbeat for the given broker epoch.
     Beat {
         epoch: BrokerEpoch,
         beat: Beat,
     },
 }
 
-/// What the controllers answer.
+/// A response from the controller to a broker.
 pub(crate) enum Answer {
-    /// `None`: not decided here.
+    /// A command's log index and outcome, or `None` if no controller was active.
     Executed {
         token: u64,
         decided: Option<(u64, Outcome)>,
     },
-    /// A heartbeat was taken.
+    /// The heartbeat was accepted.
     Standing { term: u64, may_shut_down: bool },
-    /// The registration is not the current one.
+    /// The heartbeat's broker epoch is stale.
     Stale { epoch: BrokerEpoch },
-    /// Another one is active.
+    /// The heartbeat reached a controller that is not active.
     NotActive,
 }
 
-/// What is to come, in the order of time.
+/// Pending events, ordered by time and then by insertion.
 #[derive(Default)]
 pub(crate) struct Queue {
     events: BTreeMap<(Micros, u64), Event>,

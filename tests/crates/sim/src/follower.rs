@@ -1,19 +1,20 @@
-//! A controller that follows: it applies the same log a second time, and now and then begins anew
-//! from a snapshot, as one that was restarted does (C-2, C-3).
+//! A standby controller that applies the same metadata log and periodically restarts from a
+//! snapshot, to check that both are deterministic (C-2, C-3).
 
 use ottla_invariants::Violation;
 use ottla_metadata::{Applied, ClusterState, Command, decode, encode};
 
-/// Commands between two snapshots.
+/// Number of commands between snapshots.
 const SNAPSHOT_EVERY: usize = 40;
-/// Commands between two restarts; no multiple of the other, so that tails of every length come up.
+/// Number of commands between restarts. Coprime with `SNAPSHOT_EVERY`, so that every replay length
+/// occurs.
 const RESTART_EVERY: u64 = 17;
 
-/// Its state, and what its disk holds.
+/// The standby controller's in-memory state and its persisted snapshot and log.
 pub(crate) struct Follower {
     state: ClusterState,
     snapshot: Vec<u8>,
-    /// The log since the snapshot.
+    /// Encoded commands since the last snapshot, with their log indexes.
     tail: Vec<(u64, Vec<u8>)>,
 }
 
@@ -29,7 +30,7 @@ impl Default for Follower {
 }
 
 impl Follower {
-    /// Applies what the leader has applied; both must come to the same.
+    /// Applies a command and checks that the result and state match the active controller's.
     pub(crate) fn follow(
         &mut self,
         index: u64,
@@ -62,7 +63,7 @@ impl Follower {
         }
     }
 
-    /// Snapshot and tail give what replay from the beginning gave, byte for byte.
+    /// Rebuilds the state from the snapshot and log, and checks that it is byte-identical.
     fn restart(&mut self, found: &mut Vec<Violation>) {
         let before = encode(&self.state);
         self.state = decode(&self.snapshot).unwrap_or_default();
@@ -113,7 +114,7 @@ mod tests {
             &mut found,
         );
         assert_eq!(found.len(), 1, "{found:?}");
-        // What the snapshot lacks is missing after a restart.
+        // Dropping a log entry must be detected at the next restart.
         follower.tail.pop();
         follower.restart(&mut found);
         assert_eq!(found.last().map(|violation| violation.id), Some("C-3"));

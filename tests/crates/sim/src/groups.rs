@@ -25,18 +25,18 @@ use crate::{
 pub(crate) use members::Member;
 pub(crate) use requests::GroupMessage;
 
-/// The shape of the groups of one run.
+/// The consumer group settings of one run.
 #[derive(Clone, Debug)]
 pub(crate) struct GroupParams {
-    /// Partitions of the offsets topic.
+    /// Number of partitions of the offsets topic.
     pub(crate) partitions: i32,
     groups: usize,
     members: usize,
     session_ms: u64,
     rebalance_ms: u64,
-    /// A member commits about so often.
+    /// Mean interval between a member's offset commits.
     commit_every: Micros,
-    /// Of a thousand wakes of a member so many begin some trouble.
+    /// Probability, per thousand timer ticks, that a member crashes, pauses or leaves.
     trouble: u64,
     initial_delay_ms: u64,
     commit_timeout_ms: u64,
@@ -45,7 +45,8 @@ pub(crate) struct GroupParams {
 }
 
 impl GroupParams {
-    /// What the seed decides; drawn apart, so that runs without groups stay what they are.
+    /// Derives group settings from the seed, or `None` for a run without groups. Uses a separate
+    /// random number generator.
     pub(crate) fn of(seed: u64) -> Option<GroupParams> {
         let mut rng = Rng::new(seed ^ 0x6772_6f75_7073);
         if !rng.chance(300) {
@@ -70,7 +71,8 @@ impl GroupParams {
         })
     }
 
-    /// Sooner no coordinator gives a member up for dead; clocks run a little fast.
+    /// Returns the minimum times before a coordinator may expire a member, allowing for clock
+    /// drift.
     fn patience(&self) -> Patience {
         let at_least = |ms: u64| (ms - ms / 50).saturating_sub(5);
         Patience {
@@ -87,7 +89,7 @@ impl GroupParams {
             offsets_retention_check_interval_ms: 300,
             offsets_commit_timeout_ms: self.commit_timeout_ms,
             offsets_topic_partitions: self.partitions,
-            // Small, so that one request's records spread over several batches now and then.
+            // Small, so that one request's records sometimes span several batches.
             offsets_batch_bytes_max: 2_000,
             checkpoint_interval_ms: self.checkpoint_ms,
             checkpoint_records_min: 10,
@@ -96,25 +98,25 @@ impl GroupParams {
     }
 }
 
-/// Everything about groups that is not in the brokers.
+/// Client-side and checker state for consumer groups.
 #[derive(Default)]
 pub(crate) struct Groups {
     pub(crate) members: Vec<Member>,
     pub(crate) promises: ottla_invariants::Groups,
-    /// What coordinators have yet to answer.
+    /// Group requests that coordinators have not responded to yet.
     pending: Vec<requests::Asked>,
-    /// When each node's groups take their next turn, by life of its process.
+    /// Time of the group coordinator's next step, by node and incarnation.
     turn_at: BTreeMap<(usize, u32), Micros>,
-    /// Questions to the controllers on their way, by node: token, and when it was sent.
+    /// Token and send time of each node's in-flight leadership check with the controller.
     questions: BTreeMap<usize, (u64, Micros)>,
-    /// The internal topic's partitions, and how far each has been read.
+    /// The offset up to which the checker has read each partition of the offsets topic.
     folded: BTreeMap<PartitionId, i64>,
-    /// Coordinators that were seen when they began: node, life, partition, epoch.
+    /// Coordinator activations observed so far: node, incarnation, partition and leader epoch.
     begun: BTreeSet<(usize, u32, PartitionId, i32)>,
 }
 
 impl World {
-    /// Makes the groups' members, once there are topics.
+    /// Creates the offsets topic and the group members.
     pub(crate) fn start_groups(&mut self) {
         let Some(params) = self.params.groups.clone() else {
             return;
@@ -131,7 +133,7 @@ impl World {
         }
     }
 
-    /// A partition of the internal topic, in half of the cases where there are any.
+    /// Returns a random partition of the offsets topic half of the time, if that topic exists.
     pub(crate) fn offsets_partition(&self, rng: &mut Rng) -> Option<PartitionId> {
         let all: Vec<PartitionId> = self.groups.folded.keys().copied().collect();
         if all.is_empty() || rng.chance(500) {
@@ -140,7 +142,7 @@ impl World {
         rng.pick(&all)
     }
 
-    /// Takes what a broker's groups want done, and plans their next turn.
+    /// Collects the output of a node's group coordinator and schedules its next step.
     pub(crate) fn pump_groups(&mut self, node: usize) {
         if self.params.groups.is_none() {
             return;
@@ -164,7 +166,7 @@ impl World {
         }
     }
 
-    /// A broker's groups take their turn.
+    /// Runs one step of a node's group coordinator.
     pub(crate) fn groups_turn(&mut self, node: usize) {
         let key = (node, self.nodes[node].life);
         if self.groups.turn_at.get(&key) != Some(&self.now) {

@@ -1,4 +1,4 @@
-//! The end of a run: faults stop, and everything must come together again.
+//! The final phase of a run: faults stop and the cluster must converge.
 
 use ottla_storage::testing::Faults;
 use ottla_types::PartitionId;
@@ -10,13 +10,14 @@ use crate::{
     world::World,
 };
 
-/// How long everything may take to heal (F-6).
+/// Time allowed for the cluster to converge after the last fault (F-6).
 const HEAL_LIMIT: Micros = 60 * SECOND;
-/// The same for L-6. A throttled cleaner whose map holds seven keys needs hundreds of passes.
+/// Time allowed for compaction to finish (L-6). A throttled cleaner whose map holds seven keys
+/// needs hundreds of passes.
 const CLEAN_LIMIT: Micros = 600 * SECOND;
 
 impl World {
-    /// All faults end; whatever is down is started.
+    /// Ends all faults and restarts every broker that is down.
     pub(crate) fn calm_down(&mut self) {
         self.calm = true;
         self.calm_since = self.now;
@@ -26,8 +27,8 @@ impl World {
         self.healing.clear();
         for node in 0..self.nodes.len() {
             self.resume(node);
-            // Who has begun to stop goes on to its end, and is started again: a controller may have
-            // heard of it and not acted yet.
+            // Let a controlled shutdown in progress finish, because the controller may already have
+            // received the request. That broker restarts afterwards.
             let failing = self.nodes[node].faults.fail_syncs;
             self.nodes[node].stalled_until = self.now;
             self.with_faults(node, |faults| *faults = Faults::default());
@@ -42,7 +43,7 @@ impl World {
         self.queue.put(self.now + 2 * SECOND, Event::Judge);
     }
 
-    /// with the faults gone, everything comes together again.
+    /// Ends the run if the cluster has converged, or reports R-19 once the time limit has passed.
     pub(crate) fn judge(&mut self) {
         self.clients.stopping = true;
         let missing = self.missing();
@@ -64,7 +65,7 @@ impl World {
         self.queue.put(self.now + 200 * MS, Event::Judge);
     }
 
-    /// What has not healed yet.
+    /// Describes the first reason why the cluster has not converged, if any.
     fn missing(&mut self) -> Option<String> {
         if let Some(node) = (0..self.nodes.len()).find(|node| self.still_rots(*node)) {
             return Some(format!("broker {} keeps damaged records", node + 1));
@@ -113,13 +114,15 @@ impl World {
         reader.map(|reader| format!("a reader stands at {} of {}", reader.position, reader.id))
     }
 
-    /// The node that leads. One that died and holds no replica any more may still look as if it did.
+    /// Returns the partition's leader according to the controller. Replica snapshots may still show
+    /// a dead former leader.
     pub(crate) fn leader_of(&self, id: PartitionId) -> Option<usize> {
         let leader = self.controllers.image().partition(id)?.leader?;
         self.nodes.iter().position(|node| node.id == leader)
     }
 
-    /// Reads everything once more, and judges what clients did by the rules for histories, too.
+    /// Runs the final checks: compares all logs, reads them as a consumer and verifies the client
+    /// history.
     fn finish(&mut self) {
         self.done = true;
         self.check_all();

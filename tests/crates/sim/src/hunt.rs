@@ -1,4 +1,4 @@
-//! Searching: many seeds on all cores.
+//! Searches for failing seeds on all cores.
 
 use std::{
     collections::BTreeMap,
@@ -14,7 +14,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 
 use ottla_sim::{Outcome, Params, run};
 
-/// What should be reached now and then by many seeds.
+/// Coverage points that a search over many seeds is expected to reach.
 const WANTED: [&str; 50] = [
     "a log was truncated",
     "a log was cut by several epochs",
@@ -68,7 +68,7 @@ const WANTED: [&str; 50] = [
     "the request of an administrator was repeated",
 ];
 
-/// How to search.
+/// Options of a seed search.
 pub(crate) struct Search {
     pub(crate) minutes: f64,
     pub(crate) from: Option<u64>,
@@ -101,13 +101,13 @@ impl Sum {
     }
 }
 
-/// Searches; true if nothing failed.
+/// Runs a seed search. Returns `true` if no seed failed.
 #[allow(
     clippy::disallowed_methods,
     reason = "the search itself runs in real time"
 )]
 pub(crate) fn hunt(search: &Search) -> bool {
-    // What a run has found it reports itself.
+    // Silence panic output: each run reports its panics as violations.
     std::panic::set_hook(Box::new(|_| {}));
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH);
     let fresh = since_epoch.map_or(0, |since| since.as_secs() << 20);
@@ -192,7 +192,7 @@ fn progress(limit: Duration) -> ProgressBar {
     bar.with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()))
 }
 
-/// Runs the seeds of a file; true if none fails.
+/// Runs the seeds listed in a file. Returns `true` if none fails.
 pub(crate) fn known(file: &Path) -> bool {
     std::panic::set_hook(Box::new(|_| {}));
     let text = match std::fs::read_to_string(file) {

@@ -1,24 +1,25 @@
-//! Messages of a stream that broke, which turn up on the one that took its place.
+//! Replays messages from a broken replica stream on its replacement.
 //!
-//! Both ends are still the same processes: a stream names them, so that what one of them said in an
-//! earlier life never gets into it.
+//! Messages are replayed only between the same two broker incarnations, because the stream
+//! handshake rules out any other case.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use ottla_rpc::replication::{FollowerMessage, LeaderMessage};
 
-/// Messages that are kept of each stream.
+/// Number of recent messages kept per lane for replay.
 const KEPT: usize = 6;
 
-/// Two processes and a lane: node and life of the follower, then of the leader.
+/// Identifies a replication lane: the follower's node and incarnation, the leader's, and the lane
+/// number.
 pub(crate) type Ends = ((usize, u32), (usize, u32), u32);
 
-/// What went over one lane, each message with its stream.
+/// Recent messages of each replication lane, with the id of the connection that carried them.
 #[derive(Default)]
 struct Passed<T>(BTreeMap<Ends, VecDeque<(u64, T)>>);
 
 impl<T: Clone> Passed<T> {
-    /// Keeps a message, and gives one of an earlier stream, the oldest first.
+    /// Stores a message. If `wanted`, returns the oldest stored message from an earlier connection.
     fn swap(&mut self, ends: Ends, conn: u64, message: &T, wanted: bool) -> Option<T> {
         let kept = self.0.entry(ends).or_default();
         let late = kept.front().is_some_and(|(of, _)| *of != conn) && wanted;
@@ -31,7 +32,7 @@ impl<T: Clone> Passed<T> {
     }
 }
 
-/// What may turn up late.
+/// Replication messages that may be delivered again on a later connection.
 #[derive(Default)]
 pub(crate) struct Late {
     to_leader: Passed<FollowerMessage>,
@@ -39,7 +40,7 @@ pub(crate) struct Late {
 }
 
 impl Late {
-    /// A message reaches the leader; perhaps an older one does, too.
+    /// Records a message arriving at the leader, and may return an older one to replay.
     pub(crate) fn at_leader(
         &mut self,
         ends: Ends,
@@ -49,13 +50,13 @@ impl Late {
     ) -> Option<FollowerMessage> {
         let late = self.to_leader.swap(ends, conn, message, wanted);
         late.map(|late| FollowerMessage {
-            // Credit is counted by the transport itself, which doubles nothing.
+            // Flow-control credit is never duplicated by a real transport.
             credit_bytes: 0,
             ..late
         })
     }
 
-    /// The same at the follower.
+    /// Records a message arriving at the follower, and may return an older one to replay.
     pub(crate) fn at_follower(
         &mut self,
         ends: Ends,

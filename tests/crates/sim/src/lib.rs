@@ -1,12 +1,11 @@
-//! A whole cluster in one thread, from one seed: the deterministic simulator.
+//! The deterministic simulator: runs a whole cluster in one thread from one seed.
 //!
-//! The code under test is the real one: the brokers' shards with their partitions, replica streams
-//! and admission ([`ottla_broker::driven`]), the log over a disk in memory that tears, fails and
-//! fills up, and the controllers' state machine. Network, processes, clocks, the controllers'
-//! quorum and the clients are simulated; chance comes from the seed alone, so that a run can be
-//! repeated event by event. After every event `ottla-invariants` looks at all of it.
+//! The brokers ([`ottla_broker::driven`]), the log and the metadata state machine are production
+//! code. The disk, network, processes, clocks, controller quorum and clients are simulated. All
+//! randomness comes from the seed, so a run can be replayed exactly. `ottla-invariants` checks the
+//! cluster after every event.
 //!
-//! Start at [`run`]; how to use it stands in `docs/internals/simulation.md`.
+//! Start at [`run`]. See `docs/internals/simulation.md` for usage.
 
 mod admins;
 mod check;
@@ -47,32 +46,32 @@ pub use shrink::shrink;
 
 use world::World;
 
-/// What a run came to.
+/// The result of one simulation run.
 #[derive(Clone, Debug)]
 pub struct Outcome {
-    /// What did not hold; empty for a good run.
+    /// Violated invariants; empty if the run passed.
     pub violations: Vec<Violation>,
-    /// Stands for everything that happened.
+    /// Hash of the event trace, used to check determinism.
     pub hash: u64,
-    /// How many events there were.
+    /// Number of events processed.
     pub steps: u64,
-    /// Batches that were acknowledged by all that count.
+    /// Number of batches acknowledged with acks=all.
     pub acked: usize,
-    /// How often what was reached.
+    /// Hit count of each coverage point.
     pub reached: BTreeMap<&'static str, u64>,
-    /// What happened, if it was asked for.
+    /// The human-readable trace, if requested.
     pub lines: Vec<String>,
 }
 
 impl Outcome {
-    /// The statement that did not hold, if any.
+    /// Returns the first violated invariant, if any.
     #[must_use]
     pub fn failed(&self) -> Option<&Violation> {
         self.violations.first()
     }
 }
 
-/// Runs what this seed decides.
+/// Runs the cluster and fault plan derived from `seed`.
 #[must_use]
 pub fn run(seed: u64, with_lines: bool) -> Outcome {
     let params = Params::of(seed);
@@ -80,11 +79,11 @@ pub fn run(seed: u64, with_lines: bool) -> Outcome {
     run_plan(params, plan, with_lines)
 }
 
-/// Runs a cluster of this shape under these faults.
+/// Runs a cluster with the given parameters and fault plan.
 #[must_use]
 pub fn run_plan(params: Params, plan: Vec<Fault>, with_lines: bool) -> Outcome {
     let mut world = World::new(params, plan, with_lines);
-    // An assertion of the code under test is a finding as any other.
+    // Report a panic in the code under test as a violation.
     let ran = catch_unwind(AssertUnwindSafe(|| {
         world.run();
         let found = admins::play(world.params.seed, &mut world.trace);

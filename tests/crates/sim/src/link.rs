@@ -1,4 +1,5 @@
-//! A broker's side of what it has to do with the controllers: registration, heartbeats, proposals.
+//! The simulated transport of a broker's controller link: registration, heartbeats, ISR proposals
+//! and reports.
 
 use ottla_metadata::{Command, CommandError, Outcome, sessions::Beat};
 use uuid::Uuid;
@@ -17,7 +18,7 @@ const PROPOSAL_LIMIT: Micros = 2 * SECOND;
 
 impl World {
     pub(crate) fn ask(&mut self, node: usize, request: Request) {
-        // The power went in the middle of this turn: nothing that came of that was ever sent.
+        // Power failed during this step, so the broker never sent its output.
         if self.nodes[node].files.is_off() {
             return;
         }
@@ -30,7 +31,7 @@ impl World {
         self.queue.put(self.now + delay, event);
     }
 
-    /// Looks after the registration and the heartbeats.
+    /// Sends the broker's registration or heartbeat if one is due.
     pub(crate) fn tend_link(&mut self, node: usize) {
         let now = self.now;
         let Some(broker) = &self.nodes[node].broker else {
@@ -88,7 +89,7 @@ impl World {
         self.ask(node, Request::Beat { epoch, beat });
     }
 
-    /// Takes proposals and reports from the broker to the controllers.
+    /// Sends the broker's pending ISR proposals and replica reports to the controller.
     pub(crate) fn send_proposals(&mut self, node: usize) {
         let Some(broker) = &self.nodes[node].broker else {
             return;
@@ -96,7 +97,7 @@ impl World {
         let link = &self.nodes[node].link;
         let reports = match &link.reporting {
             None => broker.take_log_reports(),
-            // Nobody knows whether they arrived.
+            // Resend reports whose request timed out.
             Some((_, reports, sent)) if self.now >= sent + PROPOSAL_LIMIT => Some(reports.clone()),
             Some(_) => None,
         };
@@ -130,7 +131,7 @@ impl World {
         }
     }
 
-    /// Gives proposals their answers once the image includes them, or gives them up.
+    /// Completes ISR proposals once the broker's image includes the result, or when they time out.
     pub(crate) fn watch_proposals(&mut self, node: usize) {
         let at = &mut self.nodes[node];
         let Some(broker) = &at.broker else { return };
@@ -157,7 +158,7 @@ impl World {
         self.pump_soon(node);
     }
 
-    /// The controllers have answered.
+    /// Handles a controller response at a broker.
     pub(crate) fn answered(&mut self, node: usize, answer: Answer) {
         if !self.net.passes(Place::Controllers, Place::Broker(node)) {
             return;
@@ -209,7 +210,7 @@ impl World {
         {
             match decided {
                 Some(decided) => proposing.decided = Some(decided),
-                // Sent again to whoever leads by now, until the limit of one attempt.
+                // No controller was active: expire this attempt so that the broker retries.
                 None => {
                     proposing.sent = proposing.sent.min(self.now.saturating_sub(PROPOSAL_LIMIT))
                 }

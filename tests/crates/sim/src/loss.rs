@@ -1,5 +1,7 @@
-//! Mode `page`: what only page caches held is gone once every machine that had it lost its power
-//! (P-13). Then the longest log leads, and nothing beyond it is promised any more.
+//! Tracks the data loss that flush mode `page` permits.
+//!
+//! Unflushed records are lost if every replica holding them loses power (P-13). The replica with
+//! the longest log is then elected, and the checkers forget all records past its end.
 
 use std::collections::BTreeMap;
 
@@ -13,39 +15,45 @@ use crate::{
     world::World,
 };
 
-/// So long a machine without power passes for alive: five eighths of a session.
+/// How long the controller may still consider a powered-off broker live: 5/8 of the session
+/// timeout.
 const UNNOTICED: Micros = 1_250 * MS;
 
-/// Power that was lost, and what it took.
+/// Power failures and the records they lost.
 #[derive(Default)]
 pub(crate) struct Losses {
-    /// Up to where a disk has what was committed when its machine lost power, and when that was.
+    /// By replica, the end of its committed and flushed records when it lost power, and the time of
+    /// the failure.
     kept: BTreeMap<(PartitionId, usize), (i64, Micros)>,
-    /// Partitions that lost something, with the epoch of the leader who said so.
+    /// For each partition with possible data loss, the leader epoch elected after the loss.
     epochs: BTreeMap<PartitionId, i32>,
-    /// Replicas that may take for committed what is gone, and from where on it is.
+    /// Replicas whose high watermark may still cover lost records, with the first lost offset.
     unaware: BTreeMap<(PartitionId, usize), i64>,
 }
 
 impl Losses {
-    /// Whether a replica may cut away what it took for committed.
+    /// Returns whether a permitted data loss allows this replica to truncate below its high
+    /// watermark.
     pub(crate) fn excuse(&self, id: PartitionId, node: usize, leader_epoch: i32) -> bool {
         !self.ended(id, leader_epoch) && self.unaware.contains_key(&(id, node))
     }
 
-    /// Whether a leader of this epoch, which may not know yet, has nothing to say any more.
+    /// Returns whether `leader_epoch` precedes a data loss, so that its high watermark must be
+    /// ignored.
     pub(crate) fn ended(&self, id: PartitionId, leader_epoch: i32) -> bool {
         self.epochs
             .get(&id)
             .is_some_and(|lost| leader_epoch < *lost)
     }
 
-    /// Up to where anybody still counts on what this replica takes for committed.
+    /// Returns the offset up to which this replica must retain committed records after a permitted
+    /// data loss.
     pub(crate) fn counted_up_to(&self, id: PartitionId, node: usize) -> i64 {
         self.unaware.get(&(id, node)).copied().unwrap_or(i64::MAX)
     }
 
-    /// A replica that follows whoever leads since, and has given up what is gone, is as any other.
+    /// Restores full checking of a replica once it follows the new leader and has truncated the
+    /// lost records.
     pub(crate) fn adopted(&mut self, id: PartitionId, node: usize, seen: &Seen) {
         if !self.ended(id, seen.leader_epoch)
             && self
@@ -59,7 +67,7 @@ impl Losses {
 }
 
 impl World {
-    /// A machine is about to lose its power.
+    /// Records which committed records are flushed on a node that is about to lose power.
     pub(crate) fn note_kept(&mut self, node: usize) {
         if !self.params.page {
             return;
@@ -76,7 +84,7 @@ impl World {
         }
     }
 
-    /// The controllers have decided something about a partition.
+    /// Updates data loss tracking after the controller has changed a partition.
     pub(crate) fn look_for_loss(&mut self, id: PartitionId, record: &PartitionRecord) {
         self.note_forgotten(id, record);
         let leader = self
@@ -90,7 +98,7 @@ impl World {
         if record.possible_loss && lost {
             self.lose(id, leader, record.leader_epoch.get());
         }
-        // Who leads has everything: what others have kept, and were dropped with, counts no more.
+        // The leader has all committed records, so stop tracking replicas outside the ISR and ELR.
         let nodes = &self.nodes;
         self.losses.kept.retain(|(of, node), _| {
             let broker = nodes[*node].id;
@@ -98,8 +106,9 @@ impl World {
         });
     }
 
-    /// The limit that R-14 states: who is fenced just as the power goes is forgotten, because the silence
-    /// of those that lost theirs, too, does not show yet.
+    /// Applies the exception in R-14: a replica fenced right after a power failure may lose its
+    /// eligibility, because the controller has not yet noticed that the other replicas are down
+    /// too.
     fn note_forgotten(&mut self, id: PartitionId, record: &PartitionRecord) {
         let (now, nodes) = (self.now, &self.nodes);
         let before = self.losses.kept.len();
@@ -115,7 +124,8 @@ impl World {
         }
     }
 
-    /// The longest log leads: it has at least what any disk had kept.
+    /// Handles an election with possible data loss. Checks that the new leader has every committed
+    /// record that any replica had flushed.
     fn lose(&mut self, id: PartitionId, leader: usize, epoch: i32) {
         let end = self.seen.get(&(leader, id)).map_or(0, |seen| seen.log_end);
         let kept = self.losses.kept.iter().filter(|((of, _), _)| *of == id);
@@ -136,7 +146,8 @@ impl World {
             let known = self.losses.unaware.entry((id, node)).or_insert(end);
             *known = end.min(*known);
         }
-        // A former leader that lives on would go on telling them what is gone.
+        // Point clients at the new leader. A surviving former leader would still serve the lost
+        // records.
         let known = Known {
             leader: Some(leader),
             epoch,

@@ -17,43 +17,43 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum What {
-    /// Runs one seed and tells what happened; a failure is made as short as possible.
+    /// Run one seed; if it fails, minimize the faults and print the trace
     Replay {
-        /// The seed.
+        /// Seed to run
         seed: u64,
-        /// Print every line, also of a run that fails nothing.
+        /// Print the trace even if the run passes
         #[arg(long)]
         trace: bool,
-        /// Do not look for a shorter way to fail.
+        /// Do not minimize the faults of a failing run
         #[arg(long)]
         no_shrink: bool,
-        /// Print the last so many lines only.
+        /// Number of lines to print from the end of the trace
         #[arg(long, default_value_t = 400)]
         lines: usize,
     },
-    /// Runs fresh seeds on all cores until the time is over.
+    /// Run new seeds on all cores for a limited time
     Hunt {
-        /// For so many minutes.
+        /// Time limit in minutes
         minutes: f64,
-        /// Begin with this seed instead of a fresh one.
+        /// First seed (default: derived from the current time)
         #[arg(long)]
         from: Option<u64>,
-        /// Stop after so many seeds.
+        /// Stop after this many seeds
         #[arg(long)]
         seeds: Option<u64>,
-        /// Run only seeds with compacted topics.
+        /// Run only seeds with compacted topics
         #[arg(long, conflicts_with = "seeds")]
         compacted: bool,
-        /// Go on after a failure.
+        /// Continue after a seed fails
         #[arg(long)]
         keep_going: bool,
-        /// Fail also where something that should be reached now and then never was.
+        /// Fail if an expected coverage point is never reached
         #[arg(long)]
         demand_coverage: bool,
     },
-    /// Runs every seed of a file: one number a line, `#` begins a comment.
+    /// Run every seed listed in a file
     Seeds {
-        /// The file.
+        /// File with one seed per line; `#` starts a comment
         file: std::path::PathBuf,
     },
 }

@@ -1,5 +1,5 @@
-//! `ottla-sim-mutants`: plants one bug after the other and counts the seeds until an invariant
-//! notices. One JSON object a line; `just mutants` makes a table of them.
+//! `ottla-sim-mutants`: enables each injected bug in turn and counts the seeds until an invariant
+//! detects it. Prints one JSON object per line, which `just mutants` turns into a table.
 
 use std::{
     collections::BTreeMap,
@@ -16,8 +16,8 @@ use ottla_mutants::{Mutant, choose};
 use ottla_sim::run;
 use serde_json::json;
 
-/// Each mutant that the simulator reaches, with the statements that may name it: what they say
-/// follows from the bug. Anything else that fails is no proof that the right thing was noticed.
+/// The mutants that the simulator can detect, each with the invariants it is expected to violate.
+/// Any other violation does not count as detection.
 const EXPECTED: [(Mutant, &[&str]); 21] = [
     (Mutant::AckBeforeReplication, &["P-1", "P-2", "P-3"]),
     (Mutant::PendingRemovalCounts, &["R-3", "R-4", "R-5"]),
@@ -45,31 +45,31 @@ const EXPECTED: [(Mutant, &[&str]); 21] = [
 #[derive(Parser)]
 #[command(about = "Plants one bug after the other; an invariant must notice each")]
 struct Arguments {
-    /// Only these, as MU-4; all without any.
+    /// Mutants to run, such as MU-4 (default: all)
     mutants: Vec<String>,
-    /// Begin with this seed.
+    /// First seed
     #[arg(long, default_value_t = 1)]
     from: u64,
-    /// A mutant that survives so many seeds has escaped.
+    /// Number of seeds after which an undetected mutant counts as a failure
     #[arg(long, default_value_t = 400)]
     seeds: u64,
 }
 
-/// Some seeds under one mutant, or under none.
+/// The result of running seeds with one mutant, or with none.
 #[derive(Default)]
 struct Search {
-    /// Runs until something expected failed, that one included.
+    /// Number of seeds run, up to and including the first expected failure.
     seeds: u64,
     events: u64,
-    /// The lowest seed that failed as expected, with the statement and what it says.
+    /// The lowest seed that failed as expected, with the invariant id and message.
     caught: Option<(u64, &'static str, String)>,
-    /// What else failed, and how often.
+    /// Counts of unexpected violations, by invariant id.
     other: BTreeMap<&'static str, u64>,
 }
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    // What a run has found it reports itself.
+    // Silence panic output: each run reports its panics as violations.
     std::panic::set_hook(Box::new(|_| {}));
     let (from, end) = (arguments.from, arguments.from + arguments.seeds);
     let (mut good, mut last) = (true, from);
@@ -84,7 +84,7 @@ fn main() -> ExitCode {
         last = last.max(from + found.seeds);
     }
     choose(None);
-    // The same seeds fail nothing while every guard stands.
+    // The same seeds must pass without any mutant.
     let sound = search("none", from..last, |_| true);
     if good && sound.caught.is_none() {
         ExitCode::SUCCESS
@@ -93,7 +93,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Runs seeds in their order on all cores until one fails as expected.
+/// Runs seeds in ascending order on all cores until one violates an expected invariant.
 #[allow(
     clippy::disallowed_methods,
     reason = "the search itself runs in real time"
@@ -120,7 +120,8 @@ fn search(
             *sum.other.entry(violation.id).or_default() += 1;
         } else if sum.caught.as_ref().is_none_or(|(least, ..)| seed < *least) {
             sum.caught = Some((seed, violation.id, violation.what.clone()));
-            // Those below are under way: the lowest counts, whoever is faster.
+            // Lower seeds are already running. Report the lowest failure regardless of thread
+            // timing.
             stop.fetch_min(seed, Ordering::Relaxed);
         }
     };

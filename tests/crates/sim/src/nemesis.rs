@@ -1,4 +1,4 @@
-//! What goes wrong, and how it ends.
+//! Injects and heals faults.
 
 use ottla_coordinator_runtime::groups::OFFSETS_TOPIC;
 use ottla_metadata::{Command, ElectLeaders, ElectionKind, Reassignment};
@@ -14,18 +14,18 @@ use crate::{
     world::World,
 };
 
-/// No machine boots within the session of its broker. Where page caches count, the controllers rely
-/// on it: who has lost its power is known to be gone before it is back.
+/// Minimum reboot time, longer than a broker session. In flush mode `page` the controller relies on
+/// fencing a broker that lost power before it returns.
 const BOOT: Micros = 2_100 * MS;
 
-/// How a process ends.
+/// The way a broker process crashes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum End {
-    /// Killed: what was written stays.
+    /// The process is killed. Unflushed writes survive in the page cache.
     Kill,
-    /// The machine lost its power.
+    /// The machine loses power. Unflushed writes may be lost.
     PowerCut,
-    /// It lost its power between two calls to the disk.
+    /// The machine loses power between two file operations of one step.
     PowerCutInCall,
 }
 
@@ -80,7 +80,7 @@ impl World {
                 self.with_faults(node, |faults| faults.space_left = Some(left));
             }
             FaultKind::SyncError => {
-                // One more broken disk, and nobody promises anything.
+                // Durability is guaranteed only while at most one disk is faulty.
                 if self.may_spoil(node) {
                     self.nodes[node].spoiled = true;
                     self.with_faults(node, |faults| faults.fail_syncs = true);
@@ -151,7 +151,8 @@ impl World {
         }
     }
 
-    /// Which directions a fault cuts; the same when it ends.
+    /// Returns the network directions that a fault blocks. Deterministic, so healing unblocks the
+    /// same ones.
     fn cuts_of(&self, fault: Fault, node: usize) -> Vec<(Place, Place)> {
         let mut rng = Rng::new(fault.choice ^ 0x63_7574);
         let me = Place::Broker(node);
@@ -165,7 +166,7 @@ impl World {
             FaultKind::Isolate => {
                 let mut all: Vec<_> = others.into_iter().flat_map(both).collect();
                 all.extend(both(Place::Controllers));
-                // Some clients are on its side of the cut.
+                // Half of the time, clients can still reach the isolated broker.
                 if rng.chance(500) {
                     all.extend(both(Place::Clients));
                 }
@@ -206,7 +207,8 @@ impl World {
             }
             FaultKind::SyncError => {
                 self.with_faults(node, |faults| faults.fail_syncs = false);
-                // What was not synced may never have left the page cache, whatever came after (S-6).
+                // After a failed fsync the data may never reach the disk, even if a later fsync
+                // succeeds (S-6).
                 let how = if fault.choice % 2 == 0 {
                     End::PowerCut
                 } else {
@@ -234,7 +236,7 @@ impl World {
         at.files.set_faults(at.faults.clone());
     }
 
-    /// Leaders and their followers more often than anybody.
+    /// Picks the node to inject a fault into, favoring partition leaders and replicas.
     fn target(&self, rng: &mut Rng) -> usize {
         let partitions: Vec<_> = self.controllers.image().partitions().collect();
         if rng.chance(700) && !partitions.is_empty() {
@@ -252,8 +254,8 @@ impl World {
         rng.index(self.nodes.len())
     }
 
-    /// Whether this disk may be lost: nobody else's is, and each of its partitions has another
-    /// replica in sync that is not at risk (P-14).
+    /// Returns whether this node's disk may be damaged: no disk is degraded yet, and every
+    /// partition has an ISR member on another node (P-14).
     pub(crate) fn may_spoil(&self, node: usize) -> bool {
         if self.nodes.iter().any(|node| node.spoiled) {
             return false;
@@ -265,7 +267,8 @@ impl World {
             .all(|(_, record)| record.isr.iter().any(|member| *member != id))
     }
 
-    /// Once every partition has it in the ISR again, another disk may be lost.
+    /// Marks a degraded node as repaired once all ISRs are full again, which allows the next disk
+    /// fault.
     pub(crate) fn look_who_is_whole(&mut self) {
         let spoiled = (0..self.nodes.len()).map(|node| {
             self.nodes[node].spoiled
@@ -290,7 +293,7 @@ impl World {
         self.net.hidden.take_if(|node| !self.nodes[*node].spoiled);
     }
 
-    /// Forgets what a node's disk held.
+    /// Marks a node's disk as degraded and drops the checkers' knowledge of its contents.
     pub(crate) fn mark_spoiled(&mut self, node: usize) {
         self.nodes[node].spoiled = true;
         self.watch.forget(self.nodes[node].id);
@@ -305,7 +308,7 @@ impl World {
         }
         let files = &self.nodes[node].files;
         let paths = files.paths(std::path::Path::new("/data"));
-        // What is derived from the records (S-3).
+        // Corrupt only files that can be rebuilt from the log segments (S-3).
         let derived = ["index", "timeindex", "snapshot", "batches"];
         let derived: Vec<_> = paths
             .iter()
@@ -353,7 +356,7 @@ impl World {
         });
     }
 
-    /// Ends a process, and starts it again after a while.
+    /// Crashes a broker and schedules its restart.
     pub(crate) fn end(&mut self, node: usize, how: End, after: Micros) {
         if self.nodes[node].broker.is_some() {
             self.take_down(node, how);
@@ -390,7 +393,8 @@ impl World {
         at.requests.clear();
         at.groups = None;
         at.broker = None;
-        // What was seen last may be of an earlier life, if this one had not recovered yet.
+        // If this incarnation had not recovered its logs yet, the previous crash still determines
+        // what recovery must find.
         at.exact_recovery = how != End::PowerCutInCall && (at.recovered || at.exact_recovery);
         at.files = match how {
             End::Kill => at.files.after_kill(),
@@ -400,8 +404,8 @@ impl World {
         at.files.set_faults(at.faults.clone());
     }
 
-    /// What is in the mailboxes at a clean end is still done, and nobody would see it: a log may be
-    /// cut as its leader said, and would look like one that lost something.
+    /// Drains the shard mailboxes and checks the replicas before a graceful stop. Otherwise a valid
+    /// truncation during the stop would look like data loss at the next start.
     fn see_what_arrived(&mut self, node: usize) {
         if let Some(broker) = &mut self.nodes[node].broker {
             for shard in 0..broker.shard_count() {
@@ -411,7 +415,7 @@ impl World {
         self.as_written(node, |world| world.check_node(node));
     }
 
-    /// Ends cleanly, as controlled shutdown does at its end.
+    /// Stops a broker gracefully, as at the end of controlled shutdown, and schedules its restart.
     pub(crate) fn stop_now(&mut self, node: usize) {
         let id = self.nodes[node].id;
         self.trace.line(self.now, || format!("broker {id} stops"));

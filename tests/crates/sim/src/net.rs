@@ -1,4 +1,4 @@
-//! Who can send to whom, and how long it takes.
+//! The simulated network: partitions and message delays.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use crate::{
     rng::Rng,
 };
 
-/// Where messages come from and go to.
+/// A network endpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Place {
     Broker(usize),
@@ -15,12 +15,13 @@ pub(crate) enum Place {
     Clients,
 }
 
-/// The network.
+/// Connectivity of the simulated network.
 #[derive(Default)]
 pub(crate) struct Net {
-    /// How many faults cut this direction.
+    /// Number of active faults blocking each (from, to) direction.
     cuts: BTreeMap<(Place, Place), u32>,
-    /// The node that runs on a restored snapshot and is not in sync yet: clients cannot reach it.
+    /// A node hidden from clients because it runs on a restored disk snapshot and is not in sync
+    /// yet.
     pub(crate) hidden: Option<usize>,
 }
 
@@ -39,7 +40,7 @@ impl Net {
         self.cuts.clear();
     }
 
-    /// Whether what is sent arrives.
+    /// Returns whether messages from `from` reach `to`.
     pub(crate) fn passes(&self, from: Place, to: Place) -> bool {
         if from == Place::Clients && self.hidden.map(Place::Broker) == Some(to) {
             return false;
@@ -47,12 +48,12 @@ impl Net {
         self.cuts.get(&(from, to)).is_none_or(|cuts| *cuts == 0)
     }
 
-    /// Whether both hear each other.
+    /// Returns whether two endpoints can reach each other in both directions.
     pub(crate) fn joins(&self, one: Place, other: Place) -> bool {
         self.passes(one, other) && self.passes(other, one)
     }
 
-    /// How long a message takes.
+    /// Draws a random network delay for one message.
     pub(crate) fn delay(&self, rng: &mut Rng, params: &Params) -> Micros {
         let (low, high) = params.delay;
         let delay = rng.between(low, high);

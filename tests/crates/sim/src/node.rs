@@ -1,4 +1,4 @@
-//! One machine: its disk, its clocks, and the broker that runs on it.
+//! A simulated machine: its disk, its clocks and its broker.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,79 +22,81 @@ use crate::{
     rot::Rotten,
 };
 
-/// Proposals on their way.
+/// ISR proposals in flight to the controller.
 pub(crate) struct Proposing {
     pub(crate) proposals: Proposals,
     pub(crate) token: u64,
     pub(crate) sent: Micros,
-    /// Decided at this index, and waiting for the image.
+    /// The controller's log index and outcome, held until the broker's image reaches that index.
     pub(crate) decided: Option<(u64, Outcome)>,
 }
 
-/// The broker's link to the controllers.
+/// Transport state of a broker's controller link.
 #[derive(Default)]
 pub(crate) struct Link {
-    /// A registration on its way: token, incarnation, when it was sent.
+    /// The in-flight registration: request token, incarnation id and send time.
     pub(crate) registering: Option<(u64, uuid::Uuid, Micros)>,
     pub(crate) not_before: Micros,
-    /// The term in which a heartbeat was taken last.
+    /// Controller term of the last accepted heartbeat.
     pub(crate) term: u64,
     pub(crate) last_beat: Micros,
-    /// What the last heartbeat said.
+    /// Contents of the last heartbeat sent.
     pub(crate) said: Option<(u64, bool, ottla_broker::driven::DiskState)>,
     pub(crate) ready: bool,
     pub(crate) want_shutdown: bool,
     pub(crate) proposing: Option<Proposing>,
-    /// Reports of logs on their way: token, what they say, when they were sent.
+    /// The in-flight replica report: request token, command and send time.
     pub(crate) reporting: Option<(u64, Command, Micros)>,
     pub(crate) metadata_scheduled: bool,
 }
 
-/// A machine.
+/// A simulated machine that runs one broker.
 pub(crate) struct Node {
     pub(crate) id: BrokerId,
     pub(crate) files: MemFiles,
-    /// How often its process has been started.
+    /// Number of times the broker process has started.
     pub(crate) life: u32,
     pub(crate) broker: Option<DrivenBroker>,
     /// The group coordinator, while the broker runs in a simulation with groups.
     pub(crate) groups: Option<DrivenGroups>,
     pub(crate) clock: Arc<DrivenClock>,
     started: Micros,
-    /// Its monotonic clock runs that much too fast, in millionths.
+    /// Drift of the node's monotonic clock, in parts per million.
     drift: i64,
     pub(crate) wall_offset_ms: i64,
-    /// It is stopped, and what comes meanwhile waits.
+    /// Events queued while the process is paused (as by SIGSTOP); `None` while it runs.
     pub(crate) paused: Option<Vec<Event>>,
-    /// When each shard takes its next turns: as time asks, and for what has arrived.
+    /// Scheduled steps of each shard: one for its timers, one for new input.
     pub(crate) turn_at: Vec<[Option<Micros>; 2]>,
     pub(crate) pump_at: Option<Micros>,
     pub(crate) jobs: BTreeMap<u64, (DiskJob, Micros, bool)>,
     pub(crate) stalled_until: Micros,
     pub(crate) link: Link,
-    /// Streams to leaders, by leader and lane.
+    /// Connection ids of this node's streams to leaders, by leader and lane.
     pub(crate) calls: BTreeMap<(usize, u32), u64>,
-    /// All streams that have an end here.
+    /// Connection ids of all replica streams to or from this node.
     pub(crate) streams: BTreeSet<u64>,
     pub(crate) call_not_before: BTreeMap<(usize, u32), Micros>,
     pub(crate) requests: Vec<PendingRequest>,
-    /// A start is under way.
+    /// Whether a restart is scheduled.
     pub(crate) starting: bool,
-    /// It has no power: nobody refuses a connection.
+    /// Whether the machine is powered off, so connections time out instead of being refused.
     pub(crate) dark: bool,
-    /// It lost its disk or a part of it, and has not been whole since.
+    /// Whether the node lost data to a disk fault and has not fully caught up since.
     pub(crate) spoiled: bool,
-    /// Writes and syncs that had been asked for in vain when it found its disk failed.
+    /// Number of writes and syncs attempted on the failed disk before the broker detected the
+    /// failure.
     pub(crate) asked_when_failed: Option<u64>,
-    /// Records of its logs that are not what was written.
+    /// Batches corrupted by fault injection.
     pub(crate) rotten: Vec<Rotten>,
-    /// Partitions that had such records at its last recovery without damage, or since: power that is lost while
-    /// they are set aside brings them back.
+    /// Partitions with injected corruption at or since the last clean recovery. A power failure
+    /// during quarantine can bring the corrupt segments back.
     pub(crate) had_rot: BTreeSet<PartitionId>,
     pub(crate) recovered: bool,
-    /// What is wrong with its disk.
+    /// Faults currently injected into the node's disk.
     pub(crate) faults: Faults,
-    /// It was not in the middle of anything when it ended.
+    /// Whether the last crash fell between two steps, so the checker knows the exact earlier state
+    /// of the logs.
     pub(crate) exact_recovery: bool,
 }
 
@@ -132,12 +134,12 @@ impl Node {
         }
     }
 
-    /// What waited for it to go on is lost with it.
+    /// Drops the events queued for a paused process that has crashed.
     pub(crate) fn resume_lost(&mut self) {
         self.paused = None;
     }
 
-    /// Sets its clocks to what they show at this moment.
+    /// Sets the node's clocks from the simulation time, applying drift and the wall clock offset.
     pub(crate) fn set_clock(&self, now: Micros) {
         let ran = i64::try_from(now.saturating_sub(self.started)).unwrap_or(0);
         let ran_ms =
@@ -148,7 +150,7 @@ impl Node {
             .set(monotonic, WallClockMs(1_700_000_000_000 + wall_ms));
     }
 
-    /// When its monotonic clock shows that.
+    /// Converts a time on the node's monotonic clock to simulation time.
     pub(crate) fn when(&self, at: MonotonicMs, now: Micros) -> Micros {
         let ms = at.ms_since(self.clock.now());
         let micros = i64::try_from(ms.saturating_mul(1_000)).unwrap_or(i64::MAX / 4);
@@ -156,13 +158,14 @@ impl Node {
         now + stretched.unsigned_abs()
     }
 
-    /// Starts the process; false if the log directory cannot be opened.
+    /// Starts the broker process. Returns `false` if the log directory cannot be opened.
     pub(crate) fn start(&mut self, now: Micros, params: &Params) -> bool {
         self.life += 1;
         self.started = now;
         self.dark = false;
         if params.expiring {
-            // A clock that is wrong from the start cannot be told from one that is right.
+            // Reset the wall clock: a broker cannot detect a clock that is already wrong at
+            // startup.
             self.wall_offset_ms = 0;
         }
         self.set_clock(now);
@@ -173,7 +176,7 @@ impl Node {
         self.requests.clear();
         self.recovered = false;
         self.asked_when_failed = None;
-        // One that did not get as far as to serve has used the disk, too.
+        // Release any file handles and locks left by a failed start.
         self.files = self.files.after_kill();
         self.files.set_faults(self.faults.clone());
         self.pump_at = None;
@@ -195,7 +198,7 @@ impl Node {
         self.broker.is_some()
     }
 
-    /// How long the oldest flush has been under way.
+    /// Returns the age of the oldest running flush in milliseconds.
     pub(crate) fn longest_flush_ms(&self, now: Micros) -> u64 {
         let flushes = self.jobs.values().filter(|(_, _, flush)| *flush);
         let oldest = flushes.map(|(_, began, _)| *began).min();
@@ -240,7 +243,7 @@ fn config(id: BrokerId, files: &MemFiles, params: &Params) -> BrokerConfig {
     }
     config.topic_settings = Arc::new(move |_, topic| {
         let mut settings = settings.clone();
-        // Of offsets only the newest counts, however old it is.
+        // The offsets topic must not expire records by age.
         settings.log.cleanup_delete = topic != OFFSETS_TOPIC;
         if let Some(compaction) = compaction {
             compaction.apply(&mut settings.log);

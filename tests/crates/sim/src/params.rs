@@ -1,8 +1,8 @@
-//! What a seed decides before anything happens: the cluster's shape and what will go wrong when.
+//! The cluster parameters and the fault plan, both derived from the seed.
 
 use crate::{compaction::CompactionParams, groups::GroupParams, rng::Rng};
 
-/// Virtual time, in microseconds since the beginning.
+/// Virtual time, in microseconds since the start of the run.
 pub(crate) type Micros = u64;
 
 /// One second.
@@ -10,52 +10,53 @@ pub(crate) const SECOND: Micros = 1_000_000;
 /// One millisecond.
 pub(crate) const MS: Micros = 1_000;
 
-/// The shape of one run.
+/// The cluster and workload parameters of one run.
 #[derive(Clone, Debug)]
 pub struct Params {
-    /// Where it all comes from.
+    /// The seed of all random choices in the run.
     pub seed: u64,
     pub(crate) brokers: usize,
     pub(crate) partitions: i32,
     pub(crate) shards: usize,
     pub(crate) min_isr: usize,
-    /// Mode `page` instead of `ack`.
+    /// Whether topics use flush mode `page` (acknowledge before fsync) instead of `ack`.
     pub(crate) page: bool,
     pub(crate) segment_bytes: u64,
     pub(crate) lag_ms_max: u64,
     pub(crate) window_bytes: usize,
     pub(crate) producers: usize,
-    /// How many of them ask for acks=1.
+    /// Number of producers that use acks=1.
     pub(crate) hasty: usize,
     pub(crate) delay: (Micros, Micros),
-    /// Messages of a replica stream that are doubled or overtaken, of a thousand.
+    /// Replica stream messages duplicated or reordered, per thousand.
     pub(crate) unruly: u64,
     pub(crate) pause_between_sends: Micros,
-    /// Commands that the controllers take seconds to decide, of a thousand.
+    /// Controller commands that take up to seconds to commit, per thousand.
     pub(crate) slow_commands: u64,
-    /// How often a broker reads all of its logs to see whether they are still what was written.
+    /// Interval between scrubs, in which a broker verifies the checksums of all its logs.
     pub(crate) scrub_every: Micros,
-    /// Records expire after an hour, which no run lasts: none may go, however clocks jump (P-22).
+    /// Whether retention is one hour. No run lasts that long, so no record may expire even if
+    /// clocks jump (P-22).
     pub(crate) expiring: bool,
-    /// When the faults stop.
+    /// Time at which fault injection ends.
     pub(crate) faults_until: Micros,
-    /// Consumer groups, in some runs.
+    /// Consumer group settings; `None` in runs without groups.
     pub(crate) groups: Option<GroupParams>,
-    /// Compacted topics, in some runs.
+    /// Compaction settings; `None` in runs without compaction.
     pub(crate) compaction: Option<CompactionParams>,
 }
 
-/// Something that goes wrong, or is asked for.
+/// A kind of injected fault or administrative operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FaultKind {
     Kill,
     KillAll,
-    /// All but the one whose disk is not whole, if there is such a one.
+    /// Kills all brokers but one, sparing the broker with a degraded disk if there is one.
     KillOthers,
     Stop,
     PowerCut,
     PowerCutAll,
-    /// Power goes off between two calls to the disk.
+    /// Cuts the power between two file operations.
     PowerCutInCall,
     Pause,
     Isolate,
@@ -67,26 +68,26 @@ pub(crate) enum FaultKind {
     DiskFull,
     SyncError,
     SyncStall,
-    /// Something that is derived from the records rots.
+    /// Flips a bit in an index, snapshot or leader epoch checkpoint.
     Rot,
-    /// Records rot that were on disk for long.
+    /// Flips a bit in a record batch below the recovery point.
     RotRecords,
     Wipe,
     ClockJump,
     Reassign,
     DeleteRecords,
-    /// The topic is deleted, and another one of the same name made.
+    /// Deletes the topic and creates another with the same name.
     TopicAnew,
     PreferredElection,
-    /// A disk is copied, and its broker restarts.
+    /// Copies a broker's disk, then restarts the broker.
     Backup,
     RestoreBackup,
-    /// A disk is copied, and its broker keeps its registration.
+    /// Copies a broker's disk while the broker keeps its broker epoch.
     Snapshot,
     RestoreSnapshot,
 }
 
-/// The kinds that are drawn at random, with the names under which they are left out or reported.
+/// The fault kinds that are drawn at random, with their names in reports.
 pub(crate) const KINDS: [(FaultKind, &str); 25] = [
     (FaultKind::Kill, "kill"),
     (FaultKind::KillAll, "kill-all"),
@@ -115,7 +116,7 @@ pub(crate) const KINDS: [(FaultKind, &str); 25] = [
     (FaultKind::PreferredElection, "preferred-election"),
 ];
 
-/// The kinds that [`crate::restore`] plans in pairs.
+/// The backup and restore faults, which [`crate::restore`] plans in pairs.
 const PAIRED: [(FaultKind, &str); 4] = [
     (FaultKind::Backup, "backup"),
     (FaultKind::RestoreBackup, "restore-backup"),
@@ -129,8 +130,8 @@ impl FaultKind {
         found.map_or("?", |(_, name)| name)
     }
 
-    /// What takes a disk: the ISR may shrink to it before anybody knows, unless those who leave stay
-    /// eligible below two members (P-14, R-14).
+    /// Returns whether this fault loses durable data on one disk. Surviving it requires
+    /// `min.insync.replicas` of at least 2 (P-14, R-14).
     fn spoils(self) -> bool {
         matches!(
             self,
@@ -142,8 +143,8 @@ impl FaultKind {
         )
     }
 
-    /// What loses unflushed bytes: mode `page` says what it lost (P-13), and what coordinators
-    /// promise of the internal topic does not know of that.
+    /// Returns whether this fault loses unflushed data. Flush mode `page` permits that loss (P-13),
+    /// but the consumer group checks do not model it.
     fn cuts_power(self) -> bool {
         matches!(
             self,
@@ -158,12 +159,12 @@ pub struct Fault {
     pub(crate) at: Micros,
     pub(crate) kind: FaultKind,
     pub(crate) lasts: Micros,
-    /// Chooses its target when the time comes.
+    /// Random seed that selects the fault's target at injection time.
     pub(crate) choice: u64,
 }
 
 impl Params {
-    /// What this seed decides.
+    /// Derives the run's parameters from a seed.
     #[must_use]
     pub fn of(seed: u64) -> Params {
         let mut rng = Rng::new(seed ^ 0x7061_7261_6d73);
@@ -201,23 +202,23 @@ impl Params {
         }
     }
 
-    /// Whether its topics are compacted.
+    /// Returns whether the run uses compacted topics.
     #[must_use]
     pub fn is_compacted(&self) -> bool {
         self.compaction.is_some()
     }
 
-    /// Whether this cluster promises to survive it.
+    /// Returns whether a cluster with these parameters is guaranteed to survive this kind of fault.
     pub(crate) fn allows(&self, kind: FaultKind) -> bool {
         let survives_page = !kind.spoils() && (self.groups.is_none() || !kind.cuts_power());
         (!self.page || survives_page) && (self.min_isr > 1 || !kind.spoils())
     }
 
-    /// The faults of this seed, in the order of their times.
+    /// Returns the seed's fault plan, ordered by time.
     #[must_use]
     pub fn plan(&self) -> Vec<Fault> {
         let mut rng = Rng::new(self.seed ^ 0x6661_756c_7473);
-        // Two to five classes at a time, so that rare meetings of two come up often.
+        // Use only two to five fault kinds per run, so that rare combinations occur often.
         let possible: Vec<FaultKind> = KINDS
             .iter()
             .map(|(kind, _)| *kind)
@@ -252,8 +253,8 @@ impl Params {
     }
 }
 
-/// Whoever still has everything may go while a blank disk is being filled: then nobody may lead who
-/// only once had it (R-14, B-4).
+/// Plans kills of the other brokers while a wiped disk is catching up. The wiped replica must not
+/// be elected (R-14, B-4).
 fn kill_the_others(plan: &mut Vec<Fault>, wiped: Micros, lasts: Micros, rng: &mut Rng) {
     let mut kill = |at, kind, lasts, rng: &mut Rng| {
         plan.push(Fault {
@@ -264,8 +265,8 @@ fn kill_the_others(plan: &mut Vec<Fault>, wiped: Micros, lasts: Micros, rng: &mu
         });
     };
     if rng.chance(500) {
-        // One is out of the ISR before; the last one that has everything stays away for longer than
-        // the one that has nothing.
+        // Take one broker out of the ISR first, then keep the last complete replica down for longer
+        // than the wiped one.
         let before = wiped.saturating_sub(rng.between(300, 1_500) * MS);
         let long = lasts + rng.between(1, 4) * SECOND;
         kill(before, FaultKind::Kill, 4 * (long + SECOND), rng);

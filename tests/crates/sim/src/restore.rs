@@ -19,12 +19,13 @@ use crate::{
 pub(crate) struct Backup {
     node: usize,
     files: MemFiles,
-    /// The registration under which it was taken.
+    /// Broker epoch at the time of the copy.
     epoch: BrokerEpoch,
     log_ends: BTreeMap<PartitionId, i64>,
 }
 
-/// Adds a backup and its restore to some plans. Its own random stream leaves the others unchanged.
+/// Adds a backup and its restore to some fault plans. A separate random number generator leaves the
+/// other plans unchanged.
 pub(crate) fn add_to_plan(params: &Params, plan: &mut Vec<Fault>) {
     let mut rng = Rng::new(params.seed ^ 0x7265_7374_020d);
     let percent = rng.below(100);
@@ -71,7 +72,7 @@ impl World {
         }
     }
 
-    /// Kills all brokers and restores a copy from an earlier registration.
+    /// Kills all brokers and restores a disk copy from an earlier broker epoch.
     pub(crate) fn restore_backup(&mut self, others_down: Micros) {
         let Some(backup) = self.backup.take() else {
             return;
@@ -90,11 +91,11 @@ impl World {
         self.restore(backup);
     }
 
-    /// Stops all brokers and restores a copy from the current registration.
+    /// Stops all brokers and restores a disk copy from the current broker epoch.
     ///
-    /// That broker may lead until a follower reports it. Nothing is promised about what it serves
-    /// meanwhile, so it is hidden from clients and invariants until it is in sync again. The other
-    /// replicas stay under all invariants.
+    /// The restored broker may lead until a follower reports it as stale. No guarantees cover that
+    /// time, so it is hidden from clients and invariants until it is in sync again. The other
+    /// replicas are still checked.
     pub(crate) fn restore_snapshot(&mut self, others_down: Micros) {
         let Some(backup) = self.backup.take() else {
             return;
@@ -122,7 +123,8 @@ impl World {
         self.nodes[backup.node].files = backup.files;
     }
 
-    /// Without a restored snapshot, a report of a stale leader is a false alarm or hides a loss.
+    /// Checks that followers report a stale leader only after a disk snapshot was restored. Any
+    /// other report is a false alarm or hides data loss.
     pub(crate) fn check_report(&mut self, command: &Command) {
         if !matches!(command, Command::ReportStaleLeaders { .. }) {
             return;

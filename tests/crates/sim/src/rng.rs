@@ -1,6 +1,6 @@
-//! The one source of chance.
+//! The simulator's only source of randomness.
 
-/// Numbers from a seed (SplitMix64).
+/// A seeded pseudorandom number generator (SplitMix64).
 #[derive(Clone, Debug)]
 pub(crate) struct Rng(u64);
 
@@ -17,28 +17,28 @@ impl Rng {
         z ^ (z >> 31)
     }
 
-    /// A number below `bound`.
+    /// Returns a random number in `0..bound`.
     pub(crate) fn below(&mut self, bound: u64) -> u64 {
         self.draw() % bound.max(1)
     }
 
-    /// A place in something that long.
+    /// Returns a random index in `0..len`.
     pub(crate) fn index(&mut self, len: usize) -> usize {
         let len = u64::try_from(len).unwrap_or(u64::MAX);
         usize::try_from(self.below(len)).unwrap_or(0)
     }
 
-    /// A number from `low` to `high`, both included.
+    /// Returns a random number in `low..=high`.
     pub(crate) fn between(&mut self, low: u64, high: u64) -> u64 {
         low + self.below(high.saturating_sub(low) + 1)
     }
 
-    /// True so many times of a thousand.
+    /// Returns `true` with the given probability per thousand.
     pub(crate) fn chance(&mut self, of_thousand: u64) -> bool {
         self.below(1_000) < of_thousand
     }
 
-    /// One of them.
+    /// Returns a random element, or `None` if the slice is empty.
     pub(crate) fn pick<T: Copy>(&mut self, of: &[T]) -> Option<T> {
         if of.is_empty() {
             return None;

@@ -1,7 +1,7 @@
-//! Records that rot at rest on one disk, below the point from which recovery reads them (P-28, S-2).
+//! Injects bit flips into record batches below the recovery point (P-28, S-2).
 //!
-//! Invariants look at the log as it was written: while they do, the damage is taken back. So it is
-//! found by the broker's own means, or not at all.
+//! The corruption is undone while invariant checks read the log, so only the broker's own reads can
+//! detect it.
 
 use std::path::{Path, PathBuf};
 
@@ -12,23 +12,23 @@ use ottla_types::PartitionId;
 
 use crate::{rng::Rng, topics::TOPIC, world::World};
 
-/// Between a batch's length and its magic: its leader's epoch, the one field that no checksum covers
-/// and that nothing beside it tells for sure.
+/// Byte range of the partition leader epoch in a batch header. The CRC does not cover it, so
+/// corruption there is undetectable.
 const UNCHECKED: std::ops::Range<usize> = 12..16;
 
-/// A batch that is not what was written.
+/// A batch with an injected bit flip.
 pub(crate) struct Rotten {
     pub(crate) id: PartitionId,
     path: PathBuf,
     position: usize,
     sound: Vec<u8>,
     rotten: Vec<u8>,
-    /// The offset after its last record.
+    /// The offset after the batch's last record.
     next: i64,
 }
 
 impl Rotten {
-    /// Bits flip; false where the batch is no longer.
+    /// Writes the corrupt bytes. Returns `false` if the batch is no longer in the file.
     fn spoil(&self, files: &MemFiles) -> bool {
         files.swap(&self.path, self.position, &self.sound, &self.rotten)
     }
@@ -43,7 +43,7 @@ impl Rotten {
 }
 
 impl World {
-    /// Flips some bits of one batch, if this disk has any that recovery would not read.
+    /// Flips a bit in a random batch below the recovery point, if the node has such a batch.
     pub(crate) fn rot_records(&mut self, node: usize, rng: &mut Rng) {
         let here = self.seen.keys().filter(|(of, _)| *of == node);
         let here: Vec<PartitionId> = here.map(|(_, id)| *id).collect();
@@ -76,7 +76,7 @@ impl World {
             OFFSETS_TOPIC
         };
         let dir = PathBuf::from(format!("/data/{topic}-{}", id.partition));
-        // After a truncation the checkpoint speaks of what was cut, until there is a newer one.
+        // After a truncation, the checkpointed recovery point is stale until the next checkpoint.
         if files.content(&dir.join("recovery-floor")).is_some() {
             return None;
         }
@@ -105,7 +105,7 @@ impl World {
         if byte >= UNCHECKED.start {
             byte += UNCHECKED.len();
         }
-        // Next to a gap a wrong base offset cannot be detected (ADR 13).
+        // Next to a compaction gap, a corrupt base offset cannot be detected (ADR 13).
         if byte < size_of::<i64>() && next <= self.seen.get(&(node, id))?.stored.marks.touched.get()
         {
             return None;
@@ -121,7 +121,7 @@ impl World {
         })
     }
 
-    /// Looks at a node as if nothing had rotted there.
+    /// Runs a check with the node's injected corruption temporarily undone.
     pub(crate) fn as_written(&mut self, node: usize, look: impl FnOnce(&mut World)) {
         let at = &mut self.nodes[node];
         let rotten = std::mem::take(&mut at.rotten);
@@ -136,12 +136,13 @@ impl World {
         }
     }
 
-    /// Whether a replica has records that rotted, or had until this moment.
+    /// Returns whether a replica has injected corruption, or had it until very recently.
     pub(crate) fn is_rotten(&self, node: usize, id: PartitionId) -> bool {
         self.nodes[node].rotten.iter().any(|bad| bad.id == id)
     }
 
-    /// Forgets what has been replaced, and says whether anybody may still miss the rest.
+    /// Stops tracking repaired batches. Returns whether corruption remains above a log start
+    /// offset.
     pub(crate) fn still_rots(&mut self, node: usize) -> bool {
         let at = &mut self.nodes[node];
         let files = &at.files;
@@ -153,7 +154,7 @@ impl World {
     }
 }
 
-/// Up to where recovery believes a log without reading it.
+/// Reads a partition's recovery point from the checkpoint file.
 fn recovery_point(files: &MemFiles, topic: &str, id: PartitionId) -> Option<i64> {
     let checkpoint = files.content(Path::new("/data/recovery-point-offset-checkpoint"))?;
     let text = String::from_utf8(checkpoint).ok()?;

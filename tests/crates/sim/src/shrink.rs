@@ -1,8 +1,8 @@
-//! Makes a failing run shorter: faults that it fails without are left out.
+//! Minimizes a failing run by removing faults that the failure does not need.
 
 use crate::{Fault, Outcome, Params, run_plan};
 
-/// The fewest faults found under which the same statement fails, and how it fails.
+/// Returns the smallest fault plan found that still violates invariant `id`, and its outcome.
 #[must_use]
 pub fn shrink(params: &Params, id: &str, runs_max: usize) -> (Vec<Fault>, Outcome) {
     let mut runs = 0;
@@ -12,7 +12,7 @@ pub fn shrink(params: &Params, id: &str, runs_max: usize) -> (Vec<Fault>, Outcom
         let same = outcome.failed().is_some_and(|violation| violation.id == id);
         same.then_some(outcome)
     };
-    // Halves first, then quarters, then single ones.
+    // Try removing halves of the plan, then quarters, down to single faults.
     let mut size = plan.len().div_ceil(2);
     while size > 0 && runs < runs_max {
         let mut from = 0;

@@ -1,5 +1,7 @@
-//! Replica streams: like TCP they keep order, stand still while the network is cut, and break when
-//! that lasts or a process ends. What was sent before the end may arrive after it.
+//! Simulated replica streams.
+//!
+//! Like TCP connections, they preserve order, stall during a network partition, and break if it
+//! lasts or a process exits. Messages sent before a crash may arrive after it.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -14,7 +16,7 @@ use crate::{
     world::World,
 };
 
-/// Silence that ends a stream, as HTTP/2's keep-alive does it.
+/// Time without connectivity after which a stream closes, like an HTTP/2 keep-alive timeout.
 const KEEP_ALIVE: Micros = 4 * SECOND;
 const CONNECT_TIMEOUT: Micros = SECOND;
 
@@ -33,7 +35,7 @@ enum ToFollower {
     Closed,
 }
 
-/// One stream.
+/// A replica stream between a follower and a leader.
 pub(crate) struct Conn {
     pub(crate) follower: usize,
     pub(crate) leader: usize,
@@ -46,13 +48,13 @@ pub(crate) struct Conn {
     leader_gone: bool,
     to_leader: VecDeque<ToLeader>,
     to_follower: VecDeque<ToFollower>,
-    /// When the last message in each direction arrives.
+    /// Arrival times of the last messages to the leader and to the follower.
     last: (Micros, Micros),
     apart_since: Option<Micros>,
 }
 
 impl World {
-    /// The follower's side of looking after streams: makes those that are wanted, drops others.
+    /// Opens the replica streams that a follower needs, and closes unused or timed-out ones.
     pub(crate) fn tend_streams(&mut self, node: usize) {
         self.keep_alive(node);
         let Some(broker) = &self.nodes[node].broker else {
@@ -157,7 +159,7 @@ impl World {
         self.queue.put(stream.last.1, event);
     }
 
-    /// The node that something on this stream arrives at.
+    /// Returns the node at the receiving end of a stream in the given direction.
     pub(crate) fn receiver(&self, conn: u64, to_leader: bool) -> Option<usize> {
         let stream = self.conns.get(&conn)?;
         Some(if to_leader {
@@ -167,7 +169,7 @@ impl World {
         })
     }
 
-    /// The head of a queue arrives, unless the network is cut.
+    /// Delivers a stream's next message, or retries later if the network is partitioned.
     pub(crate) fn arrive(&mut self, conn: u64, to_leader: bool) {
         let Some(stream) = self.conns.get(&conn) else {
             return;
@@ -216,7 +218,7 @@ impl World {
         if unruly == Some(false) && matches!(what, ToLeader::Data(_)) {
             let mut again = what.clone();
             if let ToLeader::Data(message) = &mut again {
-                // Credit is counted by the transport itself, which doubles nothing.
+                // Flow-control credit is never duplicated by a real transport.
                 message.credit_bytes = 0;
             }
             stream.to_leader.push_front(again);
@@ -322,7 +324,7 @@ impl World {
         self.pump_soon(follower);
     }
 
-    /// The processes at both ends, where messages of theirs may come late.
+    /// Returns the broker incarnations at both ends of a stream, if this run replays old messages.
     fn ends(&self, conn: u64) -> Option<Ends> {
         let stream = self.conns.get(&conn).filter(|_| self.params.unruly > 0)?;
         let life = |node: usize| (node, self.nodes[node].life);
@@ -339,7 +341,7 @@ impl World {
         }
     }
 
-    /// Whether something out of order happens: `Some(true)` overtakes, `Some(false)` doubles.
+    /// Draws a delivery fault: `Some(true)` reorders a message, `Some(false)` duplicates it.
     fn unruly(&mut self) -> Option<bool> {
         if self.params.unruly == 0 || self.calm || !self.rng.chance(self.params.unruly) {
             return None;
@@ -347,7 +349,7 @@ impl World {
         Some(self.rng.chance(500))
     }
 
-    /// The follower's end is dropped; the leader is told, unless it was the one who ended it.
+    /// Closes the follower's end of a stream, optionally notifying the leader.
     pub(crate) fn follower_leaves(&mut self, conn: u64, tell: bool) {
         let Some(stream) = self.conns.get_mut(&conn) else {
             return;
@@ -379,7 +381,8 @@ impl World {
         self.nodes[node].streams.iter().copied().collect()
     }
 
-    /// Ends every stream of a process that is no more; where the machine lives on, it says so.
+    /// Closes all streams of a broker that has exited. Peers are notified only if its machine is
+    /// still up.
     pub(crate) fn end_streams(&mut self, node: usize, tell: bool) {
         for conn in self.streams_of(node) {
             let Some(stream) = self.conns.get(&conn) else {
@@ -393,7 +396,7 @@ impl World {
         }
     }
 
-    /// Ends streams whose other side has not been heard for too long.
+    /// Closes streams whose peer has been unreachable for the keep-alive timeout.
     fn keep_alive(&mut self, node: usize) {
         for conn in self.streams_of(node) {
             let Some(stream) = self.conns.get_mut(&conn) else {
@@ -425,7 +428,7 @@ impl World {
         }
     }
 
-    /// Takes what the node wants to send on its streams.
+    /// Sends the node's pending replica stream messages.
     pub(crate) fn send_streams(&mut self, node: usize) {
         let instant = self.base + Duration::from_micros(self.now);
         for conn in self.streams_of(node) {

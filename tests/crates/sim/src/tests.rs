@@ -1,4 +1,4 @@
-//! Faults of one kind only, in clusters that promise to survive them.
+//! Tests that inject a single kind of fault into clusters configured to survive it.
 
 use crate::{
     Fault, Params,
@@ -6,8 +6,8 @@ use crate::{
     run_plan,
 };
 
-/// Runs some clusters, in each of which this happens every second, and says how often all of them
-/// reached each of `wanted`.
+/// Injects `kind` every second into five clusters. Returns the total hit count of each coverage
+/// point in `wanted`.
 fn reached<const N: usize>(
     kind: FaultKind,
     with_groups: bool,

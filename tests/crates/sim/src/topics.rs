@@ -1,4 +1,4 @@
-//! The topic that clients write to: made, deleted, and made anew under the same name.
+//! Creates, deletes and recreates the topic that clients use.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,18 +17,18 @@ use crate::{
 
 pub(crate) const TOPIC: &str = "t";
 
-/// What is to become of the topic.
+/// Lifecycle state of the clients' topic.
 #[derive(Default)]
 pub(crate) struct Topics {
-    /// How many there have been under this name.
+    /// Number of times the topic has been created.
     made: u64,
-    /// There is none, and another one is made at this time.
+    /// When to recreate the deleted topic; `None` while it exists.
     next: Option<Micros>,
 }
 
 impl World {
-    /// Once all brokers are in service there is a topic, and clients begin; one that was deleted is
-    /// made anew as soon as it can be.
+    /// Creates the topic and starts the clients once all brokers are unfenced, or recreates a
+    /// deleted topic when due.
     pub(crate) fn make_topic(&mut self) {
         let in_service = self.controllers.image().live_brokers().count();
         let first = self.topics.made == 0;
@@ -112,7 +112,7 @@ impl World {
         }
     }
 
-    /// Deletes the topic; another one of the same name follows, perhaps in the same moment.
+    /// Deletes the topic and schedules its recreation, possibly immediately.
     pub(crate) fn delete_topic(&mut self, rng: &mut Rng) {
         let topic = self.controllers.image().topic(TOPIC);
         let Some(topic_id) = topic.map(|topic| topic.topic_id) else {
@@ -137,8 +137,8 @@ impl World {
         self.make_topic();
     }
 
-    /// The partition of this number in the topic that has the name now, where a client that used
-    /// another one has not heard of it yet.
+    /// Maps a partition of a deleted topic to the recreated topic. Succeeds only one time in ten,
+    /// so that clients keep stale metadata for a while.
     pub(crate) fn successor(&mut self, id: PartitionId) -> Option<PartitionId> {
         let newer = self
             .partitions
@@ -148,7 +148,7 @@ impl World {
         newer.filter(|_| self.rng.chance(100))
     }
 
-    /// What is left of topics that were deleted.
+    /// Describes any replica or file that remains of a deleted topic.
     pub(crate) fn leftover(&self) -> Option<String> {
         if self.topics.next.is_some() {
             return Some("the topic is not there".to_owned());

@@ -1,15 +1,14 @@
-//! What happened: a number that stands for all of it, lines for people, and counters of what was
-//! reached.
+//! The trace of a run: a determinism hash, readable log lines and coverage counters.
 
 use std::collections::BTreeMap;
 
 use crate::params::Micros;
 
-/// The record of one run.
+/// The trace of one simulation run.
 #[derive(Default)]
 pub(crate) struct Trace {
     hash: u64,
-    /// Lines, if anybody wants them.
+    /// Readable trace lines; `None` if disabled.
     lines: Option<Vec<String>>,
     reached: BTreeMap<&'static str, u64>,
 }
@@ -23,7 +22,7 @@ impl Trace {
         }
     }
 
-    /// Takes numbers into the hash.
+    /// Mixes values into the determinism hash.
     pub(crate) fn mix(&mut self, numbers: &[u64]) {
         for number in numbers {
             self.hash = (self.hash ^ number).wrapping_mul(0x0000_0100_0000_01b3);
@@ -31,7 +30,7 @@ impl Trace {
         }
     }
 
-    /// Notes a line; it is only made if somebody wants it.
+    /// Appends a trace line. The closure runs only if lines are enabled.
     pub(crate) fn line(&mut self, now: Micros, line: impl FnOnce() -> String) {
         if let Some(lines) = &mut self.lines {
             let (s, us) = (now / 1_000_000, now % 1_000_000);
@@ -39,7 +38,7 @@ impl Trace {
         }
     }
 
-    /// Something that should be reached sometimes was.
+    /// Counts a hit of the named coverage point.
     pub(crate) fn reach(&mut self, what: &'static str) {
         *self.reached.entry(what).or_default() += 1;
     }

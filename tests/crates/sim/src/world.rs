@@ -1,4 +1,4 @@
-//! The world: machines, controllers, clients and the network, and the one loop that moves them.
+//! The simulation state (machines, controllers, clients, network) and the event loop.
 
 use std::{collections::BTreeMap, time::Instant};
 
@@ -26,13 +26,13 @@ use crate::{
     trace::Trace,
 };
 
-/// More events than any run needs: somebody goes round in circles.
+/// Event limit per run. Exceeding it indicates a livelock.
 const STEPS_MAX: u64 = 2_000_000;
 const TEND_EVERY: Micros = 25 * MS;
-/// So soon a shard takes its turn when something has arrived.
+/// Maximum delay before a shard processes new input.
 const TURN_WITHIN: Micros = 60;
 
-/// Everything.
+/// The complete state of a simulation run.
 pub(crate) struct World {
     pub(crate) params: Params,
     pub(crate) plan: Vec<Fault>,
@@ -57,11 +57,11 @@ pub(crate) struct World {
     pub(crate) violations: Vec<Violation>,
     pub(crate) trace: Trace,
     pub(crate) healing: BTreeMap<usize, usize>,
-    /// Faults are over.
+    /// Whether fault injection has ended.
     pub(crate) calm: bool,
     pub(crate) base: Instant,
     pub(crate) calm_since: Micros,
-    /// Everything has healed once; only the cleaner may still be catching up.
+    /// Whether the cluster has converged once, apart from compaction.
     pub(crate) has_healed: bool,
     next_id: u64,
     pub(crate) steps: u64,
@@ -117,7 +117,7 @@ impl World {
         self.next_id
     }
 
-    /// Runs until all has healed, or something is wrong.
+    /// Processes events until the cluster converges or an invariant is violated.
     pub(crate) fn run(&mut self) {
         self.begin();
         while self.violations.is_empty() && !self.done {
@@ -163,7 +163,7 @@ impl World {
         if let Some(node) = node {
             self.nodes[node].set_clock(self.now);
         }
-        // Nothing else changes a replica.
+        // Only shard steps and log recovery change replicas.
         let turned = matches!(
             event,
             Event::Node {
@@ -220,7 +220,7 @@ impl World {
         }
     }
 
-    /// The node that an event happens at, whose process must run for it.
+    /// Returns the node that handles an event. The event waits while that node is paused.
     fn node_of(&self, event: &Event) -> Option<usize> {
         match event {
             Event::Node { node, .. } => Some(*node),
@@ -299,7 +299,8 @@ impl World {
         self.pump(node);
     }
 
-    /// Takes everything that the broker wants done, and plans its next turns.
+    /// Collects a broker's outgoing messages, responses and disk jobs, and schedules its next shard
+    /// steps.
     pub(crate) fn pump(&mut self, node: usize) {
         self.send_proposals(node);
         self.take_jobs(node);
@@ -313,7 +314,7 @@ impl World {
             let at = &self.nodes[node];
             let Some(broker) = &at.broker else { return };
             let next = broker.next_turn(shard);
-            // One turn is planned for what has arrived, and one for when time asks for it.
+            // Each shard has one step scheduled for new input and one for its next timer.
             let arrived = next <= at.clock.now();
             let (when, late) = if arrived {
                 (self.now + self.rng.between(2, TURN_WITHIN), TURN_WITHIN)
@@ -385,7 +386,7 @@ impl World {
         };
         match broker.recover() {
             Ok(damaged) => {
-                // The first turn takes the logs in, before metadata says anything of them.
+                // Let the shards take ownership of the recovered logs before any metadata arrives.
                 for shard in 0..broker.shard_count() {
                     broker.turn(shard);
                 }

@@ -1,4 +1,4 @@
-//! D-6: the same seed is the same run, in one process and in two.
+//! Checks that a seed produces the same run every time, within and across processes (D-6).
 
 use std::process::Command;
 

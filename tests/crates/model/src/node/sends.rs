@@ -1,4 +1,4 @@
-//! What a broker can send now: it follows from its state, so nothing waits in an outbox.
+//! Derives the messages that a broker can send from its state, so the model needs no send queues.
 
 use ottla_replication::{FollowerReport, FrameFacts, FrameKind, IsrAnswer, lineage};
 use ottla_types::{BrokerId, LeaderEpoch, Offset};
@@ -8,19 +8,19 @@ use crate::controller::Event;
 use super::{Entry, Frame, Input, Node, Subscribe, offset};
 
 impl Node {
-    /// Its leader and epoch, while it follows with a subscription standing.
+    /// Returns the leader and leader epoch if this broker is a subscribed follower.
     pub(crate) fn follows(&self) -> Option<(BrokerId, LeaderEpoch)> {
         let follower = self.replica.as_ref()?.follower()?;
         let leader = follower.leader().filter(|_| follower.is_subscribed())?;
         Some((leader, follower.leader_epoch()))
     }
 
-    /// The epoch in which it believes to lead.
+    /// Returns the leader epoch if this broker considers itself the leader.
     pub(crate) fn leads(&self) -> Option<LeaderEpoch> {
         Some(self.replica.as_ref()?.leader()?.leader_epoch())
     }
 
-    /// Whether this leader has taken the follower's subscription.
+    /// Returns whether this leader has accepted the follower's current subscription.
     pub(crate) fn has_session_of(&self, follower: &Node) -> bool {
         let subscription = follower.subscription();
         self.sessions.get(&follower.id).is_some_and(|session| {
@@ -67,7 +67,8 @@ impl Node {
         })
     }
 
-    /// The next record for a follower whose log ends at `from`, or the marks alone.
+    /// Builds the next frame for a follower whose log ends at `from`: one record, or only the high
+    /// watermark.
     pub(crate) fn frame(&self, follower: BrokerId, from: usize) -> Option<Input> {
         let session = self.sessions.get(&follower)?;
         let leader = self.replica.as_ref()?.leader()?;
@@ -95,7 +96,8 @@ impl Node {
         Some(Event::Alter(self.id, self.incarnation, proposal))
     }
 
-    /// The proposal on its way is over; what the metadata tells of it needs no answer.
+    /// Ends the in-flight ISR proposal and returns the response as an input. A committed proposal
+    /// yields none, because the broker learns of it through metadata.
     pub(crate) fn take_answer(&mut self, answer: Option<IsrAnswer>) -> Option<Input> {
         let proposal = self.proposal.take()?;
         match answer? {
@@ -104,7 +106,7 @@ impl Node {
         }
     }
 
-    /// A flush that begins now and completes later.
+    /// Returns the completion of a flush that starts now, for later delivery.
     pub(crate) fn flushed_later(&self) -> Input {
         Input::Flushed {
             life: self.incarnation,

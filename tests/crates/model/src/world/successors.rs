@@ -1,10 +1,11 @@
-//! Every move out of a state.
+//! Generates all transitions out of a state.
 //!
-//! Left out is only what another order of moves gives too, or what cannot change anything:
-//! * a follower reads no version but those of a new leader epoch, which is all that it uses;
-//! * a proposal on an outdated version is dropped at once: its leader hears so from the metadata;
-//! * in mode `ack` a follower reports once it has flushed, as it does in `crates/broker`;
-//! * a broker that starts learns the newest version in the same move.
+//! These reductions skip only transitions that are redundant or have no effect:
+//! * A follower receives only metadata updates with a new leader epoch; it ignores the others.
+//! * An ISR proposal with a stale epoch is dropped immediately; the leader gets the new metadata
+//!   anyway.
+//! * In flush mode `ack` a follower reports only after flushing, as in `crates/broker`.
+//! * A starting broker receives the latest metadata in the same transition.
 
 use ottla_invariants::Violation;
 use ottla_types::FlushMode;
@@ -12,14 +13,14 @@ use ottla_types::FlushMode;
 use super::{BROKERS, Decree, LATE_MAX, Late, State, Step, World};
 use crate::{moves::Move, node::Loss};
 
-/// Moves out of one state, and where they lead.
+/// The transitions out of one state, each with its successor state.
 pub(crate) type Moves = Vec<(Move, State)>;
 
-/// Done, or the move that breaks a promise.
+/// Success, or the transition that violates an invariant.
 pub(crate) type Tried = Result<(), (Move, Violation)>;
 
 impl World {
-    /// Adds every state that can come next.
+    /// Appends every successor of `from` to `moves`.
     pub(crate) fn moves(&mut self, from: &State, moves: &mut Moves) -> Tried {
         for at in 0..BROKERS.len() {
             if self.nodes.facts(from.nodes[at]).is_up {
@@ -76,7 +77,7 @@ impl World {
         let power_cuts = (0..=unflushed).map(|kept| Loss::Unflushed { kept });
         let other = match self.rules.bounds.mode {
             FlushMode::Ack => Loss::Disk,
-            // There a disk that is lost is a power cut that leaves nothing.
+            // In flush mode `page`, a power failure that keeps no records already covers disk loss.
             FlushMode::Page => Loss::Nothing,
         };
         for loss in power_cuts.chain([other]) {
@@ -96,8 +97,8 @@ impl World {
         self.one(next, Move::Start(at), step, (at, newest), moves)
     }
 
-    /// Brokers are taken out of service, and back into it once they have learned of that. Who is
-    /// in no ISR is not fenced: that would only say that it may not join one.
+    /// Adds fencing and unfencing transitions. A broker is unfenced only with up-to-date metadata.
+    /// Fencing a broker outside the ISR is skipped, because it would only delay its rejoining.
     fn service(&mut self, from: &State, at: usize, moves: &mut Moves) -> Tried {
         let record = self.controllers.facts(from.controller);
         let (is_fenced, version) = (record.fenced.contains(at), record.partition_epoch);
@@ -134,7 +135,8 @@ impl World {
         Ok(())
     }
 
-    /// A follower and its leader talk while both believe in the same epoch.
+    /// Adds the message exchanges between a follower and its leader, if both are in the same leader
+    /// epoch.
     fn talks(&mut self, from: &State, follower: usize, moves: &mut Moves) -> Tried {
         let bounds = self.rules.bounds;
         let Some((leader, epoch)) = self.nodes.facts(from.nodes[follower]).follows else {
@@ -169,7 +171,7 @@ impl World {
         self.two(from, what, Step::Replicate, down, moves)
     }
 
-    /// Something is on its way from now on, and arrives at any time or never.
+    /// Adds a delayed message, which may arrive in any later state or never.
     fn hold(&mut self, from: &State, late: Late) -> Option<State> {
         let free = from.late.iter().position(|late| *late == 0)?;
         let mut next = *from;
@@ -206,7 +208,7 @@ impl World {
         Ok(())
     }
 
-    /// One broker does something with a part of this number.
+    /// Adds a transition in which broker `at` runs `step` with the interned argument `with`.
     fn one(
         &mut self,
         mut next: State,
@@ -220,7 +222,7 @@ impl World {
         self.arrive(next, what, moves)
     }
 
-    /// One broker sends to another.
+    /// Adds a transition in which one broker sends a message to another.
     fn two(
         &mut self,
         from: &State,

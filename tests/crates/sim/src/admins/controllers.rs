@@ -1,11 +1,12 @@
-//! The controllers that administrators talk to: every state they have been in, and brokers that do nothing.
+//! The controller of the admin simulation: a metadata state machine with its full history and a few
+//! idle brokers.
 
 use std::{collections::BTreeSet, sync::Arc};
 
 use ottla_metadata::{ClusterState, Command, Image, Outcome, Registration};
 use ottla_types::{BrokerEpoch, BrokerId, FlushMode};
 
-/// Brokers 1 to so many can be given replicas.
+/// Number of registered brokers. Their ids start at 1.
 pub(super) const BROKERS: usize = 4;
 
 pub(super) struct Controllers {
@@ -26,7 +27,7 @@ impl Default for Controllers {
     }
 }
 
-/// All brokers.
+/// Returns the ids of all brokers.
 pub(super) fn live() -> BTreeSet<BrokerId> {
     (1..).take(BROKERS).map(BrokerId).collect()
 }
@@ -62,7 +63,7 @@ impl Controllers {
         });
     }
 
-    /// Every state there has been; the last one is the present.
+    /// Returns every metadata image so far, oldest first.
     pub(super) fn states(&self) -> &[Arc<Image>] {
         &self.states
     }
@@ -71,7 +72,7 @@ impl Controllers {
         self.state.image()
     }
 
-    /// What was decided, and whether anything changed.
+    /// Applies a command. Returns its outcome and whether the metadata changed.
     pub(super) fn commit(&mut self, command: &Command) -> (Outcome, bool) {
         let applied = self.state.apply(self.image().index + 1, command);
         let changed = !applied.records.is_empty();

@@ -1,4 +1,4 @@
-//! What was seen of each replica last; of its log only what is new is read again.
+//! The last observed state of each replica, updated by reading its log incrementally.
 
 use std::{any::Any, collections::BTreeMap, sync::Weak};
 
@@ -8,7 +8,7 @@ use ottla_types::{BrokerId, Offset, PartitionId};
 
 use crate::compaction::{Originals, Stored};
 
-/// A replica as it was seen last.
+/// The last observed state of one replica.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Seen {
     pub(super) life: u32,
@@ -19,43 +19,43 @@ pub(crate) struct Seen {
     pub(crate) high_watermark: i64,
     pub(crate) log_end: i64,
     pub(crate) flushed: i64,
-    /// As leader, so many are in the ISR that it knows.
+    /// ISR size as known to this replica, if it is the leader.
     pub(super) isr: usize,
-    /// The version of the partition's record that says so.
+    /// Partition epoch at which `isr` was observed.
     pub(super) partition_epoch: i32,
     pub(super) epochs: Vec<(i32, i64)>,
-    /// In a run with compaction, restored to what was appended.
+    /// The log's batches. For a compacted log, these are the batches as originally appended.
     pub(crate) batches: Vec<BatchFacts>,
-    /// In a run with compaction, what is left of them.
+    /// The records that remain after compaction. Used only in runs with compaction.
     pub(crate) stored: Stored,
-    /// Its log cannot be read just now.
+    /// Whether reading the log failed at the last observation.
     pub(super) unreadable: bool,
-    /// Below, it is known to hold what is committed, and to agree with the others.
+    /// Offset up to which the log has already been verified against the committed records.
     pub(super) held: i64,
-    /// Looks at all of it come now and then.
+    /// Number of observed changes, used to schedule periodic checks of the whole log.
     pub(super) changes: u64,
-    /// Nothing is known of what it held before.
+    /// Whether the log was reread from its start, after a restart or truncation.
     pub(crate) anew: bool,
     pub(super) identity: Option<Weak<dyn Any + Send + Sync>>,
 }
 
 impl Seen {
-    /// So many leader epochs begin at this offset or later.
+    /// Returns the number of leader epochs that start at or after `offset`.
     pub(super) fn epochs_from(&self, offset: i64) -> usize {
         let later = self.epochs.iter().filter(|(_, start)| *start >= offset);
         later.count()
     }
 
-    /// It was seen in this life of its process, and could be read.
+    /// Returns whether this is a readable observation from the given broker incarnation.
     pub(crate) fn is_of(&self, life: u32) -> bool {
         self.life == life && !self.unreadable
     }
 }
 
-/// All replicas, by node and partition.
+/// The observed state of all replicas, by node and partition.
 pub(crate) type AllSeen = BTreeMap<(usize, PartitionId), Seen>;
 
-/// Nothing has moved since.
+/// Returns whether the replica is unchanged since it was last observed.
 pub(super) fn is_same(seen: &Seen, life: u32, replica: &ReplicaSnapshot) -> bool {
     seen.life == life
         && seen.leads == replica.leads
@@ -73,7 +73,7 @@ pub(super) fn is_same(seen: &Seen, life: u32, replica: &ReplicaSnapshot) -> bool
         })
 }
 
-/// The replica as it is now; of its log only what is new is read.
+/// Updates an observation from a replica snapshot, reading only newly appended batches.
 pub(super) fn refreshed(
     mut seen: Seen,
     life: u32,
@@ -120,14 +120,16 @@ pub(super) fn refreshed(
     seen
 }
 
-/// Reads what is new, and then everything again if that does not explain the log's size.
+/// Reads the new batches of a compacted log, and rereads the whole log if the cleaner has changed
+/// it.
 fn read_compacted(seen: &mut Seen, replica: &ReplicaSnapshot, originals: &mut Originals) -> bool {
     let Some(reader) = &replica.reader else {
         return false;
     };
     let mut is_readable = read_on(seen, replica, Some(originals));
     seen.stored.is_rewritten = !seen.anew && seen.stored.size_bytes != reader.size_bytes();
-    // The removal of a record and a new delete horizon can cancel out, so new marks count too.
+    // Removing a record and adding a delete horizon can leave the log size unchanged, so compare
+    // the cleaner's offsets too.
     if seen.stored.is_rewritten || seen.stored.marks != reader.cleaner_marks() {
         seen.batches.clear();
         seen.stored.offsets.clear();
@@ -138,7 +140,7 @@ fn read_compacted(seen: &mut Seen, replica: &ReplicaSnapshot, originals: &mut Or
     is_readable
 }
 
-/// Reads batches from where those that are known end.
+/// Reads from the last known batch to the log end. Returns `false` if the log is unreadable.
 fn read_on(
     seen: &mut Seen,
     replica: &ReplicaSnapshot,
@@ -177,7 +179,7 @@ fn read_on(
     }
 }
 
-/// As the invariants take it.
+/// Converts an observed replica into the input of the invariant checks.
 pub(super) fn facts_of(seen: &Seen, broker: BrokerId, partition: PartitionId) -> ReplicaFacts<'_> {
     ReplicaFacts {
         broker,

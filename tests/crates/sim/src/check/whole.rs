@@ -1,4 +1,4 @@
-//! Looks at whole logs: after a recovery, and at the end.
+//! Checks of entire logs, run after log recovery and at the end of a simulation.
 
 use std::path::Path;
 
@@ -12,9 +12,11 @@ use super::{
 use crate::world::World;
 
 impl World {
-    /// A log after recovery is what it was, up to a tail that was never said to be durable (S-1). Of a
-    /// turn that was cut short nobody saw what it did: then what was committed is still there, without
-    /// a hole (S-9).
+    /// Checks that a recovered log equals the log before the restart, except for an unflushed tail
+    /// (S-1).
+    ///
+    /// If power failed in the middle of a shard's step, the exact earlier state is unknown. Then
+    /// the committed records must still be present, without gaps (S-9).
     pub(crate) fn check_recovery(&mut self, node: usize, damaged: bool) {
         let mut found = Vec::new();
         let at = &self.nodes[node];
@@ -35,7 +37,7 @@ impl World {
                 let what = format!("broker {broker} {id} recovered what cannot be read");
                 found.push(Violation::new("S-1", what));
             }
-            // Only what was planted may take anything from what was on disk (S-2).
+            // Only injected corruption may remove flushed records (S-2).
             let had_rot = self.is_rotten(node, id) || at.had_rot.contains(&id);
             if damaged && had_rot {
                 continue;
@@ -48,7 +50,9 @@ impl World {
                 || committed <= self.clients.promises.deleted(id)
                 || self.may_refill(node, id, before)
             {
-                0 // The log may have been restarted in that turn: for damage, deletion or a refill.
+                // The interrupted step may have reset the log: for corruption, DeleteRecords or a
+                // refill.
+                0
             } else {
                 committed
             };
@@ -64,7 +68,7 @@ impl World {
                 while old.peek().is_some_and(|b| b.base < batch.base) {
                     old.next();
                 }
-                // Below, records were deleted, and that was not on disk yet.
+                // Batches before `first` may reappear if their deletion had not been persisted yet.
                 if let Some(was) = old.peek()
                     && (exact || was.next <= kept)
                     && batch.base >= first
@@ -81,14 +85,14 @@ impl World {
         self.found(found);
         if !damaged {
             let at = &mut self.nodes[node];
-            // What recovery does not read still rots: it may be replaced before it looks again.
+            // Keep tracking corruption that recovery did not read; the broker may find it later.
             let rotten = &at.rotten;
             let rots = |id: &PartitionId| rotten.iter().any(|bad| bad.id == *id);
             at.had_rot.retain(rots);
         }
     }
 
-    /// Every replica by itself, and beside every other, from its first record on.
+    /// Checks the whole log of every replica, on its own and against all other replicas.
     pub(crate) fn check_all(&mut self) {
         let mut found = Vec::new();
         let current: Vec<_> = self
@@ -105,7 +109,7 @@ impl World {
                 check_pair(one, other, 0, &mut found);
             }
         }
-        // The controllers never forget here, so every deletion must have come with its evidence.
+        // The simulated controller never loses metadata, so no log may be left as a stray.
         for node in &self.nodes {
             let paths = node.files.paths(Path::new("/"));
             if let Some(path) = paths.iter().find(|path| path.ends_with("ottla-stray")) {

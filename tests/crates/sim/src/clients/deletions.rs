@@ -1,4 +1,4 @@
-//! DeleteRecords, as an operator asks for it.
+//! Simulated DeleteRecords requests.
 
 use ottla_broker::DeleteRecordsError;
 use ottla_types::{Offset, PartitionId};
@@ -6,7 +6,7 @@ use ottla_types::{Offset, PartitionId};
 use crate::{clients::PendingRequest, world::World};
 
 impl World {
-    /// Asks the leader to delete a part of what is committed.
+    /// Sends the leader a DeleteRecords request for a random prefix of the committed records.
     pub(crate) fn delete_records(&mut self, id: PartitionId) {
         self.refresh(id);
         let Some(node) = self.known(id).leader else {

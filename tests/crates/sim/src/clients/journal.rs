@@ -1,7 +1,7 @@
-//! What clients did, told as a history and judged by the verifier's rules (D-5).
+//! Records client operations as a history and checks it with the history verifier (D-5).
 //!
-//! The verifier knows nothing of the simulator: it reads the same lines that clients of real
-//! processes write. A topic goes by its id there, so that one made anew is another one.
+//! The format is the one that clients of real clusters write. Topics are named by their id, so a
+//! recreated topic counts as a different topic.
 
 use std::{collections::BTreeSet, io};
 
@@ -15,10 +15,10 @@ use ottla_verifier::{
 
 use crate::params::Micros;
 
-/// Who reads everything once more at the end.
+/// Process name, in the history, of the consumer that performs the final read.
 const LAST: &str = "last";
 
-/// Something that was asked for and not answered yet.
+/// A recorded operation that has not completed yet.
 #[derive(Clone, Debug)]
 pub(crate) struct Asked {
     operation: OperationId,
@@ -26,17 +26,17 @@ pub(crate) struct Asked {
     op: Op,
 }
 
-/// A history under way, or nothing: most runs do without.
+/// Recorder of the client history. Disabled in most runs.
 #[derive(Default)]
 pub(crate) struct Journal {
     recorder: Option<Recorder<Vec<u8>>>,
     topics: BTreeSet<TopicId>,
-    /// The first line that could not be written: a mistake of the simulator.
+    /// The first error writing the history, which indicates a simulator bug.
     failed: Option<io::Error>,
 }
 
 impl Journal {
-    /// An empty history.
+    /// Starts recording an empty history.
     pub(crate) fn begin() -> Journal {
         Journal {
             recorder: Some(Recorder::appending(Vec::new())),
@@ -44,7 +44,8 @@ impl Journal {
         }
     }
 
-    /// A producer sends a batch of so many records; retries are part of it.
+    /// Records that a producer sends a batch of `count` records. Retries belong to the same
+    /// operation.
     pub(crate) fn sends(
         &mut self,
         now: Micros,
@@ -60,7 +61,7 @@ impl Journal {
         self.asks(who, Op::Send, line)
     }
 
-    /// All that count have it, at this offset.
+    /// Records that an acks=all batch was acknowledged at `offset`.
     pub(crate) fn acked(
         &mut self,
         now: Micros,
@@ -77,17 +78,17 @@ impl Journal {
         self.answered(asked, Kind::Ok, Line { sends, ..at(now) });
     }
 
-    /// Nobody will ever know, or nobody promised anything.
+    /// Records that an operation's outcome is unknown or carries no durability guarantee.
     pub(crate) fn unknown(&mut self, now: Micros, asked: Option<Asked>) {
         self.answered(asked, Kind::Info, at(now));
     }
 
-    /// It was surely not done.
+    /// Records that an operation definitely failed.
     pub(crate) fn refused(&mut self, now: Micros, asked: Option<Asked>) {
         self.answered(asked, Kind::Fail, at(now));
     }
 
-    /// From here on a reader reads, and nothing else.
+    /// Records a consumer's new assignment and start offsets.
     pub(crate) fn reads_from(&mut self, now: Micros, who: &str, places: &[(PartitionId, i64)]) {
         let Some(recorder) = &mut self.recorder else {
             return;
@@ -103,12 +104,12 @@ impl Journal {
         self.keep(written);
     }
 
-    /// A reader asks for records.
+    /// Records the start of a consumer poll.
     pub(crate) fn polls(&mut self, now: Micros, who: &str) -> Option<Asked> {
         self.asks(who.to_owned(), Op::Poll, at(now))
     }
 
-    /// It gets these, and takes those from `position` on.
+    /// Records the result of a poll: the records of `batches` from offset `position` on.
     pub(crate) fn polled(
         &mut self,
         now: Micros,
@@ -130,7 +131,7 @@ impl Journal {
         self.answered(asked, Kind::Ok, Line { polls, ..at(now) });
     }
 
-    /// Somebody asks where a log ends.
+    /// Records the start of a ListOffsets request for the latest offset.
     pub(crate) fn asks_end(&mut self, now: Micros, id: PartitionId) -> Option<Asked> {
         self.recorder.as_ref()?;
         let line = Line {
@@ -141,7 +142,7 @@ impl Journal {
         self.asks("curious".to_owned(), Op::ListOffsets, line)
     }
 
-    /// And is told.
+    /// Records a ListOffsets response.
     pub(crate) fn end_told(
         &mut self,
         now: Micros,
@@ -160,7 +161,7 @@ impl Journal {
         );
     }
 
-    /// Whoever reads at the end has this of each log, from its start to its end.
+    /// Records the final read of each log, from its start offset to its end.
     pub(crate) fn last_read(&mut self, now: Micros, logs: &[(PartitionId, i64, Vec<BatchFacts>)]) {
         let whole = self.asks(LAST.to_owned(), Op::FinalRead, at(now));
         let starts: Vec<_> = logs.iter().map(|(id, start, _)| (*id, *start)).collect();
@@ -213,7 +214,7 @@ impl Journal {
             .ok()
     }
 
-    /// What the rules say.
+    /// Runs the history verifier and appends each anomaly to `found`.
     pub(crate) fn judge(self, found: &mut Vec<Violation>) {
         let Some(recorder) = self.recorder else {
             return;
@@ -262,7 +263,7 @@ fn place(id: PartitionId, offset: Option<i64>) -> Place<'static> {
     }
 }
 
-/// Each record is told from all others by its producer and its sequence.
+/// Returns a unique record value built from the producer id and sequence number.
 fn value_of(producer_id: i64, sequence: i32, number: i64) -> format::Value<'static> {
     format::Value(format!("{producer_id}-{}", i64::from(sequence) + number).into())
 }
@@ -286,7 +287,7 @@ fn sent(
     (0..count).map(record).collect()
 }
 
-/// The records of a batch from `position` on.
+/// Returns the records of a batch from offset `position` on.
 fn read(batch: &BatchFacts, position: i64) -> impl Iterator<Item = Record<'static>> {
     let batch = *batch;
     (batch.base.max(position)..batch.next).map(move |offset| Record {
@@ -321,7 +322,8 @@ mod tests {
         }
     }
 
-    /// Two batches of two records are acknowledged; then a log is read that holds `last`.
+    /// Verifies a history in which two batches are acknowledged and the final read returns `last`.
+    /// Returns the ids of the violated rules.
     fn judged(last: Vec<BatchFacts>) -> Vec<&'static str> {
         let mut journal = Journal::begin();
         for (now, sequence) in [(1, 0), (2, 2)] {

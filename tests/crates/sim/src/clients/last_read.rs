@@ -1,4 +1,4 @@
-//! The final read: somebody fresh reads each log from its start to its end.
+//! The final read: a new consumer reads each log from start to end.
 
 use ottla_broker::{FetchPartition, FetchedRecords};
 use ottla_invariants::BatchFacts;
@@ -7,7 +7,7 @@ use ottla_types::{Offset, PartitionId};
 use crate::world::World;
 
 impl World {
-    /// Reads every partition from its leader; all is at rest, so nobody has to wait or to retry.
+    /// Reads every partition from its leader. The cluster is idle by now, so no retries are needed.
     pub(crate) fn last_read(&mut self) {
         let mut logs = Vec::new();
         for id in self.partitions.clone() {
@@ -42,7 +42,8 @@ impl World {
             {
                 batches.truncate(known);
             }
-            // What is missing then, the rules miss.
+            // Stop when a fetch makes no progress. The history verifier reports any missing
+            // records.
             if batches.len() == known {
                 return batches;
             }

@@ -1,4 +1,4 @@
-//! Producer ids, in blocks that the controllers hand out (C-11).
+//! Allocates producer ids from controller-assigned blocks and checks that they are unique (C-11).
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use ottla_metadata::{Command, Outcome};
 
 use crate::world::World;
 
-/// What is left of the present block, and all that was given.
+/// The unused part of the current producer id block, and all ids issued so far.
 #[derive(Default)]
 pub(crate) struct ProducerIds {
     block: std::ops::Range<i64>,
@@ -14,7 +14,7 @@ pub(crate) struct ProducerIds {
 }
 
 impl World {
-    /// Another producer id; now and then some broker begins a new block for it.
+    /// Returns a new producer id, occasionally from a block newly allocated to a random broker.
     pub(crate) fn new_producer_id(&mut self) -> i64 {
         let led = self.controllers.active.is_some();
         if self.clients.producer_ids.block.is_empty() || (led && self.rng.chance(300)) {

@@ -1,4 +1,4 @@
-//! Idempotent producers with up to five batches in flight, as Kafka's own.
+//! Idempotent producers with up to five batches in flight, like Kafka's Java producer.
 
 use std::collections::VecDeque;
 
@@ -18,30 +18,31 @@ const IN_FLIGHT_MAX: usize = 5;
 const REQUEST_TIMEOUT: Micros = 1_500 * MS;
 const DELIVERY_TIMEOUT: Micros = 25 * SECOND;
 
-/// One batch on its way.
+/// A batch in the producer's in-flight window.
 struct Batch {
     sequence: i32,
     count: i64,
     told: Option<Asked>,
     bytes: Vec<u8>,
     made: Micros,
-    /// The attempt under way: its token, and when it was sent.
+    /// Request token and send time of the current attempt.
     sent: Option<(u64, Micros)>,
     retry_at: Micros,
-    /// It waits for those before it: no more than five count from the first without an answer.
+    /// Whether the batch is acknowledged. It stays in the in-flight window until all earlier
+    /// batches are too.
     acked: bool,
 }
 
-/// A producer to one partition.
+/// A producer that writes to one partition.
 pub(crate) struct Producer {
     pub(crate) id: PartitionId,
     pub(crate) producer_id: i64,
     next_sequence: i32,
     in_flight: VecDeque<Batch>,
     connection: Option<(usize, u64)>,
-    /// When what was sent last on the connection arrives.
+    /// Arrival time of the last request sent on the connection, used to keep requests in order.
     last_arrival: Micros,
-    /// acks=all.
+    /// Whether the producer uses acks=all instead of acks=1.
     all: bool,
 }
 
@@ -119,7 +120,8 @@ impl World {
         });
     }
 
-    /// A request without an answer closes its connection, and with it all that is in flight there.
+    /// Applies the request and delivery timeouts. A request timeout closes the connection, and all
+    /// its in-flight batches are resent.
     fn give_up_requests(&mut self, client: usize) {
         let now = self.now;
         let producer = &mut self.clients.producers[client];
@@ -145,7 +147,7 @@ impl World {
         }
     }
 
-    /// Goes on under another producer id; what was in flight may be there or not.
+    /// Restarts a producer with a new producer id, abandoning its in-flight batches.
     pub(crate) fn begin_anew(&mut self, client: usize) {
         let id = self.clients.producers[client].id;
         self.begin_anew_at(client, id);
@@ -177,7 +179,7 @@ impl World {
             .connection
             .is_none_or(|(node, _)| node != leader)
         {
-            // Whatever is in flight elsewhere is waited for before anything is sent here.
+            // Wait for requests in flight to the old leader before sending to the new one.
             if self.clients.producers[client]
                 .in_flight
                 .iter()
@@ -234,7 +236,7 @@ impl World {
         all: bool,
     ) {
         if !self.listens(node) || self.clients.broken.contains_key(&connection) {
-            // What comes after it on this connection does not arrive either.
+            // As with TCP, later requests on this connection are lost too.
             self.clients.broken.insert(connection, true);
             return;
         }
@@ -259,7 +261,7 @@ impl World {
         self.pump_soon(node);
     }
 
-    /// A producer hears what became of a batch.
+    /// Handles a produce response at the producer.
     pub(crate) fn produced(
         &mut self,
         client: usize,
@@ -347,7 +349,8 @@ impl World {
                 return;
             }
             ProduceError::OutOfOrderSequence if at == 0 => {
-                // All before it was acknowledged, so this one is next, or there already.
+                // All earlier batches were acknowledged, so this one is next in sequence or a
+                // duplicate.
                 if self.clients.producers[client].all && !self.params.page {
                     self.found(vec![Violation::new(
                         "P-8",

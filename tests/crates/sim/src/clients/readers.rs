@@ -1,4 +1,4 @@
-//! Readers, who must find what others were told, and those who ask where a log ends.
+//! Simulated consumers and ListOffsets requests, checked against what producers had acknowledged.
 
 use ottla_broker::{FetchError, FetchPartition, FetchedRecords};
 use ottla_invariants::Violation;
@@ -13,10 +13,10 @@ use crate::{
 };
 
 const FETCH_TIMEOUT: Micros = 800 * MS;
-/// So many records behind what is committed, a reader hurries.
+/// Consumer lag, in records, above which a consumer polls faster.
 const LATE: i64 = 1_000;
 
-/// A reader of one partition.
+/// A consumer of one partition.
 pub(crate) struct Reader {
     pub(crate) id: PartitionId,
     pub(crate) position: i64,
@@ -38,7 +38,7 @@ impl Reader {
 }
 
 impl Reader {
-    /// What it read beyond is gone, and so is what it asked for.
+    /// Rewinds the consumer to at most `end` after data loss, and abandons its pending fetch.
     pub(crate) fn fall_back_to(&mut self, end: i64) {
         *self = Reader {
             position: self.position.min(end),
@@ -47,7 +47,7 @@ impl Reader {
     }
 }
 
-/// How the history calls it.
+/// Returns the consumer's process name in the recorded history.
 fn name(client: usize) -> String {
     format!("reader {client}")
 }
@@ -64,7 +64,7 @@ impl World {
 
     pub(crate) fn reader_wakes(&mut self, client: usize) {
         let reader = &self.clients.readers[client];
-        // Who is far behind does not take its time: an answer may be one small segment.
+        // A lagging consumer polls faster, because each fetch may return only one small segment.
         let is_late = self.committed.end(reader.id) - reader.position > LATE;
         let pause = self.rng.between(2, if is_late { 4 } else { 60 }) * MS;
         let wake = ClientMessage::Read { client };
@@ -234,7 +234,7 @@ impl World {
         self.found(found);
     }
 
-    /// Asks the leader, or who takes itself for it, where the log ends (P-42).
+    /// Requests the latest offset from a random broker, which may be a deposed leader (P-42).
     pub(crate) fn ask_end(&mut self, id: PartitionId) {
         if !self.partitions.contains(&id) {
             return;

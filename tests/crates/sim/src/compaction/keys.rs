@@ -1,4 +1,4 @@
-//! Judges what compaction has removed from a replica, and what it has left (L-2 to L-6).
+//! Checks which records compaction has removed from a replica and which it has kept (L-2 to L-6).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use crate::{
     world::World,
 };
 
-/// The latest record of a key below the touched offset.
+/// The latest record of a key within the range that the cleaner has processed.
 #[derive(Clone, Copy)]
 struct Latest {
     offset: i64,
@@ -21,13 +21,14 @@ struct Latest {
 }
 
 impl Compaction {
-    /// The originals, ready to take in the batches that are appended `now`.
+    /// Returns the store of original batches, set to timestamp new batches with `now`.
     pub(crate) fn originals_at(&mut self, now: Micros) -> &mut Originals {
         self.originals.now = now;
         &mut self.originals
     }
 
-    /// The newest record that is wrongly missing from a replica, or wrongly still there.
+    /// Finds the newest record that compaction wrongly removed or wrongly kept. Returns the
+    /// invariant id, the offset and a description.
     fn judge(
         &self,
         id: PartitionId,
@@ -82,7 +83,8 @@ impl Compaction {
         None
     }
 
-    /// A record that must still go because of something that was appended before `until`.
+    /// Returns the offset of a record that compaction has yet to remove, considering only batches
+    /// appended before `until`.
     fn uncleaned(&self, id: PartitionId, seen: &Seen, until: Micros) -> Option<i64> {
         let tombstones_expire = self.params.config.delete_retention_ms != NEVER_MS;
         let batches = self
@@ -145,8 +147,8 @@ impl World {
             self.trace.line(self.now, || {
                 format!("broker {broker} {id} stores {count} records, {marks:?}")
             });
-            // A replica that is still copying lacks the records that explain its gaps. It cannot be
-            // in the ISR, because those are committed.
+            // A replica that is still catching up lacks the newer records that justify its gaps.
+            // Those are committed, so it cannot be in the ISR.
             if touched <= seen.log_end
                 && !highest.lost_replacements
                 && let Some((statement, offset, what)) = compaction.judge(id, seen, self.now)
@@ -159,8 +161,8 @@ impl World {
         self.found(found);
     }
 
-    /// Appends the batches of a fetch from offset `from` to `into`, restored if the log is compacted.
-    /// The fetch must not have skipped a record that the replica stores (P-40).
+    /// Appends the batches fetched from offset `from` to `into`, in their original form if the log
+    /// is compacted. Checks that the fetch skipped no stored record (P-40).
     pub(crate) fn fetched_facts(
         &mut self,
         node: usize,
@@ -192,12 +194,13 @@ impl World {
         Ok(())
     }
 
-    /// With `max.compaction.lag.ms` every replica ends fully compacted, without further writes (L-6).
+    /// Describes a replica that is not fully compacted yet. With `max.compaction.lag.ms`, all must
+    /// get there without further writes (L-6).
     pub(crate) fn missing_in_compaction(&self) -> Option<String> {
         let compaction = self.compaction.as_ref().filter(|it| !it.clocks_jump)?;
         compaction.params.config.max_lag_ms?;
         self.seen.iter().find_map(|((node, id), seen)| {
-            // Groups never stop writing.
+            // Consumer groups keep writing to the offsets topic, so ignore its recent records.
             let until = if self.partitions.contains(id) {
                 Micros::MAX
             } else {

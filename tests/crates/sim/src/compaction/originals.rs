@@ -1,7 +1,7 @@
-//! Every batch as it was first appended, from which a compacted log is restored to its full history.
+//! Keeps every batch as first appended, to reconstruct the full history of a compacted log.
 //!
-//! The invariants of replication and of clients are checked on the restored log, so they are as strict
-//! as without compaction. `keys.rs` judges the difference between that and what is stored.
+//! Replication and client invariants are checked on the reconstructed log, so they are as strict as
+//! without compaction. `keys.rs` checks the difference between it and the stored log.
 
 use std::collections::BTreeMap;
 
@@ -18,42 +18,45 @@ pub(super) struct Original {
     pub(super) appended: Micros,
 }
 
-/// What a compacted log, or a fetch from it, really holds.
+/// The records that a compacted log actually stores.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Stored {
-    /// The offsets of its records, ascending.
+    /// Offsets of the stored records, ascending.
     pub(crate) offsets: Vec<i64>,
     pub(crate) marks: CleanerMarks,
     pub(crate) size_bytes: u64,
-    /// Its size changed by something other than an append.
+    /// Whether the log's size changed other than by an append.
     pub(crate) is_rewritten: bool,
 }
 
-/// The highest offsets that any replica of a partition has shown.
+/// The highest offsets observed on any replica of a partition.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Highest {
     pub(super) high_watermark: i64,
     pub(super) purged: i64,
     pub(super) touched: i64,
-    /// A power loss in mode `page` took records that had already replaced older ones (P-13).
+    /// Whether a power failure in flush mode `page` lost records after compaction had removed their
+    /// predecessors (P-13).
     pub(super) lost_replacements: bool,
 }
 
-/// The batches of all partitions.
+/// The batches of all partitions as first appended, before any compaction.
 #[derive(Default)]
 pub(crate) struct Originals {
-    /// By leader epoch and base offset, which identify a batch.
+    /// Batches keyed by leader epoch and base offset, which together are unique.
     batches: BTreeMap<PartitionId, BTreeMap<(i32, i64), Original>>,
     pub(super) highest: BTreeMap<PartitionId, Highest>,
-    /// The time at which unknown batches count as appended.
+    /// Append time to assign to batches seen for the first time.
     pub(super) now: Micros,
-    /// Violations met while restoring.
+    /// Violations found while reconstructing logs.
     pub(super) found: Vec<Violation>,
 }
 
 impl Originals {
-    /// Appends to `restored` the originals of `bytes`, which were read from offset `from`, and of the
-    /// gaps before them. Appends to `offsets` the records that are really there (L-1).
+    /// Reconstructs the uncompacted form of `bytes`, which were read from offset `from` (L-1).
+    ///
+    /// Appends the original batches, including fully removed ones, to `restored`, and the offsets
+    /// of the surviving records to `offsets`.
     pub(crate) fn restore(
         &mut self,
         id: PartitionId,
@@ -67,7 +70,8 @@ impl Originals {
             let (header, batch) = batch?;
             let facts = BatchFacts::of(&header);
             let place = (facts.leader_epoch, facts.base);
-            // A gap belongs to the epoch of the batch after it; otherwise a hole remains (S-1).
+            // Fill an offset gap only from the next batch's leader epoch. Any other gap violates
+            // S-1.
             let earlier = known.range((facts.leader_epoch, 0)..place).rev();
             let gap_begins = restored.len();
             restored.extend(
@@ -105,7 +109,7 @@ impl Originals {
         Ok(())
     }
 
-    /// The originals of a restored log, newest first.
+    /// Returns the original batches of a reconstructed log, newest first.
     pub(super) fn newest_first(
         &self,
         id: PartitionId,
@@ -118,14 +122,15 @@ impl Originals {
             .filter_map(move |batch| known?.get(&(batch.leader_epoch, batch.base)))
     }
 
-    /// Whether a replica that ends at `log_end` can have a reason to refill.
+    /// Returns whether a replica ending at `log_end` may have missed a tombstone and need to copy
+    /// the log again.
     pub(crate) fn may_refill(&self, id: PartitionId, log_end: i64) -> bool {
         self.highest
             .get(&id)
             .is_some_and(|it| it.purged > log_end || it.lost_replacements)
     }
 
-    /// A power loss took everything from `end` on.
+    /// Records that a power failure lost the partition's records from offset `end` on.
     pub(crate) fn lose_from(&mut self, id: PartitionId, end: i64) {
         let highest = self.highest.entry(id).or_default();
         highest.lost_replacements |= end < highest.touched;

@@ -1,4 +1,4 @@
-//! What members make of answers, and what must be true of each.
+//! Handles coordinator responses at group members and checks each against the group invariants.
 
 use ottla_coordinator_runtime::groups::{CommittedTopic, FetchedTopic, GroupError, Joined, Synced};
 use ottla_invariants::{Assignment, Violation};
@@ -25,7 +25,7 @@ impl World {
         let at = &self.groups.members[member];
         let generation = u64::try_from(at.generation).unwrap_or(0);
         self.trace.mix(&[7, member as u64, generation]);
-        // It has moved on since: what is said of an earlier generation is not for it.
+        // The member may have joined a newer generation since it sent the request.
         let is_late = at.generation != asked.generation;
         match reply {
             Reply::Join(Ok(joined)) => self.joined(member, &asked, joined),
@@ -109,7 +109,7 @@ impl World {
         self.found(found);
     }
 
-    /// A request that names a generation was granted (G-2).
+    /// Checks that the coordinator was right to accept a request with this generation (G-2).
     fn granted(&mut self, member: usize, asked: &InFlight) {
         let mut found = Vec::new();
         let at = &self.groups.members[member];
@@ -125,7 +125,8 @@ impl World {
 
     fn commit_answered(&mut self, member: usize, asked: &InFlight, topics: &[CommittedTopic]) {
         let each = || topics.iter().flat_map(|topic| &topic.partitions);
-        // Where nothing is stored nothing is granted: a former coordinator may say so, too.
+        // A commit in which every partition failed proves nothing: a deposed coordinator may send
+        // that too.
         if each().any(|(_, result)| result.is_ok()) {
             self.granted(member, asked);
         }
@@ -141,7 +142,7 @@ impl World {
                     promises.committed(&at.group, asked.moment, what, &mut found);
                     self.trace.reach("an offset was committed");
                 }
-                // The broker may not have heard of the topic yet.
+                // The broker's metadata may not include the topic yet.
                 (Err(GroupError::UnknownTopicOrPartition), _) => {}
                 (result, offset) => found.push(Violation::new(
                     "G-1",
@@ -178,7 +179,8 @@ impl World {
     fn group_refused(&mut self, member: usize, error: &GroupError) {
         let at = &mut self.groups.members[member];
         if at.stage != Stage::Out {
-            at.request = None; // Whatever is under way was for the stage that ends here.
+            // Abandon the in-flight request, which belongs to the member's previous state.
+            at.request = None;
         }
         let (now, name) = (self.now, &at.name);
         self.trace

@@ -1,4 +1,4 @@
-//! The offsets topic: made once, and read as it is committed.
+//! Creates the offsets topic and feeds its committed records to the group invariant checker.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,7 +37,7 @@ impl World {
         }
     }
 
-    /// A leader may have committed more of the internal topic: reads it.
+    /// Reads newly committed records of an offsets topic partition into the invariant checker.
     pub(crate) fn fold_groups(&mut self, node: usize, id: PartitionId) {
         let end = self.committed.end(id);
         let Some(from) = self.groups.folded.get(&id).copied() else {
@@ -109,7 +109,7 @@ impl World {
                 ..
             } => {
                 self.trace.reach("an offset expired");
-                let least = retention_ms - retention_ms / 50; // Clocks run a little fast.
+                let least = retention_ms - retention_ms / 50; // Allow for clock drift.
                 let now_ms = self.now / MS;
                 promises.offset_removed(&group_id, partition.get(), now_ms, least, &mut found);
             }
@@ -117,7 +117,8 @@ impl World {
         self.found(found);
     }
 
-    /// The partition that holds a group, and the newest epoch in which anybody has coordinated it.
+    /// Returns a group's offsets topic partition and the latest leader epoch that had an active
+    /// coordinator.
     pub(super) fn served(&self, group: &str) -> Option<(PartitionId, i32)> {
         let count = i32::try_from(self.groups.folded.len()).ok()?;
         let partition = partition_for_group(group, count);
@@ -127,7 +128,8 @@ impl World {
         Some((id, begun.map(|begun| begun.3).max()?))
     }
 
-    /// A coordinator that begins must have applied all that earlier epochs committed (G-6).
+    /// Checks that each newly active coordinator has loaded all records committed in earlier leader
+    /// epochs (G-6).
     pub(super) fn look_at_coordinators(&mut self, node: usize) {
         let at = &mut self.nodes[node];
         let Some(groups) = &mut at.groups else { return };
@@ -152,7 +154,7 @@ impl World {
     }
 }
 
-/// What of a member's id stays the same: ids are made of a name and something unique.
+/// Returns the client name in a member id, without the unique suffix.
 pub(super) fn name_of(member_id: &str) -> &str {
     member_id.split('-').next().unwrap_or_default()
 }

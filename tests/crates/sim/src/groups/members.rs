@@ -1,4 +1,4 @@
-//! Members of groups: what a classic consumer does next, and what goes wrong with it.
+//! Simulated members of classic consumer groups, and the faults injected into them.
 
 use std::collections::BTreeMap;
 
@@ -20,23 +20,23 @@ use crate::{
 };
 
 const REQUEST_TIMEOUT: Micros = SECOND;
-/// A subscription to the topic, as a consumer writes it.
+/// An encoded `ConsumerProtocolSubscription` for the clients' topic.
 const SUBSCRIPTION: &[u8] = b"\0\x01\0\0\0\x01\0\x01t\xff\xff\xff\xff\xff\xff\xff\xff";
 
-/// How far a member is.
+/// A member's state in the group protocol.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// Its process does not run until then.
+    /// The member's process is down until the given time.
     Down(Micros),
-    /// It has to join.
+    /// The member must send JoinGroup.
     Out,
-    /// It is in a generation, and has to ask for its assignment.
+    /// The member has joined a generation and must send SyncGroup.
     Joined(Joined),
-    /// It has its partitions.
+    /// The member has its partition assignment.
     Stable,
 }
 
-/// A request under way.
+/// A member's in-flight request to its coordinator.
 #[derive(Clone, Debug)]
 pub(super) struct InFlight {
     token: u64,
@@ -44,14 +44,14 @@ pub(super) struct InFlight {
     life: u32,
     pub(super) sent: Micros,
     gives_up: Micros,
-    /// The generation that it names, and what anybody knew when it was sent.
+    /// The group generation sent in the request.
     pub(super) generation: i32,
     pub(super) moment: Moment,
-    /// Of a commit its offsets, of a fetch what it must find.
+    /// By partition, the offsets sent in an OffsetCommit or expected from an OffsetFetch.
     pub(super) offsets: BTreeMap<i32, Option<i64>>,
 }
 
-/// A member of a group.
+/// A simulated consumer group member.
 pub(crate) struct Member {
     pub(super) group: String,
     pub(super) name: String,
@@ -59,16 +59,16 @@ pub(crate) struct Member {
     pub(super) member_id: Option<String>,
     pub(super) generation: i32,
     pub(super) stage: Stage,
-    /// Its partitions, and where it stands in each: `None` until it knows.
+    /// Position in each assigned partition; `None` until the committed offset is fetched.
     pub(super) owned: BTreeMap<i32, Option<i64>>,
     pub(super) coordinator: Option<usize>,
     pub(super) request: Option<InFlight>,
     pub(super) beat: Option<InFlight>,
     next_beat: Micros,
     next_commit: Micros,
-    /// Its process stands still until then.
+    /// Time until which the member's process is paused.
     pub(super) silent_until: Micros,
-    /// An earlier process of this member that does not know that it was replaced.
+    /// An earlier process of this static member that is unaware it has been replaced.
     pub(super) former: Option<Former>,
 }
 
@@ -98,7 +98,7 @@ impl Member {
         both.into_iter().flatten().any(|sent| sent.token == token) || former == Some(token)
     }
 
-    /// The request that this answers, if it is still waited for.
+    /// Removes and returns the in-flight request with this token, unless it has timed out.
     pub(super) fn answered(&mut self, token: u64) -> Option<InFlight> {
         let of_token = |sent: &mut InFlight| sent.token == token;
         let request = self.request.take_if(of_token);
@@ -113,7 +113,7 @@ impl Member {
         GenerationId::new(self.generation)
     }
 
-    /// Whether it takes part in its group as it should in the end.
+    /// Returns whether the member has an assignment and a position for each assigned partition.
     pub(super) fn is_settled(&self) -> bool {
         self.stage == Stage::Stable && self.owned.values().all(Option::is_some)
     }
@@ -154,7 +154,7 @@ impl World {
         }
     }
 
-    /// A member's process dies, stands still, or leaves its group.
+    /// Makes a member crash, pause or leave its group.
     fn member_in_trouble(&mut self, member: usize, params: &GroupParams) {
         let (kind, now) = (self.rng.below(3), self.now);
         let long = self.rng.between(50, 3 * params.session_ms) * MS;
@@ -209,7 +209,7 @@ impl World {
         }
     }
 
-    /// It begins anew, as another process, at this time.
+    /// Restarts a member as a new process at the given time.
     pub(super) fn restart_member(&mut self, member: usize, at: Micros) {
         self.give_up_partitions(member);
         let old = &mut self.groups.members[member];
@@ -219,15 +219,15 @@ impl World {
         (old.stage, old.former) = (Stage::Down(at), former);
     }
 
-    /// It takes nothing for its own any more.
+    /// Revokes all partitions assigned to a member.
     pub(super) fn give_up_partitions(&mut self, member: usize) {
         let at = &mut self.groups.members[member];
         at.owned.clear();
         self.groups.promises.gave_up(&at.group, &at.name);
     }
 
-    /// A request without an answer, or whose connection broke, is given up; its coordinator is
-    /// looked for anew.
+    /// Abandons requests that timed out or lost their connection, and makes the member rediscover
+    /// its coordinator.
     fn give_up_group_requests(&mut self, member: usize) {
         let (now, nodes) = (self.now, &self.nodes);
         let at = &mut self.groups.members[member];
@@ -350,13 +350,14 @@ impl World {
     fn commit_offsets(&mut self, member: usize, params: &GroupParams) {
         let steps = self.rng.draw();
         let pause = self.rng.between(1, 2 * params.commit_every);
-        // Now and then one is as late as if it had been made before the last round.
+        // Occasionally commit with the previous generation, like a request delayed past a
+        // rebalance.
         let late = i32::from(!self.calm && self.rng.chance(10));
         let at = &mut self.groups.members[member];
         at.next_commit = self.now + pause;
         let mut offsets = BTreeMap::new();
         for (partition, position) in &mut at.owned {
-            // Some have read nothing since the last time, and are committed all the same.
+            // Commit every partition, even if its position has not advanced.
             let read = i64::try_from(steps >> (partition * 4) & 7).unwrap_or(0);
             *position = position.map(|position| position + read);
             offsets.insert(*partition, *position);
@@ -388,7 +389,7 @@ impl World {
         }
     }
 
-    /// What keeps a group from being as it should.
+    /// Describes why a consumer group has not stabilized yet, or returns `None` if all have.
     pub(crate) fn missing_in_groups(&self) -> Option<String> {
         let members = &self.groups.members;
         for member in members {
@@ -434,7 +435,8 @@ fn join_request(at: &Member, params: &GroupParams) -> JoinRequest {
     }
 }
 
-/// The leader gives each partition to somebody, to another one in each generation.
+/// Builds a SyncGroup request. The group leader assigns partitions round-robin, rotated by
+/// generation.
 fn sync_request(at: &Member, joined: &Joined, partitions: i32) -> SyncRequest {
     let count = joined.members.len();
     let leads = joined.leader == joined.member_id && !joined.skip_assignment;

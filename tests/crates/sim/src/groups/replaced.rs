@@ -1,5 +1,5 @@
-//! Processes whose place in their group another one of the same instance id has taken while they
-//! stood still: they go on as if nothing had happened, and must be told (G-2).
+//! Zombie static members: paused processes that were replaced by another with the same
+//! `group.instance.id`. They resume heartbeating and must be fenced (G-2).
 
 use ottla_coordinator_runtime::groups::{GenerationId, GroupError, HeartbeatRequest};
 use ottla_invariants::Violation;
@@ -14,22 +14,22 @@ use crate::{
     world::World,
 };
 
-/// Until it asks again.
+/// Interval between a zombie member's heartbeats.
 const AGAIN: Micros = SECOND;
 
-/// Who had the member's instance id before.
+/// A zombie: the process that previously used a static member's instance id.
 #[derive(Clone, Debug)]
 pub(super) struct Former {
     pub(super) member_id: String,
     pub(super) generation: i32,
-    /// It asks its coordinator then.
+    /// Time of the zombie member's next heartbeat.
     pub(super) at: Micros,
-    /// What it has asked last.
+    /// Request token of the zombie member's last heartbeat.
     pub(super) token: Option<u64>,
 }
 
 impl World {
-    /// It goes on, once whoever has its place is in a generation.
+    /// Sends a zombie member's heartbeat, once its replacement has joined the group.
     pub(super) fn replaced_member_wakes(&mut self, member: usize) {
         let (now, token) = (self.now, self.new_id());
         let at = &mut self.groups.members[member];
@@ -55,7 +55,7 @@ impl World {
         });
     }
 
-    /// Whether this answers such a process.
+    /// Handles a response to a zombie member's heartbeat. Returns `false` for any other response.
     pub(super) fn replaced_member_answered(
         &mut self,
         member: usize,

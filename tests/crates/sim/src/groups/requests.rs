@@ -1,4 +1,4 @@
-//! What members ask of coordinators, on its way there and back.
+//! Delivers requests and responses between group members and coordinators.
 
 use ottla_coordinator_runtime::groups::{
     CommitRequest, CommittedTopic, DrivenGroups, FetchOffsetsRequest, FetchedTopic, GroupError,
@@ -14,11 +14,12 @@ use crate::{
     world::World,
 };
 
-/// Counted of the time between two looks at a node: in a longer one it stood still.
+/// Maximum wait time counted between two polls of a node. A longer gap means that the node was
+/// paused.
 const LOOK: Micros = 300 * MS;
 const QUESTION_LIMIT: Micros = 2 * SECOND;
 
-/// What a member asks.
+/// A group member's request to its coordinator.
 pub(crate) enum Question {
     Join(JoinRequest),
     Sync(SyncRequest),
@@ -28,23 +29,25 @@ pub(crate) enum Question {
     Leave(LeaveRequest),
 }
 
-/// What it is answered.
+/// A coordinator's response to a group member.
 pub(crate) enum Reply {
     Join(Result<Joined, GroupError>),
     Sync(Result<Synced, GroupError>),
-    /// And whether the coordinator knew its members when it was asked.
+    /// The heartbeat result, and whether the coordinator had finished loading when the request
+    /// arrived.
     Heartbeat(Result<(), GroupError>, bool),
     Commit(Result<Vec<CommittedTopic>, GroupError>),
     Fetch(Result<Vec<FetchedTopic>, GroupError>),
     Leave,
 }
 
-/// What was known when somebody asked to go on.
+/// Coordinator state when a heartbeat arrived, used to check the response.
 struct Grant {
     group: String,
-    /// The coordinator knew its members.
+    /// Whether the coordinator had finished loading the group.
     known: bool,
-    /// The partition that holds it, and the newest epoch in which anybody has coordinated it.
+    /// The group's offsets topic partition and the latest leader epoch that had an active
+    /// coordinator.
     served: Option<(PartitionId, i32)>,
 }
 
@@ -57,30 +60,30 @@ enum Pending {
     Leave(PendingGroup<Vec<Result<(), GroupError>>>),
 }
 
-/// A question that a coordinator has yet to answer.
+/// A group request that a coordinator has not responded to yet.
 pub(super) struct Asked {
     node: usize,
     life: u32,
     member: usize,
     token: u64,
     pending: Pending,
-    /// When the node was looked at last, and for how long it has had the question while it ran.
+    /// When the request was last polled. `waited` sums the wait, excluding broker pauses.
     looked: Micros,
     waited: Micros,
 }
 
-/// What goes between members and coordinators.
+/// A group member's timer, or a message between a member and a coordinator.
 pub(crate) enum GroupMessage {
-    /// A member does what it has to do.
+    /// A group member's timer fires.
     Wake { member: usize },
-    /// A question arrives.
+    /// A request arrives at a coordinator.
     Ask {
         node: usize,
         member: usize,
         token: u64,
         question: Box<Question>,
     },
-    /// An answer arrives.
+    /// A response arrives at a group member.
     Answer {
         node: usize,
         member: usize,
@@ -107,7 +110,7 @@ impl Pending {
 }
 
 impl World {
-    /// Something between members and coordinators arrives.
+    /// Handles a group member's timer, request or response.
     pub(crate) fn group_event(&mut self, message: GroupMessage) {
         match message {
             GroupMessage::Wake { member } => self.member_wakes(member),
@@ -125,7 +128,7 @@ impl World {
             } => {
                 let silent_until = self.groups.members[member].silent_until;
                 if self.now < silent_until && !self.calm {
-                    // It lies there until its process goes on.
+                    // Hold the response until the paused member resumes.
                     let answer = GroupMessage::Answer {
                         node,
                         member,
@@ -149,11 +152,11 @@ impl World {
         if !self.listens(node) {
             return;
         }
-        // What was given up may be read from its closed connection all the same. A late commit would
-        // undo a newer one of its own member, which is between the two of them.
+        // A broker may still process a request that the member has abandoned. Drop abandoned
+        // commits, though: they could overwrite a newer commit, which would not be a broker bug.
         let given_up = !self.groups.members[member].waits_for(token);
         let is_commit = matches!(question, Question::Commit(_));
-        let is_leave = matches!(question, Question::Leave(_)); // Nobody waits for its answer.
+        let is_leave = matches!(question, Question::Leave(_)); // Members never wait for LeaveGroup.
         if given_up && (is_commit || (!is_leave && self.rng.chance(500))) {
             return;
         }
@@ -189,7 +192,7 @@ impl World {
         self.pump_soon(node);
     }
 
-    /// Sends the answers that a node's coordinators have by now.
+    /// Sends the responses that a node's group coordinator has completed.
     pub(super) fn collect_group_answers(&mut self, node: usize) {
         let life = self.nodes[node].life;
         let limit = self.answer_limit();
@@ -199,7 +202,7 @@ impl World {
                 continue;
             }
             if asked.life != life {
-                continue; // It died with its coordinator.
+                continue; // The request was lost when the broker restarted.
             }
             let Some(groups) = &mut self.nodes[node].groups else {
                 continue;
@@ -230,7 +233,7 @@ impl World {
         }
     }
 
-    /// Who lets a member go on still led when it was asked (P-29).
+    /// Checks that a coordinator that accepted a heartbeat had not already been replaced (P-29).
     fn check_grant(&mut self, node: usize, grant: &Grant) {
         let (Some((id, served)), Some(broker)) = (grant.served, &self.nodes[node].broker) else {
             return;
@@ -247,15 +250,15 @@ impl World {
         }
     }
 
-    /// The longest that any answer may take: a round, the sessions of those who hold it up, what has
-    /// to be stored, and a confirmation (G-5).
+    /// Returns the longest allowed coordinator response time: the rebalance, session and commit
+    /// timeouts plus time to confirm leadership (G-5).
     fn answer_limit(&self) -> Micros {
         let params = self.params.groups.as_ref();
         let ms = params.map_or(0, |p| p.session_ms + p.rebalance_ms + p.commit_timeout_ms);
         ms * MS + 7 * SECOND
     }
 
-    /// Takes a broker's question to the controllers.
+    /// Sends a coordinator's pending leadership check to the controller.
     pub(super) fn ask_who_leads(&mut self, node: usize) {
         let Some(groups) = &mut self.nodes[node].groups else {
             return;
@@ -277,7 +280,7 @@ impl World {
         self.ask(node, Request::Execute { token, command });
     }
 
-    /// The controllers have answered something that may be such a question.
+    /// Completes a coordinator's leadership check if the controller response has its token.
     pub(crate) fn who_leads(&mut self, node: usize, token: u64, decided: Option<(u64, Outcome)>) {
         let asked = self.groups.questions.get(&node);
         if asked.is_none_or(|(known, _)| *known != token) {
