@@ -96,7 +96,7 @@ fn read() -> u8 {
         Ok(name) => {
             let named = |mutant: &Mutant| name == format!("MU-{}", mutant.number());
             let found = Mutant::ALL.into_iter().find(named);
-            assert!(found.is_some(), "{VARIABLE}={name} is no mutant");
+            assert!(found.is_some(), "{VARIABLE}={name} is not a known mutant");
             eprintln!("this process runs with a planted bug: {name}");
             found
         }

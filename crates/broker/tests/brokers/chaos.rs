@@ -1,6 +1,6 @@
-//! Idempotent producers that retry while brokers are killed and restarted: every acknowledged
-//! record is there once, in order, at the offset that was acknowledged, on every replica (P-1 to
-//! P-3, P-8, P-10, R-2, R-16).
+//! Idempotent producers retry while brokers are killed and restarted. Every replica must hold each
+//! acknowledged record exactly once, in order and at the acknowledged offset (P-1 to P-3, P-8,
+//! P-10, R-2, R-16).
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -11,7 +11,7 @@ use crate::support::cluster::{Cluster, entry, partition, read_all};
 use ottla_broker::{Acks, BrokerHandle, Reader, ReplicaRole};
 use ottla_types::PartitionId;
 
-/// The brokers that live, for producers to find the leader among.
+/// The running brokers, among which producers look for the leader.
 type Live = Arc<Mutex<BTreeMap<i32, BrokerHandle>>>;
 
 fn leader(live: &Live, id: PartitionId) -> Option<BrokerHandle> {
@@ -26,7 +26,8 @@ fn leader(live: &Live, id: PartitionId) -> Option<BrokerHandle> {
     live.values().filter(leads).max_by_key(newest).cloned()
 }
 
-/// Sends one sequence after the other, each until it is acknowledged.
+/// Produces consecutive sequence numbers, retrying each until it is acknowledged. Returns the
+/// values and their offsets.
 async fn produce(live: Live, id: PartitionId, producer: i64, until: Instant) -> Vec<(String, i64)> {
     let mut acknowledged = Vec::new();
     let mut sequence = 0;
@@ -53,7 +54,7 @@ async fn produce(live: Live, id: PartitionId, producer: i64, until: Instant) -> 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_acknowledged_is_lost_doubled_or_reordered() {
+async fn acknowledged_records_are_never_lost_duplicated_or_reordered() {
     let mut cluster = Cluster::start(3).await;
     let topic = cluster
         .create_topic("chaos", 4, 3, &[("segment.bytes", "60000")])
@@ -122,7 +123,7 @@ async fn nothing_acknowledged_is_lost_doubled_or_reordered() {
             assert_eq!(
                 values.len(),
                 acknowledged.len(),
-                "each was sent until acknowledged"
+                "every record was retried until acknowledged"
             );
         }
     }

@@ -1,4 +1,4 @@
-//! Brokers in one process around a controller in memory: replication, failover, restart.
+//! Tests of replication, failover and restart with in-process brokers.
 
 use std::time::Duration;
 
@@ -44,7 +44,7 @@ async fn an_acknowledged_record_is_on_every_in_sync_replica() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_killed_leader_is_replaced_and_comes_back() {
+async fn a_killed_leader_is_replaced_and_rejoins() {
     let mut cluster = Cluster::start(3).await;
     let topic = cluster.create_topic("failover", 1, 3, &[]).await;
     let id = partition(topic, 0);
@@ -70,7 +70,7 @@ async fn a_killed_leader_is_replaced_and_comes_back() {
     }
     for broker in cluster.brokers.values() {
         let values = read_all(&broker.handle(), id, Reader::LocalReplica).await;
-        // A produce whose leader died may have been written twice: this producer is not idempotent.
+        // This producer is not idempotent, so a retry after the leader died may be a duplicate.
         let mut once = values.clone();
         once.dedup();
         assert_eq!(once, expected, "P-2, P-10");
@@ -78,7 +78,7 @@ async fn a_killed_leader_is_replaced_and_comes_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_diverged_log_is_truncated_by_lineage() {
+async fn a_diverged_log_is_truncated_by_leader_epoch() {
     let mut cluster = Cluster::start(3).await;
     let topic = cluster.create_topic("diverge", 1, 3, &[]).await;
     let id = partition(topic, 0);
@@ -86,7 +86,7 @@ async fn a_diverged_log_is_truncated_by_lineage() {
     cluster.wait_in_sync(id, 3).await;
     let leader = cluster.leader(id).await;
     let old = leader.broker_id().get();
-    // The two followers die; the leader appends what nobody else ever gets.
+    // Kill both followers, then append records that only the leader has.
     let others: Vec<i32> = cluster
         .brokers
         .keys()
@@ -106,11 +106,11 @@ async fn a_diverged_log_is_truncated_by_lineage() {
     assert_eq!(
         read_all(&leader, id, CONSUMER).await,
         ["common"],
-        "P-4: not committed, not seen"
+        "P-4: uncommitted records are invisible"
     );
     drop(leader);
     cluster.kill(old).await;
-    // The old leader is the last ISR member if the ISR shrank to it; the others wait for it then.
+    // Restart the old leader too: if the ISR shrank to it, no other replica can be elected.
     for id in others.iter().copied().chain([old]) {
         cluster.start_broker(id).await;
     }
@@ -129,7 +129,7 @@ async fn a_diverged_log_is_truncated_by_lineage() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_idempotent_retry_is_answered_with_the_original_offset() {
+async fn an_idempotent_retry_returns_the_original_offset() {
     let mut cluster = Cluster::start(3).await;
     let topic = cluster.create_topic("idempotent", 1, 3, &[]).await;
     let id = partition(topic, 0);
@@ -138,7 +138,7 @@ async fn an_idempotent_retry_is_answered_with_the_original_offset() {
         let entries = vec![entry(id, &format!("s{sequence}"), Some((7, 0, sequence)))];
         broker.produce(entries, Acks::All, soon()).await.remove(0)
     };
-    // Five in flight, in one go: sequence checks within one group of appends.
+    // Send five batches together, so that sequences are checked within one group commit.
     let answers: Vec<_> = (0..5)
         .map(|sequence| {
             let entries = vec![entry(id, &format!("s{sequence}"), Some((7, 0, sequence)))];
@@ -157,7 +157,7 @@ async fn an_idempotent_retry_is_answered_with_the_original_offset() {
         send(leader.clone(), 9).await,
         Err(ProduceError::OutOfOrderSequence)
     );
-    // The new leader knows the same batches (R-16, P-8).
+    // The new leader must deduplicate the same batches (R-16, P-8).
     let old = leader.broker_id().get();
     drop(leader);
     cluster.kill(old).await;
@@ -182,7 +182,7 @@ async fn an_idempotent_retry_is_answered_with_the_original_offset() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn below_min_isr_acks_all_is_refused_and_reads_go_on() {
+async fn below_min_isr_acks_all_is_rejected_and_reads_continue() {
     let mut cluster = Cluster::start(3).await;
     let topic = cluster
         .create_topic("minisr", 1, 3, &[("min.insync.replicas", "2")])
@@ -298,11 +298,11 @@ async fn a_full_restart_loses_nothing_and_a_single_broker_serves_alone() {
     assert_eq!(values.len(), 12, "{values:?}");
     cluster.delete_topic(topic).await;
     let handle = cluster.handle(1);
-    wait_for("the partitions to go", || {
+    wait_for("the partitions to be deleted", || {
         handle.local_partitions().is_empty()
     })
     .await;
-    // The same name again is another topic.
+    // A topic recreated with the same name starts empty.
     let again = cluster.create_topic("alone", 2, 1, &[]).await;
     cluster.produce_all(partition(again, 1), "new").await;
     assert_eq!(
@@ -347,9 +347,9 @@ async fn a_fetch_waits_for_records_and_is_woken_by_them() {
     assert!(!answer.records.is_empty());
     assert!(
         begun.elapsed() < Duration::from_secs(2),
-        "woken, not timed out"
+        "the append must wake the fetch"
     );
-    wait_for("nobody to wait", || {
+    wait_for("the fetch purgatory to empty", || {
         leader.metrics_snapshot().fetch_purgatory_size == 0
     })
     .await;
@@ -379,7 +379,7 @@ async fn a_fetch_waits_for_records_and_is_woken_by_them() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leadership_is_confirmed_only_by_those_who_would_know_of_its_end() {
+async fn only_the_current_leader_can_confirm_leadership() {
     let mut cluster = Cluster::start(3).await;
     let topic = cluster.create_topic("confirm", 1, 3, &[]).await;
     let id = partition(topic, 0);
@@ -396,7 +396,8 @@ async fn a_leadership_is_confirmed_only_by_those_who_would_know_of_its_end() {
             assert!(!broker.confirm_leadership(id, epoch, soon()).await);
         }
     }
-    // The leader is replaced and hears nothing of it: its former followers do not answer (P-29).
+    // Replace the leader while withholding metadata from it. Its former followers must not confirm
+    // its leadership (P-29).
     cluster.controller.mute(Some(leader.broker_id()));
     cluster.controller.apply(Command::FenceBroker {
         broker_id: leader.broker_id(),
@@ -409,15 +410,15 @@ async fn a_leadership_is_confirmed_only_by_those_who_would_know_of_its_end() {
     assert_eq!(
         (status.role, status.leader_epoch),
         (ReplicaRole::Leader, epoch),
-        "it believes in itself"
+        "the deposed leader still considers itself leader"
     );
     let moment = Instant::now() + Duration::from_millis(300);
     assert!(!leader.confirm_leadership(id, epoch, moment).await);
     cluster.controller.mute(None);
     cluster.wait_in_sync(id, 3).await;
 
-    // A dead follower is waited for until it is out of the ISR; with the ISR below its minimum
-    // the controller is asked.
+    // Leadership confirmation waits until a dead follower has left the ISR. Below
+    // `min.insync.replicas` it queries the controller instead.
     let epoch = successor.replica_status(id).unwrap().leader_epoch;
     let others: Vec<i32> = cluster
         .brokers
@@ -437,7 +438,7 @@ async fn a_leadership_is_confirmed_only_by_those_who_would_know_of_its_end() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn p29_a_leader_that_was_replaced_does_not_say_that_its_log_has_no_more() {
+async fn p29_a_deposed_leader_does_not_report_a_stale_log_end() {
     let cluster = Cluster::start(3).await;
     let topic = cluster.create_topic("beyond", 1, 3, &[]).await;
     let id = partition(topic, 0);
@@ -473,7 +474,8 @@ async fn p29_a_leader_that_was_replaced_does_not_say_that_its_log_has_no_more() 
     let gap = leader.confirm_gap(id).await;
     assert_eq!(gap, ProduceError::OutOfOrderSequence);
 
-    // Another leads, and this one hears nothing of it: the position may be of that one's log.
+    // Replace the leader while withholding metadata from it. The requested offset may now exist on
+    // the new leader.
     cluster.controller.mute(Some(leader.broker_id()));
     cluster.controller.apply(Command::FenceBroker {
         broker_id: leader.broker_id(),

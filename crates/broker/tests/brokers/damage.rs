@@ -1,4 +1,4 @@
-//! Replicas whose segments are not what was written, found while their brokers serve (P-28, S-2).
+//! Tests of segment corruption detected while the broker is serving (P-28, S-2).
 
 use std::{os::unix::fs::FileExt as _, path::PathBuf};
 
@@ -9,10 +9,10 @@ use ottla_broker::{
 use ottla_types::{Offset, PartitionId};
 
 const CONSUMER: Reader = Reader::Consumer { rack: None };
-/// Some ten batches a segment.
+/// Topic config for segments of about ten batches.
 const SMALL: (&str, &str) = ("segment.bytes", "1000");
 
-/// The segments of a replica, the oldest first.
+/// Returns the segment files of a replica, oldest first.
 fn segments(cluster: &Cluster, broker: i32, topic: &str) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(cluster.dir(broker).join(format!("{topic}-0"))).unwrap();
     let mut paths: Vec<PathBuf> = entries.map(|entry| entry.unwrap().path()).collect();
@@ -21,12 +21,12 @@ fn segments(cluster: &Cluster, broker: i32, topic: &str) -> Vec<PathBuf> {
     paths
 }
 
-/// Flips a bit in the records of the first batch of the second segment, and says at which offset.
+/// Corrupts a record in the first batch of the second segment. Returns that batch's base offset.
 fn damage(cluster: &Cluster, broker: i32, topic: &str) -> Offset {
     flip(cluster, broker, topic, 66)
 }
 
-/// Flips a bit of that batch.
+/// Flips a bit at byte `position` of the second segment. Returns that segment's base offset.
 fn flip(cluster: &Cluster, broker: i32, topic: &str, position: u64) -> Offset {
     let segments = segments(cluster, broker, topic);
     assert!(segments.len() > 3, "{segments:?}");
@@ -60,7 +60,7 @@ fn found_and_healed(cluster: &Cluster, broker: i32) -> (u64, u64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn p28_what_a_scrub_finds_is_filled_again_from_a_sound_replica() {
+async fn p28_corruption_found_by_a_scrub_is_repaired_from_a_healthy_replica() {
     for of_leader in [true, false] {
         let cluster = Cluster::start(3).await;
         let topic = cluster.create_topic("rot", 1, 3, &[SMALL]).await;
@@ -90,12 +90,12 @@ async fn p28_what_a_scrub_finds_is_filled_again_from_a_sound_replica() {
         for broker in cluster.brokers.values() {
             let handle = broker.handle();
             let mut read = read_all(&handle, id, Reader::LocalReplica).await;
-            // Where the leader changed an answer was lost, and what it was about is sent again.
+            // A leader change may have lost a response, so the retry may be a duplicate.
             read.dedup();
             assert_eq!(read, values);
             assert!(handle.scrub_status().damaged.is_empty());
         }
-        // The broker's other replicas notice nothing: it is the same registration.
+        // The broker keeps its broker epoch, and its other partitions are unaffected.
         let after = cluster.controller.image();
         let epochs = |image: &ottla_metadata::Image| {
             let other = image.partition(partition(other, 0)).unwrap().leader_epoch;
@@ -115,7 +115,7 @@ async fn p28_what_a_scrub_finds_is_filled_again_from_a_sound_replica() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn p28_a_leader_that_cannot_read_for_a_follower_gives_way_to_one_that_can() {
+async fn p28_a_leader_that_hits_corruption_while_replicating_steps_down() {
     let mut cluster = Cluster::start(3).await;
     let topic = cluster.create_topic("rot", 1, 3, &[SMALL]).await;
     let id = partition(topic, 0);
@@ -127,7 +127,8 @@ async fn p28_a_leader_that_cannot_read_for_a_follower_gives_way_to_one_that_can(
     damage(&cluster, leader, "rot");
     cluster.start_broker(behind).await;
     cluster.wait_running(behind).await;
-    // It leads no more at once, and leaves the ISR when the other one is back: two are the minimum.
+    // The corrupt replica gives up leadership immediately, but leaves the ISR only once the
+    // restarted broker has rejoined, to keep two members.
     wait_for("the former leader to heal", || {
         found_and_healed(&cluster, leader) == (1, 1)
     })
@@ -139,7 +140,7 @@ async fn p28_a_leader_that_cannot_read_for_a_follower_gives_way_to_one_that_can(
     }
 }
 
-/// Reads from an offset on, once.
+/// Fetches once from offset `at`, verifies the CRCs and returns the number of batches.
 async fn fetch(broker: &BrokerHandle, id: PartitionId, at: Offset) -> Result<usize, FetchError> {
     let request = FetchRequest {
         partitions: vec![FetchPartition {
@@ -169,7 +170,7 @@ async fn fetch(broker: &BrokerHandle, id: PartitionId, at: Offset) -> Result<usi
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn p28_where_nobody_else_has_the_records_what_is_sound_is_served_and_the_rest_is_said() {
+async fn p28_a_corrupt_sole_replica_serves_valid_batches_and_reports_the_loss() {
     let cluster = Cluster::start(1).await;
     let topic = cluster.create_topic("rot", 1, 1, &[SMALL]).await;
     let id = partition(topic, 0);
@@ -178,7 +179,7 @@ async fn p28_where_nobody_else_has_the_records_what_is_sound_is_served_and_the_r
     let end = broker.replica_status(id).unwrap().log_end_offset;
     let lost = damage(&cluster, 1, "rot");
     broker.scrub();
-    wait_for("the loss to be said", || {
+    wait_for("the loss to be reported", || {
         let status = broker.scrub_status();
         status.damaged.iter().any(|replica| replica.is_lost)
     })
@@ -193,13 +194,14 @@ async fn p28_where_nobody_else_has_the_records_what_is_sound_is_served_and_the_r
     }
     assert_eq!(at, lost, "each batch has one record");
     assert!(fetch(&broker, id, lost.next()).await.unwrap() > 0);
-    // It takes in records as ever, and nothing was cut.
+    // The partition still accepts writes, and the log was not truncated.
     let produced = cluster.produce_all(id, "more").await;
     assert_eq!(produced.base_offset, end);
     assert_eq!(found_and_healed(&cluster, 1), (1, 0));
 }
 
-/// Leaves a replica nothing to know its producers by but the newest snapshot and the batches.
+/// Deletes all but the newest producer snapshot, so that a truncation must rebuild producer state
+/// from the log.
 fn lose_older_snapshots(cluster: &Cluster, broker: i32, topic: &str) {
     let entries = std::fs::read_dir(cluster.dir(broker).join(format!("{topic}-0"))).unwrap();
     let mut paths: Vec<PathBuf> = entries.map(|entry| entry.unwrap().path()).collect();
@@ -215,7 +217,7 @@ fn lose_older_snapshots(cluster: &Cluster, broker: i32, topic: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b71_a_replica_that_meets_damage_as_it_cuts_its_log_is_filled_again() {
+async fn b71_corruption_found_during_truncation_is_repaired() {
     let mut cluster = Cluster::start(2).await;
     let alone = ("min.insync.replicas", "1");
     let unclean = ("unclean.leader.election.enable", "true");
@@ -231,7 +233,7 @@ async fn b71_a_replica_that_meets_damage_as_it_cuts_its_log_is_filled_again() {
     cluster.stop(longer).await;
     cluster.start_broker(shorter).await;
     values.extend(fill(&cluster, id, 80, 90).await);
-    // The head of a batch, which nobody looks at before the log is cut.
+    // Corrupt a batch header that is first read when the log is truncated.
     flip(&cluster, longer, "rot", 16);
     lose_older_snapshots(&cluster, longer, "rot");
     cluster.start_broker(longer).await;

@@ -1,4 +1,4 @@
-//! Deleting the old end of a log on every replica, and what is told of its producers.
+//! Tests of DeleteRecords across replicas, and of DescribeProducers.
 
 use std::time::Duration;
 
@@ -51,14 +51,14 @@ async fn fetch(
     broker.fetch(request).await.remove(0).result
 }
 
-/// One broker that does not lead.
+/// Returns the id of a broker that does not lead the partition.
 async fn follower_of(cluster: &Cluster, id: PartitionId) -> i32 {
     let leader = cluster.leader(id).await.broker_id().get();
     [1, 2, 3].into_iter().find(|id| *id != leader).unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_answered_deletion_holds_on_every_live_replica() {
+async fn an_acknowledged_deletion_applies_to_every_live_replica() {
     let cluster = Cluster::start(3).await;
     let topic = cluster.create_topic("gone", 1, 3, SMALL_SEGMENTS).await;
     let id = partition(topic, 0);
@@ -70,7 +70,10 @@ async fn an_answered_deletion_holds_on_every_live_replica() {
         assert_eq!(log_start(&broker.handle(), id), o(17));
         let dir = cluster.dir(broker.handle().broker_id().get());
         let first = dir.join("gone-0/00000000000000000000.log");
-        assert!(!first.exists(), "a whole segment below the log start");
+        assert!(
+            !first.exists(),
+            "segments below the log start must be deleted"
+        );
     }
     let fetched = fetch(&leader, id, 17, 0).await.unwrap();
     assert_eq!(fetched.log_start_offset, o(17));
@@ -79,7 +82,7 @@ async fn an_answered_deletion_holds_on_every_live_replica() {
     assert!(
         matches!(refused, FetchError::OffsetOutOfRange { log_start, .. } if log_start == o(17))
     );
-    // Below the log start there is nothing to do, above the high watermark nothing that may go.
+    // Deleting below the log start offset is a no-op; above the high watermark it is an error.
     let delete = |before: Option<i64>| leader.delete_records(id, before.map(o), soon());
     assert_eq!(delete(Some(3)).await, Ok(o(17)));
     let high_watermark = o(30);
@@ -114,7 +117,7 @@ async fn only_the_leader_deletes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn r17_no_loss_of_power_brings_back_what_was_told_to_be_gone() {
+async fn r17_deleted_records_stay_deleted_after_a_power_failure() {
     for seed in 0..3 {
         let mut cluster = Cluster::start_in_memory(3).await;
         let topic = cluster.create_topic("power", 1, 3, &[]).await;
@@ -145,18 +148,18 @@ async fn r17_no_loss_of_power_brings_back_what_was_told_to_be_gone() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_replica_that_was_down_follows_when_it_is_back() {
+async fn an_offline_replica_applies_the_deletion_after_restart() {
     let mut cluster = Cluster::start(3).await;
     let topic = cluster.create_topic("down", 1, 3, SMALL_SEGMENTS).await;
     let id = partition(topic, 0);
     fill(&cluster, id, 0..10).await;
     cluster.wait_in_sync(id, 3).await;
-    // First below where its log ends, then beyond.
+    // Delete first below the offline replica's log end offset, then beyond it.
     for (until, before) in [(20, 5), (40, 33)] {
         let absent = follower_of(&cluster, id).await;
         cluster.kill(absent).await;
         let controller = cluster.controller.clone();
-        wait_for("it to be fenced", || {
+        wait_for("the follower to be fenced", || {
             !controller
                 .image()
                 .broker(BrokerId(absent))
@@ -167,7 +170,7 @@ async fn a_replica_that_was_down_follows_when_it_is_back() {
         fill(&cluster, id, until - 10..until).await;
         let leader = cluster.leader(id).await;
         let deleted = leader.delete_records(id, Some(o(before)), soon()).await;
-        assert_eq!(deleted, Ok(o(before)), "nobody waits for the dead");
+        assert_eq!(deleted, Ok(o(before)), "must not wait for a fenced broker");
         cluster.start_broker(absent).await;
         cluster.wait_running(absent).await;
         cluster.wait_in_sync(id, 3).await;
@@ -189,13 +192,13 @@ async fn a_deletion_waits_for_a_live_replica_that_lags() {
     let lagging = follower_of(&cluster, id).await;
     cluster.kill(lagging).await;
     fill(&cluster, id, 5..10).await;
-    // It is back, but has no room for what it lacks.
+    // Restart the follower with a full disk, so that it cannot catch up.
     cluster.full.insert(lagging);
     cluster.start_broker(lagging).await;
     cluster.wait_running(lagging).await;
-    // It has asked, and refused what it lacks: one that asks after the deletion begins anew at the
-    // log start, which needs no room.
-    wait_for("it to refuse what it lacks", || {
+    // Wait until the follower has subscribed and rejected records. If it subscribed after the
+    // deletion, it would reset to the new log start, which needs no disk space.
+    wait_for("the follower to reject records", || {
         let counters = cluster.handle(lagging).metrics_snapshot().counters;
         counters.no_space_rejections > 0
     })
@@ -204,11 +207,11 @@ async fn a_deletion_waits_for_a_live_replica_that_lags() {
     let unfenced_at = cluster.controller.image().index;
     assert!(leader.wait_for_image(unfenced_at, soon()).await);
     let deleted = leader.delete_records(id, Some(o(4)), soon()).await;
-    assert_eq!(deleted, Ok(o(4)), "this needs no room (P-23)");
+    assert_eq!(deleted, Ok(o(4)), "deletion needs no disk space (P-23)");
     let deadline = Instant::now() + Duration::from_secs(1);
     let answer = leader.delete_records(id, Some(o(8)), deadline).await;
     assert_eq!(answer, Err(DeleteRecordsError::TimedOut));
-    assert_eq!(log_start(&leader, id), o(8), "deleted all the same");
+    assert_eq!(log_start(&leader, id), o(8), "deleted despite the timeout");
     drop(leader);
     cluster.kill(lagging).await;
     cluster.full.clear();
@@ -222,7 +225,7 @@ async fn a_deletion_waits_for_a_live_replica_that_lags() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b69_a_deletion_waits_for_who_may_be_elected_from_outside_the_isr() {
+async fn b69_a_deletion_waits_for_eligible_leader_replicas() {
     let mut cluster = Cluster::start(2).await;
     let both = [("min.insync.replicas", "2")];
     let topic = cluster.create_topic("eligible", 1, 2, &both).await;
@@ -232,7 +235,7 @@ async fn b69_a_deletion_waits_for_who_may_be_elected_from_outside_the_isr() {
     let leader = cluster.leader(id).await;
     let absent = 3 - leader.broker_id().get();
     cluster.kill(absent).await;
-    wait_for("it to be eligible outside the isr", || {
+    wait_for("the follower to enter the ELR", || {
         let image = leader.image();
         image.partition(id).unwrap().elr == [BrokerId(absent)]
     })
@@ -249,7 +252,7 @@ async fn b69_a_deletion_waits_for_who_may_be_elected_from_outside_the_isr() {
     assert_eq!(log_start(&cluster.handle(absent), id), o(8));
 }
 
-/// Twenty records in one batch.
+/// Builds a batch of twenty records.
 fn large_entry(id: PartitionId) -> ProduceEntry {
     let mut builder = BatchBuilder::new(1);
     for _ in 0..20 {
@@ -261,7 +264,7 @@ fn large_entry(id: PartitionId) -> ProduceEntry {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b72_a_log_start_inside_a_batch_is_on_disk_before_it_is_told() {
+async fn b72_a_log_start_inside_a_batch_is_persisted_before_it_is_acknowledged() {
     let mut cluster = Cluster::start(2).await;
     let alone = [("min.insync.replicas", "1")];
     let topic = cluster.create_topic("inside", 1, 2, &alone).await;
@@ -276,13 +279,13 @@ async fn b72_a_log_start_inside_a_batch_is_on_disk_before_it_is_told() {
     assert_eq!(produced.unwrap().base_offset, o(1));
     let deleted = leader.delete_records(id, Some(o(15)), soon()).await;
     assert_eq!(deleted, Ok(o(15)));
-    // It begins anew inside the batch, and gets that whole.
+    // The follower resets to a log start offset inside the batch and receives the whole batch.
     cluster.checkpoint_interval_ms = 3_600_000;
     cluster.start_broker(follower).await;
     cluster.wait_running(follower).await;
     cluster.wait_in_sync(id, 2).await;
     let deleted = leader.delete_records(id, Some(o(15)), soon()).await;
-    assert_eq!(deleted, Ok(o(15)), "on both");
+    assert_eq!(deleted, Ok(o(15)), "persisted on both replicas");
     cluster.kill(leader.broker_id().get()).await;
     assert_eq!(cluster.leader(id).await.broker_id().get(), follower);
     cluster.kill(follower).await;
@@ -292,7 +295,7 @@ async fn b72_a_log_start_inside_a_batch_is_on_disk_before_it_is_told() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_fetch_that_waits_below_the_new_log_start_is_told_at_once() {
+async fn a_fetch_waiting_below_the_new_log_start_fails_immediately() {
     let cluster = Cluster::start(1).await;
     let topic = cluster.create_topic("waiting", 1, 1, &[]).await;
     let id = partition(topic, 0);
@@ -317,7 +320,7 @@ async fn a_fetch_that_waits_below_the_new_log_start_is_told_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_replica_tells_the_same_producers() {
+async fn every_replica_describes_the_same_producers() {
     let cluster = Cluster::start(3).await;
     let topic = cluster.create_topic("known", 1, 2, &[]).await;
     let id = partition(topic, 0);
@@ -330,7 +333,7 @@ async fn every_replica_tells_the_same_producers() {
             .remove(0)
             .unwrap();
     }
-    // Their records go, what is known of them stays.
+    // Producer state must survive the deletion of the producers' records.
     leader.delete_records(id, None, soon()).await.unwrap();
     let replicas = cluster
         .controller
@@ -358,7 +361,7 @@ async fn every_replica_tells_the_same_producers() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_log_that_was_emptied_does_not_hide_what_another_leader_took() {
+async fn an_emptied_replica_copies_the_whole_log_after_an_unclean_election() {
     let mut cluster = Cluster::start(2).await;
     let unclean = ("unclean.leader.election.enable", "true");
     let configs = [("min.insync.replicas", "1"), unclean];

@@ -1,4 +1,4 @@
-//! Brokers in one process whose disks are damaged, full or broken.
+//! Tests of unreadable logs and failing disks.
 
 use std::path::PathBuf;
 
@@ -8,13 +8,13 @@ use ottla_metadata::{Command, DeleteTopic, TopicRef};
 use ottla_storage::testing::Faults;
 use ottla_types::{BrokerId, PartitionId};
 
-/// Where a broker's partition keeps its first segment.
+/// Returns the path of the first segment of a topic's partition 0 on a broker.
 fn first_segment(cluster: &Cluster, broker: i32, name: &str) -> PathBuf {
     let dir = cluster.dir(broker).join(format!("{name}-0"));
     dir.join("00000000000000000000.log")
 }
 
-/// Puts something in the segment's place that cannot be opened as one.
+/// Replaces a segment file with a directory, so that opening it fails.
 fn make_unreadable(segment: &PathBuf) {
     std::fs::remove_file(segment).unwrap();
     std::fs::create_dir(segment).unwrap();
@@ -36,14 +36,14 @@ async fn s5_a_log_that_could_not_be_opened_leaves_no_clean_marker() {
     make_unreadable(&first_segment(&cluster, 1, "bad"));
     cluster.start_broker(1).await;
     cluster.wait_running(1).await;
-    // the damage of one replica is not that of the others.
+    // one unreadable log does not affect the broker's other partitions.
     cluster.produce_all(partition(topics[0], 0), "w").await;
     cluster.stop(1).await;
-    assert!(!marker.exists(), "one log was not");
+    assert!(!marker.exists(), "one log was not closed");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b68_a_topic_made_anew_does_not_wait_for_a_log_that_never_opened() {
+async fn b68_a_recreated_topic_does_not_wait_for_a_log_that_never_opened() {
     for deleted_while_down in [false, true] {
         let mut cluster = Cluster::start(1).await;
         let old = cluster.create_topic("again", 1, 1, &[]).await;
@@ -68,7 +68,7 @@ async fn b68_a_topic_made_anew_does_not_wait_for_a_log_that_never_opened() {
     }
 }
 
-/// Leaves one broker alone in the ISR, and then the cluster without any.
+/// Shrinks the ISR to the leader, writes a record and kills the leader too. Returns its id.
 async fn last_in_sync(cluster: &mut Cluster, id: PartitionId) -> i32 {
     cluster.wait_in_sync(id, 3).await;
     let last = cluster.leader(id).await.broker_id().get();
@@ -88,12 +88,12 @@ async fn last_in_sync(cluster: &mut Cluster, id: PartitionId) -> i32 {
     last
 }
 
-/// What makes a log impossible to open.
+/// A kind of corruption that prevents a log from opening.
 #[derive(Clone, Copy, Debug)]
 enum Damage {
-    /// The segment is none.
+    /// A segment file cannot be opened.
     Segment,
-    /// Nobody can say which topic the directory belongs to.
+    /// The topic id in `partition.metadata` is unreadable.
     TopicId,
 }
 
@@ -116,9 +116,10 @@ async fn r14_a_replica_whose_log_cannot_be_opened_is_not_elected() {
         }
         cluster.start_broker(last).await;
         cluster.wait_running(last).await;
-        // The other two lack an acknowledged record; this one cannot give it.
+        // No leader is possible: the other replicas lack an acknowledged record, and this one
+        // cannot read it.
         let controller = cluster.controller.clone();
-        wait_for("the damage to be told", || {
+        wait_for("the damage to be reported", || {
             let image = controller.image();
             let record = image.partition(id).unwrap();
             record.isr.is_empty() && record.elr.is_empty() && record.leader.is_none()
@@ -128,7 +129,7 @@ async fn r14_a_replica_whose_log_cannot_be_opened_is_not_elected() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn p25_a_broker_whose_disk_fails_leads_nothing_and_nothing_acknowledged_is_lost() {
+async fn p25_a_disk_failure_moves_leadership_without_losing_acknowledged_records() {
     let (syncs, writes) = (
         Faults {
             fail_syncs: true,
@@ -152,7 +153,7 @@ async fn p25_a_broker_whose_disk_fails_leads_nothing_and_nothing_acknowledged_is
         let leader = cluster.leader(id).await;
         let failed = leader.broker_id().get();
         cluster.memory[&failed].set_faults(faults);
-        let refused = produce(&leader, id, "in vain", Acks::All)
+        let refused = produce(&leader, id, "unacknowledged", Acks::All)
             .await
             .unwrap_err();
         assert!(
@@ -168,8 +169,8 @@ async fn p25_a_broker_whose_disk_fails_leads_nothing_and_nothing_acknowledged_is
         }
         let record = cluster.controller.image().partition(id).cloned().unwrap();
         assert!(!record.isr.contains(&BrokerId(failed)), "{record:?}");
-        // It lives on, and sends its clients where the leader is.
-        wait_for("the failed broker to hear of the new leader", || {
+        // The broker with the failed disk keeps running and redirects clients to the new leader.
+        wait_for("the failed broker to learn the new leader", || {
             leader.image().partition(id).unwrap().leader == record.leader
         })
         .await;
@@ -178,7 +179,7 @@ async fn p25_a_broker_whose_disk_fails_leads_nothing_and_nothing_acknowledged_is
             if Some(to) == record.leader);
         assert!(hint, "{sent_on:?}");
         drop(leader);
-        // A new disk controller later: what it has of the log is still good.
+        // Restart with the disk working again. The existing log is still valid.
         cluster.kill(failed).await;
         let survived = cluster.memory[&failed].after_kill();
         cluster.memory.insert(failed, survived);
@@ -187,8 +188,8 @@ async fn p25_a_broker_whose_disk_fails_leads_nothing_and_nothing_acknowledged_is
         cluster.wait_in_sync(id, 3).await;
         for broker in cluster.brokers.values() {
             let mut values = read_all(&broker.handle(), id, Reader::LocalReplica).await;
-            // Its outcome was unknown.
-            values.retain(|value| value != "in vain");
+            // The failed produce had an unknown outcome, so its record may be present.
+            values.retain(|value| value != "unacknowledged");
             assert_eq!(values, acknowledged, "P-2");
         }
     }

@@ -1,4 +1,4 @@
-//! Brokers whose disks are full, fail, or lost their tail (P-13, P-23, P-25, R-14).
+//! Tests of failover after a disk fills up, fails or loses unflushed data (P-13, P-23, P-25, R-14).
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use ottla_types::BrokerId;
 const CONSUMER: Reader = Reader::Consumer { rack: None };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_without_room_stays_out_of_the_isr_until_it_has_some() {
+async fn a_follower_with_a_full_disk_stays_out_of_the_isr_until_space_is_freed() {
     let mut cluster = Cluster::start(3).await;
     let topic = cluster.create_topic("full", 1, 3, &[]).await;
     let id = partition(topic, 0);
@@ -41,9 +41,9 @@ async fn a_follower_without_room_stays_out_of_the_isr_until_it_has_some() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_without_room_does_not_come_and_go() {
+async fn a_follower_with_a_full_disk_does_not_flap_in_the_isr() {
     let mut cluster = Cluster::start(3).await;
-    // The high watermark stands still while anybody is missing.
+    // With this minimum, the high watermark stops while any replica is outside the ISR.
     let configs = [("min.insync.replicas", "3")];
     let topic = cluster.create_topic("full", 1, 3, &configs).await;
     let id = partition(topic, 0);
@@ -62,14 +62,14 @@ async fn a_follower_without_room_does_not_come_and_go() {
     .await;
     produce(&leader, id, "two", Acks::Leader).await.unwrap();
     wait_for("the follower to leave", || isr() == 2).await;
-    // More than one back-off: nothing may happen in it.
+    // The ISR must stay unchanged for longer than one follower backoff.
     let settled = cluster.controller.image().partition(id).cloned();
     tokio::time::sleep(Duration::from_millis(2_500)).await;
     assert_eq!(cluster.controller.image().partition(id).cloned(), settled);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_broker_without_room_for_producers_leads_nothing_that_another_can_lead() {
+async fn a_broker_low_on_disk_space_leads_only_as_a_last_resort() {
     let mut cluster = Cluster::start(3).await;
     cluster.kill(1).await;
     cluster.nearly_full.insert(1);
@@ -79,14 +79,14 @@ async fn a_broker_without_room_for_producers_leads_nothing_that_another_can_lead
         let image = cluster.controller.image();
         image.broker(BrokerId(1)).unwrap().clone()
     };
-    wait_for("the controller to know", || broker(&cluster).no_space).await;
+    wait_for("the full disk to be reported", || broker(&cluster).no_space).await;
     let topic = cluster.create_topic("narrow", 6, 3, &[]).await;
     for number in 0..6 {
         let id = partition(topic, number);
         cluster.produce_all(id, "kept").await;
         cluster.wait_in_sync(id, 3).await;
     }
-    // It leads where nobody else can, and then says why it takes nothing.
+    // The broker with the full disk leads as the last resort, and rejects writes with `NoSpace`.
     cluster.kill(2).await;
     cluster.kill(3).await;
     let leader = cluster.leader(partition(topic, 0)).await;
@@ -94,7 +94,7 @@ async fn a_broker_without_room_for_producers_leads_nothing_that_another_can_lead
     assert_eq!(refused, Err(ProduceError::NoSpace));
     cluster.start_broker(2).await;
     let image = || cluster.controller.image();
-    wait_for("the other to take over", || {
+    wait_for("broker 2 to take over", || {
         let other = Some(BrokerId(2));
         image()
             .partitions()
@@ -104,14 +104,14 @@ async fn a_broker_without_room_for_producers_leads_nothing_that_another_can_lead
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_failed_directory_moves_what_its_broker_led_and_keeps_it_out_until_it_is_mended() {
+async fn a_broker_with_a_failed_directory_leaves_all_isrs_until_repaired() {
     let mut cluster = Cluster::start(3).await;
     let topic = cluster.create_topic("moved", 3, 3, &[]).await;
     let ids: Vec<_> = (0..3).map(|number| partition(topic, number)).collect();
     for id in &ids {
         cluster.produce_all(*id, "before").await;
     }
-    // A directory in its place: the next checkpoint cannot be renamed there.
+    // Replace the checkpoint file with a directory, so that the next checkpoint fails.
     let checkpoint = cluster.dir(1).join("replication-offset-checkpoint");
     let _ = std::fs::remove_file(&checkpoint);
     std::fs::create_dir_all(checkpoint.join("in-the-way")).unwrap();
@@ -123,11 +123,11 @@ async fn a_failed_directory_moves_what_its_broker_led_and_keeps_it_out_until_it_
             .map(|id| image.partition(*id).unwrap().clone())
             .collect::<Vec<_>>()
     };
-    // Something new to checkpoint.
+    // Advance the high watermarks to trigger a checkpoint.
     for id in &ids {
         cluster.produce_all(*id, "during").await;
     }
-    wait_for("its partitions to move", || {
+    wait_for("broker 1 to leave all ISRs", || {
         let mut records = records(&cluster).into_iter();
         records.all(|record| record.leader != Some(one) && !record.isr.contains(&one))
     })
@@ -137,14 +137,17 @@ async fn a_failed_directory_moves_what_its_broker_led_and_keeps_it_out_until_it_
         cluster.produce_all(*id, "after").await;
     }
     let image = cluster.controller.image();
-    assert!(!image.broker(one).unwrap().fenced, "it serves metadata on");
+    assert!(
+        !image.broker(one).unwrap().fenced,
+        "the broker still serves metadata"
+    );
     assert!(image.is_replica_offline(one));
     assert!(
         records(&cluster)
             .iter()
             .all(|record| record.replicas.contains(&one))
     );
-    // Mended and started anew, it catches up and counts again.
+    // After a repair and restart, the broker catches up and rejoins the ISRs.
     cluster.kill(1).await;
     std::fs::remove_dir_all(&checkpoint).unwrap();
     cluster.start_broker(1).await;
@@ -170,7 +173,7 @@ async fn after_power_was_lost_everywhere_the_longest_log_of_a_page_topic_leads()
     wait_for("all to be fenced", || fenced(&cluster) == 3).await;
     let record = cluster.controller.image().partition(id).unwrap().clone();
     assert_eq!((record.leader, record.isr.len()), (None, 1));
-    // Another boot of each machine; and the last one in sync has lost everything.
+    // Simulate a reboot of every machine in which the last ISR member loses its whole log.
     for broker in 1..=3 {
         std::fs::remove_file(cluster.dir(broker).join("ottla-boot")).unwrap();
     }

@@ -1,4 +1,4 @@
-//! When a fetch is answered.
+//! Tests of when a fetch waits for `min_bytes`.
 
 use std::time::Duration;
 
@@ -10,8 +10,8 @@ use ottla_types::{Offset, PartitionId};
 
 const WAIT: Duration = Duration::from_secs(2);
 
-/// Fetches with one number for the limit and for the least that is worth an answer, as consumers do
-/// that want large ones; says how much came, and whether it was waited for.
+/// Fetches with both `min_bytes` and the partition's `max_bytes` set to `bytes`. Returns the
+/// response size and whether the fetch waited until its deadline.
 async fn fetch(broker: &BrokerHandle, id: PartitionId, offset: i64, bytes: usize) -> (usize, bool) {
     let begun = Instant::now();
     let request = FetchRequest {
@@ -33,7 +33,7 @@ async fn fetch(broker: &BrokerHandle, id: PartitionId, offset: i64, bytes: usize
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b70_a_consumer_that_is_behind_waits_for_nothing() {
+async fn b70_a_lagging_consumer_does_not_wait_for_min_bytes() {
     let cluster = Cluster::start(1).await;
     for (name, segment_bytes, limit) in [("limit", "100000", 500), ("segment", "300", 1 << 20)] {
         let configs = [("segment.bytes", segment_bytes)];
@@ -46,6 +46,9 @@ async fn b70_a_consumer_that_is_behind_waits_for_nothing() {
         let (len, waited) = fetch(&leader, id, 0, limit).await;
         assert!(len > 0 && len < limit && !waited, "{name}: {len}");
         let (len, waited) = fetch(&leader, id, 19, limit).await;
-        assert!(len > 0 && waited, "{name}: that is all there is");
+        assert!(
+            len > 0 && waited,
+            "{name}: a fetch at the log end must wait"
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! S-10: controllers that lost all their disks know no topic, and brokers keep theirs nevertheless.
+//! Tests that brokers keep their logs when the controllers have lost all metadata (S-10).
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::support::{
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn s10_a_broker_deletes_nothing_because_the_controllers_lost_their_disks() {
+async fn s10_a_broker_keeps_its_logs_when_the_controllers_lose_their_disks() {
     let mut cluster = Cluster::start(1).await;
     let topic = cluster.create_topic("kept", 1, 1, &[]).await;
     cluster.produce_all(partition(topic, 0), "precious").await;
@@ -18,11 +18,14 @@ async fn s10_a_broker_deletes_nothing_because_the_controllers_lost_their_disks()
     let log = cluster.dir(1).join("kept-0/00000000000000000000.log");
     let stored = std::fs::read(&log).unwrap();
 
-    // Formed anew, under the same cluster id.
+    // Start an empty controller with the same cluster id.
     cluster.controller = FakeController::start().await;
     cluster.start_broker(1).await;
     let handle = cluster.handle(1);
-    wait_for("the refusal", || handle.refused().is_some()).await;
+    wait_for("the registration to be rejected", || {
+        handle.refused().is_some()
+    })
+    .await;
     assert!(handle.refused().unwrap().contains("formed anew"));
     tokio::time::sleep(Duration::from_millis(500)).await;
     assert_ne!(handle.state(), BrokerState::Running);

@@ -1,11 +1,11 @@
-//! A broker that is stopped while the controllers change their leader.
+//! Tests of controlled shutdown during a controller failover.
 
 use std::time::Duration;
 
 use crate::support::cluster::{Cluster, partition, wait_for};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b118_a_broker_waits_a_moment_for_controllers_to_hand_over_to() {
+async fn b118_controlled_shutdown_waits_for_a_controller_failover() {
     let cluster = Cluster::start(2).await;
     let topic = cluster.create_topic("waits", 1, 2, &[]).await;
     let id = partition(topic, 0);

@@ -1,8 +1,8 @@
-//! Brokers in one process around a controller in memory. One binary of all these tests: each more
-//! is linked again.
+//! Integration tests with in-process brokers and an in-memory controller. They share one binary to
+//! save link time.
 
 #![allow(clippy::disallowed_methods, reason = "tests may spawn and sleep")]
-#![allow(clippy::unwrap_used, reason = "a test may fail where it stands")]
+#![allow(clippy::unwrap_used, reason = "tests may panic")]
 
 mod support {
     pub(crate) mod cluster;

@@ -1,4 +1,4 @@
-//! Brokers of which each flushes when its own configuration says so.
+//! Tests of replication between brokers with different flush modes.
 
 use crate::support::cluster::{Cluster, partition};
 
@@ -20,5 +20,5 @@ async fn b95_a_follower_in_mode_page_flushes_for_a_leader_in_mode_ack() {
     };
     let before = epoch();
     cluster.produce_all(id, "b").await;
-    assert_eq!(epoch(), before, "nobody had to leave the ISR first");
+    assert_eq!(epoch(), before, "the ISR must not shrink");
 }

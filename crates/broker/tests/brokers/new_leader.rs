@@ -1,4 +1,4 @@
-//! What followers say to a leader that does not know yet that it leads.
+//! Tests of followers that learn of a leader change before the new leader does.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ fn status(cluster: &Cluster, broker: BrokerId, id: PartitionId) -> ReplicaStatus
     cluster.handle(broker.get()).replica_status(id).unwrap()
 }
 
-/// Makes this replica the leader, all staying in sync.
+/// Makes the first broker in `order` the leader without changing the ISR.
 fn elect(cluster: &Cluster, topic: &str, id: PartitionId, order: &[BrokerId]) {
     cluster
         .controller
@@ -34,11 +34,11 @@ fn elect(cluster: &Cluster, topic: &str, id: PartitionId, order: &[BrokerId]) {
     });
 }
 
-/// A follower's subscription waits at the new leader, and what it flushes meanwhile is
-/// acknowledged to nobody. No producer sends anything new that would bring another
-/// acknowledgement: an idempotent one repeats what is in the log already.
+/// A follower flushes while its subscription is parked at a leader that lacks the new metadata. The
+/// flush must still advance the high watermark, because no new append may follow to trigger another
+/// acknowledgement.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn r19_what_a_follower_flushes_before_its_new_leader_knows_counts() {
+async fn r19_a_follower_flush_counts_even_if_the_new_leader_gets_metadata_late() {
     let cluster = Cluster::start_in_memory(3).await;
     let topic = cluster.create_topic("t", 1, 3, &[]).await;
     let id = partition(topic, 0);
@@ -58,7 +58,7 @@ async fn r19_what_a_follower_flushes_before_its_new_leader_knows_counts() {
     };
     hold(true);
     produce(&old, id, "second", Acks::Leader).await.unwrap();
-    wait_for("the record to be flushed but on one", || {
+    wait_for("all but one replica to flush the record", || {
         let flushed = |broker| status(&cluster, broker, id).flushed_offset.get() == 2;
         flushed(old.broker_id())
             && flushed(new)
@@ -67,7 +67,7 @@ async fn r19_what_a_follower_flushes_before_its_new_leader_knows_counts() {
     .await;
     cluster.controller.mute(Some(new));
     elect(&cluster, "t", id, &[new, old.broker_id(), follower]);
-    wait_for("the follower to follow", || {
+    wait_for("the follower to learn the new epoch", || {
         status(&cluster, follower, id).leader_epoch.get() == 1
     })
     .await;
@@ -76,7 +76,7 @@ async fn r19_what_a_follower_flushes_before_its_new_leader_knows_counts() {
         status(&cluster, follower, id).flushed_offset.get() == 2
     })
     .await;
-    // Long enough for an acknowledgement to arrive, and to be of no use.
+    // Give the acknowledgement time to arrive before the broker knows that it is the leader.
     tokio::time::sleep(Duration::from_millis(100)).await;
     cluster.controller.mute(None);
     wait_for("the record to be committed", || {
@@ -87,6 +87,6 @@ async fn r19_what_a_follower_flushes_before_its_new_leader_knows_counts() {
     assert_eq!(
         status(&cluster, new, id).isr.len(),
         3,
-        "nobody had to be put out"
+        "the ISR must not shrink"
     );
 }

@@ -1,11 +1,11 @@
-//! Partitions that move between brokers in one process (P-32, R-20, R-21).
+//! Tests of partition reassignment (P-32, R-20, R-21).
 
 use crate::support::cluster::{Cluster, partition, produce, read_all, soon, wait_for};
 use ottla_broker::{Acks, Reader};
 use ottla_metadata::{Command, Outcome, PartitionRecord, Reassignment};
 use ottla_types::{BrokerId, PartitionId};
 
-/// Moves a partition and waits for the end of it.
+/// Reassigns a partition and waits for the reassignment to complete.
 async fn reassign(cluster: &Cluster, topic: &str, id: PartitionId, replicas: &[BrokerId]) {
     let reassignments = vec![Reassignment {
         topic: topic.to_owned(),
@@ -19,7 +19,7 @@ async fn reassign(cluster: &Cluster, topic: &str, id: PartitionId, replicas: &[B
     };
     let (_, outcome) = cluster.any().execute(command, soon()).await.unwrap();
     assert_eq!(outcome, Outcome::Reassigned(vec![Ok(())]));
-    wait_for("the end of the move", || {
+    wait_for("the reassignment to complete", || {
         let record = record(cluster, id);
         !record.is_reassigning() && record.replicas == replicas
     })
@@ -36,7 +36,7 @@ fn holds(cluster: &Cluster, broker: BrokerId, id: PartitionId) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_stays_answers_every_producer_while_replicas_come_and_go() {
+async fn reassigning_followers_does_not_fail_any_produce() {
     let cluster = Cluster::start(3).await;
     let topic = cluster.create_topic("moved", 1, 3, &[]).await;
     let id = partition(topic, 0);
@@ -49,7 +49,7 @@ async fn a_leader_that_stays_answers_every_producer_while_replicas_come_and_go()
         .collect();
     let stop = tokio_util::sync::CancellationToken::new();
     let (until, from) = (stop.clone(), leader.clone());
-    // Not idempotent: an answer of which the outcome is unknown would be a failed produce.
+    // This producer never retries, so any error during a reassignment fails the test.
     let load = tokio::spawn(async move {
         let mut acked = Vec::new();
         while !until.is_cancelled() {
@@ -79,7 +79,7 @@ async fn a_leader_that_stays_answers_every_producer_while_replicas_come_and_go()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_partition_moves_away_from_its_leader_with_all_that_was_acknowledged() {
+async fn reassigning_the_leader_keeps_all_acknowledged_records() {
     let mut cluster = Cluster::start(3).await;
     let topic = cluster.create_topic("moved", 1, 1, &[]).await;
     let id = partition(topic, 0);
@@ -98,7 +98,7 @@ async fn a_partition_moves_away_from_its_leader_with_all_that_was_acknowledged()
         let copy = read_all(&cluster.handle(to.get()), id, Reader::LocalReplica).await;
         assert_eq!(copy, expected);
     }
-    // The one that holds it now dies and returns: nobody else has it, nothing else is served.
+    // Restart the only replica. It must serve the same records afterwards.
     let holder = cluster.leader(id).await.broker_id().get();
     cluster.kill(holder).await;
     cluster.start_broker(holder).await;

@@ -1,10 +1,11 @@
-//! Idempotent batches that a broker refuses while later ones of the same producer are in flight.
+//! Tests of ordering when a broker rejects an idempotent batch while later batches of that producer
+//! are in flight (P-8).
 
 use crate::support::cluster::{Cluster, entry, partition, soon, wait_for};
 use ottla_broker::{Acks, ProduceError};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn p8_what_follows_a_throttled_batch_is_not_taken_for_the_beginning() {
+async fn p8_a_batch_cannot_overtake_a_throttled_batch() {
     let mut cluster = Cluster::start(1).await;
     let topic = cluster.create_topic("throttled", 1, 1, &[]).await;
     let id = partition(topic, 0);
@@ -20,7 +21,7 @@ async fn p8_what_follows_a_throttled_batch_is_not_taken_for_the_beginning() {
     };
     let mut throttled = 0;
     for producer in 1..=200 {
-        // The first fills the queue, unless the shard is very quick; the second finds it full.
+        // The filler batch usually fills the shard's queue, so that the next batch is throttled.
         let filler = leader.produce(vec![entry(id, "x", None)], Acks::All, soon());
         let refused = send(producer, 0).await.remove(0);
         filler.await.remove(0).unwrap();
@@ -29,7 +30,7 @@ async fn p8_what_follows_a_throttled_batch_is_not_taken_for_the_beginning() {
         }
         assert_eq!(refused, Err(ProduceError::Throttled));
         throttled += 1;
-        // In flight all the while: it may not be stored before what was refused.
+        // The next sequence number must not be appended before the rejected one.
         let later = send(producer, 1).await.remove(0);
         assert_eq!(later, Err(ProduceError::EarlierRefused));
         let again = send(producer, 0).await.remove(0).unwrap();
@@ -40,7 +41,7 @@ async fn p8_what_follows_a_throttled_batch_is_not_taken_for_the_beginning() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn p8_what_follows_a_batch_sent_to_a_follower_waits_for_it_at_the_next_leader() {
+async fn p8_a_batch_cannot_overtake_one_rejected_before_the_broker_became_leader() {
     let mut cluster = Cluster::start(3).await;
     let topic = cluster.create_topic("elsewhere", 1, 3, &[]).await;
     let id = partition(topic, 0);
@@ -54,7 +55,7 @@ async fn p8_what_follows_a_batch_sent_to_a_follower_waits_for_it_at_the_next_lea
             .await
             .remove(0)
     };
-    // The client knows the next leader before that broker does.
+    // Simulate a client that learns of the next leader before that broker does.
     for broker in [1, 2, 3].into_iter().filter(|broker| *broker != leader) {
         let refused = send(cluster.handle(broker), 0).await.unwrap_err();
         assert!(
@@ -64,7 +65,7 @@ async fn p8_what_follows_a_batch_sent_to_a_follower_waits_for_it_at_the_next_lea
     }
     cluster.kill(leader).await;
     let next = cluster.leader(id).await;
-    // The ISR shrinks first, so that acks=all is served.
+    // Wait until acks=all writes succeed again with the smaller ISR.
     let value = cluster.produce_all(id, "second").await;
     assert_eq!(
         send(next.clone(), 1).await,
@@ -76,7 +77,7 @@ async fn p8_what_follows_a_batch_sent_to_a_follower_waits_for_it_at_the_next_lea
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn p8_what_follows_a_batch_that_met_too_few_replicas_comes_again_too() {
+async fn p8_a_batch_cannot_overtake_one_rejected_below_min_isr() {
     let mut cluster = Cluster::start(3).await;
     let configs = [("min.insync.replicas", "2")];
     let topic = cluster.create_topic("too-few", 1, 3, &configs).await;
@@ -110,5 +111,9 @@ async fn p8_what_follows_a_batch_that_met_too_few_replicas_comes_again_too() {
     send(1).await.unwrap();
     send(2).await.unwrap();
     let lost = send(9).await;
-    assert_eq!(lost, Err(ProduceError::OutOfOrderSequence), "a true gap");
+    assert_eq!(
+        lost,
+        Err(ProduceError::OutOfOrderSequence),
+        "a real sequence gap"
+    );
 }

@@ -1,4 +1,4 @@
-//! What expires, and when.
+//! Tests of log retention during startup.
 
 use std::time::Duration;
 
@@ -7,9 +7,9 @@ use ottla_broker::Reader;
 use ottla_types::{BrokerId, Offset};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn p22_nothing_expires_before_metadata_says_what_may() {
+async fn p22_retention_waits_for_the_topic_config() {
     let mut cluster = Cluster::start(1).await;
-    // All records are decades old: by default they would go.
+    // The record timestamps are from 1970, so the default retention would delete them.
     let configs = [("retention.ms", "-1"), ("segment.bytes", "200")];
     let topic = cluster.create_topic("kept", 1, 1, &configs).await;
     let id = partition(topic, 0);
@@ -22,7 +22,7 @@ async fn p22_nothing_expires_before_metadata_says_what_may() {
     cluster.start_broker(1).await;
     let handle = cluster.handle(1);
     wait_for("the log to be open", || handle.replica_status(id).is_some()).await;
-    // Longer than from one look to the next.
+    // Wait longer than the retention check interval.
     tokio::time::sleep(Duration::from_millis(1_500)).await;
     let start = handle.replica_status(id).unwrap().log_start_offset;
     assert_eq!(start, Offset::ZERO);

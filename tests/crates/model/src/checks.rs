@@ -21,7 +21,7 @@ impl World {
             let known = end.min(committed.len());
             if node.log[..known] != committed[..known] {
                 let (id, calls, was) = (node.id, told(&node.log[..end]), told(committed));
-                let what = format!("leader {id} calls {calls} committed, {was} was");
+                let what = format!("leader {id} commits {calls}, but {was} was committed earlier");
                 return Err(Violation::new("P-2", what));
             }
             if end > known {

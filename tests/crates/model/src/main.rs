@@ -8,7 +8,7 @@ use ottla_model::{Bounds, Guard, Rules, search};
 use ottla_types::FlushMode;
 
 #[derive(Parser)]
-#[command(about = "Every interleaving of one partition's replication, up to stated bounds")]
+#[command(about = "Model-check the replication of one partition within the given bounds")]
 struct Arguments {
     /// Flush mode, which determines when a record counts as stored
     mode: Mode,

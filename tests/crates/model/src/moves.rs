@@ -31,16 +31,12 @@ impl fmt::Display for Move {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let name = |at: &usize| BROKERS[*at];
         match self {
-            Move::Learn(at) => write!(f, "broker {} learns the next version", name(at)),
+            Move::Learn(at) => write!(f, "broker {} receives the next metadata update", name(at)),
             Move::Produce(at) => write!(f, "broker {} appends a record", name(at)),
             Move::Flush(at) => write!(f, "broker {} flushes its log", name(at)),
-            Move::FlushLate(at) => write!(f, "broker {} begins a flush that takes long", name(at)),
+            Move::FlushLate(at) => write!(f, "broker {} starts a slow flush", name(at)),
             Move::LongTime(at) => {
-                write!(
-                    f,
-                    "broker {} has heard nothing new for a long time",
-                    name(at)
-                )
+                write!(f, "broker {} reaches the replica lag timeout", name(at))
             }
             Move::Stop(at, Loss::Nothing) => write!(f, "broker {} is killed", name(at)),
             Move::Stop(at, Loss::Unflushed { kept }) => {
@@ -56,17 +52,13 @@ impl fmt::Display for Move {
             Move::Unfence(at) => write!(f, "the controller unfences broker {}", name(at)),
             Move::Decide(at) => write!(
                 f,
-                "the controller decides what broker {} proposed",
+                "the controller processes the ISR proposal of broker {}",
                 name(at)
             ),
             Move::GiveUp(at) => {
-                write!(
-                    f,
-                    "broker {} hears nothing of its proposal, which is late",
-                    name(at)
-                )
+                write!(f, "broker {} times out its delayed ISR proposal", name(at))
             }
-            Move::DecideLate => write!(f, "the controller decides a proposal that was late"),
+            Move::DecideLate => write!(f, "the controller processes a delayed ISR proposal"),
             Move::Subscribe { follower, leader } => {
                 write!(
                     f,
@@ -78,17 +70,14 @@ impl fmt::Display for Move {
             Move::Replicate { follower, leader } => {
                 write!(
                     f,
-                    "broker {} sends its log on to broker {}",
+                    "broker {} replicates to broker {}",
                     name(leader),
                     name(follower)
                 )
             }
             Move::ReplicateLate { follower, leader } => {
                 let (from, to) = (name(leader), name(follower));
-                write!(
-                    f,
-                    "broker {from} sends a frame to broker {to} that will be late"
-                )
+                write!(f, "broker {from} sends a delayed frame to broker {to}")
             }
             Move::Report { follower, leader } => {
                 write!(
@@ -100,12 +89,9 @@ impl fmt::Display for Move {
             }
             Move::ReportLate { follower, leader } => {
                 let (from, to) = (name(follower), name(leader));
-                write!(
-                    f,
-                    "broker {from} sends a report to broker {to} that will be late"
-                )
+                write!(f, "broker {from} sends a delayed report to broker {to}")
             }
-            Move::ArriveLate(at) => write!(f, "what was late arrives at broker {}", name(at)),
+            Move::ArriveLate(at) => write!(f, "a delayed message arrives at broker {}", name(at)),
         }
     }
 }

@@ -300,7 +300,7 @@ impl Node {
                 let (id, known) = (self.id, replica.high_watermark());
                 if to < known {
                     let what =
-                        format!("broker {id} cuts to {to}, below its high watermark {known}");
+                        format!("broker {id} truncates to {to}, below high watermark {known}");
                     return Err(Violation::new("R-7", what));
                 }
                 self.truncate(index(to));

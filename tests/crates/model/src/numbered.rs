@@ -29,8 +29,7 @@ impl<T: Eq + Hash> Numbered<T> {
         if let Some(place) = self.places.find(hash, |place| *at(place) == member) {
             return (*place, false);
         }
-        let place =
-            u32::try_from(members.len()).expect("four thousand million states fit no memory");
+        let place = u32::try_from(members.len()).expect("2^32 states cannot fit in memory");
         self.places
             .insert_unique(hash, place, |place| hash_of(at(place)));
         self.members.push(member);

@@ -48,9 +48,9 @@ impl fmt::Display for Report {
             "({brokers} brokers, {controllers} controllers, {runs} steps)"
         )?;
         match &self.counterexample {
-            Some(found) => write!(f, "\nA promise breaks:\n{found}"),
-            None if self.complete => write!(f, ": every promise holds in all of them"),
-            None => write!(f, ": gave up, no promise breaks in these"),
+            Some(found) => write!(f, "\nInvariant violated:\n{found}"),
+            None if self.complete => write!(f, ": all invariants hold"),
+            None => write!(f, ": state limit reached, no violation so far"),
         }
     }
 }

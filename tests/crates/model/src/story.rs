@@ -24,9 +24,7 @@ impl World {
             self.controllers.get(to.controller).record(),
         );
         if before != after {
-            let leader = after
-                .leader
-                .map_or("nobody".to_owned(), |id| id.to_string());
+            let leader = after.leader.map_or("none".to_owned(), |id| id.to_string());
             add(format!(
                 "version {}: leader {leader} in epoch {}, isr {:?}, elr {:?}",
                 after.partition_epoch,

@@ -124,7 +124,7 @@ impl World {
         let nodes = BROKERS.map(|id| {
             let mut node = Node::new(id, controller.incarnation(id), &rules);
             let learned = node.step(&rules, &Input::Assignment(first.clone()));
-            learned.expect("the first version breaks nothing");
+            learned.expect("the initial assignment is valid");
             world.nodes.number(node)
         });
         world.lates.number(Late::Nothing);
@@ -167,7 +167,7 @@ impl World {
             let proposal = self.nodes.facts(next.nodes[at]).proposal;
             if proposal.is_some_and(|version| version != current) {
                 let done = self.step(Step::Forget, next.nodes[at], 0);
-                next.nodes[at] = done.expect("nothing is told to the replica").0;
+                next.nodes[at] = done.expect("dropping a proposal cannot fail").0;
             }
         }
     }
@@ -279,7 +279,7 @@ impl World {
             Decree::Register(at) => Event::Register(BROKERS[at], self.nodes.get(about).loss),
             Decree::Alter(_) => {
                 let proposed = self.nodes.get(about).propose();
-                proposed.expect("asked of one that proposes")
+                proposed.expect("the broker has a pending proposal")
             }
             Decree::AlterLate => match self.lates.get(about) {
                 Late::ToController(event) => event.clone(),

@@ -1,7 +1,7 @@
 //! Checks that the invariants hold within small bounds, and that disabling any one safeguard
 //! violates them. The second part shows that the search is not vacuous.
 
-#![allow(clippy::unwrap_used, reason = "a test may fail where it stands")]
+#![allow(clippy::unwrap_used, reason = "tests may panic")]
 
 use ottla_model::{Bounds, Guard, Rules, search};
 use ottla_types::FlushMode;
@@ -22,13 +22,13 @@ fn r1_to_r13_hold_over_two_leader_changes() {
 }
 
 #[test]
-fn r1_to_r14_hold_when_a_broker_loses_what_it_had() {
+fn r1_to_r14_hold_when_a_broker_loses_data() {
     holds(Bounds::new(FlushMode::Ack, [1, 1, 2, 1, 0]));
     holds(Bounds::new(FlushMode::Page, [1, 1, 2, 1, 0]));
 }
 
 #[test]
-fn r3_r11_r12_hold_when_something_is_late() {
+fn r3_r11_r12_hold_with_a_delayed_message() {
     holds(Bounds::new(FlushMode::Ack, [1, 1, 2, 0, 1]));
     holds(Bounds::new(FlushMode::Page, [2, 1, 1, 0, 1]));
 }
@@ -44,17 +44,17 @@ fn breaks(guard: Guard) -> &'static str {
 }
 
 #[test]
-fn r12_a_pending_removal_must_bind() {
+fn r12_an_isr_shrink_must_wait_for_its_commit() {
     assert_eq!(breaks(Guard::PendingRemovalBinds), "R-12");
 }
 
 #[test]
-fn r8_a_high_watermark_must_not_truncate() {
+fn r8_a_follower_must_not_truncate_to_its_high_watermark() {
     assert_eq!(breaks(Guard::LineageTruncates), "R-4");
 }
 
 #[test]
-fn r14_nobody_may_lead_from_outside_isr_and_elr() {
+fn r14_leaders_must_come_from_the_isr_or_elr() {
     assert_eq!(breaks(Guard::ElectionFromMembers), "R-4");
 }
 
@@ -64,7 +64,7 @@ fn r11_a_report_must_count_in_its_own_epoch_only() {
 }
 
 #[test]
-fn r13_who_joins_must_be_who_was_seen() {
+fn r13_an_isr_expansion_must_check_the_broker_epoch() {
     assert_eq!(breaks(Guard::IncarnationOfJoins), "R-4");
 }
 
@@ -74,6 +74,6 @@ fn r3_a_flush_from_before_a_truncation_must_not_count() {
 }
 
 #[test]
-fn r14_an_unclean_restart_must_end_isr_and_elr() {
+fn r14_an_unclean_restart_must_leave_the_isr_and_elr() {
     assert_eq!(breaks(Guard::UncleanRestartLeaves), "R-5");
 }

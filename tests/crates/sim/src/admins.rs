@@ -100,8 +100,7 @@ impl Admins<'_> {
                     None => return,
                 }
             }
-            self.trace
-                .reach("the request of an administrator was repeated");
+            self.trace.reach("an admin request was retried");
             request.unknown = true;
         }
         self.clients[client] = Some(request);
@@ -185,7 +184,7 @@ impl Admins<'_> {
     fn told(&mut self, now: u64, request: &Request, outcome: Outcome) {
         let told = only(outcome);
         self.trace.line(now, || {
-            format!("admins: told {told:?} of {:?}", request.command)
+            format!("admins: response {told:?} to {:?}", request.command)
         });
         let command = &request.command;
         let what = match &told {
@@ -196,12 +195,12 @@ impl Admins<'_> {
                     true => request.changes == 1,
                     false => since.any(|image| holds(command, image)),
                 };
-                (!so).then(|| format!("told that it is done, and it never was: {command:?}"))
+                (!so).then(|| format!("reported success but never took effect: {command:?}"))
             }
             Some(Err(CommandError::OutcomeUnknown)) => None,
             Some(Err(error)) => (request.changes > 0)
-                .then(|| format!("refused with {error:?}, and was done: {command:?}")),
-            None => Some(format!("no answer to {command:?}")),
+                .then(|| format!("rejected with {error:?} but took effect: {command:?}")),
+            None => Some(format!("no response to {command:?}")),
         };
         self.found
             .extend(what.map(|what| Violation::new("C-10", what)));
@@ -263,7 +262,7 @@ mod tests {
 
     /// Without the main simulation, the admin check is fast enough for thousands of seeds.
     #[test]
-    fn c10_what_administrators_are_told_is_so() {
+    fn c10_admin_responses_match_the_metadata() {
         for seed in 0..3_000 {
             let found = play(seed, &mut Trace::new(false));
             assert!(found.is_empty(), "seed {seed}: {found:?}");

@@ -65,7 +65,7 @@ impl World {
             }
             let known = self.seen.remove(&key).unwrap_or_default();
             if known.is_of(life) && known.epochs_from(replica.log_end_offset.get()) > 1 {
-                self.trace.reach("a log was cut by several epochs");
+                self.trace.reach("a truncation removed several epochs");
             }
             let before = Seen {
                 batches: Vec::new(),
@@ -112,16 +112,16 @@ impl World {
             if before.log_start == before.log_end {
                 // An empty log was reset, so no records were lost. R-4 still applies if it is in
                 // the ISR.
-                self.trace.reach("a replica without records began anew");
+                self.trace.reach("an empty replica was reset");
             } else if after.log_end < before.high_watermark && self.is_rotten(node, id) {
-                self.trace.reach("a damaged replica began anew");
+                self.trace.reach("a corrupt replica was reset");
             } else if after.log_end < before.high_watermark
                 && !(has_refilled && self.may_refill(node, id, before))
                 && !self.losses.excuse(id, node, after.leader_epoch)
             {
                 let (end, mark) = (after.log_end, before.high_watermark);
                 let what = format!(
-                    "broker {} {id} cuts its log at {end}, below {mark}",
+                    "broker {} {id} truncates to {end}, below high watermark {mark}",
                     node + 1
                 );
                 self.violated("R-7", what);
@@ -324,7 +324,7 @@ impl World {
         let marker = std::path::Path::new("/data/.kafka_cleanshutdown");
         if self.nodes[node].files.content(marker).is_some() {
             let id = self.nodes[node].id;
-            self.violated("S-5", format!("broker {id} ends as if it had stopped"));
+            self.violated("S-5", format!("broker {id} crashed with a clean marker"));
         }
     }
 

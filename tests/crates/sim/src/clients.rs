@@ -246,7 +246,8 @@ impl World {
                 }),
                 Some(Some(true)) => {
                     let mut found = Vec::new();
-                    self.trace.reach("an end was confirmed and told");
+                    self.trace
+                        .reach("a latest offset was confirmed and returned");
                     self.clients.journal.end_told(self.now, told, id, end);
                     let promises = &mut self.clients.promises;
                     promises.end_told(id, end, before, &mut found);

@@ -170,7 +170,7 @@ impl World {
                 .iter()
                 .any(|path| path.extension().is_some_and(|end| end == "swap"))
             {
-                self.trace.reach("the power went off in a swap");
+                self.trace.reach("power failed during a segment swap");
             }
         }
     }

@@ -105,7 +105,7 @@ impl World {
         if let Outcome::AlteredPartitions(each) = outcome
             && each.iter().any(|(_, result)| result.is_err())
         {
-            self.trace.reach("a change of an isr was refused");
+            self.trace.reach("an isr change was rejected");
         }
         self.trace.line(now, || {
             format!(
@@ -166,7 +166,8 @@ impl World {
                 let image = self.controllers.image().clone();
                 broker.replace_image(&image);
                 if known > 0 && known < index {
-                    self.trace.reach("a whole image replaced an old one");
+                    self.trace
+                        .reach("a broker caught up from a metadata snapshot");
                 }
             } else {
                 let from = self.controllers.log.partition_point(|(at, _)| *at <= known);
@@ -182,7 +183,7 @@ impl World {
         }
         let behind = broker.image().index < index;
         if !same {
-            let what = format!("broker {node} folds {index} entries into another image");
+            let what = format!("broker {node} has a diverged image at index {index}");
             self.violated("C-2", what);
         }
         if behind {
@@ -213,7 +214,7 @@ impl World {
                 };
                 let slow = !self.calm && self.rng.chance(self.params.slow_commands);
                 let takes = if slow {
-                    self.trace.reach("a command took seconds to decide");
+                    self.trace.reach("a command took seconds to commit");
                     self.rng.between(100, 4_000) * MS
                 } else {
                     self.rng.between(300, 3_000)
@@ -263,7 +264,7 @@ impl World {
             self.answer(from, life, Answer::Executed { token, decided });
         } else {
             self.trace
-                .reach("a command was committed and its answer lost");
+                .reach("a command was committed and its response lost");
         }
     }
 
@@ -385,15 +386,15 @@ impl World {
         let Action::Fence(gone) = action else { return };
         let (reached, silent) = match gone {
             Gone::StreamBroke => ("a broker was fenced for its broken stream", false),
-            Gone::Refused => ("a broker was fenced for a refusing address", false),
+            Gone::Refused => ("a broker was fenced for refusing connections", false),
             Gone::Vanished => ("a broker was fenced with its node", false),
-            Gone::Silent => ("a broker was fenced for silence", true),
+            Gone::Silent => ("a broker was fenced for missed heartbeats", true),
         };
         self.trace.reach(reached);
         let since = self.controllers.active.unwrap_or(self.now);
         let led = Duration::from_micros(self.now - since);
         if silent && led < SESSION {
-            let what = format!("fenced for silence {led:?} after a controller change");
+            let what = format!("session expired {led:?} after a controller change");
             self.violated("C-9", what);
         }
     }

@@ -44,7 +44,9 @@ impl Follower {
             Ok(command) if self.state.apply(index, &command) == *applied => {}
             read => found.push(Violation::new(
                 "C-2",
-                format!("entry {index}, read as {read:?}, does not do the same on two controllers"),
+                format!(
+                    "entry {index}, read as {read:?}, has different results on two controllers"
+                ),
             )),
         }
         self.tail.push((index, entry));
@@ -89,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn c2_a_controller_that_differs_is_found() {
+    fn c2_a_diverged_controller_is_detected() {
         let (mut leader, mut follower) = (ClusterState::default(), Follower::default());
         let mut found = Vec::new();
         for index in 1..100 {

@@ -21,7 +21,7 @@ impl World {
     pub(crate) fn calm_down(&mut self) {
         self.calm = true;
         self.calm_since = self.now;
-        self.trace.line(self.now, || "CALM".to_owned());
+        self.trace.line(self.now, || "FAULTS ENDED".to_owned());
         self.plan.clear();
         self.net.mend_all();
         self.healing.clear();
@@ -106,12 +106,17 @@ impl World {
         }
         let busy = self.clients.producers.iter().position(|p| !p.is_idle());
         if let Some(client) = busy {
-            return Some(format!("client {client} waits for answers"));
+            return Some(format!("client {client} waits for responses"));
         }
         let reader = self.clients.readers.iter().find(|reader| {
             reader.position < self.committed.end(reader.id) || !self.partitions.contains(&reader.id)
         });
-        reader.map(|reader| format!("a reader stands at {} of {}", reader.position, reader.id))
+        reader.map(|reader| {
+            format!(
+                "a consumer is stuck at {} of {}",
+                reader.position, reader.id
+            )
+        })
     }
 
     /// Returns the partition's leader according to the controller. Replica snapshots may still show

@@ -17,17 +17,17 @@ use ottla_sim::{Outcome, Params, run};
 /// Coverage points that a search over many seeds is expected to reach.
 const WANTED: [&str; 50] = [
     "a log was truncated",
-    "a log was cut by several epochs",
+    "a truncation removed several epochs",
     "a leader was elected",
     "a leader was elected from outside the isr",
-    "a change of an isr was refused",
-    "a retry was answered with what an earlier leader stored",
-    "a whole image replaced an old one",
-    "a broker was fenced for a refusing address",
+    "an isr change was rejected",
+    "a retry was deduplicated across a leader change",
+    "a broker caught up from a metadata snapshot",
+    "a broker was fenced for refusing connections",
     "a broker was fenced for its broken stream",
-    "a broker was fenced for silence",
+    "a broker was fenced for missed heartbeats",
     "the longest log was elected",
-    "power took what was committed in page caches",
+    "a power failure lost committed unflushed records",
     "an isr shrank",
     "an isr grew",
     "a partition lost its leader",
@@ -35,37 +35,37 @@ const WANTED: [&str; 50] = [
     "a produce had an unknown outcome",
     "a produce request timed out",
     "nobody knew what became of a proposal",
-    "a command was committed and its answer lost",
+    "a command was committed and its response lost",
     "recovery found damage",
-    "records rotted",
+    "records were corrupted",
     "a backup was restored",
     "a follower reported a stale leader",
-    "a damaged replica began anew",
-    "the power went off in a call",
+    "a corrupt replica was reset",
+    "power failed between file operations",
     "records were deleted",
     "a compaction pass completed",
     "a compacted replica was refilled",
-    "the power went off in a swap",
+    "power failed during a segment swap",
     "replicas were reassigned",
-    "an end was confirmed and told",
+    "a latest offset was confirmed and returned",
     "a topic was deleted",
-    "a command took seconds to decide",
-    "a message of a broken stream came late",
+    "a command took seconds to commit",
+    "a message of a broken stream was replayed",
     "a coordinator began to serve",
-    "a coordinator was elsewhere",
+    "a member contacted the wrong coordinator",
     "a coordinator was loading",
     "a coordinator asked the controllers whether it leads",
-    "a heartbeat met a coordinator that loads",
-    "a member got no answer",
+    "a heartbeat reached a loading coordinator",
+    "a group request timed out",
     "a member had expired",
-    "a member was told to rejoin",
-    "a member went on at a committed offset",
-    "an old generation was refused",
+    "a member had to rejoin",
+    "a member resumed from a committed offset",
+    "an old generation was rejected",
     "a static member was fenced",
     "an offset was committed",
     "an offset expired",
     "a group was removed",
-    "the request of an administrator was repeated",
+    "an admin request was retried",
 ];
 
 /// Options of a seed search.
@@ -155,7 +155,7 @@ pub(crate) fn hunt(search: &Search) -> bool {
     let good = report(&sum, began.elapsed(), search.demand_coverage);
     let missing = search.seeds.map_or(0, |seeds| seeds - sum.seeds);
     if missing > 0 && sum.failed.is_empty() {
-        println!("time was over {missing} seeds too early");
+        println!("time limit reached with {missing} seeds left to run");
         return false;
     }
     good
@@ -210,7 +210,7 @@ pub(crate) fn known(file: &Path) -> bool {
             continue;
         }
         let Ok(seed) = seed.parse::<u64>() else {
-            eprintln!("no seed: {line}");
+            eprintln!("invalid seed: {line}");
             return false;
         };
         count += 1;

@@ -120,7 +120,8 @@ impl World {
             *of != id || sets.iter().any(|set| set.contains(&broker)) || now >= last + UNNOTICED
         });
         if self.losses.kept.len() < before {
-            self.trace.reach("a member was forgotten as the power went");
+            self.trace
+                .reach("a replica lost its eligibility in a power failure");
         }
     }
 
@@ -138,7 +139,7 @@ impl World {
         }
         if end < self.committed.end(id) {
             self.trace
-                .reach("power took what was committed in page caches");
+                .reach("a power failure lost committed unflushed records");
         }
         self.trace.reach("the longest log was elected");
         self.losses.epochs.insert(id, epoch);

@@ -9,7 +9,7 @@ use clap::{Parser, Subcommand};
 use ottla_sim::{Params, run, run_plan, shrink};
 
 #[derive(Parser)]
-#[command(about = "A whole cluster in one thread, from one seed")]
+#[command(about = "Simulate a whole cluster deterministically from a seed")]
 struct Arguments {
     #[command(subcommand)]
     what: What,
@@ -99,7 +99,7 @@ fn replay(seed: u64, trace: bool, no_shrink: bool, lines: usize) -> bool {
         outcome = if no_shrink {
             run_plan(params, plan, true)
         } else {
-            println!("fails: {violation}; looking for a shorter way");
+            println!("fails: {violation}; minimizing the fault plan");
             let (fewer, outcome) = shrink(&params, violation.id, 300);
             println!("{} of {} faults are enough", fewer.len(), plan.len());
             outcome

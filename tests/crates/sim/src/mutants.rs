@@ -43,7 +43,7 @@ const EXPECTED: [(Mutant, &[&str]); 21] = [
 ];
 
 #[derive(Parser)]
-#[command(about = "Plants one bug after the other; an invariant must notice each")]
+#[command(about = "Check that the simulator detects each injected bug")]
 struct Arguments {
     /// Mutants to run, such as MU-4 (default: all)
     mutants: Vec<String>,

@@ -375,7 +375,7 @@ impl World {
     fn take_down(&mut self, node: usize, how: End) {
         let id = self.nodes[node].id;
         self.trace
-            .line(self.now, || format!("broker {id} ends: {how:?}"));
+            .line(self.now, || format!("broker {id} crashes: {how:?}"));
         self.check_marker(node);
         let tells = how == End::Kill;
         self.end_streams(node, tells);

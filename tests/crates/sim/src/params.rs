@@ -112,7 +112,7 @@ pub(crate) const KINDS: [(FaultKind, &str); 25] = [
     (FaultKind::ClockJump, "clock-jump"),
     (FaultKind::Reassign, "reassign"),
     (FaultKind::DeleteRecords, "delete-records"),
-    (FaultKind::TopicAnew, "topic-anew"),
+    (FaultKind::TopicAnew, "recreate-topic"),
     (FaultKind::PreferredElection, "preferred-election"),
 ];
 

@@ -133,7 +133,7 @@ impl World {
         if self.net.hidden.is_none() {
             self.violated(
                 "R-7",
-                format!("told to truncate committed records: {command:?}"),
+                format!("a leader asked to truncate committed records: {command:?}"),
             );
         }
     }

@@ -58,9 +58,9 @@ impl World {
             let (broker, id, next, path) = (at.id, rotten.id, rotten.next, &rotten.path);
             self.trace.line(self.now, || {
                 let file = path.display();
-                format!("broker {broker} {id}: the batch before {next} rots in {file}")
+                format!("broker {broker} {id}: the batch before {next} is corrupted in {file}")
             });
-            self.trace.reach("records rotted");
+            self.trace.reach("records were corrupted");
             at.spoiled = true;
             at.had_rot.insert(id);
             at.rotten.push(rotten);

@@ -259,7 +259,7 @@ impl World {
         };
         let answer = match (&self.nodes[leader].broker, &stream.call) {
             (Some(broker), Some(call)) => broker.accept(call.hello()),
-            _ => Err("nobody listens".to_owned()),
+            _ => Err("connection refused".to_owned()),
         };
         match answer {
             Ok(lane) => {
@@ -297,7 +297,7 @@ impl World {
                 to_leader: false,
             };
             self.queue.put(self.now + self.rng.below(5 * MS), event);
-            self.trace.reach("a frame came twice");
+            self.trace.reach("a frame was duplicated");
         }
         match what {
             ToFollower::Accepted => {
@@ -337,7 +337,8 @@ impl World {
 
     fn reached_late(&mut self, late: bool) {
         if late {
-            self.trace.reach("a message of a broken stream came late");
+            self.trace
+                .reach("a message of a broken stream was replayed");
         }
     }
 

@@ -33,10 +33,10 @@ fn reached<const N: usize>(
 }
 
 #[test]
-fn p28_a_replica_whose_records_rot_is_filled_again() {
+fn p28_a_replica_with_corrupt_records_is_repaired() {
     let wanted = [
-        "records rotted",
-        "a damaged replica began anew",
+        "records were corrupted",
+        "a corrupt replica was reset",
         "recovery found damage",
     ];
     let [rotted, anew, recovered] = reached(FaultKind::RotRecords, false, wanted);
@@ -45,7 +45,7 @@ fn p28_a_replica_whose_records_rot_is_filled_again() {
 }
 
 #[test]
-fn s6_nobody_writes_to_a_disk_that_has_failed() {
+fn s6_a_failed_disk_is_never_written_again() {
     let [failed] = reached(FaultKind::SyncError, true, ["sync-error"]);
     assert!(failed > 5, "{failed}");
 }

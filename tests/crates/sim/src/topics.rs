@@ -151,7 +151,7 @@ impl World {
     /// Describes any replica or file that remains of a deleted topic.
     pub(crate) fn leftover(&self) -> Option<String> {
         if self.topics.next.is_some() {
-            return Some("the topic is not there".to_owned());
+            return Some("the topic has not been recreated".to_owned());
         }
         let image = self.controllers.image();
         let replica = self

@@ -128,7 +128,7 @@ impl World {
             self.steps += 1;
             self.happens(event);
             if self.steps > STEPS_MAX {
-                self.violated("R-19", "events without end".to_owned());
+                self.violated("R-19", "event limit exceeded".to_owned());
             }
         }
     }
@@ -369,7 +369,7 @@ impl World {
         }
         let life = self.nodes[node].life;
         self.trace
-            .line(now, || format!("broker {id} starts, life {life}"));
+            .line(now, || format!("broker {id} starts, incarnation {life}"));
         let takes = self.rng.between(1, 300) * MS;
         self.node_later(node, takes, NodeEvent::Recover);
         self.node_later(node, MS, NodeEvent::Tend);
@@ -406,7 +406,7 @@ impl World {
     fn cut_power_if_off(&mut self, node: usize) {
         let at = &self.nodes[node];
         if at.files.is_off() && at.broker.is_some() {
-            self.trace.reach("the power went off in a call");
+            self.trace.reach("power failed between file operations");
             let after = self.rng.between(100, 3_000) * MS;
             self.end(node, End::PowerCutInCall, after);
         }

@@ -1,4 +1,4 @@
-//! Brokers in this process, around a fake controller, each with a directory of its own.
+//! A test cluster of in-process brokers and a fake controller.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -27,19 +27,19 @@ use crate::support::controller::FakeController;
 pub(crate) struct Cluster {
     pub(crate) controller: FakeController,
     pub(crate) brokers: BTreeMap<i32, Broker>,
-    /// Brokers that find their disk full when they start.
+    /// Brokers that start with too little disk space for replication.
     pub(crate) full: BTreeSet<i32>,
-    /// Brokers that find too little room for producers' records when they start.
+    /// Brokers that start with too little disk space for produce requests.
     pub(crate) nearly_full: BTreeSet<i32>,
-    /// Brokers that are in mode `page` by default when they start.
+    /// Brokers that start with `page` as their default flush mode.
     pub(crate) in_mode_page: BTreeSet<i32>,
-    /// Disks in memory, of brokers that have one.
+    /// In-memory file systems by broker id. Other brokers use a temporary directory.
     pub(crate) memory: BTreeMap<i32, MemFiles>,
-    /// Batches that a shard takes in at a time, of brokers started from now on.
+    /// Limit on queued batches per shard, for brokers started later.
     pub(crate) admission_entries_max: Option<usize>,
-    /// How often brokers that are started from now on look for what has expired.
+    /// Retention check interval, for brokers started later.
     pub(crate) retention_check_interval_ms: Option<u64>,
-    /// How often brokers that are started from now on write their checkpoints.
+    /// High watermark checkpoint interval, for brokers started later.
     pub(crate) checkpoint_interval_ms: u64,
     dirs: BTreeMap<i32, PathBuf>,
     _root: tempfile::TempDir,
@@ -50,7 +50,7 @@ impl Cluster {
         Cluster::start_on(count, BTreeMap::new()).await
     }
 
-    /// Every broker on a disk in memory.
+    /// Starts a cluster in which every broker uses an in-memory file system.
     pub(crate) async fn start_in_memory(count: i32) -> Cluster {
         let memory = (1..=count).map(|id| (id, MemFiles::new())).collect();
         Cluster::start_on(count, memory).await
@@ -147,7 +147,7 @@ impl Cluster {
         .await;
     }
 
-    /// The broker's log directory.
+    /// Returns a broker's log directory.
     pub(crate) fn dir(&self, id: i32) -> &Path {
         &self.dirs[&id]
     }
@@ -218,7 +218,7 @@ impl Cluster {
         assert!(matches!(outcome, Outcome::DeletedTopics(_)));
     }
 
-    /// The broker that leads, once one does.
+    /// Waits for the partition to have a leader in the latest leader epoch and returns it.
     pub(crate) async fn leader(&self, id: PartitionId) -> BrokerHandle {
         let deadline = Instant::now() + Duration::from_secs(10);
         loop {
@@ -236,12 +236,12 @@ impl Cluster {
                     return handle;
                 }
             }
-            assert!(Instant::now() < deadline, "nobody leads {id}");
+            assert!(Instant::now() < deadline, "{id} has no leader");
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }
 
-    /// Produces until it is acknowledged, as a client does: at whoever leads.
+    /// Produces with acks=all, retrying at the current leader until acknowledged.
     pub(crate) async fn produce_all(&self, id: PartitionId, value: &str) -> Produced {
         let deadline = Instant::now() + Duration::from_secs(15);
         loop {
@@ -254,7 +254,8 @@ impl Cluster {
         }
     }
 
-    /// Waits until all replicas of the partition hold the same log up to the same high watermark.
+    /// Waits until the ISR has `isr` members, each with its log end offset and high watermark at
+    /// the leader's log end.
     pub(crate) async fn wait_in_sync(&self, id: PartitionId, isr: usize) {
         let deadline = Instant::now() + Duration::from_secs(15);
         loop {
@@ -330,7 +331,7 @@ pub(crate) async fn produce(
         .remove(0)
 }
 
-/// Every value from the start, as one reader sees it.
+/// Reads all record values of a partition from offset 0.
 pub(crate) async fn read_all(
     broker: &BrokerHandle,
     id: PartitionId,
@@ -373,7 +374,7 @@ pub(crate) async fn read_all(
 pub(crate) async fn wait_for(what: &str, mut holds: impl FnMut() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(15);
     while !holds() {
-        assert!(Instant::now() < deadline, "waited too long for {what}");
+        assert!(Instant::now() < deadline, "timed out waiting for {what}");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }

@@ -1,4 +1,4 @@
-//! A controller in memory: the real state machine behind the real service, without raft.
+//! A fake controller: the real metadata state machine and gRPC interface, without Raft.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -28,19 +28,20 @@ struct State {
     cluster: ClusterState,
     index: u64,
     log: Vec<(u64, Vec<Record>)>,
-    /// Live streams, by broker: the number of the newest.
+    /// Id of each broker's newest open heartbeat stream.
     streams: BTreeMap<BrokerId, u64>,
     next_stream: u64,
-    /// Hears nothing of metadata.
+    /// The broker from which metadata updates are withheld.
     muted: Option<BrokerId>,
 }
 
-/// A handle on the fake controller.
+/// A cloneable handle to the fake controller.
 #[derive(Clone)]
 pub(crate) struct FakeController {
     state: Arc<Mutex<State>>,
     index: watch::Sender<u64>,
-    /// Between two leaders: no sessions, and nobody is fenced for that.
+    /// Whether a controller failover is being simulated: sessions are closed, but no broker is
+    /// fenced.
     away: watch::Sender<bool>,
     pub(crate) address: String,
     stop: CancellationToken,
@@ -77,7 +78,7 @@ impl FakeController {
         self.state.lock().cluster.image().clone()
     }
 
-    /// Decides a command as the leader of a quorum would.
+    /// Applies a command as the active controller would. Returns its log index and outcome.
     pub(crate) fn apply(&self, mut command: Command) -> (u64, Outcome) {
         let mut state = self.state.lock();
         let alive: BTreeSet<BrokerId> = state.streams.keys().copied().collect();
@@ -95,18 +96,19 @@ impl FakeController {
         (index, applied.outcome)
     }
 
-    /// Tells this broker nothing more of metadata, or everything again.
+    /// Withholds metadata updates from a broker, or resumes them if `None`.
     pub(crate) fn mute(&self, broker: Option<BrokerId>) {
         self.state.lock().muted = broker;
         self.index.send_modify(|_| {});
     }
 
-    /// Ends every session and takes no new one, until it is back.
+    /// Starts or ends a simulated failover, during which all broker sessions are closed and
+    /// rejected.
     pub(crate) fn be_away(&self, away: bool) {
         self.away.send_replace(away);
     }
 
-    /// How many brokers have a session.
+    /// Returns the number of open broker sessions.
     pub(crate) fn sessions(&self) -> usize {
         self.away.receiver_count()
     }
@@ -155,7 +157,7 @@ impl FakeController {
         }
     }
 
-    /// Takes down what a heartbeat says of the broker's disks.
+    /// Applies the offline directories and disk space status in a heartbeat.
     fn hear_of_disks(&self, beat: &Heartbeat, broker: &BrokerRecord) {
         let (broker_id, broker_epoch) = (broker.broker_id, broker.epoch);
         let directories: Vec<_> = beat
@@ -184,7 +186,8 @@ impl FakeController {
         }
     }
 
-    /// A stream broke: fenced after a short grace without a new one.
+    /// Fences a broker whose heartbeat stream broke, unless it reconnects within a short grace
+    /// period.
     async fn stream_broke(self, id: BrokerId, epoch: BrokerEpoch, number: u64) {
         tokio::time::sleep(Duration::from_millis(100)).await;
         if *self.away.borrow() {

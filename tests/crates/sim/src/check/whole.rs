@@ -34,7 +34,7 @@ impl World {
             let after = refreshed(Seen::default(), life, &replica, originals);
             let (broker, id) = (at.id, replica.id);
             if after.unreadable && !replica.failed {
-                let what = format!("broker {broker} {id} recovered what cannot be read");
+                let what = format!("broker {broker} {id} recovered an unreadable log");
                 found.push(Violation::new("S-1", what));
             }
             // Only injected corruption may remove flushed records (S-2).

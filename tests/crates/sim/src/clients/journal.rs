@@ -139,7 +139,7 @@ impl Journal {
             partitions: Some(vec![place(id, None)]),
             ..at(now)
         };
-        self.asks("curious".to_owned(), Op::ListOffsets, line)
+        self.asks("offset reader".to_owned(), Op::ListOffsets, line)
     }
 
     /// Records a ListOffsets response.
@@ -343,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn d5_the_rules_for_histories_judge_simulated_clients() {
+    fn d5_the_history_verifier_checks_simulated_clients() {
         assert!(judged(vec![batch(0, 0), batch(2, 2)]).is_empty());
         assert_eq!(judged(vec![batch(0, 0)]), ["K-4"]);
         assert!(judged(vec![batch(0, 0), batch(2, 4)]).contains(&"K-1"));

@@ -23,7 +23,7 @@ impl World {
         let ids = &mut self.clients.producer_ids;
         let id = ids.block.next().unwrap_or(-1);
         if !ids.given.insert(id) {
-            self.violated("C-11", format!("producer id {id} is given again"));
+            self.violated("C-11", format!("producer id {id} was issued twice"));
         }
         id
     }

@@ -142,7 +142,7 @@ impl World {
         let producer = &self.clients.producers[client];
         let old = producer.in_flight.front().map(|batch| batch.made);
         if old.is_some_and(|made| now > made + DELIVERY_TIMEOUT) {
-            self.trace.reach("a producer gave up");
+            self.trace.reach("a producer hit its delivery timeout");
             self.begin_anew(client);
         }
     }
@@ -301,7 +301,7 @@ impl World {
                     .is_some_and(|stored| stored.leader_epoch < known)
                 {
                     self.trace
-                        .reach("a retry was answered with what an earlier leader stored");
+                        .reach("a retry was deduplicated across a leader change");
                 }
                 self.trace.line(now, || {
                     format!("client {client}: {value:?} acknowledged at {offset}")
@@ -323,7 +323,7 @@ impl World {
                 batch.sent = None;
                 batch.retry_at = now + self.rng.between(5, 60) * MS;
                 self.trace.line(now, || {
-                    format!("client {client}: {value:?} refused: {error}")
+                    format!("client {client}: {value:?} rejected: {error}")
                 });
                 self.refused(client, at, id, value, &error);
             }
@@ -354,7 +354,9 @@ impl World {
                 if self.clients.producers[client].all && !self.params.page {
                     self.found(vec![Violation::new(
                         "P-8",
-                        format!("{id}: {value:?} is next, and out of order"),
+                        format!(
+                            "{id}: {value:?} is next in sequence but was rejected as out of order"
+                        ),
                     )]);
                 }
                 self.begin_anew(client);
@@ -362,7 +364,7 @@ impl World {
             }
             ProduceError::OutOfOrderSequence | ProduceError::EarlierRefused => {
                 self.trace
-                    .reach("a later batch was refused after an earlier one");
+                    .reach("a batch was rejected because of an earlier rejection");
             }
             ProduceError::InvalidProducerEpoch
             | ProduceError::InvalidTxnState

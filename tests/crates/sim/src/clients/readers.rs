@@ -192,7 +192,7 @@ impl World {
         let id = reader.id;
         if !fetched.sound {
             let what = format!(
-                "{id}: damaged records were given out from {}",
+                "{id}: corrupt records were served from offset {}",
                 reader.position
             );
             found.push(Violation::new("P-28", what));
@@ -201,7 +201,7 @@ impl World {
             let (position, epoch) = (reader.position, reader.last_epoch);
             found.push(Violation::new(
                 "P-43",
-                format!("{id}: what was read up to {position} in epoch {epoch:?} is gone"),
+                format!("{id}: records consumed up to {position} in epoch {epoch:?} were lost"),
             ));
         }
         for batch in &fetched.batches {

@@ -36,7 +36,8 @@ impl World {
                     let (at, promises) = (&self.groups.members[member], &mut self.groups.promises);
                     promises.settled(&at.group, &at.name, asked.sent / MS);
                 } else {
-                    self.trace.reach("a heartbeat met a coordinator that loads");
+                    self.trace
+                        .reach("a heartbeat reached a loading coordinator");
                 }
             }
             Reply::Commit(Ok(topics)) => self.commit_answered(member, &asked, &topics),
@@ -147,7 +148,7 @@ impl World {
                 (result, offset) => found.push(Violation::new(
                     "G-1",
                     format!(
-                        "{}-{partition}: {offset:?} was answered {result:?}",
+                        "{}-{partition}: {offset:?} failed with {result:?}",
                         at.group
                     ),
                 )),
@@ -167,7 +168,7 @@ impl World {
             let asked_at = (asked.moment, before);
             promises.told(&at.group, partition, asked_at, offset, &mut found);
             if before.is_some() {
-                self.trace.reach("a member went on at a committed offset");
+                self.trace.reach("a member resumed from a committed offset");
             }
             if let Some(position) = at.owned.get_mut(&partition) {
                 *position = Some(offset.unwrap_or(0));
@@ -184,12 +185,12 @@ impl World {
         }
         let (now, name) = (self.now, &at.name);
         self.trace
-            .line(now, || format!("member {name} is refused: {error}"));
+            .line(now, || format!("member {name} gets an error: {error}"));
         match error {
             GroupError::MemberIdRequired { member_id } => at.member_id = Some(member_id.clone()),
             GroupError::NotCoordinator | GroupError::CoordinatorNotAvailable => {
                 at.coordinator = None;
-                self.trace.reach("a coordinator was elsewhere");
+                self.trace.reach("a member contacted the wrong coordinator");
             }
             GroupError::CoordinatorLoadInProgress => {
                 self.trace.reach("a coordinator was loading");
@@ -197,12 +198,12 @@ impl World {
             GroupError::RebalanceInProgress => {
                 at.stage = Stage::Out;
                 self.give_up_partitions(member);
-                self.trace.reach("a member was told to rejoin");
+                self.trace.reach("a member had to rejoin");
             }
             GroupError::IllegalGeneration => {
                 at.stage = Stage::Out;
                 self.give_up_partitions(member);
-                self.trace.reach("an old generation was refused");
+                self.trace.reach("an old generation was rejected");
             }
             GroupError::UnknownMemberId | GroupError::GroupIdNotFound => {
                 (at.stage, at.member_id) = (Stage::Out, None);
@@ -223,7 +224,7 @@ impl World {
             | GroupError::OffsetMetadataTooLarge
             | GroupError::UnknownTopicOrPartition
             | GroupError::RecordTooLarge => {
-                let what = format!("{name} did nothing wrong and is refused: {error}");
+                let what = format!("a valid request of {name} was rejected: {error}");
                 self.violated("G-2", what);
             }
         }

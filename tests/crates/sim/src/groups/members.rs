@@ -166,9 +166,8 @@ impl World {
                 self.restart_member(member, now + long);
             }
             1 => {
-                self.trace
-                    .line(now, || format!("member {name} stands still"));
-                self.trace.reach("a member stood still");
+                self.trace.line(now, || format!("member {name} pauses"));
+                self.trace.reach("a member paused");
                 let at = &self.groups.members[member];
                 match at
                     .member_id
@@ -238,7 +237,7 @@ impl World {
         let lost = [at.request.take_if(is_lost), at.beat.take_if(is_lost)];
         if lost.into_iter().flatten().next().is_some() {
             at.coordinator = None;
-            self.trace.reach("a member got no answer");
+            self.trace.reach("a group request timed out");
         }
     }
 
@@ -407,7 +406,7 @@ impl World {
             }
             for partition in 0..self.params.partitions {
                 if !of_group.clone().any(|m| m.owned.contains_key(&partition)) {
-                    return Some(format!("{group} has nobody for partition {partition}"));
+                    return Some(format!("{group} has no owner for partition {partition}"));
                 }
             }
         }

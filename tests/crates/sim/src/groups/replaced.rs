@@ -73,7 +73,8 @@ impl World {
             }
             Reply::Heartbeat(Ok(()), true) => {
                 let (name, group, old) = (&at.name, &at.group, &former.member_id);
-                let what = format!("{group}: {old} goes on, {name} is somebody else by now");
+                let what =
+                    format!("{group}: replaced member {old} of instance {name} was not fenced");
                 self.found(vec![Violation::new("G-2", what)]);
             }
             Reply::Heartbeat(

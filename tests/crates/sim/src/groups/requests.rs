@@ -225,7 +225,7 @@ impl World {
             asked.looked = self.now;
             if asked.waited > limit {
                 let (member, ms) = (&self.groups.members[asked.member].name, limit / MS);
-                let what = format!("{member} has waited for an answer for more than {ms} ms");
+                let what = format!("{member} has waited for a response for more than {ms} ms");
                 self.violated("G-5", what);
                 return;
             }
@@ -243,7 +243,7 @@ impl World {
         if epoch.is_some_and(|epoch| epoch < served) {
             let (broker, group) = (self.nodes[node].id, &grant.group);
             let what = format!(
-                "broker {broker} lets a member of {group} go on in epoch {epoch:?} of {id}, {served} \
+                "broker {broker} accepts a heartbeat of {group} in epoch {epoch:?} of {id}, {served} \
                  was served before"
             );
             self.violated("P-29", what);
