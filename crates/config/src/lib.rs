@@ -54,7 +54,7 @@ pub use error::{ConfigError, ConfigErrors};
 pub use key::{ConfigKey, DefaultValue, Dynamic, Effect, Importance, Kind};
 pub use listeners::{Listener, Listeners, address};
 pub use load::{ConfigFile, Loaded, Origin, Setting, Sources, StaticConfig};
-pub use properties::{PropertiesError, Property, parse_properties};
+pub use properties::{Property, parse_properties};
 pub use quorum::QuorumConfig;
 pub use server::{
     ClusterConfig, ConnectionLimits, GroupConfig, NetworkConfig, ReplicationConfig, Roles,

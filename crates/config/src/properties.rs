@@ -1,130 +1,66 @@
-//! Java's properties format: comments, three separators, escapes, continued lines.
+//! Parses UTF-8 `.properties` files with the `java-properties` crate, working around three inputs
+//! that it handles differently from Java (`findings/java-properties-differs-from-java.sh`).
 
-/// One `key=value` of a file.
+use java_properties::{LineContent, PropertiesError, PropertiesIter};
+
+/// One `key=value` entry of a properties file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Property {
-    /// The line it starts on, from 1.
+    /// Number of the line on which the entry starts, counted from 1.
     pub line: usize,
-    /// The key, unescaped.
+    /// The unescaped key.
     pub key: String,
-    /// The value, unescaped; leading blanks are not part of it.
+    /// The unescaped value, without leading whitespace.
     pub value: String,
 }
 
-/// The text is not a properties file.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("line {line}: {reason}")]
-pub struct PropertiesError {
-    /// The line, from 1.
-    pub line: usize,
-    /// What is wrong.
-    pub reason: &'static str,
-}
-
-/// Reads a properties file; a key that occurs twice is returned twice.
+/// Returns the entries of a properties file in order, including duplicate keys.
+///
+/// # Errors
+/// Fails on a malformed Unicode escape in a key or value.
 pub fn parse_properties(text: &str) -> Result<Vec<Property>, PropertiesError> {
+    // Add a newline, or the library drops a last line that ends in a backslash.
+    let text = decode_surrogate_pairs(text.trim_start_matches('\u{feff}')) + "\n";
+    let text = text.replace("\r\n", "\n");
+    let lines: Vec<&str> = text.split(['\n', '\r']).collect();
+    let is_comment = |number: usize| {
+        lines
+            .get(number - 1)
+            .is_some_and(|line| line.trim_ascii_start().starts_with(['#', '!']))
+    };
     let mut properties = Vec::new();
-    // A byte order mark is what Windows editors leave before the first key.
-    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
-    let mut lines = text
-        .split('\n')
-        .map(|line| line.strip_suffix('\r').unwrap_or(line));
-    let mut line_number = 0;
-    while let Some(line) = lines.next() {
-        line_number += 1;
-        let started_at = line_number;
-        let line = line.trim_start_matches(is_blank);
-        if line.is_empty() || line.starts_with(['#', '!']) {
-            continue;
+    for parsed in PropertiesIter::new_with_encoding(text.as_bytes(), encoding_rs::UTF_8) {
+        match parsed.map(|line| (line.line_number(), line.consume_content())) {
+            Ok((line, LineContent::KVPair(key, value))) => {
+                properties.push(Property { line, key, value })
+            }
+            Ok((_, LineContent::Comment(_))) => {}
+            // The library unescapes comments too, and so rejects one that mentions `C:\users`.
+            Err(error) if error.line_number().is_some_and(is_comment) => {}
+            Err(error) => return Err(error),
         }
-        let mut logical = line.to_owned();
-        while ends_in_continuation(&logical) {
-            logical.pop();
-            let Some(next) = lines.next() else { break };
-            line_number += 1;
-            logical.push_str(next.trim_start_matches(is_blank));
-        }
-        let at = |reason| PropertiesError {
-            line: started_at,
-            reason,
-        };
-        let (key, value) = split(&logical);
-        properties.push(Property {
-            line: started_at,
-            key: unescape(key).map_err(at)?,
-            value: unescape(value).map_err(at)?,
-        });
     }
     Ok(properties)
 }
 
-fn is_blank(c: char) -> bool {
-    matches!(c, ' ' | '\t' | '\u{c}')
-}
-
-/// An odd number of backslashes at the end: the last one escapes the line's end.
-fn ends_in_continuation(line: &str) -> bool {
-    line.bytes().rev().take_while(|byte| *byte == b'\\').count() % 2 == 1
-}
-
-/// The key ends at the first unescaped `=`, `:` or blank; blanks around the separator are dropped.
-fn split(line: &str) -> (&str, &str) {
-    let mut escaped = false;
-    let mut end = line.len();
-    for (position, c) in line.char_indices() {
-        if escaped {
-            escaped = false;
-        } else if c == '\\' {
-            escaped = true;
-        } else if c == '=' || c == ':' || is_blank(c) {
-            end = position;
-            break;
+/// Replaces each escaped UTF-16 surrogate pair, which the library rejects, with its character.
+fn decode_surrogate_pairs(mut text: &str) -> String {
+    let mut decoded = String::new();
+    while let Some(start) = text.find('\\') {
+        let (plain, escape) = text.split_at(start);
+        decoded.push_str(plain);
+        let unit = |at| u16::from_str_radix(escape.get(at..at + 6)?.strip_prefix("\\u")?, 16).ok();
+        let pair = || char::decode_utf16([unit(0)?, unit(6)?]).next()?.ok();
+        if let Some(character) = pair().filter(|character| character.len_utf16() == 2) {
+            decoded.push(character);
+            text = &escape[12..];
+        } else {
+            let length = if escape.starts_with("\\\\") { 2 } else { 1 };
+            decoded.push_str(&escape[..length]);
+            text = &escape[length..];
         }
     }
-    let (key, rest) = line.split_at(end);
-    let rest = rest.trim_start_matches(is_blank);
-    let rest = rest.strip_prefix(['=', ':']).unwrap_or(rest);
-    (key, rest.trim_start_matches(is_blank))
-}
-
-fn unescape(text: &str) -> Result<String, &'static str> {
-    let mut out = String::with_capacity(text.len());
-    let mut chars = text.chars();
-    while let Some(c) = chars.next() {
-        if c != '\\' {
-            out.push(c);
-            continue;
-        }
-        match chars.next() {
-            Some('t') => out.push('\t'),
-            Some('n') => out.push('\n'),
-            Some('r') => out.push('\r'),
-            Some('f') => out.push('\u{c}'),
-            Some('u') => out.push(unicode(&mut chars)?),
-            Some(other) => out.push(other),
-            None => {}
-        }
-    }
-    Ok(out)
-}
-
-/// A `\u` and four hexadecimal digits, two of these for a character beyond 16 bits.
-fn unicode(chars: &mut std::str::Chars<'_>) -> Result<char, &'static str> {
-    const MALFORMED: &str = "a \\u escape needs four hexadecimal digits of a character";
-    let first = code_unit(chars).ok_or(MALFORMED)?;
-    if !(0xd800..0xdc00).contains(&first) {
-        return char::from_u32(first).ok_or(MALFORMED);
-    }
-    if chars.next() != Some('\\') || chars.next() != Some('u') {
-        return Err(MALFORMED);
-    }
-    let second = code_unit(chars).filter(|unit| (0xdc00..0xe000).contains(unit));
-    let second = second.ok_or(MALFORMED)?;
-    char::from_u32(0x1_0000 + ((first - 0xd800) << 10) + (second - 0xdc00)).ok_or(MALFORMED)
-}
-
-fn code_unit(chars: &mut std::str::Chars<'_>) -> Option<u32> {
-    (0..4).try_fold(0, |unit, _| Some(unit * 16 + chars.next()?.to_digit(16)?))
+    decoded + text
 }
 
 #[cfg(test)]
@@ -180,7 +116,15 @@ mod tests {
         );
         assert_eq!(pairs("a=\\ud83d\\ude00"), vec![pair("a", "\u{1f600}")]);
         let error = parse_properties("ok=1\nbad=\\u12").unwrap_err();
-        assert_eq!(error.line, 2);
+        assert_eq!(error.line_number(), Some(2));
+    }
+
+    #[test]
+    fn files_are_utf8_and_comments_are_not_unescaped() {
+        assert_eq!(
+            pairs("\u{feff}# C:\\users\r\na=\u{e9}\r ! \\u\n"),
+            vec![pair("a", "\u{e9}")]
+        );
     }
 
     proptest! {
