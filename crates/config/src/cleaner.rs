@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::{key::parse_bool, server::ServerConfig};
+use crate::{server::ServerConfig, text::parse_bool};
 
 /// The log cleaner's configuration after every level has been looked at.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,39 +5,11 @@ use std::collections::BTreeMap;
 use crate::{
     alter::changes_at_run_time,
     key::{ConfigKey, Kind},
-    layers::{Layers, fallback_group},
+    layers::{ConfigSource, ConfigSynonym, Layers, fallback_group},
     server::ServerConfig,
     tables::{broker_key, broker_keys, topic_key, topic_keys},
     topic::MinInsyncReplicas,
 };
-
-/// Where a value comes from.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ConfigSource {
-    /// Set on the topic.
-    DynamicTopic,
-    /// Set for one broker at run time.
-    DynamicBroker,
-    /// Set for all brokers at run time.
-    DynamicDefaultBroker,
-    /// Set before the start.
-    StaticBroker,
-    /// Not set.
-    Default,
-    /// A log level of one process.
-    DynamicBrokerLogger,
-}
-
-/// One level at which a value, or the one behind it, is set.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ConfigSynonym {
-    /// The key on that level.
-    pub name: String,
-    /// Its value there; `None` for secrets.
-    pub value: Option<String>,
-    /// The level.
-    pub source: ConfigSource,
-}
 
 /// One config.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,6 +1,6 @@
 //! Environment variables to keys, as the Apache, Confluent and Bitnami images map them.
 
-use crate::tables::broker_key;
+use crate::tables::{broker_key, is_open_ended};
 
 /// Variables of Kafka's scripts and image, which configure a JVM and not a server.
 const EXEMPT: [&str; 11] = [
@@ -49,7 +49,7 @@ pub(crate) fn variable(name: &str, value: &str) -> Variable {
         return Variable::Ignored;
     }
     let key = key_of(rest.strip_prefix("CFG_").unwrap_or(rest));
-    if broker_key(&key).is_some() || crate::load::is_open_ended(&key) {
+    if broker_key(&key).is_some() || is_open_ended(&key) {
         Variable::Sets(key)
     } else if is_service_link(rest, value) {
         Variable::Ignored

@@ -1,11 +1,11 @@
 //! Settings that follow from other settings, or from their absence.
 
 use crate::{
-    key::split_list,
     listeners::parse_listener,
-    load::{Origin, StaticConfig},
     quorum::{BOOTSTRAP_SERVERS, VOTERS},
+    statics::{Origin, StaticConfig},
     tables::broker_key,
+    text::split_list,
     values::Values,
 };
 

@@ -1,6 +1,10 @@
 //! One row of a table of keys, and the check of a value against it.
 
-use crate::{error::ConfigError, valid::Valid};
+use crate::{
+    error::ConfigError,
+    text::{parse_bool, split_list},
+    valid::Valid,
+};
 
 /// The type of a value; the names are Kafka's, and so is their number on the wire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -214,22 +218,4 @@ impl ConfigKey {
             Err(format!("not of type {}", self.kind.name()))
         }
     }
-}
-
-/// Kafka accepts any case.
-pub(crate) fn parse_bool(text: &str) -> Option<bool> {
-    if text.eq_ignore_ascii_case("true") {
-        Some(true)
-    } else if text.eq_ignore_ascii_case("false") {
-        Some(false)
-    } else {
-        None
-    }
-}
-
-/// The elements of a list.
-pub(crate) fn split_list(text: &str) -> impl Iterator<Item = &str> {
-    text.split(',')
-        .map(str::trim)
-        .filter(|item| !item.is_empty())
 }

@@ -3,11 +3,38 @@
 use std::collections::BTreeMap;
 
 use crate::{
-    describe::{ConfigSource, ConfigSynonym},
     key::{ConfigKey, DefaultValue},
-    load::StaticConfig,
+    statics::StaticConfig,
     tables::broker_key,
 };
+
+/// Where a value comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ConfigSource {
+    /// Set on the topic.
+    DynamicTopic,
+    /// Set for one broker at run time.
+    DynamicBroker,
+    /// Set for all brokers at run time.
+    DynamicDefaultBroker,
+    /// Set before the start.
+    StaticBroker,
+    /// Not set.
+    Default,
+    /// A log level of one process.
+    DynamicBrokerLogger,
+}
+
+/// One level at which a value, or the one behind it, is set.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConfigSynonym {
+    /// The key on that level.
+    pub name: String,
+    /// Its value there; `None` for secrets.
+    pub value: Option<String>,
+    /// The level.
+    pub source: ConfigSource,
+}
 
 /// Dynamic broker values over static ones; the strongest level first.
 #[derive(Clone, Copy)]

@@ -31,8 +31,11 @@ mod listeners;
 mod load;
 mod properties;
 mod quorum;
+mod roles;
 mod server;
+mod statics;
 mod tables;
+mod text;
 mod topic;
 mod unknown;
 mod valid;
@@ -46,20 +49,22 @@ pub use alter::{
 };
 pub use cleaner::CleanerConfig;
 pub use describe::{
-    ClusterFacts, ConfigEntry, ConfigSource, ConfigSynonym, describe_broker,
-    describe_cluster_default, describe_topic, list_base,
+    ClusterFacts, ConfigEntry, describe_broker, describe_cluster_default, describe_topic, list_base,
 };
 pub use docs::configuration_markdown;
 pub use error::{ConfigError, ConfigErrors};
 pub use key::{ConfigKey, DefaultValue, Dynamic, Effect, Importance, Kind};
+pub use layers::{ConfigSource, ConfigSynonym};
 pub use listeners::{Listener, Listeners, address};
-pub use load::{ConfigFile, Loaded, Origin, Setting, Sources, StaticConfig};
+pub use load::{ConfigFile, Loaded, Sources};
 pub use properties::{Property, parse_properties};
 pub use quorum::QuorumConfig;
+pub use roles::Roles;
 pub use server::{
-    ClusterConfig, ConnectionLimits, GroupConfig, NetworkConfig, ReplicationConfig, Roles,
-    ServerConfig, StorageConfig, ThreadConfig, TopicCreationConfig,
+    ClusterConfig, ConnectionLimits, GroupConfig, NetworkConfig, ReplicationConfig, ServerConfig,
+    StorageConfig, ThreadConfig, TopicCreationConfig,
 };
+pub use statics::{Origin, Setting, StaticConfig};
 pub use tables::{broker_key, broker_keys, topic_key, topic_keys};
 pub use topic::{CleanupPolicy, Compression, MinInsyncReplicas, TimestampType, TopicConfig};
 pub use voters::{Voter, parse_voters};

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{error::ConfigError, key::split_list, load::StaticConfig, server::Roles};
+use crate::{error::ConfigError, roles::Roles, statics::StaticConfig, text::split_list};
 
 const PROTOCOLS: [&str; 4] = ["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"];
 

@@ -3,7 +3,7 @@
 //! Precedence: override, then environment, then file, then default. Unknown keys are warnings,
 //! with the exceptions in `unknown.rs`.
 
-use std::{collections::BTreeMap, fmt};
+use std::collections::BTreeMap;
 
 use crate::{
     env::{Variable, variable},
@@ -12,7 +12,8 @@ use crate::{
     key::{ConfigKey, Effect},
     properties::parse_properties,
     server::ServerConfig,
-    tables::broker_key,
+    statics::{Origin, Setting, StaticConfig},
+    tables::{broker_key, is_open_ended},
     unknown, zookeeper,
 };
 
@@ -36,95 +37,6 @@ pub struct Sources {
     pub overrides: Vec<String>,
     /// This machine's name, advertised where a listener has no host.
     pub hostname: String,
-}
-
-/// Where a setting comes from.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Origin {
-    /// Derived from other settings, or from their absence.
-    Implied,
-    /// The command line.
-    Override,
-    /// This variable.
-    Environment(String),
-    /// A line of the file.
-    File {
-        /// The file's path.
-        name: String,
-        /// The line, from 1.
-        line: usize,
-    },
-}
-
-impl fmt::Display for Origin {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Origin::Implied => f.write_str("implied"),
-            Origin::Override => f.write_str("--override"),
-            Origin::Environment(name) => write!(f, "environment variable {name}"),
-            Origin::File { name, line } => write!(f, "{name} line {line}"),
-        }
-    }
-}
-
-/// A value that was set.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Setting {
-    /// The value, without blanks around it.
-    pub value: String,
-    /// Where it was set.
-    pub origin: Origin,
-}
-
-/// The broker keys as they were set before the start; each value has been checked by itself.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct StaticConfig {
-    settings: BTreeMap<String, Setting>,
-}
-
-impl StaticConfig {
-    /// What was set for this key.
-    #[must_use]
-    pub fn explicit(&self, name: &str) -> Option<&Setting> {
-        self.settings.get(name)
-    }
-
-    /// What was set for this key, or its default.
-    #[must_use]
-    pub fn value(&self, name: &str) -> Option<&str> {
-        match self.settings.get(name) {
-            Some(setting) => Some(&setting.value),
-            None => broker_key(name)?.default_text(),
-        }
-    }
-
-    /// Every setting, by key.
-    pub fn iter(&self) -> impl Iterator<Item = (&str, &Setting)> {
-        self.settings
-            .iter()
-            .map(|(key, setting)| (key.as_str(), setting))
-    }
-
-    /// The value that was set for this key, unless it is empty.
-    pub(crate) fn non_empty(&self, key: &str) -> Option<&str> {
-        let value = self.explicit(key)?.value.as_str();
-        (!value.is_empty()).then_some(value)
-    }
-
-    /// Sets a key to a derived value, which must be valid for it.
-    pub(crate) fn imply(&mut self, key: &str, value: impl Into<String>) {
-        let (value, origin) = (value.into(), Origin::Implied);
-        self.settings
-            .insert(key.to_owned(), Setting { value, origin });
-    }
-
-    /// An error about this key that says where its value stands.
-    pub(crate) fn error(&self, key: &str, reason: impl Into<String>) -> ConfigError {
-        match self.settings.get(key) {
-            Some(setting) => ConfigError::new(key, &setting.value, reason).at(&setting.origin),
-            None => ConfigError::without_value(key, reason),
-        }
-    }
 }
 
 /// A configuration that may start, and what the operator should know about it.
@@ -297,18 +209,6 @@ fn may_be_empty(key: &ConfigKey) -> bool {
     );
     text && matches!(key.default, DefaultValue::Null | DefaultValue::Value(""))
         || key.name == "http.listener"
-}
-
-/// Keys whose names are not fixed: per listener, or of plug-ins that Kafka hands them to.
-pub(crate) fn is_open_ended(key: &str) -> bool {
-    const PREFIXES: [&str; 4] = [
-        "listener.name.",
-        "config.providers.",
-        "rlmm.config.",
-        "rsm.config.",
-    ];
-    const OF_THE_AUTHORIZER: [&str; 2] = ["super.users", "allow.everyone.if.no.acl.found"];
-    PREFIXES.iter().any(|prefix| key.starts_with(prefix)) || OF_THE_AUTHORIZER.contains(&key)
 }
 
 /// Limits that Kafka has for single listeners too: one that did nothing would be relied upon.

@@ -4,10 +4,10 @@ use ottla_types::BrokerId;
 
 use crate::{
     error::ConfigError,
-    key::split_list,
     listeners::parse_address,
-    load::StaticConfig,
-    server::Roles,
+    roles::Roles,
+    statics::StaticConfig,
+    text::split_list,
     voters::{Voter, parse_voters},
 };
 

@@ -8,18 +8,9 @@ use std::{collections::BTreeMap, net::IpAddr, path::PathBuf};
 use ottla_types::BrokerId;
 
 use crate::{
-    error::ConfigErrors, key::split_list, layers::Layers, listeners::Listeners, load::StaticConfig,
-    quorum::QuorumConfig, values::Values,
+    layers::Layers, listeners::Listeners, quorum::QuorumConfig, roles::Roles,
+    statics::StaticConfig, text::split_list,
 };
-
-/// What a process is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Roles {
-    /// It holds partitions and serves clients.
-    pub broker: bool,
-    /// It votes in the controller quorum.
-    pub controller: bool,
-}
 
 /// A node's configuration.
 #[derive(Clone, Debug, PartialEq)]
@@ -54,7 +45,7 @@ pub struct ServerConfig {
     pub replication: ReplicationConfig,
     /// Sizes of the thread pools.
     pub threads: ThreadConfig,
-    statics: StaticConfig,
+    pub(crate) statics: StaticConfig,
 }
 
 /// Controllers, broker sessions, elections.
@@ -253,72 +244,6 @@ impl ServerConfig {
             cluster,
             statics: &self.statics,
         }
-    }
-
-    pub(crate) fn build(
-        statics: StaticConfig,
-        hostname: &str,
-        single_node: bool,
-    ) -> Result<ServerConfig, ConfigErrors> {
-        let values = Values(&statics);
-        let roles = values.roles()?;
-        let node_id = values.node_id()?;
-        let quorum = if single_node {
-            QuorumConfig::SingleNode
-        } else {
-            QuorumConfig::read(&statics, roles, node_id)?
-        };
-        let log_dir = values.log_dir()?;
-        values.check_pairs()?;
-        values.check_overrides_per_ip()?;
-        let listeners = Listeners::resolve(&statics, roles, hostname)?;
-        Ok(ServerConfig {
-            roles,
-            node_id,
-            cluster_id: values.cluster_id()?,
-            broker_rack: values.text("broker.rack"),
-            metadata_log_dir: values
-                .text("metadata.log.dir")
-                .map_or_else(|| log_dir.clone(), PathBuf::from),
-            log_dir,
-            quorum,
-            listeners,
-            cluster: values.cluster(),
-            network: values.network(),
-            topics: TopicCreationConfig {
-                auto_create_topics_enable: values.flag("auto.create.topics.enable"),
-                delete_topic_enable: values.flag("delete.topic.enable"),
-                num_partitions: values.number("num.partitions"),
-                default_replication_factor: values.decided("default.replication.factor"),
-            },
-            groups: values.groups(),
-            storage: StorageConfig {
-                log_retention_check_interval_ms: values.number("log.retention.check.interval.ms"),
-                log_flush_offset_checkpoint_interval_ms: values
-                    .number("log.flush.offset.checkpoint.interval.ms"),
-                produce_free_bytes_min: values.number("ottla.produce.free.bytes.min"),
-                replication_free_bytes_min: values.number("ottla.replication.free.bytes.min"),
-                scrub_period_ms: values.number("ottla.scrub.period.ms"),
-                scrub_bytes_per_second_max: values.number("ottla.scrub.bytes.per.second.max"),
-                replica_high_watermark_checkpoint_interval_ms: values
-                    .number("replica.high.watermark.checkpoint.interval.ms"),
-                num_recovery_threads_per_data_dir: values
-                    .number("num.recovery.threads.per.data.dir"),
-                producer_id_expiration_ms: values.number("producer.id.expiration.ms"),
-            },
-            replication: ReplicationConfig {
-                replica_lag_time_max_ms: values.number("replica.lag.time.max.ms"),
-                replication_window_bytes: values.number("ottla.replication.window.bytes"),
-            },
-            threads: ThreadConfig {
-                shards: values.number("ottla.shards"),
-                data_threads: values.number("ottla.data.threads"),
-                control_threads: values.number("ottla.control.threads"),
-                flush_threads: values.number("ottla.flush.threads"),
-                io_threads: values.number("ottla.io.threads"),
-            },
-            statics,
-        })
     }
 }
 

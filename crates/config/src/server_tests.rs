@@ -1,7 +1,7 @@
 //! Claims about a node's configuration as a whole.
 
 use super::*;
-use crate::error::ConfigError;
+use crate::error::{ConfigError, ConfigErrors};
 use crate::load::{ConfigFile, Sources};
 
 /// A minimal combined node with more lines.

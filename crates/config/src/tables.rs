@@ -36,6 +36,18 @@ pub fn topic_key(name: &str) -> Option<&'static ConfigKey> {
     find(&TOPIC, name)
 }
 
+/// Keys whose names are not fixed: per listener, or of plug-ins that Kafka hands them to.
+pub(crate) fn is_open_ended(key: &str) -> bool {
+    const PREFIXES: [&str; 4] = [
+        "listener.name.",
+        "config.providers.",
+        "rlmm.config.",
+        "rsm.config.",
+    ];
+    const OF_THE_AUTHORIZER: [&str; 2] = ["super.users", "allow.everyone.if.no.acl.found"];
+    PREFIXES.iter().any(|prefix| key.starts_with(prefix)) || OF_THE_AUTHORIZER.contains(&key)
+}
+
 fn find(table: &'static [ConfigKey], name: &str) -> Option<&'static ConfigKey> {
     table
         .binary_search_by(|key| key.name.cmp(name))

@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use ottla_types::FlushMode;
 
 use crate::{
-    key::{ConfigKey, parse_bool, split_list},
+    key::ConfigKey,
     layers::Layers,
     server::ServerConfig,
     tables::topic_key,
+    text::{parse_bool, split_list},
 };
 
 /// What happens to old segments.

@@ -7,7 +7,7 @@
 use crate::{
     error::ConfigError,
     implied::CLUSTER_KEYS,
-    load::Origin,
+    statics::Origin,
     tables::{broker_keys, nearest},
 };
 

@@ -1,6 +1,6 @@
 //! What a value may be, beyond its type: the `valid` column of the tables.
 
-use crate::key::split_list;
+use crate::text::split_list;
 
 /// A rule on a value that already has the right type.
 #[derive(Clone, Debug, PartialEq)]

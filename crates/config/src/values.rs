@@ -5,13 +5,85 @@ use std::{collections::BTreeSet, path::PathBuf};
 use ottla_types::BrokerId;
 
 use crate::{
-    error::ConfigError,
-    key::{parse_bool, split_list},
-    load::StaticConfig,
+    error::{ConfigError, ConfigErrors},
+    listeners::Listeners,
+    quorum::QuorumConfig,
+    roles::Roles,
     server::{
-        ClusterConfig, ConnectionLimits, GroupConfig, NetworkConfig, Roles, parse_overrides_per_ip,
+        ClusterConfig, ConnectionLimits, GroupConfig, NetworkConfig, ReplicationConfig,
+        ServerConfig, StorageConfig, ThreadConfig, TopicCreationConfig, parse_overrides_per_ip,
     },
+    statics::StaticConfig,
+    text::{parse_bool, split_list},
 };
+
+impl ServerConfig {
+    pub(crate) fn build(
+        statics: StaticConfig,
+        hostname: &str,
+        single_node: bool,
+    ) -> Result<ServerConfig, ConfigErrors> {
+        let values = Values(&statics);
+        let roles = values.roles()?;
+        let node_id = values.node_id()?;
+        let quorum = if single_node {
+            QuorumConfig::SingleNode
+        } else {
+            QuorumConfig::read(&statics, roles, node_id)?
+        };
+        let log_dir = values.log_dir()?;
+        values.check_pairs()?;
+        values.check_overrides_per_ip()?;
+        let listeners = Listeners::resolve(&statics, roles, hostname)?;
+        Ok(ServerConfig {
+            roles,
+            node_id,
+            cluster_id: values.cluster_id()?,
+            broker_rack: values.text("broker.rack"),
+            metadata_log_dir: values
+                .text("metadata.log.dir")
+                .map_or_else(|| log_dir.clone(), PathBuf::from),
+            log_dir,
+            quorum,
+            listeners,
+            cluster: values.cluster(),
+            network: values.network(),
+            topics: TopicCreationConfig {
+                auto_create_topics_enable: values.flag("auto.create.topics.enable"),
+                delete_topic_enable: values.flag("delete.topic.enable"),
+                num_partitions: values.number("num.partitions"),
+                default_replication_factor: values.decided("default.replication.factor"),
+            },
+            groups: values.groups(),
+            storage: StorageConfig {
+                log_retention_check_interval_ms: values.number("log.retention.check.interval.ms"),
+                log_flush_offset_checkpoint_interval_ms: values
+                    .number("log.flush.offset.checkpoint.interval.ms"),
+                produce_free_bytes_min: values.number("ottla.produce.free.bytes.min"),
+                replication_free_bytes_min: values.number("ottla.replication.free.bytes.min"),
+                scrub_period_ms: values.number("ottla.scrub.period.ms"),
+                scrub_bytes_per_second_max: values.number("ottla.scrub.bytes.per.second.max"),
+                replica_high_watermark_checkpoint_interval_ms: values
+                    .number("replica.high.watermark.checkpoint.interval.ms"),
+                num_recovery_threads_per_data_dir: values
+                    .number("num.recovery.threads.per.data.dir"),
+                producer_id_expiration_ms: values.number("producer.id.expiration.ms"),
+            },
+            replication: ReplicationConfig {
+                replica_lag_time_max_ms: values.number("replica.lag.time.max.ms"),
+                replication_window_bytes: values.number("ottla.replication.window.bytes"),
+            },
+            threads: ThreadConfig {
+                shards: values.number("ottla.shards"),
+                data_threads: values.number("ottla.data.threads"),
+                control_threads: values.number("ottla.control.threads"),
+                flush_threads: values.number("ottla.flush.threads"),
+                io_threads: values.number("ottla.io.threads"),
+            },
+            statics,
+        })
+    }
+}
 
 /// Reads checked values as their types.
 pub(crate) struct Values<'a>(pub(crate) &'a StaticConfig);

@@ -6,8 +6,8 @@ use ottla_types::BrokerId;
 
 use crate::{
     error::ConfigError,
-    key::split_list,
     listeners::{address, parse_address},
+    text::split_list,
 };
 
 /// One controller that votes.

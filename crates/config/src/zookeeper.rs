@@ -6,10 +6,10 @@
 use crate::{
     error::ConfigError,
     implied,
-    key::split_list,
     listeners::{address, parse_listener},
-    load::{Origin, StaticConfig},
     quorum::VOTERS,
+    statics::{Origin, StaticConfig},
+    text::split_list,
 };
 
 /// Fails if `unknown` has a ZooKeeper key and no roles are set. Next to roles such a key is a
