@@ -46,3 +46,18 @@ impl From<&ExitReason> for ExitCode {
         ExitCode::from(reason.code())
     }
 }
+
+/// An error with everything behind it, for the one line that an operator reads.
+pub(crate) fn with_causes(error: &dyn std::error::Error) -> String {
+    let mut text = error.to_string();
+    let mut cause = error.source();
+    while let Some(error) = cause {
+        let more = error.to_string();
+        // Some errors repeat their cause in their own text.
+        if !text.contains(&more) {
+            text = format!("{text}: {more}");
+        }
+        cause = error.source();
+    }
+    text
+}

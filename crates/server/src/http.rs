@@ -6,22 +6,20 @@
 
 use std::{
     collections::VecDeque,
-    convert::Infallible,
     io::{Read as _, Write as _},
     net::{TcpStream, ToSocketAddrs as _},
     sync::{Arc, Weak},
     time::Duration,
 };
 
-use bytes::Bytes;
-use http_body_util::Full;
-use hyper::{Method, Request, Response, StatusCode, body::Incoming, service::service_fn};
-use hyper_util::rt::{TokioIo, TokioTimer};
+use axum::Router;
+use hyper_util::{
+    rt::{TokioIo, TokioTimer},
+    service::TowerToHyperService,
+};
 use tokio::net::TcpListener;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tracing::{debug, warn};
-
-use crate::health::Readiness;
 
 /// Connections at once; a further one takes the place of the oldest, so that whoever opens many and
 /// says nothing does not keep out a health check.
@@ -31,24 +29,14 @@ const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The longest life of one connection: a stuck reader must not keep a place for ever.
 const CONNECTION_LIFE: Duration = Duration::from_secs(60);
 
-/// What the pages are made of.
-pub(crate) trait Pages: Send + Sync + 'static {
-    /// The text of `/metrics`.
-    fn metrics(&self) -> String;
-    /// The answer of `/readyz`.
-    fn readiness(&self) -> Readiness;
-    /// The answer of `/scrub`, after a pass was asked for if `begin`; `None` without a broker.
-    fn scrub(&self, begin: bool) -> Option<String>;
-}
-
 /// Answers until it is told to stop.
 pub(crate) async fn serve(
     listener: TcpListener,
-    pages: Arc<dyn Pages>,
+    router: Router,
     tasks: TaskTracker,
     shutdown: CancellationToken,
 ) {
-    let mut places = Places::default();
+    let mut connections = Connections::default();
     loop {
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
@@ -63,14 +51,10 @@ pub(crate) async fn serve(
                 continue;
             }
         };
-        let pages = Arc::clone(&pages);
-        let evicted = places.enter();
+        let service = TowerToHyperService::new(router.clone());
+        let evicted = connections.admit();
         let shutdown = shutdown.clone();
         tasks.spawn(async move {
-            let service = service_fn(move |request| {
-                let answer = answer(&request, pages.as_ref());
-                async move { Ok::<_, Infallible>(answer) }
-            });
             let connection = hyper::server::conn::http1::Builder::new()
                 .timer(TokioTimer::new())
                 .header_read_timeout(HEADER_TIMEOUT)
@@ -89,92 +73,24 @@ pub(crate) async fn serve(
     }
 }
 
-/// The connections that are open, the oldest first.
+/// Eviction tokens of the open connections, oldest first.
 #[derive(Default)]
-struct Places {
-    open: VecDeque<(CancellationToken, Weak<()>)>,
-}
+struct Connections(VecDeque<Weak<CancellationToken>>);
 
-impl Places {
-    /// A place for a new connection, which holds what is returned as long as it is open.
-    fn enter(&mut self) -> Place {
-        if self.open.len() >= CONNECTIONS_MAX {
-            self.open.retain(|(_, held)| held.strong_count() > 0);
-        }
-        if self.open.len() >= CONNECTIONS_MAX
-            && let Some((oldest, _)) = self.open.pop_front()
+impl Connections {
+    /// Registers a connection, evicting the oldest one at the limit. The connection counts as open
+    /// until the returned eviction token is dropped.
+    fn admit(&mut self) -> Arc<CancellationToken> {
+        self.0.retain(|token| token.strong_count() > 0);
+        if self.0.len() >= CONNECTIONS_MAX
+            && let Some(oldest) = self.0.pop_front().and_then(|token| token.upgrade())
         {
             oldest.cancel();
         }
-        let (evicted, held) = (CancellationToken::new(), Arc::new(()));
-        self.open
-            .push_back((evicted.clone(), Arc::downgrade(&held)));
-        Place {
-            evicted,
-            _held: held,
-        }
+        let token = Arc::default();
+        self.0.push_back(Arc::downgrade(&token));
+        token
     }
-}
-
-/// One connection's place.
-struct Place {
-    evicted: CancellationToken,
-    _held: Arc<()>,
-}
-
-impl Place {
-    async fn cancelled(&self) {
-        self.evicted.cancelled().await;
-    }
-}
-
-fn answer(request: &Request<Incoming>, pages: &dyn Pages) -> Response<Full<Bytes>> {
-    let path = request.uri().path();
-    let begins = request.method() == Method::POST && path == "/scrub";
-    if request.method() != Method::GET && request.method() != Method::HEAD && !begins {
-        return text(StatusCode::METHOD_NOT_ALLOWED, "text/plain", "only GET\n");
-    }
-    match path {
-        "/metrics" => text(
-            StatusCode::OK,
-            "text/plain; version=0.0.4; charset=utf-8",
-            pages.metrics(),
-        ),
-        // That this is answered is the answer.
-        "/healthz" => text(StatusCode::OK, "application/json", "{\"healthy\":true}\n"),
-        "/readyz" => {
-            let readiness = pages.readiness();
-            let status = if readiness.is_ready() {
-                StatusCode::OK
-            } else {
-                StatusCode::SERVICE_UNAVAILABLE
-            };
-            text(status, "application/json", readiness.json())
-        }
-        "/scrub" => match pages.scrub(begins) {
-            Some(page) => text(StatusCode::OK, "application/json", page),
-            None => text(
-                StatusCode::SERVICE_UNAVAILABLE,
-                "text/plain",
-                "no broker runs here\n",
-            ),
-        },
-        _ => text(
-            StatusCode::NOT_FOUND,
-            "text/plain",
-            "/metrics, /healthz, /readyz or /scrub\n",
-        ),
-    }
-}
-
-fn text(status: StatusCode, kind: &'static str, body: impl Into<Bytes>) -> Response<Full<Bytes>> {
-    let mut response = Response::new(Full::new(body.into()));
-    *response.status_mut() = status;
-    let kind = hyper::header::HeaderValue::from_static(kind);
-    response
-        .headers_mut()
-        .insert(hyper::header::CONTENT_TYPE, kind);
-    response
 }
 
 /// `GET url`, for images without curl: the body where the status is 200, what is wrong otherwise.
@@ -211,89 +127,31 @@ pub fn healthcheck(url: &str, timeout: Duration) -> Result<String, String> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
 
-    struct Fixed(bool);
-
-    impl Pages for Fixed {
-        fn metrics(&self) -> String {
-            "up 1\n".to_owned()
-        }
-
-        fn readiness(&self) -> Readiness {
-            let missing = if self.0 {
-                Vec::new()
-            } else {
-                vec!["no quorum".to_owned()]
-            };
-            Readiness { missing }
-        }
-
-        fn scrub(&self, begin: bool) -> Option<String> {
-            self.0.then(|| format!("{begin}\n"))
-        }
-    }
-
-    async fn get(pages: Fixed, path: &str) -> Result<String, String> {
+    /// Serves `router`, opens `idle` connections that send nothing, and then requests `path`.
+    pub(crate) async fn get(router: Router, idle: usize, path: &str) -> Result<String, String> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let (tasks, shutdown) = (TaskTracker::new(), CancellationToken::new());
-        tasks.spawn(serve(
-            listener,
-            Arc::new(pages),
-            tasks.clone(),
-            shutdown.clone(),
-        ));
+        tasks.spawn(serve(listener, router, tasks.clone(), shutdown.clone()));
+        let mut connections = Vec::new();
+        for _ in 0..idle {
+            connections.push(tokio::net::TcpStream::connect(address).await.unwrap());
+        }
         let url = format!("http://{address}{path}");
-        let answer = tokio::task::spawn_blocking(move || healthcheck(&url, Duration::from_secs(5)));
-        let answer = answer.await.unwrap();
+        let response =
+            tokio::task::spawn_blocking(move || healthcheck(&url, HEADER_TIMEOUT / 2)).await;
         shutdown.cancel();
         tasks.close();
         tasks.wait().await;
-        answer
+        response.unwrap()
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn x7_a_flood_of_silent_connections_does_not_keep_out_a_health_check() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap();
-        let (tasks, shutdown) = (TaskTracker::new(), CancellationToken::new());
-        let pages = Arc::new(Fixed(true));
-        tasks.spawn(serve(listener, pages, tasks.clone(), shutdown.clone()));
-        let mut silent = Vec::new();
-        for _ in 0..3 * CONNECTIONS_MAX {
-            silent.push(tokio::net::TcpStream::connect(address).await.unwrap());
-        }
-        let url = format!("http://{address}/healthz");
-        let limit = HEADER_TIMEOUT / 2;
-        let answer = tokio::task::spawn_blocking(move || healthcheck(&url, limit)).await;
-        assert!(answer.unwrap().is_ok());
-        shutdown.cancel();
-        tasks.close();
-        tasks.wait().await;
-    }
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn each_page_answers() {
-        assert_eq!(get(Fixed(true), "/metrics").await, Ok("up 1\n".to_owned()));
-        assert_eq!(
-            get(Fixed(true), "/readyz").await,
-            Ok("{\"ready\":true}\n".to_owned())
-        );
-        let not_ready = get(Fixed(false), "/readyz").await.unwrap_err();
-        assert!(
-            not_ready.starts_with("503") && not_ready.contains("no quorum"),
-            "{not_ready}"
-        );
-        assert!(get(Fixed(false), "/healthz").await.is_ok());
-        assert_eq!(get(Fixed(true), "/scrub").await, Ok("false\n".to_owned()));
-        assert!(get(Fixed(false), "/scrub").await.is_err());
-        assert!(
-            get(Fixed(true), "/other")
-                .await
-                .unwrap_err()
-                .starts_with("404")
-        );
+    async fn x7_idle_connections_do_not_block_a_health_check() {
+        let router = Router::new().fallback(async || "ok");
+        assert_eq!(get(router, 3 * CONNECTIONS_MAX, "/").await.unwrap(), "ok");
     }
 }

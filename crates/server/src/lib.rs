@@ -12,7 +12,6 @@
 
 mod dev;
 mod exit;
-mod health;
 mod hostname;
 mod http;
 mod listen;
@@ -21,6 +20,7 @@ mod metrics;
 mod node;
 mod preflight;
 mod quorum;
+mod routes;
 mod run;
 mod scrub;
 mod signals;

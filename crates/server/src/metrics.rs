@@ -1,210 +1,68 @@
-//! Every metric of `/metrics`: names, kinds and what they say, once (M-1 to M-13).
+//! The `/metrics` page in Prometheus text format (M-1 to M-13).
 //!
-//! Where Kafka has the number, the name is its MBean's in the form that Prometheus setups of Kafka
-//! use: lower case, underscores, `…PerSec` as a counter ending in `_total`. Numbers of our own start
-//! with `ottla_`, those of the process have the names of every Prometheus client.
+//! Metrics that Kafka also has are named after its MBeans, as the JMX exporter does: lower case,
+//! underscores, and `…PerSec` as a counter ending in `_total`. Ottla's own start with `ottla_`.
+//!
+//! To add a metric, add a row to the table in its role's module. The tests compare all names with
+//! `metrics/names.txt`, and regenerate that file when `OTTLA_WRITE_DOCS=1` is set.
 
-mod page;
+mod broker;
+mod controller;
+mod encode;
+mod gateway;
 mod process;
-mod render;
 
-pub(crate) use page::Page;
-pub(crate) use process::ProcessNumbers;
-pub(crate) use render::{broker, controller, gateway, process};
+use std::fmt;
 
-use page::{Metric, MetricKind};
+use ottla_broker::MetricsSnapshot;
+use ottla_controller::ControllerMetrics;
+use ottla_coordinator_runtime::groups::GroupNumbers;
+use ottla_gateway::GatewaySnapshot;
+use prometheus_client::{
+    collector::Collector,
+    encoding::{DescriptorEncoder, prometheus_text},
+    registry::Registry,
+};
 
-macro_rules! metrics {
-    ($($constant:ident $kind:ident $name:literal $help:literal)*) => {
-        $(const $constant: Metric =
-            Metric { name: $name, kind: MetricKind::$kind, help: $help };)*
-
-        /// All of them, for the test that compares names.
-        #[cfg(test)]
-        const ALL: &[&Metric] = &[$(&$constant),*];
-    };
+/// A node's statistics for one scrape. Components that are not running are `None`.
+#[derive(Debug, Default)]
+pub(crate) struct NodeMetrics {
+    pub(crate) started_at_seconds: f64,
+    pub(crate) broker: Option<MetricsSnapshot>,
+    pub(crate) groups: Option<GroupNumbers>,
+    pub(crate) gateway: Option<GatewaySnapshot>,
+    pub(crate) controller: Option<ControllerMetrics>,
 }
 
-metrics! {
-    RESIDENT_MEMORY Gauge "process_resident_memory_bytes" "Memory of the process in RAM."
-    VIRTUAL_MEMORY Gauge "process_virtual_memory_bytes" "Address space of the process."
-    CPU_SECONDS Counter "process_cpu_seconds_total" "Time on a processor, user and system."
-    OPEN_FILES Gauge "process_open_fds" "Open files and sockets."
-    OPEN_FILES_MAX Gauge "process_max_fds" "Limit on open files and sockets; logs use at most half."
-    THREADS Gauge "process_threads" "Threads of the process."
-    START_TIME Gauge "process_start_time_seconds" "When the process started, since 1970."
-    BUILD Gauge "ottla_build_info" "1, labelled with the version."
+impl NodeMetrics {
+    /// Renders these statistics and the current process statistics as the `/metrics` page.
+    pub(crate) fn render(self) -> Result<String, fmt::Error> {
+        let mut registry = Registry::default();
+        registry.register_collector(Box::new(self));
+        let mut page = String::new();
+        prometheus_text::encode(&mut page, &registry)?;
+        Ok(page)
+    }
+}
 
-    UNDER_REPLICATED Gauge "kafka_server_replicamanager_underreplicatedpartitions"
-        "Partitions led here with fewer in-sync replicas than assigned ones (M-1)."
-    REASSIGNING Gauge "kafka_server_replicamanager_reassigningpartitions"
-        "Partitions led here that are on their way to other replicas."
-    UNDER_MIN_ISR Gauge "kafka_server_replicamanager_underminisrpartitioncount"
-        "Partitions led here with fewer in-sync replicas than min.insync.replicas (M-4)."
-    AT_MIN_ISR Gauge "kafka_server_replicamanager_atminisrpartitioncount"
-        "Partitions led here with exactly min.insync.replicas in sync."
-    OFFLINE_REPLICAS Gauge "kafka_server_replicamanager_offlinereplicacount"
-        "Replicas here whose log failed."
-    STRAYS Gauge "kafka_server_replicamanager_straypartitionscount"
-        "Partition directories here that are neither assigned nor known to be deleted (S-20)."
-    LEADERS Gauge "kafka_server_replicamanager_leadercount" "Partitions led here."
-    PARTITIONS Gauge "kafka_server_replicamanager_partitioncount" "Replicas here."
-    ISR_SHRINKS Counter "kafka_server_replicamanager_isrshrinks_total"
-        "Replicas that left an in-sync set led here (M-5)."
-    ISR_EXPANDS Counter "kafka_server_replicamanager_isrexpands_total"
-        "Replicas that joined an in-sync set led here (M-5)."
-    FAILED_ISR_UPDATES Counter "kafka_server_replicamanager_failedisrupdates_total"
-        "Changes of an in-sync set that were refused or not answered (M-5)."
-    MESSAGES_IN Counter "kafka_server_brokertopicmetrics_messagesin_total"
-        "Records appended for producers."
-    BYTES_IN Counter "kafka_server_brokertopicmetrics_bytesin_total"
-        "Bytes appended for producers."
-    BYTES_OUT Counter "kafka_server_brokertopicmetrics_bytesout_total"
-        "Bytes handed to consumers."
-    REPLICATION_BYTES_IN Counter "kafka_server_brokertopicmetrics_replicationbytesin_total"
-        "Bytes appended as a follower."
-    REPLICATION_BYTES_OUT Counter "kafka_server_brokertopicmetrics_replicationbytesout_total"
-        "Bytes sent to followers."
-    FAILED_PRODUCE Counter "kafka_server_brokertopicmetrics_failedproducerequests_total"
-        "Batches of producers that failed."
-    FAILED_FETCH Counter "kafka_server_brokertopicmetrics_failedfetchrequests_total"
-        "Partitions of fetches that failed."
-    PURGATORY Gauge "kafka_server_delayedoperationpurgatory_purgatorysize"
-        "Requests that wait for data, by kind (M-12)."
-    GROUPS Gauge "kafka_coordinator_group_groupmetadatamanager_numgroups"
-        "Consumer groups coordinated here."
-    GROUPS_PREPARING Gauge "kafka_coordinator_group_groupmetadatamanager_numgroupspreparingrebalance"
-        "Groups here that wait for members to join."
-    GROUPS_COMPLETING Gauge "kafka_coordinator_group_groupmetadatamanager_numgroupscompletingrebalance"
-        "Groups here that wait for an assignment."
-    GROUPS_STABLE Gauge "kafka_coordinator_group_groupmetadatamanager_numgroupsstable"
-        "Groups here whose members have their assignments."
-    GROUPS_DEAD Gauge "kafka_coordinator_group_groupmetadatamanager_numgroupsdead"
-        "Groups here that are being removed."
-    GROUPS_EMPTY Gauge "kafka_coordinator_group_groupmetadatamanager_numgroupsempty"
-        "Groups here without members."
-    GROUP_OFFSETS Gauge "kafka_coordinator_group_groupmetadatamanager_numoffsets"
-        "Offsets stored by groups coordinated here."
-    LOG_BYTES Gauge "kafka_log_logmanager_size_bytes" "Bytes in all logs here."
-    OFFLINE_LOG_DIRS Gauge "kafka_log_logmanager_offlinelogdirectorycount"
-        "Log directories that failed (M-10)."
-    FLUSHES Counter "kafka_log_logflushstats_logflush_total" "Flushes to disk (M-13)."
-    FLUSH_SECONDS Counter "kafka_log_logflushstats_logflushtime_seconds_total"
-        "Time spent in flushes (M-13)."
-    METADATA_INDEX Gauge "kafka_server_brokermetadatametrics_lastappliedrecordoffset"
-        "Index of this broker's image of the cluster."
-    METADATA_LAG Gauge "ottla_broker_metadata_lag_entries"
-        "Entries by which the image is behind what the controller has applied (M-9)."
-    METADATA_ERRORS Counter "kafka_server_brokermetadatametrics_metadataloaderror_total"
-        "Metadata streams that broke (M-9)."
-    FENCED Gauge "ottla_broker_fenced" "1 while this broker is fenced or not registered."
-    BATCHES_IN Counter "ottla_broker_batches_in_total" "Batches appended for producers."
-    ADMISSION_BYTES Gauge "ottla_broker_admission_bytes"
-        "Bytes of produce requests that wait to be appended."
-    THROTTLED Counter "ottla_broker_throttled_produces_total"
-        "Produces refused because too much was waiting."
-    NO_SPACE Counter "ottla_broker_no_space_rejections_total"
-        "Produces refused for lack of room on the disk."
-    BECAME_LEADER Counter "ottla_broker_became_leader_total"
-        "Times this broker became the leader of a partition."
-    TRUNCATIONS Counter "ottla_broker_truncations_total" "Truncations as a follower (M-14)."
-    TRUNCATIONS_BELOW Counter "ottla_broker_truncations_below_high_watermark_total"
-        "Truncations below the replica's own high watermark (M-14)."
-    TRUNCATIONS_REFUSED Counter "ottla_broker_truncations_refused_total"
-        "Truncations refused because the leader lacked committed records (R-23)."
-    STALE_DIRECTORIES Counter "ottla_broker_stale_directories_total"
-        "Log directories found at start to be an older copy (R-22)."
-    SUBSCRIPTIONS_REFUSED Counter "ottla_broker_replica_subscriptions_refused_total"
-        "Subscriptions of followers that were refused or diverged."
-    FRAMES_DROPPED Counter "ottla_broker_replica_frames_dropped_total"
-        "Frames from leaders that were late, repeated or out of order."
-    REGISTRATIONS Counter "ottla_broker_registrations_total" "Times this broker registered."
-    CORRUPT_BATCHES Counter "ottla_broker_corrupt_batches_total"
-        "Batches found damaged, on the way or on disk (M-14)."
-    DAMAGED_REPLICAS Gauge "ottla_broker_damaged_replicas"
-        "Replicas here that are known to be damaged and not healed yet (P-28)."
-    DAMAGED_FOUND Counter "ottla_broker_damaged_replicas_found_total"
-        "Replicas here that were found damaged while they served (P-28)."
-    DAMAGED_HEALED Counter "ottla_broker_damaged_replicas_healed_total"
-        "Damaged replicas here that were filled again and are back in sync (P-28)."
-    CLEANER_PASSES Counter "ottla_cleaner_passes_total"
-        "Compaction passes completed."
-    CLEANER_SECONDS Counter "ottla_cleaner_seconds_total"
-        "Duration of the completed compaction passes."
-    CLEANER_READ Counter "ottla_cleaner_read_bytes_total"
-        "Bytes read by the log cleaner."
-    CLEANER_WRITTEN Counter "ottla_cleaner_written_bytes_total"
-        "Bytes written by the log cleaner."
-    CLEANER_REMOVED Counter "ottla_cleaner_removed_records_total"
-        "Records removed by completed compaction passes."
-    CLEANER_REFILLS Counter "ottla_cleaner_refills_total"
-        "Compacted replicas that were discarded and copied again from their leader."
-    UNCLEANABLE Gauge "kafka_log_logcleanermanager_uncleanable_partitions_count"
-        "Compacted replicas that are damaged, or whose last pass failed."
-    MAX_DIRTY Gauge "kafka_log_logcleanermanager_max_dirty_percent"
-        "Highest dirty ratio of a compacted log, in percent."
-    COMPACTION_DELAY Gauge "kafka_log_logcleaner_max_compaction_delay_secs"
-        "Longest time by which a log exceeds max.compaction.lag.ms."
-    SCRUBBED_BYTES Counter "ottla_broker_scrubbed_bytes_total"
-        "Bytes of logs read to find damage."
-    SCRUBS Counter "ottla_broker_scrubs_total" "Times that all logs here were read to find damage."
-    CLOCK_JUMPS Counter "ottla_broker_clock_jumps_total"
-        "Times the wall clock was found set by more than ten minutes (M-14)."
-
-    REQUESTS Counter "kafka_network_requestmetrics_requests_total"
-        "Requests answered, by API (M-12)."
-    REQUEST_ERRORS Counter "kafka_network_requestmetrics_errors_total"
-        "Errors inside the answers, by API (M-12)."
-    REQUEST_TIME Histogram "kafka_network_requestmetrics_totaltime_seconds"
-        "Time from a request's last byte to its answer, by API (M-12)."
-    CONNECTIONS Gauge "kafka_server_socketservermetrics_connection_count"
-        "Client connections that are open."
-    CONNECTIONS_OPENED Counter "kafka_server_socketservermetrics_connection_creation_total"
-        "Client connections accepted."
-    CONNECTIONS_REFUSED Counter "ottla_gateway_connections_refused_total"
-        "Client connections closed at once because of a limit."
-    REQUESTS_REFUSED Counter "ottla_gateway_requests_refused_total"
-        "Frames that closed their connection."
-    IDLE_CLOSED Counter "ottla_gateway_idle_closed_total"
-        "Client connections closed for being idle or stalled."
-    SOCKET_BYTES_IN Counter "kafka_server_socketservermetrics_incoming_byte_total"
-        "Bytes read from clients."
-    SOCKET_BYTES_OUT Counter "kafka_server_socketservermetrics_outgoing_byte_total"
-        "Bytes written to clients."
-
-    ACTIVE_CONTROLLER Gauge "kafka_controller_kafkacontroller_activecontrollercount"
-        "1 on the active controller, 0 on others (M-3)."
-    OFFLINE_PARTITIONS Gauge "kafka_controller_kafkacontroller_offlinepartitionscount"
-        "Partitions of the cluster without a leader (M-2)."
-    ACTIVE_BROKERS Gauge "kafka_controller_kafkacontroller_activebrokercount"
-        "Registered brokers that are not fenced (M-8)."
-    FENCED_BROKERS Gauge "kafka_controller_kafkacontroller_fencedbrokercount"
-        "Registered brokers that are fenced (M-8)."
-    GLOBAL_TOPICS Gauge "kafka_controller_kafkacontroller_globaltopiccount"
-        "Topics of the cluster."
-    GLOBAL_PARTITIONS Gauge "kafka_controller_kafkacontroller_globalpartitioncount"
-        "Partitions of the cluster."
-    IMBALANCE Gauge "kafka_controller_kafkacontroller_preferredreplicaimbalancecount"
-        "Partitions not led by their preferred replica."
-    NEW_ACTIVE Counter "kafka_controller_kafkacontroller_newactivecontrollers_total"
-        "Times this controller became the active one."
-    APPLIED_INDEX Gauge "kafka_controller_kafkacontroller_lastappliedrecordoffset"
-        "Index of the last entry applied here."
-    APPLIED_LAG Gauge "kafka_controller_kafkacontroller_lastappliedrecordlagms"
-        "Milliseconds for which the applied state has been behind the log (M-9)."
-    FENCINGS Counter "ottla_controller_broker_fencings_total" "Brokers fenced by this controller."
-    STALE_STORE Gauge "ottla_controller_stale_store"
-        "1 while this controller's store is an older copy that has not caught up (C-15)."
-    LOG_REVERSIONS Counter "ottla_controller_log_reversions_total"
-        "Responses from controllers that lost entries they had acknowledged to this one (C-15)."
-    VOTERS Gauge "kafka_server_raftmetrics_number_of_voters" "Voters of the controller quorum."
-    LEADER_ELECTIONS Counter "kafka_controller_controllerstats_leaderelections_total"
-        "Leaders of partitions elected (M-7)."
-    UNCLEAN_ELECTIONS Counter "kafka_controller_controllerstats_uncleanleaderelections_total"
-        "Leaders elected from outside the in-sync set (M-6)."
-    POSSIBLE_LOSS_ELECTIONS Counter "ottla_controller_possible_loss_elections_total"
-        "Leaders elected for the longest log after every replica lost power (P-13)."
-    TERM Gauge "kafka_server_raftmetrics_current_epoch" "Term of the controller quorum."
+impl Collector for NodeMetrics {
+    fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
+        let encoder = &mut encoder;
+        process::encode(encoder, self.started_at_seconds)?;
+        if let Some(stats) = &self.broker {
+            broker::encode(encoder, stats)?;
+        }
+        if let Some(stats) = &self.groups {
+            broker::groups(encoder, stats)?;
+        }
+        if let Some(stats) = &self.gateway {
+            gateway::encode(encoder, stats)?;
+        }
+        if let Some(stats) = &self.controller {
+            controller::encode(encoder, stats)?;
+        }
+        Ok(())
+    }
 }
 
 #[cfg(test)]

@@ -20,14 +20,15 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tracing::info;
 
 use crate::{
-    exit::ExitReason,
-    health::Readiness,
-    http::{self, Pages},
+    exit::{ExitReason, with_causes},
+    http,
     listen::{Bound, BoundListeners},
     members,
-    metrics::{self, Page, ProcessNumbers},
+    metrics::NodeMetrics,
     preflight::Preflight,
-    quorum, scrub, wiring,
+    quorum,
+    routes::{self, NodeStatus},
+    scrub, wiring,
 };
 
 const REFUSAL_POLL: Duration = Duration::from_millis(250);
@@ -202,14 +203,19 @@ impl Node {
             .map_err(|error| ExitReason::Start(format!("http.listener: {error}")))?;
         info!(%address, "http listens");
         let tasks = self.tasks.clone();
-        let serve = http::serve(listener, state, tasks, self.shutdown.clone());
+        let serve = http::serve(
+            listener,
+            routes::router(state),
+            tasks,
+            self.shutdown.clone(),
+        );
         self.tasks.spawn_on(serve, control);
         Ok(())
     }
 
     /// Waits until `/readyz` would say yes. Polled: what it depends on changes in three crates.
     pub(crate) async fn wait_ready(&self) {
-        while !self.state.readiness().is_ready() {
+        while self.state.not_ready_reason().is_some() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
@@ -280,21 +286,6 @@ async fn refusal(broker: &BrokerHandle) -> String {
     }
 }
 
-/// An error with everything behind it, for the one line that an operator reads.
-pub(crate) fn with_causes(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(error) = cause {
-        let more = error.to_string();
-        // Some errors repeat their cause in their own text.
-        if !text.contains(&more) {
-            text = format!("{text}: {more}");
-        }
-        cause = error.source();
-    }
-    text
-}
-
 fn start_gateway(
     config: &Arc<ServerConfig>,
     broker: BrokerHandle,
@@ -325,7 +316,6 @@ fn start_gateway(
 /// What HTTP may look at, filled in as the roles come up.
 struct NodeState {
     has_broker: bool,
-    has_controller: bool,
     started_at_seconds: f64,
     controller: Mutex<Option<ControllerHandle>>,
     broker: Mutex<Option<BrokerHandle>>,
@@ -342,7 +332,6 @@ impl NodeState {
         let now = SystemTime::now();
         NodeState {
             has_broker: config.roles.broker,
-            has_controller: config.roles.controller,
             started_at_seconds: now
                 .duration_since(UNIX_EPOCH)
                 .unwrap_or_default()
@@ -387,37 +376,33 @@ impl NodeState {
     }
 }
 
-impl Pages for NodeState {
-    fn metrics(&self) -> String {
-        let mut page = Page::default();
-        metrics::process(&mut page, &ProcessNumbers::read(), self.started_at_seconds);
-        if let Some(broker) = self.broker.lock().clone() {
-            let groups = self.groups.lock().as_ref().map(GroupsHandle::numbers);
-            metrics::broker(
-                &mut page,
-                &broker.metrics_snapshot(),
-                &groups.unwrap_or_default(),
-            );
+impl NodeStatus for NodeState {
+    fn metrics(&self) -> NodeMetrics {
+        NodeMetrics {
+            started_at_seconds: self.started_at_seconds,
+            broker: self
+                .broker
+                .lock()
+                .as_ref()
+                .map(BrokerHandle::metrics_snapshot),
+            groups: self.groups.lock().as_ref().map(GroupsHandle::numbers),
+            gateway: self.gateway.lock().as_deref().map(GatewayMetrics::snapshot),
+            controller: self
+                .controller
+                .lock()
+                .as_ref()
+                .map(ControllerHandle::metrics),
         }
-        if let Some(gateway) = self.gateway.lock().clone() {
-            metrics::gateway(&mut page, &gateway.snapshot());
-        }
-        if let Some(controller) = self.controller.lock().clone() {
-            metrics::controller(&mut page, &controller.metrics());
-        }
-        page.finish()
     }
 
-    fn readiness(&self) -> Readiness {
-        let mut missing = Vec::new();
+    fn not_ready_reason(&self) -> Option<String> {
+        // A ready broker is in contact with the active controller, so a lagging controller role on
+        // the same node does not make the node unready.
         if self.has_broker {
-            // A broker that serves has heard from the active controller: that its own controller
-            // role may lag behind is no reason to keep clients away.
-            missing.extend(self.missing_of_broker());
-        } else if self.has_controller {
-            missing.extend(self.missing_of_controller());
+            self.missing_of_broker()
+        } else {
+            self.missing_of_controller()
         }
-        Readiness { missing }
     }
 
     fn scrub(&self, begin: bool) -> Option<String> {

@@ -21,7 +21,7 @@ use rustix::{
 };
 use tracing::{info, warn};
 
-use crate::{exit::ExitReason, node::with_causes};
+use crate::exit::{ExitReason, with_causes};
 
 /// What the directories of a node that may start say about it.
 #[derive(Clone)]

@@ -1,35 +1,18 @@
-//! One scrape with every role: names drift unseen otherwise.
+//! Tests of the `/metrics` page of a node with every role.
 
-use std::collections::BTreeSet;
-
-use ottla_gateway::{ApiSnapshot, GatewaySnapshot, LATENCY_BUCKETS_SECONDS};
+use ottla_gateway::{ApiSnapshot, LATENCY_BUCKETS_SECONDS};
 
 use super::*;
 
-fn whole_page() -> String {
-    let mut page = Page::default();
-    let numbers = ProcessNumbers {
-        resident_bytes: Some(1),
-        virtual_bytes: Some(1),
-        cpu_seconds: Some(1.0),
-        open_files: Some(1),
-        open_files_max: Some(2),
-        threads: Some(1),
-    };
-    process(&mut page, &numbers, 1.0);
-    broker(
-        &mut page,
-        &ottla_broker::MetricsSnapshot::default(),
-        &Default::default(),
-    );
+fn page(api: &'static str) -> String {
     let api = ApiSnapshot {
-        api: "Produce",
-        requests: 1,
+        api,
+        requests: 17,
         errors: 0,
-        total_seconds: 0.1,
-        buckets: vec![0; LATENCY_BUCKETS_SECONDS.len() + 1],
+        total_seconds: 0.5,
+        buckets: vec![1; LATENCY_BUCKETS_SECONDS.len() + 1],
     };
-    let numbers = GatewaySnapshot {
+    let gateway = GatewaySnapshot {
         apis: vec![api],
         connections: 0,
         connections_opened: 0,
@@ -39,48 +22,89 @@ fn whole_page() -> String {
         bytes_read: 0,
         bytes_written: 0,
     };
-    gateway(&mut page, &numbers);
-    controller(&mut page, &ottla_controller::ControllerMetrics::default());
-    page.finish()
+    let metrics = NodeMetrics {
+        started_at_seconds: 1.0,
+        broker: Some(Default::default()),
+        groups: Some(Default::default()),
+        gateway: Some(gateway),
+        controller: Some(Default::default()),
+    };
+    metrics.render().unwrap()
 }
 
-fn names(page: &str) -> Vec<&str> {
-    let heads = page.lines().filter_map(|line| line.strip_prefix("# TYPE "));
-    heads.filter_map(|head| head.split(' ').next()).collect()
+/// Returns the metric name and the remainder of each line that starts with `prefix`.
+fn headers<'a>(page: &'a str, prefix: &'a str) -> impl Iterator<Item = (&'a str, &'a str)> {
+    page.lines()
+        .filter_map(move |line| line.strip_prefix(prefix)?.split_once(' '))
+}
+
+fn value(page: &str, series: &str) -> f64 {
+    let value = page
+        .lines()
+        .find_map(|line| line.strip_prefix(series)?.strip_prefix(' '));
+    value
+        .unwrap_or_else(|| panic!("no {series} in {page}"))
+        .parse()
+        .unwrap()
 }
 
 #[test]
-fn a_scrape_has_every_name_once_and_no_other() {
-    let page = whole_page();
-    let scraped = names(&page);
-    let distinct: BTreeSet<&str> = scraped.iter().copied().collect();
-    assert_eq!(distinct.len(), scraped.len(), "a name has two heads");
-    let listed: BTreeSet<&str> = ALL.iter().map(|metric| metric.name).collect();
-    assert_eq!(distinct, listed);
-}
-
-#[test]
-fn the_names_are_the_published_ones() {
-    let page = whole_page();
-    let mut scraped = names(&page);
-    scraped.sort_unstable();
-    let published: Vec<&str> = include_str!("names.txt").lines().collect();
+fn every_published_name_appears_exactly_once() {
+    let page = page("Produce");
+    let mut names: Vec<&str> = headers(&page, "# TYPE ").map(|(name, _)| name).collect();
+    names.sort_unstable();
+    assert!(names.is_sorted_by(|a, b| a < b), "duplicate metric name");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/src/metrics/names.txt");
+    if std::env::var_os("OTTLA_WRITE_DOCS").is_some() {
+        std::fs::write(path, names.join("\n") + "\n").unwrap();
+    }
+    let published = std::fs::read_to_string(path).unwrap();
     assert_eq!(
-        scraped, published,
-        "dashboards rely on these: change names.txt knowingly"
+        names,
+        published.lines().collect::<Vec<_>>(),
+        "dashboards rely on these names; set OTTLA_WRITE_DOCS=1 if the change is intended"
     );
 }
 
 #[test]
-fn counters_end_in_total_and_units_are_named() {
-    for metric in ALL {
-        let counter = metric.kind == MetricKind::Counter;
-        assert_eq!(counter, metric.name.ends_with("_total"), "{}", metric.name);
-        assert!(!metric.name.ends_with("_total_total"), "{}", metric.name);
-        assert!(
-            metric.help.ends_with('.') || metric.help.ends_with(')'),
-            "{}",
-            metric.name
-        );
+fn only_counters_end_in_total_and_help_is_a_sentence() {
+    let page = page("Produce");
+    for (name, kind) in headers(&page, "# TYPE ") {
+        assert_eq!(kind == "counter", name.ends_with("_total"), "{name}");
+        assert!(!name.ends_with("_total_total"), "{name}");
     }
+    for (name, help) in headers(&page, "# HELP ") {
+        assert!(help.ends_with('.'), "{name}");
+    }
+}
+
+#[test]
+fn histogram_buckets_are_cumulative() {
+    let (page, name) = (
+        page("Fetch"),
+        "kafka_network_requestmetrics_totaltime_seconds",
+    );
+    for (series, expected) in [
+        (r#"bucket{le="0.0001",request="Fetch"}"#, 1.0),
+        (r#"bucket{le="1",request="Fetch"}"#, 13.0),
+        (r#"bucket{le="+Inf",request="Fetch"}"#, 17.0),
+        (r#"count{request="Fetch"}"#, 17.0),
+        (r#"sum{request="Fetch"}"#, 0.5),
+    ] {
+        assert_eq!(value(&page, &format!("{name}_{series}")), expected);
+    }
+}
+
+#[test]
+fn label_values_are_escaped() {
+    let series = r#"kafka_network_requestmetrics_requests_total{request="a\"b\\c\nd"}"#;
+    assert_eq!(value(&page("a\"b\\c\nd"), series), 17.0);
+}
+
+#[test]
+fn process_metrics_describe_this_process() {
+    let page = NodeMetrics::default().render().unwrap();
+    assert!(value(&page, "process_resident_memory_bytes") > 100_000.0);
+    assert!(value(&page, "process_threads") >= 1.0);
+    assert!(value(&page, "process_open_fds") >= 3.0);
 }

@@ -1,0 +1,184 @@
+//! Metrics of the broker role.
+
+use std::{fmt, time::Duration};
+
+use ottla_broker::MetricsSnapshot;
+use ottla_coordinator_runtime::groups::GroupNumbers;
+use prometheus_client::encoding::DescriptorEncoder;
+
+use super::encode::{gauge_family, metrics};
+
+pub(super) fn encode(encoder: &mut DescriptorEncoder, stats: &MetricsSnapshot) -> fmt::Result {
+    replication(encoder, stats)?;
+    traffic(encoder, stats)?;
+    storage(encoder, stats)?;
+    gauge_family(
+        encoder,
+        "kafka_server_delayedoperationpurgatory_purgatorysize",
+        "Requests waiting for data, by operation (M-12).",
+        [([("delayedoperation", "Fetch")], stats.fetch_purgatory_size)],
+    )
+}
+
+fn replication(encoder: &mut DescriptorEncoder, stats: &MetricsSnapshot) -> fmt::Result {
+    let counters = &stats.counters;
+    metrics! { encoder;
+        gauge "kafka_server_replicamanager_underreplicatedpartitions"
+            = stats.under_replicated_partitions,
+            "Partitions led by this broker whose ISR is smaller than the replica set (M-1).";
+        gauge "kafka_server_replicamanager_reassigningpartitions" = stats.reassigning_partitions,
+            "Partitions led by this broker that are being reassigned.";
+        gauge "kafka_server_replicamanager_underminisrpartitioncount"
+            = stats.under_min_isr_partitions,
+            "Partitions led by this broker whose ISR is smaller than min.insync.replicas (M-4).";
+        gauge "kafka_server_replicamanager_atminisrpartitioncount" = stats.at_min_isr_partitions,
+            "Partitions led by this broker whose ISR size equals min.insync.replicas.";
+        gauge "kafka_server_replicamanager_offlinereplicacount" = stats.offline_replicas,
+            "Replicas on this broker that are offline after a log failure.";
+        gauge "kafka_server_replicamanager_straypartitionscount" = stats.stray_partitions,
+            "Partition directories neither assigned to this broker nor known to be deleted (S-20).";
+        gauge "kafka_server_replicamanager_leadercount" = stats.leader_count,
+            "Partitions led by this broker.";
+        gauge "kafka_server_replicamanager_partitioncount" = stats.partition_count,
+            "Replicas hosted on this broker.";
+        counter "kafka_server_replicamanager_isrshrinks_total" = counters.isr_shrinks,
+            "Replicas removed from the ISR of partitions led by this broker (M-5).";
+        counter "kafka_server_replicamanager_isrexpands_total" = counters.isr_expands,
+            "Replicas added to the ISR of partitions led by this broker (M-5).";
+        counter "kafka_server_replicamanager_failedisrupdates_total" = counters.failed_isr_updates,
+            "ISR changes that the controller rejected or did not respond to (M-5).";
+        gauge "kafka_server_brokermetadatametrics_lastappliedrecordoffset" = stats.metadata_index,
+            "Index of the last metadata log entry applied by this broker.";
+        gauge "ottla_broker_metadata_lag_entries" = stats.metadata_lag,
+            "Metadata log entries applied by the controller but not yet by this broker (M-9).";
+        counter "kafka_server_brokermetadatametrics_metadataloaderror_total"
+            = counters.metadata_errors,
+            "Failures of the metadata stream from the controller (M-9).";
+        gauge "ottla_broker_fenced" = u64::from(stats.fenced),
+            "1 while this broker is fenced or not registered.";
+        counter "ottla_broker_became_leader_total" = counters.became_leader,
+            "Times this broker became the leader of a partition.";
+        counter "ottla_broker_truncations_total" = counters.truncations,
+            "Truncations as a follower (M-14).";
+        counter "ottla_broker_truncations_below_high_watermark_total"
+            = counters.truncations_below_high_watermark,
+            "Truncations below the replica's own high watermark (M-14).";
+        counter "ottla_broker_truncations_refused_total" = counters.truncations_refused,
+            "Truncations rejected because the leader lacked committed records (R-23).";
+        counter "ottla_broker_stale_directories_total" = counters.stale_directories,
+            "Log directories detected at startup as restored from an older copy (R-22).";
+        counter "ottla_broker_replica_subscriptions_refused_total"
+            = counters.replica_subscriptions_refused,
+            "Follower subscriptions that were rejected or had a diverging log.";
+        counter "ottla_broker_replica_frames_dropped_total" = counters.replica_frames_dropped,
+            "Replication frames dropped as stale, duplicate or out of order.";
+        counter "ottla_broker_registrations_total" = counters.registrations,
+            "Times this broker registered.";
+    }
+}
+
+fn traffic(encoder: &mut DescriptorEncoder, stats: &MetricsSnapshot) -> fmt::Result {
+    let counters = &stats.counters;
+    metrics! { encoder;
+        counter "kafka_server_brokertopicmetrics_messagesin_total" = counters.messages_in,
+            "Records appended from producers.";
+        counter "kafka_server_brokertopicmetrics_bytesin_total" = counters.bytes_in,
+            "Bytes appended from producers.";
+        counter "kafka_server_brokertopicmetrics_bytesout_total" = counters.bytes_out,
+            "Record bytes returned to consumers.";
+        counter "kafka_server_brokertopicmetrics_replicationbytesin_total"
+            = counters.replication_bytes_in,
+            "Bytes appended as a follower.";
+        counter "kafka_server_brokertopicmetrics_replicationbytesout_total"
+            = counters.replication_bytes_out,
+            "Bytes sent to followers.";
+        counter "kafka_server_brokertopicmetrics_failedproducerequests_total"
+            = counters.failed_produce_requests,
+            "Produced batches that failed.";
+        counter "kafka_server_brokertopicmetrics_failedfetchrequests_total"
+            = counters.failed_fetch_requests,
+            "Partition-level errors in fetch responses.";
+        counter "ottla_broker_batches_in_total" = counters.batches_in,
+            "Record batches appended from producers.";
+        gauge "ottla_broker_admission_bytes" = stats.admission_bytes,
+            "Bytes of produce requests queued for appending.";
+        counter "ottla_broker_throttled_produces_total" = counters.throttled_produces,
+            "Produce requests rejected because the append queue was full.";
+        counter "ottla_broker_no_space_rejections_total" = counters.no_space_rejections,
+            "Produce requests rejected because of low disk space.";
+    }
+}
+
+fn storage(encoder: &mut DescriptorEncoder, stats: &MetricsSnapshot) -> fmt::Result {
+    let counters = &stats.counters;
+    metrics! { encoder;
+        gauge "kafka_log_logmanager_size_bytes" = stats.log_bytes,
+            "Total size of the logs on this broker.";
+        gauge "kafka_log_logmanager_offlinelogdirectorycount" = stats.offline_log_directories,
+            "Log directories that failed (M-10).";
+        counter "kafka_log_logflushstats_logflush_total" = counters.log_flushes,
+            "Flushes to disk (M-13).";
+        counter "kafka_log_logflushstats_logflushtime_seconds_total"
+            = seconds(counters.log_flush_micros),
+            "Time spent in flushes (M-13).";
+        counter "ottla_broker_corrupt_batches_total" = counters.corrupt_batches,
+            "Corrupt batches detected in transit or on disk (M-14).";
+        gauge "ottla_broker_damaged_replicas" = stats.damaged_replicas,
+            "Replicas on this broker that are damaged and not yet repaired (P-28).";
+        counter "ottla_broker_damaged_replicas_found_total" = counters.damaged_replicas_found,
+            "Replicas found to be damaged while online (P-28).";
+        counter "ottla_broker_damaged_replicas_healed_total" = counters.damaged_replicas_healed,
+            "Damaged replicas that were re-replicated and rejoined the ISR (P-28).";
+        counter "ottla_cleaner_passes_total" = counters.cleaner_passes,
+            "Compaction passes completed.";
+        counter "ottla_cleaner_seconds_total" = seconds(counters.cleaner_micros),
+            "Duration of the completed compaction passes.";
+        counter "ottla_cleaner_read_bytes_total" = counters.cleaner_read_bytes,
+            "Bytes read by the log cleaner.";
+        counter "ottla_cleaner_written_bytes_total" = counters.cleaner_written_bytes,
+            "Bytes written by the log cleaner.";
+        counter "ottla_cleaner_removed_records_total" = counters.cleaner_removed_records,
+            "Records removed by completed compaction passes.";
+        counter "ottla_cleaner_refills_total" = counters.cleaner_refills,
+            "Compacted replicas that were discarded and copied again from their leader.";
+        gauge "kafka_log_logcleanermanager_uncleanable_partitions_count"
+            = stats.cleaner.uncleanable_partitions,
+            "Compacted replicas that are damaged, or whose last pass failed.";
+        gauge "kafka_log_logcleanermanager_max_dirty_percent" = stats.cleaner.max_dirty_percent,
+            "Highest dirty ratio of a compacted log, in percent.";
+        gauge "kafka_log_logcleaner_max_compaction_delay_secs"
+            = stats.cleaner.max_compaction_delay_ms / 1_000,
+            "Longest time by which a log exceeds max.compaction.lag.ms.";
+        counter "ottla_broker_scrubbed_bytes_total" = counters.scrubbed_bytes,
+            "Log bytes read by the scrubber.";
+        counter "ottla_broker_scrubs_total" = counters.scrubs,
+            "Completed scrub passes over all logs on this broker.";
+        counter "ottla_broker_clock_jumps_total" = counters.clock_jumps,
+            "Wall clock jumps of more than ten minutes (M-14).";
+    }
+}
+
+pub(super) fn groups(encoder: &mut DescriptorEncoder, groups: &GroupNumbers) -> fmt::Result {
+    metrics! { encoder;
+        gauge "kafka_coordinator_group_groupmetadatamanager_numgroups" = groups.groups,
+            "Consumer groups coordinated by this broker.";
+        gauge "kafka_coordinator_group_groupmetadatamanager_numgroupspreparingrebalance"
+            = groups.preparing_rebalance,
+            "Groups in state PreparingRebalance.";
+        gauge "kafka_coordinator_group_groupmetadatamanager_numgroupscompletingrebalance"
+            = groups.completing_rebalance,
+            "Groups in state CompletingRebalance.";
+        gauge "kafka_coordinator_group_groupmetadatamanager_numgroupsstable" = groups.stable,
+            "Groups in state Stable.";
+        gauge "kafka_coordinator_group_groupmetadatamanager_numgroupsdead" = groups.dead,
+            "Groups in state Dead.";
+        gauge "kafka_coordinator_group_groupmetadatamanager_numgroupsempty" = groups.empty,
+            "Groups in state Empty.";
+        gauge "kafka_coordinator_group_groupmetadatamanager_numoffsets" = groups.offsets,
+            "Committed offsets of the groups coordinated by this broker.";
+    }
+}
+
+fn seconds(micros: u64) -> f64 {
+    Duration::from_micros(micros).as_secs_f64()
+}

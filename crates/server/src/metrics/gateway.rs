@@ -1,0 +1,64 @@
+//! Metrics of Kafka client connections and requests.
+
+use std::fmt;
+
+use ottla_gateway::{ApiSnapshot, GatewaySnapshot, LATENCY_BUCKETS_SECONDS};
+use prometheus_client::{
+    encoding::{DescriptorEncoder, NoLabelSet},
+    metrics::MetricType,
+};
+
+use super::encode::{counter_family, metrics};
+
+pub(super) fn encode(encoder: &mut DescriptorEncoder, stats: &GatewaySnapshot) -> fmt::Result {
+    requests(encoder, &stats.apis)?;
+    metrics! { encoder;
+        gauge "kafka_server_socketservermetrics_connection_count" = stats.connections,
+            "Open client connections.";
+        counter "kafka_server_socketservermetrics_connection_creation_total"
+            = stats.connections_opened,
+            "Client connections accepted.";
+        counter "ottla_gateway_connections_refused_total" = stats.connections_refused,
+            "Client connections rejected by a connection limit.";
+        counter "ottla_gateway_requests_refused_total" = stats.requests_refused,
+            "Rejected request frames that caused their connection to be closed.";
+        counter "ottla_gateway_idle_closed_total" = stats.idle_closed,
+            "Client connections closed for being idle or stalled.";
+        counter "kafka_server_socketservermetrics_incoming_byte_total" = stats.bytes_read,
+            "Bytes read from clients.";
+        counter "kafka_server_socketservermetrics_outgoing_byte_total" = stats.bytes_written,
+            "Bytes written to clients.";
+    }
+}
+
+fn requests(encoder: &mut DescriptorEncoder, apis: &[ApiSnapshot]) -> fmt::Result {
+    let labels = |api: &ApiSnapshot| [("request", api.api)];
+    // Unused APIs report zero, so that Prometheus' `rate()` sees their first request.
+    counter_family(
+        encoder,
+        "kafka_network_requestmetrics_requests_total",
+        "Completed requests, by API (M-12).",
+        apis.iter().map(|api| (labels(api), api.requests)),
+    )?;
+    counter_family(
+        encoder,
+        "kafka_network_requestmetrics_errors_total",
+        "Error codes in responses, by API (M-12).",
+        apis.iter().map(|api| (labels(api), api.errors)),
+    )?;
+    let mut latency = encoder.encode_descriptor(
+        "kafka_network_requestmetrics_totaltime_seconds",
+        "Time from receiving a request's last byte to its response, by API (M-12).",
+        None,
+        MetricType::Histogram,
+    )?;
+    for api in apis.iter().filter(|api| api.requests > 0) {
+        let bounds = LATENCY_BUCKETS_SECONDS.into_iter().chain([f64::INFINITY]);
+        let buckets: Vec<(f64, u64)> = bounds.zip(api.buckets.iter().copied()).collect();
+        let count = api.buckets.iter().sum();
+        latency
+            .encode_family(&labels(api))?
+            .encode_histogram::<NoLabelSet>(api.total_seconds, count, &buckets, None)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,111 @@
+//! The HTTP endpoints `/metrics`, `/healthz`, `/readyz` (M-21) and `/scrub`.
+//!
+//! No endpoint modifies data. `POST /scrub` only triggers the rate-limited read of all logs that
+//! the broker also runs periodically.
+
+use std::sync::Arc;
+
+use axum::{
+    Router,
+    extract::State,
+    http::{Method, StatusCode, header::CONTENT_TYPE},
+    response::{IntoResponse, Response},
+    routing::get,
+};
+use prometheus_client::encoding::prometheus_text;
+use serde_json::json;
+
+use crate::metrics::NodeMetrics;
+
+/// Node state exposed by the HTTP endpoints.
+pub(crate) trait NodeStatus: Send + Sync + 'static {
+    /// Returns the current statistics of the running roles.
+    fn metrics(&self) -> NodeMetrics;
+    /// Returns why the node cannot serve traffic, or `None` if it is ready.
+    fn not_ready_reason(&self) -> Option<String>;
+    /// Returns the scrub status as JSON, or `None` without a running broker. If `begin` is set,
+    /// requests a scrub pass first.
+    fn scrub(&self, begin: bool) -> Option<String>;
+}
+
+type Node = Arc<dyn NodeStatus>;
+
+pub(crate) fn router(node: Node) -> Router {
+    const NOT_FOUND: &str = "not found; use /metrics, /healthz, /readyz or /scrub\n";
+    Router::new()
+        .route("/metrics", get(metrics))
+        .route(
+            "/healthz",
+            get(async || json_response("{\"healthy\":true}\n")),
+        )
+        .route("/readyz", get(ready))
+        .route("/scrub", get(scrub).post(scrub))
+        .fallback(async || (StatusCode::NOT_FOUND, NOT_FOUND))
+        .with_state(node)
+}
+
+async fn metrics(State(node): State<Node>) -> Response {
+    match node.metrics().render() {
+        Ok(page) => ([(CONTENT_TYPE, prometheus_text::CONTENT_TYPE)], page).into_response(),
+        Err(_) => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
+    }
+}
+
+async fn ready(State(node): State<Node>) -> impl IntoResponse {
+    let (status, body) = match node.not_ready_reason() {
+        None => (StatusCode::OK, json!({"ready": true})),
+        Some(reason) => (
+            StatusCode::SERVICE_UNAVAILABLE,
+            json!({"ready": false, "reason": reason}),
+        ),
+    };
+    (status, json_response(format!("{body}\n")))
+}
+
+async fn scrub(State(node): State<Node>, method: Method) -> impl IntoResponse {
+    let status = node.scrub(method == Method::POST).map(json_response);
+    status.ok_or((StatusCode::SERVICE_UNAVAILABLE, "no broker is running\n"))
+}
+
+fn json_response(body: impl IntoResponse) -> Response {
+    ([(CONTENT_TYPE, "application/json")], body).into_response()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    struct FakeNode {
+        ready: bool,
+    }
+
+    impl NodeStatus for FakeNode {
+        fn metrics(&self) -> NodeMetrics {
+            NodeMetrics::default()
+        }
+
+        fn not_ready_reason(&self) -> Option<String> {
+            (!self.ready).then(|| "no \"quorum\"\n".to_owned())
+        }
+
+        fn scrub(&self, begin: bool) -> Option<String> {
+            self.ready.then(|| begin.to_string())
+        }
+    }
+
+    #[tokio::test]
+    async fn every_endpoint_responds() {
+        let get =
+            |ready, path| crate::http::tests::get(router(Arc::new(FakeNode { ready })), 0, path);
+        assert!(get(true, "/metrics").await.unwrap().starts_with("# HELP "));
+        assert_eq!(get(true, "/readyz").await.unwrap(), "{\"ready\":true}\n");
+        assert_eq!(
+            get(false, "/readyz").await.unwrap_err(),
+            r#"503: {"ready":false,"reason":"no \"quorum\"\n"}"#
+        );
+        assert!(get(false, "/healthz").await.is_ok());
+        assert_eq!(get(true, "/scrub").await.unwrap(), "false");
+        assert!(get(false, "/scrub").await.is_err());
+        assert!(get(true, "/other").await.unwrap_err().starts_with("404"));
+    }
+}
