@@ -26,7 +26,7 @@ use crate::{
     connection::{Budget, Closed, Connection, ConnectionSettings},
     context::{Peer, Shared},
     fetch_session::FetchSessions,
-    handlers::{Handlers, METADATA_WAITS_MAX, UnknownTopics},
+    handlers::{Handlers, METADATA_WAITS_MAX, ROUTES, UnknownTopics},
     limits::{ConnectionCounts, ConnectionPlace, ConnectionRate},
     metrics::GatewayMetrics,
     rejection_log::RejectionLog,
@@ -79,11 +79,12 @@ impl Gateway {
         let network = &config.server.network;
         let slots = network.max_incremental_fetch_session_cache_slots;
         let budget = budget(network);
+        let apis = ROUTES.iter().map(|route| route.api);
         let shared = Arc::new(Shared {
             broker,
             groups,
             config,
-            metrics: Arc::new(GatewayMetrics::new(listeners.len())),
+            metrics: Arc::new(GatewayMetrics::new(listeners.len(), apis)),
             sessions: FetchSessions::new(slots),
             rules: TopicRulesCache::default(),
             auto_create: AutoCreate::default(),
@@ -280,7 +281,9 @@ impl Accept {
         metrics.connection_closed();
         let Some(closed) = closed else { return };
         if let Closed::Frame(error) = &closed {
-            self.shared.rejections.log(&self.peer(address), None, error);
+            self.shared
+                .rejections
+                .log(&self.peer(address), None, None, error);
         }
         match &closed {
             Closed::Idle | Closed::Stalled => {

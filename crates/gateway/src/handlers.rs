@@ -1,16 +1,16 @@
-//! The list of all APIs: which handler answers which request.
+//! The route table: the APIs and versions that the broker serves, and the handler of each.
 //!
-//! A handler is a file of the API's name with `handle(context, request) -> response`. Produce and
-//! Fetch, which carry records, answer with what is to be written instead.
+//! To serve another API, add a module with `async fn handle(&RequestContext, Request) -> Response`
+//! and a row in the table. ApiVersions, request validation and metrics all derive from the table.
 
-use std::sync::Arc;
+use std::{fmt::Display, sync::Arc};
 
 use bytes::BytesMut;
 use tokio::time::Instant;
 
 use ottla_wire::{
-    Api, DecodeError, HeaderError, HeaderSummary, ProduceDecodeError, decode_request,
-    decoded_bytes_of_frame, take_header,
+    Api, DecodeError, HeaderError, HeaderSummary, Versions, decode_request, decoded_bytes_of_frame,
+    take_header,
 };
 
 use crate::{
@@ -66,6 +66,85 @@ mod update_features;
 pub(crate) use fetch::File;
 pub(crate) use produce::{METADATA_WAITS_MAX, UnknownTopics};
 
+/// One served API: its versions and its entry point.
+pub(crate) struct Route {
+    pub(crate) api: Api,
+    versions: Versions,
+    admit: Admit,
+}
+
+/// Decodes a request body and returns the work that produces its response.
+type Admit = fn(RequestContext, BytesMut) -> Result<Call<File>, DecodeError>;
+
+/// Builds the route table. A row names a handler module, or an [`Admit`] function for an API that
+/// has its own codec.
+macro_rules! routes {
+    ($($api:ident $min:literal..=$max:literal => $module:ident $(::$admit:ident)?;)*) => {
+        &[$(Route {
+            api: Api::$api,
+            versions: Versions { min: $min, max: $max },
+            admit: routes!(@admit $module $($admit)?),
+        }),*]
+    };
+    (@admit $module:ident $admit:ident) => { $module::$admit };
+    (@admit $module:ident) => {
+        |cx, body| {
+            // Decode eagerly, so that a malformed request closes the connection immediately.
+            let request = decode_request(cx.version(), body.freeze())?;
+            Ok(Call::Admitted(Box::pin(async move {
+                cx.answer(&$module::handle(&cx, request).await)
+            })))
+        }
+    };
+}
+
+/// The served APIs, sorted by key. Any other API or version closes the connection.
+pub(crate) static ROUTES: &[Route] = routes! {
+    Produce 3..=13 => produce::admit;
+    Fetch 4..=18 => fetch::admit;
+    ListOffsets 1..=10 => list_offsets;
+    Metadata 0..=13 => metadata;
+    OffsetCommit 2..=9 => offset_commit;
+    OffsetFetch 1..=9 => offset_fetch;
+    FindCoordinator 0..=6 => find_coordinator;
+    JoinGroup 0..=9 => join_group;
+    Heartbeat 0..=4 => heartbeat;
+    LeaveGroup 0..=5 => leave_group;
+    SyncGroup 0..=5 => sync_group;
+    DescribeGroups 0..=6 => describe_groups;
+    ListGroups 0..=5 => list_groups;
+    ApiVersions 0..=4 => api_versions;
+    CreateTopics 2..=7 => create_topics;
+    DeleteTopics 1..=6 => delete_topics;
+    DeleteRecords 0..=2 => delete_records;
+    InitProducerId 0..=5 => init_producer_id;
+    OffsetForLeaderEpoch 2..=4 => offset_for_leader_epoch;
+    DescribeAcls 1..=3 => describe_acls;
+    CreateAcls 1..=3 => create_acls;
+    DeleteAcls 1..=3 => delete_acls;
+    DescribeConfigs 1..=4 => describe_configs;
+    AlterConfigs 0..=2 => alter_configs;
+    DescribeLogDirs 1..=4 => describe_log_dirs;
+    CreatePartitions 0..=3 => create_partitions;
+    DeleteGroups 0..=2 => delete_groups;
+    ElectLeaders 0..=2 => elect_leaders;
+    IncrementalAlterConfigs 0..=1 => incremental_alter_configs;
+    AlterPartitionReassignments 0..=1 => alter_partition_reassignments;
+    ListPartitionReassignments 0..=0 => list_partition_reassignments;
+    OffsetDelete 0..=0 => offset_delete;
+    DescribeQuorum 0..=2 => describe_quorum;
+    UpdateFeatures 0..=2 => update_features;
+    DescribeCluster 0..=2 => describe_cluster;
+    DescribeProducers 0..=0 => describe_producers;
+    UnregisterBroker 0..=0 => unregister_broker;
+    ListConfigResources 0..=1 => list_config_resources;
+    DescribeTopicPartitions 0..=0 => describe_topic_partitions;
+};
+
+fn route(api: Api) -> Option<&'static Route> {
+    ROUTES.iter().find(|route| route.api == api)
+}
+
 /// How many errors a response carries, for the metrics.
 pub(crate) trait CountErrors {
     /// Errors anywhere in the response.
@@ -75,17 +154,6 @@ pub(crate) trait CountErrors {
 /// How many of these codes are errors.
 fn count(codes: impl IntoIterator<Item = i16>) -> usize {
     codes.into_iter().filter(|code| *code != 0).count()
-}
-
-/// Why a frame closes its connection.
-#[derive(Debug, thiserror::Error)]
-enum Unservable {
-    #[error(transparent)]
-    Header(#[from] HeaderError),
-    #[error("decode: {0}")]
-    Decode(#[from] DecodeError),
-    #[error("decode produce: {0}")]
-    Produce(#[from] ProduceDecodeError),
 }
 
 /// Serves one connection's requests.
@@ -102,8 +170,12 @@ impl Handlers {
         }
     }
 
-    fn reject(&self, header: Option<&HeaderSummary>, error: &Unservable) -> Call<File> {
-        self.shared.rejections.log(&self.peer, header, error);
+    fn reject(&self, header: Option<&HeaderSummary>, error: &dyn Display) -> Call<File> {
+        let route = header.and_then(|header| route(Api::from_key(header.api_key)?));
+        let supported = route.map(|route| route.versions);
+        self.shared
+            .rejections
+            .log(&self.peer, header, supported, error);
         Call::Refused
     }
 }
@@ -123,7 +195,15 @@ impl Service for Handlers {
                 let answer = api_versions::unsupported(correlation_id);
                 return Call::Admitted(Box::pin(std::future::ready(answer)));
             }
-            Err(error) => return self.reject(HeaderSummary::peek(&frame).as_ref(), &error.into()),
+            Err(error) => return self.reject(HeaderSummary::peek(&frame).as_ref(), &error),
+        };
+        let reject = |error: &dyn Display| self.reject(Some(&HeaderSummary::from(&*header)), error);
+        let route = route(header.api).filter(|route| route.versions.contains(header.version));
+        let Some(route) = route else {
+            return reject(&HeaderError::Unsupported {
+                api_key: header.api.key(),
+                api_version: header.version,
+            });
         };
         let cx = RequestContext {
             shared: Arc::clone(&self.shared),
@@ -132,66 +212,8 @@ impl Service for Handlers {
             arrived: Instant::now(),
             frame_bytes,
         };
-        dispatch(cx, frame)
-            .unwrap_or_else(|error| self.reject(Some(&HeaderSummary::from(&*header)), &error))
+        (route.admit)(cx, frame).unwrap_or_else(|error| reject(&format_args!("decode: {error}")))
     }
-}
-
-fn dispatch(cx: RequestContext, body: BytesMut) -> Result<Call<File>, Unservable> {
-    /// Decodes now, so that nonsense closes at once, and handles when the turn comes.
-    macro_rules! handler {
-        ($module:ident) => {{
-            let request = decode_request(cx.header.api, cx.header.version, body.freeze())?;
-            Call::Admitted(Box::pin(async move {
-                let response = $module::handle(&cx, request).await;
-                cx.answer(&response)
-            }))
-        }};
-    }
-    Ok(match cx.header.api {
-        Api::Produce => produce::admit(cx, body)?,
-        Api::Fetch => {
-            let request = decode_request(cx.header.api, cx.header.version, body.freeze())?;
-            Call::Admitted(Box::pin(async move { fetch::handle(&cx, request).await }))
-        }
-        Api::ListOffsets => handler!(list_offsets),
-        Api::Metadata => handler!(metadata),
-        Api::OffsetCommit => handler!(offset_commit),
-        Api::OffsetFetch => handler!(offset_fetch),
-        Api::FindCoordinator => handler!(find_coordinator),
-        Api::JoinGroup => handler!(join_group),
-        Api::Heartbeat => handler!(heartbeat),
-        Api::LeaveGroup => handler!(leave_group),
-        Api::SyncGroup => handler!(sync_group),
-        Api::DescribeGroups => handler!(describe_groups),
-        Api::ListGroups => handler!(list_groups),
-        Api::ApiVersions => handler!(api_versions),
-        Api::CreateTopics => handler!(create_topics),
-        Api::DeleteTopics => handler!(delete_topics),
-        Api::DeleteRecords => handler!(delete_records),
-        Api::InitProducerId => handler!(init_producer_id),
-        Api::OffsetForLeaderEpoch => handler!(offset_for_leader_epoch),
-        Api::DescribeAcls => handler!(describe_acls),
-        Api::CreateAcls => handler!(create_acls),
-        Api::DeleteAcls => handler!(delete_acls),
-        Api::DescribeConfigs => handler!(describe_configs),
-        Api::AlterConfigs => handler!(alter_configs),
-        Api::CreatePartitions => handler!(create_partitions),
-        Api::ElectLeaders => handler!(elect_leaders),
-        Api::IncrementalAlterConfigs => handler!(incremental_alter_configs),
-        Api::UpdateFeatures => handler!(update_features),
-        Api::DescribeCluster => handler!(describe_cluster),
-        Api::DescribeLogDirs => handler!(describe_log_dirs),
-        Api::DeleteGroups => handler!(delete_groups),
-        Api::AlterPartitionReassignments => handler!(alter_partition_reassignments),
-        Api::ListPartitionReassignments => handler!(list_partition_reassignments),
-        Api::OffsetDelete => handler!(offset_delete),
-        Api::DescribeQuorum => handler!(describe_quorum),
-        Api::DescribeProducers => handler!(describe_producers),
-        Api::ListConfigResources => handler!(list_config_resources),
-        Api::UnregisterBroker => handler!(unregister_broker),
-        Api::DescribeTopicPartitions => handler!(describe_topic_partitions),
-    })
 }
 
 /// `None` for what the wire says with an empty string.
@@ -204,5 +226,22 @@ impl From<ottla_wire::EncodeError> for Answer<File> {
     fn from(error: ottla_wire::EncodeError) -> Answer<File> {
         tracing::error!(%error, "encode response");
         Answer::Close
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn routes_are_unique_and_within_the_versions_of_the_codecs() {
+        assert!(ROUTES.is_sorted_by(|first, second| first.api < second.api));
+        for Route { api, versions, .. } in ROUTES {
+            assert!(api.versions().contains(versions.min), "{api:?}");
+            assert!(api.versions().contains(versions.max), "{api:?}");
+        }
+        // `take_header` uses the codec's range to detect an ApiVersions request that is too new.
+        let served = route(Api::ApiVersions).unwrap().versions;
+        assert_eq!(served, Api::ApiVersions.versions());
     }
 }

@@ -45,7 +45,7 @@ impl ApiMetrics {
 /// Everything the gateway counts.
 #[derive(Debug)]
 pub struct GatewayMetrics {
-    apis: Vec<ApiMetrics>,
+    apis: Vec<(Api, ApiMetrics)>,
     /// Listeners that take no connection yet.
     listeners_closed: AtomicUsize,
     connections: AtomicI64,
@@ -59,9 +59,12 @@ pub struct GatewayMetrics {
 
 impl GatewayMetrics {
     /// All zero, of a gateway with so many listeners.
-    pub(crate) fn new(listeners: usize) -> GatewayMetrics {
+    pub(crate) fn new(listeners: usize, apis: impl IntoIterator<Item = Api>) -> GatewayMetrics {
         GatewayMetrics {
-            apis: Api::ALL.iter().map(|_| ApiMetrics::default()).collect(),
+            apis: apis
+                .into_iter()
+                .map(|api| (api, ApiMetrics::default()))
+                .collect(),
             listeners_closed: AtomicUsize::new(listeners),
             connections: AtomicI64::new(0),
             connections_opened: AtomicU64::new(0),
@@ -123,8 +126,8 @@ pub struct GatewaySnapshot {
 
 impl GatewayMetrics {
     pub(crate) fn api(&self, api: Api) -> Option<&ApiMetrics> {
-        let position = Api::ALL.binary_search(&api).ok()?;
-        self.apis.get(position)
+        let (_, metrics) = self.apis.iter().find(|(served, _)| *served == api)?;
+        Some(metrics)
     }
 
     pub(crate) fn connection_opened(&self) {
@@ -139,7 +142,7 @@ impl GatewayMetrics {
     /// All numbers now.
     #[must_use]
     pub fn snapshot(&self) -> GatewaySnapshot {
-        let api = |(api, metrics): (&Api, &ApiMetrics)| ApiSnapshot {
+        let api = |(api, metrics): &(Api, ApiMetrics)| ApiSnapshot {
             api: api.name(),
             requests: metrics.requests.load(Relaxed),
             errors: metrics.errors.load(Relaxed),
@@ -151,7 +154,7 @@ impl GatewayMetrics {
                 .collect(),
         };
         GatewaySnapshot {
-            apis: Api::ALL.iter().zip(&self.apis).map(api).collect(),
+            apis: self.apis.iter().map(api).collect(),
             connections: self.connections.load(Relaxed),
             connections_opened: self.connections_opened.load(Relaxed),
             connections_refused: self.connections_refused.load(Relaxed),
@@ -169,7 +172,7 @@ mod tests {
 
     #[test]
     fn an_answer_lands_in_its_bucket() {
-        let metrics = GatewayMetrics::new(1);
+        let metrics = GatewayMetrics::new(1, [Api::Produce, Api::Metadata]);
         let api = metrics.api(Api::Metadata).unwrap();
         api.answered(Duration::from_micros(100), 0);
         api.answered(Duration::from_millis(3), 2);

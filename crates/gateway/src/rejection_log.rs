@@ -8,7 +8,7 @@ use std::{fmt::Display, net::IpAddr, time::Duration};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use ottla_wire::{Api, HeaderSummary, messages::ApiKey};
+use ottla_wire::{HeaderSummary, Versions, messages::ApiKey};
 
 use crate::context::Peer;
 
@@ -23,7 +23,13 @@ type Source = (IpAddr, Option<(i16, i16)>);
 pub(crate) struct RejectionLog(Mutex<RateLimit>);
 
 impl RejectionLog {
-    pub(crate) fn log(&self, peer: &Peer, header: Option<&HeaderSummary>, error: &dyn Display) {
+    pub(crate) fn log(
+        &self,
+        peer: &Peer,
+        header: Option<&HeaderSummary>,
+        supported: Option<Versions>,
+        error: &dyn Display,
+    ) {
         let request = header.map(|header| (header.api_key, header.version));
         let Some(suppressed) = self.0.lock().admit((peer.address, request), Instant::now()) else {
             tracing::debug!(?header, %error, "request rejected");
@@ -31,7 +37,6 @@ impl RejectionLog {
         };
         let key = header.map(|header| header.api_key);
         let name = |key| ApiKey::try_from(key).map_or(format!("{key}"), |api| format!("{api:?}"));
-        let supported = key.and_then(Api::from_key).map(Api::versions);
         // Strings are logged quoted and escaped, so a client cannot forge log lines.
         tracing::warn!(
             api = key.map(name),

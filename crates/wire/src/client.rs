@@ -4,14 +4,15 @@
 //! of others too, so here the table is the message types themselves, and what is spoken is agreed
 //! with each broker ([`negotiate`]).
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use std::convert::Infallible;
 
-use kafka_protocol::protocol::{Decodable, HeaderVersion, Message, Request};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use kafka_protocol::protocol::Request;
 
 use crate::{
-    api::Versions,
-    response_shapes,
-    shape::{self, OF_RESPONSES},
+    api::{Api, Embedded, Versions, supported_versions},
+    bounds::{DecodeError, Layout, Limits},
+    codec::{Chunk, Reader, TooLarge, Writer},
 };
 
 /// Room for a small request, so that most are encoded without growing.
@@ -22,8 +23,8 @@ const CORRELATION_AT: usize = 8;
 /// A request ready to be written: a head, then the records (if any) that were never copied.
 #[derive(Debug)]
 pub struct RequestFrame {
-    pub(crate) head: BytesMut,
-    pub(crate) tail: Vec<Bytes>,
+    head: BytesMut,
+    tail: Vec<Bytes>,
 }
 
 /// Why a request or a response cannot be translated.
@@ -40,19 +41,16 @@ pub enum ClientCodecError {
     Decode(String),
 }
 
-/// The versions of a request that can be encoded here.
-#[must_use]
-pub fn spoken_versions<R: Request>() -> Versions {
-    Versions {
-        min: R::VERSIONS.min,
-        max: R::VERSIONS.max,
+impl From<DecodeError> for ClientCodecError {
+    fn from(error: DecodeError) -> ClientCodecError {
+        ClientCodecError::Decode(error.to_string())
     }
 }
 
 /// The highest version that both sides speak, at most `cap`.
 #[must_use]
 pub fn negotiate<R: Request>(served: Versions, cap: i16) -> Option<i16> {
-    let ours = spoken_versions::<R>();
+    let ours = supported_versions::<R>();
     let version = served.max.min(ours.max).min(cap);
     (version >= served.min && version >= ours.min).then_some(version)
 }
@@ -66,53 +64,32 @@ pub fn encode_request<R: Request>(
     client_id: &str,
     request: &R,
 ) -> Result<RequestFrame, ClientCodecError> {
-    let mut head = BytesMut::with_capacity(REQUEST_BYTES);
-    put_request_header(
-        &mut head,
-        R::KEY,
-        version,
-        R::header_version(version),
-        client_id,
-    )?;
+    let mut out = begin_request::<R>(version, client_id);
     request
-        .encode(&mut head, version)
+        .encode(&mut out.buf, version)
         .map_err(|error| ClientCodecError::Encode(error.to_string()))?;
-    RequestFrame::finish(head, Vec::new())
+    RequestFrame::finish(out)
 }
 
-/// Puts room for the length, then the request header.
-pub(crate) fn put_request_header(
-    head: &mut BytesMut,
-    key: i16,
-    version: i16,
-    header_version: i16,
-    client_id: &str,
-) -> Result<(), ClientCodecError> {
-    let length = i16::try_from(client_id.len())
-        .map_err(|_| ClientCodecError::Encode("the client id is too long".to_owned()))?;
-    head.put_i32(0);
-    head.put_i16(key);
-    head.put_i16(version);
-    head.put_i32(0);
-    head.put_i16(length);
-    head.put_slice(client_id.as_bytes());
-    if header_version >= 2 {
-        head.put_u8(0); // No tagged fields.
-    }
-    Ok(())
+/// Starts a frame and writes the request header with a placeholder correlation id.
+pub(crate) fn begin_request<R: Request>(version: i16, client_id: &str) -> Writer<Infallible> {
+    // The client id uses the classic string encoding even in flexible versions.
+    let mut out = Writer::new(REQUEST_BYTES, false);
+    out.buf.put_i16(R::KEY);
+    out.buf.put_i16(version);
+    out.buf.put_i32(0);
+    out.string(Some(client_id));
+    out.flexible = R::header_version(version) >= 2;
+    out.tag_count(0);
+    out
 }
 
 impl RequestFrame {
-    /// Writes the length into the room left for it.
-    pub(crate) fn finish(
-        mut head: BytesMut,
-        tail: Vec<Bytes>,
-    ) -> Result<RequestFrame, ClientCodecError> {
-        let bytes = head.len() + tail.iter().map(Bytes::len).sum::<usize>() - 4;
-        let length = i32::try_from(bytes).map_err(|_| ClientCodecError::TooLarge(bytes))?;
-        if let Some(room) = head.first_chunk_mut::<4>() {
-            *room = length.to_be_bytes();
-        }
+    pub(crate) fn finish(out: Writer<Infallible>) -> Result<RequestFrame, ClientCodecError> {
+        let (head, tail) = out
+            .finish()
+            .map_err(|TooLarge(bytes)| ClientCodecError::TooLarge(bytes))?;
+        let tail = tail.into_iter().map(|Chunk::Bytes(bytes)| bytes).collect();
         Ok(RequestFrame { head, tail })
     }
 
@@ -153,42 +130,23 @@ pub fn take_correlation_id(frame: &mut Bytes) -> Option<i32> {
 /// The bytes are not what the version says, or of an API that only brokers speak.
 pub fn decode_response<R: Request>(
     version: i16,
-    mut frame: Bytes,
+    frame: Bytes,
 ) -> Result<R::Response, ClientCodecError> {
-    let fail = |error: String| ClientCodecError::Decode(error);
-    if R::Response::header_version(version) >= 1 {
-        skip_tags(&mut frame).ok_or_else(|| fail("the header is cut off".to_owned()))?;
-    }
-    if version > R::Response::VERSIONS.max {
-        return Err(fail(format!("version {version} is not known")));
-    }
-    let shape = response_shapes::of(R::KEY)
-        .ok_or_else(|| fail(format!("api key {} is not a client's", R::KEY)))?;
-    // The response header tells nothing of ApiVersions: it is plain in every version.
-    let flexible = R::header_version(version) >= 2;
-    shape::check(shape, version, flexible, OF_RESPONSES, &frame)
-        .map_err(|error| fail(error.to_string()))?;
-    R::Response::decode(&mut frame, version).map_err(|error| fail(error.to_string()))
+    let api = Api::for_request::<R>()?;
+    let mut header = Reader::new(frame, api.has_response_header_tags(version));
+    header.skip_tags().map_err(DecodeError::from)?;
+    Ok(api.response_layout(version).decode(header.buf)?)
 }
 
-fn skip_tags(frame: &mut Bytes) -> Option<()> {
-    for _ in 0..unsigned_varint(frame)? {
-        unsigned_varint(frame)?;
-        let length = usize::try_from(unsigned_varint(frame)?).ok()?;
-        if length > frame.len() {
-            return None;
-        }
-        frame.advance(length);
-    }
-    Some(())
-}
-
-fn unsigned_varint(frame: &mut Bytes) -> Option<u32> {
-    let mut reader = crate::reader::Reader::new(frame);
-    let value = reader.unsigned_varint().ok()?;
-    let read = frame.len() - reader.remaining();
-    frame.advance(read);
-    Some(value)
+/// Decodes a consumer subscription or assignment, with the same bounds checks as a response.
+pub fn decode_embedded<M: Embedded>(version: i16, body: Bytes) -> Result<M, ClientCodecError> {
+    let layout = Layout {
+        schema: M::SCHEMA,
+        version,
+        flexible: false,
+        limits: Limits::RESPONSE,
+    };
+    Ok(layout.decode(body)?)
 }
 
 #[cfg(test)]
@@ -218,8 +176,7 @@ mod tests {
             assert_eq!((header.api, header.version), (Api::Heartbeat, version));
             assert_eq!(header.correlation_id, 99);
             assert_eq!(header.client_id.as_deref(), Some("me"));
-            let back: HeartbeatRequest =
-                decode_request(Api::Heartbeat, version, whole.freeze()).unwrap();
+            let back: HeartbeatRequest = decode_request(version, whole.freeze()).unwrap();
             assert_eq!(back, request);
         }
     }

@@ -1,10 +1,10 @@
 //! The request header: which API, which version, which answer it waits for, who asks.
 
-use bytes::{Buf, BytesMut};
+use bytes::{Buf, BytesMut, TryGetError};
 
 use crate::{
     api::Api,
-    reader::{Reader, ShortRead},
+    codec::{FormatError, Reader},
 };
 
 /// Longest client id that is kept; longer ones are cut in logs and group members alike.
@@ -47,50 +47,70 @@ pub enum HeaderError {
     },
 }
 
-impl From<ShortRead> for HeaderError {
-    fn from(_: ShortRead) -> HeaderError {
+impl From<FormatError> for HeaderError {
+    fn from(_: FormatError) -> HeaderError {
         HeaderError::Malformed
     }
 }
 
-/// Splits the header off the front of a frame.
+impl From<TryGetError> for HeaderError {
+    fn from(_: TryGetError) -> HeaderError {
+        HeaderError::Malformed
+    }
+}
+
+/// Parses the request header and advances `frame` to the body. Leaves `frame` unchanged on error.
 pub fn take_header(frame: &mut BytesMut) -> Result<RequestHeader, HeaderError> {
-    let mut reader = Reader::new(frame);
-    let api_key = reader.i16()?;
-    let version = reader.i16()?;
-    let correlation_id = reader.i32()?;
-    let unsupported = HeaderError::Unsupported {
-        api_key,
-        api_version: version,
+    let raw = RawHeader::parse(frame)?;
+    let header = RequestHeader {
+        api: raw.api,
+        version: raw.version,
+        correlation_id: raw.correlation_id,
+        client_id: raw.client_id.map(client_id).transpose()?,
     };
-    let api = Api::from_key(api_key).ok_or(unsupported)?;
-    if !api.versions().contains(version) {
-        return Err(match api {
-            Api::ApiVersions => HeaderError::UnsupportedApiVersions {
-                api_version: version,
-                correlation_id,
-            },
-            _ => unsupported,
-        });
+    frame.advance(frame.len() - raw.body.len());
+    Ok(header)
+}
+
+/// A request header that borrows from its frame instead of allocating.
+pub(crate) struct RawHeader<'a> {
+    pub(crate) api: Api,
+    pub(crate) version: i16,
+    correlation_id: i32,
+    client_id: Option<&'a [u8]>,
+    pub(crate) body: &'a [u8],
+}
+
+impl RawHeader<'_> {
+    #[inline]
+    pub(crate) fn parse(mut frame: &[u8]) -> Result<RawHeader<'_>, HeaderError> {
+        let (api_key, api_version) = (frame.try_get_i16()?, frame.try_get_i16()?);
+        let correlation_id = frame.try_get_i32()?;
+        let api = match Api::from_key(api_key) {
+            Some(api) if api.versions().contains(api_version) => api,
+            Some(Api::ApiVersions) => {
+                return Err(HeaderError::UnsupportedApiVersions {
+                    api_version,
+                    correlation_id,
+                });
+            }
+            _ => {
+                return Err(HeaderError::Unsupported {
+                    api_key,
+                    api_version,
+                });
+            }
+        };
+        let client_id = take_client_id(&mut frame)?;
+        Reader::new(&mut frame, api.is_flexible(api_version)).skip_tags()?;
+        Ok(RawHeader {
+            api,
+            version: api_version,
+            correlation_id,
+            client_id,
+            body: frame,
+        })
     }
-    let client_id = match reader.i16()? {
-        -1 => None,
-        len => {
-            let len = usize::try_from(len).map_err(|_| HeaderError::Malformed)?;
-            Some(client_id(reader.take(len)?)?)
-        }
-    };
-    if api.request_header_version(version) >= 2 {
-        skip_tags(&mut reader)?;
-    }
-    let header_bytes = frame.len() - reader.remaining();
-    frame.advance(header_bytes);
-    Ok(RequestHeader {
-        api,
-        version,
-        correlation_id,
-        client_id,
-    })
 }
 
 /// The fields of a request header that identify it in a log line.
@@ -107,13 +127,11 @@ pub struct HeaderSummary {
 impl HeaderSummary {
     /// Reads what it can of a frame that [`take_header`] rejected; `None` below four bytes.
     #[must_use]
-    pub fn peek(frame: &[u8]) -> Option<HeaderSummary> {
-        let mut reader = Reader::new(frame);
-        let (api_key, version) = (reader.i16().ok()?, reader.i16().ok()?);
-        let client_id = reader.i32().ok().and_then(|_correlation_id| {
-            let len = usize::try_from(reader.i16().ok()?).ok()?;
-            client_id(reader.take(len).ok()?).ok()
-        });
+    pub fn peek(mut frame: &[u8]) -> Option<HeaderSummary> {
+        let (api_key, version) = (frame.try_get_i16().ok()?, frame.try_get_i16().ok()?);
+        let correlation_id = frame.try_get_i32().ok();
+        let client_id =
+            correlation_id.and_then(|_| client_id(take_client_id(&mut frame).ok()??).ok());
         Some(HeaderSummary {
             api_key,
             version,
@@ -132,25 +150,10 @@ impl From<&RequestHeader> for HeaderSummary {
     }
 }
 
-/// API, version and body of a frame whose header would be taken; nothing is kept of the rest.
-pub(crate) fn split(frame: &[u8]) -> (Option<(Api, i16)>, &[u8]) {
-    let mut reader = Reader::new(frame);
-    let mut header = || -> Result<Option<(Api, i16)>, HeaderError> {
-        let (key, version) = (reader.i16()?, reader.i16()?);
-        reader.i32()?;
-        let Some(api) = Api::from_key(key).filter(|api| api.versions().contains(version)) else {
-            return Ok(None);
-        };
-        let client_id = reader.i16()?;
-        reader.take(usize::try_from(client_id).unwrap_or(0))?;
-        if api.request_header_version(version) >= 2 {
-            skip_tags(&mut reader)?;
-        }
-        Ok(Some((api, version)))
-    };
-    let header = header().ok().flatten();
-    let body = frame.len() - reader.remaining();
-    (header, frame.get(body..).unwrap_or_default())
+/// Reads the client id, which uses the classic string encoding even in flexible versions.
+fn take_client_id<'a>(frame: &mut &'a [u8]) -> Result<Option<&'a [u8]>, FormatError> {
+    let len = Reader::new(&mut *frame, false).string_length()?;
+    Ok(len.and_then(|len| frame.split_off(..len)))
 }
 
 fn client_id(bytes: &[u8]) -> Result<String, HeaderError> {
@@ -160,16 +163,6 @@ fn client_id(bytes: &[u8]) -> Result<String, HeaderError> {
         end -= 1;
     }
     Ok(text.get(..end).unwrap_or_default().to_owned())
-}
-
-fn skip_tags(reader: &mut Reader<'_>) -> Result<(), HeaderError> {
-    for _ in 0..reader.unsigned_varint()? {
-        reader.unsigned_varint()?;
-        let size =
-            usize::try_from(reader.unsigned_varint()?).map_err(|_| HeaderError::Malformed)?;
-        reader.take(size)?;
-    }
-    Ok(())
 }
 
 #[cfg(test)]

@@ -1,15 +1,12 @@
 //! The Produce request, encoded as a list of chunks so that record bytes are never copied.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{BufMut, Bytes};
+use kafka_protocol::messages;
 
 use crate::{
-    api::Api,
-    client::{ClientCodecError, RequestFrame, put_request_header},
+    client::{ClientCodecError, RequestFrame, begin_request},
     produce::TopicKey,
 };
-
-/// Records up to this size are copied between the fields around them: cheaper than a chunk.
-const INLINE_BYTES_MAX: usize = 2 * 1024;
 
 /// A Produce request of versions 3 to 13, from the client's side.
 #[derive(Clone, Debug)]
@@ -37,138 +34,37 @@ impl ProduceRequestData {
     /// # Errors
     /// A topic is named in the other way, or the request does not fit a frame.
     pub fn encode(&self, version: i16, client_id: &str) -> Result<RequestFrame, ClientCodecError> {
-        let mut encoder = Encoder {
-            head: BytesMut::with_capacity(256),
-            chunks: Vec::new(),
-            flexible: Api::Produce.is_flexible(version),
-            by_id: version >= 13,
-        };
-        let header_version = Api::Produce.request_header_version(version);
-        let key = Api::Produce.key();
-        put_request_header(&mut encoder.head, key, version, header_version, client_id)?;
-        encoder.request(self)?;
-        encoder.finish()
-    }
-}
-
-struct Encoder {
-    /// What has been encoded since the last chunk.
-    head: BytesMut,
-    chunks: Vec<Piece>,
-    flexible: bool,
-    by_id: bool,
-}
-
-enum Piece {
-    Head(BytesMut),
-    Records(Bytes),
-}
-
-impl Encoder {
-    fn request(&mut self, request: &ProduceRequestData) -> Result<(), ClientCodecError> {
-        // No transactional id.
-        if self.flexible {
-            self.head.put_u8(0);
-        } else {
-            self.head.put_i16(-1);
-        }
-        self.head.put_i16(request.acks);
-        self.head.put_i32(request.timeout_ms);
-        self.length(request.topics.len())?;
-        for topic in &request.topics {
-            self.topic(topic)?;
-        }
-        self.no_tags();
-        Ok(())
-    }
-
-    fn topic(&mut self, topic: &ProduceTopicData) -> Result<(), ClientCodecError> {
-        match &topic.topic {
-            TopicKey::Id(id) if self.by_id => self.head.put_slice(id.as_bytes()),
-            TopicKey::Name(name) if !self.by_id => self.text(name)?,
-            TopicKey::Id(_) | TopicKey::Name(_) => {
-                let what = "topics are named by id from version 13, by name before".to_owned();
-                return Err(ClientCodecError::Encode(what));
+        let mut out = begin_request::<messages::ProduceRequest>(version, client_id);
+        out.string(None); // The request has no transactional id.
+        out.buf.put_i16(self.acks);
+        out.buf.put_i32(self.timeout_ms);
+        out.length(Some(self.topics.len()));
+        for topic in &self.topics {
+            if matches!(topic.topic, TopicKey::Id(_)) != (version >= 13) {
+                let message = "Produce uses topic names up to version 12 and topic ids from 13";
+                return Err(ClientCodecError::Encode(message.to_owned()));
             }
-        }
-        self.length(topic.partitions.len())?;
-        for (index, records) in &topic.partitions {
-            self.head.put_i32(*index);
-            self.length(records.len())?;
-            if records.len() <= INLINE_BYTES_MAX {
-                self.head.put_slice(records);
-            } else {
-                let head = self.head.split();
-                self.chunks.push(Piece::Head(head));
-                self.chunks.push(Piece::Records(records.clone()));
+            topic.topic.write(&mut out);
+            out.length(Some(topic.partitions.len()));
+            for (index, records) in &topic.partitions {
+                out.buf.put_i32(*index);
+                out.bytes(records);
+                out.tag_count(0);
             }
-            self.no_tags();
+            out.tag_count(0);
         }
-        self.no_tags();
-        Ok(())
-    }
-
-    fn finish(mut self) -> Result<RequestFrame, ClientCodecError> {
-        self.chunks.push(Piece::Head(self.head));
-        let mut pieces = self.chunks.into_iter();
-        let head = match pieces.next() {
-            Some(Piece::Head(head)) => head,
-            Some(Piece::Records(_)) | None => BytesMut::new(),
-        };
-        let tail = pieces
-            .map(|piece| match piece {
-                Piece::Head(bytes) => bytes.freeze(),
-                Piece::Records(bytes) => bytes,
-            })
-            .collect();
-        RequestFrame::finish(head, tail)
-    }
-
-    fn no_tags(&mut self) {
-        if self.flexible {
-            self.head.put_u8(0);
-        }
-    }
-
-    fn text(&mut self, text: &str) -> Result<(), ClientCodecError> {
-        if self.flexible {
-            self.unsigned_varint(text.len() + 1)?;
-        } else {
-            let length = i16::try_from(text.len());
-            self.head
-                .put_i16(length.map_err(|_| ClientCodecError::TooLarge(text.len()))?);
-        }
-        self.head.put_slice(text.as_bytes());
-        Ok(())
-    }
-
-    fn length(&mut self, length: usize) -> Result<(), ClientCodecError> {
-        if self.flexible {
-            return self.unsigned_varint(length + 1);
-        }
-        let length = i32::try_from(length).map_err(|_| ClientCodecError::TooLarge(length))?;
-        self.head.put_i32(length);
-        Ok(())
-    }
-
-    fn unsigned_varint(&mut self, value: usize) -> Result<(), ClientCodecError> {
-        let mut rest = u32::try_from(value).map_err(|_| ClientCodecError::TooLarge(value))?;
-        while rest >= 0x80 {
-            let low = u8::try_from(rest & 0x7f).unwrap_or_default();
-            self.head.put_u8(low | 0x80);
-            rest >>= 7;
-        }
-        self.head.put_u8(u8::try_from(rest).unwrap_or_default());
-        Ok(())
+        out.tag_count(0);
+        RequestFrame::finish(out)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use bytes::BytesMut;
     use uuid::Uuid;
 
     use super::*;
-    use crate::{Frame, ProduceRequest, next_frame, take_header};
+    use crate::{Api, Frame, ProduceRequest, codec::INLINE_BYTES_MAX, next_frame, take_header};
 
     fn data(topic: TopicKey) -> ProduceRequestData {
         let large = Bytes::from(vec![7u8; INLINE_BYTES_MAX + 1]);

@@ -1,48 +1,27 @@
-//! Decoding every request but Produce: first the guard, then the generated decoder.
+//! Decodes requests on the broker and estimates the memory that they need.
 
 use bytes::Bytes;
+use kafka_protocol::protocol::Request;
 
-use kafka_protocol::protocol::Decodable;
+use crate::{api::Api, bounds::DecodeError, header::RawHeader};
 
-use crate::{
-    api::Api,
-    header,
-    shape::{self, OF_REQUESTS, ShapeError},
-};
-
-/// Why a request cannot be decoded; its connection is closed.
-#[derive(Debug, thiserror::Error)]
-pub enum DecodeError {
-    /// Lengths or counts are wrong.
-    #[error(transparent)]
-    Shape(#[from] ShapeError),
-    /// A value is wrong: null where it must not be, or a string that is not UTF-8.
-    #[error("{0}")]
-    Value(String),
+/// Decodes a request body after checking its lengths and element counts.
+pub fn decode_request<R: Request>(version: i16, body: Bytes) -> Result<R, DecodeError> {
+    Api::for_request::<R>()?
+        .request_layout(version)
+        .decode(body)
 }
 
-/// Decodes the body of a request of a served version. `R` must be the request of `api`.
-pub fn decode_request<R: Decodable>(
-    api: Api,
-    version: i16,
-    mut body: Bytes,
-) -> Result<R, DecodeError> {
-    let flexible = api.is_flexible(version);
-    shape::check(api.shape(), version, flexible, OF_REQUESTS, &body)?;
-    R::decode(&mut body, version).map_err(|error| DecodeError::Value(error.to_string()))
-}
-
-/// How many bytes a whole frame takes, its own included, once its request is decoded.
+/// Returns an upper bound on the memory used by a request frame plus its decoded form.
 #[must_use]
 pub fn decoded_bytes_of_frame(frame: &[u8]) -> usize {
-    let (header, body) = header::split(frame);
-    let more = header.map_or(0, |(api, version)| decoded_bytes_max(api, version, body));
-    frame.len().saturating_add(more)
+    let decoded =
+        RawHeader::parse(frame).map_or(0, |raw| decoded_bytes_max(raw.api, raw.version, raw.body));
+    frame.len().saturating_add(decoded)
 }
 
-/// How many bytes a decoded request may hold beside its body, which it shares: a few bytes
-/// on the wire can be a struct in memory.
+/// Returns an upper bound on the memory that a decoded request uses in addition to `body`.
 #[must_use]
 pub fn decoded_bytes_max(api: Api, version: i16, body: &[u8]) -> usize {
-    shape::reserved_bytes_max(api.shape(), version, api.is_flexible(version), body)
+    api.request_layout(version).decoded_bytes_max(body)
 }

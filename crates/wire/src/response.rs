@@ -1,67 +1,69 @@
-//! Encoding every response but Fetch's, frame and header included.
+//! Encodes a broker's response as a complete frame. Fetch has its own zero-copy encoder.
 
-use bytes::{BufMut, Bytes, BytesMut};
-
+use bytes::{BufMut, Bytes};
 use kafka_protocol::protocol::Encodable;
 
-use crate::api::Api;
+use crate::{
+    api::Api,
+    codec::{TooLarge, Writer},
+};
 
-/// Room for a small answer, so that most are encoded without growing.
+/// Initial buffer capacity, large enough to encode most responses without reallocating.
 const RESPONSE_BYTES: usize = 256;
 
-/// Why a response cannot be encoded: the handler set a field that its version does not have.
+/// The reason a response cannot be encoded.
 #[derive(Debug, thiserror::Error)]
 pub enum EncodeError {
-    /// The generated encoder refused it.
+    /// The response sets a field that does not exist in the requested version.
     #[error("{} {version}: {reason}", .api.name())]
-    Refused {
-        /// The API.
+    Invalid {
+        /// The API that the response belongs to.
         api: Api,
-        /// The version.
+        /// The API version that the client requested.
         version: i16,
-        /// What the encoder said.
+        /// The encoder's error message.
         reason: String,
     },
-    /// The response does not fit a frame.
-    #[error("a response of {0} bytes does not fit a frame")]
+    /// The response exceeds the protocol's maximum frame size.
+    #[error("a response of {0} bytes does not fit in a frame")]
     TooLarge(usize),
 }
 
-/// Encodes one response as a whole frame.
+impl From<TooLarge> for EncodeError {
+    fn from(TooLarge(bytes): TooLarge) -> EncodeError {
+        EncodeError::TooLarge(bytes)
+    }
+}
+
+/// Encodes a response, including its length prefix and header.
 pub fn encode_response<R: Encodable>(
     api: Api,
     version: i16,
     correlation_id: i32,
     response: &R,
 ) -> Result<Bytes, EncodeError> {
-    let mut frame = BytesMut::with_capacity(RESPONSE_BYTES);
-    put_header(&mut frame, api, version, correlation_id);
+    let mut out = begin_response::<()>(RESPONSE_BYTES, api, version, correlation_id);
     response
-        .encode(&mut frame, version)
-        .map_err(|error| EncodeError::Refused {
+        .encode(&mut out.buf, version)
+        .map_err(|error| EncodeError::Invalid {
             api,
             version,
             reason: error.to_string(),
         })?;
-    let body_bytes = frame.len() - 4;
-    set_length(&mut frame, body_bytes)?;
-    Ok(frame.freeze())
+    Ok(out.finish()?.0.freeze())
 }
 
-/// Puts room for the frame's length, then the response header.
-pub(crate) fn put_header(frame: &mut BytesMut, api: Api, version: i16, correlation_id: i32) {
-    frame.put_i32(0);
-    frame.put_i32(correlation_id);
-    if api.response_header_version(version) >= 1 {
-        frame.put_u8(0); // No tagged fields.
+/// Starts a frame and writes the response header.
+pub(crate) fn begin_response<F>(
+    capacity: usize,
+    api: Api,
+    version: i16,
+    correlation_id: i32,
+) -> Writer<F> {
+    let mut out = Writer::new(capacity, api.is_flexible(version));
+    out.buf.put_i32(correlation_id);
+    if api.has_response_header_tags(version) {
+        out.tag_count(0);
     }
-}
-
-/// Writes the frame's length into the room that [`put_header`] left.
-pub(crate) fn set_length(frame: &mut BytesMut, bytes: usize) -> Result<(), EncodeError> {
-    let len = i32::try_from(bytes).map_err(|_| EncodeError::TooLarge(bytes))?;
-    if let Some(room) = frame.first_chunk_mut::<4>() {
-        *room = len.to_be_bytes();
-    }
-    Ok(())
+    out
 }

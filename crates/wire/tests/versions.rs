@@ -1,116 +1,190 @@
-//! Every advertised version of every request decodes to what a client encoded, byte for byte, and
-//! damage to its bytes ends in an error or another request, never in a panic or a huge allocation.
+//! Checks the schemas against the generated codecs for every version of every client API, and
+//! checks that corrupt messages cause neither a panic nor an unbounded allocation.
 
-mod versions {
-    pub(crate) mod samples;
-}
+use std::fmt::Debug;
 
 use bytes::{Bytes, BytesMut};
-use kafka_protocol::{
+use kafka_protocol::protocol::HeaderVersion;
+use ottla_wire::{
+    Api, ApiVisitor, Encodable, Request, decode_embedded, decode_request, decode_response,
     messages::*,
-    protocol::{Decodable, Encodable, Request},
+    testing::{UNKNOWN_TAG, all_versions, sample_request, sample_response},
 };
-use ottla_wire::{Api, ProduceRequest as OurProduceRequest, decode_request};
 use proptest::prelude::*;
 
-use versions::samples::sample;
-
-fn decodes(api: Api, version: i16, body: Bytes) -> bool {
-    fn run<R: Request + Decodable>(api: Api, version: i16, body: Bytes) -> bool {
-        decode_request::<R>(api, version, body).is_ok()
-    }
-    match api {
-        Api::Produce => OurProduceRequest::decode(BytesMut::from(&body[..]), version).is_ok(),
-        Api::Fetch => run::<FetchRequest>(api, version, body),
-        Api::ListOffsets => run::<ListOffsetsRequest>(api, version, body),
-        Api::Metadata => run::<MetadataRequest>(api, version, body),
-        Api::OffsetCommit => run::<OffsetCommitRequest>(api, version, body),
-        Api::OffsetFetch => run::<OffsetFetchRequest>(api, version, body),
-        Api::FindCoordinator => run::<FindCoordinatorRequest>(api, version, body),
-        Api::JoinGroup => run::<JoinGroupRequest>(api, version, body),
-        Api::Heartbeat => run::<HeartbeatRequest>(api, version, body),
-        Api::LeaveGroup => run::<LeaveGroupRequest>(api, version, body),
-        Api::SyncGroup => run::<SyncGroupRequest>(api, version, body),
-        Api::DescribeGroups => run::<DescribeGroupsRequest>(api, version, body),
-        Api::ListGroups => run::<ListGroupsRequest>(api, version, body),
-        Api::ApiVersions => run::<ApiVersionsRequest>(api, version, body),
-        Api::CreateTopics => run::<CreateTopicsRequest>(api, version, body),
-        Api::DeleteTopics => run::<DeleteTopicsRequest>(api, version, body),
-        Api::DeleteRecords => run::<DeleteRecordsRequest>(api, version, body),
-        Api::DescribeProducers => run::<DescribeProducersRequest>(api, version, body),
-        Api::InitProducerId => run::<InitProducerIdRequest>(api, version, body),
-        Api::OffsetForLeaderEpoch => run::<OffsetForLeaderEpochRequest>(api, version, body),
-        Api::DescribeAcls => run::<DescribeAclsRequest>(api, version, body),
-        Api::CreateAcls => run::<CreateAclsRequest>(api, version, body),
-        Api::DeleteAcls => run::<DeleteAclsRequest>(api, version, body),
-        Api::DescribeConfigs => run::<DescribeConfigsRequest>(api, version, body),
-        Api::AlterConfigs => run::<AlterConfigsRequest>(api, version, body),
-        Api::CreatePartitions => run::<CreatePartitionsRequest>(api, version, body),
-        Api::IncrementalAlterConfigs => run::<IncrementalAlterConfigsRequest>(api, version, body),
-        Api::DescribeCluster => run::<DescribeClusterRequest>(api, version, body),
-        Api::DescribeLogDirs => run::<DescribeLogDirsRequest>(api, version, body),
-        Api::DeleteGroups => run::<DeleteGroupsRequest>(api, version, body),
-        Api::ElectLeaders => run::<ElectLeadersRequest>(api, version, body),
-        Api::AlterPartitionReassignments => {
-            run::<AlterPartitionReassignmentsRequest>(api, version, body)
-        }
-        Api::UpdateFeatures => run::<UpdateFeaturesRequest>(api, version, body),
-        Api::UnregisterBroker => run::<UnregisterBrokerRequest>(api, version, body),
-        Api::ListPartitionReassignments => {
-            run::<ListPartitionReassignmentsRequest>(api, version, body)
-        }
-        Api::OffsetDelete => run::<OffsetDeleteRequest>(api, version, body),
-        Api::DescribeQuorum => run::<DescribeQuorumRequest>(api, version, body),
-        Api::ListConfigResources => run::<ListConfigResourcesRequest>(api, version, body),
-        Api::DescribeTopicPartitions => run::<DescribeTopicPartitionsRequest>(api, version, body),
-    }
+/// A request or response of one API version.
+#[derive(Clone, Copy, Debug)]
+struct Case {
+    api: Api,
+    version: i16,
+    is_response: bool,
 }
 
-fn every_version() -> impl Iterator<Item = (Api, i16)> {
-    Api::ALL.iter().flat_map(|api| {
-        (api.versions().min..=api.versions().max).map(move |version| (*api, version))
+fn cases() -> impl Iterator<Item = Case> {
+    all_versions().flat_map(|(api, version)| {
+        [false, true].map(|is_response| Case {
+            api,
+            version,
+            is_response,
+        })
     })
 }
 
-#[test]
-fn every_version_decodes_what_a_client_encodes() {
-    for (api, version) in every_version() {
-        let body = sample(api, version);
-        assert!(decodes(api, version, body), "{} {version}", api.name());
+impl Case {
+    fn sample(self, seed: u64) -> Bytes {
+        if self.is_response {
+            sample_response(self.api, self.version, seed)
+        } else {
+            sample_request(self.api, self.version, seed)
+        }
     }
+
+    fn decodes(self, body: Bytes) -> bool {
+        if self.api == Api::Produce && !self.is_response {
+            return ottla_wire::ProduceRequest::decode(body.into(), self.version).is_ok();
+        }
+        let result = self.api.visit(Decode(self, body));
+        // The bounds check must reject every overlong length before the generated decoder sees it.
+        if let Err(error) = &result {
+            assert!(!error.contains("Not enough bytes"), "{self:?}: {error}");
+        }
+        result.is_ok()
+    }
+}
+
+fn decodes(api: Api, version: i16, body: Bytes) -> bool {
+    let is_response = false;
+    Case {
+        api,
+        version,
+        is_response,
+    }
+    .decodes(body)
+}
+
+struct Decode(Case, Bytes);
+
+impl ApiVisitor for Decode {
+    type Output = Result<(), String>;
+
+    fn visit<R: Request>(self) -> Self::Output {
+        let Decode(case, body) = self;
+        if case.is_response {
+            decode_response::<R>(case.version, body).map_err(|error| error.to_string())?;
+        } else {
+            decode_request::<R>(case.version, body).map_err(|error| error.to_string())?;
+        }
+        Ok(())
+    }
+}
+
+/// Decodes a message and returns its re-encoded bytes and its `Debug` output.
+struct Reencode(Case, Bytes);
+
+impl ApiVisitor for Reencode {
+    type Output = (Bytes, String);
+
+    fn visit<R: Request<Response: Debug> + Debug>(self) -> Self::Output {
+        let Reencode(Case { version, .. }, body) = self;
+        if !self.0.is_response {
+            let request: R = decode_request(version, body).expect("decode request");
+            return (encode(&request, version), format!("{request:?}"));
+        }
+        let response = decode_response::<R>(version, body).expect("decode response");
+        let mut bytes = vec![0; usize::from(R::Response::header_version(version) >= 1)];
+        bytes.extend_from_slice(&encode(&response, version));
+        (bytes.into(), format!("{response:?}"))
+    }
+}
+
+fn encode(message: &impl Encodable, version: i16) -> Bytes {
+    let mut body = BytesMut::new();
+    message.encode(&mut body, version).expect("encode message");
+    body.freeze()
+}
+
+#[test]
+fn every_schema_round_trips_through_the_generated_codec() {
+    for case in cases() {
+        for seed in 0..20 {
+            let body = case.sample(seed);
+            assert!(case.decodes(body.clone()), "{case:?}");
+            let (encoded, debug) = case.api.visit(Reencode(case, body.clone()));
+            assert_eq!(encoded, body, "{case:?}");
+            for tags in debug.split("unknown_tagged_fields: {").skip(1) {
+                let expected = tags.starts_with('}') || tags.starts_with(&UNKNOWN_TAG.to_string());
+                assert!(expected, "{case:?}: the decoder lacks a tag of the schema");
+            }
+        }
+    }
+}
+
+#[test]
+fn trailing_bytes_are_ignored() {
+    for case in cases() {
+        let body = [&case.sample(0)[..], b"\0"].concat();
+        assert!(case.decodes(body.into()), "{case:?}");
+    }
+}
+
+#[test]
+fn null_arrays_and_strings_decode_in_both_encodings() {
+    let metadata = MetadataRequest::default().with_topics(None);
+    let init = InitProducerIdRequest::default().with_transactional_id(None);
+    for version in 1..=13 {
+        assert!(decodes(Api::Metadata, version, encode(&metadata, version)));
+    }
+    for version in 0..=5 {
+        assert!(decodes(
+            Api::InitProducerId,
+            version,
+            encode(&init, version)
+        ));
+    }
+}
+
+#[test]
+fn embedded_messages_are_bounds_checked() {
+    let subscription = ConsumerProtocolSubscription::default().with_topics(vec!["t".into()]);
+    let assignment =
+        ConsumerProtocolAssignment::default().with_assigned_partitions(vec![Default::default()]);
+    for version in 0..=3 {
+        assert_eq!(
+            decode_embedded(version, encode(&subscription, version)),
+            Ok(subscription.clone())
+        );
+        assert_eq!(
+            decode_embedded(version, encode(&assignment, version)),
+            Ok(assignment.clone())
+        );
+    }
+    let truncated = decode_embedded::<ConsumerProtocolAssignment>(0, vec![0, 0, 0, 9].into());
+    assert!(truncated.unwrap_err().to_string().contains("ends inside"));
 }
 
 #[test]
 fn every_truncation_is_an_error() {
-    for (api, version) in every_version() {
-        let body = sample(api, version);
+    for case in cases() {
+        let body = case.sample(0);
         for len in 0..body.len() {
-            assert!(
-                !decodes(api, version, body.slice(..len)),
-                "{} {version} {len}",
-                api.name()
-            );
+            assert!(!case.decodes(body.slice(..len)), "{case:?} {len}");
         }
     }
 }
 
-/// wherever a length stands, a huge one is refused before anything is reserved for it.
+/// a negative length or one that exceeds the message, at any position, fails the bounds check.
 #[test]
-fn huge_lengths_anywhere_are_survived() {
-    for (api, version) in every_version() {
-        let body = sample(api, version);
-        for huge in [
-            &[0x7f, 0xff, 0xff, 0xff][..],
-            &[0x80, 0, 0, 0],
-            &[0xff, 0xff, 0xff, 0xff, 0x0f],
-        ] {
-            for at in 0..body.len() {
+fn invalid_lengths_never_reach_the_generated_decoder() {
+    for case in cases() {
+        let body = case.sample(0);
+        for length in [&[0, 0, 0x40, 0][..], &[0x80, 0, 0, 0], &[0xff, 0x7f]] {
+            for position in 0..body.len() {
                 let mut bytes = body.to_vec();
-                let end = (at + huge.len()).min(bytes.len());
-                bytes.splice(at..end, huge.iter().copied());
-                decodes(api, version, bytes.clone().into());
-                bytes.truncate(at + huge.len());
-                decodes(api, version, bytes.into());
+                let end = (position + length.len()).min(bytes.len());
+                bytes.splice(position..end, length.iter().copied());
+                case.decodes(bytes.clone().into());
+                bytes.truncate(position + length.len());
+                case.decodes(bytes.into());
             }
         }
     }
@@ -121,19 +195,19 @@ proptest! {
 
     #[test]
     fn noise_is_survived(body in proptest::collection::vec(any::<u8>(), 0..200)) {
-        for (api, version) in every_version() {
-            decodes(api, version, body.clone().into());
+        for case in cases() {
+            case.decodes(body.clone().into());
         }
     }
 
     #[test]
     fn damage_is_survived(at in any::<proptest::sample::Index>(), byte in any::<u8>()) {
-        for (api, version) in every_version() {
-            let mut body = sample(api, version).to_vec();
+        for case in cases() {
+            let mut body = case.sample(0).to_vec();
             if !body.is_empty() {
                 let at = at.index(body.len());
                 body[at] = byte;
-                decodes(api, version, body.into());
+                case.decodes(body.into());
             }
         }
     }

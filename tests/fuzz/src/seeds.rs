@@ -18,15 +18,11 @@ use ottla_types::{
     ProducerId, TopicId, WallClockMs,
 };
 use ottla_wire::{
-    Api, ErrorCode, FetchPartitionResponse, FetchResponse, FetchTopicResponse, Records, TopicKey,
-    encode_response, messages::*,
+    Api,
+    testing::{all_versions, sample_request, sample_response},
 };
 
 use crate::targets::{groups, segments};
-
-/// One request of each API and version; shared with the tests of the codecs.
-#[path = "../../../crates/wire/tests/versions/samples.rs"]
-mod samples;
 
 /// A seed's name and its input.
 pub type Seed = (String, Vec<u8>);
@@ -52,11 +48,6 @@ pub fn of(target: &str) -> Vec<Seed> {
     }
 }
 
-fn every_version() -> impl Iterator<Item = (Api, i16)> {
-    let versions = |api: &'static Api| (api.versions().min..=api.versions().max).map(|v| (*api, v));
-    Api::ALL.iter().flat_map(versions)
-}
-
 fn request_frame(api: Api, version: i16) -> Vec<u8> {
     let mut frame = BytesMut::new();
     frame.put_i16(api.key());
@@ -64,15 +55,15 @@ fn request_frame(api: Api, version: i16) -> Vec<u8> {
     frame.put_i32(7);
     frame.put_i16(2);
     frame.put_slice(b"me");
-    if api.request_header_version(version) >= 2 {
+    if api.is_flexible(version) {
         frame.put_u8(0);
     }
-    frame.put_slice(&samples::sample(api, version));
+    frame.put_slice(&sample_request(api, version, 0));
     frame.to_vec()
 }
 
 fn requests() -> Vec<Seed> {
-    every_version()
+    all_versions()
         .map(|(api, version)| {
             (
                 format!("{}-{version}", api.name()),
@@ -84,7 +75,7 @@ fn requests() -> Vec<Seed> {
 
 fn frames() -> Vec<Seed> {
     let mut all = vec![0];
-    for (api, version) in every_version().step_by(9) {
+    for (api, version) in all_versions().step_by(9) {
         let frame = request_frame(api, version);
         all.put_u32(u32::try_from(frame.len()).expect("a small frame"));
         all.put_slice(&frame);
@@ -104,88 +95,19 @@ fn produce() -> Vec<Seed> {
     (versions.min..=versions.max)
         .map(|version| {
             let mut input = vec![u8::try_from(version - versions.min).expect("few versions")];
-            input.extend_from_slice(&samples::sample(Api::Produce, version));
+            input.extend_from_slice(&sample_request(Api::Produce, version, 0));
             (format!("version-{version}"), input)
         })
         .collect()
 }
 
-/// What our own server answers: the numbers of the APIs are places in the target's list.
 fn responses() -> Vec<Seed> {
-    let mut seeds = Vec::new();
-    for version in 4..=18u8 {
-        let records = BatchBuilder::new(1).build().freeze();
-        let partition = FetchPartitionResponse::<()> {
-            partition_index: 1,
-            error_code: ErrorCode::None,
-            high_watermark: 7,
-            last_stable_offset: 7,
-            log_start_offset: 0,
-            diverging_epoch: None,
-            current_leader: None,
-            aborted_transactions: Some(vec![(3, 4)]),
-            preferred_read_replica: -1,
-            records: Records::Memory(records),
-        };
-        let topic = match version {
-            13.. => TopicKey::Id(Uuid::from_u128(7)),
-            _ => TopicKey::Name(ottla_wire::StrBytes::from_static_str("t")),
-        };
-        let response = FetchResponse {
-            throttle_time_ms: 0,
-            error_code: ErrorCode::None,
-            session_id: 3,
-            topics: vec![FetchTopicResponse {
-                topic,
-                partitions: vec![partition],
-            }],
-            node_endpoints: Vec::new(),
-        };
-        let mut input = vec![1, version - 4];
-        for chunk in response
-            .encode(i16::from(version), 1)
-            .expect("a sound response")
-        {
-            if let ottla_wire::Chunk::Bytes(bytes) = chunk {
-                input.extend_from_slice(&bytes);
-            }
-        }
-        input.drain(2..10); // Length and correlation id.
-        seeds.push((format!("Fetch-{version}"), input));
-    }
-    for version in 1..=12u8 {
-        let broker = metadata_response::MetadataResponseBroker::default().with_port(9092);
-        let partition = metadata_response::MetadataResponsePartition::default()
-            .with_replica_nodes(vec![1.into(), 2.into()]);
-        let topic = metadata_response::MetadataResponseTopic::default()
-            .with_name(Some(TopicName(ottla_wire::StrBytes::from_static_str("t"))))
-            .with_partitions(vec![partition]);
-        let response = MetadataResponse::default()
-            .with_brokers(vec![broker])
-            .with_topics(vec![topic]);
-        seeds.push(response_seed(3, Api::Metadata, version, 0, &response));
-    }
-    for version in 0..=4u8 {
-        let response = HeartbeatResponse::default().with_error_code(27);
-        seeds.push(response_seed(8, Api::Heartbeat, version, 0, &response));
-    }
-    // Of every API, nothing but zeros: no elements.
-    for api in 0..43u8 {
-        seeds.push((format!("zeros-{api}"), [&[api, 0][..], &[0; 24]].concat()));
-    }
-    seeds
-}
-
-fn response_seed<R: ottla_wire::Encodable>(
-    place: u8,
-    api: Api,
-    version: u8,
-    min: u8,
-    response: &R,
-) -> Seed {
-    let bytes: Bytes = encode_response(api, version.into(), 1, response).expect("a sound response");
-    let input = [&[place, version - min][..], &bytes[8..]].concat();
-    (format!("{}-{version}", api.name()), input)
+    let seed = |(api, version): (Api, i16)| {
+        let selector = [api.key() as u8, (version - api.versions().min) as u8];
+        let input = [&selector[..], &sample_response(api, version, 0)].concat();
+        (format!("{}-{version}", api.name()), input)
+    };
+    all_versions().map(seed).collect()
 }
 
 fn batches() -> Vec<Seed> {

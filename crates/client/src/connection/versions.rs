@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use ottla_wire::{
     ErrorCode, Request, StrBytes, Versions,
     messages::{ApiKey, ApiVersionsRequest, ApiVersionsResponse},
-    spoken_versions,
+    supported_versions,
 };
 use tokio::time::Instant;
 
@@ -43,7 +43,7 @@ pub(super) async fn ask(
     connection: &Connection,
     deadline: Instant,
 ) -> Result<ServedVersions, RequestError> {
-    let highest = spoken_versions::<ApiVersionsRequest>().max;
+    let highest = supported_versions::<ApiVersionsRequest>().max;
     let mut version = highest;
     loop {
         let response = call(connection, version, deadline).await?;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::{BufMut, Bytes, BytesMut};
 
 use ottla_wire::{
-    ClientCodecError, Decodable, Encodable,
+    ClientCodecError, Encodable, decode_embedded,
     messages::{
         ConsumerProtocolAssignment, ConsumerProtocolSubscription, consumer_protocol_assignment,
         consumer_protocol_subscription,
@@ -51,9 +51,8 @@ pub(super) fn encode_subscription(
 }
 
 pub(super) fn decode_subscription(bytes: Bytes) -> Result<Subscription, ClientCodecError> {
-    let (version, mut body) = versioned(bytes)?;
-    let message = ConsumerProtocolSubscription::decode(&mut body, version.clamp(0, 3))
-        .map_err(|error| ClientCodecError::Decode(error.to_string()))?;
+    let (version, body) = versioned(bytes)?;
+    let message: ConsumerProtocolSubscription = decode_embedded(version.clamp(0, 3), body)?;
     let owned = message.owned_partitions.iter().flat_map(|topic| {
         let name: Arc<str> = (&*topic.topic.0).into();
         topic
@@ -97,9 +96,8 @@ pub(crate) fn decode_assignment(bytes: Bytes) -> Result<Vec<TopicPartition>, Cli
     if bytes.is_empty() {
         return Ok(Vec::new());
     }
-    let (version, mut body) = versioned(bytes)?;
-    let message = ConsumerProtocolAssignment::decode(&mut body, version.clamp(0, 3))
-        .map_err(|error| ClientCodecError::Decode(error.to_string()))?;
+    let (version, body) = versioned(bytes)?;
+    let message: ConsumerProtocolAssignment = decode_embedded(version.clamp(0, 3), body)?;
     let partitions = message.assigned_partitions.iter().flat_map(|topic| {
         let name: Arc<str> = (&*topic.topic.0).into();
         topic

@@ -47,8 +47,7 @@ impl Log {
     }
 
     fn delete_records(&mut self, header: &RequestHeader, body: Bytes) -> Reply {
-        let request: DeleteRecordsRequest =
-            decode_request(Api::DeleteRecords, header.version, body).unwrap();
+        let request: DeleteRecordsRequest = decode_request(header.version, body).unwrap();
         self.deletions.push(request.topics[0].partitions[0].offset);
         let code = match self.deletions.len() {
             1 => ErrorCode::NotLeaderOrFollower,

@@ -80,7 +80,7 @@ impl Log {
         header: &RequestHeader,
         body: Bytes,
     ) -> Reply {
-        let request: FetchRequest = decode_request(Api::Fetch, header.version, body).unwrap();
+        let request: FetchRequest = decode_request(header.version, body).unwrap();
         let asked = &request.topics[0].partitions[0];
         let mut data = PartitionData::default().with_high_watermark(self.end);
         data.preferred_read_replica = (-1).into();
@@ -127,8 +127,7 @@ impl Log {
     }
 
     fn epoch_end(&self, model: &Model, header: &RequestHeader, body: Bytes) -> Reply {
-        let request: OffsetForLeaderEpochRequest =
-            decode_request(Api::OffsetForLeaderEpoch, header.version, body).unwrap();
+        let request: OffsetForLeaderEpochRequest = decode_request(header.version, body).unwrap();
         let asked = request.topics[0].partitions[0].leader_epoch;
         let old = self.epoch_end.filter(|_| asked < model.leader_epoch);
         let (epoch, end_offset) = old.unwrap_or((asked, self.end));
@@ -162,8 +161,7 @@ impl Log {
         header: &RequestHeader,
         body: Bytes,
     ) -> Reply {
-        let request: OffsetCommitRequest =
-            decode_request(Api::OffsetCommit, header.version, body).unwrap();
+        let request: OffsetCommitRequest = decode_request(header.version, body).unwrap();
         let mut row = OffsetCommitResponsePartition::default();
         if self.refused_commits > 0 {
             self.refused_commits -= 1;

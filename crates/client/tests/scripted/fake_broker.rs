@@ -225,8 +225,7 @@ impl Model {
     }
 
     fn metadata(&mut self, header: &RequestHeader, body: Bytes) -> MetadataResponse {
-        let request: messages::MetadataRequest =
-            decode_request(Api::Metadata, header.version, body).unwrap();
+        let request: messages::MetadataRequest = decode_request(header.version, body).unwrap();
         let asked = request.topics.iter().flatten();
         let names = asked.filter_map(|topic| Some(topic.name.as_ref()?.0.to_string()));
         self.topics_asked.extend(names);

@@ -9,7 +9,7 @@ use crate::{
 use bytes::Bytes;
 use ottla_client::{ClientConfig, Consumer, ConsumerConfig, TopicPartition};
 use ottla_wire::{
-    Api, decode_request,
+    decode_request,
     messages::{
         FetchRequest, FetchResponse,
         fetch_response::{FetchableTopicResponse, PartitionData},
@@ -24,7 +24,7 @@ const END: i64 = 30;
 /// A broker that waits for ever if only the empty partition is asked for.
 fn patient_broker() -> Handler {
     Box::new(move |model, _, header, body| {
-        let request: FetchRequest = decode_request(Api::Fetch, header.version, body).unwrap();
+        let request: FetchRequest = decode_request(header.version, body).unwrap();
         let asked = &request.topics[0];
         if asked.partitions.iter().all(|row| row.partition == IDLE) {
             return Reply::Hang;

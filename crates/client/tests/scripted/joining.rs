@@ -61,7 +61,7 @@ impl Group {
         match header.api {
             Api::FindCoordinator => self.find_coordinator(model, header),
             Api::JoinGroup => {
-                let request = decode_request(Api::JoinGroup, header.version, body).unwrap();
+                let request = decode_request(header.version, body).unwrap();
                 self.join(broker, header, &request)
             }
             Api::SyncGroup => {

@@ -79,8 +79,7 @@ impl Group {
             }
             Api::OffsetCommit => self.commit(header, body),
             Api::Heartbeat => {
-                let request: HeartbeatRequest =
-                    decode_request(Api::Heartbeat, header.version, body).unwrap();
+                let request: HeartbeatRequest = decode_request(header.version, body).unwrap();
                 self.beats_in = request.generation_id;
                 let mut response = HeartbeatResponse::default();
                 if self.is_rebalancing || self.wants_round {
@@ -94,8 +93,7 @@ impl Group {
     }
 
     fn commit(&mut self, header: &RequestHeader, body: Bytes) -> Reply {
-        let request: OffsetCommitRequest =
-            decode_request(Api::OffsetCommit, header.version, body).unwrap();
+        let request: OffsetCommitRequest = decode_request(header.version, body).unwrap();
         let mut row = OffsetCommitResponsePartition::default();
         if request.generation_id_or_member_epoch == self.generation {
             let offset = request.topics[0].partitions[0].committed_offset;
@@ -135,7 +133,7 @@ fn find_coordinator(model: &Model, header: &RequestHeader) -> Reply {
 
 /// Answers from a log without an end.
 pub(crate) fn fetch(model: &Model, header: &RequestHeader, body: Bytes) -> Reply {
-    let request: FetchRequest = decode_request(Api::Fetch, header.version, body).unwrap();
+    let request: FetchRequest = decode_request(header.version, body).unwrap();
     let asked = &request.topics[0];
     let partitions = asked.partitions.iter().map(|asked| {
         let mut data = PartitionData::default().with_partition_index(asked.partition);

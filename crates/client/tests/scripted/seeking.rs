@@ -21,8 +21,7 @@ fn busy_log(mut end: i64) -> Handler {
         if header.api != Api::ListOffsets {
             return fetch(model, header, body);
         }
-        let request: ListOffsetsRequest =
-            decode_request(Api::ListOffsets, header.version, body).unwrap();
+        let request: ListOffsetsRequest = decode_request(header.version, body).unwrap();
         let latest = request.topics[0].partitions[0].timestamp == -1;
         let row =
             ListOffsetsPartitionResponse::default().with_offset(if latest { end } else { -1 });

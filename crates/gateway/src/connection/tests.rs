@@ -111,7 +111,7 @@ async fn rig(settings: ConnectionSettings, budget: Option<Budget>) -> Rig {
         calls: Arc::clone(&calls),
         budget: budget.clone().unwrap_or_else(|| Budget::new(0)),
     };
-    let metrics = Arc::new(GatewayMetrics::new(0));
+    let metrics = Arc::new(GatewayMetrics::new(0, []));
     let shutdown = CancellationToken::new();
     let stop = shutdown.clone();
     let connection = Connection::new(stream, echo, settings, Arc::clone(&metrics), budget, stop);

@@ -8,7 +8,7 @@ use ottla_wire::{
     },
 };
 
-use super::{CountErrors, File, count};
+use super::{CountErrors, File, ROUTES, Route, count, route};
 use crate::{connection::Answer, context::RequestContext};
 
 /// Features that this software knows, with the levels it can work at.
@@ -33,8 +33,8 @@ pub(super) async fn handle(
     if version >= 3 && !named {
         return ApiVersionsResponse::default().with_error_code(ErrorCode::InvalidRequest.code());
     }
-    let response = ApiVersionsResponse::default()
-        .with_api_keys(Api::ALL.iter().map(|api| api_version(*api)).collect());
+    let response =
+        ApiVersionsResponse::default().with_api_keys(ROUTES.iter().map(api_version).collect());
     if version < 3 {
         return response;
     }
@@ -65,16 +65,17 @@ pub(super) async fn handle(
 pub(super) fn unsupported(correlation_id: i32) -> Answer<File> {
     let response = ApiVersionsResponse::default()
         .with_error_code(ErrorCode::UnsupportedVersion.code())
-        .with_api_keys(vec![api_version(Api::ApiVersions)]);
+        .with_api_keys(Vec::from_iter(route(Api::ApiVersions).map(api_version)));
     encode_response(Api::ApiVersions, 0, correlation_id, &response)
         .map_or_else(Answer::from, Answer::Bytes)
 }
 
-fn api_version(api: Api) -> ApiVersion {
-    let versions = api.advertised_versions();
+fn api_version(&Route { api, versions, .. }: &Route) -> ApiVersion {
+    // librdkafka disables compression unless Produce version 0 is advertised.
+    let min = if api == Api::Produce { 0 } else { versions.min };
     ApiVersion::default()
         .with_api_key(api.key())
-        .with_min_version(versions.min)
+        .with_min_version(min)
         .with_max_version(versions.max)
 }
 
@@ -110,7 +111,7 @@ mod tests {
 
     #[test]
     fn produce_is_advertised_from_zero_and_the_answer_to_a_future_version_is_in_version_0() {
-        let produce = api_version(Api::Produce);
+        let produce = api_version(route(Api::Produce).unwrap());
         assert_eq!((produce.min_version, produce.max_version), (0, 13));
         let Answer::Bytes(frame) = unsupported(9) else {
             panic!("no bytes")

@@ -2,6 +2,7 @@
 
 use std::{io, os::fd::BorrowedFd, sync::Arc, time::Duration};
 
+use bytes::BytesMut;
 use tokio::time::Instant;
 use uuid::Uuid;
 
@@ -12,13 +13,13 @@ use ottla_broker::{
 use ottla_metadata::Image;
 use ottla_types::{LeaderEpoch, Offset, PartitionId, PartitionIndex, TopicId};
 use ottla_wire::{
-    EpochEnd, ErrorCode, FetchPartitionResponse, FetchResponse, FetchTopicResponse, Records,
-    TopicKey,
+    DecodeError, EpochEnd, ErrorCode, FetchPartitionResponse, FetchResponse, FetchTopicResponse,
+    Records, TopicKey, decode_request,
     messages::{FetchRequest, TopicName},
 };
 
 use crate::{
-    connection::{Answer, FREE_BYTES},
+    connection::{Answer, Call, FREE_BYTES},
     context::RequestContext,
     error_code,
     fetch_session::{PartitionKey, SessionRequest, Told, Wanted},
@@ -58,7 +59,13 @@ impl FileSlice for File {
     }
 }
 
-pub(super) async fn handle(cx: &RequestContext, request: FetchRequest) -> Answer<File> {
+pub(super) fn admit(cx: RequestContext, body: BytesMut) -> Result<Call<File>, DecodeError> {
+    let request = decode_request(cx.version(), body.freeze())?;
+    let response = async move { handle(&cx, request).await };
+    Ok(Call::Admitted(Box::pin(response)))
+}
+
+async fn handle(cx: &RequestContext, request: FetchRequest) -> Answer<File> {
     let response = respond(cx, request).await;
     let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
     let errors = partitions

@@ -14,7 +14,7 @@ use ottla_metadata::{Image, TopicImage};
 use ottla_records::{BatchHeader, InvalidBatch, RecordError};
 use ottla_types::{PartitionId, PartitionIndex};
 use ottla_wire::{
-    ErrorCode, NodeEndpoint, ProduceDecodeError, ProducePartition, ProduceRequest, TopicKey,
+    DecodeError, ErrorCode, NodeEndpoint, ProducePartition, ProduceRequest, TopicKey,
     messages::{
         BrokerId, ProduceResponse, TopicName,
         produce_response::{
@@ -46,7 +46,7 @@ use validate::{Validation, in_turn};
 const ADMIN_CLIENT: &str = "__admin_client";
 
 /// Decodes a produce request and puts its batches into their partitions' queues.
-pub(super) fn admit(cx: RequestContext, body: BytesMut) -> Result<Call<File>, ProduceDecodeError> {
+pub(super) fn admit(cx: RequestContext, body: BytesMut) -> Result<Call<File>, DecodeError> {
     let request = ProduceRequest::decode(body, cx.version())?;
     let topics = Topics::of(&cx, &request);
     if !topics.may_be_admitted(&cx, &request) {

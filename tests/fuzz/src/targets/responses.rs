@@ -1,9 +1,11 @@
 //! Every response that our client may be given: the guard, the generated decoder, the way back.
 
+use std::fmt::Debug;
+
 use bytes::{Bytes, BytesMut};
 
 use kafka_protocol::protocol::{HeaderVersion, Message};
-use ottla_wire::{Encodable, Request, decode_response, messages::*};
+use ottla_wire::{Api, ApiVisitor, Encodable, Request, decode_response};
 
 use crate::allocations::within;
 
@@ -11,54 +13,40 @@ use crate::allocations::within;
 const BYTES_FACTOR: usize = 256;
 const SMALL_BYTES: usize = 16 * 1024;
 
-macro_rules! by_number {
-    ($number:expr, $call:ident($($argument:expr),*): $($request:ident)*) => {{
-        let calls: &[fn(i16, &Bytes)] = &[$($call::<$request>),*];
-        calls[usize::from($number) % calls.len()]($($argument),*)
-    }};
-}
-
 /// The first byte chooses the API, the second the version; the rest follows the correlation id.
 pub fn run(input: &[u8]) {
     let [api, version, body @ ..] = input else {
         return;
     };
-    let body = Bytes::copy_from_slice(body);
-    by_number!(*api, there_and_back(i16::from(*version), &body):
-        ProduceRequest FetchRequest ListOffsetsRequest MetadataRequest OffsetCommitRequest
-        OffsetFetchRequest FindCoordinatorRequest JoinGroupRequest HeartbeatRequest
-        LeaveGroupRequest SyncGroupRequest DescribeGroupsRequest ListGroupsRequest
-        ApiVersionsRequest CreateTopicsRequest DeleteTopicsRequest DeleteRecordsRequest
-        InitProducerIdRequest OffsetForLeaderEpochRequest AddPartitionsToTxnRequest
-        AddOffsetsToTxnRequest EndTxnRequest TxnOffsetCommitRequest DescribeConfigsRequest
-        AlterConfigsRequest DescribeLogDirsRequest CreatePartitionsRequest DeleteGroupsRequest
-        ElectLeadersRequest IncrementalAlterConfigsRequest AlterPartitionReassignmentsRequest
-        ListPartitionReassignmentsRequest OffsetDeleteRequest DescribeClientQuotasRequest
-        DescribeQuorumRequest UpdateFeaturesRequest DescribeClusterRequest
-        DescribeProducersRequest DescribeTransactionsRequest ListTransactionsRequest
-        ConsumerGroupHeartbeatRequest ConsumerGroupDescribeRequest
-        DescribeTopicPartitionsRequest);
+    if let Some(api) = Api::from_key((*api).into()) {
+        api.visit(RoundTrip((*version).into(), Bytes::copy_from_slice(body)));
+    }
 }
 
-fn there_and_back<R: Request>(version: i16, body: &Bytes)
-where
-    R::Response: PartialEq + std::fmt::Debug,
-{
-    let versions = R::Response::VERSIONS;
-    let version = versions.min + version % (versions.max - versions.min + 1);
-    let decoded = within(BYTES_FACTOR * body.len() + SMALL_BYTES, || {
-        decode_response::<R>(version, body.clone())
-    });
-    let Ok(response) = decoded else { return };
-    // Compared as bytes: a number that is none does not equal itself.
-    let encoded = encode(&response, version);
-    let again = decode_response::<R>(version, encoded.clone()).expect("what was encoded decodes");
-    let key = R::KEY;
-    assert_eq!(
-        encode(&again, version),
-        encoded,
-        "key {key} version {version}: {response:?}"
-    );
+struct RoundTrip(i16, Bytes);
+
+impl ApiVisitor for RoundTrip {
+    type Output = ();
+
+    fn visit<R: Request<Response: Debug>>(self) {
+        let RoundTrip(version, body) = self;
+        let versions = R::Response::VERSIONS;
+        let version = versions.min + version % (versions.max - versions.min + 1);
+        let decoded = within(BYTES_FACTOR * body.len() + SMALL_BYTES, || {
+            decode_response::<R>(version, body.clone())
+        });
+        let Ok(response) = decoded else { return };
+        // Compared as bytes: a number that is none does not equal itself.
+        let encoded = encode(&response, version);
+        let again =
+            decode_response::<R>(version, encoded.clone()).expect("what was encoded decodes");
+        let key = R::KEY;
+        assert_eq!(
+            encode(&again, version),
+            encoded,
+            "key {key} version {version}: {response:?}"
+        );
+    }
 }
 
 fn encode<T: Encodable + HeaderVersion>(response: &T, version: i16) -> Bytes {

@@ -1,0 +1,302 @@
+//! Reads and writes Kafka's primitive types, in the classic and flexible (KIP-482) encodings.
+
+use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
+
+/// Maximum length of a protocol string, in either encoding.
+const STRING_BYTES_MAX: usize = 0x7fff;
+/// Records up to this size are copied into the frame buffer, which is cheaper than a separate chunk.
+pub(crate) const INLINE_BYTES_MAX: usize = 2 * 1024;
+
+/// A violation of Kafka's wire format, or of a limit on the memory that decoding may use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum FormatError {
+    /// A field extends past the end of the message.
+    #[error("the message ends inside a field")]
+    Truncated,
+    /// A varint does not fit in 32 bits.
+    #[error("a varint exceeds 32 bits")]
+    VarintTooLong,
+    /// A length prefix is below -1, the value for null.
+    #[error("a length is negative")]
+    NegativeLength,
+    /// A string exceeds the protocol's maximum length.
+    #[error("a string is longer than 32767 bytes")]
+    StringTooLong,
+    /// A string is invalid UTF-8, or a non-nullable string is null.
+    #[error("a string is null or not utf-8")]
+    InvalidString,
+    /// The declared size of a tagged field differs from the size of its value.
+    #[error("the size of a tagged field does not match its content")]
+    TagLength,
+    /// A tag number does not fit the `i32` in which decoded messages store tags.
+    #[error("a tag number exceeds 2147483647")]
+    TagNumber,
+    /// The message exceeds the limit on unknown tagged fields.
+    #[error("too many tagged fields")]
+    TooManyTags,
+    /// The message has more array elements than are allowed for its size.
+    #[error("too many array elements")]
+    TooManyElements,
+    /// Copying the request's topic and group names once per partition would take too much memory.
+    #[error("names are too long for the number of array elements")]
+    NamesTooLong,
+}
+
+impl From<TryGetError> for FormatError {
+    fn from(_: TryGetError) -> FormatError {
+        FormatError::Truncated
+    }
+}
+
+/// Reads lengths and tagged fields. Every returned length fits in the remaining input.
+pub(crate) struct Reader<B> {
+    /// The unread input. Callers read fixed-size values from it directly.
+    pub(crate) buf: B,
+    pub(crate) flexible: bool,
+}
+
+impl<B: Buf> Reader<B> {
+    pub(crate) const fn new(buf: B, flexible: bool) -> Reader<B> {
+        Reader { buf, flexible }
+    }
+
+    pub(crate) fn skip(&mut self, len: usize) -> Result<(), FormatError> {
+        self.buf.advance(self.available(len)?);
+        Ok(())
+    }
+
+    /// Reads the length prefix of a string; `None` means null.
+    pub(crate) fn string_length(&mut self) -> Result<Option<usize>, FormatError> {
+        if !self.flexible {
+            let len = self.buf.try_get_i16()?;
+            return self.nullable_length(len.into());
+        }
+        match self.length()? {
+            Some(len) if len > STRING_BYTES_MAX => Err(FormatError::StringTooLong),
+            len => Ok(len),
+        }
+    }
+
+    /// Reads the length prefix of an array or a bytes field; `None` means null.
+    pub(crate) fn length(&mut self) -> Result<Option<usize>, FormatError> {
+        let len = if self.flexible {
+            i64::from(self.varint()?) - 1
+        } else {
+            self.buf.try_get_i32()?.into()
+        };
+        self.nullable_length(len)
+    }
+
+    /// Reads the number of tagged fields that end a struct; always 0 in classic versions.
+    pub(crate) fn tag_count(&mut self) -> Result<u32, FormatError> {
+        if self.flexible { self.varint() } else { Ok(0) }
+    }
+
+    /// Reads the tag number and the value size of one tagged field.
+    pub(crate) fn tag(&mut self) -> Result<(u32, usize), FormatError> {
+        let (tag, size) = (self.varint()?, self.varint()?);
+        Ok((tag, self.available(size)?))
+    }
+
+    pub(crate) fn skip_tags(&mut self) -> Result<(), FormatError> {
+        for _ in 0..self.tag_count()? {
+            let (_, size) = self.tag()?;
+            self.buf.advance(size);
+        }
+        Ok(())
+    }
+
+    fn nullable_length(&self, len: i64) -> Result<Option<usize>, FormatError> {
+        match len {
+            0.. => self.available(len).map(Some),
+            -1 => Ok(None),
+            _ => Err(FormatError::NegativeLength),
+        }
+    }
+
+    fn available(&self, len: impl TryInto<usize>) -> Result<usize, FormatError> {
+        match len.try_into() {
+            Ok(len) if len <= self.buf.remaining() => Ok(len),
+            _ => Err(FormatError::Truncated),
+        }
+    }
+
+    fn varint(&mut self) -> Result<u32, FormatError> {
+        let mut value = 0;
+        for shift in [0, 7, 14, 21, 28] {
+            let byte = self.buf.try_get_u8()?;
+            if shift == 28 && byte > 0x0f {
+                break;
+            }
+            value |= u32::from(byte & 0x7f) << shift;
+            if byte < 0x80 {
+                return Ok(value);
+            }
+        }
+        Err(FormatError::VarintTooLong)
+    }
+}
+
+/// One piece of an encoded frame. The chunks of a frame are written to the socket in order.
+#[derive(Debug)]
+pub enum Chunk<F> {
+    /// Frame bytes held in memory.
+    Bytes(Bytes),
+    /// A file range, which the gateway sends with `sendfile`.
+    File {
+        /// The caller's handle to the file range.
+        slice: F,
+        /// Length of the file range in bytes.
+        bytes: usize,
+    },
+}
+
+/// The size in bytes of a frame or string that overflows its length prefix.
+pub(crate) struct TooLarge(pub(crate) usize);
+
+/// Builds a frame as a list of chunks, so that large records are not copied.
+pub(crate) struct Writer<F> {
+    /// The bytes after the last chunk. Callers write fixed-size values to it directly.
+    pub(crate) buf: BytesMut,
+    pub(crate) flexible: bool,
+    /// The first chunk, which stays mutable until the frame length is known.
+    head: Option<BytesMut>,
+    pub(crate) tail: Vec<Chunk<F>>,
+    chunk_bytes: usize,
+    /// A length overflow to report from `finish`.
+    overflow: Option<TooLarge>,
+}
+
+impl<F> Writer<F> {
+    /// Starts a frame with a placeholder for its length prefix.
+    pub(crate) fn new(capacity: usize, flexible: bool) -> Writer<F> {
+        let mut buf = BytesMut::with_capacity(capacity);
+        buf.put_i32(0);
+        Writer {
+            buf,
+            flexible,
+            head: None,
+            tail: Vec::new(),
+            chunk_bytes: 0,
+            overflow: None,
+        }
+    }
+
+    pub(crate) fn string(&mut self, text: Option<&str>) {
+        match text {
+            _ if self.flexible => self.length(text.map(str::len)),
+            None => self.buf.put_i16(-1),
+            Some(text) => match i16::try_from(text.len()) {
+                Ok(len) => self.buf.put_i16(len),
+                Err(_) => self.overflow = Some(TooLarge(text.len())),
+            },
+        }
+        self.buf.put_slice(text.unwrap_or_default().as_bytes());
+    }
+
+    /// Writes the length prefix of an array or a bytes field; `None` means null.
+    pub(crate) fn length(&mut self, len: Option<usize>) {
+        if self.flexible {
+            self.varint(len.map_or(0, |len| len + 1));
+        } else {
+            // A length above `i32::MAX` also overflows the frame length, which `finish` rejects.
+            self.buf
+                .put_i32(len.map_or(-1, |len| i32::try_from(len).unwrap_or(i32::MAX)));
+        }
+    }
+
+    /// Writes a bytes field. A large value is shared instead of copied.
+    pub(crate) fn bytes(&mut self, bytes: &Bytes) {
+        if bytes.len() > INLINE_BYTES_MAX {
+            return self.chunk(bytes.len(), Chunk::Bytes(bytes.clone()));
+        }
+        self.length(Some(bytes.len()));
+        self.buf.put_slice(bytes);
+    }
+
+    /// Writes a bytes field whose value is a separate chunk of `len` bytes.
+    pub(crate) fn chunk(&mut self, len: usize, chunk: Chunk<F>) {
+        self.length(Some(len));
+        let before = self.buf.split();
+        self.chunk_bytes += before.len() + len;
+        match self.head {
+            None => self.head = Some(before),
+            Some(_) => self.tail.push(Chunk::Bytes(before.freeze())),
+        }
+        self.tail.push(chunk);
+    }
+
+    /// Writes the number of tagged fields that end a struct; a no-op in classic versions.
+    pub(crate) fn tag_count(&mut self, count: usize) {
+        if self.flexible {
+            self.varint(count);
+        }
+    }
+
+    /// Writes one tagged field; a no-op in classic versions. `write_value` must not add chunks.
+    pub(crate) fn tag(&mut self, tag: usize, write_value: impl FnOnce(&mut Self)) {
+        if self.flexible {
+            let outer = std::mem::take(&mut self.buf);
+            write_value(self);
+            let value = std::mem::replace(&mut self.buf, outer);
+            self.varint(tag);
+            self.varint(value.len());
+            self.buf.put_slice(&value);
+        }
+    }
+
+    /// Fills in the frame length and returns the first chunk and the remaining chunks.
+    pub(crate) fn finish(mut self) -> Result<(BytesMut, Vec<Chunk<F>>), TooLarge> {
+        let bytes = self.chunk_bytes + self.buf.len() - 4;
+        let len = i32::try_from(bytes).map_err(|_| TooLarge(bytes))?;
+        let mut head = match self.head {
+            None => self.buf,
+            Some(head) if self.buf.is_empty() => head,
+            Some(head) => {
+                self.tail.push(Chunk::Bytes(self.buf.freeze()));
+                head
+            }
+        };
+        if let Some(prefix) = head.first_chunk_mut() {
+            *prefix = len.to_be_bytes();
+        }
+        self.overflow.map_or(Ok((head, self.tail)), Err)
+    }
+
+    fn varint(&mut self, mut value: usize) {
+        while value >= 0x80 {
+            self.buf.put_u8(value.to_le_bytes()[0] | 0x80);
+            value >>= 7;
+        }
+        self.buf.put_u8(value.to_le_bytes()[0]);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn varints_are_limited_to_32_bits() {
+        let read = |bytes: &[u8]| Reader::new(bytes, true).varint();
+        assert_eq!(read(&[0]), Ok(0));
+        assert_eq!(read(&[0xac, 0x02]), Ok(300));
+        assert_eq!(read(&[0xff, 0xff, 0xff, 0xff, 0x0f]), Ok(u32::MAX));
+        assert_eq!(
+            read(&[0xff, 0xff, 0xff, 0xff, 0x1f]),
+            Err(FormatError::VarintTooLong)
+        );
+        assert_eq!(read(&[0x80]), Err(FormatError::Truncated));
+    }
+
+    #[test]
+    fn an_oversized_string_or_frame_fails_to_encode() {
+        let mut writer = Writer::<()>::new(0, false);
+        writer.string(Some(&"x".repeat(STRING_BYTES_MAX + 1)));
+        assert!(writer.finish().is_err());
+
+        let (mut writer, bytes) = (Writer::new(0, true), 1 << 31);
+        writer.chunk(bytes, Chunk::File { slice: (), bytes });
+        assert!(writer.finish().is_err());
+    }
+}
