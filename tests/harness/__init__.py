@@ -1,5 +1,5 @@
-"""Clusters for end-to-end tests: real nodes on loopback or in containers, started, killed and watched.
+"""Starts, kills and observes real nodes, on loopback or in containers, for end-to-end tests.
 
-`Cluster` (cluster.py) is the one interface; `OttlaProcesses`, `OttlaContainers` and `KafkaNodes` implement it, so a
-test states what it expects once and can be proven against Apache Kafka. `target.py` makes one from the command line.
+`OttlaProcesses`, `OttlaContainers` and `KafkaNodes` implement the `Cluster` interface (cluster.py), so the same test
+also runs against Apache Kafka. `target.py` creates a cluster from command-line arguments.
 """

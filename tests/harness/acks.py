@@ -1,4 +1,4 @@
-"""What a producer was told: when each record was handed over, when and where it was acknowledged."""
+"""Tracks each produced record: its send time, acknowledgement time, partition and offset."""
 
 import math
 import time
@@ -13,9 +13,9 @@ from harness.recorded import Sends
 
 NEVER = math.inf
 
-#: Partition and offset.
+#: A record's position: (partition, offset).
 Place = tuple[int, int]
-#: The offset of a record that was acknowledged without one.
+#: Placeholder offset for a record whose delivery report had no offset.
 ANYWHERE = -1
 
 
@@ -31,17 +31,17 @@ class Ack:
 
 
 class AckLog:
-    """Indexed by record number, in the order of sending. Times are monotonic seconds."""
+    """A producer's delivery results, indexed by record number (send order). Times are monotonic seconds."""
 
     def __init__(self, sends: Sends | None = None) -> None:
-        #: Where all of it goes into the run's history, too.
+        #: If set, every send is also written to the verifier history.
         self._sends = sends
         self.sent_at = array("d")
         self.acked_at = array("d")
         self.partition = array("i")
         self.offset = array("q")
         self.acked = 0
-        #: The partitions of records acknowledged without an offset.
+        #: Partition by record number, for records acknowledged without an offset.
         self.implied: dict[int, int] = {}
         self.errors: list[str] = []
 
@@ -49,7 +49,7 @@ class AckLog:
         return len(self.sent_at)
 
     def sent(self, now: float, partition: int | None = None) -> int:
-        """A record is being handed to the client, for this partition where it does not choose; its number."""
+        """Registers a send and returns the record number. `partition` is None if the client's partitioner chooses."""
         if self._sends:
             self._sends.begin(len(self.sent_at), partition)
         self.sent_at.append(now)
@@ -59,17 +59,18 @@ class AckLog:
         return len(self.sent_at) - 1
 
     def withdraw(self) -> None:
-        """The last record was refused by the client and never sent."""
+        """Removes the last record, which the client rejected without sending it."""
         for column in (self.sent_at, self.acked_at, self.partition, self.offset):
             column.pop()
 
     def answered(self, record: int, error: KafkaError | None, message: Message) -> None:
-        """The client's delivery report, taken down at the moment it comes."""
+        """Records a delivery report with the current time."""
         partition, offset = message.partition(), message.offset()
         if error is not None or partition is None:
             self.failed(record, str(error))
         elif offset is None:
-            # An idempotent client takes the success of a batch for that of an earlier one whose answer it never got.
+            # An idempotent producer that missed a batch's response infers its success from a later batch, so it has no
+            # offset to report.
             self.implied[record] = partition
             self.acked += 1
             if self._sends:
@@ -78,7 +79,7 @@ class AckLog:
             self.acknowledged(record, partition, offset, time.monotonic())
 
     def acknowledged(self, record: int, partition: int, offset: int, now: float) -> None:
-        """The cluster said yes."""
+        """Records that the broker acknowledged `record`."""
         self.acked_at[record] = now
         self.partition[record] = partition
         self.offset[record] = offset
@@ -87,13 +88,13 @@ class AckLog:
             self._sends.acknowledged(record, partition, offset)
 
     def failed(self, record: int, error: str) -> None:
-        """The client gave up on a record: it may be in the log or not."""
+        """Records a delivery failure. The record may or may not be in the log."""
         self.errors.append(f"record {record}: {error}")
         if self._sends:
             self._sends.unknown(record, error)
 
     def oldest_wait(self, now: float) -> float:
-        """Seconds that the oldest record without an answer has waited; zero if there is none."""
+        """Returns the age in seconds of the oldest unacknowledged record, or 0 if there is none."""
         waiting = (
             sent for record, (sent, acked) in enumerate(zip(self.sent_at, self.acked_at, strict=False))
             if acked == NEVER and record not in self.implied
@@ -101,12 +102,12 @@ class AckLog:
         return max(0.0, now - next(waiting, now))
 
     def places(self) -> dict[int, Place]:
-        """Where each record acknowledged so far must be."""
+        """Returns the partition and offset of each acknowledged record, by record number."""
         implied = {record: (partition, ANYWHERE) for record, partition in self.implied.copy().items()}
         return implied | {ack.record: (ack.partition, ack.offset) for ack in self.acks()}
 
     def acks(self) -> Iterator[Ack]:
-        """All acknowledgements with an offset so far, in the order of sending."""
+        """Yields the acknowledgements that have an offset, in send order."""
         for record in range(len(self.sent_at)):
             if self.offset[record] >= 0:
                 yield Ack(
@@ -116,7 +117,7 @@ class AckLog:
 
 @dataclass(frozen=True, order=True)
 class Stall:
-    """A time without an acknowledgement while a record of the partition waited for one."""
+    """An interval in which a partition had pending records but acknowledged none."""
 
     seconds: float
     partition: int
@@ -124,15 +125,15 @@ class Stall:
 
 
 def longest_stalls(log: AckLog, since: float = 0.0) -> dict[int, float]:
-    """Seconds, by partition: the longest time without an acknowledgement while a record waited for one."""
+    """Returns the duration in seconds of each partition's longest produce stall."""
     return {stall.partition: stall.seconds for stall in stalls(log, since)}
 
 
 def stalls(log: AckLog, since: float = 0.0, until: float = math.inf) -> list[Stall]:
-    """The longest stall of each partition that ended in this time.
+    """Returns each partition's longest produce stall that ended between `since` and `until`.
 
-    A partition's records are acknowledged in order, so the wait before each is what passed since the one before it, or
-    since it was sent if that was later.
+    A partition acknowledges records in order, so a record's wait starts at the previous acknowledgement or at its
+    own send time, whichever is later.
     """
     by_partition: dict[int, list[Ack]] = defaultdict(list)
     for ack in log.acks():

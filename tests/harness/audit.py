@@ -1,7 +1,8 @@
-"""Compares a log with what its producer was told.
+"""Checks a topic's log against the producer's acknowledgements.
 
-The promises, by their numbers in docs/reference/reliability.md: what was acknowledged is there, at the offset acknowledged (P-2,
-P-3); each record once and in order of sending (P-8, P-50); no gap between offsets and no record nobody sent (P-40).
+The ids refer to docs/reference/reliability.md. Every acknowledged record is at its acknowledged offset (P-2, P-3).
+Records appear once and in send order (P-8, P-50). There are no offset gaps and no records that were never sent
+(P-40).
 """
 
 from collections import defaultdict
@@ -14,13 +15,13 @@ from harness.logread import LogReader, Record
 
 @dataclass
 class Audit:
-    """What was found."""
+    """The result of checking a log against the producer's acknowledgements."""
 
     violations: list[str] = field(default_factory=list)
-    #: Where each record number is: (partition, offset).
+    #: The (partition, offset) of each record in the log, by record number.
     places: dict[int, Place] = field(default_factory=dict)
     counts: dict[int, int] = field(default_factory=lambda: defaultdict(int))
-    #: Present without having been acknowledged, which is allowed.
+    #: Number of records that are in the log but were never acknowledged, which is allowed.
     unacknowledged: int = 0
 
 
@@ -28,13 +29,14 @@ def audit(
     reader: LogReader, promised: Mapping[int, Place], sent: Callable[[], int], number_of: Callable[[Record], int],
     gave_up: bool = False,
 ) -> Audit:
-    """Reads the log once.
+    """Reads the log once and reports lost, duplicated, reordered and phantom records.
 
-    `promised`: where each acknowledged record must be. Take it (`AckLog.places`) before `reader` is made: what is
-    acknowledged after the end offsets were read need not be below them. `sent`: how many records were sent by now.
-    `number_of`: the producer's number of a record. `gave_up`: the client may have given up on records. librdkafka then
-    goes on in a new producer epoch and sends again what was in flight, where idempotence does not reach: P-8 and P-50
-    speak of one epoch.
+    - `promised`: the position of each acknowledged record. Call `AckLog.places` before creating `reader`, because
+      later records may lie beyond the reader's end offsets.
+    - `sent`: returns the number of records sent so far.
+    - `number_of`: extracts the producer's record number.
+    - `gave_up`: allows duplicates. After a delivery failure, librdkafka resends in-flight batches in a new producer
+      epoch, and idempotence (P-8, P-50) only holds within one epoch.
     """
     found = Audit()
     next_offset = {partition: start for partition, (start, _) in reader.bounds.items()}
@@ -51,7 +53,7 @@ def audit(
         if number in found.places and gave_up:
             again[number].add(place)
         elif number in found.places:
-            found.violations.append(f"doubled: record {number} at {found.places[number]} and {place}")
+            found.violations.append(f"duplicate: record {number} at {found.places[number]} and {place}")
         elif number < latest.get(record.partition, -1):
             found.violations.append(f"order: record {number} at {place} after record {latest[record.partition]}")
         latest[record.partition] = max(number, latest.get(record.partition, -1))

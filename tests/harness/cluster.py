@@ -1,4 +1,4 @@
-"""What a test can ask of a cluster, whatever it is made of."""
+"""The cluster interface shared by Ottla processes, Ottla containers and Apache Kafka."""
 
 import abc
 import signal
@@ -8,23 +8,23 @@ from typing import Self
 
 READY_LIMIT_S = 60.0
 STOP_LIMIT_S = 60.0
-#: How much of each log is shown after a failure.
+#: Size of the excerpt of each node's log that is printed after a failure.
 _TAIL_LINES, _TAIL_COLUMNS = 25, 300
 
 
 class Cluster(abc.ABC):
-    """Some nodes, of which a test may kill, stop and restart any. A context manager: leaving it ends every node."""
+    """Nodes that a test can kill, stop and restart. As a context manager, stops all nodes on exit."""
 
-    #: What the cluster is, for people.
+    #: Display name for test output.
     name: str
-    #: Every node, and those among them that clients connect to.
+    #: Ids of all nodes. `broker_ids` is the subset with the broker role.
     node_ids: tuple[int, ...]
     broker_ids: tuple[int, ...]
-    #: For clients.
+    #: The `bootstrap.servers` value for clients.
     bootstrap: str
-    #: The monotonic time of the first node's exec.
+    #: Monotonic time at which the first node was launched.
     began: float = 0.0
-    #: How long this kind of cluster may take to be whole again after one node came back.
+    #: Time allowed for all replicas to rejoin the ISR after a node restarts.
     heal_limit_s: float = 60.0
 
     @abc.abstractmethod
@@ -37,67 +37,67 @@ class Cluster(abc.ABC):
 
     @abc.abstractmethod
     def kill(self, *nodes: int) -> float:
-        """SIGKILL to these nodes at once; returns the monotonic time just before, when they are gone."""
+        """Sends SIGKILL to the nodes and waits for them to exit. Returns the monotonic time of the signal."""
 
     @abc.abstractmethod
     def stop(self, node: int, limit_s: float = STOP_LIMIT_S) -> None:
-        """SIGTERM, and waits for the end; fails where the node reports an error or takes too long."""
+        """Sends SIGTERM and waits for the node to exit. Raises on an error exit code or a timeout."""
 
     @abc.abstractmethod
     def is_running(self, node: int) -> bool:
-        """Whether a node was started and its process has not ended."""
+        """Returns whether the node was started and has not exited."""
 
     @abc.abstractmethod
     def pause(self, node: int) -> None:
-        """Its process stands still until `resume`."""
+        """Suspends the node's process until `resume`."""
 
     @abc.abstractmethod
     def resume(self, node: int) -> None:
-        """It goes on as if nothing had been."""
+        """Resumes a paused node."""
 
     @abc.abstractmethod
     def is_paused(self, node: int) -> bool:
-        """Whether the system says that it stands still."""
+        """Returns whether the operating system reports the node's process as suspended."""
 
     @abc.abstractmethod
     def wait_ready(self, node: int, limit_s: float = READY_LIMIT_S) -> None:
-        """Waits until a started node serves; fails early where its process ends."""
+        """Waits until the node is ready to serve requests. Raises immediately if its process exits."""
 
     @abc.abstractmethod
     def active_controller(self) -> int | None:
-        """The node that is the active controller, where one says so."""
+        """Returns the id of the active controller, or None if no node claims the role."""
 
     @abc.abstractmethod
     def rss_bytes(self, node: int) -> int:
-        """Resident memory of a node."""
+        """Returns the node's resident memory."""
 
     @abc.abstractmethod
     def cpu_seconds(self) -> float:
-        """CPU time of all running nodes so far."""
+        """Returns the total CPU time used by the running nodes."""
 
     @abc.abstractmethod
     def log_tail(self, node: int, lines: int) -> str:
-        """The end of what a node printed."""
+        """Returns the last `lines` lines of the node's output."""
 
     @abc.abstractmethod
     def close(self, failed: bool) -> None:
-        """Ends all nodes; keeps logs and data where the test failed."""
+        """Stops all nodes. Keeps their logs and data if the test failed."""
 
     def restart(self, node: int) -> None:
-        """Starts a node that is down, and waits until it serves."""
+        """Starts a stopped node and waits until it is ready."""
         self.start_node(node)
         self.wait_ready(node)
 
     def log_tails(self) -> str:
-        """The end of every node's log, for a failure report."""
+        """Returns the last lines of every node's log, for a failure report."""
         lines = []
         for node in self.node_ids:
-            lines.append(f"---- {self.name}, node {node}: the end of its log")
+            lines.append(f"---- {self.name}, node {node}: last log lines")
             lines += [line[:_TAIL_COLUMNS] for line in self.log_tail(node, _TAIL_LINES).splitlines()]
         return "\n".join(lines)
 
     def __enter__(self) -> Self:
-        # A terminated test must still end its nodes: turn the signal into an exception that unwinds to `close`.
+        # Turn SIGTERM into an exception, so that a terminated test still reaches `close` and stops its nodes.
         if signal.getsignal(signal.SIGTERM) == signal.SIG_DFL:
             signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
         try:
@@ -121,4 +121,4 @@ class Cluster(abc.ABC):
 
 
 class Violation(Exception):
-    """The cluster broke a promise. Raised inside the cluster's context so that the nodes' logs are shown."""
+    """The cluster violated a guarantee. Raise it inside the cluster's `with` block to get the node logs printed."""

@@ -1,4 +1,4 @@
-"""What a person watching sees: numbered steps, progress, tables."""
+"""Terminal output for test programs: timestamped steps, progress bars and tables."""
 
 import sys
 import time
@@ -8,7 +8,7 @@ _BAR = 30
 
 
 class Console:
-    """Steps with the time since the start. Progress is one moving line on a terminal, a line each tenth elsewhere."""
+    """Prints steps with the elapsed time. Progress updates in place on a terminal, and every 10% otherwise."""
 
     def __init__(self) -> None:
         self._began = time.monotonic()
@@ -21,11 +21,11 @@ class Console:
         return time.monotonic() - self._began
 
     def step(self, text: str) -> None:
-        """Something begins or happened."""
+        """Prints one line with the elapsed time."""
         self._line(f"[{self.elapsed_s:6.1f} s] {text}")
 
     def progress(self, label: str, done: int, total: int, note: str = "") -> None:
-        """How far a long part is."""
+        """Updates the progress bar named `label`."""
         share = min(1.0, done / total) if total else 1.0
         bar = "#" * round(share * _BAR)
         text = f"{label} [{bar:<{_BAR}}] {share:4.0%} {done:,}/{total:,} {note}"
@@ -38,7 +38,7 @@ class Console:
             self._line(f"           {text}")
 
     def table(self, header: Sequence[str], rows: Sequence[Sequence[object]]) -> None:
-        """Columns, numbers to the right."""
+        """Prints a table with right-aligned columns."""
         cells = [[_cell(value) for value in row] for row in rows]
         widths = [max(len(line[i]) for line in [list(header), *cells]) for i in range(len(header))]
         self._line("  " + "  ".join(f"{name:>{width}}" for name, width in zip(header, widths, strict=True)))
@@ -46,7 +46,7 @@ class Console:
             self._line("  " + "  ".join(f"{value:>{width}}" for value, width in zip(row, widths, strict=True)))
 
     def verdict(self, violations: Sequence[str], what: str) -> None:
-        """The last word: loud where something is wrong."""
+        """Prints the final result: OK, or a highlighted list of violations."""
         if not violations:
             self._line(f"OK: {what}")
             return

@@ -1,4 +1,4 @@
-"""The compose cluster of `deploy/docker-compose.yml`."""
+"""Runs the cluster of `deploy/docker-compose.yml`."""
 
 import fcntl
 import functools
@@ -24,7 +24,7 @@ _HTTP_PORT = 8080
 
 
 def engine_missing() -> str | None:
-    """Why no container can be started here, or None."""
+    """Returns the reason why Docker Compose is unusable, or None if it works."""
     for command in (["docker", "info"], [*_compose(), "version"]):
         if shutil.which(command[0]) is None:
             return f"{command[0]} is not installed"
@@ -35,7 +35,7 @@ def engine_missing() -> str | None:
 
 
 def base_image_missing() -> str | None:
-    """Why the base image neither exists nor can be built here, or None."""
+    """Returns the reason why the base image is unavailable, or None if it exists or can be built."""
     exists = subprocess.run(["docker", "image", "inspect", BASE_IMAGE], capture_output=True, check=False)
     if exists.returncode == 0 or (os.geteuid() == 0 and shutil.which("debootstrap")):
         return None
@@ -44,19 +44,19 @@ def base_image_missing() -> str | None:
 
 @functools.cache
 def _lock_file() -> int:
-    """Locked from the build of the image until the cluster is removed: the tag and the published ports are fixed."""
+    """Opens the lock file that serializes compose tests, which share one image tag and fixed ports."""
     return os.open(cache_directory() / "compose.lock", os.O_RDWR | os.O_CREAT, 0o644)
 
 
 def build_image(binary: Path) -> None:
-    """The runtime image around a binary built on this host, on a base made from Debian packages."""
+    """Builds the runtime image from a locally built binary and a Debian base image."""
     fcntl.flock(_lock_file(), fcntl.LOCK_EX)
     _run(["bash", str(DEPLOY / "make-base-image.sh"), BASE_IMAGE], limit_s=600, show=True)
     _run(["bash", str(DEPLOY / "build-image.sh"), str(binary), IMAGE], limit_s=600)
 
 
 class OttlaContainers(Cluster):
-    """Three services, reached from the host on the ports that the compose file publishes."""
+    """Three containers, reached from the host through the ports that the compose file publishes."""
 
     name = "Ottla (docker compose)"
     bootstrap = "localhost:9092,localhost:19092,localhost:29092"
@@ -91,7 +91,7 @@ class OttlaContainers(Cluster):
         _run(["docker", "stop", "--time", str(int(limit_s)), self._containers[node]], limit_s + 30)
         code = self.inspect(node)["State"]["ExitCode"]
         if code != 0:
-            raise RuntimeError(f"node {node} ended with {code} after docker stop")
+            raise RuntimeError(f"node {node} exited with code {code} after docker stop")
 
     def is_running(self, node: int) -> bool:
         return bool(self.inspect(node)["State"]["Running"])
@@ -108,7 +108,7 @@ class OttlaContainers(Cluster):
     def wait_ready(self, node: int, limit_s: float = READY_LIMIT_S) -> None:
         def ready() -> bool:
             if not self.inspect(node)["State"]["Running"]:
-                raise LimitExceeded(f"the container of node {node} ended during its start")
+                raise LimitExceeded(f"the container of node {node} exited during startup")
             return http.is_ready(self.http(node))
 
         until(f"node {node} of {self.name} ready", limit_s, ready, poll_s=0.1)
@@ -126,7 +126,7 @@ class OttlaContainers(Cluster):
         return int(found[1]) * 1024 if found else 0
 
     def cpu_seconds(self) -> float:
-        return 0.0  # Not measured in containers.
+        return 0.0  # CPU time is not measured in containers.
 
     def log_tail(self, node: int, lines: int) -> str:
         if node not in self._containers:
@@ -141,13 +141,13 @@ class OttlaContainers(Cluster):
                 kept = run_directory("compose")
                 for node in self.node_ids:
                     (kept / f"node-{node}.log").write_text(self.log_tail(node, 1_000_000))
-                print(f"---- kept: {kept}", file=sys.stderr)
+                print(f"---- logs kept in {kept}", file=sys.stderr)
             self._compose("down", "--volumes", "--timeout", "1" if failed else "30", limit_s=180)
         finally:
             fcntl.flock(_lock_file(), fcntl.LOCK_UN)
 
     def http(self, node: int) -> tuple[str, int]:
-        """The published port where there is one, else the container's own address on its network."""
+        """Returns the node's HTTP address: the published port if there is one, otherwise the container's address."""
         network = self.inspect(node)["NetworkSettings"]
         published = network["Ports"].get(f"{_HTTP_PORT}/tcp")
         if published:
@@ -156,7 +156,7 @@ class OttlaContainers(Cluster):
         return address, _HTTP_PORT
 
     def inspect(self, node: int) -> dict[str, Any]:
-        """What the engine knows of a node's container."""
+        """Returns the `docker inspect` output for the node's container."""
         found: list[dict[str, Any]] = json.loads(_run(["docker", "inspect", self._containers[node]]))
         return found[0]
 

@@ -1,4 +1,4 @@
-"""Small file systems of a test's own: they run full and lose power. Needs a mount namespace of its own."""
+"""Small file systems for disk-full and power-loss tests. Requires a private mount namespace."""
 
 import errno
 import fcntl
@@ -11,14 +11,14 @@ from harness.scenario import Skipped
 
 _MIB = 1 << 20
 _LAST_MIB = 4
-#: `EXT4_IOC_SHUTDOWN`, and the flag by which the journal is not written out first.
+#: The `EXT4_IOC_SHUTDOWN` ioctl, and its flag to skip flushing the journal.
 _SHUTDOWN, _NO_LOG_FLUSH = 0x8004587D, 2
 
 
 class SmallDisk:
-    """An ext4 image on a loop device, or a tmpfs where loop devices cannot be had.
+    """An ext4 image on a loop device, or a tmpfs if loop devices are unavailable.
 
-    It is unmounted with the case's mount namespace, and the kernel drops the loop device with it.
+    The kernel unmounts it and frees the loop device when the test's mount namespace is destroyed.
     """
 
     def __init__(self, workspace: Path, name: str, mib: int) -> None:
@@ -33,19 +33,19 @@ class SmallDisk:
             self.kind = "tmpfs"
             refused = _run("mount", "-t", "tmpfs", "-o", f"size={mib}m", "none", str(self.path))
             if refused is not None:
-                raise Skipped(f"no file system can be mounted: {made}; {refused}")
+                raise Skipped(f"cannot mount a file system: {made}; {refused}")
         self._filler = self.path / "filler"
 
     @property
     def free_bytes(self) -> int:
-        """What anybody may still write."""
+        """Free space available to unprivileged users."""
         found = os.statvfs(self.path)
         return found.f_bavail * found.f_frsize
 
     def fill(self, leave_mib: int = 0) -> None:
-        """Fills it up to what is to be left; 0 leaves not a byte."""
+        """Fills the file system until only `leave_mib` MiB are free."""
         with self._filler.open("ab") as file:
-            # Blocks are taken without writing them, but for the last few.
+            # Allocate most of the space with fallocate, which is faster than writing it.
             length = self.free_bytes - (leave_mib or _LAST_MIB) * _MIB
             if length > 0:
                 os.posix_fallocate(file.fileno(), file.tell(), length)
@@ -54,16 +54,16 @@ class SmallDisk:
                 self._write_until_full(file.fileno())
 
     def release(self) -> None:
-        """Space returns."""
+        """Frees the space taken by `fill`."""
         self._filler.unlink(missing_ok=True)
 
     def cut_power(self) -> None:
-        """From now on nothing reaches the image: what was not synced is gone, as after a loss of power.
+        """Simulates a power loss by shutting down the file system, which discards unsynced data.
 
-        Whoever has files open here gets errors; he should be dead already.
+        Kill the node first, because its open files start returning errors.
         """
         if self.kind == "tmpfs":
-            raise Skipped("a tmpfs cannot lose power and keep what was synced")
+            raise Skipped("cannot simulate a power loss on tmpfs")
         directory = os.open(self.path, os.O_RDONLY)
         try:
             fcntl.ioctl(directory, _SHUTDOWN, struct.pack("I", _NO_LOG_FLUSH))
@@ -71,7 +71,7 @@ class SmallDisk:
             os.close(directory)
 
     def is_dead(self) -> bool:
-        """Whether nothing can be written any more."""
+        """Returns whether writes to the file system fail."""
         try:
             (self.path / "probe").touch()
         except OSError:
@@ -79,10 +79,10 @@ class SmallDisk:
         return False
 
     def restore_power(self) -> None:
-        """Mounts what the image holds, its journal replayed."""
+        """Remounts the image, which replays the ext4 journal."""
         failed = _run("umount", str(self.path)) or self._mount()
         if failed is not None:
-            raise RuntimeError(f"{self.path} after its loss of power: {failed}")
+            raise RuntimeError(f"cannot remount {self.path} after the power loss: {failed}")
 
     def _mount(self) -> str | None:
         return _run("mount", "-o", "loop", str(self._image), str(self.path))
@@ -100,7 +100,7 @@ class SmallDisk:
 
 
 def _run(*command: str) -> str | None:
-    """Why a command failed, or None."""
+    """Runs a command and returns its error message, or None on success."""
     try:
         done = subprocess.run(command, capture_output=True, text=True, check=False)
     except FileNotFoundError:

@@ -1,7 +1,8 @@
-"""Writes the history of a run, which `ottla-verifier` judges: see docs/internals/verifier.md and `tests/crates/verifier/src/format.rs`.
+"""Writes the operation history that `ottla-verifier` checks.
 
-An operation has two lines: `invoke` gives its id, and `ok`, `fail` (surely not done) or `info` (unknown) end it.
-Everything else is one line, a `note`. Several processes may append to one file: each line is one write.
+An operation takes two lines: `invoke` assigns its id, and `ok`, `fail` (definitely not applied) or `info` (outcome
+unknown) completes it. Any other event is a one-line `note`. Each line is a single write, so several processes can
+append to one file. See docs/internals/verifier.md and `tests/crates/verifier/src/format.rs`.
 """
 
 import json
@@ -16,41 +17,43 @@ from typing import Any
 
 from harness.target import default_binary
 
-#: A field's value, as JSON has it.
+#: Any JSON value.
 Fields = Any
 
-#: Made once: a run writes tens of thousands of lines a second beside what it measures.
+#: Reuse one encoder: a run writes tens of thousands of lines per second while it measures latency.
 _ENCODER = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False)
 
 
 def place(topic: str, partition: int, offset: int | None = None) -> dict[str, Fields]:
-    """A partition, with a position where one is meant."""
+    """Builds the history entry for a partition, with an optional offset."""
     found: dict[str, Fields] = {"topic": topic, "partition": partition}
     return found if offset is None else found | {"offset": offset}
 
 
 def bounds(topic: str, partition: int, start: int, end: int) -> dict[str, Fields]:
-    """A partition of a final read: from its log start up to its end."""
+    """Builds the history entry for a partition's log start and end offsets in the final read."""
     return place(topic, partition) | {"start": start, "end": end}
 
 
 def sent(
     topic: str, partition: int | None, value: str, offset: int | None = None, epoch: int | None = None
 ) -> dict[str, Fields]:
-    """A record that is sent, with what its answer told."""
+    """Builds the history entry for a produced record, with the acknowledged offset and epoch if known."""
     fields = {"topic": topic, "partition": partition, "value": value, "offset": offset, "epoch": epoch}
     return {name: field for name, field in fields.items() if field is not None}
 
 
 def polled(topic: str, partition: int, records: Iterable[Sequence[Fields]]) -> dict[str, Fields]:
-    """Records of a partition in the order of delivery: (offset, value) or (offset, value, leader epoch)."""
+    """Builds the history entry for polled records, each (offset, value) or (offset, value, leader epoch)."""
     return {"topic": topic, "partition": partition, "records": [list(record) for record in records]}
 
 
 class History:
-    """Appends to a file. Threads may share one; a process name stands for one client, in one thread or under a lock.
+    """Appends events to a history file.
 
-    A context manager: leaving it closes the file.
+    As a context manager, closes the file on exit.
+
+    Threads may share an instance. Each process name identifies one client and must not be used concurrently.
     """
 
     def __init__(self, path: Path, clock: Any = time.monotonic_ns) -> None:
@@ -58,7 +61,7 @@ class History:
         self._clock = clock
         self._lock = threading.Lock()
         self._next_id = 1
-        #: What is under way: its process and op.
+        #: Process name and operation type of each pending operation, by id.
         self._open: dict[int, tuple[str, str]] = {}
         self._file = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o644)
 
@@ -72,7 +75,7 @@ class History:
         self, run: str, faults: Sequence[str] = (), wanted: Sequence[str] = (),
         topics: Mapping[str, Mapping[str, bool]] | None = None, heal_limit_ms: int | None = None,
     ) -> None:
-        """The header: the first line, written by one process only."""
+        """Writes the header line. Exactly one process must call this, before any event is written."""
         header: dict[str, Fields] = {"history": 1, "run": run, "faults": list(faults), "wanted": list(wanted)}
         if topics:
             header["topics"] = topics
@@ -81,7 +84,7 @@ class History:
         self._write(header)
 
     def invoke(self, process: str, op: str, **fields: Fields) -> int:
-        """An operation begins; its id."""
+        """Records the start of an operation and returns its id."""
         with self._lock:
             number = self._next_id
             self._next_id += 1
@@ -90,19 +93,19 @@ class History:
         return number
 
     def ok(self, number: int, **fields: Fields) -> None:
-        """It was done."""
+        """Records that the operation succeeded."""
         self._end(number, "ok", fields)
 
     def fail(self, number: int, **fields: Fields) -> None:
-        """It was surely not done, and never will be."""
+        """Records that the operation definitely did not and will not take effect."""
         self._end(number, "fail", fields)
 
     def info(self, number: int, **fields: Fields) -> None:
-        """Nobody knows whether it was, or will be, done."""
+        """Records that the operation's outcome is unknown: it may have taken effect, or may do so later."""
         self._end(number, "info", fields)
 
     def note(self, process: str, op: str, **fields: Fields) -> None:
-        """An event of one line."""
+        """Records a standalone event that has no completion."""
         with self._lock:
             self._event(process, "info", op, fields)
 
@@ -112,27 +115,27 @@ class History:
             self._event(process, kind, op, {"id": number, **fields})
 
     def _event(self, process: str, kind: str, op: str, fields: Mapping[str, Fields]) -> None:
-        # The lock is held: within a process the times of successive lines do not go back.
+        # The caller holds the lock, so this process writes its lines in timestamp order.
         self._write({"time": self._clock(), "process": process, "kind": kind, "op": op, **fields})
 
     def _write(self, line: Mapping[str, Fields]) -> None:
         data = (_ENCODER.encode(line) + "\n").encode()
         if os.write(self._file, data) != len(data):
-            raise OSError(f"{self.path}: a line was written in part")
+            raise OSError(f"{self.path}: short write")
 
 
 def verifier() -> Path:
-    """The program, beside the binary that is tested."""
+    """Returns the path of `ottla-verifier`, by default next to the binary under test."""
     return Path(os.environ.get("OTTLA_VERIFIER", default_binary().with_name("ottla-verifier")))
 
 
 def require_verifier() -> None:
-    """Ends with a hint where it was not built: better before a run than after it."""
+    """Exits with a build hint if the verifier is missing, before any time is spent on a run."""
     if not verifier().is_file():
         sys.exit(f"{verifier()} is missing: cargo build --release -p ottla-verifier")
 
 
 def judge(path: Path) -> tuple[int, str]:
-    """The verifier's exit code and what it says: 0 valid, 1 anomalies, 2 bad input, 3 unproven."""
+    """Runs the verifier and returns its exit code (0 valid, 1 anomalies, 2 bad input, 3 unproven) and output."""
     done = subprocess.run([verifier(), path], capture_output=True, text=True, check=False)
     return done.returncode, done.stdout + done.stderr

@@ -1,10 +1,10 @@
-"""The nodes' HTTP listener: readiness and metrics."""
+"""Queries a node's HTTP listener for readiness and metrics."""
 
 import http.client
 
 
 def get(address: tuple[str, int], path: str, limit_s: float = 1.0) -> tuple[int, str] | None:
-    """Status and body, or None where nobody answers."""
+    """Returns the HTTP status and body, or None if the node does not respond."""
     connection = http.client.HTTPConnection(*address, timeout=limit_s)
     try:
         connection.request("GET", path)
@@ -17,13 +17,13 @@ def get(address: tuple[str, int], path: str, limit_s: float = 1.0) -> tuple[int,
 
 
 def is_ready(address: tuple[str, int]) -> bool:
-    """Whether `/readyz` says 200."""
+    """Returns whether `/readyz` responds with HTTP 200."""
     answer = get(address, "/readyz")
     return answer is not None and answer[0] == 200
 
 
 def metric(address: tuple[str, int], name: str) -> float | None:
-    """The sum of a metric over its labels, or None where there is none."""
+    """Returns the sum of a metric over all label values, or None if it is unavailable."""
     answer = get(address, "/metrics")
     if answer is None or answer[0] != 200:
         return None

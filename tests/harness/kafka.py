@@ -1,4 +1,4 @@
-"""Apache Kafka from KAFKA_HOME: the peer that every expectation can be proven against."""
+"""Runs Apache Kafka from KAFKA_HOME, as the reference for the tests' expectations."""
 
 import json
 import os
@@ -16,14 +16,14 @@ _STARTED = b"Kafka Server started"
 
 
 def kafka_home() -> Path | None:
-    """Where Kafka's tools are, if the environment says so."""
+    """Returns the Kafka installation directory, or None if KAFKA_HOME is not set."""
     home = os.environ.get("KAFKA_HOME")
     return Path(home) if home else None
 
 
-#: For short-lived tools: a small JVM that starts fast and never compiles well.
+#: JVM options for short-lived tools: a small heap and fast startup, without the optimizing compiler.
 QUICK_JVM = {"KAFKA_HEAP_OPTS": "-Xmx128M", "KAFKA_JVM_PERFORMANCE_OPTS": "-XX:+UseSerialGC -XX:TieredStopAtLevel=1"}
-#: For tools that are measured: Kafka's own choice of options.
+#: JVM options for benchmark tools, which keep Kafka's default performance options.
 FULL_JVM = {"KAFKA_HEAP_OPTS": "-Xmx512M"}
 
 
@@ -31,7 +31,7 @@ def tool(
     home: Path, name: str, *arguments: str | Path, stdin: str | None = None, limit_s: float = 60,
     jvm: Mapping[str, str] = QUICK_JVM,
 ) -> str:
-    """Runs `bin/NAME`; its output. An exit code other than 0 is an error."""
+    """Runs Kafka's `bin/NAME` and returns its stdout. Raises on a non-zero exit code."""
     command = [str(home / "bin" / name), *map(str, arguments)]
     done = subprocess.run(
         command, input=stdin, text=True, capture_output=True, timeout=limit_s, env={**os.environ, **jvm}, check=False
@@ -42,17 +42,17 @@ def tool(
 
 
 class KafkaNodes(LocalCluster):
-    """Three combined nodes, made by Kafka's `three-nodes.py` and restarted as it starts them."""
+    """Three combined broker and controller nodes, created by `bin/three-nodes.py` in KAFKA_HOME."""
 
     name = "Apache Kafka"
     heal_limit_s = 120.0
-    # The JVM ends with 143 on SIGTERM, after its shutdown hooks.
+    # The JVM exits with code 143 after a graceful shutdown on SIGTERM.
     clean_exits = (0, 143)
 
     def __init__(
         self, home: Path, extra: Mapping[str, str] | None = None, flush: bool = False, heap: str = "512m"
     ) -> None:
-        # three-nodes.py insists on making its directory itself.
+        # three-nodes.py requires a directory that does not exist yet.
         super().__init__(run_directory("kafka"), "cluster")
         self._home = home
         self._extra = extra or {}

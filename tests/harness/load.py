@@ -1,4 +1,4 @@
-"""A steady load with known record numbers: one record to each partition in turn, each acknowledged by all."""
+"""Produces numbered records at a steady rate, round-robin over the partitions, with acks=all."""
 
 import threading
 import time
@@ -16,17 +16,17 @@ from harness.topics import CLIENT
 
 
 def number_of(record: Record) -> int:
-    """The number that `SteadyLoad` gave a record."""
+    """Returns the record number that `SteadyLoad` assigned to `record`."""
     return number_in(record.value)
 
 
 def number_in(value: bytes) -> int:
-    """The number that `SteadyLoad` wrote into a value."""
+    """Parses the record number from a value produced by `SteadyLoad`."""
     return int(value[:12])
 
 
 class SteadyLoad:
-    """A thread that sends `rate` records a second in all. A context manager: leaving it stops and flushes."""
+    """A producer thread that sends `rate` records per second. As a context manager, stops and flushes on exit."""
 
     def __init__(
         self, bootstrap: str, topic: str, partitions: int, rate: float, size: int = 100,
@@ -52,21 +52,21 @@ class SteadyLoad:
         self.finish()
 
     def finish(self, limit_s: float = 130) -> None:
-        """Sends no more, and waits until every record was answered or given up."""
+        """Stops producing and waits until every record is acknowledged or has failed."""
         self._stop.set()
         self._thread.join()
         left = self._producer.flush(limit_s)
         if left:
-            self.acks.errors.append(f"{left} records unanswered after {limit_s:.0f} s")
+            self.acks.errors.append(f"{left} records unacknowledged after {limit_s:.0f} s")
 
     def first_acks_after(self, moment: float, first_record: int) -> dict[int, float]:
-        """Seconds from `moment` to the first acknowledgement, by partition, of a record sent after it.
+        """Returns, by partition, the seconds from `moment` until a record sent after it was first acknowledged.
 
-        Looks at records from `first_record` on only.
+        Records numbered below `first_record` are ignored.
         """
         found: dict[int, float] = {}
         log = self.acks
-        # The last may be withdrawn meanwhile, where the client has no room for it.
+        # Skip the last record: the producer thread removes it if the client's queue is full.
         for record in range(first_record, len(log) - 1):
             if log.sent_at[record] <= moment or log.offset[record] < 0:
                 continue
@@ -80,7 +80,7 @@ class SteadyLoad:
             now = time.monotonic()
             while due <= now and not self._stop.is_set():
                 if not self._send(number % self._partitions):
-                    due = now  # The client's queue is full: what was due is late, and not sent in a burst.
+                    due = now  # The client's queue is full. Reset the schedule to avoid a burst later.
                     break
                 number += 1
                 due += self._interval
@@ -99,7 +99,7 @@ class SteadyLoad:
         except BufferError:
             self.acks.withdraw()
             return False
-        except KafkaException as error:  # The client has given up for good.
+        except KafkaException as error:  # The producer has a fatal error.
             self.acks.withdraw()
             self.acks.errors.append(f"produce: {error}")
             self._stop.set()

@@ -1,4 +1,4 @@
-"""What clusters of local processes share: directories, signals, /proc."""
+"""Base class for clusters of local processes: directories, signals and /proc statistics."""
 
 import os
 import shutil
@@ -16,25 +16,25 @@ from harness.waiting import LimitExceeded, until
 
 
 def cache_directory() -> Path:
-    """Where the tests keep their files, outside the clone."""
+    """Returns the directory for test files, which is outside the repository."""
     root = Path(os.environ.get("OTTLA_TESTS_CACHE", Path.home() / ".cache/ottla-tests"))
     root.mkdir(parents=True, exist_ok=True)
     return root
 
 
 def run_directory(name: str) -> Path:
-    """A new directory on disk (not on a tmpfs: fsync must cost what it costs)."""
+    """Creates a directory for one run in the cache directory. /tmp may be a tmpfs, where fsync costs nothing."""
     root = cache_directory() / "runs"
     root.mkdir(parents=True, exist_ok=True)
     return Path(tempfile.mkdtemp(prefix=f"{name}-", dir=root))
 
 
 class LocalCluster(Cluster):
-    """Nodes that are processes of this machine."""
+    """A cluster whose nodes are local processes."""
 
-    #: Exit codes of an orderly end.
+    #: Exit codes that indicate a graceful shutdown.
     clean_exits: tuple[int, ...] = (0,)
-    #: What becomes of its files after an orderly end.
+    #: Deletes the cluster's directory after a successful test.
     remove: Callable[[Path], object] = staticmethod(partial(shutil.rmtree, ignore_errors=True))
 
     def __init__(self, root: Path, inner: str = ".") -> None:
@@ -43,19 +43,19 @@ class LocalCluster(Cluster):
         self._processes: dict[int, Process] = {}
 
     def is_serving(self, node: int) -> bool:
-        """Whether a started node answers."""
+        """Returns whether the node is ready to serve requests."""
         raise NotImplementedError
 
     def log_path(self, node: int) -> Path:
-        """Where a node's output goes."""
+        """Returns the file that receives the node's stdout and stderr."""
         return self.directory / f"node-{node}.log"
 
     def data_dir(self, node: int) -> Path:
-        """Where a node's partitions are."""
+        """Returns the node's log directory (`log.dirs`)."""
         return self.directory / f"data-{node}"
 
     def process(self, node: int) -> Process:
-        """The process of a node that was started."""
+        """Returns the process of a started node."""
         return self._processes[node]
 
     def is_running(self, node: int) -> bool:
@@ -71,7 +71,7 @@ class LocalCluster(Cluster):
         return self._processes[node].state == "T"
 
     def await_end(self, node: int, limit_s: float) -> int | None:
-        """Waits until a node's process ends for whatever reason; its exit code."""
+        """Waits for the node to exit and returns its exit code."""
         code = self._processes[node].wait(limit_s)
         del self._processes[node]
         return code
@@ -86,12 +86,12 @@ class LocalCluster(Cluster):
         self._processes[node].signal(signal.SIGTERM)
         code = self.await_end(node, limit_s)
         if code is not None and code not in self.clean_exits:
-            raise RuntimeError(f"node {node} ended with {code} after SIGTERM")
+            raise RuntimeError(f"node {node} exited with code {code} after SIGTERM")
 
     def wait_ready(self, node: int, limit_s: float = READY_LIMIT_S) -> None:
         def ready() -> bool:
             if not self._processes[node].alive:
-                raise LimitExceeded(f"node {node} ended during its start: see {self.log_path(node)}")
+                raise LimitExceeded(f"node {node} exited during startup: see {self.log_path(node)}")
             return self.is_serving(node)
 
         until(f"node {node} of {self.name} ready", limit_s, ready)
@@ -117,11 +117,11 @@ class LocalCluster(Cluster):
                 process.wait(10)
         self._processes.clear()
         if failed:
-            print(f"---- kept: {self._root}", file=sys.stderr)
+            print(f"---- logs and data kept in {self._root}", file=sys.stderr)
         else:
             self.remove(self._root)
 
 
 def remove_behind(*roots: Path) -> None:
-    """Goes on when the caller has ended: thousands of directories may take longer than a test."""
+    """Deletes directories in a detached process, because thousands of them can take longer than the test."""
     subprocess.Popen(["rm", "-rf", *map(str, roots)], start_new_session=True)

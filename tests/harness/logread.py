@@ -1,4 +1,4 @@
-"""Reads a whole topic with a fresh client, as every checker does at the end."""
+"""Reads a whole topic with a new consumer, for the checks at the end of a test."""
 
 import time
 from collections.abc import Iterator
@@ -10,7 +10,7 @@ from harness.recorded import FinalRead
 from harness.topics import CLIENT
 from harness.waiting import LimitExceeded
 
-#: Errors of a connection, after which the client goes on by itself.
+#: Connection errors from which librdkafka recovers by itself.
 _PASSING = (KafkaError._TRANSPORT, KafkaError._ALL_BROKERS_DOWN, KafkaError._TIMED_OUT)
 
 
@@ -25,7 +25,7 @@ class Record:
 
 
 class LogReader:
-    """Assigns every partition, from the start to the end offsets known at construction."""
+    """Iterates over all partitions, from the log start to the end offsets at the time of construction."""
 
     def __init__(self, bootstrap: str, topic: str, limit_s: float = 120, recorded: FinalRead | None = None) -> None:
         self._limit_s, self._recorded = limit_s, recorded
@@ -36,14 +36,14 @@ class LogReader:
         })
         self._topic = topic
         found = self._consumer.list_topics(topic, timeout=30).topics[topic]
-        #: (log start, end) by partition.
+        #: (log start offset, end offset) by partition.
         self.bounds: dict[int, tuple[int, int]] = {
             number: self._watermarks(TopicPartition(topic, number)) for number in sorted(found.partitions)
         }
 
     @property
     def total(self) -> int:
-        """Records between the bounds, where none is missing."""
+        """The number of records to read, assuming that there are no offset gaps."""
         return sum(end - start for start, end in self.bounds.values())
 
     def __iter__(self) -> Iterator[Record]:
@@ -69,14 +69,14 @@ class LogReader:
                         raise KafkaException(error)
                     partition, offset, value = message.partition(), message.offset(), message.value()
                     if partition is None or offset is None or value is None:
-                        raise ValueError(f"a message without a place or a value in {self._topic}")
+                        raise ValueError(f"a message in {self._topic} has no partition, offset or value")
                     end = self.bounds[partition][1]
                     if offset < end:
                         yield Record(partition, offset, message.key(), value)
                     if offset >= end - 1:
                         open_partitions.pop(partition, None)
                 if time.monotonic() > deadline:
-                    raise LimitExceeded(f"reading {self._topic}: {open_partitions} open after {self._limit_s} s")
+                    raise LimitExceeded(f"{self._topic}: {open_partitions} unread after {self._limit_s} s")
             if self._recorded:
                 self._recorded.reached(self.bounds)
         finally:

@@ -1,4 +1,4 @@
-"""What may go wrong between nodes: rules in each node's network namespace, and a network of our own to have such."""
+"""Injects network faults with iptables and tc rules in a network namespace per node."""
 
 import abc
 import ctypes
@@ -20,35 +20,35 @@ from harness.scenario import Skipped
 
 _NET = "10.77.0"
 _CLONE_NEWNET = 0x4000_0000
-#: On a link that others fill, too, the first packets may have to be sent again.
+#: Connect timeout. It allows for SYN retransmissions on a saturated link.
 _CONNECT_S = 3.0
 _TOOLS = {"ip": "iproute2", "iptables": "iptables", "nsenter": "util-linux"}
 
 
 class Links(abc.ABC):
-    """The links of nodes that live in network namespaces, as the tests may cut and spoil them."""
+    """Partitions and degrades the network links of nodes that run in network namespaces."""
 
-    #: The address of each node, and that from which clients on this machine come to them.
+    #: IP address by node id. `clients` is the source address of the clients on this machine.
     hosts: Mapping[int, str]
     clients: str
 
     @abc.abstractmethod
     def run_in(self, node: int, *command: str) -> str:
-        """Runs a command of this machine in the node's network; what it prints. Fails where the command does."""
+        """Runs a host command in the node's network namespace and returns its stdout. Raises if it fails."""
 
     def cut(self, node: int, hear: bool = True, be_heard: bool = True) -> None:
-        """Drops silently what would come in, go out, or both."""
+        """Silently drops the node's inbound packets, outbound packets, or both."""
         if hear:
             self.run_in(node, "iptables", "-w", "-A", "INPUT", "-i", "eth0", "-j", "DROP")
         if be_heard:
             self.run_in(node, "iptables", "-w", "-A", "OUTPUT", "-o", "eth0", "-j", "DROP")
 
     def cut_from(self, node: int, other: int) -> None:
-        """Drops what goes between two nodes."""
+        """Drops all packets between two nodes."""
         self._cut_address(node, self.hosts[other])
 
     def cut_from_clients(self, node: int) -> None:
-        """Drops what goes between a node and the clients."""
+        """Drops all packets between the node and the clients."""
         self._cut_address(node, self.clients)
 
     def cut_ports(self, node: int, ports: Iterable[int]) -> None:
@@ -60,23 +60,23 @@ class Links(abc.ABC):
                     self.run_in(node, "iptables", "-w", "-A", chain, *rule)
 
     def reset(self, node: int) -> None:
-        """Answers whatever comes with the end of its connection."""
+        """Rejects every inbound TCP packet with a reset."""
         rule = ("-i", "eth0", "-p", "tcp", "-j", "REJECT", "--reject-with", "tcp-reset")
         self.run_in(node, "iptables", "-w", "-A", "INPUT", *rule)
 
     def lose(self, node: int, share: float) -> None:
-        """Loses this share of all packets, in both directions."""
+        """Randomly drops the fraction `share` of the node's packets, in both directions."""
         chance = ("-m", "statistic", "--mode", "random", "--probability", f"{share:.3f}", "-j", "DROP")
         self.run_in(node, "iptables", "-w", "-A", "INPUT", "-i", "eth0", *chance)
         self.run_in(node, "iptables", "-w", "-A", "OUTPUT", "-o", "eth0", *chance)
 
     def narrow(self, node: int, kbit: int) -> None:
-        """Lets out no more than so much a second."""
+        """Limits the node's outbound bandwidth to `kbit` kbit/s."""
         rate = ("rate", f"{kbit}kbit", "burst", "16kb", "latency", "400ms")
         self.run_in(node, "tc", "qdisc", "replace", "dev", "eth0", "root", "tbf", *rate)
 
     def rate_out(self, node: int, seconds: float = 1.0) -> float:
-        """Kilobits a second that reach the clients of what a node sends as fast as it can; 0 where nothing does."""
+        """Measures the bandwidth from the node to the clients in kbit/s. Returns 0 if no data arrives."""
         received, began = 0, time.monotonic()
         with socket.create_server((self.clients, 0)) as server, ThreadPoolExecutor(1) as pool:
             host, port = server.getsockname()
@@ -94,12 +94,12 @@ class Links(abc.ABC):
         return received * 8 / 1000 / took
 
     def dropped(self, node: int) -> int:
-        """How many packets the rules of a node have met since they are there."""
+        """Returns the number of packets that the node's current iptables rules have dropped or rejected."""
         rules = self.run_in(node, "iptables", "-w", "-nvxL").splitlines()
         return sum(int(rule.split()[0]) for rule in rules if " DROP " in rule or " REJECT " in rule)
 
     def reaches(self, host: str, port: int, limit_s: float = 1.0, origin: int | None = None) -> bool:
-        """Whether clients get a connection, or a node does."""
+        """Returns whether a TCP connection succeeds from node `origin`, or from the clients if it is None."""
         command = ["timeout", str(limit_s), "bash", "-c", f"exec 3<>/dev/tcp/{host}/{port}"]
         if origin is None:
             return subprocess.run(command, capture_output=True, check=False).returncode == 0
@@ -107,7 +107,7 @@ class Links(abc.ABC):
         return answer.strip() == "yes"
 
     def heal(self, node: int) -> None:
-        """Spoils nothing any more."""
+        """Removes the node's packet filters and bandwidth limit."""
         self.run_in(node, "iptables", "-w", "-F")
         self.run_in(node, "sh", "-c", "tc qdisc del dev eth0 root 2>/dev/null || true")
 
@@ -123,11 +123,12 @@ class Network(Links):
         for tool, package in _TOOLS.items():
             if shutil.which(tool) is None:
                 raise Skipped(f"{tool} is missing: apt-get install {package}")
-        # The names of namespaces are mounts: on a file system of our own they go when we go.
+        # Named namespaces are bind mounts. Put them on a private tmpfs so that they disappear with this process.
         Path("/run/netns").mkdir(exist_ok=True)
         run("mount", "-t", "tmpfs", "none", "/run/netns")
         run("ip", "link", "set", "lo", "up")
-        # A bridge without an address of its own takes another one when links come and go, which nodes notice late.
+        # Pin the bridge's MAC address. Otherwise it changes when links are added or removed, leaving stale ARP entries
+        # on the nodes.
         run("ip", "link", "add", "hub", "address", "02:00:00:00:00:fe", "type", "bridge")
         run("ip", "address", "add", f"{_NET}.254/24", "dev", "hub")
         run("ip", "link", "set", "hub", "up")
@@ -142,12 +143,12 @@ class Network(Links):
             self.run_in(node, "ip", "link", "set", "eth0", "up")
 
     def launch(self, node: int) -> Launch:
-        """How to start the node in its namespace."""
+        """Returns the launch options that start the node in its network namespace."""
         return Launch(prefix=("nsenter", f"--net=/run/netns/{_name(node)}", "--"))
 
     @contextmanager
     def bad_wire(self, node: int, delay_s: float, jitter_s: float, twice: float) -> Iterator[None]:
-        """What goes to and from a node comes late, out of order, and some of it twice."""
+        """Delays, reorders and duplicates the node's packets for the duration of the `with` block."""
         port, near, far = f"port{node}", f"near{node}", f"far{node}"
         run("ip", "link", "add", near, "type", "veth", "peer", "name", far)
         wire.without_offloads(far)
@@ -169,7 +170,7 @@ class Network(Links):
 
     @contextmanager
     def inside(self, node: int) -> Iterator[None]:
-        """Threads that begin here (a client's among them) live in the node's network."""
+        """Enters the node's network namespace. Threads started in the block, such as a client's, stay in it."""
         with open("/proc/thread-self/ns/net") as home, open(f"/run/netns/{_name(node)}") as there:
             _enter(there.fileno())
             try:

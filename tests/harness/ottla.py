@@ -1,4 +1,4 @@
-"""`ottla server` processes, on loopback or at addresses of their own."""
+"""Runs a cluster of `ottla server` processes, on loopback or on given addresses."""
 
 import os
 import time
@@ -15,16 +15,16 @@ from harness.properties import PORTS_PER_NODE, Node, render
 
 @dataclass(frozen=True)
 class Launch:
-    """How a node's process is started: words before its command, variables on top of the environment."""
+    """Launch options for a node: a command prefix and additional environment variables."""
 
     prefix: tuple[str, ...] = ()
     env: Mapping[str, str] = field(default_factory=dict)
 
 
 class OttlaProcesses(LocalCluster):
-    """Combined nodes 1 to `brokers`; or brokers alone with `controllers` dedicated nodes from 101 on.
+    """Nodes 1 to `brokers` with both roles, or brokers plus `controllers` dedicated controllers from id 101.
 
-    `extra`: properties of every node; `only`: those of single nodes on top; `hosts`: addresses other than loopback.
+    `extra` holds server properties for all nodes, `only` per-node overrides, and `hosts` non-loopback addresses.
     """
 
     name = "Ottla (processes)"
@@ -35,7 +35,7 @@ class OttlaProcesses(LocalCluster):
     ) -> None:
         super().__init__(run_directory("ottla"))
         self._binary = binary
-        #: How a node is started the next time, where it is not the plain command.
+        #: Launch options by node id, applied at the node's next start.
         self.launch: dict[int, Launch] = {}
         first = free_block(PORTS_PER_NODE * (brokers + controllers))
         roles = ("broker",) if controllers else ("broker", "controller")
@@ -68,7 +68,10 @@ class OttlaProcesses(LocalCluster):
         self._processes[node] = Process.spawn(command, self.log_path(node), {**os.environ, **launch.env})
 
     def start_wrongly(self, node: int, changes: Mapping[str, str]) -> tuple[Process, Path]:
-        """Starts the process of a node that is down with some properties changed; the caller's, and where it logs."""
+        """Starts a stopped node with changed properties.
+
+        Returns the process, which the caller must stop, and its log file.
+        """
         launch = self.launch.get(node, Launch())
         lines = self._config(node).read_text().splitlines()
         lines = [line for line in lines if line.partition("=")[0] not in changes]

@@ -14,7 +14,7 @@ import threading
 
 from harness.local import cache_directory
 
-#: Below the kernel's range for outgoing connections, and clear of the ports that the compose file publishes.
+#: This range is below the kernel's ephemeral ports and avoids the ports that the compose file publishes.
 _FIRST, _END = 20_000, 28_000
 _cursor = itertools.count(random.SystemRandom().randrange(_END - _FIRST))
 _cursor_lock = threading.Lock()

@@ -1,7 +1,7 @@
-"""One operating-system process that the tests started, held by a pidfd.
+"""Controls a process through a pidfd.
 
-A pidfd stays with its process: a signal sent through it can never reach another one that got the same number later,
-and its end is an event to wait for, also where the process is not our child.
+With a pidfd, a signal cannot reach another process that reused the pid, and the exit can be awaited even if the
+process is not a child.
 """
 
 import contextlib
@@ -17,7 +17,7 @@ from harness.waiting import LimitExceeded
 
 
 class Process:
-    """A running or ended process."""
+    """A handle to a running or exited process."""
 
     def __init__(self, pid: int, child: subprocess.Popen[bytes] | None = None) -> None:
         self.pid = pid
@@ -35,41 +35,41 @@ class Process:
 
     @property
     def alive(self) -> bool:
-        """Whether it has not ended yet."""
+        """Whether the process is still running."""
         return not self._ended_within(0)
 
     def signal(self, number: signal.Signals) -> float:
-        """Sends a signal; returns the monotonic time just before."""
+        """Sends a signal and returns the monotonic time just before it was sent."""
         now = time.monotonic()
         with contextlib.suppress(ProcessLookupError):
             signal.pidfd_send_signal(self._pidfd, number)
         return now
 
     def wait(self, limit_s: float) -> int | None:
-        """Waits for the end; the exit code where the process is our child."""
+        """Waits for the process to exit. Returns the exit code, or None if the process is not a child."""
         if not self._ended_within(limit_s):
-            raise LimitExceeded(f"process {self.pid}: no end within {limit_s:.0f} s")
+            raise LimitExceeded(f"process {self.pid} did not exit within {limit_s:.0f} s")
         return self._child.wait() if self._child else None
 
     @property
     def state(self) -> str:
-        """One letter, as in `ps`: R runs, S sleeps, T is stopped."""
+        """The process state as in `ps`: R (running), S (sleeping), T (stopped)."""
         return self._stat()[0]
 
     def rss_bytes(self) -> int:
-        """Resident memory."""
+        """Returns the resident memory of the process."""
         for line in Path(f"/proc/{self.pid}/status").read_text().splitlines():
             if line.startswith("VmRSS:"):
                 return int(line.split()[1]) * 1024
         return 0
 
     def cpu_seconds(self) -> float:
-        """User and system time so far."""
+        """Returns the user plus system CPU time used so far."""
         fields = self._stat()
         return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
     def written_bytes(self) -> int:
-        """What it gave to file systems so far, whether or not that has reached a disk."""
+        """Returns the bytes written to file systems so far, including those still in the page cache."""
         for line in Path(f"/proc/{self.pid}/io").read_text().splitlines():
             if line.startswith("write_bytes:"):
                 return int(line.split()[1])

@@ -1,4 +1,4 @@
-"""The `server.properties` of a node, on loopback unless its host is another."""
+"""Generates a node's `server.properties`."""
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
@@ -11,7 +11,7 @@ PORTS_PER_NODE = 3
 
 @dataclass(frozen=True)
 class Node:
-    """One node of a cluster: its roles, its address and ports, its place on disk."""
+    """A node's roles, address, ports and directory."""
 
     id: int
     roles: tuple[str, ...]
@@ -22,42 +22,42 @@ class Node:
 
     @property
     def is_broker(self) -> bool:
-        """Whether clients connect to it."""
+        """Whether the node has the broker role."""
         return "broker" in self.roles
 
     @property
     def is_controller(self) -> bool:
-        """Whether it votes."""
+        """Whether the node has the controller role."""
         return "controller" in self.roles
 
     @property
     def kafka_port(self) -> int:
-        """Where clients and followers connect."""
+        """The port for clients and replication."""
         return self.first_port
 
     @property
     def controller_port(self) -> int:
-        """Where controllers and brokers reach the controller role."""
+        """The port of the controller listener."""
         return self.first_port + 1
 
     @property
     def http(self) -> tuple[str, int]:
-        """Health and metrics."""
+        """The address of the health and metrics endpoints."""
         return self.host, self.first_port + 2
 
     @property
     def data(self) -> Path:
-        """Its log directory."""
+        """The node's log directory (`log.dirs`)."""
         return Path(self.extra.get("log.dirs", self.directory / f"data-{self.id}"))
 
     @property
     def log(self) -> Path:
-        """What it prints."""
+        """The file that receives the node's stdout and stderr."""
         return self.directory / f"node-{self.id}.log"
 
 
 def render(node: Node, voters: Iterable[Node]) -> str:
-    """The file for `node` in a cluster with these voters."""
+    """Returns the contents of `server.properties` for `node` with the given controller quorum."""
     listeners, advertised = [], []
     if node.is_broker:
         advertised = [f"PLAINTEXT://{node.host}:{node.kafka_port}"]

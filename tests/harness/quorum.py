@@ -1,4 +1,4 @@
-"""Who votes among the controllers: DescribeQuorum, whose every version has tagged fields and short lengths."""
+"""Lists the controller quorum's voters with a hand-encoded DescribeQuorum request."""
 
 import base64
 import struct
@@ -13,8 +13,8 @@ _NO_TAGS = b"\0"
 
 
 def voters(address: tuple[str, int]) -> dict[int, uuid.UUID]:
-    """The directory id under which each voter votes, as this node hears it; nothing where it cannot say."""
-    # Lengths and counts are one more than they say, in one byte as long as they are small.
+    """Returns the directory id of each voter as reported by the node at `address`, or an empty dict on an error."""
+    # The compact encoding stores length + 1 as a varint, which is one byte for these small values.
     topic = bytes([len(_TOPIC) + 1]) + _TOPIC + b"\2" + struct.pack(">i", 0) + _NO_TAGS + _NO_TAGS
     try:
         with RawConnection(address, 1.0) as connection:
@@ -26,7 +26,7 @@ def voters(address: tuple[str, int]) -> dict[int, uuid.UUID]:
 
 
 def directory_id(data: Path) -> uuid.UUID:
-    """The id of a directory, as its meta.properties has it."""
+    """Reads `directory.id` from a directory's meta.properties."""
     for line in (data / "meta.properties").read_text().splitlines():
         name, _, value = line.partition("=")
         if name == "directory.id":
@@ -35,14 +35,14 @@ def directory_id(data: Path) -> uuid.UUID:
 
 
 def _voters(answer: bytes) -> dict[int, uuid.UUID]:
-    at = 1  # After the header's tags.
+    at = 1  # Skip the response header's tagged fields.
     (code,) = struct.unpack_from(">h", answer, at)
     at = _skip_text(answer, at + 2)
     if code != 0:
         return {}
-    at = _skip_text(answer, at + 1) + 1  # One topic, its name; one partition.
+    at = _skip_text(answer, at + 1) + 1  # Skip the topic count, topic name and partition count.
     (code,) = struct.unpack_from(">4xh", answer, at)
-    at = _skip_text(answer, at + 6) + 16  # Leader, epoch, high watermark.
+    at = _skip_text(answer, at + 6) + 16  # Also skip the leader id, leader epoch and high watermark.
     found = {}
     for _ in range(answer[at] - 1 if code == 0 else 0):
         node, directory = struct.unpack_from(">i16s", answer, at + 1)

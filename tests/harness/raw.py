@@ -1,4 +1,4 @@
-"""A few requests of Kafka's protocol by hand, for what a well-behaved client never does."""
+"""Hand-encoded Kafka requests, for tests that must bypass a client's routing and retries."""
 
 import socket
 import struct
@@ -12,7 +12,7 @@ UNKNOWN_TOPIC, TOPIC_ALREADY_EXISTS = 3, 36
 
 
 class RawConnection:
-    """One connection, one request at a time; the versions used here are those without tagged fields."""
+    """A blocking Kafka connection. It uses the non-flexible request header, without tagged fields."""
 
     def __init__(self, address: tuple[str, int], limit_s: float = 5.0) -> None:
         self._socket = socket.create_connection(address, timeout=limit_s)
@@ -25,17 +25,17 @@ class RawConnection:
         self.close()
 
     def close(self) -> None:
-        """Ends the connection."""
+        """Closes the connection."""
         self._socket.close()
 
     def send(self, api: int, version: int, body: bytes) -> None:
-        """Puts a request on the wire."""
+        """Sends a request without waiting for the response."""
         self._correlation += 1
         header = struct.pack(">hhi", api, version, self._correlation) + text("raw")
         self._socket.sendall(struct.pack(">i", len(header) + len(body)) + header + body)
 
     def receive(self, limit_s: float) -> bytes | None:
-        """The answer without its header; None where the other side closes."""
+        """Returns the next response without its header, or None if the broker closed the connection."""
         self._socket.settimeout(limit_s)
         head = self._exactly(4)
         answer = self._exactly(struct.unpack(">i", head)[0]) if head else None
@@ -55,39 +55,39 @@ class RawConnection:
 
 
 def text(value: str) -> bytes:
-    """A string with a length of two bytes."""
+    """Encodes a string with an int16 length prefix."""
     return struct.pack(">h", len(value)) + value.encode()
 
 
 def find_coordinator(group: str) -> bytes:
-    """Body of FindCoordinator version 1."""
+    """Encodes a FindCoordinator v1 request body."""
     return text(group) + struct.pack(">b", 0)
 
 
 def found_coordinator(answer: bytes) -> tuple[int, int]:
-    """Error code and node of a FindCoordinator answer of version 1."""
+    """Parses the error code and node id from a FindCoordinator v1 response."""
     code, length = struct.unpack_from(">hh", answer, 4)
     (node,) = struct.unpack_from(">i", answer, 8 + max(0, length))
     return code, node
 
 
 def offset_fetch(group: str, topic: str, partition: int) -> bytes:
-    """Body of OffsetFetch version 5."""
+    """Encodes an OffsetFetch v5 request body."""
     return text(group) + struct.pack(">i", 1) + text(topic) + struct.pack(">ii", 1, partition)
 
 
 def list_offsets(topic: str, partition: int) -> bytes:
-    """Body of ListOffsets version 2 for the end of one partition."""
+    """Encodes a ListOffsets v2 request body for one partition's latest offset."""
     return struct.pack(">ibi", -1, 0, 1) + text(topic) + struct.pack(">iiq", 1, partition, -1)
 
 
 def create_topics(topic: str, partitions: int, limit_ms: int) -> bytes:
-    """Body of CreateTopics version 4 for one topic of replication factor 3."""
+    """Encodes a CreateTopics v4 request body for one topic with replication factor 3."""
     return struct.pack(">i", 1) + text(topic) + struct.pack(">ihiiib", partitions, 3, 0, 0, limit_ms, 0)
 
 
 class _Cursor:
-    """Reads an answer from its start."""
+    """Reads the fields of a response in order."""
 
     def __init__(self, answer: bytes) -> None:
         self._answer, self._at = answer, 0
@@ -108,7 +108,7 @@ class _Cursor:
 
 
 def fetched_offset(answer: bytes) -> tuple[int, int]:
-    """Error code and committed offset in an OffsetFetch answer of version 5 about at most one partition."""
+    """Parses the error code and committed offset from an OffsetFetch v5 response with at most one partition."""
     at = _Cursor(answer)
     _, topics = at.take("ii")
     code, offset = 0, -1
@@ -122,7 +122,7 @@ def fetched_offset(answer: bytes) -> tuple[int, int]:
 
 
 def listed_offset(answer: bytes) -> tuple[int, int]:
-    """Error code and end offset in a ListOffsets answer of version 2 about one partition."""
+    """Parses the error code and offset from a ListOffsets v2 response with one partition."""
     at = _Cursor(answer)
     at.take("ii"), at.text(), at.take("i")
     _, code, _, offset = at.take("ihqq")
@@ -130,12 +130,12 @@ def listed_offset(answer: bytes) -> tuple[int, int]:
 
 
 def metadata(topic: str) -> bytes:
-    """Body of Metadata version 4 for one topic, which is not created."""
+    """Encodes a Metadata v4 request body for one topic, with auto-creation disabled."""
     return struct.pack(">i", 1) + text(topic) + b"\0"
 
 
 def brokers(answer: bytes) -> dict[int, tuple[str | None, int]]:
-    """Host and port of every broker in a Metadata answer of version 4."""
+    """Parses each broker's host and port from a Metadata v4 response."""
     return _brokers(_Cursor(answer))
 
 
@@ -149,7 +149,7 @@ def _brokers(at: _Cursor) -> dict[int, tuple[str | None, int]]:
 
 
 def described(answer: bytes) -> dict[int, Partition]:
-    """The partitions in a Metadata answer of version 4 about one topic."""
+    """Parses the partitions from a Metadata v4 response with one topic."""
     at = _Cursor(answer)
     _brokers(at)
     at.text(), at.take("i")
@@ -163,7 +163,7 @@ def described(answer: bytes) -> dict[int, Partition]:
 
 
 def describe(addresses: Iterable[tuple[str, int]], topic: str) -> dict[int, Partition]:
-    """What the first of these nodes that answers says of a topic; nothing where none does."""
+    """Returns the topic's partitions from the first node that responds, or an empty dict if none does."""
     for address in addresses:
         try:
             with RawConnection(address, 1.0) as connection:
@@ -177,7 +177,7 @@ def describe(addresses: Iterable[tuple[str, int]], topic: str) -> dict[int, Part
 
 
 def create(address: tuple[str, int], topic: str, partitions: int, limit_s: float) -> str | None:
-    """Asks one node for a topic; None where it is there now, else what was said."""
+    """Creates a topic through one node. Returns None if the topic now exists, otherwise the error message."""
     code, said = change_topic(address, topic, limit_s, create_partitions=partitions)
     return None if code in (0, TOPIC_ALREADY_EXISTS) else said
 
@@ -185,7 +185,10 @@ def create(address: tuple[str, int], topic: str, partitions: int, limit_s: float
 def change_topic(
     address: tuple[str, int], topic: str, limit_s: float, create_partitions: int | None = None
 ) -> tuple[int | None, str]:
-    """Asks one node once to create a topic, or to delete it; the error code, None where no answer came."""
+    """Sends one CreateTopics request, or DeleteTopics if `create_partitions` is None.
+
+    Returns the error code (None if there was no response) and a message.
+    """
     limit_ms = int(limit_s * 1000)
     try:
         with RawConnection(address, 1.0) as connection:

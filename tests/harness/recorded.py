@@ -1,4 +1,4 @@
-"""Parts of a run that write its history: sends, final reads, and nodes that go down."""
+"""Records sends, polls, final reads and node outages in the verifier history."""
 
 import shutil
 import socket
@@ -14,65 +14,65 @@ from harness.history import Fields, History, bounds, judge, place, polled, sent
 from harness.local import run_directory
 from harness.topics import Partition
 
-#: What a run with nodes that go down has to show.
+#: Events that must appear in the history of a run with node outages, to prove that the faults had an effect.
 WANTED = ("leader-change", "isr-shrink", "isr-growth")
 
 
 class Sends:
-    """The sends of one producer; a record's value is its number."""
+    """Records one producer's sends. The history identifies each record by its number."""
 
     def __init__(self, history: History, process: str, topic: str) -> None:
         self._history, self._process, self._topic = history, process, topic
-        #: What is under way: operation and partition, by record number.
+        #: Operation id and partition of each pending send, by record number.
         self._open: dict[int, tuple[int, int | None]] = {}
         self._gave_up = False
 
     def begin(self, record: int, partition: int | None) -> None:
-        """A record is handed to the client; once, even if the client has no room for it and is asked again."""
+        """Records the start of a send. A repeated call, after the client's queue was full, is ignored."""
         if record not in self._open:
             number = self._history.invoke(self._process, "send", sends=[sent(self._topic, partition, str(record))])
             self._open[record] = number, partition
 
     def acknowledged(self, record: int, partition: int, offset: int | None) -> None:
-        """The cluster said yes."""
+        """Records that the broker acknowledged `record`."""
         number, _ = self._open.pop(record)
         told = sent(self._topic, partition, str(record), offset)
         self._history.ok(number, sends=[told], **self._idempotence())
 
     def unknown(self, record: int, error: str) -> None:
-        """The client gave up: the record may be in the log or not."""
+        """Records a delivery failure. The record may or may not be in the log."""
         self._gave_up = True
         number, _ = self._open.pop(record)
         self._history.info(number, error=error, **self._idempotence())
 
     def _idempotence(self) -> dict[str, bool]:
-        # After it gave up on a record, librdkafka sends what was in flight again in a new epoch.
+        # Allows duplicates after a delivery failure, when librdkafka resends in a new producer epoch.
         return {"idempotent": False} if self._gave_up else {}
 
 
 class Polls:
-    """What one consumer reads of one topic, by assignment."""
+    """Records the polls of a consumer with manually assigned partitions of one topic."""
 
     def __init__(self, history: History, process: str, topic: str, number_of: Callable[[bytes], int]) -> None:
         self._history, self._process, self._topic, self._number_of = history, process, topic, number_of
         self._poll = 0
 
     def assign(self, starts: Mapping[int, int]) -> None:
-        """The partitions to read and where each begins."""
+        """Records the assigned partitions and their start offsets."""
         places = [place(self._topic, partition, start) for partition, start in starts.items()]
         self._history.note(self._process, "assign", partitions=places)
 
     def ask(self) -> None:
-        """A poll begins."""
+        """Records the start of a poll."""
         self._poll = self._history.invoke(self._process, "poll")
 
     def identify(self, message: Message) -> str | None:
-        """The value by which the history knows a record."""
+        """Returns the value that identifies the record in the history."""
         value = message.value()
         return None if value is None else str(self._number_of(value))
 
     def answer(self, messages: Iterable[Message]) -> None:
-        """What it delivered."""
+        """Records the messages that the poll returned."""
         found: dict[int, list[tuple[Fields, ...]]] = defaultdict(list)
         for message in messages:
             partition, offset = message.partition(), message.offset()
@@ -85,20 +85,20 @@ class Polls:
 
 
 class FinalRead(Polls):
-    """One read of a whole topic by a fresh client."""
+    """Records a new consumer's read of a whole topic at the end of a run."""
 
     def __init__(self, history: History, topic: str, number_of: Callable[[bytes], int]) -> None:
         super().__init__(history, f"final-{topic}", topic, number_of)
         self._read = history.invoke(self._process, "final-read")
 
     def reached(self, ends: Mapping[int, tuple[int, int]]) -> None:
-        """Everything between these bounds was read."""
+        """Records that each partition was read completely between the given (start, end) offsets."""
         places = [bounds(self._topic, partition, start, end) for partition, (start, end) in ends.items()]
         self._history.ok(self._read, partitions=places)
 
 
 class Down:
-    """One node that goes down and comes back."""
+    """Records one node's outage and recovery in the history."""
 
     def __init__(self, history: History, cluster: Cluster, topic: str, fault: str, node: int) -> None:
         self._history, self._cluster, self._topic = history, cluster, topic
@@ -108,7 +108,7 @@ class Down:
         history.note("nemesis", "fault", phase="start", **self._fields)
 
     def is_down(self) -> None:
-        """The node no longer answers. Records the resulting changes, for as long as a failover takes."""
+        """Probes that the node is unreachable, then records leader and ISR changes for up to 5 s."""
         address = self._cluster.bootstrap.split(",")[self._cluster.broker_ids.index(self._node)]
         host, _, port = address.rpartition(":")
         try:
@@ -129,7 +129,7 @@ class Down:
             time.sleep(0.1)
 
     def is_whole(self) -> None:
-        """It is back, and every replica is in sync."""
+        """Records that the node has restarted and all replicas are in sync."""
         self._history.note("nemesis", "event", event="isr-growth", seen=f"node {self._node} is in every ISR")
         self._history.note("nemesis", "fault", phase="stop", **self._fields)
 
@@ -145,11 +145,11 @@ class Down:
 
 
 def violations(history: History) -> list[str]:
-    """What the verifier has against a run; its history is kept then."""
+    """Runs the verifier and returns its findings. Keeps a copy of the history if there are any."""
     code, said = judge(history.path)
     if code == 0:
         return []
     kept = run_directory("history") / history.path.name
     kept.parent.mkdir(parents=True, exist_ok=True)
     shutil.copy(history.path, kept)
-    return [f"ottla-verifier ends with {code} on {kept}", *(f"verifier: {line}" for line in said.splitlines())]
+    return [f"ottla-verifier exited with code {code} on {kept}", *(f"verifier: {line}" for line in said.splitlines())]

@@ -1,4 +1,4 @@
-"""The replicas of a topic as they are on disk, compared byte for byte."""
+"""Compares the segment files of a topic's replicas byte for byte."""
 
 import hashlib
 from collections.abc import Iterable
@@ -7,18 +7,18 @@ from typing import Protocol
 
 
 class Replicas(Protocol):
-    """Whoever knows where the brokers' partitions are."""
+    """A cluster whose log directories are accessible from the test."""
 
     @property
     def broker_ids(self) -> tuple[int, ...]:
-        """The brokers."""
+        """The ids of all brokers."""
 
     def data_dir(self, node: int) -> Path:
-        """Where a broker's partitions are."""
+        """Returns the broker's log directory."""
 
 
 def unequal(cluster: Replicas, topic: str) -> list[str]:
-    """Partitions whose logs differ between nodes (R-2), or are missing on one."""
+    """Returns the partitions whose replicas differ (R-2) or are missing on a broker."""
     digests: dict[str, dict[int, str]] = {}
     for node in cluster.broker_ids:
         for directory in cluster.data_dir(node).glob(f"{topic}-*"):

@@ -1,4 +1,4 @@
-"""One scenario on one cluster, from its start to its verdict."""
+"""Runs a scenario on a cluster and prints the result."""
 
 from collections.abc import Callable
 
@@ -11,11 +11,11 @@ SKIPPED = 77
 
 
 class Skipped(Exception):
-    """This cannot be done on this machine; the reason is the message."""
+    """The scenario cannot run on this machine. The message gives the reason."""
 
 
 def play(console: Console, cluster: Cluster, what: str, run: Callable[[], None]) -> int:
-    """Starts the cluster, runs the scenario, says how it went; the process's exit code."""
+    """Starts the cluster, runs the scenario and prints the result. Returns the exit code for the program."""
     console.step(f"starting {len(cluster.node_ids)} nodes: {cluster.name}")
     try:
         with cluster:

@@ -1,12 +1,12 @@
-// Preloaded into a node: makes the syncs or writes of files below one directory fail or wait, and moves its wall clock.
-//
-// FAULTS_DIRECTORY is that directory. FAULTS_PLAN is a file that says what to do, and while it does not exist nothing
-// happens: it holds words like "sync-eio", "fallocate-eio" and "sync-delay=3000" (milliseconds, at most until the file
-// is gone). With "at=/log/" it is about paths that contain this. "clock=3600" moves the wall clock by seconds, for
-// everything in the process; the monotonic clock stays.
-// Each fault adds a line to FAULTS_PLAN.hits, which is how a test knows that it was in force.
-//
-// Own calls go straight to the kernel: the functions they would use are the ones replaced here.
+// An LD_PRELOAD library that fails or delays a node's syncs and writes, and shifts its wall clock.
+// 
+// Only files under FAULTS_DIRECTORY are affected, and only while the file FAULTS_PLAN exists. That file holds
+// directives such as "sync-eio", "fallocate-eio" and "sync-delay=3000" (milliseconds, or until the plan is deleted).
+// "at=/log/" restricts them to paths that contain "/log/". "clock=3600" shifts the wall clock of the whole process by
+// that many seconds, but not the monotonic clock. Each injected fault appends a line to FAULTS_PLAN.hits, so that a
+// test can confirm that the fault took effect.
+// 
+// The shim uses raw system calls for its own I/O, because it overrides the libc functions.
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
@@ -32,7 +32,7 @@ __attribute__((constructor)) static void begin(void) {
     if (plan_path) snprintf(hits_path, sizeof hits_path, "%s.hits", plan_path);
 }
 
-// The plan's words, or 0 where there is none.
+// Reads the fault plan into `plan`. Returns 0 if there is no plan.
 static int read_plan(char *plan, size_t size) {
     if (!directory || !plan_path) return 0;
     long file = syscall(SYS_openat, AT_FDCWD, plan_path, O_RDONLY | O_CLOEXEC, 0);
@@ -54,7 +54,7 @@ static int is_below(int fd, char *path, size_t size) {
     return strncmp(path, directory, prefix) == 0 && (path[prefix] == '/' || path[prefix] == 0);
 }
 
-// Whether the plan is about this path: "at=PART" limits it to those that contain PART.
+// Returns whether the plan applies to `path`. "at=PART" restricts it to paths that contain PART.
 static int is_meant(const char *plan, const char *path) {
     const char *at = strstr(plan, "at=");
     char part[PATH_MAX];
@@ -77,7 +77,7 @@ static void wait_while_planned(long left_ms) {
     }
 }
 
-// Whether the call `kind` ("sync", "write" or "fallocate") on `fd` is to fail with errno set; may wait first.
+// Applies the plan to a "sync", "write" or "fallocate" call. May sleep. Returns 1 and sets errno to fail it.
 static int fails(const char *kind, int fd) {
     char plan[256], path[PATH_MAX], word[32];
     int before = errno;
@@ -122,7 +122,7 @@ REPLACED("write", ssize_t, pwritev64, (int fd, const struct iovec *parts, int co
 
 #define CLOCK_READ_NS 50000000L
 
-// Seconds by which the wall clock is off. The plan is read again now and then, not at each of a million calls.
+// Returns the wall clock offset in seconds. Rereads the plan at most every 50 ms to keep clock calls cheap.
 static long clock_shift(void) {
     static _Atomic long shift, read_at;
     struct timespec now;

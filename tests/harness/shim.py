@@ -1,4 +1,4 @@
-"""Disk errors and delays for one node, and a wall clock that jumps: `shim.c`, preloaded."""
+"""Injects disk errors, disk delays and wall clock jumps into a node by preloading `shim.c`."""
 
 import os
 import shutil
@@ -12,7 +12,7 @@ _SOURCE = Path(__file__).with_name("shim.c")
 
 
 class Shim:
-    """Faults below one directory of one node. They begin with `plan` and end with `clear`."""
+    """Controls the faults injected under one directory of one node. `plan` starts them and `clear` stops them."""
 
     def __init__(self, workspace: Path, below: Path) -> None:
         compiler = shutil.which("cc") or shutil.which("gcc")
@@ -24,23 +24,23 @@ class Shim:
             subprocess.run(command, check=True)
         self._plan = workspace / f"plan-{below.name}"
         self._hits = Path(f"{self._plan}.hits")
-        #: How to start the node.
+        #: Launch options that preload the shim into the node.
         self.launch = Launch(env={
             "LD_PRELOAD": str(library), "FAULTS_DIRECTORY": str(below.absolute()), "FAULTS_PLAN": str(self._plan),
         })
 
     def plan(self, words: str) -> None:
-        """From now on: "sync-eio", "write-eio", "fallocate-eio", "sync-delay=MS", "at=PART", "clock=SECONDS"."""
+        """Activates faults: "sync-eio", "write-eio", "fallocate-eio", "sync-delay=MS", "at=PART", "clock=SECONDS"."""
         complete = self._plan.with_suffix(".new")
         complete.write_text(words)
         os.rename(complete, self._plan)
 
     def clear(self) -> None:
-        """No more faults; calls that wait go on."""
+        """Removes all faults and releases delayed calls."""
         self._plan.unlink(missing_ok=True)
 
     def hits(self, containing: str = "") -> int:
-        """How many calls met the fault, on paths that contain this."""
+        """Returns the number of faults injected on paths that contain `containing`."""
         if not self._hits.exists():
             return 0
         return sum(containing in line for line in self._hits.read_text().splitlines())

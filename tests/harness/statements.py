@@ -1,4 +1,4 @@
-"""What can be asked of a live cluster, by the ids of docs/reference/reliability.md: `ottla cluster debug-check`."""
+"""Checks the invariants of docs/reference/reliability.md on a live cluster with `ottla cluster debug-check`."""
 
 import subprocess
 from pathlib import Path
@@ -7,7 +7,7 @@ _PATIENCE, _LIMIT_S = "20s", 180.0
 
 
 def broken(binary: Path, bootstrap: str, *names: str) -> list[str]:
-    """The statements about these topics that do not hold, or could not be checked."""
+    """Returns the invariants that are violated or could not be checked for the given topics."""
     chosen = [word for name in names for word in ("--topic", name)]
     command = [str(binary), "cluster", "debug-check", "-b", bootstrap, *chosen, "--patience", _PATIENCE]
     ended = subprocess.run(command, capture_output=True, text=True, timeout=_LIMIT_S, check=False)

@@ -1,4 +1,4 @@
-"""The `--target` of every script: what the cluster under test is made of."""
+"""The `--target` option, which selects the kind of cluster under test."""
 
 import argparse
 import os
@@ -25,21 +25,21 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def default_binary() -> Path:
-    """Where the build leaves it."""
+    """Returns OTTLA_BINARY, or else the path of the release build."""
     target = Path(os.environ.get("CARGO_TARGET_DIR", Path.home() / ".cache/ottla-target"))
     return Path(os.environ.get("OTTLA_BINARY", target / "release/ottla"))
 
 
 def make(arguments: argparse.Namespace, extra: Mapping[str, str] | None = None, brokers: int = 3) -> Cluster:
-    """The cluster of three that the arguments ask for, not yet started.
+    """Creates, without starting it, the cluster that the command-line arguments select.
 
-    `extra`: server properties on top; `brokers`: another number, where the nodes are processes of Ottla.
+    `extra` holds additional server properties. `brokers` applies only to the `processes` target.
     """
     return create(arguments.target, arguments.binary, extra, brokers=brokers)
 
 
 def create(target: str, binary: Path, extra: Mapping[str, str] | None = None, **layout: Any) -> Cluster:
-    """A cluster of this kind, not yet started. `layout`: arguments of `OttlaProcesses`, ignored by other targets."""
+    """Creates a cluster without starting it. `layout` is passed to `OttlaProcesses` and ignored by other targets."""
     match target:
         case "kafka":
             home = kafka_home()
@@ -59,6 +59,6 @@ def create(target: str, binary: Path, extra: Mapping[str, str] | None = None, **
 
 
 def require_binary(binary: Path) -> None:
-    """Ends with a hint where there is no binary."""
+    """Exits with a build hint if the binary is missing."""
     if not binary.is_file():
-        sys.exit(f"{binary} is missing: cargo build --release -p ottla, or give --binary")
+        sys.exit(f"{binary} is missing: run cargo build --release -p ottla, or pass --binary")

@@ -1,4 +1,4 @@
-"""Topics as a client sees them: creation, who leads, who is in sync."""
+"""Creates topics and reads their leaders and ISRs through an admin client."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -9,13 +9,13 @@ from confluent_kafka.admin import AdminClient, NewTopic, TopicMetadata
 from harness.cluster import Cluster
 from harness.waiting import until
 
-#: Short back-offs: a test measures the cluster, not the client's patience with a node that is down.
+#: Short reconnect backoffs, so that tests measure the cluster's recovery time and not the client's.
 CLIENT = {"reconnect.backoff.ms": 20, "reconnect.backoff.max.ms": 100}
 
 
 @dataclass(frozen=True)
 class Partition:
-    """One partition in the metadata."""
+    """A partition's leader, replicas and ISR from a Metadata response."""
 
     leader: int
     replicas: tuple[int, ...]
@@ -23,14 +23,14 @@ class Partition:
 
 
 def admin(bootstrap: str) -> AdminClient:
-    """An admin client, silent about nodes that are down."""
+    """Creates an admin client that does not log connection failures."""
     return AdminClient({"bootstrap.servers": bootstrap, "log_level": 2, **CLIENT})
 
 
 def create(
     bootstrap: str, topic: str, partitions: int = 12, config: Mapping[str, str] | None = None, limit_s: float = 30
 ) -> None:
-    """Creates a topic with replication factor 3 and min.insync.replicas 2, and waits until every partition is led."""
+    """Creates a topic with replication factor 3 and min.insync.replicas=2, and waits for all partition leaders."""
     settings = {"min.insync.replicas": "2", **(config or {})}
     client = admin(bootstrap)
     request = NewTopic(topic, partitions, 3, config=settings)
@@ -39,13 +39,13 @@ def create(
 
 
 def describe(client: AdminClient, topic: str) -> dict[int, Partition] | None:
-    """The partitions by number; None where nobody answers."""
-    # All topics, since asking for one by name may create it.
+    """Returns the topic's partitions by index, or None if the topic is unknown or the request fails."""
+    # Request all topics, because requesting one by name may auto-create it.
     return (describe_all(client) or {}).get(topic)
 
 
 def describe_all(client: AdminClient) -> dict[str, dict[int, Partition]] | None:
-    """The partitions of every topic by number; None where nobody answers."""
+    """Returns the partitions of every topic, or None if the request fails."""
     try:
         found = client.list_topics(timeout=2).topics
     except KafkaException:

@@ -1,4 +1,4 @@
-"""Bounded waiting: every wait in the tests names what it waits for and how long at most."""
+"""Waits for a condition, with a timeout and a description for the failure message."""
 
 import time
 from collections.abc import Callable
@@ -8,16 +8,16 @@ T = TypeVar("T")
 
 
 class LimitExceeded(Exception):
-    """A condition did not come true within its limit."""
+    """A wait timed out."""
 
 
 def until(what: str, limit_s: float, condition: Callable[[], T | None], poll_s: float = 0.02) -> T:
-    """The first truthy answer of `condition`, asked every `poll_s`, within `limit_s`."""
+    """Calls `condition` every `poll_s` and returns its first truthy result. Raises after `limit_s`."""
     deadline = time.monotonic() + limit_s
     while True:
         answer = condition()
         if answer:
             return answer
         if time.monotonic() >= deadline:
-            raise LimitExceeded(f"{what}: not within {limit_s:.0f} s")
+            raise LimitExceeded(f"timed out after {limit_s:.0f} s waiting for: {what}")
         time.sleep(poll_s)

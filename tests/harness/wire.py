@@ -1,7 +1,7 @@
-"""A bad wire in user space, for kernels without netem: late, reordered and repeated frames.
+"""Delays, reorders and duplicates Ethernet frames in user space, for kernels without netem.
 
-`python -m harness.wire ONE OTHER DELAY_S JITTER_S SHARE_TWICE` carries Ethernet frames between two interfaces until it
-is terminated. Each frame waits a time of its own, so that one overtakes another.
+`python -m harness.wire ONE OTHER DELAY_S JITTER_S DUPLICATE_FRACTION` forwards frames between two interfaces until
+it is terminated. Each frame gets its own random delay, which reorders them.
 """
 
 import contextlib
@@ -20,12 +20,12 @@ _ALL_FRAMES = 0x0003
 _OUTGOING = 4
 _LARGEST = 65_535
 _SIOCETHTOOL = 0x8946
-#: Checksums, segmentation and aggregation that a driver would do: on this wire frames must be complete.
+#: The ethtool commands that set checksum, segmentation and receive offloads.
 _OFFLOADS = (0x17, 0x1F, 0x24, 0x2C)
 
 
 def without_offloads(interface: str) -> None:
-    """What this interface sends is complete from now on: checksums are there, and no frame exceeds the MTU."""
+    """Disables offloads, so that the interface's frames have valid checksums and fit the MTU."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as any_socket:
         for command in _OFFLOADS:
             value = (ctypes.c_uint32 * 2)(command, 0)
@@ -34,7 +34,7 @@ def without_offloads(interface: str) -> None:
 
 
 def carry(one: str, other: str, delay_s: float, jitter_s: float, twice: float) -> None:
-    """Until the process ends."""
+    """Forwards frames between two interfaces until the process is terminated."""
     sockets = [socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(_ALL_FRAMES)) for _ in range(2)]
     for end, name in zip(sockets, (one, other), strict=True):
         end.bind((name, _ALL_FRAMES))
@@ -54,7 +54,7 @@ def carry(one: str, other: str, delay_s: float, jitter_s: float, twice: float) -
         now = time.monotonic()
         while under_way and under_way[0][0] <= now:
             _, _, end, frame = heapq.heappop(under_way)
-            with contextlib.suppress(OSError):  # Too long, or the interface is going: lost, as on any wire.
+            with contextlib.suppress(OSError):  # Drop the frame if it is too long or the interface is down.
                 end.send(frame)
 
 

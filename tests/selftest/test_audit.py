@@ -38,10 +38,10 @@ class TestAuditFinds:
         assert _found(_Log(0, 1), {0: (0, 0), 1: (0, 1), 2: (0, 2)}, 3) == ["LOST"]
 
     def test_a_record_twice(self) -> None:
-        assert _found(_Log(0, 1, 1), {0: (0, 0), 1: (0, 1)}, 2) == ["doubled"]
+        assert _found(_Log(0, 1, 1), {0: (0, 0), 1: (0, 1)}, 2) == ["duplicate"]
 
     def test_an_unacknowledged_record_twice(self) -> None:
-        assert _found(_Log(0, 1, 1), {0: (0, 0)}, 2) == ["doubled"]
+        assert _found(_Log(0, 1, 1), {0: (0, 0)}, 2) == ["duplicate"]
 
     def test_records_out_of_order(self) -> None:
         assert _found(_Log(0, 2, 1), {0: (0, 0), 1: (0, 2), 2: (0, 1)}, 3) == ["order"]
