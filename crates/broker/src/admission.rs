@@ -6,9 +6,7 @@
 
 use std::sync::Arc;
 
-use arc_swap::ArcSwap;
-
-use ottla_metadata::Image;
+use ottla_link::MetadataCache;
 use ottla_types::{BrokerId, PartitionId};
 
 use crate::{
@@ -25,7 +23,7 @@ pub(crate) struct Admission<'a> {
     pub(crate) broker_id: BrokerId,
     pub(crate) closing: bool,
     pub(crate) registry: &'a PartitionRegistry,
-    pub(crate) image: &'a ArcSwap<Image>,
+    pub(crate) image: &'a MetadataCache,
     pub(crate) router: &'a Router,
     pub(crate) metrics: &'a BrokerMetrics,
 }
@@ -98,7 +96,7 @@ mod tests {
             broker_id: BrokerId(1),
             closing: false,
             registry: &PartitionRegistry::default(),
-            image: &ArcSwap::from_pointee(Image::default()),
+            image: &MetadataCache::default(),
             router: &Router::new(vec![Arc::clone(&mailbox)]),
             metrics: &BrokerMetrics::default(),
         };

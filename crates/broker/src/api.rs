@@ -377,20 +377,6 @@ pub enum DescribeProducersError {
     Storage,
 }
 
-/// Why a command reached no decision that we know of.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ControllerError {
-    /// No active controller answered.
-    #[error("no active controller: {0}")]
-    Unavailable(String),
-    /// Outcome unknown at the deadline.
-    #[error("timed out waiting for the controller")]
-    TimedOut,
-    /// Nothing was done: the command is longer than [`ottla_metadata::COMMAND_BYTES_MAX`].
-    #[error("too much at once: ask for it in several requests")]
-    TooLarge,
-}
-
 /// A replica's role.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ReplicaRole {
@@ -439,32 +425,4 @@ pub struct LogDirInfo {
     pub total_bytes: Option<u64>,
     /// Room left.
     pub usable_bytes: Option<u64>,
-}
-
-/// One member of the controller quorum.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct QuorumReplica {
-    /// Its node id.
-    pub node_id: BrokerId,
-    /// Its directory.
-    pub directory_id: uuid::Uuid,
-    /// End of its log; `None` if never heard of.
-    pub log_end_index: Option<u64>,
-    /// Milliseconds since it last answered; `None` for never.
-    pub last_answer_ms_ago: Option<u64>,
-}
-
-/// The controller quorum, as its leader sees it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct QuorumDescription {
-    /// The active controller.
-    pub leader: BrokerId,
-    /// Its term.
-    pub term: u64,
-    /// Last committed index.
-    pub committed_index: u64,
-    /// Voters.
-    pub voters: Vec<QuorumReplica>,
-    /// Observers.
-    pub observers: Vec<QuorumReplica>,
 }

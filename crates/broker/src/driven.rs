@@ -16,17 +16,16 @@ mod regular;
 mod snapshot;
 mod streams;
 
-use std::sync::{Arc, atomic::AtomicI64};
+use std::sync::Arc;
 
-use arc_swap::ArcSwap;
 use tokio::sync::oneshot;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use uuid::Uuid;
 
-use ottla_metadata::{Command, Image, Outcome, Record, Registration};
-use ottla_replication::IsrProposal;
+use ottla_link::{Link, MetadataCache};
+use ottla_metadata::{Image, Registration};
 use ottla_storage::{LogDir, LogDirError, OpenedDir, PartitionMarks};
-use ottla_types::{BrokerEpoch, MonotonicMs, PartitionId};
+use ottla_types::{BrokerEpoch, MonotonicMs};
 
 use crate::{
     cleaner::Cleaner,
@@ -34,12 +33,10 @@ use crate::{
     config::BrokerConfig,
     disk::Disk,
     env::{Env, Peers},
-    feed::MetadataFeed,
-    isr_proposer::{self, IsrProposer},
     lifecycle::joining,
-    mailbox::{Changed, Input, Mailbox, Router},
+    link_host::new_link,
+    mailbox::{Input, Mailbox, Router},
     maintenance::Floors,
-    metadata_link::own_registration::OwnRegistration,
     metrics::BrokerMetrics,
     recovery,
     replica_fetcher::Fetchers,
@@ -50,7 +47,7 @@ use crate::{
     worker_pool::{Job, WorkerPool},
 };
 
-pub use crate::{clock::DrivenClock, metadata_link::repeated::Repeated};
+pub use crate::clock::DrivenClock;
 pub use clients::{PendingConfirmation, PendingDeletion, PendingProduce};
 pub use handle::DrivenHandle;
 pub use regular::DiskState;
@@ -67,9 +64,6 @@ impl DiskJob {
     }
 }
 
-/// ISR proposals on their way to the controller.
-pub struct Proposals(Vec<(PartitionId, IsrProposal)>);
-
 /// A broker that is driven.
 pub struct DrivenBroker {
     config: Arc<BrokerConfig>,
@@ -78,12 +72,10 @@ pub struct DrivenBroker {
     shards: Vec<Shard>,
     router: Arc<Router>,
     registry: Arc<PartitionRegistry>,
-    image: Arc<ArcSwap<Image>>,
-    registration: Arc<OwnRegistration>,
-    feed: MetadataFeed,
+    image: MetadataCache,
+    link: Link,
     fetchers: Arc<Fetchers>,
     streams: Arc<FollowerStreams>,
-    proposer: Arc<IsrProposer>,
     disk: Arc<Disk>,
     metrics: Arc<BrokerMetrics>,
     regular: regular::Regular,
@@ -108,13 +100,12 @@ impl DrivenBroker {
         let mailbox = || Mailbox::new(config.admission_bytes_max, config.admission_entries_max);
         let mailboxes = (0..config.shard_count()).map(|_| Arc::new(mailbox()));
         let router = Arc::new(Router::new(mailboxes.collect()));
-        let image = Arc::new(ArcSwap::from_pointee(Image::default()));
-        let broker_epoch = Arc::new(AtomicI64::new(-1));
+        let io_pool = Arc::new(WorkerPool::by_hand());
+        let link = new_link(&config, &router, &log_dir, &io_pool);
         let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
         let fetchers = Fetchers::new(
             config.broker_id,
-            Arc::clone(&broker_epoch),
-            Arc::clone(&image),
+            link.clone(),
             Arc::clone(&router),
             None,
             tasks.clone(),
@@ -125,25 +116,17 @@ impl DrivenBroker {
             Arc::clone(&router),
             config.live_window_bytes,
             config.catch_up_window_bytes,
-            Arc::clone(&image),
+            link.metadata().clone(),
             tasks,
             stop,
         ));
-        let (io_pool, metrics) = (
-            Arc::new(WorkerPool::by_hand()),
-            Arc::new(BrokerMetrics::default()),
-        );
+        let metrics = Arc::new(BrokerMetrics::default());
         let registry = Arc::new(PartitionRegistry::default());
         let mut broker = DrivenBroker {
-            feed: MetadataFeed::new(
-                Arc::clone(&image),
-                Arc::clone(&broker_epoch),
-                Arc::clone(&router),
-            ),
-            registration: Arc::new(OwnRegistration::new(broker_epoch)),
+            image: link.metadata().clone(),
+            link,
             shards: Vec::new(),
             registry,
-            proposer: Arc::new(IsrProposer::default()),
             disk: Arc::new(Disk::new(
                 log_dir,
                 Arc::new(WorkerPool::by_hand()),
@@ -163,7 +146,6 @@ impl DrivenBroker {
             clock,
             opened,
             router,
-            image,
             fetchers,
             streams,
         };
@@ -178,7 +160,6 @@ impl DrivenBroker {
         ));
         let count = self.router.all().len();
         for number in 0..count {
-            let registration = Arc::clone(&self.registration);
             let env = Env {
                 config: Arc::clone(&self.config),
                 clock: self.clock.clone(),
@@ -190,8 +171,7 @@ impl DrivenBroker {
                     fetchers: Arc::clone(&self.fetchers),
                     streams: Arc::clone(&self.streams),
                 },
-                proposer: Arc::clone(&self.proposer),
-                report_damage: Box::new(move |damaged| registration.report_damage(damaged)),
+                link: self.link.clone(),
             };
             self.shards.push(Shard::new(
                 number,
@@ -225,10 +205,8 @@ impl DrivenBroker {
             &self.clock,
             &stop,
         )?;
-        if !recovered.damaged.is_empty() {
-            self.registration.report_damage(&recovered.damaged);
-        }
-        self.feed.open();
+        self.link.reregister_with_damage(&recovered.damaged);
+        self.link.open_feed();
         Ok(recovered.damaged.len())
     }
 
@@ -238,83 +216,37 @@ impl DrivenBroker {
             incarnation,
             ..joining::registration(&self.config, &self.opened)
         };
-        self.registration.replace(registration);
+        self.link.register(registration);
     }
 
     /// What is to be registered, while there is no registration.
     #[must_use]
     pub fn unregistered(&self) -> Option<Registration> {
-        if self.registration.epoch().is_some() {
-            return None;
-        }
-        let mut wanted = self.registration.wanted()?;
-        wanted.offline_directories = self.offline_directories();
-        wanted.formation_id = self.registration.formation(&self.image());
-        Some(wanted)
+        let mut request = self.link.pending_registration()?;
+        request.offline_directories = self.offline_directories();
+        Some(request)
     }
 
     /// The controller has taken a registration.
     pub fn registered(&self, incarnation: Uuid, broker_epoch: BrokerEpoch) {
         let recorded = self.disk.log_dir.record_registration(broker_epoch);
-        if self.registration.taken(incarnation, broker_epoch, recorded) {
-            self.feed.feed(Changed::default());
-        }
+        self.link.on_registered(
+            incarnation,
+            broker_epoch,
+            recorded.map_err(|error| error.to_string()),
+        );
     }
 
-    /// The controller has refused a registration because it does not replace the present one.
-    pub fn registration_replaces(&self, incarnation: Uuid, present: BrokerEpoch) {
-        self.registration.replaces(incarnation, present);
-    }
-
-    /// The controller knows a newer registration than this one.
-    pub fn registration_is_stale(&self, broker_epoch: BrokerEpoch) {
-        self.registration.end(broker_epoch);
-    }
-
-    /// The registration, while there is one, with the incarnation that it was given to.
+    /// Returns the controller link, whose messages the driver carries.
     #[must_use]
-    pub fn registration(&self) -> Option<(BrokerEpoch, Uuid)> {
-        self.registration.current()
+    pub fn link(&self) -> &Link {
+        &self.link
     }
 
     /// Metadata as far as it has come.
     #[must_use]
     pub fn image(&self) -> Arc<Image> {
         self.image.load_full()
-    }
-
-    /// Whether shards have had the metadata that goes with the registration.
-    #[must_use]
-    pub fn is_fed(&self) -> bool {
-        self.feed.is_fed()
-    }
-
-    /// Folds what was decided at `index`.
-    pub fn fold(&self, index: u64, records: &[Record]) {
-        let current = self.image.load_full();
-        if index <= current.index {
-            return;
-        }
-        let mut changed = Changed::default();
-        for record in records {
-            changed.note(record);
-        }
-        let mut image = Image::clone(&current);
-        image.fold(index, records);
-        self.image.store(Arc::new(image));
-        self.feed.feed(changed);
-    }
-
-    /// Takes a whole image, as after having been away for long.
-    pub fn replace_image(&self, image: &Image) {
-        if image.index < self.image.load().index {
-            return;
-        }
-        self.image.store(Arc::new(image.clone()));
-        self.feed.feed(Changed {
-            all: true,
-            ..Changed::default()
-        });
     }
 
     /// How many shards there are.
@@ -350,33 +282,6 @@ impl DrivenBroker {
     #[must_use]
     pub fn take_io(&self) -> Option<DiskJob> {
         self.disk.io_pool.take().map(DiskJob)
-    }
-
-    /// ISR proposals to take to the controller, under the registration of this moment.
-    #[must_use]
-    pub fn take_proposals(&self) -> Option<(Option<Command>, Proposals)> {
-        let batch = self.proposer.take();
-        if batch.is_empty() {
-            return None;
-        }
-        let id = self.config.broker_id;
-        let epoch = self.registration.epoch();
-        let command = epoch.map(|epoch| isr_proposer::command(id, epoch, &batch));
-        Some((command, Proposals(batch)))
-    }
-
-    /// What the controller decided, once the image includes it; `None` if nobody knows.
-    pub fn answer_proposals(&self, proposals: Proposals, decided: Option<Outcome>) {
-        isr_proposer::answer(&self.router, proposals.0, decided);
-    }
-
-    /// Reports of logs, damaged or long, to take to the controller.
-    #[must_use]
-    pub fn take_log_reports(&self) -> Option<Command> {
-        let epoch = self.registration.epoch()?;
-        let (id, proposer) = (self.config.broker_id, &self.proposer);
-        let damage = proposer.damage.take(id, epoch);
-        damage.or_else(|| proposer.logs.take(id, epoch))
     }
 
     /// Every replica here, as published.
@@ -427,7 +332,7 @@ impl DrivenBroker {
             marks.extend(closed.try_recv().unwrap_or_default());
         }
         self.disk.log_dir.write_checkpoints(&marks)?;
-        match self.registration.epoch() {
+        match self.link.broker_epoch() {
             Some(epoch) if !self.disk.log_dir.failed() => {
                 self.disk.log_dir.mark_clean_shutdown(Some(epoch))
             }

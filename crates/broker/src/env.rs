@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use ottla_link::Link;
 use ottla_metadata::Image;
 use ottla_types::PartitionId;
 
 use crate::{
     api::ProduceError, cleaner::Cleaner, clock::Clock, config::BrokerConfig, disk::Disk,
-    isr_proposer::IsrProposer, mailbox::Mailbox, metrics::BrokerMetrics, replica_fetcher::Fetchers,
+    mailbox::Mailbox, metrics::BrokerMetrics, replica_fetcher::Fetchers,
     replica_stream::FollowerStreams,
 };
 
@@ -22,9 +23,6 @@ pub(crate) fn not_here(image: &Image, id: PartitionId) -> ProduceError {
         })
 }
 
-/// Takes word of damaged replicas to the controller.
-type DamageReport = Box<dyn Fn(&[PartitionId]) + Send>;
-
 /// The broker services available to a shard and its partitions.
 pub(crate) struct Env {
     pub(crate) config: Arc<BrokerConfig>,
@@ -35,9 +33,7 @@ pub(crate) struct Env {
     pub(crate) disk: Arc<Disk>,
     pub(crate) cleaner: Arc<Cleaner>,
     pub(crate) peers: Peers,
-    pub(crate) proposer: Arc<IsrProposer>,
-    /// Reports replicas that lost data since the broker registered.
-    pub(crate) report_damage: DamageReport,
+    pub(crate) link: Link,
 }
 
 /// The replica streams between this broker and other brokers.

@@ -3,18 +3,18 @@
 use std::{
     sync::{
         Arc, Weak,
-        atomic::{AtomicI64, AtomicU8, Ordering},
+        atomic::{AtomicU8, Ordering},
     },
     time::Duration,
 };
 
-use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use tokio::{
     sync::{Semaphore, watch},
     time::Instant,
 };
 
+use ottla_link::{ControllerError, Link, MetadataCache, QuorumDescription};
 use ottla_metadata::{Command, CommandError, Image, Outcome};
 use ottla_records::BatchHeader;
 use ottla_storage::{LogDir, LogReader};
@@ -22,17 +22,12 @@ use ottla_types::{BrokerEpoch, BrokerId, PartitionId, ProducerId};
 
 use crate::{
     admission::Admission,
-    api::{
-        Acks, BrokerState, ControllerError, LogDirInfo, ProduceEntry, QuorumDescription,
-        ReplicaRole, ReplicaStatus,
-    },
+    api::{Acks, BrokerState, LogDirInfo, ProduceEntry, ReplicaRole, ReplicaStatus},
     cleaner::Cleaner,
     completion::ProduceAnswer,
     config::BrokerConfig,
-    confirm::ControllerRounds,
     disk::Space,
     mailbox::Router,
-    metadata_link::LinkHandle,
     metrics::{BrokerMetrics, MetricsSnapshot},
     replica_fetcher::Fetchers,
     scrubber::{DamagedReplica, ScrubStatus, Scrubbing},
@@ -44,9 +39,7 @@ use crate::{
 pub(crate) struct Shared {
     pub(crate) config: Arc<BrokerConfig>,
     pub(crate) metrics: Arc<BrokerMetrics>,
-    pub(crate) image: Arc<ArcSwap<Image>>,
-    pub(crate) image_index: watch::Sender<u64>,
-    pub(crate) broker_epoch: Arc<AtomicI64>,
+    pub(crate) image: MetadataCache,
     pub(crate) state: AtomicU8,
     pub(crate) registry: Arc<PartitionRegistry>,
     pub(crate) router: Arc<Router>,
@@ -54,7 +47,7 @@ pub(crate) struct Shared {
     pub(crate) cleaner: Arc<Cleaner>,
     /// Lookups by time that may use its threads: each may read long, and fetches need them too.
     pub(crate) lookup_turns: Arc<Semaphore>,
-    pub(crate) link: LinkHandle,
+    pub(crate) link: Link,
     pub(crate) fetchers: Weak<Fetchers>,
     /// Owned by the broker's threads and tasks: a handle that outlives them must not keep the
     /// directory locked.
@@ -62,7 +55,6 @@ pub(crate) struct Shared {
     pub(crate) producer_ids: tokio::sync::Mutex<ProducerIdBlock>,
     pub(crate) space: Arc<Space>,
     pub(crate) space_bytes: Mutex<Option<(u64, u64)>>,
-    pub(crate) controller_rounds: ControllerRounds,
     pub(crate) scrubbing: Scrubbing,
 }
 
@@ -97,7 +89,7 @@ impl BrokerHandle {
     /// The current registration, while there is one.
     #[must_use]
     pub fn broker_epoch(&self) -> Option<BrokerEpoch> {
-        BrokerEpoch::new(self.shared.broker_epoch.load(Ordering::SeqCst))
+        self.shared.link.broker_epoch()
     }
 
     /// The cluster as this broker knows it.
@@ -109,21 +101,16 @@ impl BrokerHandle {
     /// Index of the image, whenever it moves.
     #[must_use]
     pub fn image_changes(&self) -> watch::Receiver<u64> {
-        self.shared.image_index.subscribe()
+        self.shared.image.changes()
     }
 
     /// Waits until the metadata here names this broker among the live ones, as it is registered now.
     pub async fn wait_live(&self) {
-        let is_live = |_: &u64| {
-            let image = self.shared.image.load();
+        let is_live = |image: &Image| {
             let own = image.broker(self.shared.config.broker_id);
             own.is_some_and(|own| !own.fenced && Some(own.epoch) == self.broker_epoch())
         };
-        let mut changes = self.image_changes();
-        if changes.wait_for(is_live).await.is_err() {
-            // Nobody follows metadata any more: the broker has ended.
-            std::future::pending().await
-        }
+        self.shared.image.until(is_live).await;
     }
 
     /// How far the broker has come in its life.
@@ -143,7 +130,7 @@ impl BrokerHandle {
     pub fn is_ready(&self) -> bool {
         self.state() == BrokerState::Running
             && self.shared.link.session().borrow().unfenced
-            && self.shared.link.is_heard()
+            && self.shared.link.has_live_session()
             && !self.shared.log_dir_failed()
             && !self.shared.space.stalled()
     }
@@ -151,7 +138,7 @@ impl BrokerHandle {
     /// Why the quorum has refused this broker for good, if it has.
     #[must_use]
     pub fn refused(&self) -> Option<String> {
-        self.shared.link.refused().borrow().clone()
+        self.shared.link.rejection().borrow().clone()
     }
 
     /// Whether the replica stream from `broker` broke a moment ago: its process may be dead while
@@ -220,8 +207,25 @@ impl BrokerHandle {
 
     /// Waits until the image includes `index`; false at the deadline.
     pub async fn wait_for_image(&self, index: u64, deadline: Instant) -> bool {
-        let limit = deadline.saturating_duration_since(Instant::now());
-        self.shared.link.wait_for_image(index, limit).await
+        self.image_until(|image| image.index >= index, deadline)
+            .await
+    }
+
+    /// Waits until the image satisfies `predicate`. Returns false if the deadline passes first.
+    pub async fn image_until(
+        &self,
+        predicate: impl FnMut(&Image) -> bool,
+        deadline: Instant,
+    ) -> bool {
+        self.shared.image.image_until(predicate, deadline).await
+    }
+
+    /// Waits until the image includes every metadata change committed before this call.
+    ///
+    /// # Errors
+    /// The controller could not confirm that before the deadline.
+    pub async fn barrier(&self, deadline: Instant) -> Result<(), ControllerError> {
+        self.shared.link.barrier(deadline).await
     }
 
     /// A producer id that nobody has had before (C-11).
@@ -353,6 +357,7 @@ impl BrokerHandle {
         let image = shared.image.load();
         let mut snapshot = MetricsSnapshot {
             counters: shared.metrics.values(),
+            link: shared.link.stats(),
             offline_partitions: image.offline_partitions(),
             fetch_purgatory_size: shared.registry.purgatory_size.load(Ordering::Relaxed),
             admission_bytes: shared.router.all().iter().map(|m| m.produce_bytes()).sum(),

@@ -14,25 +14,20 @@ mod admission;
 mod api;
 mod cleaner;
 mod clock;
-mod cluster_check;
 mod completion;
 mod config;
 mod confirm;
-mod damage_reporter;
 mod deletions;
 mod disk;
 pub mod driven;
 mod env;
-mod feed;
 mod fetch;
 mod handle;
-mod isr_proposer;
 mod lane;
 mod lifecycle;
-mod log_reporter;
+mod link_host;
 mod mailbox;
 mod maintenance;
-mod metadata_link;
 mod metrics;
 mod offsets;
 mod partition;
@@ -52,13 +47,11 @@ mod vital;
 mod worker_pool;
 
 pub use api::{
-    AbortedTransaction, Acks, BrokerState, ControllerError, DeleteRecordsError,
-    DescribeProducersError, FetchAnswer, FetchError, FetchPartition, FetchRequest,
-    FetchedPartition, FetchedRecords, FoundOffset, Isolation, LeaderHint, ListOffsetsError,
-    LogDirInfo, OffsetQuery, ProduceEntry, ProduceError, Produced, QuorumDescription,
-    QuorumReplica, Reader, ReplicaRole, ReplicaStatus,
+    AbortedTransaction, Acks, BrokerState, DeleteRecordsError, DescribeProducersError, FetchAnswer,
+    FetchError, FetchPartition, FetchRequest, FetchedPartition, FetchedRecords, FoundOffset,
+    Isolation, LeaderHint, ListOffsetsError, LogDirInfo, OffsetQuery, ProduceEntry, ProduceError,
+    Produced, Reader, ReplicaRole, ReplicaStatus,
 };
-pub use cluster_check::check_cluster;
 pub use completion::ProduceAnswer;
 pub use config::{
     BrokerConfig, CleanerSettings, CleanerSettingsOf, TopicSettings, TopicSettingsOf,
@@ -68,6 +61,7 @@ pub use confirm::{CONFIRMATION_WAIT, ROUND_WAIT};
 pub use handle::BrokerHandle;
 pub use lifecycle::{Broker, StartError};
 pub use metrics::{BrokerMetrics, CleanerGauges, Counter, CounterValues, MetricsSnapshot};
+pub use ottla_link::{ControllerError, QuorumDescription, QuorumReplica, check_cluster};
 pub use ottla_storage::{ActiveProducer, LogConfig, LogSlice, Stray};
 pub use scrubber::{DamagedReplica, ScrubStatus};
 pub use strays::StrayError;

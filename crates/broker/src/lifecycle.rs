@@ -23,7 +23,7 @@ use ottla_types::BrokerId;
 
 use crate::{
     api::BrokerState, clock::Clock, config::BrokerConfig, handle::BrokerHandle, mailbox::Input,
-    vital::vital, worker_pool::WorkerPool,
+    worker_pool::WorkerPool,
 };
 
 use parts::Parts;
@@ -78,16 +78,6 @@ impl Broker {
         let parts = Parts::new(Arc::clone(&config), log_dir, clock, &shutdown)?;
         let shards = parts.start_shards()?;
         parts.serve_replication(followers);
-        let link = parts.link.clone();
-        let proposer = Arc::clone(&parts.proposer);
-        let router = Arc::clone(&parts.router);
-        let stop = parts.stop.clone();
-        parts.tasks.spawn(async move {
-            tokio::select! {
-                () = stop.cancelled() => {}
-                () = vital("isr proposer", proposer.run(link, router)) => {}
-            }
-        });
         let handle = BrokerHandle {
             shared: Arc::clone(&parts.shared),
         };

@@ -98,12 +98,6 @@ counters! {
     no_space_rejections,
     /// Produces refused because the admission budget was spent.
     throttled_produces,
-    /// Times the broker registered.
-    registrations,
-    /// Metadata updates folded.
-    metadata_updates,
-    /// Metadata streams that broke.
-    metadata_errors,
     /// Batches found damaged, on the way or on disk.
     corrupt_batches,
     /// Replicas found damaged while they served.
@@ -135,6 +129,8 @@ counters! {
 pub struct MetricsSnapshot {
     /// The counters.
     pub counters: CounterValues,
+    /// The counters of the controller link.
+    pub link: ottla_link::LinkStats,
     /// Partitions led here with fewer in sync than assigned (M-1).
     pub under_replicated_partitions: usize,
     /// Partitions led here that are on their way to other replicas.

@@ -27,6 +27,7 @@ use std::{
 
 use bytes::Bytes;
 
+use ottla_link::Report;
 use ottla_metadata::Image;
 use ottla_mutants::{Mutant, active};
 use ottla_replication::{
@@ -436,7 +437,7 @@ impl Partition {
                 self.readable = true;
                 self.marks_due = true;
             }
-            Effect::ProposeIsr(proposal) => env.proposer.propose(self.id, proposal),
+            Effect::ProposeIsr(proposal) => env.link.report(Report::Isr(self.id, proposal)),
             Effect::IsrChanged { joined, left } => {
                 env.metrics.isr_expands.add_len(joined.len());
                 env.metrics.isr_shrinks.add_len(left.len());

@@ -16,20 +16,17 @@ use std::{
     collections::HashMap,
     sync::{
         Arc, Weak,
-        atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     time::Duration,
 };
 
-use arc_swap::ArcSwap;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::{sync::Notify, time::Instant};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
-use tonic::transport::Endpoint;
 use tracing::{debug, info};
 
-use ottla_metadata::Image;
 use ottla_rpc::{
     convert,
     replication::{Ack, Hello, LeaderMessage, Subscribe},
@@ -73,8 +70,7 @@ struct Link {
 pub(crate) struct Fetchers {
     broker_id: BrokerId,
     /// This broker's registration; negative for none.
-    broker_epoch: Arc<AtomicI64>,
-    image: Arc<ArcSwap<Image>>,
+    controller_link: ottla_link::Link,
     router: Arc<Router>,
     /// Where streams are kept up; `None` if somebody else does that.
     runtime: Option<tokio::runtime::Handle>,
@@ -88,8 +84,7 @@ pub(crate) struct Fetchers {
 impl Fetchers {
     pub(crate) fn new(
         broker_id: BrokerId,
-        broker_epoch: Arc<AtomicI64>,
-        image: Arc<ArcSwap<Image>>,
+        controller_link: ottla_link::Link,
         router: Arc<Router>,
         runtime: Option<tokio::runtime::Handle>,
         tasks: TaskTracker,
@@ -97,8 +92,7 @@ impl Fetchers {
     ) -> Arc<Fetchers> {
         Arc::new_cyclic(|this| Fetchers {
             broker_id,
-            broker_epoch,
-            image,
+            controller_link,
             router,
             runtime,
             tasks,
@@ -218,10 +212,10 @@ impl Fetchers {
 
     /// Where the leader is, and who we are; `None` while either is unknown.
     fn target(&self, leader: BrokerId) -> Option<Target> {
-        let image = self.image.load();
+        let image = self.controller_link.metadata().load();
         let broker = image.brokers.get(&leader)?;
-        let epoch = self.broker_epoch.load(Ordering::SeqCst);
-        (epoch >= 0).then(|| Target {
+        let epoch = self.controller_link.broker_epoch()?.get();
+        Some(Target {
             address: broker.replication_address.clone(),
             leader_incarnation: broker.incarnation,
             cluster_id: image.cluster_id.clone().unwrap_or_default(),
@@ -250,12 +244,10 @@ impl Fetchers {
         lane: u32,
         target: &Target,
     ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
-        let channel = Endpoint::from_shared(format!("http://{}", target.address))?
+        let channel = ottla_rpc::endpoint(&target.address)?
             .connect_timeout(CONNECT_TIMEOUT)
-            .tcp_nodelay(true)
             .http2_keep_alive_interval(Duration::from_secs(2))
             .keep_alive_timeout(Duration::from_secs(2))
-            .keep_alive_while_idle(true)
             .initial_stream_window_size(HTTP2_WINDOW_BYTES)
             .initial_connection_window_size(HTTP2_WINDOW_BYTES)
             .max_frame_size(HTTP2_FRAME_BYTES_MAX)

@@ -18,14 +18,13 @@ use std::{
     time::Duration,
 };
 
-use arc_swap::ArcSwap;
 use futures::Stream;
 use parking_lot::Mutex;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tonic::Status;
 use tracing::{debug, info};
 
-use ottla_metadata::Image;
+use ottla_link::MetadataCache;
 use ottla_rpc::{
     convert,
     replication::{Ack, FollowerMessage, Hello, LeaderMessage, Subscribe},
@@ -62,7 +61,7 @@ pub(crate) struct FollowerStreams {
     catch_up_window: usize,
     lanes: Mutex<HashMap<(BrokerId, u32), Arc<Lane>>>,
     next_number: AtomicU64,
-    image: Arc<ArcSwap<Image>>,
+    image: MetadataCache,
     tasks: TaskTracker,
     shutdown: CancellationToken,
 }
@@ -73,7 +72,7 @@ impl FollowerStreams {
         router: Arc<Router>,
         live_window: usize,
         catch_up_window: usize,
-        image: Arc<ArcSwap<Image>>,
+        image: MetadataCache,
         tasks: TaskTracker,
         shutdown: CancellationToken,
     ) -> FollowerStreams {
@@ -307,7 +306,7 @@ mod tests {
                 Arc::new(Router::new(Vec::new())),
                 1,
                 1,
-                Arc::new(ArcSwap::from_pointee(image())),
+                MetadataCache::new(image()),
                 TaskTracker::new(),
                 CancellationToken::new(),
             );

@@ -15,7 +15,7 @@ use std::{
     sync::Arc,
 };
 
-use ottla_metadata::Image;
+use ottla_metadata::{Changed, Image};
 use ottla_types::{LeaderEpoch, MonotonicMs, PartitionId};
 use tracing::warn;
 
@@ -23,7 +23,7 @@ use crate::{
     api::ProduceError,
     config::TopicSettings,
     env::{Env, not_here},
-    mailbox::{Batch, Changed, FrameInput, Input, RecoveredLog, SubscribeInput, shard_of},
+    mailbox::{Batch, FrameInput, Input, RecoveredLog, SubscribeInput, shard_of},
     partition::{Now, Partition, refused::EarlyBatches},
     retention_clock::RetentionClock,
     view::{PartitionHandle, PartitionRegistry},

@@ -8,6 +8,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use ottla_link::Link;
 use ottla_types::MonotonicMs;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
@@ -16,7 +17,6 @@ use crate::{
     clock::Clock,
     disk::{Flushes, Space},
     mailbox::{Input, Router},
-    metadata_link::LinkHandle,
 };
 
 const LOOK_EVERY: Duration = Duration::from_millis(250);
@@ -52,7 +52,7 @@ impl Judge {
 pub(crate) struct StallWatch {
     pub(crate) flushes: Arc<Flushes>,
     pub(crate) space: Arc<Space>,
-    pub(crate) link: LinkHandle,
+    pub(crate) link: Link,
     pub(crate) router: Arc<Router>,
     pub(crate) clock: Clock,
     pub(crate) shutdown: CancellationToken,

@@ -22,7 +22,7 @@ use tonic::{
         Service,
         http::{Request, Response},
     },
-    transport::{Endpoint, Server},
+    transport::Server,
 };
 
 use ottla_rpc::raft::{IdentifyRequest, raft_client::RaftClient};
@@ -104,7 +104,7 @@ impl Responder {
     }
 
     async fn identify(self, address: &str) -> Result<Discovered, Status> {
-        let endpoint = Endpoint::from_shared(format!("http://{address}"))
+        let endpoint = ottla_rpc::endpoint(address)
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
         let request = IdentifyRequest {
             node_id: self.node_id.get(),

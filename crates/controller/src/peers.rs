@@ -230,14 +230,12 @@ impl Peers {
 }
 
 fn endpoint(host: &str, port: u16) -> Option<Endpoint> {
-    let endpoint = Endpoint::from_shared(format!("http://{}", authority(host, port))).ok()?;
+    let endpoint = ottla_rpc::endpoint(&authority(host, port)).ok()?;
     Some(
         endpoint
             .connect_timeout(CONNECT_TIMEOUT)
-            .tcp_nodelay(true)
             .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
-            .keep_alive_timeout(KEEPALIVE_TIMEOUT)
-            .keep_alive_while_idle(true),
+            .keep_alive_timeout(KEEPALIVE_TIMEOUT),
     )
 }
 

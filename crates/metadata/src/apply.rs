@@ -96,6 +96,7 @@ struct Draft<'a> {
 impl Draft<'_> {
     fn decide(&mut self, index: u64, command: &Command) -> Outcome {
         match command {
+            Command::Barrier => Outcome::Done,
             Command::Bootstrap {
                 cluster_id,
                 features,

@@ -22,6 +22,9 @@ use crate::{
 /// to the active controller when it proposes the command; it is filled in there.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Command {
+    /// Changes nothing. An image that includes a barrier includes every change committed before the
+    /// barrier was sent.
+    Barrier,
     /// First command of a new quorum: fixes the cluster's id and the feature levels.
     Bootstrap {
         /// The cluster's id.

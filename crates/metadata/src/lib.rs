@@ -12,6 +12,7 @@
 //! Start at [`ClusterState::apply`]; the rules of who may lead are in `elections.rs`.
 
 mod apply;
+mod changed;
 mod codec;
 mod command;
 mod elections;
@@ -32,6 +33,7 @@ mod tombstones;
 pub use apply::{
     Applied, ClusterState, ImportTarget, PARTITIONS_PER_REQUEST_MAX, PRODUCER_ID_BLOCK, StraySource,
 };
+pub use changed::Changed;
 pub use codec::{COMMAND_BYTES_MAX, CodecError, decode, encode};
 pub use command::{
     AlterConfigOp, AlterPartition, Command, ConfigAlteration, CreatePartitions, CreateTopic,

@@ -26,7 +26,8 @@ impl Command {
             | Command::AlterPartition { live, .. }
             | Command::ElectLeaders { live, .. }
             | Command::AlterPartitionReassignments { live, .. } => Some(live),
-            Command::Bootstrap { .. }
+            Command::Barrier
+            | Command::Bootstrap { .. }
             | Command::UnregisterBroker { .. }
             | Command::DeleteTopics { .. }
             | Command::AlterConfigs { .. }

@@ -14,7 +14,7 @@ use ottla_server::{LogLevel, Loggers, ROOT_LOGGER};
 use tracing_subscriber::filter::LevelFilter;
 
 /// What logs here: our crates, and the libraries that say something worth reading.
-const LOGGERS: [&str; 22] = [
+const LOGGERS: [&str; 23] = [
     "h2",
     "hyper",
     "openraft",
@@ -27,6 +27,7 @@ const LOGGERS: [&str; 22] = [
     "ottla_coordinator",
     "ottla_coordinator_runtime",
     "ottla_gateway",
+    "ottla_link",
     "ottla_metadata",
     "ottla_records",
     "ottla_replication",

@@ -3,11 +3,13 @@
 //! Knows nothing of Kafka's protocol. Conversions to and from the words of `ottla-types` are in
 //! [`convert`].
 
+mod connect;
 pub mod convert;
 mod incoming;
 pub mod stream;
 mod version;
 
+pub use connect::endpoint;
 pub use incoming::{Connection, incoming};
 pub use version::{PROTOCOL_VERSION, RejectOldBrokers, version_mismatch};
 

@@ -2,9 +2,9 @@
 
 use std::{path::PathBuf, sync::Arc};
 
-use arc_swap::ArcSwap;
 use tokio::sync::oneshot;
 
+use ottla_link::MetadataCache;
 use ottla_metadata::Image;
 use ottla_storage::Files;
 use ottla_types::{BrokerId, LeaderEpoch, MonotonicMs, PartitionId, WallClockMs};
@@ -29,7 +29,7 @@ pub struct DrivenHandle {
     config: Arc<BrokerConfig>,
     clock: Clock,
     registry: Arc<PartitionRegistry>,
-    image: Arc<ArcSwap<Image>>,
+    image: MetadataCache,
     router: Arc<Router>,
     io_pool: Arc<WorkerPool>,
     metrics: Arc<BrokerMetrics>,
@@ -43,7 +43,7 @@ impl DrivenBroker {
             config: Arc::clone(&self.config),
             clock: self.clock.clone(),
             registry: Arc::clone(&self.registry),
-            image: Arc::clone(&self.image),
+            image: self.image.clone(),
             router: Arc::clone(&self.router),
             io_pool: Arc::clone(&self.disk.io_pool),
             metrics: Arc::clone(&self.metrics),

@@ -16,7 +16,6 @@ use crate::{
     api::BrokerState,
     clock::Clock,
     config::BrokerConfig,
-    feed::MetadataFeed,
     handle::Shared,
     recovery::{self, Recovered},
 };
@@ -59,7 +58,6 @@ pub(crate) fn registration(config: &BrokerConfig, opened: &OpenedDir) -> Registr
 pub(super) struct Joining {
     pub(super) shared: Arc<Shared>,
     pub(super) log_dir: Arc<LogDir>,
-    pub(super) feed: Arc<MetadataFeed>,
     pub(super) clock: Clock,
     pub(super) stop: CancellationToken,
 }
@@ -75,13 +73,9 @@ impl Joining {
         let Some(recovered) = self.recover().await else {
             return;
         };
-        self.shared.link.report_damage(&recovered.damaged);
-        self.feed.open();
-        let mut indexes = self.shared.image_index.subscribe();
-        while !self.feed.is_fed() {
-            let turn = tokio::time::timeout(Duration::from_millis(20), indexes.changed());
-            let _ = turn.await;
-        }
+        self.shared.link.reregister_with_damage(&recovered.damaged);
+        self.shared.link.open_feed();
+        self.shared.link.fed().await;
         self.report_stale_directory();
         self.keep_cluster_id().await;
         recovered.counters.report(&self.shared).await;

@@ -1,24 +1,18 @@
 //! A broker put together: its threads, tasks and what they share.
 
 use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicI64, AtomicU8},
-    },
+    sync::{Arc, atomic::AtomicU8},
     thread::JoinHandle,
     time::Duration,
 };
 
-use arc_swap::ArcSwap;
 use futures::{Stream, StreamExt as _};
 use parking_lot::Mutex;
-use tokio::{
-    net::TcpStream,
-    sync::{Semaphore, watch},
-};
+use tokio::{net::TcpStream, sync::Semaphore};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tracing::error;
 
+use ottla_link::Link;
 use ottla_metadata::Image;
 use ottla_rpc::stream::{HTTP2_FRAME_BYTES_MAX, ReplicateService};
 use ottla_storage::{LogDir, OpenedDir};
@@ -28,15 +22,12 @@ use crate::{
     cleaner::Cleaner,
     clock::Clock,
     config::BrokerConfig,
-    confirm::ControllerRounds,
     disk::Disk,
     env::{Env, Peers},
-    feed::MetadataFeed,
     handle::Shared,
-    isr_proposer::IsrProposer,
+    link_host::new_link,
     mailbox::{Input, Mailbox, Router},
     maintenance::Maintenance,
-    metadata_link::{LinkHandle, LinkOutputs},
     metrics::BrokerMetrics,
     replica_fetcher::{Fetchers, HTTP2_WINDOW_BYTES},
     replica_stream::{FOLLOWER_MESSAGE_BYTES_MAX, FollowerStreams, ReplicationService},
@@ -60,9 +51,7 @@ pub(super) struct Parts {
     pub(super) log_dir: Arc<LogDir>,
     pub(super) clock: Clock,
     pub(super) router: Arc<Router>,
-    pub(super) feed: Arc<MetadataFeed>,
-    pub(super) link: LinkHandle,
-    pub(super) proposer: Arc<IsrProposer>,
+    pub(super) link: Link,
     pub(super) fetchers: Arc<Fetchers>,
     pub(super) streams: Arc<FollowerStreams>,
     pub(super) disk: Arc<Disk>,
@@ -83,8 +72,6 @@ impl Parts {
         let _ = shutdown;
         let tasks = TaskTracker::new();
         let metrics = Arc::new(BrokerMetrics::default());
-        let image = Arc::new(ArcSwap::from_pointee(Image::default()));
-        let broker_epoch = Arc::new(AtomicI64::new(-1));
         let mailboxes = (0..config.shard_count()).map(|_| {
             Arc::new(Mailbox::new(
                 config.admission_bytes_max,
@@ -92,33 +79,13 @@ impl Parts {
             ))
         });
         let router = Arc::new(Router::new(mailboxes.collect()));
-        let feed = Arc::new(MetadataFeed::new(
-            Arc::clone(&image),
-            Arc::clone(&broker_epoch),
-            Arc::clone(&router),
-        ));
-        let image_index = watch::Sender::new(0);
-        let feeding = Arc::clone(&feed);
         let io_pool = Arc::new(WorkerPool::start("io", config.io_threads)?);
         let log_dir = Arc::new(log_dir);
-        let outputs = LinkOutputs {
-            broker_epoch: Arc::clone(&broker_epoch),
-            image: Arc::clone(&image),
-            image_index: image_index.clone(),
-            feed: Box::new(move |_, changed| feeding.feed(changed)),
-            log_dir: Arc::downgrade(&log_dir),
-            io_pool: Arc::clone(&io_pool),
-        };
-        let link = LinkHandle::start(
-            Arc::clone(&config),
-            Arc::clone(&metrics),
-            outputs,
-            stop_link.clone(),
-        )?;
+        let link = new_link(&config, &router, &log_dir, &io_pool);
+        link.start(stop_link.clone())?;
         let fetchers = Fetchers::new(
             config.broker_id,
-            Arc::clone(&broker_epoch),
-            Arc::clone(&image),
+            link.clone(),
             Arc::clone(&router),
             Some(tokio::runtime::Handle::current()),
             tasks.clone(),
@@ -129,7 +96,7 @@ impl Parts {
             Arc::clone(&router),
             config.live_window_bytes,
             config.catch_up_window_bytes,
-            Arc::clone(&image),
+            link.metadata().clone(),
             tasks.clone(),
             stop.clone(),
         ));
@@ -148,9 +115,7 @@ impl Parts {
         let shared = Arc::new(Shared {
             config,
             metrics,
-            image,
-            image_index,
-            broker_epoch,
+            image: link.metadata().clone(),
             state: AtomicU8::new(state_number(BrokerState::Starting)),
             registry: Arc::new(PartitionRegistry::default()),
             router: Arc::clone(&router),
@@ -163,7 +128,6 @@ impl Parts {
             producer_ids: tokio::sync::Mutex::default(),
             space: Arc::clone(&disk.space),
             space_bytes: Mutex::new(None),
-            controller_rounds: ControllerRounds::default(),
             scrubbing: Scrubbing::default(),
         });
         Ok(Parts {
@@ -171,9 +135,7 @@ impl Parts {
             log_dir,
             clock,
             router,
-            feed,
             link,
-            proposer: Arc::new(IsrProposer::default()),
             fetchers,
             streams,
             disk,
@@ -190,7 +152,6 @@ impl Parts {
         let mut threads = Vec::with_capacity(count);
 
         for number in 0..count {
-            let link = self.link.clone();
             let env = Env {
                 config: Arc::clone(&self.shared.config),
                 clock: self.clock.clone(),
@@ -202,8 +163,7 @@ impl Parts {
                     fetchers: Arc::clone(&self.fetchers),
                     streams: Arc::clone(&self.streams),
                 },
-                proposer: Arc::clone(&self.proposer),
-                report_damage: Box::new(move |damaged| link.report_damage(damaged)),
+                link: self.link.clone(),
             };
             let shard = Shard::new(
                 number,
@@ -257,7 +217,6 @@ impl Parts {
         let joining = Joining {
             shared: Arc::clone(&self.shared),
             log_dir: Arc::clone(&self.log_dir),
-            feed: Arc::clone(&self.feed),
             clock: self.clock.clone(),
             stop: self.stop.clone(),
         };

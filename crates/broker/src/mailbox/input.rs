@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use tokio::sync::oneshot;
 
-use ottla_metadata::{Image, Record};
+use ottla_metadata::{Changed, Image};
 use ottla_records::BatchHeader;
 use ottla_replication::{FrameFacts, IsrAnswer, IsrProposal};
 use ottla_storage::{
@@ -87,37 +87,6 @@ pub(crate) struct RecoveredLog {
     pub(crate) high_watermark: Offset,
     /// Recovery found damage below what was durable.
     pub(crate) damaged: bool,
-}
-
-/// What a metadata update touched.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Changed {
-    /// Everything may have: an image, or the first update that counts.
-    pub(crate) all: bool,
-    /// Partitions whose record changed.
-    pub(crate) partitions: Vec<PartitionId>,
-    /// Topics that are gone.
-    pub(crate) removed_topics: Vec<ottla_types::TopicId>,
-    /// Some registration changed.
-    pub(crate) brokers: bool,
-    /// Some config changed.
-    pub(crate) configs: bool,
-}
-
-impl Changed {
-    /// Takes in what one record touches.
-    pub(crate) fn note(&mut self, record: &Record) {
-        match record {
-            Record::Partition { id, .. } => self.partitions.push(*id),
-            Record::RemoveTopic { topic_id } => self.removed_topics.push(*topic_id),
-            Record::Broker(_) | Record::RemoveBroker { .. } => self.brokers = true,
-            Record::Config { .. } => self.configs = true,
-            Record::Cluster { .. }
-            | Record::Topic { .. }
-            | Record::ProducerIds { .. }
-            | Record::Feature { .. } => {}
-        }
-    }
 }
 
 /// A read for a follower that is behind.

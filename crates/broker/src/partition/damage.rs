@@ -11,6 +11,7 @@
 
 use tracing::{error, info, warn};
 
+use ottla_link::Report;
 use ottla_metadata::PartitionRecord;
 use ottla_storage::{Damage, Log};
 use ottla_types::MonotonicMs;
@@ -59,7 +60,7 @@ impl Partition {
         }
         let mut next_report = known.map_or(now.at, |known| known.next_report);
         if !alone && self.leader_hint.is_some() && now.at >= next_report {
-            env.proposer.damage.report(self.id);
+            env.link.report(Report::Damage(self.id));
             next_report = now.at.plus_ms(REPORT_MS);
         }
         self.damage = Some(Damaged { next_report, alone });

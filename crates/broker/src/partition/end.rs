@@ -46,7 +46,7 @@ impl Partition {
         if env.disk.log_dir.failed() {
             env.disk.failed.notify_one();
         } else {
-            (env.report_damage)(&[self.id]);
+            env.link.reregister_with_damage(&[self.id]);
         }
     }
 

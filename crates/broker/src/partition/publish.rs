@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ottla_link::Report;
 use ottla_metadata::{Image, LogReport, PartitionRecord};
 use ottla_replication::{Role, lineage, lineage::EpochStart};
 use ottla_storage::{Log, PartitionMarks};
@@ -87,11 +88,11 @@ impl Partition {
         let marks = self.replica.marks();
         let last_epoch =
             lineage::last_record_epoch(&self.epochs, marks.log_start_offset, marks.log_end_offset);
-        env.proposer.logs.report(LogReport {
+        env.link.report(Report::Log(LogReport {
             id: self.id,
             last_epoch,
             log_end_offset: marks.log_end_offset,
-        });
+        }));
     }
 
     pub(super) fn drop_empty_epochs(&mut self, env: &Env) {

@@ -6,6 +6,7 @@
 
 use tracing::error;
 
+use ottla_link::Report;
 use ottla_replication::lineage;
 use ottla_types::{LeaderEpoch, Offset};
 
@@ -49,9 +50,7 @@ impl Partition {
                 %leader_epoch, %to, high_watermark = %self.replica.high_watermark(),
                 "leader lacks committed records: refusing to truncate them");
         }
-        env.proposer
-            .damage
-            .report_stale_leader(self.id, leader_epoch);
+        env.link.report(Report::StaleLeader(self.id, leader_epoch));
         self.replica.back_off(now.at, RETRY_MS);
     }
 }

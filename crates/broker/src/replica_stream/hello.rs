@@ -3,17 +3,16 @@
 
 use std::time::Duration;
 
-use arc_swap::ArcSwap;
 use tokio::time::Instant;
 use tonic::Status;
 
+use ottla_link::MetadataCache;
 use ottla_metadata::Image;
 use ottla_rpc::replication::Hello;
 use ottla_types::{BrokerEpoch, BrokerId};
 
-/// How long a registration may take to be known here, and how often to look.
+/// How long a registration may take to be known here.
 const REGISTRATION_WAIT: Duration = Duration::from_millis(250);
-const REGISTRATION_POLL: Duration = Duration::from_millis(5);
 
 /// The follower and its incarnation, if they are what the metadata says.
 pub(super) fn check(
@@ -41,17 +40,15 @@ pub(super) fn check(
 }
 
 /// Waits a moment for the registration that a follower names: it may know of it before we do.
-pub(super) async fn await_registration(hello: &Hello, image: &ArcSwap<Image>) {
+pub(super) async fn await_registration(hello: &Hello, image: &MetadataCache) {
     let follower = BrokerId::new(hello.follower_id);
     let epoch = BrokerEpoch::new(hello.follower_broker_epoch);
     let (Some(follower), Some(epoch)) = (follower, epoch) else {
         return;
     };
     let deadline = Instant::now() + REGISTRATION_WAIT;
-    let is_unknown = || registered(&image.load(), follower).is_none_or(|known| known < epoch);
-    while is_unknown() && Instant::now() < deadline {
-        tokio::time::sleep(REGISTRATION_POLL).await;
-    }
+    let is_known = |image: &Image| registered(image, follower) >= Some(epoch);
+    image.image_until(is_known, deadline).await;
 }
 
 pub(super) fn refuse(reason: &str) -> Status {
@@ -129,13 +126,13 @@ pub(super) mod tests {
 
     #[tokio::test]
     async fn x18_a_registration_that_is_on_its_way_is_waited_for_and_no_longer() {
-        let shared = ArcSwap::from_pointee(Image::default());
+        let shared = MetadataCache::default();
         let began = Instant::now();
         await_registration(&hello(), &shared).await;
         assert!(began.elapsed() >= REGISTRATION_WAIT);
         let known = async {
             tokio::time::sleep(Duration::from_millis(20)).await;
-            shared.store(std::sync::Arc::new(image()));
+            shared.publish(Some(image()), drop);
         };
         let hello = hello();
         tokio::join!(await_registration(&hello, &shared), known);

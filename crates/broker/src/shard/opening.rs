@@ -94,7 +94,7 @@ impl Shard {
         if self.missing.insert(id, Arc::from(topic)).is_none() {
             warn!(%topic, partition = %id.partition, %error, "open log");
             if matches!(error, LogError::TopicIdMismatch { found: None, .. }) {
-                (self.env.report_damage)(&[id]);
+                self.env.link.reregister_with_damage(&[id]);
             }
         }
     }

@@ -221,10 +221,7 @@ impl DrivenGroups {
                 any |= !std::mem::replace(under_way, true);
             }
         }
-        any.then(|| Command::AlterConfigs {
-            alterations: Vec::new(),
-            validate_only: true,
-        })
+        any.then_some(Command::Barrier)
     }
 
     /// The index at which the controllers have answered all questions that were taken; `None` if

@@ -52,7 +52,7 @@ fn replication(encoder: &mut DescriptorEncoder, stats: &MetricsSnapshot) -> fmt:
         gauge "ottla_broker_metadata_lag_entries" = stats.metadata_lag,
             "Metadata log entries applied by the controller but not yet by this broker (M-9).";
         counter "kafka_server_brokermetadatametrics_metadataloaderror_total"
-            = counters.metadata_errors,
+            = stats.link.metadata_errors,
             "Failures of the metadata stream from the controller (M-9).";
         gauge "ottla_broker_fenced" = u64::from(stats.fenced),
             "1 while this broker is fenced or not registered.";
@@ -72,7 +72,7 @@ fn replication(encoder: &mut DescriptorEncoder, stats: &MetricsSnapshot) -> fmt:
             "Follower subscriptions that were rejected or had a diverging log.";
         counter "ottla_broker_replica_frames_dropped_total" = counters.replica_frames_dropped,
             "Replication frames dropped as stale, duplicate or out of order.";
-        counter "ottla_broker_registrations_total" = counters.registrations,
+        counter "ottla_broker_registrations_total" = stats.link.registrations,
             "Times this broker registered.";
     }
 }

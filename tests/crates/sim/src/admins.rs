@@ -7,8 +7,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_broker::driven::Repeated;
 use ottla_invariants::Violation;
+use ottla_link::RetriedCommand;
 use ottla_metadata::{
     AlterConfigOp, Command, CommandError, ConfigAlteration, ConfigResource, CreatePartitions,
     CreateTopic, DeleteTopic, Image, Outcome, PartitionRecord, Reassignment, TopicRef,
@@ -57,7 +57,7 @@ struct Admins<'a> {
 /// An admin client's pending request.
 struct Request {
     command: Command,
-    repeated: Repeated,
+    repeated: RetriedCommand,
     /// Whether an earlier attempt ended with an unknown outcome.
     unknown: bool,
     /// Index into the metadata history at which the request was first sent.
@@ -77,7 +77,9 @@ impl Admins<'_> {
         if let Some(outcome) = request.outcome.take() {
             // A real broker waits for its image to include the outcome, so use the latest image.
             let outcome = match request.unknown {
-                true => request.repeated.judge(outcome, self.controllers.image()),
+                true => request
+                    .repeated
+                    .interpret(outcome, self.controllers.image()),
                 false => outcome,
             };
             self.told(now, &request, outcome);
@@ -114,7 +116,7 @@ impl Admins<'_> {
         let command = self.draw()?;
         Some(Request {
             command: command.clone(),
-            repeated: Repeated::new(command, known),
+            repeated: RetriedCommand::new(command, known),
             unknown: false,
             since,
             changes: 0,

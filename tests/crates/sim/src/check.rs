@@ -238,8 +238,7 @@ impl World {
             let own = at
                 .broker
                 .as_ref()
-                .and_then(|broker| broker.registration())
-                .map(|(epoch, _)| epoch);
+                .and_then(|broker| broker.link().broker_epoch());
             if own.is_none() || own != registered || at.life != seen.life || seen.unreadable {
                 continue;
             }

@@ -164,7 +164,7 @@ impl World {
         if passes {
             if known == 0 || purged || known + 100 < index {
                 let image = self.controllers.image().clone();
-                broker.replace_image(&image);
+                broker.link().replace_image(image.clone());
                 if known > 0 && known < index {
                     self.trace
                         .reach("a broker caught up from a metadata snapshot");
@@ -173,7 +173,7 @@ impl World {
                 let from = self.controllers.log.partition_point(|(at, _)| *at <= known);
                 for (at, records) in &self.controllers.log[from..] {
                     if *at <= up_to {
-                        broker.fold(*at, records);
+                        broker.link().apply_records(*at, records);
                     }
                 }
             }

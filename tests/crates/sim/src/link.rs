@@ -1,20 +1,21 @@
 //! The simulated transport of a broker's controller link: registration, heartbeats, ISR proposals
 //! and reports.
 
+use ottla_link::Subject;
 use ottla_metadata::{Command, CommandError, Outcome, sessions::Beat};
+use ottla_types::MonotonicMs;
 use uuid::Uuid;
 
 use crate::{
     event::{Answer, Event, Request},
     net::Place,
-    node::Proposing,
     params::{MS, Micros, SECOND},
     world::World,
 };
 
 const HEARTBEAT: Micros = 500 * MS;
 const REGISTER_AGAIN: Micros = SECOND;
-const PROPOSAL_LIMIT: Micros = 2 * SECOND;
+const PROPOSAL_LOST: &str = "nobody knew what became of a proposal";
 
 impl World {
     pub(crate) fn ask(&mut self, node: usize, request: Request) {
@@ -51,18 +52,17 @@ impl World {
             self.ask(node, Request::Execute { token, command });
             return;
         }
-        if self.nodes[node].recovered && broker.is_fed() && !self.nodes[node].link.ready {
+        if self.nodes[node].recovered && broker.link().is_fed() && !self.nodes[node].link.ready {
             broker.keep_cluster_id();
             self.nodes[node].link.ready = true;
         }
         self.heartbeat(node);
-        self.watch_proposals(node);
     }
 
     fn heartbeat(&mut self, node: usize) {
         let at = &self.nodes[node];
         let Some(broker) = &at.broker else { return };
-        let Some((epoch, _)) = broker.registration() else {
+        let Some(epoch) = broker.link().broker_epoch() else {
             return;
         };
         let disk = broker.disk_state();
@@ -89,73 +89,20 @@ impl World {
         self.ask(node, Request::Beat { epoch, beat });
     }
 
-    /// Sends the broker's pending ISR proposals and replica reports to the controller.
-    pub(crate) fn send_proposals(&mut self, node: usize) {
+    /// Sends the commands in a broker's outbox to the controller, and times out earlier ones.
+    pub(crate) fn poll_outbox(&mut self, node: usize) {
         let Some(broker) = &self.nodes[node].broker else {
             return;
         };
-        let link = &self.nodes[node].link;
-        let reports = match &link.reporting {
-            None => broker.take_log_reports(),
-            // Resend reports whose request timed out.
-            Some((_, reports, sent)) if self.now >= sent + PROPOSAL_LIMIT => Some(reports.clone()),
-            Some(_) => None,
-        };
-        let proposals = if link.proposing.is_none() {
-            broker.take_proposals()
-        } else {
-            None
-        };
-        if let Some(command) = reports {
-            if self.nodes[node].link.reporting.is_none() {
-                self.check_report(&command);
+        for (id, command) in broker.link().poll_outbox(MonotonicMs(self.now / MS)) {
+            self.check_report(&command);
+            let (token, command) = (self.new_id(), Box::new(command));
+            let timed_out = self.nodes[node].link.outbox.insert(id.subject, (token, id));
+            if timed_out.is_some() && id.subject == Subject::Isr {
+                self.trace.reach(PROPOSAL_LOST);
             }
-            let token = self.new_id();
-            self.nodes[node].link.reporting = Some((token, command.clone(), self.now));
-            let command = Box::new(command);
             self.ask(node, Request::Execute { token, command });
         }
-        let Some((command, proposals)) = proposals else {
-            return;
-        };
-        let token = self.new_id();
-        self.nodes[node].link.proposing = Some(Proposing {
-            proposals,
-            token,
-            sent: self.now,
-            decided: None,
-        });
-        if let Some(command) = command {
-            let command = Box::new(command);
-            self.ask(node, Request::Execute { token, command });
-        }
-    }
-
-    /// Completes ISR proposals once the broker's image includes the result, or when they time out.
-    pub(crate) fn watch_proposals(&mut self, node: usize) {
-        let at = &mut self.nodes[node];
-        let Some(broker) = &at.broker else { return };
-        let Some(proposing) = &at.link.proposing else {
-            return;
-        };
-        let index = broker.image().index;
-        let there = proposing.decided.as_ref().is_some_and(|(at, outcome)| {
-            index >= *at || !matches!(outcome, Outcome::AlteredPartitions(_))
-        });
-        if !there && self.now < proposing.sent + PROPOSAL_LIMIT {
-            return;
-        }
-        if let Some(proposing) = at.link.proposing.take() {
-            let decided = proposing
-                .decided
-                .filter(|_| there)
-                .map(|(_, outcome)| outcome);
-            if decided.is_none() {
-                self.trace.reach("nobody knew what became of a proposal");
-            }
-            broker.answer_proposals(proposing.proposals, decided);
-        }
-        self.pump_soon(node);
     }
 
     /// Handles a controller response at a broker.
@@ -178,7 +125,7 @@ impl World {
             }
             Answer::Stale { epoch } => {
                 if let Some(broker) = &self.nodes[node].broker {
-                    broker.registration_is_stale(epoch);
+                    broker.link().on_registration_stale(epoch);
                     self.trace.reach("a registration was stale");
                 }
             }
@@ -202,20 +149,16 @@ impl World {
             self.registered(node, incarnation, decided);
             return;
         }
-        if decided.is_some() {
-            at.link.reporting.take_if(|reporting| reporting.0 == token);
-        }
-        if let Some(proposing) = at.link.proposing.as_mut()
-            && proposing.token == token
+        if let Some(&(_, id)) = at.link.outbox.values().find(|(sent, _)| *sent == token)
+            && let Some(broker) = &at.broker
         {
-            match decided {
-                Some(decided) => proposing.decided = Some(decided),
-                // No controller was active: expire this attempt so that the broker retries.
-                None => {
-                    proposing.sent = proposing.sent.min(self.now.saturating_sub(PROPOSAL_LIMIT))
-                }
+            at.link.outbox.remove(&id.subject);
+            if decided.is_none() && id.subject == Subject::Isr {
+                self.trace.reach(PROPOSAL_LOST);
             }
-            self.watch_proposals(node);
+            broker
+                .link()
+                .on_outbox_response(MonotonicMs(self.now / MS), id, decided);
             return;
         }
         self.who_leads(node, token, decided);
@@ -236,7 +179,7 @@ impl World {
             Some((_, Outcome::Refused(CommandError::RegisteredSince { present }))) => {
                 self.trace
                     .reach("a registration had another one to replace");
-                broker.registration_replaces(incarnation, present);
+                broker.link().on_registration_conflict(incarnation, present);
                 self.nodes[node].link.not_before = self.now;
             }
             Some((_, outcome)) => {

@@ -284,8 +284,7 @@ impl World {
             let own = node
                 .broker
                 .as_ref()
-                .and_then(|broker| broker.registration())
-                .map(|(epoch, _)| epoch);
+                .and_then(|broker| broker.link().broker_epoch());
             if full && node.spoiled && own.is_some() && own == registered {
                 node.spoiled = spoiled;
             }

@@ -8,10 +8,10 @@ use std::{
 
 use ottla_broker::{
     BrokerConfig, LogConfig, TopicSettings,
-    driven::{DiskJob, DrivenBroker, DrivenClock, Proposals},
+    driven::{DiskJob, DrivenBroker, DrivenClock},
 };
 use ottla_coordinator_runtime::groups::{DrivenGroups, OFFSETS_TOPIC};
-use ottla_metadata::{Command, Outcome};
+use ottla_link::{RequestId, Subject};
 use ottla_storage::testing::{Faults, MemFiles};
 use ottla_types::{BrokerId, FlushMode, MonotonicMs, PartitionId, WallClockMs};
 
@@ -21,15 +21,6 @@ use crate::{
     params::{Micros, Params},
     rot::Rotten,
 };
-
-/// ISR proposals in flight to the controller.
-pub(crate) struct Proposing {
-    pub(crate) proposals: Proposals,
-    pub(crate) token: u64,
-    pub(crate) sent: Micros,
-    /// The controller's log index and outcome, held until the broker's image reaches that index.
-    pub(crate) decided: Option<(u64, Outcome)>,
-}
 
 /// Transport state of a broker's controller link.
 #[derive(Default)]
@@ -44,9 +35,8 @@ pub(crate) struct Link {
     pub(crate) said: Option<(u64, bool, ottla_broker::driven::DiskState)>,
     pub(crate) ready: bool,
     pub(crate) want_shutdown: bool,
-    pub(crate) proposing: Option<Proposing>,
-    /// The in-flight replica report: request token, command and send time.
-    pub(crate) reporting: Option<(u64, Command, Micros)>,
+    /// The outbox requests that await a response, with their tokens.
+    pub(crate) outbox: BTreeMap<Subject, (u64, RequestId)>,
     pub(crate) metadata_scheduled: bool,
 }
 

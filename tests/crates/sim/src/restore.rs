@@ -56,8 +56,11 @@ impl World {
     /// Copies the disk of a running broker. After a backup, but not a snapshot, the broker restarts.
     pub(crate) fn back_up(&mut self, node: usize, kind: FaultKind, rng: &mut Rng) {
         let at = &self.nodes[node];
-        let registration = at.broker.as_ref().and_then(|broker| broker.registration());
-        let Some((epoch, _)) = registration.filter(|_| !at.spoiled) else {
+        let registration = at
+            .broker
+            .as_ref()
+            .and_then(|broker| broker.link().broker_epoch());
+        let Some(epoch) = registration.filter(|_| !at.spoiled) else {
             return;
         };
         let logs = self.seen.iter().filter(|((of, _), _)| *of == node);

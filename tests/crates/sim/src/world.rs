@@ -302,7 +302,7 @@ impl World {
     /// Collects a broker's outgoing messages, responses and disk jobs, and schedules its next shard
     /// steps.
     pub(crate) fn pump(&mut self, node: usize) {
-        self.send_proposals(node);
+        self.poll_outbox(node);
         self.take_jobs(node);
         self.send_streams(node);
         self.collect_answers(node);

@@ -26,11 +26,13 @@ const EDGES: &[(&str, &[&str])] = &[
     ("ottla-rpc", &["types", "records"]),
     ("ottla-wire", &["types", "records"]),
     ("ottla-config", &["types", "records"]),
+    ("ottla-link", &["types", "replication", "metadata", "rpc"]),
     (
         "ottla-broker",
         &[
             "types",
             "mutants",
+            "link",
             "records",
             "replication",
             "metadata",
@@ -85,6 +87,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "coordinator",
             "storage",
             "rpc",
+            "link",
             "broker",
             "coordinator-runtime",
             "invariants",
@@ -134,6 +137,7 @@ const OUTSIDE: &[(&str, &[&str])] = &[
         "tokio",
         &[
             "ottla-rpc",
+            "ottla-link",
             "ottla-broker",
             "ottla-coordinator-runtime",
             "ottla-controller",
@@ -146,7 +150,15 @@ const OUTSIDE: &[(&str, &[&str])] = &[
             "ottla-chaos",
         ],
     ),
-    ("tonic", &["ottla-rpc", "ottla-broker", "ottla-controller"]),
+    (
+        "tonic",
+        &[
+            "ottla-rpc",
+            "ottla-link",
+            "ottla-broker",
+            "ottla-controller",
+        ],
+    ),
     ("openraft", &["ottla-controller"]),
     ("rocksdb", &["ottla-controller"]),
     ("kafka-protocol", &["ottla-wire"]),

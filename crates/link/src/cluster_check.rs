@@ -13,8 +13,7 @@ use ottla_rpc::{
     controller::{DescribeQuorumReply, DescribeQuorumRequest, controller_client::ControllerClient},
     convert,
 };
-
-use crate::config::BrokerConfig;
+use ottla_types::BrokerId;
 
 const RETRY: Duration = Duration::from_millis(25);
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -25,12 +24,12 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 /// # Errors
 /// The controllers that respond would reject this broker, for this reason.
 pub async fn check_cluster(
-    config: &BrokerConfig,
+    controllers: &[(Option<BrokerId>, String)],
     cluster_id: &str,
     formation_id: Option<Uuid>,
 ) -> Result<(), String> {
     let mut replies = JoinSet::new();
-    for (_, address) in &config.controllers {
+    for (_, address) in controllers {
         replies.spawn(describe_once_formed(address.clone()));
     }
     let formation_id = formation_id.map(convert::uuid_bytes);
@@ -75,8 +74,7 @@ async fn describe_once_formed(address: String) -> Result<DescribeQuorumReply, St
 async fn describe(address: &str) -> Result<DescribeQuorumReply, tonic::Status> {
     let unavailable =
         |error: tonic::transport::Error| tonic::Status::unavailable(error.to_string());
-    let endpoint = tonic::transport::Endpoint::from_shared(format!("http://{address}"))
-        .map_err(unavailable)?;
+    let endpoint = ottla_rpc::endpoint(address).map_err(unavailable)?;
     let mut client = ControllerClient::new(endpoint.connect().await.map_err(unavailable)?);
     let reply = client
         .describe_quorum(DescribeQuorumRequest::default())

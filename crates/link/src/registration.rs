@@ -4,17 +4,13 @@
 //! Both change together, under one lock: an epoch never stands for a registration that has been
 //! replaced meanwhile, or a life that is unclean would serve under one that is not.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicI64, Ordering},
-};
+use std::sync::atomic::{AtomicI64, Ordering};
 
 use parking_lot::Mutex;
 use tracing::warn;
 use uuid::Uuid;
 
 use ottla_metadata::{Image, Registration};
-use ottla_storage::DiskError;
 use ottla_types::{BrokerEpoch, PartitionId};
 
 /// What stands for no epoch.
@@ -24,14 +20,14 @@ const UNREGISTERED: i64 = -1;
 pub(crate) struct OwnRegistration {
     registration: Mutex<Option<Registration>>,
     /// Read without the lock by whoever only wants to know the present epoch.
-    broker_epoch: Arc<AtomicI64>,
+    broker_epoch: AtomicI64,
 }
 
 impl OwnRegistration {
-    pub(crate) fn new(broker_epoch: Arc<AtomicI64>) -> OwnRegistration {
+    pub(crate) fn new() -> OwnRegistration {
         OwnRegistration {
             registration: Mutex::new(None),
-            broker_epoch,
+            broker_epoch: AtomicI64::new(UNREGISTERED),
         }
     }
 
@@ -41,7 +37,7 @@ impl OwnRegistration {
     }
 
     /// What is to be registered, or has been.
-    pub(crate) fn wanted(&self) -> Option<Registration> {
+    pub(crate) fn request(&self) -> Option<Registration> {
         self.registration.lock().clone()
     }
 
@@ -80,11 +76,11 @@ impl OwnRegistration {
     ///
     /// `recorded` is the result of writing the epoch to the log directory. If that failed, the broker
     /// registers again without the promise to record: a full disk must still serve (P-23).
-    pub(crate) fn taken(
+    pub(crate) fn on_accepted(
         &self,
         incarnation: Uuid,
         broker_epoch: BrokerEpoch,
-        recorded: Result<(), DiskError>,
+        recorded: Result<(), String>,
     ) -> bool {
         let mut wanted = self.registration.lock();
         let taken = wanted
@@ -117,7 +113,7 @@ impl OwnRegistration {
 
     /// The controller has refused this incarnation because it replaces another epoch: the next
     /// attempt names that one.
-    pub(crate) fn replaces(&self, incarnation: Uuid, present: BrokerEpoch) {
+    pub(crate) fn on_conflict(&self, incarnation: Uuid, present: BrokerEpoch) {
         let mut wanted = self.registration.lock();
         if let Some(wanted) = wanted.as_mut().filter(|it| it.incarnation == incarnation) {
             wanted.replaces = Some(present);
@@ -140,14 +136,14 @@ impl OwnRegistration {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use std::collections::BTreeSet;
 
     use ottla_types::{BrokerId, FlushMode};
 
     use super::*;
 
-    fn registration(incarnation: u128, unclean: bool) -> Registration {
+    pub(crate) fn registration(incarnation: u128, unclean: bool) -> Registration {
         Registration {
             broker_id: BrokerId(1),
             cluster_id: None,
@@ -174,43 +170,46 @@ mod tests {
 
     #[test]
     fn r22_an_epoch_is_not_used_if_the_promised_write_failed() {
-        let own = OwnRegistration::new(Arc::new(AtomicI64::new(UNREGISTERED)));
+        let own = OwnRegistration::new();
         let mut first = registration(1, false);
         first.directory_epoch.will_record = true;
         own.replace(first.clone());
-        assert!(!own.taken(first.incarnation, epoch(5), Err(DiskError::NoSpace)));
+        assert!(!own.on_accepted(first.incarnation, epoch(5), Err("no space".to_owned())));
         assert_eq!(own.epoch(), None);
-        let second = own.wanted().unwrap();
+        let second = own.request().unwrap();
         assert!(!second.directory_epoch.will_record && second.incarnation != first.incarnation);
-        assert!(own.taken(second.incarnation, epoch(6), Err(DiskError::NoSpace)));
-        assert_eq!(own.wanted().unwrap().directory_epoch, first.directory_epoch);
+        assert!(own.on_accepted(second.incarnation, epoch(6), Err("no space".to_owned())));
+        assert_eq!(
+            own.request().unwrap().directory_epoch,
+            first.directory_epoch
+        );
     }
 
     #[test]
     fn an_answer_to_a_registration_that_was_replaced_gives_no_epoch() {
-        let own = OwnRegistration::new(Arc::new(AtomicI64::new(UNREGISTERED)));
+        let own = OwnRegistration::new();
         own.replace(registration(1, false));
         // Recovery found damage while the first registration was on its way.
         own.replace(registration(2, true));
-        assert!(!own.taken(Uuid::from_u128(1), epoch(5), Ok(())));
+        assert!(!own.on_accepted(Uuid::from_u128(1), epoch(5), Ok(())));
         assert_eq!(own.epoch(), None);
-        assert!(own.taken(Uuid::from_u128(2), epoch(6), Ok(())));
+        assert!(own.on_accepted(Uuid::from_u128(2), epoch(6), Ok(())));
         assert_eq!(own.current(), Some((epoch(6), Uuid::from_u128(2))));
     }
 
     #[test]
     fn the_end_of_a_former_epoch_leaves_a_registration_that_is_on_its_way_unclean() {
-        let own = OwnRegistration::new(Arc::new(AtomicI64::new(UNREGISTERED)));
+        let own = OwnRegistration::new();
         own.replace(registration(1, false));
-        own.taken(Uuid::from_u128(1), epoch(5), Ok(()));
+        own.on_accepted(Uuid::from_u128(1), epoch(5), Ok(()));
         own.replace(registration(2, true));
         assert!(!own.end(epoch(5)), "that life is over");
-        assert_eq!(own.wanted(), Some(registration(2, true)));
-        own.taken(Uuid::from_u128(2), epoch(6), Ok(()));
+        assert_eq!(own.request(), Some(registration(2, true)));
+        own.on_accepted(Uuid::from_u128(2), epoch(6), Ok(()));
         assert!(!own.end(epoch(5)));
         assert_eq!(own.epoch(), Some(epoch(6)));
         assert!(own.end(epoch(6)));
-        let next = own.wanted().unwrap();
+        let next = own.request().unwrap();
         assert!(!next.unclean && next.incarnation != Uuid::from_u128(2));
     }
 }

@@ -14,16 +14,16 @@ use ottla_metadata::{
 };
 
 /// A command, and what was known when it was given.
-pub struct Repeated {
+pub struct RetriedCommand {
     command: Command,
     known: Arc<Image>,
 }
 
-impl Repeated {
+impl RetriedCommand {
     /// A command as it is given the first time, and the metadata of that moment.
     #[must_use]
-    pub fn new(command: Command, known: Arc<Image>) -> Repeated {
-        Repeated { command, known }
+    pub fn new(command: Command, known: Arc<Image>) -> RetriedCommand {
+        RetriedCommand { command, known }
     }
 
     /// The command as it may be repeated: topics to delete are named by the ids that they had. `None`
@@ -39,8 +39,8 @@ impl Repeated {
         Some(&self.command)
     }
 
-    /// Whether [`Repeated::judge`] compares what was known with what is.
-    pub(super) fn needs_metadata(&self) -> bool {
+    /// Whether [`RetriedCommand::interpret`] compares what was known with what is.
+    pub(crate) fn needs_metadata(&self) -> bool {
         matches!(
             self.command,
             Command::DeleteTopics { .. }
@@ -54,7 +54,7 @@ impl Repeated {
     /// What the repetition's outcome says of the command as a whole. `now` has what was decided, and
     /// perhaps more.
     #[must_use]
-    pub fn judge(&self, outcome: Outcome, now: &Image) -> Outcome {
+    pub fn interpret(&self, outcome: Outcome, now: &Image) -> Outcome {
         match (&self.command, outcome) {
             (Command::DeleteTopics { topics }, Outcome::DeletedTopics(results)) => {
                 let judged = topics.iter().zip(results).map(|(topic, result)| {
@@ -75,7 +75,7 @@ impl Repeated {
                 let judged = topics.iter().zip(results);
                 let judged = judged.map(|(asked, result)| match result {
                     Err(error @ CommandError::InvalidPartitions(_)) => {
-                        self.judge_growth(asked, now, error)
+                        self.interpret_growth(asked, now, error)
                     }
                     result => known_to_be_there(result),
                 });
@@ -94,7 +94,9 @@ impl Repeated {
             ) => {
                 let judged = reassignments.iter().zip(results);
                 let judged = judged.map(|(asked, result)| match result {
-                    Err(CommandError::NoReassignmentInProgress) => self.judge_cancel(asked, now),
+                    Err(CommandError::NoReassignmentInProgress) => {
+                        self.interpret_cancel(asked, now)
+                    }
                     result => known_to_be_there(result),
                 });
                 Outcome::Reassigned(judged.collect())
@@ -111,7 +113,7 @@ impl Repeated {
     }
 
     /// There are that many partitions already, or more.
-    fn judge_growth(
+    fn interpret_growth(
         &self,
         asked: &CreatePartitions,
         now: &Image,
@@ -126,7 +128,7 @@ impl Repeated {
     }
 
     /// Nothing moves any more: cancelled by the first attempt, or arrived before it.
-    fn judge_cancel(&self, asked: &Reassignment, now: &Image) -> Result<(), CommandError> {
+    fn interpret_cancel(&self, asked: &Reassignment, now: &Image) -> Result<(), CommandError> {
         let of = |topic: &TopicImage| topic.partitions.get(&asked.partition).cloned();
         let Some([Some(known), Some(now)]) = self
             .same_topic(&asked.topic, now)
@@ -183,7 +185,7 @@ mod tests {
             topic: TopicRef::Name("t".to_owned()),
         }];
         let known = Arc::new(image(topic_id(1), 1));
-        let mut repeated = Repeated::new(Command::DeleteTopics { topics }, known);
+        let mut repeated = RetriedCommand::new(Command::DeleteTopics { topics }, known);
         let Some(Command::DeleteTopics { topics }) = repeated.pin() else {
             panic!("nothing to repeat")
         };
@@ -191,7 +193,7 @@ mod tests {
         let gone = Outcome::DeletedTopics(vec![Err(CommandError::UnknownTopicId)]);
         let successor = image(topic_id(2), 1);
         assert_eq!(
-            repeated.judge(gone, &successor),
+            repeated.interpret(gone, &successor),
             Outcome::DeletedTopics(vec![Err(CommandError::OutcomeUnknown)])
         );
     }
@@ -202,7 +204,7 @@ mod tests {
             topic: TopicRef::Name("u".to_owned()),
         }];
         let known = Arc::new(image(topic_id(1), 1));
-        let mut repeated = Repeated::new(Command::DeleteTopics { topics }, known);
+        let mut repeated = RetriedCommand::new(Command::DeleteTopics { topics }, known);
         assert!(repeated.pin().is_none());
     }
 
@@ -224,15 +226,15 @@ mod tests {
             Outcome::CreatedPartitions(vec![Err(why)])
         };
         let id = topic_id(1);
-        let repeated = |known| Repeated::new(command.clone(), Arc::new(image(id, known)));
+        let repeated = |known| RetriedCommand::new(command.clone(), Arc::new(image(id, known)));
         let done = Outcome::CreatedPartitions(vec![Ok(())]);
-        assert_eq!(repeated(1).judge(refused(), &image(id, 3)), done);
-        assert_eq!(repeated(3).judge(refused(), &image(id, 3)), refused());
+        assert_eq!(repeated(1).interpret(refused(), &image(id, 3)), done);
+        assert_eq!(repeated(3).interpret(refused(), &image(id, 3)), refused());
         // Somebody added more: to those of the first attempt, or in its place.
         let unknown = Outcome::CreatedPartitions(vec![Err(CommandError::OutcomeUnknown)]);
-        assert_eq!(repeated(1).judge(refused(), &image(id, 4)), unknown);
+        assert_eq!(repeated(1).interpret(refused(), &image(id, 4)), unknown);
         assert_eq!(
-            repeated(3).judge(refused(), &image(topic_id(2), 3)),
+            repeated(3).interpret(refused(), &image(topic_id(2), 3)),
             unknown
         );
     }
@@ -243,10 +245,10 @@ mod tests {
             alterations: Vec::new(),
             validate_only: false,
         };
-        let repeated = Repeated::new(command, Arc::new(image(topic_id(1), 1)));
+        let repeated = RetriedCommand::new(command, Arc::new(image(topic_id(1), 1)));
         let told = |error| {
             let refused = Outcome::AlteredConfigs(vec![Err(error)]);
-            repeated.judge(refused, &Image::default())
+            repeated.interpret(refused, &Image::default())
         };
         assert_eq!(
             told(CommandError::UnknownTopicOrPartition),
@@ -263,11 +265,11 @@ mod tests {
         let mut known = Image::default();
         let repeated = |known: &Image| {
             let command = Command::UnregisterBroker { broker_id };
-            Repeated::new(command, Arc::new(known.clone()))
+            RetriedCommand::new(command, Arc::new(known.clone()))
         };
         let refused = || Outcome::Refused(CommandError::BrokerNotRegistered(broker_id));
         let gone = Image::default();
-        assert_eq!(repeated(&known).judge(refused(), &gone), refused());
+        assert_eq!(repeated(&known).interpret(refused(), &gone), refused());
         known.apply(&Record::Broker(BrokerRecord {
             broker_id,
             epoch: BrokerEpoch::ZERO,
@@ -283,7 +285,7 @@ mod tests {
             default_flush_mode: FlushMode::Ack,
             directory_epoch: Default::default(),
         }));
-        assert_eq!(repeated(&known).judge(refused(), &gone), Outcome::Done);
+        assert_eq!(repeated(&known).interpret(refused(), &gone), Outcome::Done);
     }
 
     #[test]
@@ -316,8 +318,8 @@ mod tests {
                 live: Default::default(),
             };
             let refused = Outcome::Reassigned(vec![Err(CommandError::NoReassignmentInProgress)]);
-            let repeated = Repeated::new(command, Arc::new(known.clone()));
-            match repeated.judge(refused, now) {
+            let repeated = RetriedCommand::new(command, Arc::new(known.clone()));
+            match repeated.interpret(refused, now) {
                 Outcome::Reassigned(mut results) => results.remove(0),
                 other => panic!("{other:?}"),
             }

@@ -1,0 +1,74 @@
+//! Connects the controller link to the shards and the log directory.
+
+use std::sync::{Arc, Weak};
+
+use futures::future::BoxFuture;
+
+use ottla_link::{Host, Link, LinkConfig};
+use ottla_metadata::{Changed, Image};
+use ottla_replication::{IsrAnswer, IsrProposal};
+use ottla_storage::LogDir;
+use ottla_types::{BrokerEpoch, PartitionId};
+
+use crate::{
+    config::BrokerConfig,
+    mailbox::{Input, Router},
+    worker_pool::WorkerPool,
+};
+
+/// Creates the broker's controller link without starting it.
+pub(crate) fn new_link(
+    config: &BrokerConfig,
+    router: &Arc<Router>,
+    log_dir: &Arc<LogDir>,
+    io_pool: &Arc<WorkerPool>,
+) -> Link {
+    let config = LinkConfig {
+        broker_id: config.broker_id,
+        cluster_id: config.cluster_id.clone(),
+        controllers: config.controllers.clone(),
+        heartbeat_interval_ms: config.heartbeat_interval_ms,
+        session_timeout_ms: config.session_timeout_ms,
+    };
+    let host = LinkHost {
+        router: Arc::clone(router),
+        log_dir: Arc::downgrade(log_dir),
+        io_pool: Arc::downgrade(io_pool),
+    };
+    Link::new(config, host)
+}
+
+/// The link's view of the broker. Disk references are weak, so that a link that outlives the broker
+/// does not keep the log directory locked.
+struct LinkHost {
+    router: Arc<Router>,
+    log_dir: Weak<LogDir>,
+    io_pool: Weak<WorkerPool>,
+}
+
+impl Host for LinkHost {
+    fn on_image(&self, image: Arc<Image>, changed: Changed) {
+        let changed = Arc::new(changed);
+        self.router.post_all(|| Input::Image {
+            image: Arc::clone(&image),
+            changed: Arc::clone(&changed),
+        });
+    }
+
+    fn on_isr_result(&self, id: PartitionId, proposal: IsrProposal, answer: IsrAnswer) {
+        self.router.of(id).post(Input::IsrAnswered {
+            id,
+            proposal,
+            answer,
+        });
+    }
+
+    fn persist_epoch(&self, epoch: BrokerEpoch) -> BoxFuture<'_, Option<Result<(), String>>> {
+        let log_dir = self.log_dir.clone();
+        let write = move || Some(log_dir.upgrade()?.record_registration(epoch));
+        Box::pin(async move {
+            let written = self.io_pool.upgrade()?.run(write).await??;
+            Some(written.map_err(|error| error.to_string()))
+        })
+    }
+}

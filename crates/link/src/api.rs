@@ -1,0 +1,101 @@
+//! The link's configuration, its callbacks into the broker, and the values that it returns.
+
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+
+use ottla_metadata::{Changed, Image};
+use ottla_replication::{IsrAnswer, IsrProposal};
+use ottla_types::{BrokerEpoch, BrokerId, PartitionId};
+
+/// The broker settings that the controller link needs.
+#[derive(Clone, Debug)]
+pub struct LinkConfig {
+    /// The broker's `node.id`.
+    pub broker_id: BrokerId,
+    /// The cluster id from the configuration or the log directory, if either has one.
+    pub cluster_id: Option<String>,
+    /// The `host:port` of each controller, with its node id if that is configured.
+    pub controllers: Vec<(Option<BrokerId>, String)>,
+    /// The value of `broker.heartbeat.interval.ms`.
+    pub heartbeat_interval_ms: u64,
+    /// The value of `broker.session.timeout.ms`.
+    pub session_timeout_ms: u64,
+}
+
+/// Callbacks from the controller link into its broker. They must not block or call the link.
+pub trait Host: Send + Sync + 'static {
+    /// Delivers a metadata image. The first image of each registration has `changed.all` set.
+    fn on_image(&self, image: Arc<Image>, changed: Changed);
+
+    /// Delivers the result of an ISR proposal, after the image that includes the result.
+    fn on_isr_result(&self, id: PartitionId, proposal: IsrProposal, result: IsrAnswer);
+
+    /// Persists a new broker epoch in the log directory. Resolves to `None` if the broker
+    /// is shutting down.
+    fn persist_epoch(&self, epoch: BrokerEpoch) -> BoxFuture<'_, Option<Result<(), String>>>;
+}
+
+/// The broker's status according to the controller's latest heartbeat response.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SessionState {
+    /// Whether the controller has accepted a heartbeat on the currently open stream.
+    pub connected: bool,
+    /// Whether the broker is registered and allowed to serve.
+    pub unfenced: bool,
+    /// Whether controlled shutdown is complete and the other brokers know the new leaders.
+    pub may_shut_down: bool,
+    /// The raft term of the active controller.
+    pub term: u64,
+}
+
+/// Counters of the controller link since the broker started.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LinkStats {
+    /// The number of successful broker registrations.
+    pub registrations: u64,
+    /// The number of metadata streams that broke or could not be opened.
+    pub metadata_errors: u64,
+}
+
+/// The reason why a controller request produced no result.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ControllerError {
+    /// No active controller responded.
+    #[error("no active controller: {0}")]
+    Unavailable(String),
+    /// The deadline passed. The command may or may not have been applied.
+    #[error("timed out waiting for the controller")]
+    TimedOut,
+    /// The command exceeds [`ottla_metadata::COMMAND_BYTES_MAX`] and was not sent.
+    #[error("the request is too large: split it into several requests")]
+    TooLarge,
+}
+
+/// One member of the controller quorum.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct QuorumReplica {
+    /// The member's node id.
+    pub node_id: BrokerId,
+    /// The id of the member's metadata directory.
+    pub directory_id: uuid::Uuid,
+    /// The end of the member's raft log; `None` if the leader does not know it.
+    pub log_end_index: Option<u64>,
+    /// Milliseconds since the member last responded to the leader; `None` if it never has.
+    pub last_answer_ms_ago: Option<u64>,
+}
+
+/// The state of the controller quorum, as reported by its leader.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct QuorumDescription {
+    /// The node id of the active controller.
+    pub leader: BrokerId,
+    /// The current raft term.
+    pub term: u64,
+    /// The index of the last committed raft entry.
+    pub committed_index: u64,
+    /// The voting members of the quorum.
+    pub voters: Vec<QuorumReplica>,
+    /// The nodes that follow the metadata log without voting.
+    pub observers: Vec<QuorumReplica>,
+}

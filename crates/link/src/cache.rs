@@ -1,0 +1,114 @@
+//! The broker's current metadata image, and the one way to wait for it to change.
+
+use std::sync::Arc;
+
+use arc_swap::{ArcSwap, Guard};
+use tokio::{
+    sync::watch,
+    time::{Instant, timeout_at},
+};
+
+use ottla_metadata::Image;
+
+/// A shared handle on the current metadata image. Loading the image takes no lock.
+#[derive(Clone, Default)]
+pub struct MetadataCache {
+    image: Arc<ArcSwap<Image>>,
+    index: watch::Sender<u64>,
+}
+
+impl MetadataCache {
+    /// Borrows the current image for a short time.
+    #[inline]
+    #[must_use]
+    pub fn load(&self) -> Guard<Arc<Image>> {
+        self.image.load()
+    }
+
+    /// Returns an owned reference to the current image.
+    #[inline]
+    #[must_use]
+    pub fn load_full(&self) -> Arc<Image> {
+        self.image.load_full()
+    }
+
+    /// Returns a receiver of the image's index that is notified of every update.
+    #[must_use]
+    pub fn changes(&self) -> watch::Receiver<u64> {
+        self.index.subscribe()
+    }
+
+    /// Waits until the image satisfies `predicate`. Returns false if the deadline passes first.
+    pub async fn image_until(
+        &self,
+        predicate: impl FnMut(&Image) -> bool,
+        deadline: Instant,
+    ) -> bool {
+        timeout_at(deadline, self.until(predicate)).await.is_ok()
+    }
+
+    /// Waits without a deadline until the image satisfies `predicate`.
+    pub async fn until(&self, mut predicate: impl FnMut(&Image) -> bool) {
+        let mut changes = self.changes();
+        while !predicate(&self.delivered()) {
+            // The channel cannot close, because `self` holds a sender.
+            let _ = changes.changed().await;
+        }
+    }
+
+    /// Returns a cache that starts with `image`.
+    #[must_use]
+    pub fn new(image: Image) -> MetadataCache {
+        MetadataCache {
+            index: watch::Sender::new(image.index),
+            image: Arc::new(ArcSwap::from_pointee(image)),
+        }
+    }
+
+    /// Stores `image`, if given, passes the current image to `deliver`, and then wakes all waiters.
+    ///
+    /// Calls are serialized, and no waiter sees an image before `deliver` has returned. A request
+    /// that waited for an image therefore reaches its partition after that image.
+    pub fn publish(&self, image: Option<Image>, deliver: impl FnOnce(Arc<Image>)) {
+        self.index.send_modify(|index| {
+            if let Some(image) = image {
+                *index = image.index;
+                self.image.store(Arc::new(image));
+            }
+            deliver(self.load_full());
+        });
+    }
+
+    /// Returns the current image, after any `publish` call in progress has delivered it.
+    pub(crate) fn delivered(&self) -> Arc<Image> {
+        let _read_lock = self.index.borrow();
+        self.load_full()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{pin::pin, time::Duration};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_wait_ends_with_a_matching_image_or_at_the_deadline() {
+        let cache = MetadataCache::default();
+        let deadline = Instant::now() + Duration::from_secs(60);
+        let mut wait = pin!(cache.image_until(|image| image.index == 2, deadline));
+        for index in 1..=2 {
+            assert!(futures::poll!(wait.as_mut()).is_pending());
+            cache.publish(
+                Some(Image {
+                    index,
+                    ..Image::default()
+                }),
+                drop,
+            );
+        }
+        assert!(wait.await);
+        assert!(cache.image_until(|_| true, Instant::now()).await);
+        assert!(!cache.image_until(|_| false, Instant::now()).await);
+    }
+}

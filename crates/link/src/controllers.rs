@@ -1,0 +1,370 @@
+//! The gRPC client of the controller quorum: finds the active controller and calls it.
+//!
+//! A call may go to any controller. An inactive controller responds with a hint to the active one.
+
+use std::{
+    collections::HashMap,
+    sync::atomic::{AtomicUsize, Ordering},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep},
+};
+use tonic::{Response, Status, transport::Channel};
+use tracing::debug;
+
+use ottla_metadata::{COMMAND_BYTES_MAX, Command, Image, Outcome, decode, encode};
+use ottla_rpc::{
+    controller::{
+        DescribeQuorumReply, DescribeQuorumRequest, ExecuteRequest, LeaderHint,
+        QuorumReplica as WireReplica, controller_client::ControllerClient, execute_reply,
+    },
+    convert,
+};
+use ottla_types::BrokerId;
+
+use crate::{
+    api::{ControllerError, LinkConfig, QuorumDescription, QuorumReplica},
+    cache::MetadataCache,
+    retry::RetriedCommand,
+};
+
+const BACKOFF_MIN: Duration = Duration::from_millis(20);
+const BACKOFF_MAX: Duration = Duration::from_millis(50);
+const RECONNECT_BACKOFF_MIN: Duration = Duration::from_millis(10);
+/// The timeout of one attempt, including the wait for the quorum to commit.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long other controllers are preferred after a connection to one has failed.
+const UNREACHABLE_PERIOD: Duration = Duration::from_millis(500);
+/// The gRPC message limit, which must fit a full metadata image.
+const MESSAGE_BYTES_MAX: usize = 256 << 20;
+
+/// A controller's node id, if known, and its `host:port`.
+type Target = (Option<BrokerId>, String);
+
+pub(crate) struct Controllers {
+    config: LinkConfig,
+    metadata: MetadataCache,
+    channels: Mutex<HashMap<String, Channel>>,
+    active: watch::Sender<Option<Target>>,
+    /// The round-robin position among the voters, used while the active controller is unknown.
+    next_voter: AtomicUsize,
+    /// The time of the last failed connection attempt, by address.
+    unreachable: Mutex<HashMap<String, Instant>>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum CallError {
+    /// The connection failed, so the request was not sent.
+    #[error(transparent)]
+    Connect(#[from] tonic::transport::Error),
+    #[error(transparent)]
+    Status(#[from] Status),
+    #[error("{0} did not respond")]
+    TimedOut(String),
+}
+
+/// The result of sending a command once.
+enum Attempt {
+    Applied(u64, Outcome),
+    /// The command was not applied and can safely be sent to another controller.
+    NotApplied,
+    /// The command may or may not have been applied.
+    Unknown,
+}
+
+impl Controllers {
+    pub(crate) fn new(config: LinkConfig, metadata: MetadataCache) -> Controllers {
+        Controllers {
+            config,
+            metadata,
+            channels: Mutex::default(),
+            active: watch::Sender::default(),
+            next_voter: AtomicUsize::new(0),
+            unreachable: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn cluster_id(&self) -> String {
+        let known = self.metadata.load().cluster_id.clone();
+        known
+            .or_else(|| self.config.cluster_id.clone())
+            .unwrap_or_default()
+    }
+
+    pub(crate) fn active(&self) -> watch::Receiver<Option<Target>> {
+        self.active.subscribe()
+    }
+
+    /// Returns the active controller if known, otherwise the next voter, preferring reachable ones.
+    pub(crate) fn target(&self) -> Option<Target> {
+        if let Some(active) = self.active.borrow().clone() {
+            return Some(active);
+        }
+        let voters = &self.config.controllers;
+        let position = self.next_voter.load(Ordering::Relaxed);
+        let start = position.checked_rem(voters.len())?;
+        let mut round = voters.iter().cycle().skip(start).take(voters.len());
+        let reachable = round.find(|(_, address)| !self.is_unreachable(address));
+        reachable.or_else(|| voters.get(start)).cloned()
+    }
+
+    fn is_unreachable(&self, address: &str) -> bool {
+        let failed_at = self.unreachable.lock().get(address).copied();
+        failed_at.is_some_and(|at| at.elapsed() < UNREACHABLE_PERIOD)
+    }
+
+    /// Moves on to the next voter after a failure at `address`, unless another call has already
+    /// found the active controller elsewhere.
+    pub(crate) fn rotate(&self, address: &str) {
+        self.next_voter.fetch_add(1, Ordering::Relaxed);
+        self.active
+            .send_if_modified(|active| active.take_if(|(_, known)| known == address).is_some());
+    }
+
+    pub(crate) fn set_active(&self, id: Option<BrokerId>, address: &str) {
+        self.active
+            .send_if_modified(|active| active.replace((id, address.to_owned())) != *active);
+    }
+
+    /// Switches to the controller that a hint names, or to the next voter if the hint is unusable.
+    pub(crate) fn follow_hint(&self, from: &str, hint: &LeaderHint) {
+        let id = Some(BrokerId(hint.node_id));
+        let mut voters = self.config.controllers.iter();
+        let configured = voters.find(|(voter, _)| *voter == id);
+        let address = configured.map_or(&hint.address, |(_, address)| address);
+        // Raft followers keep naming a dead leader until they have elected a new one.
+        if hint.node_id < 0 || address.is_empty() || address == from || self.is_unreachable(address)
+        {
+            self.rotate(from);
+        } else {
+            self.set_active(id, address);
+        }
+    }
+
+    /// Drops the cached connection to `address`, so that the next call reconnects.
+    pub(crate) fn disconnect(&self, address: &str) {
+        self.channels.lock().remove(address);
+    }
+
+    /// Runs one gRPC call at `address`. On failure, later calls go to the next voter.
+    pub(crate) async fn call<T, F: Future<Output = Result<Response<T>, Status>>>(
+        &self,
+        address: &str,
+        timeout: Duration,
+        call: impl FnOnce(ControllerClient<Channel>) -> F,
+    ) -> Result<T, CallError> {
+        let calling = async {
+            let client = ControllerClient::new(self.channel(address).await?)
+                .max_decoding_message_size(MESSAGE_BYTES_MAX)
+                .max_encoding_message_size(MESSAGE_BYTES_MAX);
+            Ok(call(client).await?.into_inner())
+        };
+        let result = tokio::time::timeout(timeout, calling).await;
+        let result = result.unwrap_or_else(|_| Err(CallError::TimedOut(address.to_owned())));
+        result.inspect_err(|error| {
+            debug!(address, %error, "controller call failed");
+            self.rotate(address);
+        })
+    }
+
+    async fn channel(&self, address: &str) -> Result<Channel, tonic::transport::Error> {
+        if let Some(channel) = self.channels.lock().get(address) {
+            return Ok(channel.clone());
+        }
+        let endpoint = ottla_rpc::endpoint(address)?
+            .connect_timeout(CONNECT_TIMEOUT)
+            .http2_keep_alive_interval(Duration::from_secs(1))
+            .keep_alive_timeout(Duration::from_secs(1));
+        let channel = endpoint.connect().await.inspect_err(|_| {
+            self.unreachable
+                .lock()
+                .insert(address.to_owned(), Instant::now());
+        })?;
+        self.unreachable.lock().remove(address);
+        self.channels
+            .lock()
+            .insert(address.to_owned(), channel.clone());
+        Ok(channel)
+    }
+
+    async fn attempt(&self, command: &Bytes, timeout: Duration) -> Attempt {
+        let Some((id, address)) = self.target() else {
+            return Attempt::Unknown;
+        };
+        let request = ExecuteRequest {
+            cluster_id: self.cluster_id(),
+            command: command.clone(),
+        };
+        let reply = self.call(&address, timeout, |mut client| async move {
+            client.execute(request).await
+        });
+        match reply.await.map(|reply| reply.result) {
+            Ok(Some(execute_reply::Result::Applied(applied))) => {
+                self.set_active(id, &address);
+                match decode(&applied.outcome) {
+                    Ok(outcome) => return Attempt::Applied(applied.index, outcome),
+                    Err(error) => debug!(%error, "cannot decode a command outcome"),
+                }
+            }
+            Ok(Some(execute_reply::Result::NotActive(hint))) => {
+                self.follow_hint(&address, &hint);
+                return Attempt::NotApplied;
+            }
+            Ok(reply @ (Some(execute_reply::Result::Unavailable(_)) | None)) => {
+                debug!(address, ?reply, "command outcome is unknown");
+                self.rotate(&address);
+            }
+            Err(CallError::Connect(_)) => return Attempt::NotApplied,
+            Err(CallError::Status(_)) => self.disconnect(&address),
+            Err(CallError::TimedOut(_)) => {}
+        }
+        Attempt::Unknown
+    }
+
+    /// Sends the command, retrying until it is applied or the deadline passes.
+    pub(crate) async fn execute(
+        &self,
+        command: Command,
+        deadline: Instant,
+    ) -> Result<(u64, Outcome), ControllerError> {
+        let mut bytes = Bytes::from(encode(&command));
+        if bytes.len() > COMMAND_BYTES_MAX {
+            return Err(ControllerError::TooLarge);
+        }
+        let mut retried = RetriedCommand::new(command, self.metadata.load_full());
+        let mut backoff = BACKOFF_MIN;
+        let mut maybe_applied = false;
+        while let Some(left) = time_left(deadline) {
+            match self.attempt(&bytes, left.min(ATTEMPT_TIMEOUT)).await {
+                Attempt::Applied(index, outcome) if maybe_applied && retried.needs_metadata() => {
+                    let includes_retry = |image: &Image| image.index >= index;
+                    if !self.metadata.image_until(includes_retry, deadline).await {
+                        break;
+                    }
+                    return Ok((index, retried.interpret(outcome, &self.metadata.load())));
+                }
+                Attempt::Applied(index, outcome) => return Ok((index, outcome)),
+                Attempt::Unknown if !maybe_applied => {
+                    bytes = Bytes::from(encode(retried.pin().ok_or(ControllerError::TimedOut)?));
+                    maybe_applied = true;
+                }
+                Attempt::NotApplied | Attempt::Unknown => {}
+            }
+            sleep(backoff.min(left)).await;
+            backoff = (backoff * 2).min(BACKOFF_MAX);
+        }
+        Err(if maybe_applied {
+            ControllerError::TimedOut
+        } else {
+            ControllerError::Unavailable("no controller is active".to_owned())
+        })
+    }
+
+    /// Applies the command at most once: retries only while it is certain that no attempt was
+    /// applied. Returns `None` on a timeout or an unknown outcome.
+    pub(crate) async fn execute_once(
+        &self,
+        command: &Command,
+        timeout: Duration,
+    ) -> Option<(u64, Outcome)> {
+        let bytes = Bytes::from(encode(command));
+        let deadline = Instant::now() + timeout;
+        loop {
+            let left = time_left(deadline)?;
+            match self.attempt(&bytes, left).await {
+                Attempt::Applied(index, outcome) => return Some((index, outcome)),
+                Attempt::Unknown => return None,
+                Attempt::NotApplied => sleep(BACKOFF_MIN.min(left)).await,
+            }
+        }
+    }
+
+    pub(crate) async fn describe_quorum(
+        &self,
+        deadline: Instant,
+    ) -> Result<QuorumDescription, ControllerError> {
+        let mut last_error = "no controller is configured".to_owned();
+        while let (Some((_, address)), Some(left)) = (self.target(), time_left(deadline)) {
+            let request = DescribeQuorumRequest {
+                cluster_id: self.cluster_id(),
+            };
+            let timeout = left.min(ATTEMPT_TIMEOUT);
+            let reply = self.call(&address, timeout, |mut client| async move {
+                client.describe_quorum(request).await
+            });
+            last_error = match reply.await.map(|reply| description(&reply)) {
+                Ok(Some(description)) => return Ok(description),
+                Ok(None) => {
+                    self.rotate(&address);
+                    "no controller is active".to_owned()
+                }
+                Err(error) => error.to_string(),
+            };
+            sleep(BACKOFF_MIN.min(left)).await;
+        }
+        Err(ControllerError::Unavailable(last_error))
+    }
+}
+
+/// Reopens a controller stream forever. `stream` returns whether it received anything, which resets
+/// the backoff.
+pub(crate) async fn reconnect_forever(mut stream: impl AsyncFnMut() -> bool) {
+    let mut backoff = RECONNECT_BACKOFF_MIN;
+    loop {
+        backoff = if stream().await {
+            RECONNECT_BACKOFF_MIN
+        } else {
+            (backoff * 2).min(BACKOFF_MAX)
+        };
+        sleep(backoff).await;
+    }
+}
+
+fn time_left(deadline: Instant) -> Option<Duration> {
+    let left = deadline.saturating_duration_since(Instant::now());
+    (!left.is_zero()).then_some(left)
+}
+
+/// Converts a reply if it comes from the quorum leader, the only node that tracks the others' logs.
+fn description(reply: &DescribeQuorumReply) -> Option<QuorumDescription> {
+    (reply.leader_id == reply.node_id).then(|| QuorumDescription {
+        leader: BrokerId(reply.leader_id),
+        term: reply.term,
+        committed_index: reply.committed_index,
+        voters: reply.voters.iter().filter_map(quorum_replica).collect(),
+        observers: reply.observers.iter().filter_map(quorum_replica).collect(),
+    })
+}
+
+fn quorum_replica(replica: &WireReplica) -> Option<QuorumReplica> {
+    Some(QuorumReplica {
+        node_id: BrokerId::new(replica.node_id)?,
+        directory_id: convert::uuid(&replica.directory_id, "directory_id").ok()?,
+        log_end_index: u64::try_from(replica.log_end_index).ok(),
+        last_answer_ms_ago: u64::try_from(replica.last_answer_ms_ago).ok(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_leader_describes_the_quorum() {
+        let reply = |leader_id| DescribeQuorumReply {
+            leader_id,
+            term: 7,
+            node_id: 1,
+            ..DescribeQuorumReply::default()
+        };
+        assert_eq!(description(&reply(1)).map(|quorum| quorum.term), Some(7));
+        assert!(description(&reply(2)).is_none(), "a follower");
+        assert!(description(&reply(-1)).is_none(), "no leader");
+    }
+}

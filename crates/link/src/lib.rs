@@ -1,0 +1,29 @@
+//! The link from a broker to the controller quorum: registration, heartbeats, metadata, commands.
+//!
+//! [`Link`] holds the state and does no I/O until [`Link::start`] spawns its thread. The simulator
+//! never starts it and carries its messages instead. The link reaches the rest of the broker only
+//! through [`Host`].
+//!
+//! # Invariants
+//! * The metadata image never moves backwards (P-45).
+//! * The host receives no image before its logs are recovered, and none older than the current
+//!   registration: a restart ends every leadership.
+
+mod api;
+mod barrier;
+mod cache;
+mod cluster_check;
+mod controllers;
+mod link;
+mod outbox;
+mod registration;
+mod retry;
+
+pub use api::{
+    ControllerError, Host, LinkConfig, LinkStats, QuorumDescription, QuorumReplica, SessionState,
+};
+pub use cache::MetadataCache;
+pub use cluster_check::check_cluster;
+pub use link::Link;
+pub use outbox::{Report, RequestId, Subject};
+pub use retry::RetriedCommand;

@@ -1,0 +1,201 @@
+//! Registers the broker and keeps its heartbeat stream to the active controller open.
+//!
+//! A broken stream is reopened quickly, because the controller fences the broker after a short grace
+//! period (ADR 4). A stale registration is replaced under a new incarnation id.
+
+use std::time::Duration;
+
+use tokio::{
+    sync::mpsc,
+    time::{Instant, MissedTickBehavior, sleep, sleep_until},
+};
+use tokio_stream::wrappers::ReceiverStream;
+use tracing::{debug, error, info, warn};
+use uuid::Uuid;
+
+use ottla_metadata::{Command, CommandError, Outcome};
+use ottla_rpc::{
+    controller::{Heartbeat, HeartbeatReply, heartbeat_reply},
+    convert,
+};
+use ottla_types::BrokerEpoch;
+
+use super::Link;
+use crate::{api::SessionState, controllers::reconnect_forever};
+
+const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
+const REGISTER_TIMEOUT: Duration = Duration::from_secs(5);
+const REGISTER_BACKOFF: Duration = Duration::from_millis(250);
+/// The minimum interval between the extra heartbeats that report a new metadata index.
+const INDEX_REPORT_INTERVAL: Duration = Duration::from_millis(10);
+/// How long a newly elected controller gets to apply this broker's registration.
+const CONTROLLER_CATCH_UP: Duration = Duration::from_secs(1);
+
+pub(super) async fn run(link: &Link) {
+    let mut stale_since = None;
+    reconnect_forever(async || {
+        while link.broker_epoch().is_none() {
+            register(link).await;
+        }
+        let accepted = send_heartbeats(link, &mut stale_since).await;
+        link.inner
+            .session
+            .send_modify(|state| state.connected = false);
+        accepted
+    })
+    .await;
+}
+
+/// Makes one attempt to register, or waits until the broker requests a registration.
+async fn register(link: &Link) {
+    let Some(registration) = link.pending_registration() else {
+        return link.inner.heartbeat_due.notified().await;
+    };
+    let incarnation = registration.incarnation;
+    let command = Command::RegisterBroker(registration);
+    let deadline = Instant::now() + REGISTER_TIMEOUT;
+    match link.inner.controllers.execute(command, deadline).await {
+        Ok((_, Outcome::Registered { broker_epoch })) => {
+            let Some(persisted) = link.inner.host.persist_epoch(broker_epoch).await else {
+                return sleep(REGISTER_BACKOFF).await;
+            };
+            if link.on_registered(incarnation, broker_epoch, persisted) {
+                info!(%broker_epoch, "registered");
+            }
+        }
+        Ok((_, Outcome::Refused(CommandError::RegisteredSince { present }))) => {
+            link.on_registration_conflict(incarnation, present);
+        }
+        Ok((_, Outcome::Refused(CommandError::DuplicateBroker(id)))) => {
+            warn!(%id, "another live process is registered under this id");
+            sleep(REGISTER_BACKOFF).await;
+        }
+        Ok((_, Outcome::Refused(reason))) => {
+            error!(%reason, "registration rejected");
+            link.inner.rejection.send_replace(Some(reason.to_string()));
+            sleep(REGISTER_TIMEOUT).await;
+        }
+        Ok((_, outcome)) => {
+            error!(?outcome, "unexpected response to a registration");
+            sleep(REGISTER_BACKOFF).await;
+        }
+        Err(reason) => debug!(%reason, "not registered yet"),
+    }
+}
+
+/// Runs one heartbeat stream until it ends. Returns whether any heartbeat was accepted.
+async fn send_heartbeats(link: &Link, stale_since: &mut Option<Instant>) -> bool {
+    let (controllers, config) = (&link.inner.controllers, &link.inner.config);
+    let current = link.inner.registration.current();
+    let (Some((id, address)), Some((epoch, incarnation))) = (controllers.target(), current) else {
+        return false;
+    };
+    let (sender, receiver) = mpsc::channel(16);
+    let send = || sender.try_send(heartbeat(link, epoch, incarnation)).is_ok();
+    let mut indexes = link.metadata().changes();
+    let opening = controllers.call(&address, OPEN_TIMEOUT, |mut client| async move {
+        send();
+        client.session(ReceiverStream::new(receiver)).await
+    });
+    let Ok(mut replies) = opening.await else {
+        controllers.disconnect(&address);
+        return false;
+    };
+    let period = Duration::from_millis(config.heartbeat_interval_ms.max(10));
+    let mut interval = tokio::time::interval_at(Instant::now() + period, period);
+    interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let (mut index_moved, mut index_reported_at) = (false, Instant::now());
+    let (mut accepted, mut replied_at) = (false, Instant::now());
+    while replied_at.elapsed() <= Duration::from_millis(config.session_timeout_ms) {
+        let due = tokio::select! {
+            _ = interval.tick() => true,
+            () = link.inner.heartbeat_due.notified() => true,
+            // Report a new metadata index early: unfencing, controlled shutdowns and admin
+            // responses all wait for it on the controller.
+            Ok(()) = indexes.changed(), if !index_moved => {
+                index_moved = true;
+                false
+            }
+            () = sleep_until(index_reported_at + INDEX_REPORT_INTERVAL), if index_moved => {
+                (index_moved, index_reported_at) = (false, Instant::now());
+                true
+            }
+            reply = replies.message() => {
+                let reply = reply.inspect_err(|error| debug!(%address, %error, "session broke"));
+                let Ok(reply) = reply else { break };
+                if !on_reply(link, &address, epoch, reply, stale_since) {
+                    return accepted;
+                }
+                controllers.set_active(id, &address);
+                (accepted, replied_at) = (true, Instant::now());
+                false
+            }
+        };
+        if link.broker_epoch() != Some(epoch) {
+            return accepted;
+        }
+        if due && !send() {
+            debug!(%address, "heartbeat not sent: the stream is stuck");
+        }
+    }
+    controllers.disconnect(&address);
+    controllers.rotate(&address);
+    accepted
+}
+
+fn heartbeat(link: &Link, epoch: BrokerEpoch, incarnation: Uuid) -> Heartbeat {
+    let status = link.heartbeat();
+    let offline = status.offline_directories.into_iter();
+    Heartbeat {
+        broker_id: link.inner.config.broker_id.get(),
+        broker_epoch: epoch.get(),
+        incarnation: convert::uuid_bytes(incarnation),
+        metadata_index: status.metadata_index,
+        ready: status.ready,
+        want_shutdown: status.want_shutdown,
+        offline_directories: offline.map(convert::uuid_bytes).collect(),
+        no_space: status.no_space,
+    }
+}
+
+/// Handles a heartbeat reply or the end of the stream. Returns whether the heartbeat was accepted.
+fn on_reply(
+    link: &Link,
+    address: &str,
+    epoch: BrokerEpoch,
+    reply: Option<HeartbeatReply>,
+    stale_since: &mut Option<Instant>,
+) -> bool {
+    let controllers = &link.inner.controllers;
+    match reply.and_then(|reply| reply.result) {
+        Some(heartbeat_reply::Result::Accepted(accepted)) => {
+            *stale_since = None;
+            *link.inner.accepted_at.lock() = Some(Instant::now());
+            link.on_heartbeat_accepted(SessionState {
+                connected: true,
+                unfenced: !accepted.fenced,
+                may_shut_down: accepted.may_shut_down,
+                term: accepted.controller_term,
+            });
+            return true;
+        }
+        Some(heartbeat_reply::Result::Stale(reason)) => {
+            // If the local image has the registration, a newly elected controller may not have
+            // applied it yet. Give that controller time before registering again.
+            let image = link.metadata().load();
+            let own = image.broker(link.inner.config.broker_id);
+            let stale_for = stale_since.get_or_insert_with(Instant::now).elapsed();
+            if own.is_some_and(|own| own.epoch == epoch) && stale_for < CONTROLLER_CATCH_UP {
+                debug!(address, reason, "the controller is behind");
+                return false;
+            }
+            *stale_since = None;
+            if link.on_registration_stale(epoch) {
+                warn!(reason, "registration is stale");
+            }
+        }
+        Some(heartbeat_reply::Result::NotActive(hint)) => controllers.follow_hint(address, &hint),
+        None => controllers.rotate(address),
+    }
+    false
+}

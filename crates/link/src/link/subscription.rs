@@ -1,0 +1,239 @@
+//! Follows the metadata log: receives a snapshot if needed, then applies records in order (C-1).
+
+use std::{sync::atomic::Ordering, time::Duration};
+
+use tonic::Code;
+use tracing::{debug, info, warn};
+
+use ottla_metadata::{Image, Record, decode};
+use ottla_rpc::{
+    controller::{MetadataUpdate, SubscribeRequest},
+    convert,
+};
+
+use super::Link;
+use crate::controllers::{CallError, reconnect_forever};
+
+const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
+
+pub(super) async fn run(link: &Link) {
+    reconnect_forever(async || {
+        let updated = subscribe(link).await;
+        link.inner.stats.lock().metadata_errors += 1;
+        updated
+    })
+    .await;
+}
+
+/// Runs one metadata stream until it ends. Returns whether it delivered any update.
+async fn subscribe(link: &Link) -> bool {
+    let controllers = &link.inner.controllers;
+    let Some((id, address)) = controllers.target() else {
+        return false;
+    };
+    let formation = link.inner.registration.formation(&link.metadata().load());
+    let from_index = link.metadata().load().index;
+    let request = SubscribeRequest {
+        cluster_id: controllers.cluster_id(),
+        broker_id: link.inner.config.broker_id.get(),
+        from_index,
+        formation_id: formation.map(convert::uuid_bytes).unwrap_or_default(),
+    };
+    let opening = controllers.call(&address, OPEN_TIMEOUT, |mut client| async move {
+        client.subscribe(request).await
+    });
+    let mut updates = match opening.await {
+        Ok(updates) => updates,
+        Err(CallError::Status(status)) => {
+            // Only a starting broker gives up on a version mismatch: one outdated controller must
+            // not stop running brokers.
+            if status.code() == Code::Unimplemented && from_index == 0 {
+                let reason = ottla_rpc::version_mismatch(&format!("the controller at {address}"));
+                link.inner.rejection.send_replace(Some(reason));
+            }
+            return false;
+        }
+        Err(CallError::Connect(_) | CallError::TimedOut(_)) => {
+            controllers.disconnect(&address);
+            return false;
+        }
+    };
+    let mut active = controllers.active();
+    let mut updated = false;
+    loop {
+        let update = tokio::select! {
+            update = updates.message() => update,
+            Ok(()) = active.changed() => {
+                if active.borrow_and_update().as_ref().is_some_and(|(_, new)| *new != address) {
+                    return updated;
+                }
+                continue;
+            }
+        };
+        let Ok(Some(update)) = update else {
+            debug!(%address, error = ?update.err(), "metadata stream ended");
+            controllers.rotate(&address);
+            return updated;
+        };
+        if let Err(reason) = apply(link, &update) {
+            warn!(%address, %reason, "metadata update rejected");
+            return updated;
+        }
+        controllers.set_active(id, &address);
+        updated = true;
+    }
+}
+
+/// Decodes and checks one metadata update, and applies it to the image.
+fn apply(link: &Link, update: &MetadataUpdate) -> Result<(), String> {
+    let records: Vec<Record> = match &update.records[..] {
+        [] => Vec::new(),
+        bytes => decode(bytes).map_err(|error| format!("records: {error}"))?,
+    };
+    for record in &records {
+        if let Record::Cluster { cluster_id, .. } = record {
+            check_cluster_id(link, cluster_id)?;
+        }
+    }
+    if let Some(bytes) = &update.image {
+        let image: Image = decode(bytes).map_err(|error| format!("image: {error}"))?;
+        if let Some(cluster_id) = &image.cluster_id {
+            check_cluster_id(link, cluster_id)?;
+        }
+        let (index, topics) = (image.index, image.topics.len());
+        if !link.replace_image(image) {
+            return Err(format!(
+                "the image at index {index} is older than the current one"
+            ));
+        }
+        info!(index, topics, "metadata image");
+    }
+    link.apply_records(update.index, &records);
+    link.inner
+        .applied_index
+        .store(update.applied_index, Ordering::Relaxed);
+    Ok(())
+}
+
+fn check_cluster_id(link: &Link, theirs: &str) -> Result<(), String> {
+    match &link.inner.config.cluster_id {
+        Some(ours) if ours != theirs => {
+            let reason =
+                format!("the quorum belongs to cluster {theirs:?}, this broker to {ours:?}");
+            link.inner.rejection.send_replace(Some(reason.clone()));
+            Err(reason)
+        }
+        Some(_) | None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use futures::future::BoxFuture;
+    use parking_lot::Mutex;
+
+    use ottla_metadata::{Changed, encode};
+    use ottla_replication::{IsrAnswer, IsrProposal};
+    use ottla_types::{BrokerEpoch, BrokerId, PartitionId};
+
+    use super::*;
+    use crate::{Host, LinkConfig, registration::tests::registration};
+
+    /// The index and `changed.all` flag of every image that the link delivered.
+    type Delivered = Arc<Mutex<Vec<(u64, bool)>>>;
+
+    impl Host for Delivered {
+        fn on_image(&self, image: Arc<Image>, changed: Changed) {
+            self.lock().push((image.index, changed.all));
+        }
+
+        fn on_isr_result(&self, _: PartitionId, _: IsrProposal, _: IsrAnswer) {}
+
+        fn persist_epoch(&self, _: BrokerEpoch) -> BoxFuture<'_, Option<Result<(), String>>> {
+            Box::pin(async { None })
+        }
+    }
+
+    /// Returns a link that is registered with broker epoch 5.
+    fn link(cluster_id: Option<&str>) -> (Link, Delivered) {
+        let config = LinkConfig {
+            broker_id: BrokerId(1),
+            cluster_id: cluster_id.map(str::to_owned),
+            controllers: Vec::new(),
+            heartbeat_interval_ms: 500,
+            session_timeout_ms: 2_000,
+        };
+        let delivered = Delivered::default();
+        let link = Link::new(config, delivered.clone());
+        link.register(registration(1, false));
+        link.on_registered(uuid::Uuid::from_u128(1), BrokerEpoch::saturating(5), Ok(()));
+        (link, delivered)
+    }
+
+    fn image(index: u64, cluster: &str) -> Image {
+        Image {
+            index,
+            cluster_id: Some(cluster.to_owned()),
+            ..Image::default()
+        }
+    }
+
+    fn snapshot(index: u64) -> MetadataUpdate {
+        MetadataUpdate {
+            index,
+            image: Some(encode(&image(index, "sent")).into()),
+            ..MetadataUpdate::default()
+        }
+    }
+
+    fn records(index: u64) -> MetadataUpdate {
+        let record = Record::Cluster {
+            cluster_id: "renamed".to_owned(),
+            formation_id: uuid::Uuid::nil(),
+        };
+        MetadataUpdate {
+            index,
+            records: encode(&vec![record]).into(),
+            ..MetadataUpdate::default()
+        }
+    }
+
+    #[test]
+    fn p45_metadata_never_goes_back_whichever_controller_it_comes_from() {
+        let (link, delivered) = link(None);
+        link.open_feed();
+        apply(&link, &snapshot(7)).unwrap();
+        assert!(apply(&link, &snapshot(6)).is_err());
+        apply(&link, &snapshot(8)).unwrap();
+        apply(&link, &records(6)).unwrap();
+        assert_eq!(**link.metadata().load(), image(8, "sent"));
+        apply(&link, &records(9)).unwrap();
+        assert_eq!(**link.metadata().load(), image(9, "renamed"));
+        assert_eq!(*delivered.lock(), [(7, true), (8, true), (9, false)]);
+    }
+
+    #[test]
+    fn r1_images_are_withheld_until_recovery_and_registration() {
+        for recovered_at in [4, 6] {
+            let (link, delivered) = link(None);
+            link.apply_records(recovered_at, &[]);
+            assert!(delivered.lock().is_empty() && !link.is_fed());
+            link.open_feed();
+            link.apply_records(6, &[]);
+            assert_eq!(*delivered.lock(), [(6, true)]);
+            assert!(link.is_fed());
+        }
+    }
+
+    #[test]
+    fn metadata_of_another_cluster_is_rejected() {
+        for update in [snapshot(7), records(7)] {
+            let (link, _) = link(Some("ours"));
+            assert!(apply(&link, &update).is_err());
+            assert_eq!(link.metadata().load().index, 0);
+            assert!(link.rejection().borrow().is_some());
+        }
+    }
+}

@@ -1,0 +1,122 @@
+//! The thread of the controller link, and the calls that run on it.
+//!
+//! The link has its own runtime so that load on the data path never delays a heartbeat (F-9).
+
+use std::time::Duration;
+
+use futures::{StreamExt as _, stream::FuturesUnordered};
+use tokio::time::{Instant, sleep_until};
+use tokio_util::sync::CancellationToken;
+
+use ottla_metadata::{Command, Outcome};
+use ottla_types::MonotonicMs;
+
+use super::{Link, session, subscription};
+use crate::{
+    api::{ControllerError, QuorumDescription},
+    outbox::REQUEST_TIMEOUT_MS,
+};
+
+impl Link {
+    /// Spawns the thread that talks to the controllers until `shutdown`. Call it at most once.
+    ///
+    /// # Errors
+    /// The thread or its runtime could not be created.
+    pub fn start(&self, shutdown: CancellationToken) -> std::io::Result<()> {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()?;
+        self.inner.runtime.get_or_init(|| runtime.handle().clone());
+        let link = self.clone();
+        let thread = std::thread::Builder::new().name("metadata-link".to_owned());
+        thread.spawn(move || {
+            runtime.block_on(async move {
+                tokio::select! {
+                    () = shutdown.cancelled() => {}
+                    () = session::run(&link) => {}
+                    () = subscription::run(&link) => {}
+                    () = link.run_outbox() => {}
+                }
+            });
+            // Cancels the calls in flight; their callers get `ControllerError::Unavailable`.
+            runtime.shutdown_background();
+        })?;
+        Ok(())
+    }
+
+    /// Sends a command to the active controller, retrying until the deadline. Returns its commit
+    /// index and outcome.
+    ///
+    /// # Errors
+    /// No outcome is known; see [`ControllerError`].
+    pub async fn execute(
+        &self,
+        command: Command,
+        deadline: Instant,
+    ) -> Result<(u64, Outcome), ControllerError> {
+        let inner = self.inner.clone();
+        self.spawn(async move { inner.controllers.execute(command, deadline).await })
+            .await
+    }
+
+    /// Waits until the image includes every metadata change committed before this call.
+    /// Concurrent callers share one [`Command::Barrier`].
+    ///
+    /// # Errors
+    /// The barrier was not committed, or did not reach the image, before the deadline.
+    pub async fn barrier(&self, deadline: Instant) -> Result<(), ControllerError> {
+        let commit = async { Ok(self.execute(Command::Barrier, deadline).await?.0) };
+        let index = self.inner.barriers.index(deadline, commit).await?;
+        let reached = self
+            .metadata()
+            .image_until(|image| image.index >= index, deadline);
+        reached.await.then_some(()).ok_or(ControllerError::TimedOut)
+    }
+
+    /// Returns the state of the controller quorum, as reported by its leader.
+    ///
+    /// # Errors
+    /// No active controller responded before the deadline.
+    pub async fn describe_quorum(
+        &self,
+        deadline: Instant,
+    ) -> Result<QuorumDescription, ControllerError> {
+        let inner = self.inner.clone();
+        self.spawn(async move { inner.controllers.describe_quorum(deadline).await })
+            .await
+    }
+
+    async fn spawn<T: Send + 'static>(
+        &self,
+        call: impl Future<Output = Result<T, ControllerError>> + Send + 'static,
+    ) -> Result<T, ControllerError> {
+        let stopped = || ControllerError::Unavailable("this broker is shutting down".to_owned());
+        let runtime = self.inner.runtime.get().ok_or_else(stopped)?;
+        runtime.spawn(call).await.map_err(|_| stopped())?
+    }
+
+    async fn run_outbox(&self) {
+        let (inner, start) = (&self.inner, Instant::now());
+        let now = || MonotonicMs(u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX));
+        let timeout = Duration::from_millis(REQUEST_TIMEOUT_MS);
+        let mut images = self.metadata().changes();
+        let mut calls = FuturesUnordered::new();
+        loop {
+            for (id, command) in self.poll_outbox(now()) {
+                calls.push(
+                    async move { (id, inner.controllers.execute_once(&command, timeout).await) },
+                );
+            }
+            let deadline = inner.outbox.lock().next_deadline();
+            let deadline = deadline.map(|deadline| start + Duration::from_millis(deadline.0));
+            tokio::select! {
+                Some((id, response)) = calls.next() => self.on_outbox_response(now(), id, response),
+                () = inner.outbox_changed.notified() => {}
+                _ = images.changed() => {}
+                () = sleep_until(deadline.unwrap_or(start)), if deadline.is_some() => {}
+            }
+            // A steady flow of reports must not starve the heartbeats, which share this task.
+            tokio::task::yield_now().await;
+        }
+    }
+}

@@ -1,0 +1,390 @@
+//! Queues partition reports and batches them into controller commands, without I/O or a clock.
+//!
+//! Each [`Subject`] has at most one request in flight. Reports that arrive meanwhile share the next.
+//!
+//! # Invariants
+//! * An ISR proposal is sent at most once and gets exactly one result. Without a clear decision the
+//!   result is `Unknown`, and the partition proposes again.
+//! * A decision is released only after the image that includes it, so that the partition has seen
+//!   every config change committed before it.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem::take,
+};
+
+use tracing::{debug, warn};
+
+use ottla_metadata::{
+    AlterPartition, AlterPartitionError, Command, LogReport, Outcome, PartitionRecord,
+};
+use ottla_replication::{IsrAnswer, IsrProposal};
+use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, MonotonicMs, PartitionId};
+
+/// The timeout for the controller's response, and again for the image that includes it.
+pub(crate) const REQUEST_TIMEOUT_MS: u64 = 2_000;
+/// The delay before log reports are resent after a failed request.
+const LOG_RETRY_BACKOFF_MS: u64 = 200;
+/// The maximum number of ISR proposals in one command.
+const PROPOSALS_MAX: usize = 4_096;
+
+/// A message from a partition to the controller.
+#[derive(Clone, Debug)]
+pub enum Report {
+    /// A leader's ISR change (KIP-497). The result arrives through [`crate::Host::on_isr_result`].
+    Isr(PartitionId, IsrProposal),
+    /// The log end of a leaderless partition, so that the controller can elect the longest log
+    /// . It is resent until the controller responds.
+    Log(LogReport),
+    /// The local replica is damaged (P-28). Sent once; the partition repeats it until repaired.
+    Damage(PartitionId),
+    /// The leader of this epoch lacks committed records. Sent once; the follower repeats it.
+    StaleLeader(PartitionId, LeaderEpoch),
+}
+
+/// A kind of [`Report`]. Reports of one kind are batched into one controller command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Subject {
+    /// Reports of leaders that lack committed records.
+    StaleLeader,
+    /// Reports of damaged replicas.
+    Damage,
+    /// Reports of log ends.
+    Log,
+    /// ISR proposals.
+    Isr,
+}
+
+const SUBJECTS: [Subject; 4] = [
+    Subject::StaleLeader,
+    Subject::Damage,
+    Subject::Log,
+    Subject::Isr,
+];
+
+/// The id that matches a controller response to its outbox request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RequestId {
+    /// The kind of report that the request carries.
+    pub subject: Subject,
+    sequence: u64,
+}
+
+/// The work that results from one poll of the outbox.
+#[derive(Default)]
+pub(crate) struct Effects {
+    pub(crate) requests: Vec<(RequestId, Command)>,
+    pub(crate) isr_results: Vec<(PartitionId, IsrProposal, IsrAnswer)>,
+}
+
+struct InFlight {
+    sequence: u64,
+    deadline: MonotonicMs,
+    /// The controller's response, with the index that the image must reach before it is released.
+    response: Option<(u64, Outcome)>,
+}
+
+#[derive(Default)]
+pub(crate) struct Outbox {
+    proposals: Vec<(PartitionId, IsrProposal)>,
+    sent_proposals: Vec<(PartitionId, IsrProposal)>,
+    logs: BTreeMap<PartitionId, LogReport>,
+    sent_logs: BTreeMap<PartitionId, LogReport>,
+    damaged: BTreeSet<PartitionId>,
+    stale_leaders: BTreeSet<(PartitionId, LeaderEpoch)>,
+    in_flight: BTreeMap<Subject, InFlight>,
+    sequence: u64,
+}
+
+impl Outbox {
+    pub(crate) fn push(&mut self, report: Report) {
+        match report {
+            Report::Isr(id, proposal) => self.proposals.push((id, proposal)),
+            Report::Log(log) => _ = self.logs.insert(log.id, log),
+            Report::Damage(id) => _ = self.damaged.insert(id),
+            Report::StaleLeader(id, epoch) => _ = self.stale_leaders.insert((id, epoch)),
+        }
+    }
+
+    /// Completes the requests that are decided or timed out, and starts the next ones.
+    /// `registration` is `None` while the broker is not registered.
+    pub(crate) fn poll(
+        &mut self,
+        now: MonotonicMs,
+        registration: Option<(BrokerId, BrokerEpoch)>,
+        image_index: u64,
+    ) -> Effects {
+        let mut effects = Effects::default();
+        for subject in SUBJECTS {
+            if let Some(request) = self.in_flight.get_mut(&subject) {
+                let response = request.response.take_if(|(index, _)| *index <= image_index);
+                if response.is_none() && now < request.deadline {
+                    continue;
+                }
+                self.in_flight.remove(&subject);
+                self.complete(subject, response.map(|(_, outcome)| outcome), &mut effects);
+            }
+            if let Some(command) = registration.and_then(|sender| self.batch(subject, sender)) {
+                self.sequence += 1;
+                let (sequence, deadline) = (self.sequence, now.plus_ms(REQUEST_TIMEOUT_MS));
+                let request = InFlight {
+                    sequence,
+                    deadline,
+                    response: None,
+                };
+                self.in_flight.insert(subject, request);
+                effects
+                    .requests
+                    .push((RequestId { subject, sequence }, command));
+            }
+        }
+        if registration.is_none() {
+            // Partitions report their logs again on the first image of the next registration.
+            self.logs.clear();
+            if !self.in_flight.contains_key(&Subject::Isr) {
+                self.sent_proposals = take(&mut self.proposals);
+                self.complete(Subject::Isr, None, &mut effects);
+            }
+        }
+        effects
+    }
+
+    /// Records a controller response, or `None` for an unknown outcome. The next poll acts on it.
+    pub(crate) fn on_response(
+        &mut self,
+        now: MonotonicMs,
+        id: RequestId,
+        response: Option<(u64, Outcome)>,
+    ) {
+        let request = self.in_flight.get_mut(&id.subject);
+        let Some(request) = request.filter(|request| request.sequence == id.sequence) else {
+            return;
+        };
+        match response {
+            Some((_, Outcome::AlteredPartitions(_))) => {
+                request.response = response;
+                request.deadline = now.plus_ms(REQUEST_TIMEOUT_MS);
+            }
+            Some((_, outcome)) => {
+                debug!(subject = ?id.subject, ?outcome, "reported to the controller");
+                request.response = Some((0, outcome));
+            }
+            None if id.subject == Subject::Log => {
+                request.deadline = now.plus_ms(LOG_RETRY_BACKOFF_MS)
+            }
+            None => request.deadline = now,
+        }
+    }
+
+    /// Returns the time at which the next request times out.
+    pub(crate) fn next_deadline(&self) -> Option<MonotonicMs> {
+        self.in_flight
+            .values()
+            .map(|request| request.deadline)
+            .min()
+    }
+
+    /// Moves the queued reports of one subject into a command.
+    fn batch(
+        &mut self,
+        subject: Subject,
+        (broker_id, broker_epoch): (BrokerId, BrokerEpoch),
+    ) -> Option<Command> {
+        Some(match subject {
+            Subject::StaleLeader if !self.stale_leaders.is_empty() => Command::ReportStaleLeaders {
+                broker_id,
+                broker_epoch,
+                partitions: take(&mut self.stale_leaders).into_iter().collect(),
+                live: BTreeSet::new(),
+            },
+            Subject::Damage if !self.damaged.is_empty() => Command::ReportDamage {
+                broker_id,
+                broker_epoch,
+                partitions: take(&mut self.damaged).into_iter().collect(),
+                live: BTreeSet::new(),
+            },
+            Subject::Log if !self.logs.is_empty() => {
+                self.sent_logs = take(&mut self.logs);
+                Command::ReportLogs {
+                    broker_id,
+                    broker_epoch,
+                    logs: self.sent_logs.values().cloned().collect(),
+                    live: BTreeSet::new(),
+                }
+            }
+            Subject::Isr if !self.proposals.is_empty() => {
+                let count = self.proposals.len().min(PROPOSALS_MAX);
+                self.sent_proposals = self.proposals.drain(..count).collect();
+                Command::AlterPartition {
+                    broker_id,
+                    broker_epoch,
+                    partitions: self.sent_proposals.iter().map(alter_partition).collect(),
+                    live: BTreeSet::new(),
+                }
+            }
+            _ => return None,
+        })
+    }
+
+    fn complete(&mut self, subject: Subject, outcome: Option<Outcome>, effects: &mut Effects) {
+        match subject {
+            Subject::Isr => {
+                let mut results = match outcome {
+                    Some(Outcome::AlteredPartitions(results)) => results.into_iter(),
+                    _ => Vec::new().into_iter(),
+                };
+                for (id, proposal) in take(&mut self.sent_proposals) {
+                    let result = match results.next() {
+                        Some((result_id, result)) if result_id == id => isr_result(id, result),
+                        _ => IsrAnswer::Unknown,
+                    };
+                    effects.isr_results.push((id, proposal, result));
+                }
+            }
+            Subject::Log if outcome.is_none() => {
+                for (id, log) in take(&mut self.sent_logs) {
+                    self.logs.entry(id).or_insert(log);
+                }
+            }
+            Subject::Log => self.sent_logs.clear(),
+            Subject::Damage | Subject::StaleLeader => {}
+        }
+    }
+}
+
+fn alter_partition((id, proposal): &(PartitionId, IsrProposal)) -> AlterPartition {
+    AlterPartition {
+        id: *id,
+        leader_epoch: proposal.leader_epoch,
+        partition_epoch: proposal.partition_epoch,
+        isr: proposal.isr.clone(),
+        recovered: proposal.recovered,
+    }
+}
+
+fn isr_result(id: PartitionId, result: Result<PartitionRecord, AlterPartitionError>) -> IsrAnswer {
+    match result {
+        Ok(record) => IsrAnswer::Committed {
+            partition_epoch: record.partition_epoch,
+            isr: record.isr,
+        },
+        Err(
+            error @ (AlterPartitionError::IneligibleReplica(_) | AlterPartitionError::Invalid(_)),
+        ) => {
+            warn!(%id, %error, "the controller rejected an ISR proposal");
+            IsrAnswer::Refused
+        }
+        Err(
+            AlterPartitionError::UnknownPartition
+            | AlterPartitionError::FencedLeaderEpoch { .. }
+            | AlterPartitionError::InvalidUpdateVersion { .. },
+        ) => IsrAnswer::Outdated,
+        Err(AlterPartitionError::ControllerBehind) => IsrAnswer::Unknown,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_types::{Offset, PartitionEpoch, PartitionIndex, TopicId};
+
+    use super::*;
+
+    const START: MonotonicMs = MonotonicMs(0);
+    const REGISTERED: Option<(BrokerId, BrokerEpoch)> = Some((BrokerId(1), BrokerEpoch::ZERO));
+
+    fn id() -> PartitionId {
+        PartitionId {
+            topic_id: TopicId::new(uuid::Uuid::from_u128(7)).unwrap(),
+            partition: PartitionIndex(0),
+        }
+    }
+
+    fn proposal() -> Report {
+        let proposal = IsrProposal {
+            leader_epoch: LeaderEpoch::ZERO,
+            partition_epoch: PartitionEpoch::ZERO,
+            isr: Vec::new(),
+            recovered: false,
+        };
+        Report::Isr(id(), proposal)
+    }
+
+    fn log(end: i64) -> LogReport {
+        LogReport {
+            id: id(),
+            last_epoch: None,
+            log_end_offset: Offset::saturating(end),
+        }
+    }
+
+    fn committed(index: u64) -> Option<(u64, Outcome)> {
+        let results = vec![(id(), Ok(PartitionRecord::default()))];
+        Some((index, Outcome::AlteredPartitions(results)))
+    }
+
+    fn send(outbox: &mut Outbox, report: Report) -> RequestId {
+        outbox.push(report);
+        outbox.poll(START, REGISTERED, 0).requests[0].0
+    }
+
+    #[test]
+    fn an_isr_result_waits_for_the_image_without_blocking_other_subjects() {
+        let mut outbox = Outbox::default();
+        let request = send(&mut outbox, proposal());
+        outbox.on_response(START, request, committed(5));
+        assert_eq!(
+            send(&mut outbox, Report::Damage(id())).subject,
+            Subject::Damage
+        );
+        assert!(outbox.poll(START, REGISTERED, 4).isr_results.is_empty());
+        let results = outbox.poll(START, REGISTERED, 5).isr_results;
+        assert!(matches!(results[..], [(_, _, IsrAnswer::Committed { .. })]));
+    }
+
+    #[test]
+    fn r12_a_late_response_does_not_complete_the_next_proposal() {
+        let mut outbox = Outbox::default();
+        let first = send(&mut outbox, proposal());
+        outbox.push(proposal());
+        assert!(outbox.poll(START, REGISTERED, 0).requests.is_empty());
+        let now = outbox.next_deadline().unwrap();
+        let effects = outbox.poll(now, REGISTERED, 0);
+        assert!(matches!(
+            effects.isr_results[..],
+            [(_, _, IsrAnswer::Unknown)]
+        ));
+        assert_eq!(effects.requests.len(), 1);
+        outbox.on_response(now, first, committed(0));
+        assert!(outbox.poll(now, REGISTERED, 0).isr_results.is_empty());
+    }
+
+    #[test]
+    fn a_failed_log_report_is_resent_unless_a_newer_one_replaces_it() {
+        for newer in [None, Some(log(2))] {
+            let mut outbox = Outbox::default();
+            let request = send(&mut outbox, Report::Log(log(1)));
+            outbox.on_response(START, request, None);
+            if let Some(newer) = &newer {
+                outbox.push(Report::Log(newer.clone()));
+            }
+            assert!(outbox.poll(START, REGISTERED, 0).requests.is_empty());
+            let effects = outbox.poll(START.plus_ms(LOG_RETRY_BACKOFF_MS), REGISTERED, 0);
+            let [(_, Command::ReportLogs { logs, .. })] = &effects.requests[..] else {
+                panic!("expected one log report")
+            };
+            assert_eq!(*logs, [newer.unwrap_or(log(1))]);
+        }
+    }
+
+    #[test]
+    fn an_unregistered_broker_fails_proposals_drops_log_reports_and_keeps_damage() {
+        let mut outbox = Outbox::default();
+        for report in [proposal(), Report::Log(log(1)), Report::Damage(id())] {
+            outbox.push(report);
+        }
+        let results = outbox.poll(START, None, 0).isr_results;
+        assert!(matches!(results[..], [(_, _, IsrAnswer::Unknown)]));
+        let requests = outbox.poll(START, REGISTERED, 0).requests;
+        assert!(matches!(requests[..], [(_, Command::ReportDamage { .. })]));
+    }
+}

@@ -1,0 +1,41 @@
+//! The difference between two metadata images, so that a broker need not scan every partition.
+
+use ottla_types::{PartitionId, TopicId};
+
+use crate::Record;
+
+/// The parts of the image that a metadata update changed.
+#[derive(Clone, Debug, Default)]
+pub struct Changed {
+    /// Whether the whole image must be checked, for example after a snapshot.
+    pub all: bool,
+    /// The partitions whose record changed.
+    pub partitions: Vec<PartitionId>,
+    /// The topics that were deleted.
+    pub removed_topics: Vec<TopicId>,
+    /// Whether any broker registration changed.
+    pub brokers: bool,
+    /// Whether any dynamic config changed.
+    pub configs: bool,
+}
+
+impl Changed {
+    /// Returns the parts of the image that `records` change.
+    #[must_use]
+    pub fn by(records: &[Record]) -> Changed {
+        let mut changed = Changed::default();
+        for record in records {
+            match record {
+                Record::Partition { id, .. } => changed.partitions.push(*id),
+                Record::RemoveTopic { topic_id } => changed.removed_topics.push(*topic_id),
+                Record::Broker(_) | Record::RemoveBroker { .. } => changed.brokers = true,
+                Record::Config { .. } => changed.configs = true,
+                Record::Cluster { .. }
+                | Record::Topic { .. }
+                | Record::ProducerIds { .. }
+                | Record::Feature { .. } => {}
+            }
+        }
+        changed
+    }
+}
