@@ -1,31 +1,32 @@
-//! When offsets were appended, coarsely: how old is the oldest record that a follower lacks?
+//! Approximate append times by offset, used to measure how long a follower has been lagging.
 
 use std::collections::VecDeque;
 
 use ottla_types::{MonotonicMs, Offset};
 
-/// Appends closer together than this share a mark.
+/// Appends within this interval share one recorded append time.
 const RESOLUTION_MS: u64 = 20;
-/// Bound on marks kept; beyond it every other one goes, which makes offsets look older.
+/// Maximum number of recorded append times. At the limit every second entry is dropped, which makes
+/// some offsets look older than they are.
 const MARKS_MAX: usize = 1024;
 
-/// Marks (offset, time), both rising: offsets from one mark up to the next were appended at its
-/// time or up to the resolution later.
+/// A list of (offset, append time) entries, ascending in both. The offsets from one entry to the
+/// next were appended at its time, or up to `RESOLUTION_MS` later.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct AppendTimes {
     marks: VecDeque<(Offset, MonotonicMs)>,
 }
 
 impl AppendTimes {
-    /// Everything there already counts as appended now: a new leader gives its followers a full
-    /// period before it judges them.
+    /// Treats all existing records as appended at `now`, so that a new leader gives its followers a
+    /// full `replica.lag.time.max.ms` to catch up.
     pub(crate) fn new(now: MonotonicMs) -> AppendTimes {
         AppendTimes {
             marks: VecDeque::from([(Offset::ZERO, now)]),
         }
     }
 
-    /// Offsets from `from` on were appended at `now`.
+    /// Records that the offsets starting at `from` were appended at `now`.
     pub(crate) fn appended(&mut self, now: MonotonicMs, from: Offset) {
         if self
             .marks
@@ -44,7 +45,7 @@ impl AppendTimes {
         self.marks.push_back((from, now));
     }
 
-    /// When the record at `offset` was appended, or a little earlier.
+    /// Returns the append time of the record at `offset`, rounded down.
     pub(crate) fn appended_at(&self, offset: Offset) -> MonotonicMs {
         let after = self.marks.partition_point(|(from, _)| *from <= offset);
         let mark = after.checked_sub(1).and_then(|index| self.marks.get(index));
@@ -52,7 +53,7 @@ impl AppendTimes {
             .map_or(MonotonicMs(0), |(_, at)| *at)
     }
 
-    /// Nobody will ask below `offset` any more.
+    /// Drops the append times of offsets below `offset`.
     pub(crate) fn forget_below(&mut self, offset: Offset) {
         while self.marks.get(1).is_some_and(|(from, _)| *from <= offset) {
             self.marks.pop_front();
@@ -68,7 +69,7 @@ mod tests {
     fn an_offset_is_as_old_as_the_mark_before_it() {
         let o = Offset::saturating;
         let mut times = AppendTimes::new(MonotonicMs(100));
-        times.appended(MonotonicMs(110), o(5)); // within the resolution
+        times.appended(MonotonicMs(110), o(5)); // Shares the previous entry.
         times.appended(MonotonicMs(200), o(10));
         times.appended(MonotonicMs(300), o(20));
         assert_eq!(times.appended_at(o(7)), MonotonicMs(100));

@@ -1,70 +1,73 @@
-//! What a replica asks of its runtime. Answers come back as inputs: nothing here waits.
+//! Actions that the replica state machine requests from the broker. Their results come back later
+//! as inputs.
 
 use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch};
 
 /// A proposed ISR, to be committed by the controller on `partition_epoch` (KIP-497).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct IsrProposal {
-    /// The proposer's epoch.
+    /// The proposing leader's epoch.
     pub leader_epoch: LeaderEpoch,
-    /// The record it builds on: compare and set.
+    /// The partition epoch that the proposal is based on. The controller commits the proposal only
+    /// if this epoch is still current.
     pub partition_epoch: PartitionEpoch,
-    /// Members, with the registration under which each was seen (KIP-903).
+    /// The proposed ISR members, each with the broker epoch at which it was in sync (KIP-903).
     pub isr: Vec<(BrokerId, Option<BrokerEpoch>)>,
-    /// The unclean leader's log is recovered.
+    /// Whether an uncleanly elected leader has finished recovering its log (KIP-704).
     pub recovered: bool,
 }
 
-/// A consequence, in the order in which they are to be performed.
+/// An action for the broker to perform. Effects must be performed in the order they are emitted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// This replica leads from now on. Record that `leader_epoch` begins at `start` in the log's
-    /// epoch list before anything is appended.
+    /// This replica became the leader. Before any append, record in the leader epoch cache that
+    /// `leader_epoch` begins at `start`.
     BecameLeader {
-        /// The epoch.
+        /// The new leader epoch.
         leader_epoch: LeaderEpoch,
-        /// The log end.
+        /// The first offset of the new epoch, which is the current log end offset.
         start: Offset,
     },
-    /// This replica leads on in a newer epoch, because a replica was dropped. Record its start as
-    /// for [`Effect::BecameLeader`]; followers' subscriptions end, producers wait on.
+    /// This replica stays the leader across an epoch bump caused by a replica's removal. Record the
+    /// epoch as for [`Effect::BecameLeader`] and drop the follower subscriptions. Pending produce
+    /// requests keep waiting.
     LeadershipContinues {
-        /// The epoch.
+        /// The new leader epoch.
         leader_epoch: LeaderEpoch,
-        /// The log end.
+        /// The first offset of the new epoch, which is the current log end offset.
         start: Offset,
     },
-    /// This replica no longer leads, or leads in a newer epoch: producers that wait for
-    /// replication are told that the outcome is unknown; followers' subscriptions end.
+    /// This replica's leadership ended. Fail the pending acks=all requests with an unknown outcome
+    /// and drop the follower subscriptions.
     LeadershipEnded,
-    /// This replica follows from now on. Epoch entries without batches are dropped from the end
-    /// of its list, because the new leader may send records of an older epoch.
+    /// This replica became a follower. Remove trailing epochs without records from the leader epoch
+    /// cache, because the new leader may send records of an older epoch.
     BecameFollower {
-        /// Whom; `None` while nobody leads.
+        /// The new leader, or `None` if the partition has no leader.
         leader: Option<BrokerId>,
-        /// In which epoch.
+        /// The new leader epoch.
         leader_epoch: LeaderEpoch,
     },
-    /// The high watermark moved here.
+    /// The high watermark advanced to this offset.
     HighWatermark(Offset),
-    /// Ask the controller for this ISR and bring the answer back.
+    /// Send this ISR change to the controller, and pass the response back to the replica.
     ProposeIsr(IsrProposal),
-    /// The committed ISR grew or shrank; for logs and counters.
+    /// The committed ISR expanded or shrank. Used only for logs and metrics.
     IsrChanged {
-        /// Members that joined.
+        /// Replicas that joined the ISR.
         joined: Vec<BrokerId>,
-        /// Members that left.
+        /// Replicas that left the ISR.
         left: Vec<BrokerId>,
     },
-    /// Ask the leader for records from the log end on.
+    /// Subscribe to the leader's records, starting at the local log end offset.
     Subscribe {
-        /// The leader.
+        /// The leader to subscribe to.
         leader: BrokerId,
-        /// The epoch in which we follow.
+        /// The follower's current leader epoch.
         leader_epoch: LeaderEpoch,
-        /// Rises with each; frames of older ones are dropped.
+        /// An increasing subscription id. The follower drops frames that carry an older id.
         subscription: u64,
     },
-    /// Tell the leader how far this log reaches and is flushed.
+    /// Report the local log end offset and flushed offset to the leader.
     Acknowledge,
 }

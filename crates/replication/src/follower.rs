@@ -1,58 +1,59 @@
-//! The follower's half of one partition: its subscription, and what it makes of each frame.
-//!
-//! Pure. The runtime appends and cuts; this says what is to be appended and where to cut.
+//! The follower state machine: manages the subscription and decides how to handle each frame from
+//! the leader. The broker performs the appends and truncations.
 //!
 //! # Invariants
-//! * A frame counts only if its leader epoch and subscription are the current ones.
-//! * Only batches that begin at the log end are appended, or hold the start of a log without
-//!   records; none of a newer epoch than followed.
-//! * The first frame of a subscription is acknowledged, whatever it is: an acknowledgement before it
-//!   may have met a leader that did not know of the subscription yet.
-//! * A truncation point comes from epoch lineage, and after each the follower asks again.
+//! * A frame is used only if its leader epoch and subscription id are current.
+//! * Appended batches start at the log end offset, or contain the start offset of an empty log.
+//!   Their epoch is never newer than the follower's.
+//! * The first frame of a subscription is always acknowledged, because the leader may have dropped
+//!   acknowledgements that arrived before the subscription.
+//! * Truncation offsets come from the leader epoch history. The follower resubscribes after
+//!   each truncation.
 
 use ottla_mutants::{Mutant, active};
 use ottla_types::{BrokerId, LeaderEpoch, MonotonicMs, Offset};
 
 use crate::{Effect, FrameFacts, FrameKind, LogMarks, lineage, lineage::EpochStart};
 
-/// How long a refused follower waits before it asks again.
+/// Delay before a follower retries a rejected subscription.
 const BACK_OFF_MS: u64 = 50;
 
-/// What the runtime does with a frame.
+/// The action that the broker must take for a frame from the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FrameVerdict {
-    /// Nothing: it is late, or not ours.
+    /// Drop the frame: it is stale, a duplicate or out of order.
     Ignore,
-    /// Append its batches, then tell `on_log`, then take over the marks.
+    /// Append the frame's batches, call `on_log`, then apply the leader's high watermark and log
+    /// start offset.
     Append,
-    /// Take over the marks only.
+    /// Apply only the leader's high watermark and log start offset.
     Marks,
-    /// Cut the log here, durably, then tell `on_truncated`.
+    /// Durably truncate the log, then call `on_truncated`.
     Truncate {
-        /// The new log end.
+        /// The new log end offset.
         to: Offset,
     },
-    /// Drop the whole log and start at this offset, durably, then tell `on_truncated`.
+    /// Durably discard the whole log and restart it at `offset`, then call `on_truncated`.
     RestartAt {
-        /// The new log start and end.
+        /// The new log start offset and log end offset.
         offset: Offset,
     },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Phase {
-    /// No stream to the leader.
+    /// No replica stream to the leader is connected.
     Disconnected,
-    /// Asked for records from the log end on.
+    /// A subscription was sent to the leader.
     Subscribed {
-        /// The leader has taken it.
+        /// Whether the leader has accepted the subscription.
         taken: bool,
     },
-    /// Refused; asks again then.
+    /// The subscription failed and is retried at `until`.
     BackingOff { until: MonotonicMs },
 }
 
-/// A partition's follower, for one leader epoch.
+/// The state of a follower replica during one leader epoch.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Follower {
     leader: Option<BrokerId>,
@@ -75,31 +76,31 @@ impl Follower {
         }
     }
 
-    /// Whom it follows.
+    /// Returns the partition's leader, if it has one.
     #[must_use]
     pub fn leader(&self) -> Option<BrokerId> {
         self.leader
     }
 
-    /// In which epoch.
+    /// Returns the leader epoch in which this replica follows.
     #[must_use]
     pub fn leader_epoch(&self) -> LeaderEpoch {
         self.leader_epoch
     }
 
-    /// Its current subscription.
+    /// Returns the id of the latest subscription.
     #[must_use]
     pub fn subscription(&self) -> u64 {
         self.subscription
     }
 
-    /// True while a subscription is standing.
+    /// Returns whether a subscription was sent and has not failed since.
     #[must_use]
     pub fn is_subscribed(&self) -> bool {
         matches!(self.phase, Phase::Subscribed { .. })
     }
 
-    /// A stream to `leader` is there: subscribe on it.
+    /// Subscribes if the newly connected stream goes to this partition's leader.
     pub(crate) fn on_link_up(&mut self, leader: BrokerId, effects: &mut Vec<Effect>) {
         if self.leader == Some(leader) {
             self.subscribe(effects);
@@ -112,8 +113,8 @@ impl Follower {
         }
     }
 
-    /// The log was cut or restarted as a verdict said; ask again (R-8: until common). Without a stream
-    /// that comes with it: one that is there, but was not told of yet, has to be told of.
+    /// Resubscribes after a truncation, so that the leader checks for divergence again. A
+    /// disconnected follower subscribes in `on_link_up` instead.
     pub(crate) fn on_truncated(&mut self, effects: &mut Vec<Effect>) {
         if self.phase != Phase::Disconnected {
             self.subscribe(effects);
@@ -135,7 +136,8 @@ impl Follower {
         }
     }
 
-    /// The runtime could not use a frame (full disk, damage on the way): ask again later.
+    /// Drops the subscription and retries after `ms`, for example because the disk is full or a
+    /// frame was corrupt.
     pub(crate) fn back_off(&mut self, now: MonotonicMs, ms: u64) {
         if self.is_subscribed() {
             self.phase = Phase::BackingOff {
@@ -174,11 +176,12 @@ impl Follower {
                 if next_offset <= log_end || batch_epoch > self.leader_epoch {
                     return FrameVerdict::Ignore;
                 }
-                // DeleteRecords may have moved the leader's log start into the batch: a log that
-                // has nothing yet begins with it, below its own start.
+                // DeleteRecords may have moved the leader's log start offset into the middle of a
+                // batch. An empty follower log accepts that batch although it begins below the log
+                // start offset.
                 let holds_start = marks.log_start_offset == log_end && base_offset < log_end;
                 if base_offset != log_end && !holds_start {
-                    // Something between was lost: only a new subscription closes the gap.
+                    // An earlier frame was lost. Resubscribe to fill the gap.
                     self.subscribe(effects);
                     return FrameVerdict::Ignore;
                 }
@@ -189,7 +192,8 @@ impl Follower {
                 if to < log_end {
                     return FrameVerdict::Truncate { to };
                 }
-                // Cannot be: the answer was given for our own last epoch. Do not spin on it.
+                // A correct leader never reports a divergence that needs no truncation. Back off to
+                // avoid a resubscribe loop.
                 self.back_off(now, BACK_OFF_MS);
                 FrameVerdict::Ignore
             }
@@ -249,7 +253,7 @@ mod tests {
         assert_eq!(verdict, FrameVerdict::Append);
         assert_eq!(effects, [Effect::Acknowledge]);
         effects.clear();
-        // One that has records does not continue there: it asks again.
+        // A non-empty log rejects the overlapping batch and resubscribes.
         let verdict = follower.on_frame(now, &facts, marks(12), &[], &mut effects);
         assert_eq!(verdict, FrameVerdict::Ignore);
         assert!(matches!(effects[..], [Effect::Subscribe { .. }]));

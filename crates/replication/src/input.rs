@@ -1,111 +1,111 @@
-//! Facts that a replica is told, each with what is needed to judge whether it is late.
+//! Inputs to the replica state machine. They carry the epochs needed to detect stale input.
 
 use std::collections::BTreeMap;
 
 use ottla_types::{BrokerEpoch, BrokerId, FlushMode, LeaderEpoch, Offset, PartitionEpoch};
 
-/// Settings of the partition's topic and of the broker.
+/// The topic and broker settings that affect replication.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Settings {
-    /// When an offset counts as stored.
+    /// Whether a record counts as replicated after fsync, or once it is in the page cache.
     pub flush_mode: FlushMode,
     /// `min.insync.replicas`, before it is capped by the number of replicas.
     pub min_insync_replicas: usize,
-    /// `replica.lag.time.max.ms`.
+    /// `replica.lag.time.max.ms`: a follower that lags for longer is removed from the ISR.
     pub replica_lag_time_ms_max: u64,
 }
 
-/// One broker's registration, as far as replication cares.
+/// The parts of a broker registration that affect ISR membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Registered {
-    /// The registration's epoch (KIP-903).
+    /// The broker epoch (KIP-903).
     pub epoch: BrokerEpoch,
-    /// Neither fenced nor shutting down: may join an ISR.
+    /// Whether the broker may join an ISR: it is neither fenced nor shutting down.
     pub eligible: bool,
 }
 
-/// The partition as committed metadata has it, with the registrations of its replicas.
+/// A partition's committed metadata, with the broker registrations of its replicas.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Assignment {
-    /// Assigned brokers.
+    /// The assigned replicas.
     pub replicas: Vec<BrokerId>,
     /// Committed in-sync replicas.
     pub isr: Vec<BrokerId>,
-    /// Who leads.
+    /// The partition's leader, if it has one.
     pub leader: Option<BrokerId>,
-    /// Its epoch.
+    /// The current leader epoch.
     pub leader_epoch: LeaderEpoch,
-    /// The record's epoch.
+    /// The partition epoch, which increases with every change to the partition's metadata.
     pub partition_epoch: PartitionEpoch,
-    /// The unclean leader has yet to report that its log is recovered.
+    /// Whether an uncleanly elected leader has yet to report that its log is recovered (KIP-704).
     pub recovering: bool,
-    /// Registrations of `replicas`; one missing is not registered.
+    /// The broker registration of each replica. Unregistered brokers have no entry.
     pub registered: BTreeMap<BrokerId, Registered>,
 }
 
-/// A follower's word about its log, from its stream.
+/// A follower's replication progress, from a subscription or an acknowledgement.
 ///
-/// Given to the leader only once the subscription's position was found to match (lineage), so
-/// that both offsets speak of the leader's own records.
+/// Pass it to the leader only after checking that the follower's log does not diverge, so that the
+/// offsets refer to the leader's own records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct FollowerReport {
-    /// Who.
+    /// The follower's broker id.
     pub broker_id: BrokerId,
-    /// The registration under which its stream was opened.
+    /// The follower's broker epoch at the time it opened the replica stream.
     pub incarnation: BrokerEpoch,
-    /// The epoch in which it follows.
+    /// The follower's current leader epoch.
     pub leader_epoch: LeaderEpoch,
-    /// Its log end.
+    /// The follower's log end offset.
     pub log_end_offset: Offset,
-    /// Everything below is on its disk.
+    /// The follower has fsynced all records below this offset.
     pub flushed_offset: Offset,
-    /// First offset still readable there, as its disk has it; `None` from one that does not tell.
+    /// The follower's persisted log start offset, or `None` if its release does not report one.
     pub log_start_offset: Option<Offset>,
-    /// Its disk is full.
+    /// Whether the follower's disk is full.
     pub no_space: bool,
-    /// Its disk does not answer.
+    /// Whether the follower's disk has stopped completing flushes.
     pub stalled: bool,
 }
 
-/// Why a report was not counted; it changed nothing.
+/// Why the leader ignored a follower's progress report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReportRejected {
-    /// Of another leader epoch (KIP-101, R-11).
+    /// The report belongs to a different leader epoch (KIP-101, R-11).
     #[error("of another leader epoch")]
     WrongEpoch,
-    /// Of an earlier registration than one already seen (KIP-903).
+    /// The leader has already seen a newer broker epoch from this follower (KIP-903).
     #[error("of an earlier incarnation")]
     StaleIncarnation,
-    /// Not an assigned replica.
+    /// The sender is not an assigned follower of the partition.
     #[error("not a replica")]
     NotAReplica,
-    /// Beyond the leader's log end: not of this log.
+    /// The reported log end offset is beyond the leader's.
     #[error("beyond the log end")]
     BeyondLogEnd,
 }
 
-/// What became of an ISR proposal.
+/// The controller's response to an ISR proposal.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum IsrAnswer {
-    /// Committed: the record now.
+    /// The controller committed the ISR change.
     Committed {
-        /// Epoch of the record.
+        /// The partition epoch after the change.
         partition_epoch: PartitionEpoch,
-        /// Its ISR.
+        /// The ISR after the change.
         isr: Vec<BrokerId>,
     },
-    /// Refused because a member may not join, or the proposal is malformed. Nothing changed.
+    /// The controller rejected the proposal because it is malformed or a member is ineligible.
     Refused,
-    /// Refused because the record has changed: metadata will tell.
+    /// The proposal was based on a stale epoch. A metadata update will bring the current state.
     Outdated,
-    /// Decided or not, nobody knows.
+    /// No definite response arrived, so the proposal may or may not be committed.
     Unknown,
 }
 
-/// What a frame from the leader says.
+/// The content of a replication frame sent by the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum FrameKind {
-    /// Batches.
+    /// Record batches to append.
     Data {
         /// Offset of the first record.
         base_offset: Offset,
@@ -114,43 +114,43 @@ pub enum FrameKind {
         /// The largest leader epoch among the batches.
         batch_epoch: LeaderEpoch,
     },
-    /// Only the marks.
+    /// No records, only the leader's high watermark and log start offset.
     Marks,
-    /// The follower's log diverges.
+    /// The follower's log diverges from the leader's and must be truncated.
     Diverging {
-        /// The leader's largest epoch not above the follower's last.
+        /// The leader's largest epoch that does not exceed the epoch of the follower's last record.
         epoch: LeaderEpoch,
-        /// Where it ends at the leader.
+        /// The end offset of `epoch` in the leader's log.
         end: Offset,
     },
-    /// The follower's position is not in the leader's log.
+    /// The follower's log end offset is outside the leader's log.
     OutOfRange,
-    /// The subscription was refused; try again later.
+    /// The leader rejected the subscription. The follower retries later.
     Refused,
 }
 
-/// A frame from the leader, without its bytes.
+/// A replication frame from the leader, without the record bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct FrameFacts {
-    /// The epoch in which the sender leads.
+    /// The sender's leader epoch.
     pub leader_epoch: LeaderEpoch,
-    /// The subscription it answers.
+    /// The id of the subscription that the frame belongs to.
     pub subscription: u64,
     /// The leader's high watermark.
     pub high_watermark: Offset,
-    /// The leader's log start.
+    /// The leader's log start offset.
     pub log_start_offset: Offset,
-    /// What it is.
+    /// The type of the frame's content.
     pub kind: FrameKind,
 }
 
-/// A replica's own log, as it stands.
+/// The start, flushed and end offsets of the local log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct LogMarks {
     /// First offset still readable.
     pub log_start_offset: Offset,
-    /// Everything below is on disk.
+    /// All records below this offset are fsynced.
     pub flushed_offset: Offset,
-    /// The offset the next record gets.
+    /// The offset that the next appended record will get.
     pub log_end_offset: Offset,
 }

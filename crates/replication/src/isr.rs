@@ -1,11 +1,11 @@
-//! The in-sync replicas: as committed, and as they may be once a proposal's outcome is known.
+//! The leader's view of the ISR: the committed members and the pending proposal.
 //!
 //! # Invariants
-//! * One proposal in flight, compare-and-set on the partition epoch.
-//! * [`Isr::maximal`] holds every member that any outcome of the proposals in flight could commit:
-//!   an addition binds at once, a removal only when committed, an unknown outcome keeps the union.
-//! * A proposal names the registrations that its members had when they were found in sync, however
-//!   often it is sent: a later life of a broker may have nothing (R-13, B-67).
+//! * At most one proposal is in flight. It is a compare-and-set on the partition epoch.
+//! * [`Isr::maximal`] contains every member that a pending proposal could commit. An addition
+//!   counts immediately, a removal only once committed.
+//! * A retried proposal keeps the broker epochs at which its members were in sync, because a
+//!   restarted broker may have lost its log (R-13, B-67).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,24 +14,24 @@ use ottla_types::{BrokerEpoch, BrokerId, MonotonicMs, PartitionEpoch};
 
 use crate::Registered;
 
-/// How long an unanswered proposal waits before it is sent again.
+/// Delay before an ISR proposal with an unknown outcome is resent.
 const RETRY_MS: u64 = 100;
-/// How long nothing is proposed after a refusal.
+/// Delay before the next ISR proposal after the controller rejected one.
 const HOLD_OFF_MS: u64 = 500;
 
-/// Proposed members, each with the registration for which it is proposed.
+/// Proposed ISR members, each with its broker epoch.
 pub(crate) type Members = Vec<(BrokerId, Option<BrokerEpoch>)>;
 
-/// A proposal whose outcome is not known yet.
+/// An ISR proposal whose outcome is not known yet.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Pending {
     /// The ISR last proposed.
     proposed: Members,
     /// Every member of any proposal on this partition epoch that may yet be committed.
     binding: BTreeSet<BrokerId>,
-    /// An attempt before the last one may have been decided either way.
+    /// Whether an earlier attempt had an unknown outcome and may still be committed.
     earlier_unknown: bool,
-    /// When to send it again; `None` while an answer is expected.
+    /// When to resend the proposal, or `None` while waiting for the controller's response.
     retry_at: Option<MonotonicMs>,
 }
 
@@ -41,11 +41,11 @@ pub(crate) struct Isr {
     committed: BTreeSet<BrokerId>,
     partition_epoch: PartitionEpoch,
     pending: Option<Pending>,
-    /// No new proposal before this.
+    /// Earliest time for the next ISR proposal.
     hold_until: MonotonicMs,
 }
 
-/// A committed change of membership.
+/// A committed change of ISR membership.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct IsrDelta {
     pub(crate) joined: Vec<BrokerId>,
@@ -76,7 +76,7 @@ impl Isr {
         self.partition_epoch
     }
 
-    /// Committed members and those that a proposal in flight may add.
+    /// Returns the maximal ISR: the committed members plus those that a pending proposal may add.
     pub(crate) fn maximal(&self) -> impl Iterator<Item = BrokerId> + '_ {
         let binding = self
             .pending
@@ -105,8 +105,7 @@ impl Isr {
         self.pending.is_none() && now >= self.hold_until
     }
 
-    /// Notes that `proposed` is on its way to the controller, for the members as they are
-    /// registered now.
+    /// Marks `proposed` as pending and returns its members with their current broker epochs.
     pub(crate) fn propose(
         &mut self,
         proposed: BTreeSet<BrokerId>,
@@ -122,7 +121,7 @@ impl Isr {
         members
     }
 
-    /// The proposal to send again, if it is time.
+    /// Returns the pending proposal if it is due to be resent.
     pub(crate) fn retry(&mut self, now: MonotonicMs) -> Option<Members> {
         let pending = self.pending.as_mut()?;
         if pending.retry_at.is_none_or(|at| now < at) {
@@ -132,7 +131,7 @@ impl Isr {
         Some(pending.proposed.clone())
     }
 
-    /// When `retry` or a proposal held off may be due.
+    /// Returns when the next retry is due, or when the back-off after a rejection ends.
     pub(crate) fn next_deadline(&self, now: MonotonicMs) -> Option<MonotonicMs> {
         match &self.pending {
             Some(pending) => pending.retry_at,
@@ -141,7 +140,7 @@ impl Isr {
         }
     }
 
-    /// The controller has committed a record; an older one than known changes nothing.
+    /// Applies an ISR committed by the controller. Ignores it unless the partition epoch is newer.
     pub(crate) fn on_committed(
         &mut self,
         partition_epoch: PartitionEpoch,
@@ -150,7 +149,8 @@ impl Isr {
         if partition_epoch <= self.partition_epoch {
             return IsrDelta::default();
         }
-        // Whatever was proposed on the older epoch is decided: it is this record or it failed.
+        // A proposal based on the older partition epoch has either been committed or can no longer
+        // be.
         self.pending = None;
         self.partition_epoch = partition_epoch;
         let isr: BTreeSet<BrokerId> = isr.iter().copied().collect();
@@ -162,7 +162,7 @@ impl Isr {
         delta
     }
 
-    /// The last attempt was refused for what it proposes; nothing of it was committed.
+    /// Handles the controller's rejection of the latest proposal attempt.
     pub(crate) fn on_refused(
         &mut self,
         now: MonotonicMs,
@@ -176,13 +176,14 @@ impl Isr {
             self.hold_until = now.plus_ms(HOLD_OFF_MS);
             return;
         }
-        // An earlier attempt may still be decided: its members keep binding. Proposing the
-        // committed ISR on the same partition epoch settles it: one of the two must lose.
+        // An earlier attempt may still be committed, so its members stay in the maximal ISR.
+        // Proposing the committed ISR on the same partition epoch resolves this, because only one
+        // of the two can succeed.
         pending.proposed = as_registered(&self.committed, registered);
         pending.retry_at = Some(now.plus_ms(RETRY_MS));
     }
 
-    /// The outcome of the last attempt is not known, or will be told by metadata.
+    /// Schedules a retry of a proposal whose outcome is unknown.
     pub(crate) fn on_unknown(&mut self, now: MonotonicMs) {
         if let Some(pending) = self.pending.as_mut() {
             pending.earlier_unknown = true;
@@ -190,7 +191,8 @@ impl Isr {
         }
     }
 
-    /// The record has changed under the proposal: metadata tells, and until then it binds.
+    /// Handles a stale-epoch response. The proposed members stay in the maximal ISR until the newer
+    /// metadata arrives.
     pub(crate) fn on_outdated(&mut self, now: MonotonicMs) {
         if let Some(pending) = self.pending.as_mut() {
             pending.earlier_unknown = true;

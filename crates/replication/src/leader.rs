@@ -1,12 +1,11 @@
-//! The leader's half of one partition: follower progress, the ISR and the high watermark.
-//!
-//! Pure. Inputs carry the time they happened; consequences are returned as effects.
+//! The leader state machine: follower progress, the ISR and the high watermark.
 //!
 //! # Invariants
-//! * `high_watermark` never falls within a leader epoch and never passes the log end.
+//! * `high_watermark` never decreases within a leader epoch and never exceeds the log end
+//!   offset.
 //! * Every member of the maximal ISR stores every record below `high_watermark`.
-//! * Below `min.insync.replicas` the high watermark stands still (P-5).
-//! * Nobody joins the ISR whose log starts below what was told to be gone.
+//! * The high watermark does not advance while the ISR is below `min.insync.replicas` (P-5).
+//! * A replica cannot join the ISR until it has applied every acknowledged DeleteRecords.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,22 +23,22 @@ use crate::{
 mod low_watermark;
 mod proposals;
 
-/// A follower outside the ISR holds the high watermark back only while it is this close behind,
-/// so that it can reach it and join, and a stuck one costs no more than this.
+/// The high watermark waits for a follower outside the ISR that lags by at most this time, so that
+/// the follower can catch up and join. This also bounds the delay that a stuck follower causes.
 const NEARLY_CAUGHT_UP_MS: u64 = 300;
 
-/// What a leader knows of one follower.
+/// The leader's record of one follower's progress.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct Follower {
-    /// The registration under which it last reported.
+    /// The broker epoch in the follower's latest report.
     incarnation: Option<BrokerEpoch>,
-    /// What it stores, in this leader epoch and under that registration.
+    /// The offsets that the follower reported in this leader epoch and broker epoch.
     stored: Option<Stored>,
-    /// It has a live stream.
+    /// Whether the follower's replica stream is connected.
     connected: bool,
-    /// Its disk is full.
+    /// Whether the follower's disk is full.
     no_space: bool,
-    /// Its disk does not answer.
+    /// Whether the follower's disk has stopped completing flushes.
     stalled: bool,
 }
 
@@ -47,18 +46,19 @@ struct Follower {
 struct Stored {
     log_end_offset: Offset,
     flushed_offset: Offset,
-    /// `None` if it does not tell.
+    /// `None` if the follower does not report its log start offset.
     log_start_offset: Option<Offset>,
 }
 
-/// A partition's leader, for one leader epoch.
+/// The state of a leader replica during one leader epoch.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Leader {
     local: BrokerId,
     leader_epoch: LeaderEpoch,
     epoch_start_offset: Offset,
     settings: Settings,
-    /// The mode in force: `Page` until the ISR has flushed what counted before a switch to `Ack`.
+    /// The effective flush mode. After a switch to `Ack` it stays `Page` until the ISR has flushed
+    /// up to the high watermark.
     flush_mode: FlushMode,
     replicas: Vec<BrokerId>,
     registered: BTreeMap<BrokerId, Registered>,
@@ -67,9 +67,9 @@ pub struct Leader {
     marks: LogMarks,
     high_watermark: Offset,
     append_times: AppendTimes,
-    /// The controller has yet to hear that an unclean leader's log is recovered.
+    /// Whether this uncleanly elected leader has yet to report its recovery to the controller.
     recovering: bool,
-    /// Somebody was told that all below is gone from every live replica.
+    /// The highest low watermark returned to a DeleteRecords client.
     told_low_watermark: Offset,
 }
 
@@ -102,55 +102,55 @@ impl Leader {
         leader
     }
 
-    /// The epoch in which it leads.
+    /// Returns this leader's epoch.
     #[must_use]
     pub fn leader_epoch(&self) -> LeaderEpoch {
         self.leader_epoch
     }
 
-    /// Where its epoch begins in the log.
+    /// Returns the first offset of the current leader epoch.
     #[must_use]
     pub fn epoch_start_offset(&self) -> Offset {
         self.epoch_start_offset
     }
 
-    /// First offset not known to be committed.
+    /// Returns the first offset that is not known to be committed.
     #[must_use]
     pub fn high_watermark(&self) -> Offset {
         self.high_watermark
     }
 
-    /// Committed in-sync replicas.
+    /// Returns the committed ISR.
     #[must_use]
     pub fn isr(&self) -> Vec<BrokerId> {
         self.isr.committed().iter().copied().collect()
     }
 
-    /// Committed in-sync replicas and those that a proposal in flight may add.
+    /// Returns the committed ISR plus the replicas that a pending proposal may add (KIP-497).
     #[must_use]
     pub fn maximal_isr(&self) -> BTreeSet<BrokerId> {
         self.isr.maximal().collect()
     }
 
-    /// Assigned replicas.
+    /// Returns the assigned replicas.
     #[must_use]
     pub fn replicas(&self) -> &[BrokerId] {
         &self.replicas
     }
 
-    /// The partition record this leader builds on.
+    /// Returns the partition epoch of the committed ISR.
     #[must_use]
     pub fn partition_epoch(&self) -> PartitionEpoch {
         self.isr.partition_epoch()
     }
 
-    /// When an offset counts as stored.
+    /// Returns the effective flush mode, which decides whether replication waits for fsync.
     #[must_use]
     pub fn flush_mode(&self) -> FlushMode {
         self.flush_mode
     }
 
-    /// `min.insync.replicas`, capped by the number of assigned replicas.
+    /// Returns `min.insync.replicas`, capped by the number of assigned replicas.
     #[must_use]
     pub fn min_isr(&self) -> usize {
         self.settings
@@ -159,19 +159,20 @@ impl Leader {
             .max(1)
     }
 
-    /// True if the committed ISR has as many members as acks=all needs (P-5).
+    /// Returns whether the committed ISR is large enough for acks=all (P-5).
     #[must_use]
     pub fn has_min_isr(&self) -> bool {
         self.isr.committed().len() >= self.min_isr()
     }
 
-    /// The follower's registration as committed metadata has it.
+    /// Returns a replica's broker registration from the committed metadata.
     #[must_use]
     pub fn registered(&self, broker: BrokerId) -> Option<Registered> {
         self.registered.get(&broker).copied()
     }
 
-    /// The controller has committed a record of this epoch, or a registration changed.
+    /// Applies a change to the partition's metadata or to a broker registration within this leader
+    /// epoch.
     pub(crate) fn on_assignment(
         &mut self,
         now: MonotonicMs,
@@ -186,7 +187,8 @@ impl Leader {
         self.on_isr_changed(now, delta, effects);
     }
 
-    /// Nothing is judged by them yet: the assignment that comes with them may end this leadership.
+    /// Stores new settings without advancing the high watermark, because the same metadata update
+    /// may end this leadership.
     pub(crate) fn on_settings(&mut self, settings: Settings) {
         self.settings = settings;
         if settings.flush_mode == FlushMode::Page {
@@ -201,7 +203,7 @@ impl Leader {
         self.followers.retain(|broker, _| replicas.contains(broker));
     }
 
-    /// The log grew, was flushed or lost old segments.
+    /// Updates the local log offsets after an append, a flush or a segment deletion.
     pub(crate) fn on_log(&mut self, now: MonotonicMs, marks: LogMarks, effects: &mut Vec<Effect>) {
         if marks.log_end_offset > self.marks.log_end_offset {
             self.append_times.appended(now, self.marks.log_end_offset);
@@ -210,10 +212,10 @@ impl Leader {
         self.advance(now, effects);
     }
 
-    /// A follower tells how far its log is a copy of ours.
+    /// Records a follower's replication progress.
     ///
     /// # Errors
-    /// A report that is late or not for this epoch changes nothing.
+    /// Returns an error, and changes nothing, if the report is stale or invalid.
     pub(crate) fn on_report(
         &mut self,
         now: MonotonicMs,
@@ -236,7 +238,8 @@ impl Leader {
             }
             Some(known) if report.incarnation == known => {}
             Some(_) | None => {
-                // Another life of that broker: what the former one stored counts no more (B-3).
+                // The follower restarted and may have lost data, so discard its earlier progress
+                // (B-3).
                 follower.incarnation = Some(report.incarnation);
                 let keep = active(Mutant::IncarnationNotChecked);
                 follower.stored = follower.stored.filter(|_| keep);
@@ -245,7 +248,8 @@ impl Leader {
         follower.connected = true;
         follower.no_space = report.no_space;
         follower.stalled = report.stalled;
-        // A report delivered late within one incarnation and epoch says less, never more.
+        // Reports can be reordered. Offsets only grow within one incarnation and epoch, so keep the
+        // maximum.
         let known = follower.stored.unwrap_or(Stored {
             log_end_offset: Offset::ZERO,
             flushed_offset: Offset::ZERO,
@@ -262,7 +266,7 @@ impl Leader {
         Ok(())
     }
 
-    /// The follower's stream ended.
+    /// Records that a follower's replica stream has closed.
     pub(crate) fn on_disconnected(
         &mut self,
         now: MonotonicMs,
@@ -298,7 +302,7 @@ impl Leader {
         }
     }
 
-    /// Time has passed: laggards leave, held-off and unanswered proposals are sent.
+    /// Proposes removing lagging followers from the ISR and resends proposals that are due.
     pub(crate) fn on_tick(&mut self, now: MonotonicMs, effects: &mut Vec<Effect>) {
         self.append_times.forget_below(self.oldest_needed());
         if let Some(isr) = self.isr.retry(now) {
@@ -307,7 +311,7 @@ impl Leader {
         self.advance(now, effects);
     }
 
-    /// When `on_tick` may have something to do besides its regular turn.
+    /// Returns when `on_tick` must run for a delayed ISR proposal.
     pub(crate) fn next_deadline(&self, now: MonotonicMs) -> Option<MonotonicMs> {
         self.isr.next_deadline(now)
     }
@@ -322,16 +326,16 @@ impl Leader {
         self.advance(now, effects);
     }
 
-    /// Proposes what is due, then moves the high watermark: in this order, so that a follower that
-    /// has just reached it binds it before it runs away again.
+    /// Proposes ISR changes, then advances the high watermark. In this order, a follower that has
+    /// just caught up enters the maximal ISR before the high watermark moves ahead again.
     fn advance(&mut self, now: MonotonicMs, effects: &mut Vec<Effect>) {
         self.settle_flush_mode();
         self.propose(now, effects);
         self.advance_high_watermark(now, effects);
     }
 
-    /// A topic switched to `Ack` counts as such once the ISR has flushed up to the high
-    /// watermark: before, its records below it may be in page caches only.
+    /// Completes a switch to flush mode `Ack` once the ISR has flushed up to the high watermark.
+    /// Until then, committed records may exist only in page caches.
     fn settle_flush_mode(&mut self) {
         if self.flush_mode == self.settings.flush_mode {
             return;
@@ -349,8 +353,9 @@ impl Leader {
         if !self.has_min_isr() {
             return;
         }
-        // In the measure that is wanted: of a topic switched to `Ack`, whose records come faster than
-        // they are flushed, the flushed offsets would never reach a mark that moves on without them.
+        // Use the configured flush mode, not the effective one. Otherwise, under constant load, the
+        // flushed offsets would never reach the high watermark and a switch to `Ack` would never
+        // complete.
         let mode = self.settings.flush_mode;
         let mut reached = self.marks.log_end_offset;
         for member in self.isr.maximal() {
@@ -375,8 +380,8 @@ impl Leader {
         }
     }
 
-    /// What a replica stores, in the measure in force; `None` if it has not said so in this epoch
-    /// under its current registration.
+    /// Returns a replica's flushed offset or log end offset, depending on the effective flush mode.
+    /// Returns `None` if the replica has not reported under its current broker epoch.
     fn stored(&self, broker: BrokerId) -> Option<Offset> {
         self.stored_in(broker, self.flush_mode)
     }
@@ -394,7 +399,7 @@ impl Leader {
         })
     }
 
-    /// What a follower has said in this epoch under its current registration.
+    /// Returns the offsets that a follower reported under its current broker epoch.
     fn reported(&self, broker: BrokerId) -> Option<Stored> {
         let follower = self.followers.get(&broker)?;
         let registered = self.registered.get(&broker)?;
@@ -404,7 +409,8 @@ impl Leader {
         follower.stored
     }
 
-    /// Outside the maximal ISR, able to join, and so close that the high watermark waits for it.
+    /// Returns whether a follower outside the ISR is eligible and so nearly caught up that the high
+    /// watermark should wait for it.
     fn is_joining(&self, now: MonotonicMs, broker: BrokerId, follower: &Follower) -> bool {
         !self.isr.in_maximal(broker)
             && self.may_join(broker, follower)
@@ -424,7 +430,8 @@ impl Leader {
                 .is_some_and(|registered| registered.eligible)
     }
 
-    /// Age of the oldest offset that the follower has not confirmed; zero if there is none.
+    /// Returns the age of the oldest record that the follower has not acknowledged, or zero if it
+    /// is caught up.
     fn unconfirmed_ms(&self, now: MonotonicMs, broker: BrokerId) -> u64 {
         let stored = self.stored(broker).unwrap_or(Offset::ZERO);
         if stored >= self.marks.log_end_offset {
@@ -433,7 +440,7 @@ impl Leader {
         now.ms_since(self.append_times.appended_at(stored))
     }
 
-    /// Append times below this are needed by nobody.
+    /// Returns the slowest follower's offset. Append times below it can be dropped.
     fn oldest_needed(&self) -> Offset {
         let members = self.replicas.iter().filter(|broker| **broker != self.local);
         let stored = members.map(|broker| self.stored(*broker).unwrap_or(Offset::ZERO));

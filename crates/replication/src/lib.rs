@@ -1,11 +1,10 @@
 //! One replica of a partition as a pure state machine.
 //!
-//! [`Replica`] is told facts, each with the time it happened, and answers with [`Effect`]s and
-//! verdicts. It does no I/O, reads no clock, draws no random number and uses no `HashMap`: the same
-//! code runs under the broker's shards, in property tests and under the simulator.
+//! [`Replica`] takes timestamped inputs and emits [`Effect`]s. It uses no I/O, clock, randomness or
+//! `HashMap`, so the same code runs in the broker, in property tests and in the simulator.
 //!
-//! Durability is an input: an offset counts once the runtime says that it is on disk (`LogMarks`)
-//! or a follower has reported it (`FollowerReport`).
+//! Durability is an input: a record counts as stored only once the broker ([`LogMarks`]) or a
+//! follower ([`FollowerReport`]) reports it.
 
 mod age;
 mod effect;

@@ -1,38 +1,38 @@
-//! Where two logs part: leader epochs and the offsets at which they begin (KIP-101, KIP-279).
+//! Finds where two logs diverge, using their leader epoch histories (KIP-101, KIP-279).
 //!
-//! A truncation point comes from here and never from a high watermark (R-8, B-1). Entries are
-//! (epoch, start offset), both strictly rising; the last one may be of an epoch without batches:
-//! a leader that has written nothing yet.
+//! Truncation offsets always come from here, never from a high watermark (R-8, B-1). A history is a
+//! list of (epoch, start offset), strictly ascending in both. The last epoch has no records if its
+//! leader has not appended yet.
 
 use std::ops::Range;
 
 use ottla_mutants::{Mutant, active};
 use ottla_types::{LeaderEpoch, Offset};
 
-/// An epoch and the offset of its first record.
+/// A leader epoch and the offset of its first record.
 pub type EpochStart = (LeaderEpoch, Offset);
 
-/// What a leader says of the position at which a follower asks to continue.
+/// The result of comparing a follower's log with the leader's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Position {
-    /// The follower's log is a prefix of ours.
+    /// The follower's log is a prefix of the leader's.
     Matches,
-    /// It is not: `epoch` is our largest epoch not above the follower's last, and ends here.
+    /// The follower has records that the leader does not have, and must truncate.
     Diverges {
-        /// Our largest epoch not above the follower's.
+        /// The leader's largest epoch that does not exceed the epoch of the follower's last record.
         epoch: LeaderEpoch,
-        /// Where it ends in our log.
+        /// The end offset of `epoch` in the leader's log.
         end: Offset,
     },
-    /// The follower ends below our log start, or there with what cannot be compared any more, or
-    /// beyond our end without a record to compare.
+    /// The logs have no overlap to compare, so the follower must restart at the leader's log start
+    /// offset.
     OutOfRange,
 }
 
-/// The largest epoch known that is not above `asked`, and where it ends.
+/// Returns the largest known epoch that does not exceed `asked`, with its end offset.
 ///
-/// The latest epoch ends at the log end; an epoch below the first known one ends where that
-/// begins; one above the latest is unknown.
+/// The latest epoch ends at `log_end`. An epoch older than all known ones ends where the first
+/// known epoch starts. An epoch newer than the latest yields `None`.
 #[must_use]
 pub fn end_offset_for_epoch(
     epochs: &[EpochStart],
@@ -51,8 +51,8 @@ pub fn end_offset_for_epoch(
     }
 }
 
-/// Epoch of the last record below `log_end`; `None` for an empty log. A trailing entry without
-/// batches says nothing about records and is passed over (B-8).
+/// Returns the epoch of the last record below `log_end`, or `None` for an empty log. Skips a
+/// trailing epoch without records (B-8).
 #[must_use]
 pub fn last_record_epoch(
     epochs: &[EpochStart],
@@ -69,7 +69,7 @@ pub fn last_record_epoch(
         .map(|(epoch, _)| *epoch)
 }
 
-/// Epoch of the record at `offset`.
+/// Returns the leader epoch of the record at `offset`.
 #[must_use]
 pub fn epoch_at(epochs: &[EpochStart], offset: Offset) -> Option<LeaderEpoch> {
     epochs
@@ -79,7 +79,7 @@ pub fn epoch_at(epochs: &[EpochStart], offset: Offset) -> Option<LeaderEpoch> {
         .map(|(epoch, _)| *epoch)
 }
 
-/// The leader's judgement of a follower's position.
+/// Compares a follower's last epoch and log end offset with the leader's log.
 #[must_use]
 pub fn compare(
     epochs: &[EpochStart],
@@ -92,7 +92,7 @@ pub fn compare(
         return Position::OutOfRange;
     }
     let Some(asked) = follower_epoch else {
-        // Nothing to compare: an empty log may begin anywhere within ours.
+        // An empty follower log may start at any offset within the leader's log.
         return if follower_end > log_end {
             Position::OutOfRange
         } else {
@@ -101,8 +101,8 @@ pub fn compare(
     };
     let is_forgotten = epochs.first().is_none_or(|(first, _)| asked < *first);
     if follower_end == log_start && is_forgotten {
-        // All that it has lies below our log start, where nothing is left to compare it with: it
-        // may be anything. It starts over where it stands.
+        // All of the follower's records lie below the leader's log start offset and cannot be
+        // verified, so the follower must discard them.
         return Position::OutOfRange;
     }
     let is_known = || epochs.iter().any(|(epoch, _)| *epoch == asked);
@@ -122,11 +122,10 @@ pub fn compare(
     }
 }
 
-/// Where a follower cuts its log after the answer that it diverges (KIP-279).
+/// Returns the offset to which a follower truncates after a diverging-epoch response (KIP-279).
 ///
-/// The follower asks again after every cut, until the answer is [`Position::Matches`]. Each cut
-/// is below the log end, because the last record's epoch is above the answered one or ends
-/// earlier at the leader, so the dialogue ends.
+/// The follower resubscribes after each truncation until the leader reports [`Position::Matches`].
+/// Each truncation removes at least one record, so the exchange terminates.
 #[must_use]
 pub fn truncation_point(
     epochs: &[EpochStart],
@@ -138,9 +137,11 @@ pub fn truncation_point(
     let own_end = epochs.get(after).map_or(log_end, |(_, start)| *start);
     let common = after.checked_sub(1).and_then(|last| epochs.get(last));
     match common {
-        // The leader's end speaks of another epoch than ours: only our own end counts, for now.
+        // The follower does not have the leader's epoch, so `leader_end` does not apply. Truncate
+        // only the newer epochs in this step.
         Some((epoch, _)) if *epoch != leader_epoch => own_end.min(log_end),
-        // Nothing of ours is as old as what the leader has there: all of it goes.
+        // Truncate to the smaller end of the common epoch. If the follower has only newer epochs,
+        // this removes all of its records.
         Some(_) | None => own_end.min(leader_end).min(log_end),
     }
 }
@@ -242,7 +243,8 @@ mod tests {
 
     #[test]
     fn a_leader_that_has_written_nothing_still_gives_a_truncation_point() {
-        // B-8: epoch 6 begins at the leader's end; the follower has more of epoch 5.
+        // Epoch 6 starts at the leader's log end offset, and the follower has extra records of
+        // epoch 5 (B-8).
         let leader = [(e(5), o(0)), (e(6), o(10))];
         let at = compare(&leader, o(0), o(10), Some(e(5)), o(13));
         assert_eq!(
@@ -257,7 +259,8 @@ mod tests {
 
     #[test]
     fn a_log_without_any_epoch_of_the_leaders_is_cut_to_its_start() {
-        // The follower led epoch 1 from offset 0; the leader never heard of it.
+        // The follower was the leader of epoch 1 from offset 0. The current leader has no records
+        // of that epoch.
         let leader = [(e(0), o(0)), (e(4), o(9))];
         let at = compare(&leader, o(0), o(10), Some(e(1)), o(1));
         assert_eq!(
@@ -286,13 +289,14 @@ mod tests {
 
     #[test]
     fn what_lies_below_the_log_start_is_not_taken_for_a_prefix_of_ours() {
-        // Our records below 5 are deleted; the follower ends there with an epoch we know no more.
+        // The leader has deleted its records below offset 5, so it no longer knows epoch 2.
         let leader = [(e(3), o(5)), (e(4), o(8))];
         let at = |epoch, end| compare(&leader, o(5), o(10), Some(e(epoch)), o(end));
         assert_eq!(at(2, 5), Position::OutOfRange);
         assert_eq!(at(3, 5), Position::Matches);
         assert_eq!(at(3, 7), Position::Matches);
-        // With more it is cut to there first.
+        // A follower that extends past the leader's log start offset first truncates to that
+        // offset.
         let cut = Position::Diverges {
             epoch: e(2),
             end: o(5),

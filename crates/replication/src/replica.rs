@@ -1,8 +1,8 @@
-//! One replica of a partition: the marks of its log, and a role with what that role needs.
+//! One replica of a partition: its log offsets and its current role.
 //!
 //! # Invariants
-//! * log start ≤ high watermark ≤ log end.
-//! * A role belongs to one leader epoch; metadata of an older epoch changes nothing.
+//! * log start offset ≤ high watermark ≤ log end offset.
+//! * A role belongs to one leader epoch. Metadata from an older epoch is ignored.
 
 use std::collections::BTreeSet;
 
@@ -13,14 +13,14 @@ use crate::{
     Leader, LogMarks, ReportRejected, Settings, lineage::EpochStart,
 };
 
-/// What a replica is at the moment.
+/// A replica's current role, with the state that the role needs.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Role {
-    /// Nothing yet, or nothing any more: its log failed or it is no longer assigned.
+    /// The replica has no metadata yet, is no longer assigned, or its log has failed.
     Offline,
-    /// Leads.
+    /// The replica is the partition's leader.
     Leader(Box<Leader>),
-    /// Follows.
+    /// The replica is a follower.
     Follower(Follower),
 }
 
@@ -33,17 +33,18 @@ pub struct Replica {
     high_watermark: Offset,
     role: Role,
     leader_epoch: Option<LeaderEpoch>,
-    /// The last subscription used: rises over all roles, so that no late frame ever fits.
+    /// The last subscription id used. It keeps increasing across role changes, so a stale frame
+    /// never matches.
     subscription: u64,
     failed: bool,
-    /// Streams that are up, by the broker they lead to.
+    /// The leaders to which a replica stream is connected.
     links: BTreeSet<BrokerId>,
 }
 
 impl Replica {
-    /// A replica as recovered from disk, without a role. `first_subscription` is above every
-    /// subscription of an earlier life of the process, and of a replica of this partition that
-    /// this node had before and gave up.
+    /// Creates an offline replica for a recovered log. `first_subscription` must not be below any
+    /// subscription id that this broker has used for the partition, including before a restart or
+    /// reassignment.
     #[must_use]
     pub fn new(
         local: BrokerId,
@@ -67,19 +68,19 @@ impl Replica {
         }
     }
 
-    /// The last subscription that it used.
+    /// Returns the last subscription id that this replica used.
     #[must_use]
     pub fn last_subscription(&self) -> u64 {
         self.subscription
     }
 
-    /// Its role.
+    /// Returns the replica's current role.
     #[must_use]
     pub fn role(&self) -> &Role {
         &self.role
     }
 
-    /// The leader, if this replica leads.
+    /// Returns the leader state if this replica is the leader.
     #[must_use]
     pub fn leader(&self) -> Option<&Leader> {
         match &self.role {
@@ -88,7 +89,7 @@ impl Replica {
         }
     }
 
-    /// The follower, if this replica follows.
+    /// Returns the follower state if this replica is a follower.
     #[must_use]
     pub fn follower(&self) -> Option<&Follower> {
         match &self.role {
@@ -97,25 +98,25 @@ impl Replica {
         }
     }
 
-    /// The newest epoch it has a role in.
+    /// Returns the latest known leader epoch, or `None` before the first metadata arrives.
     #[must_use]
     pub fn leader_epoch(&self) -> Option<LeaderEpoch> {
         self.leader_epoch
     }
 
-    /// First offset not known to be committed.
+    /// Returns the first offset that is not known to be committed.
     #[must_use]
     pub fn high_watermark(&self) -> Offset {
         self.high_watermark
     }
 
-    /// Its log, as last told.
+    /// Returns the log offsets that the broker last reported.
     #[must_use]
     pub fn marks(&self) -> LogMarks {
         self.marks
     }
 
-    /// Committed metadata of this partition has changed, or a replica's registration.
+    /// Applies a change to the partition's metadata or to a replica's broker registration.
     pub fn on_assignment(
         &mut self,
         now: MonotonicMs,
@@ -148,8 +149,8 @@ impl Replica {
         self.sync_high_watermark();
     }
 
-    /// Whether this leader is named again for the very next epoch. Nobody else led between: that
-    /// would have taken an epoch of its own.
+    /// Returns whether this leader also leads the very next epoch, which proves that no other
+    /// broker led in between.
     fn leads_on_in(&self, assignment: &Assignment) -> bool {
         self.leader().is_some_and(|leader| {
             assignment.leader == Some(self.local)
@@ -157,8 +158,8 @@ impl Replica {
         })
     }
 
-    /// What followers have said so far counts no more (a dropped one may come back without its
-    /// log: R-20), what was appended and committed stands.
+    /// Continues leadership in a new epoch. Keeps the high watermark but discards follower
+    /// progress, because a removed replica may return without its log.
     fn lead_on(&mut self, now: MonotonicMs, assignment: &Assignment, effects: &mut Vec<Effect>) {
         self.leader_epoch = Some(assignment.leader_epoch);
         effects.push(Effect::LeadershipContinues {
@@ -182,7 +183,7 @@ impl Replica {
             self.marks,
             self.high_watermark,
         );
-        // A single replica has nobody to wait for.
+        // Advances the high watermark immediately if the leader is the only replica.
         leader.on_log(now, self.marks, effects);
         self.role = Role::Leader(Box::new(leader));
     }
@@ -219,8 +220,7 @@ impl Replica {
         }
     }
 
-    /// The topic's or broker's settings have changed.
-    /// [`Replica::on_assignment`] follows, and judges by them.
+    /// Stores changed topic or broker settings. Call [`Replica::on_assignment`] next to apply them.
     pub fn on_settings(&mut self, settings: Settings) {
         self.settings = settings;
         if let Role::Leader(leader) = &mut self.role {
@@ -228,7 +228,8 @@ impl Replica {
         }
     }
 
-    /// The log grew, was flushed, or lost old segments. Never for a truncation.
+    /// Updates the log offsets after an append, a flush or a segment deletion. Truncations use
+    /// [`Replica::on_truncated`].
     pub fn on_log(&mut self, now: MonotonicMs, marks: LogMarks, effects: &mut Vec<Effect>) {
         assert!(
             marks.log_end_offset >= self.marks.log_end_offset,
@@ -244,10 +245,10 @@ impl Replica {
         self.sync_high_watermark();
     }
 
-    /// The log was cut, or dropped and restarted, as a verdict said. Durable before this call.
+    /// Updates the log offsets after a truncation, which must already be durable.
     ///
-    /// The high watermark falls with it only if it must: in a cluster without unclean elections a
-    /// replica never cuts below what it knew as committed.
+    /// The high watermark is clamped to the new log end offset. A follower truncates committed
+    /// records for its leader only after an unclean election.
     pub fn on_truncated(&mut self, marks: LogMarks, effects: &mut Vec<Effect>) {
         assert!(self.leader().is_none(), "a leader never truncates its log");
         self.marks = marks;
@@ -261,17 +262,18 @@ impl Replica {
         }
     }
 
-    /// As leader: somebody is told this low watermark.
+    /// Records the low watermark that the leader returned to a DeleteRecords client.
     pub fn on_low_watermark_told(&mut self, low_watermark: Offset) {
         if let Role::Leader(leader) = &mut self.role {
             leader.on_low_watermark_told(low_watermark);
         }
     }
 
-    /// A follower's report; counts only on a leader.
+    /// Records a follower's replication progress on the leader.
     ///
     /// # Errors
-    /// A report that is late or not for this epoch changes nothing.
+    /// Returns an error, and changes nothing, if this replica is not the leader or the report is
+    /// stale or invalid.
     pub fn on_report(
         &mut self,
         now: MonotonicMs,
@@ -286,7 +288,7 @@ impl Replica {
         outcome
     }
 
-    /// A follower's stream to us ended.
+    /// Records that a follower's replica stream has closed.
     pub fn on_follower_disconnected(
         &mut self,
         now: MonotonicMs,
@@ -299,8 +301,8 @@ impl Replica {
         self.sync_high_watermark();
     }
 
-    /// What became of a proposal. Once the record has changed, that says nothing of what is
-    /// proposed by now.
+    /// Handles the controller's response to an ISR proposal. A response for an older partition
+    /// epoch does not affect the proposal that is pending now.
     pub fn on_isr_answer(
         &mut self,
         now: MonotonicMs,
@@ -316,7 +318,8 @@ impl Replica {
         self.sync_high_watermark();
     }
 
-    /// A stream to `leader` is up.
+    /// Records that the replica stream to `leader` is connected, and subscribes if this replica
+    /// follows it.
     pub fn on_link_up(&mut self, leader: BrokerId, effects: &mut Vec<Effect>) {
         self.links.insert(leader);
         if let Role::Follower(follower) = &mut self.role {
@@ -325,7 +328,7 @@ impl Replica {
         }
     }
 
-    /// The stream to `leader` broke.
+    /// Records that the replica stream to `leader` has closed.
     pub fn on_link_down(&mut self, leader: BrokerId) {
         self.links.remove(&leader);
         if let Role::Follower(follower) = &mut self.role {
@@ -333,7 +336,7 @@ impl Replica {
         }
     }
 
-    /// A frame from a leader: what to do with it. `epochs` is the log's epoch list.
+    /// Decides how to handle a frame from the leader. `epochs` is the local leader epoch history.
     pub fn on_frame(
         &mut self,
         now: MonotonicMs,
@@ -349,8 +352,8 @@ impl Replica {
         verdict
     }
 
-    /// Takes over the leader's high watermark, as far as our log reaches; after the append of the
-    /// frame that carried it.
+    /// Adopts the leader's high watermark, capped at the local log end offset. Call this after
+    /// appending the frame's records.
     pub fn on_leader_marks(&mut self, frame: &FrameFacts, effects: &mut Vec<Effect>) {
         let reached = frame.high_watermark.min(self.marks.log_end_offset);
         if reached > self.high_watermark {
@@ -359,21 +362,22 @@ impl Replica {
         }
     }
 
-    /// The runtime could not use a frame; ask the leader again after `ms`.
+    /// Drops the subscription and resubscribes after `ms`, because the broker could not apply a
+    /// frame.
     pub fn back_off(&mut self, now: MonotonicMs, ms: u64) {
         if let Role::Follower(follower) = &mut self.role {
             follower.back_off(now, ms);
         }
     }
 
-    /// Its log directory failed: it has no role until the process starts anew.
+    /// Takes the replica offline permanently because its log failed or was closed.
     pub fn on_log_failed(&mut self, effects: &mut Vec<Effect>) {
         self.end_leadership(effects);
         self.role = Role::Offline;
         self.failed = true;
     }
 
-    /// Time has passed.
+    /// Runs the time-based work: follower lag checks and retries.
     pub fn on_tick(&mut self, now: MonotonicMs, effects: &mut Vec<Effect>) {
         match &mut self.role {
             Role::Offline => {}
@@ -386,7 +390,7 @@ impl Replica {
         self.sync_high_watermark();
     }
 
-    /// When `on_tick` has something to do that cannot wait for its regular turn.
+    /// Returns when `on_tick` must run for a pending retry, if there is one.
     #[must_use]
     pub fn next_deadline(&self, now: MonotonicMs) -> Option<MonotonicMs> {
         match &self.role {

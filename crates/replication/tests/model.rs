@@ -1,10 +1,9 @@
-//! Random schedules against three replicas, a controller and a network that loses, delays, repeats
-//! and reorders: the promises of replication hold after every step, and once faults end the
-//! replicas converge.
+//! Runs random schedules against three replicas, a controller and a network that drops, delays,
+//! duplicates and reorders messages. The invariants must hold after every step, and the replicas
+//! must converge once the faults stop.
 //!
-//! Checked: R-2 (log matching), R-3 and R-4 (what is committed is stored by the whole committed
-//! ISR), R-5 (leader completeness), R-6, R-7, R-12 (the maximal ISR covers the committed one), R-17
-//! and R-19.
+//! Checked: R-2 (log matching), R-3 and R-4 (the whole ISR stores every committed record), R-5
+//! (leader completeness), R-6, R-7, R-12 (the maximal ISR covers the committed ISR), R-17 and R-19.
 
 #![allow(clippy::unwrap_used, reason = "a test may fail where it stands")]
 
@@ -80,8 +79,8 @@ fn something_is_committed_and_leaders_change() {
     assert!(moves > 100, "only {moves} replicas dropped");
 }
 
-/// A repeated subscription made the leader send records again from where the follower had been, and
-/// the follower drop its log when those had been deleted meanwhile.
+/// Regression: a duplicated subscription rewound the leader's session to offsets that had since
+/// been deleted, which made the follower discard its log.
 #[test]
 fn r4_a_repeated_subscription_is_no_new_one() {
     run(6_921_115_581_117_148_006, 583, FlushMode::Page);

@@ -1,12 +1,14 @@
-//! How far the old end of the log is gone from every live replica: what DeleteRecords waits for.
+//! The low watermark: the smallest log start offset among live replicas, which DeleteRecords waits
+//! for.
 
 use ottla_types::{BrokerId, Offset};
 
 use super::{Leader, Stored};
 
 impl Leader {
-    /// The least log start among the live replicas: those in service and all that may be in the
-    /// ISR. `local` is our own, as our disk has it. `None` while one of them has not told its own.
+    /// Returns the smallest log start offset among the replicas that are in service or in the
+    /// maximal ISR, or `None` until all have reported. `local` is the leader's persisted log start
+    /// offset.
     #[must_use]
     pub fn low_watermark(&self, local: Offset) -> Option<Offset> {
         let others = self.replicas.iter().filter(|id| **id != self.local);
@@ -16,8 +18,8 @@ impl Leader {
         })
     }
 
-    /// Somebody is told this low watermark: a replica that comes back from before it joins the ISR
-    /// only once its own log starts there, or its election would bring the records back.
+    /// Records a low watermark returned to a client. A replica with a lower log start offset can no
+    /// longer join the ISR, because electing it would bring deleted records back.
     pub fn on_low_watermark_told(&mut self, low_watermark: Offset) {
         self.told_low_watermark = self.told_low_watermark.max(low_watermark);
     }
@@ -27,7 +29,8 @@ impl Leader {
         registered.is_some_and(|registered| registered.eligible) || self.isr.in_maximal(broker)
     }
 
-    /// One that does not tell its log start is judged as if it were high enough.
+    /// Returns whether the follower has applied every acknowledged DeleteRecords. A follower that
+    /// reports no log start offset passes.
     pub(super) fn starts_high_enough(&self, stored: Stored) -> bool {
         stored
             .log_start_offset

@@ -1,4 +1,4 @@
-//! Who is to join the ISR, and who is to leave it.
+//! Decides when the leader proposes to expand or shrink the ISR.
 
 use std::collections::BTreeSet;
 
@@ -20,9 +20,9 @@ impl Leader {
             .collect();
         self.let_stalled_go(&mut proposed);
         for (broker, follower) in &self.followers {
-            // everything committed, and all from before this epoch. Well within the lag
-            // limit too: one that was put out for lagging would otherwise be let in again while
-            // the high watermark still stands where it left it.
+            // To join the ISR, a follower must have reached the high watermark and the start of
+            // this epoch. It must also be well within the lag limit. Otherwise a follower
+            // removed for lagging could rejoin before the high watermark has moved.
             let reached = self.stored(*broker).is_some_and(|stored| {
                 stored >= self.high_watermark && stored >= self.epoch_start_offset
             });
@@ -42,8 +42,8 @@ impl Leader {
         effects.push(self.proposal(isr));
     }
 
-    /// Members whose disk does not answer leave as far as the ISR can do without them: it may answer
-    /// again at any moment, and below min ISR nothing is gained (P-24).
+    /// Removes followers with a stalled disk, but never below `min.insync.replicas`: that would not
+    /// unblock producers, and the disk may recover at any time (P-24).
     fn let_stalled_go(&self, members: &mut BTreeSet<BrokerId>) {
         let stalled = self
             .followers

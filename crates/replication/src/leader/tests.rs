@@ -1,4 +1,4 @@
-//! The leader's rules one by one; their interplay under faults is in `tests/model.rs`.
+//! Unit tests for individual leader rules. `tests/model.rs` tests them together under faults.
 
 use super::*;
 
@@ -84,7 +84,7 @@ impl Fixture {
         self.run(|leader, now, effects| leader.on_log(now, marks(flushed, end), effects))
     }
 
-    /// The answer to what was proposed on the present record.
+    /// Delivers the controller's response to the proposal for the current partition epoch.
     fn answer(&mut self, answer: &IsrAnswer) {
         let proposed_on = self.leader.isr.partition_epoch();
         self.run(|leader, now, effects| leader.on_isr_answer(now, proposed_on, answer, effects));
@@ -202,7 +202,7 @@ fn a_topic_switched_to_ack_counts_as_such_although_records_never_stop() {
     f.report(report(B3, 10, 0));
     f.leader.on_settings(settings(FlushMode::Ack));
     for end in (20..100).step_by(10) {
-        // Whoever has just flushed has more that is not.
+        // Every replica always has unflushed records.
         f.log(end - 10, end);
         f.report(report(B2, end, end - 10));
         f.log(end - 5, end + 5);
@@ -299,7 +299,8 @@ fn b67_a_proposal_sent_again_means_the_lives_it_was_made_for() {
     let first = lives(f.report(report(B2, 10, 10)));
     assert_eq!(first, Some(vec![old, old]));
     f.answer(&IsrAnswer::Unknown);
-    // It dies and returns with an empty disk. It was in neither ISR nor ELR: the record stands.
+    // Broker 2 restarts with an empty disk. It was in neither ISR nor ELR, so the partition epoch
+    // does not change.
     let mut returned = assignment(1, &[ME]);
     let new = Some(BrokerEpoch::saturating(9));
     returned.registered.get_mut(&B2).unwrap().epoch = BrokerEpoch::saturating(9);
@@ -349,7 +350,7 @@ fn another_incarnation_starts_from_nothing_and_joins_only_as_registered() {
     let mut f = Fixture::new(FlushMode::Ack, &[ME, B2]);
     f.log(10, 10);
     f.report(report(B2, 10, 10));
-    // B-3: a newer life of broker 3 reports, but committed metadata still names the older one.
+    // Broker 3 reports under a newer broker epoch than the one in the committed metadata (B-3).
     let newer = FollowerReport {
         incarnation: BrokerEpoch::saturating(9),
         ..report(B3, 10, 10)
@@ -405,7 +406,7 @@ fn a_follower_that_is_stuck_almost_there_is_not_waited_for_long() {
     assert!(f.tick(400).contains(&Effect::HighWatermark(o(20))));
 }
 
-/// A report of a follower that has everything, with this log start.
+/// Returns the report of a caught-up follower with the given log start offset.
 fn starts_at(broker: BrokerId, start: Option<i64>) -> FollowerReport {
     FollowerReport {
         log_start_offset: start.map(o),
@@ -441,7 +442,7 @@ fn the_low_watermark_waits_for_nobody_who_is_dead() {
     fenced.registered.get_mut(&B3).unwrap().eligible = false;
     f.run(|leader, now, effects| leader.on_assignment(now, &fenced, effects));
     assert_eq!(f.leader.low_watermark(o(9)), Some(o(7)));
-    // A member of the ISR is waited for, whatever is known of its life.
+    // The low watermark waits for an ISR member even if its broker is fenced.
     fenced.isr = vec![ME, B2, B3];
     fenced.partition_epoch = PartitionEpoch::saturating(3);
     f.run(|leader, now, effects| leader.on_assignment(now, &fenced, effects));

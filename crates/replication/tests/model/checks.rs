@@ -1,4 +1,4 @@
-//! What must hold after each step, and once faults have ended.
+//! Invariants checked after each step, and the convergence check after the faults stop.
 
 use ottla_replication::Role;
 use ottla_types::{BrokerId, FlushMode};
@@ -29,7 +29,8 @@ impl Cluster {
         self.check_log_matching();
     }
 
-    /// what any leader calls committed agrees, and the committed ISR stores it.
+    /// Checks that all leaders agree on the committed records and that every ISR member stores them
+    ///
     fn check_committed(&mut self) {
         for node in self.nodes.values().filter(|node| node.up) {
             let Some(leader) = node.replica.leader() else {
@@ -58,7 +59,7 @@ impl Cluster {
                 "R-4: {member} stores {stored} of {count} committed"
             );
             assert_eq!(node.log[..count], self.committed[..], "R-4: {member}");
-            // Whoever may be elected has lost for good what was told to be gone.
+            // Every ISR member must have persisted all acknowledged record deletions.
             assert!(
                 node.kept_start >= self.told,
                 "R-17: {member} starts at {}, {} was told",
@@ -68,7 +69,8 @@ impl Cluster {
         }
     }
 
-    /// a leader whose record is the current one counts every committed member.
+    /// Checks that the current leader's maximal ISR covers the ISR committed by the controller
+    ///
     fn check_maximal(&self, node: &Node) {
         let current = self.controller.current();
         let leader = node.replica.leader().unwrap();
@@ -88,7 +90,7 @@ impl Cluster {
         }
     }
 
-    /// equal offset and epoch means equal logs up to there.
+    /// Checks that two logs with the same epoch at an offset are identical up to that offset.
     fn check_log_matching(&self) {
         let logs: Vec<&Vec<Entry>> = self.nodes.values().map(|node| &node.log).collect();
         for (a, b) in [(0, 1), (0, 2), (1, 2)] {
@@ -97,7 +99,7 @@ impl Cluster {
         }
     }
 
-    /// full ISR, high watermark at the log end, equal logs.
+    /// Checks that the ISR is full, the logs are equal and all records are committed.
     pub(crate) fn check_converged(&self) {
         let current = self.controller.current();
         assert_eq!(sorted(&current.isr).len(), 3, "R-19: full isr, {current:?}");
@@ -122,7 +124,7 @@ fn sorted(brokers: &[BrokerId]) -> Vec<BrokerId> {
 }
 
 trait SharedPrefix {
-    /// One past the last position at which both entries have the same epoch.
+    /// Returns the position after the last one at which both logs have the same epoch.
     fn rposition_equal_epoch(self) -> usize;
 }
 

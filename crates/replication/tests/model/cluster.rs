@@ -1,4 +1,4 @@
-//! The schedule: who does what next, drawn from a seed, and what must hold after each step.
+//! The model cluster and its seeded random schedule of actions and faults.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use super::{
     node::{Entry, Node, index, offset},
 };
 
-/// A small deterministic generator (xorshift64*).
+/// A small deterministic random number generator (xorshift64*).
 pub(crate) struct Dice(u64);
 
 impl Dice {
@@ -50,7 +50,7 @@ pub(super) enum Message {
     Propose {
         from: BrokerId,
         proposal: IsrProposal,
-        /// The proposer has been told that the outcome is unknown.
+        /// Whether the leader has already timed out waiting for this proposal's response.
         given_up: bool,
     },
     Answer {
@@ -68,16 +68,16 @@ pub(crate) struct Cluster {
     pub(super) nodes: BTreeMap<BrokerId, Node>,
     pub(super) network: Vec<(BrokerId, Message)>,
     pub(crate) committed: Vec<Entry>,
-    /// Told to be gone from every live replica.
+    /// The highest DeleteRecords offset acknowledged to a client.
     pub(crate) told: Offset,
     pub(super) next_value: u64,
-    /// Replicas taken away.
+    /// Number of replicas removed by reassignment.
     pub(crate) moves: usize,
     /// Highest high watermark seen, by leader and epoch.
     pub(super) led: BTreeMap<(BrokerId, LeaderEpoch), Offset>,
 }
 
-/// Stands for the controller in the network.
+/// The controller's address on the model network.
 pub(super) const CONTROLLER: BrokerId = BrokerId(99);
 
 impl Cluster {
@@ -200,7 +200,7 @@ impl Cluster {
         self.report(id);
     }
 
-    /// A follower tells its leader how far it is.
+    /// Sends a follower's progress report to its leader.
     pub(super) fn report(&mut self, id: BrokerId) {
         let node = &self.nodes[&id];
         let Some(follower) = node
@@ -237,7 +237,7 @@ impl Cluster {
         if self.network.is_empty() {
             return;
         }
-        // Mostly in order, sometimes not.
+        // Deliver most messages in order and some out of order.
         let at = match self.dice.below(4) {
             0 => self.dice.below(self.network.len()),
             _ => 0,
@@ -249,7 +249,7 @@ impl Cluster {
     fn lose(&mut self) {
         if !self.network.is_empty() {
             let at = self.dice.below(self.network.len());
-            // A proposal may be decided long after its sender gave up on it.
+            // The controller may commit a proposal long after its sender timed out.
             let late = self.dice.below(2) == 0;
             if let (_, Message::Propose { .. }) = &self.network[at]
                 && late
@@ -262,7 +262,7 @@ impl Cluster {
         }
     }
 
-    /// A proposer whose answer does not come knows that it does not know, exactly once.
+    /// Times out an ISR proposal: its sender receives `Unknown` exactly once.
     fn give_up(&mut self, at: usize) {
         let (to, proposal) = match &mut self.network[at] {
             (
@@ -287,7 +287,7 @@ impl Cluster {
     fn repeat(&mut self) {
         if !self.network.is_empty() {
             let at = self.dice.below(self.network.len());
-            // Proposals and their answers are remote calls: one answer each.
+            // ISR proposals and their responses are RPCs, which are never duplicated.
             if !matches!(
                 self.network[at].1,
                 Message::Propose { .. } | Message::Answer { .. }
@@ -303,7 +303,7 @@ impl Cluster {
         if !node.up || node.cursor >= self.controller.versions.len() {
             return;
         }
-        // One by one, or several versions as one.
+        // Sometimes skip directly to the latest metadata version.
         if self.dice.below(8) == 0 {
             node.cursor = self.controller.versions.len() - 1;
         }
@@ -367,7 +367,7 @@ impl Cluster {
         }
     }
 
-    /// A leader sends each session what it has appended since.
+    /// Sends the leader's new records to each subscribed follower.
     fn push(&mut self, id: BrokerId) {
         let node = self.nodes.get_mut(&id).unwrap();
         let Some(leader) = node.replica.leader().filter(|_| node.up) else {
@@ -390,7 +390,7 @@ impl Cluster {
                     batch_epoch: *batch_epoch,
                 },
             };
-            // Deleted while this follower had yet to read it: it starts over.
+            // The follower's next offset was deleted, so it must restart at the log start offset.
             let gone = session.next < node.log_start;
             let kind = if gone { FrameKind::OutOfRange } else { kind };
             session.next = end;
@@ -406,7 +406,8 @@ impl Cluster {
         }
     }
 
-    /// Faults end: everybody up, unfenced, connected; messages arrive in order.
+    /// Stops all faults: restarts, unfences and reconnects every broker, and delivers messages in
+    /// order.
     pub(crate) fn heal(&mut self) {
         for at in 0..self.network.len() {
             self.give_up(at);

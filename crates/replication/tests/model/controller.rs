@@ -1,4 +1,4 @@
-//! The controller's part, as far as one partition sees it: every version of its record in order.
+//! A model controller for one partition. It keeps every version of the partition's metadata.
 
 use std::collections::BTreeMap;
 
@@ -49,7 +49,7 @@ impl Controller {
             .is_some_and(|r| r.eligible)
     }
 
-    /// Leaves the ISR unless it is the last member, and leads no more.
+    /// Fences a broker: it loses leadership, and leaves the ISR unless it is the last member.
     pub(crate) fn fence(&mut self, broker: BrokerId) {
         let mut next = self.current().clone();
         if let Some(registered) = next.registered.get_mut(&broker) {
@@ -69,7 +69,7 @@ impl Controller {
         self.push(next, |_| true);
     }
 
-    /// A new incarnation supersedes the old one, fenced; returns its epoch.
+    /// Registers a new, fenced incarnation of a broker and returns its broker epoch.
     pub(crate) fn register(&mut self, broker: BrokerId) -> BrokerEpoch {
         self.fence(broker);
         let epoch = BrokerEpoch::saturating(self.next_broker_epoch);
@@ -86,7 +86,7 @@ impl Controller {
         epoch
     }
 
-    /// Takes a replica away, if somebody in sync is left; true if so.
+    /// Removes a replica if two replicas and one ISR member remain. Returns whether it did.
     pub(crate) fn drop_replica(&mut self, broker: BrokerId) -> bool {
         let mut next = self.current().clone();
         next.replicas.retain(|replica| *replica != broker);

@@ -1,4 +1,4 @@
-//! Records are deleted: log starts move, reach the disk, and are told.
+//! DeleteRecords in the model: advancing, persisting and acknowledging log start offsets.
 
 use ottla_types::BrokerId;
 
@@ -8,7 +8,7 @@ use super::{
 };
 
 impl Cluster {
-    /// A client deletes what a leader has committed, or a part of it.
+    /// Deletes a random prefix of the leader's committed records.
     pub(super) fn delete(&mut self, id: BrokerId) {
         let now = self.now;
         let node = self.nodes.get_mut(&id).unwrap();
@@ -24,7 +24,7 @@ impl Cluster {
         self.perform(id, effects);
     }
 
-    /// The log start is on disk.
+    /// Persists the node's log start offset.
     pub(super) fn keep_log_start(&mut self, id: BrokerId) {
         let node = self.nodes.get_mut(&id).unwrap();
         if node.up && node.kept_start != node.log_start {
@@ -34,7 +34,7 @@ impl Cluster {
         }
     }
 
-    /// Whoever waits for records to be gone is told once they are.
+    /// Acknowledges the pending DeleteRecords once the low watermark has reached its offset.
     pub(super) fn tell_low_watermark(&mut self, id: BrokerId) {
         let node = self.nodes.get_mut(&id).unwrap();
         let Some(leader) = node.replica.leader() else {

@@ -8,12 +8,12 @@ use ottla_types::{BrokerEpoch, BrokerId, FlushMode, LeaderEpoch, Offset};
 /// A record: the epoch it was written in and a value that is unique in the run.
 pub(crate) type Entry = (LeaderEpoch, u64);
 
-/// A follower's subscription, as its leader keeps it.
+/// The leader's state for one follower subscription.
 #[derive(Clone)]
 pub(crate) struct Session {
     pub(crate) subscription: u64,
     pub(crate) next: Offset,
-    /// High watermark and log start, as last sent.
+    /// The high watermark and log start offset last sent to the follower.
     pub(crate) sent_marks: (Offset, Offset),
 }
 
@@ -21,18 +21,18 @@ pub(crate) struct Node {
     pub(crate) id: BrokerId,
     pub(crate) up: bool,
     pub(crate) incarnation: BrokerEpoch,
-    /// Below the log start it stands for what was deleted.
+    /// Records indexed by offset. Entries below `log_start` are placeholders for deleted records.
     pub(crate) log: Vec<Entry>,
     pub(crate) log_start: Offset,
-    /// The log start that a crash leaves.
+    /// The persisted log start offset, which survives a crash.
     pub(crate) kept_start: Offset,
-    /// As leader: what waits for the low watermark.
+    /// The offset of the pending DeleteRecords request on a leader.
     pub(crate) deleting: Option<Offset>,
     pub(crate) flushed: usize,
     pub(crate) epochs: Vec<EpochStart>,
     pub(crate) replica: Replica,
     pub(crate) sessions: BTreeMap<BrokerId, Session>,
-    /// Next version of the metadata that it has not seen.
+    /// Index of the next metadata version that this node will apply.
     pub(crate) cursor: usize,
     pub(crate) checkpointed_hw: Offset,
 }
@@ -66,7 +66,8 @@ impl Node {
         node
     }
 
-    /// Streams to the others are up before there is a role: nothing is subscribed yet.
+    /// Connects the streams to the other nodes. The replica has no role yet, so it does not
+    /// subscribe.
     pub(crate) fn connect(&mut self) {
         for other in (0..3).map(BrokerId).filter(|other| *other != self.id) {
             self.replica.on_link_up(other, &mut Vec::new());
@@ -85,7 +86,7 @@ impl Node {
         lineage::last_record_epoch(&self.epochs, self.log_start, offset(self.log.len()))
     }
 
-    /// The old end of the log goes, and with it the epochs that ended there.
+    /// Advances the log start offset and drops the epochs that end before it.
     pub(crate) fn move_log_start(&mut self, to: Offset) {
         if to <= self.log_start {
             return;
@@ -98,7 +99,8 @@ impl Node {
         }
     }
 
-    /// Drops everything and begins at `at`, durably; `committed` stands for what is gone.
+    /// Durably discards the log and restarts it at `at`. `committed` supplies placeholders for the
+    /// lower offsets.
     pub(crate) fn start_at(&mut self, at: Offset, committed: &[Entry]) {
         self.log = committed[..index(at)].to_vec();
         self.flushed = self.log.len();
@@ -126,7 +128,7 @@ impl Node {
         self.epochs.retain(|(_, start)| *start < end);
     }
 
-    /// Dies; what was not flushed may go with the machine in mode `Ack`.
+    /// Crashes the node. In flush mode `Ack` it may also lose unflushed records.
     pub(crate) fn crash(&mut self, kept_unflushed: usize, mode: FlushMode) {
         self.up = false;
         self.sessions.clear();
@@ -137,19 +139,20 @@ impl Node {
         self.drop_empty_epochs();
     }
 
-    /// Not a replica any more: its log is deleted, and a new one begins if it becomes one again.
+    /// Replaces the log with an empty one after the replica was reassigned away.
     pub(crate) fn delete_log(&mut self, settings: Settings) {
         self.start_at(Offset::ZERO, &[]);
         self.sessions.clear();
         self.checkpointed_hw = Offset::ZERO;
-        // Not told apart by the incarnation, but by what it has subscribed with.
+        // The broker epoch stays the same, so only the subscription id distinguishes the new
+        // replica from the old one.
         let used = self.replica.last_subscription();
         self.restart(self.incarnation, self.cursor, settings, &[]);
         self.begin(settings, used);
     }
 
-    /// The epoch list is what the records from the log start on say: that may lie below where the
-    /// list was cut before the crash.
+    /// Rebuilds the leader epoch history from the records, because a crash may have moved the log
+    /// start offset back.
     fn rebuild_epochs(&mut self) {
         self.epochs.clear();
         for at in index(self.log_start)..self.log.len() {
@@ -176,7 +179,7 @@ impl Node {
         self.rebuild_epochs();
         self.incarnation = incarnation;
         self.cursor = cursor;
-        // Recovery flushes what it found.
+        // Recovery flushes all surviving records.
         self.flushed = self.log.len();
         self.begin(settings, u64::try_from(incarnation.get()).unwrap() << 32);
     }

@@ -1,4 +1,4 @@
-//! What a node does with a message, and with the effects of its replica.
+//! Message handling and effect execution for the model's nodes.
 
 use ottla_replication::{
     Effect, FollowerReport, FrameFacts, FrameKind, FrameVerdict, IsrAnswer,
@@ -26,7 +26,7 @@ impl Cluster {
             if given_up {
                 return;
             }
-            // The answer may be lost: then the leader is told that it does not know.
+            // Sometimes lose the response, so that the leader sees an unknown outcome.
             let answer = if self.dice.below(4) == 0 {
                 IsrAnswer::Unknown
             } else {
@@ -152,7 +152,7 @@ impl Cluster {
             }
             FrameVerdict::Marks => self.take_marks(to, &facts, &mut effects),
             FrameVerdict::Truncate { to: cut } => {
-                // never below what it knew as committed.
+                // A follower never truncates below its own high watermark.
                 assert!(
                     cut >= node.replica.high_watermark(),
                     "{to} would cut to {cut}, below its high watermark {}",
