@@ -10,9 +10,8 @@ use ottla_link::MetadataCache;
 use ottla_types::{BrokerId, PartitionId};
 
 use crate::{
-    api::{Acks, ProduceEntry, ProduceError},
+    api::{Acks, NotServed, ProduceEntry, ProduceError},
     completion::Completion,
-    env::not_here,
     mailbox::{ProduceInput, Router},
     metrics::BrokerMetrics,
     view::PartitionRegistry,
@@ -78,7 +77,7 @@ impl Admission<'_> {
         let image = self.image.load();
         let assigned = image.partition(id);
         let elsewhere = assigned.is_some_and(|it| !it.replicas.contains(&self.broker_id));
-        elsewhere.then(|| not_here(&image, id))
+        elsewhere.then(|| NotServed::not_hosted(&image, id).into())
     }
 }
 

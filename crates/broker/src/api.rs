@@ -6,6 +6,7 @@
 use bytes::{Bytes, BytesMut};
 use tokio::time::Instant;
 
+use ottla_metadata::Image;
 use ottla_records::BatchHeader;
 use ottla_storage::LogSlice;
 use ottla_types::{BrokerId, LeaderEpoch, Offset, PartitionId, WallClockMs};
@@ -61,18 +62,49 @@ pub struct Produced {
 /// Who leads a partition, as far as this broker knows.
 pub type LeaderHint = Option<(BrokerId, LeaderEpoch)>;
 
+/// Why this broker does not serve a request for a partition. The client should refresh its metadata.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NotServed {
+    /// This broker is not the leader, or could not confirm that it still is.
+    #[error("this broker is not the leader of the partition")]
+    NotLeader(LeaderHint),
+    /// The partition is not in this broker's metadata.
+    #[error("unknown partition")]
+    UnknownPartition,
+    /// The request's leader epoch is older than the broker's (KIP-320).
+    #[error("fenced leader epoch")]
+    FencedLeaderEpoch(LeaderHint),
+    /// The request's leader epoch is newer than the broker's (KIP-320).
+    #[error("unknown leader epoch")]
+    UnknownLeaderEpoch,
+}
+
+impl NotServed {
+    /// Returns the error for a partition that has no replica on this broker.
+    pub(crate) fn not_hosted(image: &Image, id: PartitionId) -> NotServed {
+        image
+            .partition(id)
+            .map_or(NotServed::UnknownPartition, |record| {
+                NotServed::NotLeader(record.leader.map(|leader| (leader, record.leader_epoch)))
+            })
+    }
+
+    /// Returns the leader that the client should try next, if known (KIP-951).
+    #[must_use]
+    pub fn leader(self) -> LeaderHint {
+        match self {
+            NotServed::NotLeader(leader) | NotServed::FencedLeaderEpoch(leader) => leader,
+            NotServed::UnknownPartition | NotServed::UnknownLeaderEpoch => None,
+        }
+    }
+}
+
 /// Why a produce was not acknowledged.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProduceError {
-    /// Nothing was written: another broker leads.
-    #[error("not the leader, {leader:?} is")]
-    NotLeader {
-        /// Who does.
-        leader: LeaderHint,
-    },
-    /// Nothing was written: no such partition here.
-    #[error("unknown partition")]
-    UnknownPartition,
+    /// Nothing was written: this broker does not serve the partition.
+    #[error(transparent)]
+    NotServed(#[from] NotServed),
     /// Nothing was written: the ISR is below `min.insync.replicas`.
     #[error("{in_sync} replicas in sync, {required} required")]
     NotEnoughReplicas {
@@ -247,15 +279,9 @@ pub struct FetchAnswer {
 /// Why a partition could not be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FetchError {
-    /// Another broker leads.
-    #[error("not the leader, {leader:?} is")]
-    NotLeader {
-        /// Who does.
-        leader: LeaderHint,
-    },
-    /// No such partition here.
-    #[error("unknown partition")]
-    UnknownPartition,
+    /// This broker does not serve the partition.
+    #[error(transparent)]
+    NotServed(#[from] NotServed),
     /// The offset is not in the log.
     #[error("offset is outside {log_start}..={end}")]
     OffsetOutOfRange {
@@ -264,15 +290,6 @@ pub enum FetchError {
         /// End of what the reader may ask for.
         end: Offset,
     },
-    /// The reader's epoch is old.
-    #[error("fenced leader epoch")]
-    FencedLeaderEpoch {
-        /// Who leads now.
-        leader: LeaderHint,
-    },
-    /// The reader's epoch is newer than ours.
-    #[error("unknown leader epoch")]
-    UnknownLeaderEpoch,
     /// The log directory failed, or what was read is damaged.
     #[error("storage failed")]
     Storage,
@@ -311,24 +328,9 @@ pub struct FoundOffset {
 /// Why offsets could not be listed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ListOffsetsError {
-    /// Another broker leads.
-    #[error("not the leader, {leader:?} is")]
-    NotLeader {
-        /// Who does.
-        leader: LeaderHint,
-    },
-    /// No such partition here.
-    #[error("unknown partition")]
-    UnknownPartition,
-    /// The asker's epoch is old.
-    #[error("fenced leader epoch")]
-    FencedLeaderEpoch {
-        /// Who leads now.
-        leader: LeaderHint,
-    },
-    /// The asker's epoch is newer than ours.
-    #[error("unknown leader epoch")]
-    UnknownLeaderEpoch,
+    /// This broker does not serve the partition.
+    #[error(transparent)]
+    NotServed(#[from] NotServed),
     /// A new leader whose high watermark has not reached its epoch's start (P-42).
     #[error("offset not available yet")]
     OffsetNotAvailable,
@@ -340,15 +342,9 @@ pub enum ListOffsetsError {
 /// Why records were not deleted, or are not known to be gone from every live replica.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DeleteRecordsError {
-    /// Another broker leads; what this one deleted before may be gone.
-    #[error("not the leader, {leader:?} is")]
-    NotLeader {
-        /// Who does.
-        leader: LeaderHint,
-    },
-    /// No such partition here.
-    #[error("unknown partition")]
-    UnknownPartition,
+    /// This broker does not serve the partition.
+    #[error(transparent)]
+    NotServed(#[from] NotServed),
     /// Nothing was deleted: the offset is not committed.
     #[error("the offset is above the high watermark {high_watermark}")]
     OffsetOutOfRange {
@@ -366,12 +362,9 @@ pub enum DeleteRecordsError {
 /// Why the producers of a partition could not be told.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DescribeProducersError {
-    /// No replica of it is here.
-    #[error("no replica of this partition is here")]
-    NotHosted,
-    /// There is no such partition.
-    #[error("unknown partition")]
-    UnknownPartition,
+    /// This broker does not serve the partition.
+    #[error(transparent)]
+    NotServed(#[from] NotServed),
     /// The log directory failed.
     #[error("storage failed")]
     Storage,

@@ -10,7 +10,7 @@ use tokio::{
 use ottla_types::{LeaderEpoch, PartitionId};
 
 use crate::{
-    api::ProduceError,
+    api::{NotServed, ProduceError},
     handle::BrokerHandle,
     mailbox::{Confirmation, Input},
 };
@@ -62,7 +62,7 @@ impl BrokerHandle {
         {
             ProduceError::OutOfOrderSequence
         } else {
-            ProduceError::NotLeader { leader: None }
+            NotServed::NotLeader(None).into()
         }
     }
 

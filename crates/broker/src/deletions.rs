@@ -9,7 +9,7 @@ use ottla_storage::ActiveProducer;
 use ottla_types::{Offset, PartitionId};
 
 use crate::{
-    api::{DeleteRecordsError, DescribeProducersError, LeaderHint},
+    api::{DeleteRecordsError, DescribeProducersError},
     handle::BrokerHandle,
     mailbox::{DeleteRecordsInput, Input},
 };
@@ -27,21 +27,16 @@ impl BrokerHandle {
         before: Option<Offset>,
         deadline: Instant,
     ) -> Result<Offset, DeleteRecordsError> {
-        let not_here = || match self.leader_of(id) {
-            Some(leader) => DeleteRecordsError::NotLeader { leader },
-            None => DeleteRecordsError::UnknownPartition,
-        };
         if !self.shared.registry.contains(id) {
-            return Err(not_here());
+            return Err(self.not_hosted(id).into());
         }
         let (reply, answer) = oneshot::channel();
         let input = DeleteRecordsInput { id, before, reply };
         self.shared.router.of(id).post(Input::DeleteRecords(input));
         match timeout_at(deadline, answer).await {
-            Ok(Ok(Err(_))) if !self.is_assigned(id) => Err(not_here()),
-            Ok(Ok(answer)) => answer,
+            Ok(Ok(answer)) => answer.map_err(|error| self.unless_removed(id, error)),
             // A shard that has ended, or that has no such partition any more.
-            Ok(Err(_)) => Err(not_here()),
+            Ok(Err(_)) => Err(self.not_hosted(id).into()),
             Err(_) => Err(DeleteRecordsError::TimedOut),
         }
     }
@@ -54,34 +49,15 @@ impl BrokerHandle {
         &self,
         id: PartitionId,
     ) -> Result<Vec<ActiveProducer>, DescribeProducersError> {
-        let not_here = || match self.leader_of(id) {
-            Some(_) => DescribeProducersError::NotHosted,
-            None => DescribeProducersError::UnknownPartition,
-        };
         if !self.shared.registry.contains(id) {
-            return Err(not_here());
+            return Err(self.not_hosted(id).into());
         }
         let (reply, answer) = oneshot::channel();
         self.shared
             .router
             .of(id)
             .post(Input::DescribeProducers { id, reply });
-        let known = answer.await.map_err(|_| not_here())?;
+        let known = answer.await.map_err(|_| self.not_hosted(id))?;
         known.ok_or(DescribeProducersError::Storage)
-    }
-
-    /// Whether the metadata still assigns a replica of the partition to this broker.
-    pub(crate) fn is_assigned(&self, id: PartitionId) -> bool {
-        let image = self.shared.image.load();
-        image
-            .partition(id)
-            .is_some_and(|record| record.replicas.contains(&self.broker_id()))
-    }
-
-    /// Who leads a partition by the metadata here; `None` if there is no such partition.
-    pub(crate) fn leader_of(&self, id: PartitionId) -> Option<LeaderHint> {
-        let image = self.shared.image.load();
-        let record = image.partition(id)?;
-        Some(record.leader.map(|leader| (leader, record.leader_epoch)))
     }
 }

@@ -3,25 +3,11 @@
 use std::sync::Arc;
 
 use ottla_link::Link;
-use ottla_metadata::Image;
-use ottla_types::PartitionId;
 
 use crate::{
-    api::ProduceError, cleaner::Cleaner, clock::Clock, config::BrokerConfig, disk::Disk,
-    mailbox::Mailbox, metrics::BrokerMetrics, replica_fetcher::Fetchers,
-    replica_stream::FollowerStreams,
+    cleaner::Cleaner, clock::Clock, config::BrokerConfig, disk::Disk, mailbox::Mailbox,
+    metrics::BrokerMetrics, replica_fetcher::Fetchers, replica_stream::FollowerStreams,
 };
-
-/// Why a producer is refused where no replica is: another broker leads, or the topic is gone.
-pub(crate) fn not_here(image: &Image, id: PartitionId) -> ProduceError {
-    image
-        .partition(id)
-        .map_or(ProduceError::UnknownPartition, |record| {
-            ProduceError::NotLeader {
-                leader: record.leader.map(|leader| (leader, record.leader_epoch)),
-            }
-        })
-}
 
 /// The broker services available to a shard and its partitions.
 pub(crate) struct Env {

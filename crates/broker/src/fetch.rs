@@ -23,7 +23,7 @@ use ottla_types::Offset;
 use crate::{
     api::{
         FetchAnswer, FetchError, FetchPartition, FetchRequest, FetchedPartition, FetchedRecords,
-        Isolation, LeaderHint, Reader, ReplicaRole,
+        Isolation, NotServed, Reader,
     },
     confirm::CONFIRMATION_WAIT,
     handle::BrokerHandle,
@@ -70,10 +70,9 @@ impl BrokerHandle {
     pub async fn fetch(&self, request: FetchRequest) -> Vec<FetchAnswer> {
         let mut answers = self.fetch_by_deadline(&request).await;
         self.confirm_ends(&request, &mut answers).await;
-        for (partition, answer) in request.partitions.iter().zip(&mut answers) {
-            // A replica removed during the request has no log, which is not a storage error.
-            if answer.result.is_err() && !self.is_assigned(partition.id) {
-                answer.result = Err(not_here(&self.shared.image.load(), partition));
+        for answer in &mut answers {
+            if let Err(error) = &mut answer.result {
+                *error = self.unless_removed(answer.id, error.clone());
             }
         }
         self.counted(&request, answers)
@@ -135,7 +134,7 @@ impl BrokerHandle {
         });
         let confirmations = beyond.map(|(partition, answer)| async move {
             if !self.ends_before(partition).await {
-                answer.result = Err(FetchError::NotLeader { leader: None });
+                answer.result = Err(NotServed::NotLeader(None).into());
             }
         });
         join_all(confirmations).await;
@@ -181,7 +180,7 @@ impl BrokerHandle {
             .zip(handles)
             .map(|(partition, handle)| match handle {
                 Some(handle) => look(request, partition, handle),
-                None => Look::Done(Err(not_here(&self.shared.image.load(), partition))),
+                None => Look::Done(Err(self.not_hosted(partition.id).into())),
             })
             .collect();
         let urgent = looks.iter().any(|look| matches!(look, Look::Done(_)));
@@ -251,15 +250,6 @@ fn look(request: &FetchRequest, partition: &FetchPartition, handle: &PartitionHa
     }
 }
 
-fn not_here(image: &Image, partition: &FetchPartition) -> FetchError {
-    match image.partition(partition.id) {
-        Some(record) => FetchError::NotLeader {
-            leader: record.leader.map(|leader| (leader, record.leader_epoch)),
-        },
-        None => FetchError::UnknownPartition,
-    }
-}
-
 /// Whether some partition has something to read, or an answer that cannot wait.
 pub(crate) fn has_answer(registry: &PartitionRegistry, request: &FetchRequest) -> bool {
     request.partitions.iter().any(|partition| {
@@ -276,7 +266,7 @@ pub(crate) fn fetch_at_once(
     partition: &FetchPartition,
 ) -> Result<FetchedPartition, FetchError> {
     let Some(handle) = registry.get(partition.id) else {
-        return Err(not_here(image, partition));
+        return Err(NotServed::not_hosted(image, partition.id).into());
     };
     let looks = vec![look(request, partition, &handle)];
     let wanted = Wanted {
@@ -297,23 +287,11 @@ fn check(
     if view.failed || view.reader.is_none() {
         return Err(FetchError::Storage);
     }
-    let any_replica = matches!(request.reader, Reader::Debug | Reader::LocalReplica);
-    if view.role != ReplicaRole::Leader && !any_replica {
-        return Err(FetchError::NotLeader {
-            leader: view.leader,
-        });
-    }
-    match partition.current_leader_epoch {
-        Some(asked) if asked < view.leader_epoch => Err(FetchError::FencedLeaderEpoch {
-            leader: leader_of(view),
-        }),
-        Some(asked) if asked > view.leader_epoch => Err(FetchError::UnknownLeaderEpoch),
-        Some(_) | None => Ok(()),
-    }
-}
-
-pub(crate) fn leader_of(view: &View) -> LeaderHint {
-    view.leader
+    let epoch = partition.current_leader_epoch;
+    Ok(match request.reader {
+        Reader::Consumer { .. } => view.check_leader(epoch),
+        Reader::Debug | Reader::LocalReplica => view.check_epoch(epoch),
+    }?)
 }
 
 fn look_at(view: Arc<View>, request: &FetchRequest, partition: &FetchPartition) -> Look {

@@ -18,11 +18,14 @@ use ottla_link::{ControllerError, Link, MetadataCache, QuorumDescription};
 use ottla_metadata::{Command, CommandError, Image, Outcome};
 use ottla_records::BatchHeader;
 use ottla_storage::{LogDir, LogReader};
-use ottla_types::{BrokerEpoch, BrokerId, PartitionId, ProducerId};
+use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionId, ProducerId};
 
 use crate::{
     admission::Admission,
-    api::{Acks, BrokerState, LogDirInfo, ProduceEntry, ReplicaRole, ReplicaStatus},
+    api::{
+        Acks, BrokerState, ListOffsetsError, LogDirInfo, NotServed, ProduceEntry, ReplicaRole,
+        ReplicaStatus,
+    },
     cleaner::Cleaner,
     completion::ProduceAnswer,
     config::BrokerConfig,
@@ -31,7 +34,7 @@ use crate::{
     metrics::{BrokerMetrics, MetricsSnapshot},
     replica_fetcher::Fetchers,
     scrubber::{DamagedReplica, ScrubStatus, Scrubbing},
-    view::PartitionRegistry,
+    view::{PartitionRegistry, View},
     worker_pool::WorkerPool,
 };
 
@@ -155,6 +158,37 @@ impl BrokerHandle {
     pub fn follows(&self, broker: BrokerId) -> bool {
         let fetchers = self.shared.fetchers.upgrade();
         fetchers.is_some_and(|fetchers| fetchers.follows(broker))
+    }
+
+    /// Returns the error for a partition that has no replica on this broker.
+    pub(crate) fn not_hosted(&self, id: PartitionId) -> NotServed {
+        NotServed::not_hosted(&self.image(), id)
+    }
+
+    /// Returns `error`, or [`NotServed`] if the replica was deleted or reassigned during the request.
+    /// A removed replica has no log, which must not be reported as a storage error.
+    pub(crate) fn unless_removed<E: From<NotServed>>(&self, id: PartitionId, error: E) -> E {
+        match self.image().partition(id) {
+            Some(record) if record.replicas.contains(&self.broker_id()) => error,
+            _ => self.not_hosted(id).into(),
+        }
+    }
+
+    /// What a partition led here has published; who leads it, if that is another broker.
+    pub(crate) fn led_view(
+        &self,
+        id: PartitionId,
+        current_leader_epoch: Option<LeaderEpoch>,
+    ) -> Result<Arc<View>, ListOffsetsError> {
+        let Some(handle) = self.shared.registry.get(id) else {
+            return Err(self.not_hosted(id).into());
+        };
+        let view = handle.view.load_full();
+        if view.failed {
+            return Err(self.unless_removed(id, ListOffsetsError::Storage));
+        }
+        view.check_leader(current_leader_epoch)?;
+        Ok(view)
     }
 
     /// Whether this replica leads and takes appends.

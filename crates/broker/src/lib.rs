@@ -49,8 +49,8 @@ mod worker_pool;
 pub use api::{
     AbortedTransaction, Acks, BrokerState, DeleteRecordsError, DescribeProducersError, FetchAnswer,
     FetchError, FetchPartition, FetchRequest, FetchedPartition, FetchedRecords, FoundOffset,
-    Isolation, LeaderHint, ListOffsetsError, LogDirInfo, OffsetQuery, ProduceEntry, ProduceError,
-    Produced, Reader, ReplicaRole, ReplicaStatus,
+    Isolation, LeaderHint, ListOffsetsError, LogDirInfo, NotServed, OffsetQuery, ProduceEntry,
+    ProduceError, Produced, Reader, ReplicaRole, ReplicaStatus,
 };
 pub use completion::ProduceAnswer;
 pub use config::{

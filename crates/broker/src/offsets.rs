@@ -8,7 +8,7 @@ use ottla_replication::lineage;
 use ottla_types::{LeaderEpoch, Offset, PartitionId};
 
 use crate::{
-    api::{FoundOffset, Isolation, ListOffsetsError, OffsetQuery, ReplicaRole},
+    api::{FoundOffset, Isolation, ListOffsetsError, NotServed, OffsetQuery},
     confirm::CONFIRMATION_WAIT,
     handle::BrokerHandle,
     view::View,
@@ -131,50 +131,7 @@ impl BrokerHandle {
         let leads = self.confirm_leadership(id, view.leader_epoch, deadline);
         match leads.await {
             true => Ok(()),
-            false => Err(self.unless_removed(id, ListOffsetsError::NotLeader { leader: None })),
-        }
-    }
-
-    fn not_hosted(&self, id: PartitionId) -> ListOffsetsError {
-        match self.leader_of(id) {
-            Some(leader) => ListOffsetsError::NotLeader { leader },
-            None => ListOffsetsError::UnknownPartition,
-        }
-    }
-
-    /// `error`, unless the replica was deleted or reassigned during the request.
-    fn unless_removed(&self, id: PartitionId, error: ListOffsetsError) -> ListOffsetsError {
-        if self.is_assigned(id) {
-            error
-        } else {
-            self.not_hosted(id)
-        }
-    }
-
-    /// What a partition led here has published; who leads it, if that is another broker.
-    pub(crate) fn led_view(
-        &self,
-        id: PartitionId,
-        current_leader_epoch: Option<LeaderEpoch>,
-    ) -> Result<Arc<View>, ListOffsetsError> {
-        let Some(handle) = self.shared.registry.get(id) else {
-            return Err(self.not_hosted(id));
-        };
-        let view = handle.view.load_full();
-        if view.failed {
-            return Err(self.unless_removed(id, ListOffsetsError::Storage));
-        }
-        if view.role != ReplicaRole::Leader {
-            return Err(ListOffsetsError::NotLeader {
-                leader: view.leader,
-            });
-        }
-        match current_leader_epoch {
-            Some(asked) if asked < view.leader_epoch => Err(ListOffsetsError::FencedLeaderEpoch {
-                leader: view.leader,
-            }),
-            Some(asked) if asked > view.leader_epoch => Err(ListOffsetsError::UnknownLeaderEpoch),
-            Some(_) | None => Ok(view),
+            false => Err(self.unless_removed(id, NotServed::NotLeader(None).into())),
         }
     }
 }

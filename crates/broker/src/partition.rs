@@ -41,7 +41,7 @@ use ottla_types::{
 use tracing::info;
 
 use crate::{
-    api::{DeleteRecordsError, LeaderHint, ProduceError, Produced, ReplicaRole},
+    api::{LeaderHint, NotServed, ProduceError, Produced, ReplicaRole},
     config::TopicSettings,
     env::Env,
     mailbox::RecoveredLog,
@@ -403,9 +403,7 @@ impl Partition {
             Effect::LeadershipEnded => {
                 for queued in self.queued.drain(..) {
                     self.refused.note(now.at, queued.header());
-                    queued.refuse(ProduceError::NotLeader {
-                        leader: self.leader_hint,
-                    });
+                    queued.refuse(NotServed::NotLeader(self.leader_hint).into());
                 }
                 self.answer_ready();
                 for waiting in self.waiting.drain(..) {
@@ -413,9 +411,8 @@ impl Partition {
                 }
                 self.sessions.clear();
                 self.confirmations.refuse();
-                self.log_start.refuse(&DeleteRecordsError::NotLeader {
-                    leader: self.leader_hint,
-                });
+                self.log_start
+                    .refuse(&NotServed::NotLeader(self.leader_hint).into());
                 self.readable = true;
             }
             Effect::BecameFollower {

@@ -20,9 +20,9 @@ use ottla_types::{LeaderEpoch, MonotonicMs, PartitionId};
 use tracing::warn;
 
 use crate::{
-    api::ProduceError,
+    api::{NotServed, ProduceError},
     config::TopicSettings,
-    env::{Env, not_here},
+    env::Env,
     mailbox::{Batch, FrameInput, Input, RecoveredLog, SubscribeInput, shard_of},
     partition::{Now, Partition, refused::EarlyBatches},
     retention_clock::RetentionClock,
@@ -187,9 +187,10 @@ impl Shard {
                 }
                 None => {
                     self.early.note(now.at, produce.id, &produce.header);
-                    produce
-                        .completion
-                        .answer(produce.slot, Err(not_here(&self.image, produce.id)));
+                    produce.completion.answer(
+                        produce.slot,
+                        Err(NotServed::not_hosted(&self.image, produce.id).into()),
+                    );
                 }
             }
         }

@@ -21,7 +21,7 @@ use ottla_replication::lineage::EpochStart;
 use ottla_storage::LogReader;
 use ottla_types::{BrokerId, LeaderEpoch, Offset, PartitionEpoch, PartitionId};
 
-use crate::api::{LeaderHint, ReplicaRole, ReplicaStatus};
+use crate::api::{LeaderHint, NotServed, ReplicaRole, ReplicaStatus};
 
 /// A partition at one moment.
 pub(crate) struct View {
@@ -64,6 +64,25 @@ impl View {
             marks.is_sorted(),
             "log start, last stable offset, high watermark and log end do not rise: {marks:?}"
         );
+    }
+
+    /// Checks that this replica is the leader, in `epoch` if the client supplied one.
+    pub(crate) fn check_leader(&self, epoch: Option<LeaderEpoch>) -> Result<(), NotServed> {
+        if self.role != ReplicaRole::Leader {
+            return Err(NotServed::NotLeader(self.leader));
+        }
+        self.check_epoch(epoch)
+    }
+
+    /// Checks the client's current leader epoch against this replica's (KIP-320).
+    pub(crate) fn check_epoch(&self, epoch: Option<LeaderEpoch>) -> Result<(), NotServed> {
+        match epoch {
+            Some(epoch) if epoch < self.leader_epoch => {
+                Err(NotServed::FencedLeaderEpoch(self.leader))
+            }
+            Some(epoch) if epoch > self.leader_epoch => Err(NotServed::UnknownLeaderEpoch),
+            Some(_) | None => Ok(()),
+        }
     }
 
     pub(crate) fn status(&self) -> ReplicaStatus {

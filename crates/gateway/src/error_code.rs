@@ -5,7 +5,7 @@
 
 use ottla_broker::{
     ControllerError, DeleteRecordsError, DescribeProducersError, FetchError, LeaderHint,
-    ListOffsetsError, ProduceError,
+    ListOffsetsError, NotServed, ProduceError,
 };
 use ottla_config::AlterBrokerError;
 use ottla_coordinator_runtime::groups::GroupError;
@@ -18,13 +18,10 @@ use crate::fetch_session::SessionError;
 /// A produce that was not acknowledged.
 pub(crate) fn produce(error: &ProduceError) -> ErrorCode {
     match error {
-        ProduceError::NotLeader { .. }
+        ProduceError::NotServed(error) => not_served(*error),
         // As Kafka: the client refreshes its metadata for this code, and checkers count it "maybe".
-        | ProduceError::OutcomeUnknown
-        | ProduceError::ShuttingDown => ErrorCode::NotLeaderOrFollower,
-        ProduceError::UnknownPartition | ProduceError::DeletedAfterAppend => {
-            ErrorCode::UnknownTopicOrPartition
-        }
+        ProduceError::OutcomeUnknown | ProduceError::ShuttingDown => ErrorCode::NotLeaderOrFollower,
+        ProduceError::DeletedAfterAppend => ErrorCode::UnknownTopicOrPartition,
         // All mean "nothing was written, come again", without a refresh of metadata.
         ProduceError::NotEnoughReplicas { .. }
         | ProduceError::Throttled
@@ -40,26 +37,20 @@ pub(crate) fn produce(error: &ProduceError) -> ErrorCode {
     }
 }
 
-/// The leader hint inside a produce error.
+/// Returns the leader hint of a produce error, if it has one.
 pub(crate) fn produce_hint(error: &ProduceError) -> LeaderHint {
+    let ProduceError::NotServed(error) = error else {
+        return None;
+    };
+    error.leader()
+}
+
+fn not_served(error: NotServed) -> ErrorCode {
     match error {
-        ProduceError::NotLeader { leader } => *leader,
-        ProduceError::UnknownPartition
-        | ProduceError::DeletedAfterAppend
-        | ProduceError::NotEnoughReplicas { .. }
-        | ProduceError::NotEnoughReplicasAfterAppend
-        | ProduceError::TimedOut
-        | ProduceError::OutOfOrderSequence
-        | ProduceError::EarlierRefused
-        | ProduceError::InvalidProducerEpoch
-        | ProduceError::InvalidTxnState
-        | ProduceError::NoSpace
-        | ProduceError::Storage
-        | ProduceError::OutcomeUnknown
-        | ProduceError::Throttled
-        | ProduceError::BatchTooLargeForSegment
-        | ProduceError::Corrupt
-        | ProduceError::ShuttingDown => None,
+        NotServed::NotLeader(_) => ErrorCode::NotLeaderOrFollower,
+        NotServed::UnknownPartition => ErrorCode::UnknownTopicOrPartition,
+        NotServed::FencedLeaderEpoch(_) => ErrorCode::FencedLeaderEpoch,
+        NotServed::UnknownLeaderEpoch => ErrorCode::UnknownLeaderEpoch,
     }
 }
 
@@ -81,37 +72,27 @@ pub(crate) fn invalid_batch(error: &InvalidBatch) -> ErrorCode {
 /// A partition that could not be read. Up to version 5 clients do not know the storage error.
 pub(crate) fn fetch(error: &FetchError, version: i16) -> ErrorCode {
     match error {
-        FetchError::NotLeader { .. } | FetchError::ShuttingDown => ErrorCode::NotLeaderOrFollower,
-        FetchError::UnknownPartition => ErrorCode::UnknownTopicOrPartition,
+        FetchError::NotServed(error) => not_served(*error),
+        FetchError::ShuttingDown => ErrorCode::NotLeaderOrFollower,
         FetchError::OffsetOutOfRange { .. } => ErrorCode::OffsetOutOfRange,
-        FetchError::FencedLeaderEpoch { .. } => ErrorCode::FencedLeaderEpoch,
-        FetchError::UnknownLeaderEpoch => ErrorCode::UnknownLeaderEpoch,
         FetchError::Storage if version <= 5 => ErrorCode::NotLeaderOrFollower,
         FetchError::Storage => ErrorCode::KafkaStorageError,
         FetchError::Lost => ErrorCode::CorruptMessage,
     }
 }
 
-/// The leader hint inside a fetch error.
+/// Returns the leader hint of a fetch error, if it has one.
 pub(crate) fn fetch_hint(error: &FetchError) -> LeaderHint {
-    match error {
-        FetchError::NotLeader { leader } | FetchError::FencedLeaderEpoch { leader } => *leader,
-        FetchError::ShuttingDown
-        | FetchError::UnknownPartition
-        | FetchError::OffsetOutOfRange { .. }
-        | FetchError::UnknownLeaderEpoch
-        | FetchError::Storage
-        | FetchError::Lost => None,
-    }
+    let FetchError::NotServed(error) = error else {
+        return None;
+    };
+    error.leader()
 }
 
 /// Offsets that could not be listed. Up to version 4 clients do not know OFFSET_NOT_AVAILABLE.
 pub(crate) fn list_offsets(error: &ListOffsetsError, version: i16) -> ErrorCode {
     match error {
-        ListOffsetsError::NotLeader { .. } => ErrorCode::NotLeaderOrFollower,
-        ListOffsetsError::UnknownPartition => ErrorCode::UnknownTopicOrPartition,
-        ListOffsetsError::FencedLeaderEpoch { .. } => ErrorCode::FencedLeaderEpoch,
-        ListOffsetsError::UnknownLeaderEpoch => ErrorCode::UnknownLeaderEpoch,
+        ListOffsetsError::NotServed(error) => not_served(*error),
         ListOffsetsError::OffsetNotAvailable if version < 5 => ErrorCode::LeaderNotAvailable,
         ListOffsetsError::OffsetNotAvailable => ErrorCode::OffsetNotAvailable,
         ListOffsetsError::Storage => ErrorCode::KafkaStorageError,
@@ -121,8 +102,7 @@ pub(crate) fn list_offsets(error: &ListOffsetsError, version: i16) -> ErrorCode 
 /// Records that were not deleted, or not everywhere.
 pub(crate) fn delete_records(error: &DeleteRecordsError) -> ErrorCode {
     match error {
-        DeleteRecordsError::NotLeader { .. } => ErrorCode::NotLeaderOrFollower,
-        DeleteRecordsError::UnknownPartition => ErrorCode::UnknownTopicOrPartition,
+        DeleteRecordsError::NotServed(error) => not_served(*error),
         DeleteRecordsError::OffsetOutOfRange { .. } => ErrorCode::OffsetOutOfRange,
         DeleteRecordsError::TimedOut => ErrorCode::RequestTimedOut,
         DeleteRecordsError::Storage => ErrorCode::KafkaStorageError,
@@ -132,8 +112,7 @@ pub(crate) fn delete_records(error: &DeleteRecordsError) -> ErrorCode {
 /// Producers that could not be told.
 pub(crate) fn describe_producers(error: &DescribeProducersError) -> ErrorCode {
     match error {
-        DescribeProducersError::NotHosted => ErrorCode::NotLeaderOrFollower,
-        DescribeProducersError::UnknownPartition => ErrorCode::UnknownTopicOrPartition,
+        DescribeProducersError::NotServed(error) => not_served(*error),
         DescribeProducersError::Storage => ErrorCode::KafkaStorageError,
     }
 }

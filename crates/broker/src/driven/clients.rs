@@ -9,7 +9,7 @@ use ottla_types::{Offset, PartitionId};
 use crate::{
     api::{
         Acks, DeleteRecordsError, FetchError, FetchPartition, FetchRequest, FetchedPartition,
-        Isolation, ProduceEntry, ProduceError, Produced, Reader,
+        Isolation, NotServed, ProduceEntry, ProduceError, Produced, Reader,
     },
     completion::Completion,
     fetch::fetch_at_once,
@@ -46,7 +46,7 @@ impl PendingDeletion {
             Ok(answer) => Some(answer),
             Err(oneshot::error::TryRecvError::Empty) => None,
             Err(oneshot::error::TryRecvError::Closed) => {
-                Some(Err(DeleteRecordsError::NotLeader { leader: None }))
+                Some(Err(NotServed::NotLeader(None).into()))
             }
         }
     }

@@ -4,7 +4,7 @@ use ottla_storage::Log;
 use tracing::{error, warn};
 
 use crate::{
-    api::{DeleteRecordsError, ProduceError},
+    api::{DeleteRecordsError, NotServed, ProduceError},
     env::Env,
 };
 
@@ -59,16 +59,17 @@ impl Partition {
         for waiting in self.waiting.drain(..) {
             // Appended records survive on other replicas, unless the topic is deleted.
             waiting.refuse(match why {
-                ProduceError::UnknownPartition => ProduceError::DeletedAfterAppend,
+                ProduceError::NotServed(NotServed::UnknownPartition) => {
+                    ProduceError::DeletedAfterAppend
+                }
                 _ => ProduceError::OutcomeUnknown,
             });
         }
         self.follow(env, None);
         self.sessions.clear();
         self.confirmations.refuse();
-        self.log_start.refuse(&DeleteRecordsError::NotLeader {
-            leader: self.leader_hint,
-        });
+        self.log_start
+            .refuse(&NotServed::NotLeader(self.leader_hint).into());
         let log = self.log.take();
         self.replica.on_log_failed(&mut self.effects);
         self.effects.clear();

@@ -13,7 +13,7 @@ use ottla_types::{Offset, WallClockMs};
 use tokio::sync::oneshot;
 
 use crate::{
-    api::DeleteRecordsError,
+    api::{DeleteRecordsError, NotServed},
     env::Env,
     mailbox::{DeleteRecordsInput, LogStartKept},
 };
@@ -108,7 +108,7 @@ impl Partition {
     fn no_deletions(&self) -> DeleteRecordsError {
         match (&self.log, self.leader_hint) {
             (None, None) => DeleteRecordsError::Storage,
-            (_, leader) => DeleteRecordsError::NotLeader { leader },
+            (_, leader) => NotServed::NotLeader(leader).into(),
         }
     }
 

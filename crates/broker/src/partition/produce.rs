@@ -10,7 +10,7 @@ use ottla_storage::{AppendError, Appended, SequenceVerdict};
 use ottla_types::{LeaderEpoch, Offset, WallClockMs};
 
 use crate::{
-    api::{Acks, ProduceError, Produced},
+    api::{Acks, NotServed, ProduceError, Produced},
     completion::Completion,
     env::Env,
     mailbox::ProduceInput,
@@ -144,7 +144,7 @@ impl Partition {
                 .leader_hint
                 .filter(|hint| hint.0 != env.config.broker_id);
             return Err(match elsewhere {
-                Some(hint) => ProduceError::NotLeader { leader: Some(hint) },
+                Some(hint) => NotServed::NotLeader(Some(hint)).into(),
                 None => ProduceError::Storage,
             });
         }
@@ -152,9 +152,7 @@ impl Partition {
             if active(Mutant::EpochNotChecked) {
                 return Ok(());
             }
-            return Err(ProduceError::NotLeader {
-                leader: self.leader_hint,
-            });
+            return Err(NotServed::NotLeader(self.leader_hint).into());
         };
         if queued.ticket.acks == Acks::All && !leader.has_min_isr() {
             let (in_sync, required) = (leader.isr().len(), leader.min_isr());

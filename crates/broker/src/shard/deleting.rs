@@ -10,7 +10,8 @@ use ottla_storage::{Disposal, LogDirError};
 use ottla_types::PartitionId;
 use tracing::{info, warn};
 
-use super::{Shard, not_here};
+use super::Shard;
+use crate::api::NotServed;
 
 impl Shard {
     /// The topic is gone, or this broker is no replica of it any more.
@@ -28,7 +29,7 @@ impl Shard {
         self.removed.push(id);
         // Should it come back, nothing late may be taken for its new log's.
         self.first_subscription = self.first_subscription.max(partition.last_subscription());
-        let why = not_here(&self.image, id);
+        let why = NotServed::not_hosted(&self.image, id).into();
         self.readded.remove(&id);
         if let Some(log) = partition.end(&self.env, &why) {
             self.env.disk.log_dir.release_log(log);

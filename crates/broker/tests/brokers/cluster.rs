@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use crate::support::cluster::{Cluster, entry, partition, produce, read_all, soon, wait_for};
 use ottla_broker::{
-    Acks, FetchError, FetchPartition, FetchRequest, Isolation, ListOffsetsError, OffsetQuery,
+    Acks, FetchError, FetchPartition, FetchRequest, Isolation, NotServed, OffsetQuery,
     ProduceError, Reader, ReplicaRole,
 };
 use ottla_metadata::Command;
@@ -310,7 +310,10 @@ async fn a_full_restart_loses_nothing_and_a_single_broker_serves_alone() {
         ["new"]
     );
     let gone = produce(&handle, id, "old", Acks::All).await;
-    assert_eq!(gone, Err(ProduceError::UnknownPartition));
+    assert_eq!(
+        gone,
+        Err(ProduceError::NotServed(NotServed::UnknownPartition))
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -489,10 +492,13 @@ async fn p29_a_deposed_leader_does_not_report_a_stale_log_end() {
         by_time(),
         leader.confirm_gap(id)
     );
-    assert_eq!(gap, ProduceError::NotLeader { leader: None });
+    assert_eq!(gap, NotServed::NotLeader(None).into());
     let fetched = fetched.remove(0).result;
-    let unsure = matches!(fetched, Err(FetchError::NotLeader { leader: None }));
+    let unsure = matches!(
+        fetched,
+        Err(FetchError::NotServed(NotServed::NotLeader(None)))
+    );
     assert!(unsure, "{fetched:?}");
-    assert_eq!(end, Err(ListOffsetsError::NotLeader { leader: None }));
-    assert_eq!(late, Err(ListOffsetsError::NotLeader { leader: None }));
+    assert_eq!(end, Err(NotServed::NotLeader(None).into()));
+    assert_eq!(late, Err(NotServed::NotLeader(None).into()));
 }

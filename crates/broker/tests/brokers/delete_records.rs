@@ -7,7 +7,7 @@ use tokio::time::Instant;
 use crate::support::cluster::{Cluster, entry, partition, soon, wait_for};
 use ottla_broker::{
     Acks, BrokerHandle, DeleteRecordsError, DescribeProducersError, FetchError, FetchPartition,
-    FetchRequest, FetchedPartition, Isolation, ProduceEntry, Reader,
+    FetchRequest, FetchedPartition, Isolation, NotServed, ProduceEntry, Reader,
 };
 use ottla_records::{BatchBuilder, BatchHeader};
 use ottla_types::{BrokerId, Offset, PartitionId};
@@ -107,13 +107,16 @@ async fn only_the_leader_deletes() {
             continue;
         }
         let refused = broker.delete_records(id, None, soon()).await.unwrap_err();
-        let named = matches!(refused, DeleteRecordsError::NotLeader { leader: Some((named, _)) }
+        let named = matches!(refused, DeleteRecordsError::NotServed(NotServed::NotLeader(Some((named, _))))
             if named == leader);
         assert!(named, "{refused:?}");
     }
     let any = cluster.any();
     let nowhere = any.delete_records(partition(topic, 7), None, soon());
-    assert_eq!(nowhere.await, Err(DeleteRecordsError::UnknownPartition));
+    assert_eq!(
+        nowhere.await,
+        Err(DeleteRecordsError::NotServed(NotServed::UnknownPartition))
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -346,7 +349,10 @@ async fn every_replica_describes_the_same_producers() {
         let broker = broker.handle();
         let told = broker.describe_producers(id).await;
         if !replicas.contains(&broker.broker_id()) {
-            assert_eq!(told, Err(DescribeProducersError::NotHosted));
+            assert!(matches!(
+                told,
+                Err(DescribeProducersError::NotServed(NotServed::NotLeader(_)))
+            ));
             continue;
         }
         let told = told.unwrap().into_iter().map(|producer| {
@@ -357,7 +363,12 @@ async fn every_replica_describes_the_same_producers() {
         assert_eq!(told.collect::<Vec<_>>(), [(7, Some(0)), (9, Some(1))]);
     }
     let nowhere = cluster.any().describe_producers(partition(topic, 7)).await;
-    assert_eq!(nowhere, Err(DescribeProducersError::UnknownPartition));
+    assert_eq!(
+        nowhere,
+        Err(DescribeProducersError::NotServed(
+            NotServed::UnknownPartition
+        ))
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use crate::support::cluster::{Cluster, partition, produce, read_all, wait_for};
-use ottla_broker::{Acks, ProduceError, Reader};
+use ottla_broker::{Acks, NotServed, ProduceError, Reader};
 use ottla_metadata::{Command, DeleteTopic, TopicRef};
 use ottla_storage::testing::Faults;
 use ottla_types::{BrokerId, PartitionId};
@@ -175,7 +175,7 @@ async fn p25_a_disk_failure_moves_leadership_without_losing_acknowledged_records
         })
         .await;
         let sent_on = produce(&leader, id, "elsewhere", Acks::All).await;
-        let hint = matches!(sent_on, Err(ProduceError::NotLeader { leader: Some((to, _)) })
+        let hint = matches!(sent_on, Err(ProduceError::NotServed(NotServed::NotLeader(Some((to, _)))))
             if Some(to) == record.leader);
         assert!(hint, "{sent_on:?}");
         drop(leader);

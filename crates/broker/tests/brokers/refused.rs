@@ -2,7 +2,7 @@
 //! are in flight (P-8).
 
 use crate::support::cluster::{Cluster, entry, partition, soon, wait_for};
-use ottla_broker::{Acks, ProduceError};
+use ottla_broker::{Acks, NotServed, ProduceError};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn p8_a_batch_cannot_overtake_a_throttled_batch() {
@@ -59,7 +59,7 @@ async fn p8_a_batch_cannot_overtake_one_rejected_before_the_broker_became_leader
     for broker in [1, 2, 3].into_iter().filter(|broker| *broker != leader) {
         let refused = send(cluster.handle(broker), 0).await.unwrap_err();
         assert!(
-            matches!(refused, ProduceError::NotLeader { .. }),
+            matches!(refused, ProduceError::NotServed(NotServed::NotLeader(_))),
             "{refused}"
         );
     }

@@ -127,8 +127,7 @@ pub(super) fn acks() -> Acks {
 fn group_error(error: &ProduceError) -> GroupError {
     match error {
         // Another broker coordinates, or soon will: ask who.
-        ProduceError::NotLeader { .. }
-        | ProduceError::UnknownPartition
+        ProduceError::NotServed(_)
         | ProduceError::DeletedAfterAppend
         | ProduceError::OutcomeUnknown
         | ProduceError::Storage

@@ -7,8 +7,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use ottla_broker::{
-    FetchAnswer, FetchError, FetchPartition, FetchedPartition, FetchedRecords, Isolation, LogSlice,
-    Reader,
+    FetchAnswer, FetchPartition, FetchedPartition, FetchedRecords, Isolation, LogSlice, Reader,
 };
 use ottla_metadata::Image;
 use ottla_types::{LeaderEpoch, Offset, PartitionId, PartitionIndex, TopicId};
@@ -327,10 +326,7 @@ fn row(image: &Image, version: i16, index: i32, answer: FetchAnswer, committed_o
     match answer.result {
         Ok(fetched) => fetched_row(index, fetched, committed_only),
         Err(error) => {
-            let mut code = error_code::fetch(&error, version);
-            if error == FetchError::UnknownPartition && image.partition(answer.id).is_some() {
-                code = ErrorCode::NotLeaderOrFollower; // It exists, but not here.
-            }
+            let code = error_code::fetch(&error, version);
             let mut row = error_row(index, code);
             if matches!(
                 code,

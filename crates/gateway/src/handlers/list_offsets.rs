@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 use futures::future::join_all;
 use tokio::time::Instant;
 
-use ottla_broker::{Isolation, ListOffsetsError, OffsetQuery};
+use ottla_broker::{Isolation, OffsetQuery};
 use ottla_metadata::Image;
 use ottla_types::{LeaderEpoch, PartitionId, PartitionIndex};
 use ottla_wire::{
@@ -153,10 +153,6 @@ impl Lookups<'_> {
                 } else {
                     row
                 }
-            }
-            // It exists, but not here.
-            Err(ListOffsetsError::UnknownPartition) => {
-                error_row(version, asked, ErrorCode::NotLeaderOrFollower)
             }
             Err(error) => error_row(version, asked, error_code::list_offsets(&error, version)),
         }

@@ -1,6 +1,5 @@
 //! OffsetForLeaderEpoch: where an epoch ends in the leader's log (KIP-320).
 
-use ottla_broker::ListOffsetsError;
 use ottla_types::{LeaderEpoch, PartitionId, PartitionIndex};
 use ottla_wire::{
     ErrorCode,
@@ -61,10 +60,6 @@ async fn one(cx: &RequestContext, topic: &str, asked: &OffsetForLeaderPartition)
         Ok(Some((epoch, end))) => row
             .with_leader_epoch(epoch.get())
             .with_end_offset(end.get()),
-        // It exists, but not here.
-        Err(ListOffsetsError::UnknownPartition) => {
-            row.with_error_code(ErrorCode::NotLeaderOrFollower.code())
-        }
         Err(error) => row.with_error_code(error_code::list_offsets(&error, i16::MAX).code()),
     }
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use futures::future::{BoxFuture, join_all};
 
-use ottla_broker::{Acks, ProduceEntry, ProduceError, Produced};
+use ottla_broker::{Acks, NotServed, ProduceEntry, ProduceError, Produced};
 use ottla_metadata::{Image, TopicImage};
 use ottla_records::{BatchHeader, InvalidBatch, RecordError};
 use ottla_types::{PartitionId, PartitionIndex};
@@ -390,7 +390,9 @@ fn failed(
     error: &ProduceError,
 ) -> PartitionProduceResponse {
     let mut code = error_code::produce(error);
-    if *error == ProduceError::UnknownPartition && image.partition(id).is_some() {
+    if *error == ProduceError::NotServed(NotServed::UnknownPartition)
+        && image.partition(id).is_some()
+    {
         code = ErrorCode::NotLeaderOrFollower; // It exists, but not here.
     }
     let mut row = refused(

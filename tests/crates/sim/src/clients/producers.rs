@@ -375,8 +375,7 @@ impl World {
                     format!("{id}: {value:?}: {error}"),
                 )]);
             }
-            ProduceError::NotLeader { .. }
-            | ProduceError::UnknownPartition
+            ProduceError::NotServed(_)
             | ProduceError::NotEnoughReplicas { .. }
             | ProduceError::NoSpace
             | ProduceError::Throttled

@@ -1,6 +1,7 @@
 //! The offsets partitions of the cluster in memory, as the groups of one broker reach them.
 
 use super::*;
+use ottla_broker::NotServed;
 
 /// The cluster as one broker sees it.
 pub(super) struct FakeLog {
@@ -13,10 +14,10 @@ impl FakeLog {
         let mut state = self.cluster.lock();
         let (fate, lag) = (state.fate, state.followers_lag);
         let record = state.image.partition(entry.id).cloned();
-        let record = record.ok_or(ProduceError::UnknownPartition)?;
+        let record = record.ok_or(ProduceError::NotServed(NotServed::UnknownPartition))?;
         if record.leader != Some(self.broker_id) {
             let leader = record.leader.map(|leader| (leader, record.leader_epoch));
-            return Err(ProduceError::NotLeader { leader });
+            return Err(NotServed::NotLeader(leader).into());
         }
         if fate == Fate::Refused {
             return Err(ProduceError::NotEnoughReplicas {
@@ -28,7 +29,7 @@ impl FakeLog {
         let log = state
             .logs
             .get_mut(&entry.id)
-            .ok_or(ProduceError::UnknownPartition)?;
+            .ok_or(ProduceError::NotServed(NotServed::UnknownPartition))?;
         let base_offset = log.end;
         stamp(&mut entry.batch, base_offset, record.leader_epoch);
         log.end = base_offset.plus(i64::from(entry.header.record_count));
@@ -57,7 +58,7 @@ impl FakeLog {
         let mut answers = Vec::new();
         for partition in &request.partitions {
             let result = match state.logs.get(&partition.id) {
-                None => Err(FetchError::UnknownPartition),
+                None => Err(FetchError::NotServed(NotServed::UnknownPartition)),
                 Some(log) => {
                     let high_watermark = log.known[&self.broker_id];
                     let mut bytes = Vec::new();
