@@ -11,7 +11,7 @@ use ottla_types::{BrokerId, PartitionId};
 
 use crate::{
     api::{Acks, NotServed, ProduceEntry, ProduceError},
-    completion::Completion,
+    completion::{Completion, Ticket},
     mailbox::{ProduceInput, Router},
     metrics::BrokerMetrics,
     view::PartitionRegistry,
@@ -48,9 +48,11 @@ impl Admission<'_> {
                 id: entry.id,
                 batch: entry.batch,
                 header: entry.header,
-                acks,
-                completion: Arc::clone(&completion),
-                slot,
+                ticket: Ticket {
+                    acks,
+                    completion: Arc::clone(&completion),
+                    slot,
+                },
             });
         }
         for (shard, produces) in by_shard.into_iter().enumerate() {
@@ -60,7 +62,7 @@ impl Admission<'_> {
             if let Err(refused) = self.router.mailbox(shard).admit(produces) {
                 self.metrics.throttled_produces.add_len(refused.len());
                 for produce in refused {
-                    completion.answer(produce.slot, Err(ProduceError::Throttled));
+                    produce.ticket.answer(Err(ProduceError::Throttled));
                 }
             }
         }

@@ -16,7 +16,7 @@ use std::{
 use parking_lot::Mutex;
 use tokio::time::{Instant, Sleep};
 
-use crate::api::{ProduceError, Produced};
+use crate::api::{Acks, ProduceError, Produced};
 
 pub(crate) type Answer = Result<Produced, ProduceError>;
 
@@ -84,6 +84,19 @@ impl Completion {
     /// Nobody waits any more.
     pub(crate) fn is_abandoned(&self) -> bool {
         self.abandoned.load(Ordering::Relaxed)
+    }
+}
+
+/// The response slot of one batch within its produce request.
+pub(crate) struct Ticket {
+    pub(crate) acks: Acks,
+    pub(crate) completion: Arc<Completion>,
+    pub(crate) slot: usize,
+}
+
+impl Ticket {
+    pub(crate) fn answer(self, answer: Answer) {
+        self.completion.answer(self.slot, answer);
     }
 }
 

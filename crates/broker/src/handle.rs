@@ -32,6 +32,7 @@ use crate::{
     disk::Space,
     mailbox::Router,
     metrics::{BrokerMetrics, MetricsSnapshot},
+    rejected::{BatchSequence, BatchTarget},
     replica_fetcher::Fetchers,
     scrubber::{DamagedReplica, ScrubStatus, Scrubbing},
     view::{PartitionRegistry, View},
@@ -198,12 +199,26 @@ impl BrokerHandle {
             .is_some_and(|status| status.role == crate::ReplicaRole::Leader)
     }
 
-    /// These batches for a partition were refused before anybody here had heard of it: what comes
-    /// behind them has to wait for them (P-8).
-    pub fn remember_refused(&self, id: PartitionId, headers: &[BatchHeader]) {
-        if !headers.is_empty() {
-            let mailbox = self.shared.router.of(id);
-            mailbox.remember_refused(headers.iter().map(|header| (id, *header)));
+    /// Records a batch that the caller rejected with a retriable error, so that the producer's later
+    /// batches cannot overtake it (P-8). Call this before passing those batches to `produce`.
+    pub fn record_rejected(&self, target: &BatchTarget, header: &BatchHeader) {
+        let Some(batch) = BatchSequence::new(header) else {
+            return;
+        };
+        let router = &self.shared.router;
+        match target {
+            BatchTarget::Id(id) => {
+                let is_known = self.image().partition(*id).is_some();
+                router
+                    .of(*id)
+                    .post_rejected(target.clone(), batch, is_known);
+            }
+            // The owning shard depends on the topic id, so every shard is notified.
+            BatchTarget::Name(..) => {
+                for mailbox in router.all() {
+                    mailbox.post_rejected(target.clone(), batch, false);
+                }
+            }
         }
     }
 

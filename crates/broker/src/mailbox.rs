@@ -15,9 +15,9 @@ use std::collections::{BTreeMap, btree_map::Entry};
 
 use parking_lot::{Condvar, Mutex};
 
-use ottla_records::BatchHeader;
 use ottla_types::{BrokerId, PartitionId};
 
+use crate::rejected::{BatchSequence, BatchTarget};
 pub(crate) use input::*;
 pub(crate) use router::{Router, shard_of};
 
@@ -32,7 +32,7 @@ pub(crate) struct Batch {
     pub(crate) produces: Vec<ProduceInput>,
     /// Idempotent batches that were refused for lack of room, before those in `produces` that came
     /// later.
-    pub(crate) refused: Vec<(PartitionId, BatchHeader)>,
+    pub(crate) refused: Vec<(BatchTarget, BatchSequence)>,
 }
 
 impl Batch {
@@ -50,12 +50,6 @@ struct State {
 }
 
 impl State {
-    fn remember_refused(&mut self, refused: impl Iterator<Item = (PartitionId, BatchHeader)>) {
-        let room = REFUSED_MAX.saturating_sub(self.batch.refused.len());
-        let idempotent = refused.filter(|(_, header)| header.producer_id >= 0);
-        self.batch.refused.extend(idempotent.take(room));
-    }
-
     fn take(&mut self) -> Batch {
         self.produce_bytes = 0;
         std::mem::take(&mut self.batch)
@@ -90,7 +84,9 @@ impl Mailbox {
             && (state.produce_bytes.saturating_add(bytes) > self.produce_bytes_max
                 || queued.saturating_add(produces.len()) > self.produce_entries_max);
         if full || state.closed {
-            state.remember_refused(produces.iter().map(|one| (one.id, one.header)));
+            let capacity = REFUSED_MAX.saturating_sub(state.batch.refused.len());
+            let idempotent = produces.iter().filter_map(ProduceInput::rejection);
+            state.batch.refused.extend(idempotent.take(capacity));
             return Err(produces);
         }
         state.produce_bytes += bytes;
@@ -99,12 +95,14 @@ impl Mailbox {
         Ok(())
     }
 
-    /// Tells the shard what was refused, before it sees what comes after.
-    pub(crate) fn remember_refused(
-        &self,
-        refused: impl Iterator<Item = (PartitionId, BatchHeader)>,
-    ) {
-        self.state.lock().remember_refused(refused);
+    /// Reports a batch that was rejected before it reached the mailbox (P-8). Unknown partitions may
+    /// fill only half of the queue, so that they cannot crowd out the rejections of known ones.
+    pub(crate) fn post_rejected(&self, target: BatchTarget, batch: BatchSequence, is_known: bool) {
+        let limit = REFUSED_MAX / if is_known { 1 } else { 2 };
+        let refused = &mut self.state.lock().batch.refused;
+        if refused.len() < limit {
+            refused.push((target, batch));
+        }
     }
 
     /// Puts in what must not wait.
@@ -189,7 +187,10 @@ mod tests {
     use ottla_types::{BrokerEpoch, LeaderEpoch, Offset, PartitionIndex, TopicId};
 
     use super::*;
-    use crate::{api::Acks, completion::Completion};
+    use crate::{
+        api::Acks,
+        completion::{Completion, Ticket},
+    };
 
     fn produce(bytes: usize) -> ProduceInput {
         let topic_id = TopicId::new(uuid::Uuid::from_u128(1)).unwrap();
@@ -200,9 +201,11 @@ mod tests {
             },
             batch: BytesMut::zeroed(bytes),
             header: crate::testing::any_header(),
-            acks: Acks::All,
-            completion: Completion::new(1),
-            slot: 0,
+            ticket: Ticket {
+                acks: Acks::All,
+                completion: Completion::new(1),
+                slot: 0,
+            },
         }
     }
 
@@ -243,6 +246,7 @@ mod tests {
         let idempotent = || {
             let mut produce = produce(20);
             produce.header.producer_id = 7;
+            produce.header.base_sequence = 0;
             produce
         };
         assert!(mailbox.admit(vec![produce(90)]).is_ok());

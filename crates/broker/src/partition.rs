@@ -14,16 +14,13 @@ mod lead;
 mod log_start;
 mod produce;
 mod publish;
-pub(crate) mod refused;
+
 mod session;
 mod stale_leader;
 
 pub(crate) use lead::Subscribed;
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    sync::Arc,
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 
@@ -41,7 +38,7 @@ use ottla_types::{
 use tracing::info;
 
 use crate::{
-    api::{LeaderHint, NotServed, ProduceError, Produced, ReplicaRole},
+    api::{LeaderHint, ProduceError, ReplicaRole},
     config::TopicSettings,
     env::Env,
     mailbox::RecoveredLog,
@@ -51,9 +48,9 @@ use crate::{
 use confirm::Confirmations;
 use damage::Damaged;
 use log_start::LogStart;
-use produce::{QueuedProduce, Ticket, WaitingProduce};
+use produce::Produces;
 use publish::epoch_starts;
-use refused::RefusedBatches;
+
 use session::Session;
 
 /// The moment of a round, on both clocks.
@@ -79,14 +76,7 @@ pub(crate) struct Partition {
     flush_mode: FlushMode,
     /// The leader counts what is flushed, whatever is set here.
     leader_flushes: bool,
-    /// Appends of this round, in order of arrival.
-    queued: Vec<QueuedProduce>,
-    /// Appended, to be answered once that is published.
-    ready: Vec<(Ticket, Produced)>,
-    /// Appended, waiting for the high watermark; in order of offsets.
-    waiting: VecDeque<WaitingProduce>,
-    /// Batches that came before this broker led.
-    refused: RefusedBatches,
+    produces: Produces,
     sessions: BTreeMap<BrokerId, Session>,
     log_start: LogStart,
     /// Who must know whether this replica still leads.
@@ -191,10 +181,7 @@ impl Partition {
             settings,
             epochs,
             leader_hint: None,
-            queued: Vec::new(),
-            ready: Vec::new(),
-            waiting: VecDeque::new(),
-            refused: RefusedBatches::default(),
+            produces: Produces::default(),
             sessions: BTreeMap::new(),
             log_start,
             confirmations: Confirmations::default(),
@@ -220,11 +207,6 @@ impl Partition {
             at_rest: false,
             effects: Vec::new(),
         }
-    }
-
-    /// What was refused before it was here.
-    pub(crate) fn set_refused(&mut self, refused: RefusedBatches) {
-        self.refused = refused;
     }
 
     pub(crate) fn handle(&self) -> &Arc<PartitionHandle> {
@@ -335,7 +317,7 @@ impl Partition {
     }
 
     pub(crate) fn on_tick(&mut self, env: &Env, now: Now) {
-        self.waiting.retain(|waiting| !waiting.is_abandoned());
+        self.produces.drop_abandoned();
         self.log_start.on_tick();
         self.flush_failed = false;
         self.look_for_damage(env, now);
@@ -401,19 +383,7 @@ impl Partition {
                     "leads on in a new epoch");
             }
             Effect::LeadershipEnded => {
-                for queued in self.queued.drain(..) {
-                    self.refused.note(now.at, queued.header());
-                    queued.refuse(NotServed::NotLeader(self.leader_hint).into());
-                }
-                self.answer_ready();
-                for waiting in self.waiting.drain(..) {
-                    waiting.refuse(ProduceError::OutcomeUnknown);
-                }
-                self.sessions.clear();
-                self.confirmations.refuse();
-                self.log_start
-                    .refuse(&NotServed::NotLeader(self.leader_hint).into());
-                self.readable = true;
+                self.abort_requests(&ProduceError::OutcomeUnknown);
             }
             Effect::BecameFollower {
                 leader,
@@ -465,7 +435,7 @@ impl Partition {
         let is_behind = is_leader && self.replica.high_watermark() < marks.log_end_offset;
         let waits = self.no_space || self.flush_failed || self.unflushed_since.is_some();
         let is_asked =
-            !self.waiting.is_empty() || !self.confirmations.is_idle() || !self.log_start.is_idle();
+            !self.produces.is_idle() || !self.confirmations.is_idle() || !self.log_start.is_idle();
         deadline.is_none() && self.damage.is_none() && !(is_behind || waits || is_asked)
     }
 

@@ -24,7 +24,8 @@ use crate::{
     config::TopicSettings,
     env::Env,
     mailbox::{Batch, FrameInput, Input, RecoveredLog, SubscribeInput, shard_of},
-    partition::{Now, Partition, refused::EarlyBatches},
+    partition::{Now, Partition},
+    rejected::{BatchSequence, BatchTarget, UnclaimedBatches},
     retention_clock::RetentionClock,
     view::{PartitionHandle, PartitionRegistry},
 };
@@ -59,7 +60,7 @@ pub(crate) struct Shard {
     parked: Vec<(SubscribeInput, MonotonicMs)>,
     image: Arc<Image>,
     /// What producers sent to partitions that were not here yet.
-    early: EarlyBatches,
+    unclaimed: UnclaimedBatches,
     /// Their log could not be opened yet; with the topic's name.
     missing: BTreeMap<PartitionId, Arc<str>>,
     /// Some of these are not tried before then.
@@ -104,7 +105,7 @@ impl Shard {
             touched: BTreeSet::new(),
             parked: Vec::new(),
             image: Arc::new(Image::default()),
-            early: EarlyBatches::default(),
+            unclaimed: UnclaimedBatches::default(),
             missing: BTreeMap::new(),
             next_opening: BTreeMap::new(),
             undeleted: BTreeMap::new(),
@@ -173,25 +174,20 @@ impl Shard {
         for ack in batch.acks.into_values() {
             self.with(ack.id, |partition, env| partition.on_ack(env, now, &ack));
         }
-        for (id, header) in &batch.refused {
-            match self.partitions.get_mut(id) {
-                Some(partition) => partition.note_refused(now, header),
-                None => self.early.note(now.at, *id, header),
-            }
+        for (target, batch) in batch.refused {
+            self.record_rejected(now, target, batch);
         }
         for produce in batch.produces {
-            match self.partitions.get_mut(&produce.id) {
-                Some(partition) => {
-                    self.touched.insert(produce.id);
-                    partition.queue(produce);
+            if let Some(partition) = self.partitions.get_mut(&produce.id) {
+                self.touched.insert(produce.id);
+                partition.claim_rejected(now, &mut self.unclaimed);
+                partition.queue(produce);
+            } else {
+                if let Some((target, batch)) = produce.rejection() {
+                    self.record_rejected(now, target, batch);
                 }
-                None => {
-                    self.early.note(now.at, produce.id, &produce.header);
-                    produce.completion.answer(
-                        produce.slot,
-                        Err(NotServed::not_hosted(&self.image, produce.id).into()),
-                    );
-                }
+                let error = NotServed::not_hosted(&self.image, produce.id);
+                produce.ticket.answer(Err(error.into()));
             }
         }
         for id in &self.touched {
@@ -202,6 +198,16 @@ impl Shard {
             }
         }
         None
+    }
+
+    fn record_rejected(&mut self, now: Now, target: BatchTarget, batch: BatchSequence) {
+        if let BatchTarget::Id(id) = &target
+            && let Some(partition) = self.partitions.get_mut(id)
+        {
+            partition.record_rejected(now, batch);
+        } else {
+            self.unclaimed.record(now.at, target, batch);
+        }
     }
 
     /// Lets one partition, if it is here, handle something, and settles it at the round's end.
@@ -305,7 +311,7 @@ impl Shard {
         let id = recovered.id;
         let settings = self.topic_settings(&recovered.topic);
         let mut partition = Partition::new(&self.env, recovered, settings, self.first_subscription);
-        partition.set_refused(self.early.take(id));
+        partition.claim_rejected(self.now(), &mut self.unclaimed);
         self.added.push(Arc::clone(partition.handle()));
         self.partitions.insert(id, Box::new(partition));
     }

@@ -15,7 +15,7 @@ use crate::{
     auto_create::AutoCreate,
     connection::{Answer, Budget},
     fetch_session::FetchSessions,
-    handlers::{CountErrors, File, UnknownTopics},
+    handlers::{CountErrors, File},
     metrics::GatewayMetrics,
     rejection_log::RejectionLog,
     topic_rules::TopicRulesCache,
@@ -35,7 +35,6 @@ pub(crate) struct Shared {
     pub(crate) auto_create: AutoCreate,
     /// Places for produce requests that wait for metadata.
     pub(crate) metadata_waits: Semaphore,
-    pub(crate) unknown_topics: UnknownTopics,
     pub(crate) rejections: RejectionLog,
     pub(crate) tasks: TaskTracker,
     /// Requests whose batches may be decompressed at the same time.

@@ -64,7 +64,7 @@ mod unregister_broker;
 mod update_features;
 
 pub(crate) use fetch::File;
-pub(crate) use produce::{METADATA_WAITS_MAX, UnknownTopics};
+pub(crate) use produce::METADATA_WAITS_MAX;
 
 /// One served API: its versions and its entry point.
 pub(crate) struct Route {

@@ -15,9 +15,10 @@ use ottla_storage::{
 use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, MonotonicMs, Offset, PartitionId};
 
 use crate::{
-    api::{Acks, DeleteRecordsError},
-    completion::Completion,
+    api::DeleteRecordsError,
+    completion::Ticket,
     lane::{CreditGuard, Lane},
+    rejected::{BatchSequence, BatchTarget},
 };
 
 /// One batch of a producer.
@@ -25,9 +26,14 @@ pub(crate) struct ProduceInput {
     pub(crate) id: PartitionId,
     pub(crate) batch: BytesMut,
     pub(crate) header: BatchHeader,
-    pub(crate) acks: Acks,
-    pub(crate) completion: Arc<Completion>,
-    pub(crate) slot: usize,
+    pub(crate) ticket: Ticket,
+}
+
+impl ProduceInput {
+    /// Returns the entry to track if this batch is rejected, or `None` if it is not idempotent (P-8).
+    pub(crate) fn rejection(&self) -> Option<(BatchTarget, BatchSequence)> {
+        Some((BatchTarget::Id(self.id), BatchSequence::new(&self.header)?))
+    }
 }
 
 /// A follower's acknowledgement.

@@ -27,22 +27,7 @@ impl Partition {
             return;
         }
         error!(topic = %self.topic, partition = %self.id.partition, %error, "log failed");
-        for queued in self.queued.drain(..) {
-            queued.refuse(ProduceError::Storage);
-        }
-        self.answer_ready();
-        for waiting in self.waiting.drain(..) {
-            waiting.refuse(ProduceError::Storage);
-        }
-        self.follow(env, None);
-        self.replica.on_log_failed(&mut self.effects);
-        self.effects.clear();
-        self.sessions.clear();
-        self.confirmations.refuse();
-        self.log_start.refuse(&DeleteRecordsError::Storage);
-        self.log = None;
-        self.dirty = true;
-        self.readable = true;
+        self.take_offline(env, &ProduceError::Storage);
         if env.disk.log_dir.failed() {
             env.disk.failed.notify_one();
         } else {
@@ -50,32 +35,35 @@ impl Partition {
         }
     }
 
-    /// Ends all business and gives the log up, to be closed or deleted.
-    pub(crate) fn end(&mut self, env: &Env, why: &ProduceError) -> Option<Log> {
-        for queued in self.queued.drain(..) {
-            queued.refuse(why.clone());
-        }
-        self.answer_ready();
-        for waiting in self.waiting.drain(..) {
-            // Appended records survive on other replicas, unless the topic is deleted.
-            waiting.refuse(match why {
-                ProduceError::NotServed(NotServed::UnknownPartition) => {
-                    ProduceError::DeletedAfterAppend
-                }
-                _ => ProduceError::OutcomeUnknown,
-            });
-        }
-        self.follow(env, None);
-        self.sessions.clear();
-        self.confirmations.refuse();
-        self.log_start
-            .refuse(&NotServed::NotLeader(self.leader_hint).into());
-        let log = self.log.take();
-        self.replica.on_log_failed(&mut self.effects);
-        self.effects.clear();
+    /// Takes the replica offline and returns its log for closing or deletion. Pending produces fail
+    /// with `error`.
+    pub(crate) fn end(&mut self, env: &Env, error: &ProduceError) -> Option<Log> {
+        let log = self.take_offline(env, error);
         self.leader_hint = None;
         self.publish();
         self.handle.wake();
         log
+    }
+
+    fn take_offline(&mut self, env: &Env, error: &ProduceError) -> Option<Log> {
+        self.abort_requests(error);
+        self.follow(env, None);
+        self.replica.on_log_failed(&mut self.effects);
+        self.effects.clear();
+        self.dirty = true;
+        self.log.take()
+    }
+
+    /// Fails every request that depends on this replica's leadership and drops the follower sessions.
+    /// Pending produces get `error`, which must allow for their batches being stored.
+    pub(super) fn abort_requests(&mut self, error: &ProduceError) {
+        self.produces.abort(error);
+        self.sessions.clear();
+        self.confirmations.refuse();
+        self.log_start.refuse(&match error {
+            ProduceError::Storage => DeleteRecordsError::Storage,
+            _ => NotServed::NotLeader(self.leader_hint).into(),
+        });
+        self.readable = true;
     }
 }

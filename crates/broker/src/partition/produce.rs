@@ -1,6 +1,6 @@
 //! Appending for producers, and answering them.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::collections::{BTreeMap, VecDeque};
 
 use bytes::BytesMut;
 
@@ -11,9 +11,10 @@ use ottla_types::{LeaderEpoch, Offset, WallClockMs};
 
 use crate::{
     api::{Acks, NotServed, ProduceError, Produced},
-    completion::Completion,
+    completion::Ticket,
     env::Env,
     mailbox::ProduceInput,
+    rejected::{BatchSequence, RejectedBatches, UnclaimedBatches},
 };
 
 use super::{Now, Partition};
@@ -21,51 +22,49 @@ use super::{Now, Partition};
 /// Bytes that one vectored write takes at most.
 const GROUP_BYTES_MAX: usize = 4 << 20;
 
-/// A batch that arrived in this round.
-pub(super) struct QueuedProduce {
-    pub(super) batch: BytesMut,
-    pub(super) header: BatchHeader,
-    pub(super) ticket: Ticket,
+/// The produce requests in progress on one partition.
+#[derive(Default)]
+pub(super) struct Produces {
+    /// Batches to append in this shard round, in arrival order.
+    queued: Vec<ProduceInput>,
+    /// Appended batches that are acknowledged as soon as the new partition view is published.
+    ready: Vec<(Ticket, Produced)>,
+    /// Appended acks=all batches that wait for the high watermark, in offset order.
+    waiting: VecDeque<WaitingProduce>,
+    rejected: RejectedBatches,
 }
 
-/// Where an answer goes, and when it is due.
-pub(super) struct Ticket {
-    acks: Acks,
-    completion: Arc<Completion>,
-    slot: usize,
-}
-
-/// An appended batch whose producer waits for the high watermark.
-pub(super) struct WaitingProduce {
-    /// Answered once the high watermark is here.
+struct WaitingProduce {
+    /// The high watermark at which the batch is committed.
     reach: Offset,
     produced: Produced,
     ticket: Ticket,
 }
 
-impl QueuedProduce {
-    pub(super) fn header(&self) -> &BatchHeader {
-        &self.header
+impl Produces {
+    pub(super) fn is_idle(&self) -> bool {
+        self.waiting.is_empty()
     }
 
-    pub(super) fn refuse(self, error: ProduceError) {
-        self.ticket.answer(Err(error));
-    }
-}
-
-impl Ticket {
-    fn answer(&self, answer: Result<Produced, ProduceError>) {
-        self.completion.answer(self.slot, answer);
-    }
-}
-
-impl WaitingProduce {
-    pub(super) fn refuse(self, error: ProduceError) {
-        self.ticket.answer(Err(error));
+    /// Drops the waiting batches whose request has timed out or was cancelled.
+    pub(super) fn drop_abandoned(&mut self) {
+        self.waiting
+            .retain(|waiting| !waiting.ticket.completion.is_abandoned());
     }
 
-    pub(super) fn is_abandoned(&self) -> bool {
-        self.ticket.completion.is_abandoned()
+    /// Acknowledges the batches that need no further replication and fails all others with `error`.
+    pub(super) fn abort(&mut self, error: &ProduceError) {
+        self.answer_ready();
+        let queued = self.queued.drain(..).map(|queued| queued.ticket);
+        for ticket in queued.chain(self.waiting.drain(..).map(|waiting| waiting.ticket)) {
+            ticket.answer(Err(error.clone()));
+        }
+    }
+
+    fn answer_ready(&mut self) {
+        for (ticket, produced) in self.ready.drain(..) {
+            ticket.answer(Ok(produced));
+        }
     }
 }
 
@@ -79,57 +78,58 @@ struct Group {
     producers: BTreeMap<i64, (i16, i32)>,
 }
 
+impl Group {
+    fn push(&mut self, input: ProduceInput) {
+        let header = input.header;
+        if header.producer_id >= 0 {
+            let last = (header.producer_epoch, header.last_sequence());
+            self.producers.insert(header.producer_id, last);
+        }
+        self.bytes += input.batch.len();
+        self.batches.push(input.batch);
+        self.tickets.push((input.ticket, header));
+    }
+}
+
 impl Partition {
-    /// Takes a batch for the end of this round's inputs.
+    /// Queues a batch for [`Partition::append_queued`], which the shard calls once per round.
     pub(crate) fn queue(&mut self, input: ProduceInput) {
-        let ticket = Ticket {
-            acks: input.acks,
-            completion: input.completion,
-            slot: input.slot,
-        };
-        self.queued.push(QueuedProduce {
-            batch: input.batch,
-            header: input.header,
-            ticket,
-        });
+        self.produces.queued.push(input);
     }
 
-    /// A batch was refused before it came here.
-    pub(crate) fn note_refused(&mut self, now: Now, header: &BatchHeader) {
-        self.refused.note(now.at, header);
+    pub(crate) fn record_rejected(&mut self, now: Now, batch: BatchSequence) {
+        self.produces.rejected.record(now.at, batch);
+    }
+
+    /// Takes over the rejections that the shard recorded before it could identify this partition (P-8).
+    pub(crate) fn claim_rejected(&mut self, now: Now, unclaimed: &mut UnclaimedBatches) {
+        unclaimed.claim(now.at, self.id, &self.topic, &mut self.produces.rejected);
     }
 
     pub(crate) fn has_queued(&self) -> bool {
-        !self.queued.is_empty()
+        !self.produces.queued.is_empty()
     }
 
     /// Appends what was queued, in order, in as few writes as sequence checks allow.
     pub(crate) fn append_queued(&mut self, env: &Env, now: Now) {
         let mut group = Group::default();
-        for queued in std::mem::take(&mut self.queued) {
-            if let Err(error) = self.check_may_append(env, &queued) {
-                env.metrics.failed_produce_requests.one();
-                if !matches!(error, ProduceError::BatchTooLargeForSegment) {
-                    self.refused.note(now.at, &queued.header);
+        for queued in std::mem::take(&mut self.produces.queued) {
+            let checked = self.check_may_append(env, &queued);
+            if checked
+                .as_ref()
+                .is_err_and(|error| *error != ProduceError::BatchTooLargeForSegment)
+                && let Some(batch) = BatchSequence::new(&queued.header)
+            {
+                self.record_rejected(now, batch);
+            }
+            match checked.and_then(|()| self.check_sequence(env, now, &mut group, &queued.header)) {
+                Ok(None) => group.push(queued),
+                Ok(Some((original, end))) => self.appended(queued.ticket, original, end),
+                Err(error) => {
+                    env.metrics.failed_produce_requests.one();
+                    queued.ticket.answer(Err(error));
                 }
-                queued.refuse(error);
-                continue;
             }
-            if !self.check_sequence(env, now, &mut group, &queued) {
-                continue;
-            }
-            let QueuedProduce {
-                batch,
-                header,
-                ticket,
-            } = queued;
-            group.bytes += batch.len();
-            if header.producer_id >= 0 {
-                let last = (header.producer_epoch, header.last_sequence());
-                group.producers.insert(header.producer_id, last);
-            }
-            group.batches.push(batch);
-            group.tickets.push((ticket, header));
             if group.bytes >= GROUP_BYTES_MAX {
                 self.append_group(env, now, &mut group);
             }
@@ -137,7 +137,7 @@ impl Partition {
         self.append_group(env, now, &mut group);
     }
 
-    fn check_may_append(&self, env: &Env, queued: &QueuedProduce) -> Result<(), ProduceError> {
+    fn check_may_append(&self, env: &Env, queued: &ProduceInput) -> Result<(), ProduceError> {
         if self.log.is_none() {
             // Once the controller has moved the leadership, its clients are told where to.
             let elsewhere = self
@@ -170,88 +170,60 @@ impl Partition {
         Ok(())
     }
 
-    /// True if the batch is to be appended; otherwise it has been answered.
+    /// Validates the batch's producer sequence. Returns `None` for a new batch. For a duplicate it
+    /// returns the result and the end offset of the original append (P-8).
     fn check_sequence(
         &mut self,
         env: &Env,
         now: Now,
         group: &mut Group,
-        queued: &QueuedProduce,
-    ) -> bool {
-        let header = &queued.header;
+        header: &BatchHeader,
+    ) -> Result<Option<(Produced, Offset)>, ProduceError> {
         if header.producer_id < 0 {
-            return true;
+            return Ok(None);
         }
         if let Some((epoch, last)) = group.producers.get(&header.producer_id) {
             if *epoch == header.producer_epoch && next_sequence(*last) == header.base_sequence {
-                return true;
+                return Ok(None);
             }
-            // Not the plain continuation: judge it against the log, with the group in it.
+            // Append the pending batches first, so that the log's producer state includes them.
             self.append_group(env, now, group);
         }
-        let Some(log) = self.log.as_ref() else {
-            queued.ticket.answer(Err(ProduceError::Storage));
-            return false;
-        };
-        let error = match log.check_sequence(header) {
-            SequenceVerdict::New => return self.may_begin(env, now, queued),
-            SequenceVerdict::Duplicate {
-                base_offset,
-                last_offset,
-                timestamp,
-            } => {
-                self.answer_duplicate(queued, base_offset, last_offset, timestamp);
-                return false;
+        let log = self.log.as_ref().ok_or(ProduceError::Storage)?;
+        let rejected = &mut self.produces.rejected;
+        match (log.check_sequence(header), BatchSequence::new(header)) {
+            (SequenceVerdict::New, None) => Ok(None),
+            (SequenceVerdict::New, Some(batch)) => {
+                // The log accepts any first sequence from an unknown producer, so it cannot detect
+                // that an earlier batch was rejected (P-8).
+                if rejected.blocks(now.at, batch) && !log.knows_producer(header.producer_id) {
+                    return Err(rejected.gap_error(now.at, batch));
+                }
+                rejected.accepted(batch);
+                Ok(None)
             }
-            SequenceVerdict::OutOfOrder { .. } => self.refused.explain_gap(now.at, header),
-            SequenceVerdict::FencedEpoch { .. } => ProduceError::InvalidProducerEpoch,
-            SequenceVerdict::TransactionOpen => ProduceError::InvalidTxnState,
-        };
-        env.metrics.failed_produce_requests.one();
-        queued.ticket.answer(Err(error));
-        false
-    }
-
-    /// A batch that the log has no objection to: true unless it is the first of its producer here
-    /// and an earlier one was refused, which has to come again first (P-8).
-    fn may_begin(&mut self, env: &Env, now: Now, queued: &QueuedProduce) -> bool {
-        if self.refused.is_empty() {
-            return true;
+            (
+                SequenceVerdict::Duplicate {
+                    base_offset,
+                    last_offset,
+                    timestamp,
+                },
+                _,
+            ) => {
+                let produced = Produced {
+                    base_offset,
+                    log_append_time: Some(WallClockMs(timestamp)),
+                    log_start_offset: self.replica.marks().log_start_offset,
+                };
+                Ok(Some((produced, last_offset.next())))
+            }
+            (SequenceVerdict::OutOfOrder { .. }, Some(batch)) => {
+                Err(rejected.gap_error(now.at, batch))
+            }
+            (SequenceVerdict::OutOfOrder { .. }, None) => Err(ProduceError::OutOfOrderSequence),
+            (SequenceVerdict::FencedEpoch { .. }, _) => Err(ProduceError::InvalidProducerEpoch),
+            (SequenceVerdict::TransactionOpen, _) => Err(ProduceError::InvalidTxnState),
         }
-        let header = &queued.header;
-        let known = self
-            .log
-            .as_ref()
-            .is_some_and(|log| log.knows_producer(header.producer_id));
-        if !known && self.refused.forbids(now.at, header) {
-            env.metrics.failed_produce_requests.one();
-            let error = self.refused.explain_gap(now.at, header);
-            queued.ticket.answer(Err(error));
-            return false;
-        }
-        self.refused.accepted(header);
-        true
-    }
-
-    /// Written once, earlier (P-8): the original's offset, and for acks=all its replication.
-    fn answer_duplicate(
-        &mut self,
-        queued: &QueuedProduce,
-        base_offset: Offset,
-        last_offset: Offset,
-        timestamp: i64,
-    ) {
-        let ticket = Ticket {
-            acks: queued.ticket.acks,
-            completion: Arc::clone(&queued.ticket.completion),
-            slot: queued.ticket.slot,
-        };
-        let produced = Produced {
-            base_offset,
-            log_append_time: Some(WallClockMs(timestamp)),
-            log_start_offset: self.replica.marks().log_start_offset,
-        };
-        self.appended(ticket, produced, last_offset.next());
     }
 
     fn append_group(&mut self, env: &Env, now: Now, group: &mut Group) {
@@ -261,21 +233,14 @@ impl Partition {
         if batches.is_empty() {
             return;
         }
-        let epoch = self.replica.leader_epoch().unwrap_or_default();
+        let epoch = self.leader_epoch();
         let Some(log) = self.log.as_mut() else {
             for (ticket, _) in tickets {
                 ticket.answer(Err(ProduceError::Storage));
             }
             return;
         };
-        if batches.len() == 1 {
-            let outcome = batches
-                .into_iter()
-                .map(|batch| log.append_as_leader(batch, epoch, now.wall))
-                .collect::<Result<Vec<_>, _>>();
-            self.on_appended(env, now, tickets, outcome);
-            return;
-        }
+
         let outcome = log.append_many_as_leader(batches, epoch, now.wall);
         self.on_appended(env, now, tickets, outcome);
     }
@@ -293,7 +258,9 @@ impl Partition {
                 let answer = produce_error(&error);
                 env.metrics.failed_produce_requests.add_len(tickets.len());
                 for (ticket, header) in tickets {
-                    self.refused.note(now.at, &header);
+                    if let Some(batch) = BatchSequence::new(&header) {
+                        self.record_rejected(now, batch);
+                    }
                     ticket.answer(Err(answer.clone()));
                 }
                 match &error {
@@ -337,12 +304,12 @@ impl Partition {
 
     fn appended(&mut self, ticket: Ticket, produced: Produced, reach: Offset) {
         match ticket.acks {
-            Acks::None | Acks::Leader => self.ready.push((ticket, produced)),
+            Acks::None | Acks::Leader => self.produces.ready.push((ticket, produced)),
             Acks::All if active(Mutant::AckBeforeReplication) => {
-                self.ready.push((ticket, produced));
+                self.produces.ready.push((ticket, produced));
             }
             Acks::All if reach <= self.replica.high_watermark() => {
-                self.ready.push((ticket, produced));
+                self.produces.ready.push((ticket, produced));
             }
             Acks::All => {
                 let waiting = WaitingProduce {
@@ -351,35 +318,29 @@ impl Partition {
                     ticket,
                 };
                 // Duplicates may wait for less than what was appended since.
-                let at = self.waiting.partition_point(|other| other.reach <= reach);
-                self.waiting.insert(at, waiting);
+                let at = self
+                    .produces
+                    .waiting
+                    .partition_point(|other| other.reach <= reach);
+                self.produces.waiting.insert(at, waiting);
             }
-        }
-    }
-
-    /// Answers those who wait for nothing but the publication of what was appended.
-    pub(super) fn answer_ready(&mut self) {
-        for (ticket, produced) in self.ready.drain(..) {
-            ticket.answer(Ok(produced));
         }
     }
 
     /// Answers everybody whose records the high watermark has passed (P-1).
     pub(super) fn answer_waiting(&mut self) {
-        self.answer_ready();
+        self.produces.answer_ready();
+        if self.produces.is_idle() {
+            return;
+        }
         let high_watermark = self.replica.high_watermark();
         let Some(leader) = self.replica.leader() else {
             return;
         };
         let enough = leader.has_min_isr();
-        while self
-            .waiting
-            .front()
-            .is_some_and(|waiting| waiting.reach <= high_watermark)
-        {
-            let Some(waiting) = self.waiting.pop_front() else {
-                return;
-            };
+        let waiting = &mut self.produces.waiting;
+        let committed = waiting.partition_point(|waiting| waiting.reach <= high_watermark);
+        for waiting in waiting.drain(..committed) {
             let answer = if enough {
                 Ok(waiting.produced)
             } else {

@@ -11,7 +11,7 @@ use ottla_types::PartitionId;
 use tracing::{info, warn};
 
 use super::Shard;
-use crate::api::NotServed;
+use crate::api::ProduceError;
 
 impl Shard {
     /// The topic is gone, or this broker is no replica of it any more.
@@ -29,7 +29,11 @@ impl Shard {
         self.removed.push(id);
         // Should it come back, nothing late may be taken for its new log's.
         self.first_subscription = self.first_subscription.max(partition.last_subscription());
-        let why = NotServed::not_hosted(&self.image, id).into();
+        // Appended records survive on other replicas, unless the topic is deleted.
+        let why = match self.image.partition(id) {
+            Some(_) => ProduceError::OutcomeUnknown,
+            None => ProduceError::DeletedAfterAppend,
+        };
         self.readded.remove(&id);
         if let Some(log) = partition.end(&self.env, &why) {
             self.env.disk.log_dir.release_log(log);

@@ -31,7 +31,7 @@ impl Shard {
         let (closed, all_closed) = std::sync::mpsc::channel();
         for (id, mut partition) in std::mem::take(&mut self.partitions) {
             let mark = partition.marks();
-            let Some(log) = partition.end(&self.env, &ProduceError::ShuttingDown) else {
+            let Some(log) = partition.end(&self.env, &ProduceError::OutcomeUnknown) else {
                 continue;
             };
             let closed = closed.clone();
@@ -70,6 +70,6 @@ impl Shard {
 /// Answers what has not been appended.
 pub(super) fn refuse_all(produces: impl IntoIterator<Item = ProduceInput>, why: &ProduceError) {
     for produce in produces {
-        produce.completion.answer(produce.slot, Err(why.clone()));
+        produce.ticket.answer(Err(why.clone()));
     }
 }

@@ -9,10 +9,10 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use futures::future::{BoxFuture, join_all};
 
-use ottla_broker::{Acks, NotServed, ProduceEntry, ProduceError, Produced};
+use ottla_broker::{Acks, BatchTarget, NotServed, ProduceEntry, ProduceError, Produced};
 use ottla_metadata::{Image, TopicImage};
 use ottla_records::{BatchHeader, InvalidBatch, RecordError};
-use ottla_types::{PartitionId, PartitionIndex};
+use ottla_types::{PartitionId, PartitionIndex, TopicId};
 use ottla_wire::{
     DecodeError, ErrorCode, NodeEndpoint, ProducePartition, ProduceRequest, TopicKey,
     messages::{
@@ -26,7 +26,6 @@ use ottla_wire::{
 
 use super::{CountErrors, File, count};
 mod topics;
-mod unknown_topics;
 mod validate;
 
 use crate::{
@@ -39,7 +38,6 @@ use crate::{
 };
 pub(crate) use topics::METADATA_WAITS_MAX;
 use topics::{Topics, wait_for_metadata};
-pub(crate) use unknown_topics::UnknownTopics;
 use validate::{Validation, in_turn};
 
 /// Only this client may write to internal topics, as in Kafka.
@@ -186,22 +184,14 @@ impl Plan {
             for partition in topic.partitions {
                 let index = partition.index;
                 let records = partition.records.as_deref().unwrap_or_default();
-                let unknown = &cx.shared.unknown_topics;
                 let target = match &found {
                     _ if acks.is_none() => Err(ErrorCode::InvalidRequiredAcks.into()),
-                    Ok((found, rules)) => match target(found, rules, partition) {
-                        Ok(target) => {
-                            let earlier = unknown.take(&topic.topic, index);
-                            cx.broker().remember_refused(target.id, &earlier);
-                            Ok(target)
-                        }
-                        Err(records) => {
-                            unknown.note(&topic.topic, index, &records);
-                            Err(ErrorCode::UnknownTopicOrPartition.into())
-                        }
-                    },
+                    Ok((found, rules)) => target(found, rules, partition).map_err(|records| {
+                        record_unknown(cx, &topic.topic, index, &records);
+                        ErrorCode::UnknownTopicOrPartition.into()
+                    }),
                     Err(code) => {
-                        unknown.note(&topic.topic, index, records);
+                        record_unknown(cx, &topic.topic, index, records);
                         Err((*code).into())
                     }
                 };
@@ -220,6 +210,29 @@ impl Plan {
             topics,
             slots,
         }
+    }
+}
+
+/// Reports a batch for an unknown topic or partition to the broker. The partition may appear before
+/// the producer's next batch arrives, and that batch must not overtake this one (P-8).
+fn record_unknown(cx: &RequestContext, topic: &TopicKey, index: i32, records: &[u8]) {
+    let (Ok(header), Some(partition)) = (BatchHeader::parse(records), PartitionIndex::new(index))
+    else {
+        return;
+    };
+    let target = match topic {
+        TopicKey::Name(name) => topic_names::check(name)
+            .is_ok()
+            .then(|| BatchTarget::Name(name.as_str().into(), partition)),
+        TopicKey::Id(id) => TopicId::new(*id).map(|topic_id| {
+            BatchTarget::Id(PartitionId {
+                topic_id,
+                partition,
+            })
+        }),
+    };
+    if let Some(target) = target {
+        cx.broker().record_rejected(&target, &header);
     }
 }
 
@@ -271,7 +284,7 @@ impl Valid {
     /// Fixes the place of every batch; the future only waits.
     fn enqueue(mut self, cx: RequestContext) -> BoxFuture<'static, Answer<File>> {
         for (id, header) in &self.come_again {
-            cx.broker().remember_refused(*id, &[*header]);
+            cx.broker().record_rejected(&BatchTarget::Id(*id), header);
         }
         let entries = std::mem::take(&mut self.entries);
         if entries.is_empty() {
