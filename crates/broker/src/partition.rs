@@ -28,17 +28,15 @@ use ottla_link::Report;
 use ottla_metadata::Image;
 use ottla_mutants::{Mutant, active};
 use ottla_replication::{
-    Assignment, Effect, FrameFacts, IsrAnswer, IsrProposal, LogMarks, Registered, Replica,
-    Settings, lineage::EpochStart,
+    Assignment, Effect, IsrAnswer, IsrProposal, LogMarks, Registered, Replica, Settings,
+    lineage::EpochStart,
 };
 use ottla_storage::Log;
-use ottla_types::{
-    BrokerId, FlushMode, LeaderEpoch, MonotonicMs, PartitionEpoch, PartitionId, WallClockMs,
-};
+use ottla_types::{BrokerId, FlushMode, LeaderEpoch, MonotonicMs, PartitionId, WallClockMs};
 use tracing::info;
 
 use crate::{
-    api::{LeaderHint, ProduceError, ReplicaRole},
+    api::{LeaderHint, ProduceError},
     config::TopicSettings,
     env::Env,
     mailbox::RecoveredLog,
@@ -46,7 +44,9 @@ use crate::{
 };
 
 use confirm::Confirmations;
-use damage::Damaged;
+use damage::{Damaged, Health};
+use flush::FlushState;
+use follow::FollowerState;
 use log_start::LogStart;
 use produce::Produces;
 use publish::epoch_starts;
@@ -60,65 +60,61 @@ pub(crate) struct Now {
     pub(crate) wall: WallClockMs,
 }
 
-/// A replica hosted here.
+/// A partition replica hosted on this broker.
 pub(crate) struct Partition {
     id: PartitionId,
-    /// The topic id as frames carry it.
+    /// The topic id, pre-encoded for replication messages.
     topic_id: Bytes,
-    topic: Arc<str>,
-    /// `None` once its directory failed.
-    log: Option<Log>,
-    replica: Replica,
-    settings: TopicSettings,
     handle: Arc<PartitionHandle>,
+    settings: TopicSettings,
+    metadata: Metadata,
+    /// The replica's log, or `None` after it has failed or was closed.
+    log: Option<Log>,
+    /// Copy of the log's leader epoch cache, shared with the published views.
     epochs: Arc<[EpochStart]>,
-    leader_hint: LeaderHint,
-    flush_mode: FlushMode,
-    /// The leader counts what is flushed, whatever is set here.
-    leader_flushes: bool,
-    produces: Produces,
-    sessions: BTreeMap<BrokerId, Session>,
+    flush: FlushState,
     log_start: LogStart,
-    /// Who must know whether this replica still leads.
-    confirmations: Confirmations,
-    /// Replicas that `min.insync.replicas` counts.
-    replication_factor: usize,
-    /// Replicas outside the ISR that may be elected (KIP-966).
-    eligible_outside_isr: Vec<BrokerId>,
-    /// As follower: the leader's newest round of confirmation seen on this subscription.
-    confirm_seen: u64,
-    /// The generation of the log whose flush is in flight.
-    flushing: Option<u64>,
-    /// The last flush lacked something that may come back; tried again at the next tick.
-    flush_failed: bool,
-    /// When the oldest unflushed byte was written, in mode `page`.
-    unflushed_since: Option<MonotonicMs>,
-    /// Whose stream it is counted on, as follower.
-    following: Option<BrokerId>,
-    /// The latest marks of the leader in the last subscription.
-    told: Option<FrameFacts>,
-    ack_due: bool,
-    no_space: bool,
-    /// The disk had stalled when that was last looked at.
-    stalled: bool,
-    /// It was cut for damage, by recovery or later; forgotten once it is back in the ISR.
-    damaged: bool,
-    /// It has to be cut before its damage, and could not be yet.
-    anew_due: bool,
-    /// Damage found since, for which nothing was done yet.
+    health: Health,
+    /// Reporting state for corruption that is still present in the log.
     damage: Option<Damaged>,
-    truncation_guard: stale_leader::TruncationGuard,
-    /// Set after a failed compaction pass.
+    /// Earliest time of the next compaction pass, if the last one failed.
     retry_cleaning_at: Option<MonotonicMs>,
-    /// Something that the view shows has changed.
-    dirty: bool,
-    /// What can be read has changed.
-    readable: bool,
-    /// Followers have to hear of new marks.
-    marks_due: bool,
-    /// As [`Partition::rests`] found last.
-    at_rest: bool,
+    replica: Replica,
     effects: Vec<Effect>,
+    produces: Produces,
+    /// Follower subscriptions, while this replica is the leader.
+    sessions: BTreeMap<BrokerId, Session>,
+    confirmations: Confirmations,
+    follower: FollowerState,
+    changes: Changes,
+    at_rest: bool,
+}
+
+/// Partition metadata that the replication state machine does not track.
+#[derive(Default)]
+struct Metadata {
+    leader: LeaderHint,
+    /// Whether the leader counts only flushed offsets. If so, followers must flush every append too.
+    leader_flushes: bool,
+    /// The replica count that caps `min.insync.replicas`.
+    replication_factor: usize,
+    /// Eligible leader replicas: outside the ISR, but electable without data loss (KIP-966).
+    elr: Vec<BrokerId>,
+    /// The leader epoch of the most recent unclean election.
+    last_unclean_epoch: Option<LeaderEpoch>,
+    /// Whether this replica is in the ISR or the ELR, and so must keep every committed record.
+    is_electable: bool,
+}
+
+/// Changes in the current shard round that [`Partition::settle`] must announce.
+#[derive(Default)]
+struct Changes {
+    /// The published partition view is out of date.
+    view: bool,
+    /// The readable range or the role changed, so waiting fetches must be woken.
+    readable: bool,
+    /// The high watermark or log start offset moved and must be sent to the followers.
+    marks: bool,
 }
 
 impl Partition {
@@ -152,60 +148,45 @@ impl Partition {
         let epochs = epoch_starts(&log);
         let log_start = LogStart::new(&log);
         let view = View {
-            role: ReplicaRole::Offline,
-            failed: false,
-            leader: None,
-            leader_epoch: LeaderEpoch::ZERO,
-            epoch_start_offset: None,
             log_start_offset: marks.log_start_offset,
             high_watermark: replica.high_watermark(),
             log_end_offset: marks.log_end_offset,
             flushed_offset: marks.flushed_offset,
             size_bytes: log.size_bytes(),
             epochs: Arc::clone(&epochs),
-            isr: Arc::from([]),
-            partition_epoch: PartitionEpoch::default(),
+
             min_isr: 1,
             reader: Some(log.reader()),
-            has_lost_records: false,
+            ..View::default()
         };
         Partition {
             id,
             topic_id: ottla_rpc::convert::uuid_bytes(id.topic_id.uuid()),
-            handle: Arc::new(PartitionHandle::new(id, Arc::clone(&topic), view)),
-            topic,
-            log: Some(log),
-            replica,
-            flush_mode: settings.flush_mode,
-            leader_flushes: false,
+            handle: Arc::new(PartitionHandle::new(id, topic, view)),
             settings,
+            metadata: Metadata::default(),
+            log: Some(log),
             epochs,
-            leader_hint: None,
+            flush: FlushState::default(),
+            log_start,
+            health: if damaged {
+                Health::Refilling
+            } else {
+                Health::Healthy
+            },
+            damage: None,
+            retry_cleaning_at: None,
+            replica,
+            effects: Vec::new(),
             produces: Produces::default(),
             sessions: BTreeMap::new(),
-            log_start,
             confirmations: Confirmations::default(),
-            replication_factor: 0,
-            eligible_outside_isr: Vec::new(),
-            confirm_seen: 0,
-            flushing: None,
-            flush_failed: false,
-            unflushed_since: None,
-            following: None,
-            told: None,
-            ack_due: false,
-            no_space: false,
-            stalled: false,
-            damaged,
-            anew_due: false,
-            damage: None,
-            truncation_guard: stale_leader::TruncationGuard::default(),
-            retry_cleaning_at: None,
-            dirty: true,
-            readable: false,
-            marks_due: false,
+            follower: FollowerState::default(),
+            changes: Changes {
+                view: true,
+                ..Changes::default()
+            },
             at_rest: false,
-            effects: Vec::new(),
         }
     }
 
@@ -244,26 +225,26 @@ impl Partition {
             registered: registered.collect(),
         };
         let factor = record.replication_factor();
-        if settings.is_some() || factor != self.replication_factor {
-            self.replication_factor = factor;
+        if settings.is_some() || factor != self.metadata.replication_factor {
+            self.metadata.replication_factor = factor;
             self.on_settings(
                 env,
                 image,
                 settings.unwrap_or_else(|| self.settings.clone()),
             );
         }
-        if self.damaged && record.isr.contains(&env.config.broker_id) {
+        if self.health != Health::Healthy && record.isr.contains(&env.config.broker_id) {
             self.forget_damage(env, record);
         }
-        self.leader_hint = record.leader.map(|leader| (leader, record.leader_epoch));
+        self.metadata.leader = record.leader.map(|leader| (leader, record.leader_epoch));
         let leader = record.leader.and_then(|leader| image.broker(leader));
-        self.leader_flushes = leader.is_some_and(|leader| {
+        self.metadata.leader_flushes = leader.is_some_and(|leader| {
             let unset = leader.default_flush_mode;
-            image.flush_mode(&self.topic, leader.broker_id, unset) == FlushMode::Ack
+            image.flush_mode(&self.handle.topic, leader.broker_id, unset) == FlushMode::Ack
         });
-        self.eligible_outside_isr.clone_from(&record.elr);
-        self.truncation_guard.last_unclean_epoch = record.last_unclean_epoch;
-        self.truncation_guard.is_electable = record.isr.contains(&env.config.broker_id)
+        self.metadata.elr.clone_from(&record.elr);
+        self.metadata.last_unclean_epoch = record.last_unclean_epoch;
+        self.metadata.is_electable = record.isr.contains(&env.config.broker_id)
             || record.elr.contains(&env.config.broker_id);
         self.sessions
             .retain(|follower, _| record.replicas.contains(follower));
@@ -273,7 +254,7 @@ impl Partition {
         if start_anew {
             self.start_anew(env, now);
         }
-        self.dirty = true;
+        self.changes.view = true;
         self.perform(env, now);
         self.report_log(env, image, record);
     }
@@ -281,13 +262,14 @@ impl Partition {
     fn on_settings(&mut self, env: &Env, image: &Image, settings: TopicSettings) {
         let replication = Settings {
             flush_mode: settings.flush_mode,
-            min_insync_replicas: image.min_insync_replicas(&self.topic, self.replication_factor),
+            min_insync_replicas: image
+                .min_insync_replicas(&self.handle.topic, self.metadata.replication_factor),
             replica_lag_time_ms_max: env.config.replica_lag_time_ms_max,
         };
         if let Some(log) = self.log.as_mut() {
             log.set_config(settings.log.clone());
         }
-        self.flush_mode = settings.flush_mode;
+
         self.settings = settings;
         self.replica.on_settings(replication);
     }
@@ -312,30 +294,31 @@ impl Partition {
         let Some(log) = self.log.as_ref() else { return };
         self.replica
             .on_log(now.at, log_marks(log), &mut self.effects);
-        self.dirty = true;
+        self.changes.view = true;
         self.perform(env, now);
     }
 
     pub(crate) fn on_tick(&mut self, env: &Env, now: Now) {
         self.produces.drop_abandoned();
         self.log_start.on_tick();
-        self.flush_failed = false;
+        self.flush.failed = false;
         self.look_for_damage(env, now);
-        if self.no_space && !env.disk.space.replication_blocked() {
-            self.no_space = false;
-            self.ack_due = true;
+        if self.follower.no_space && !env.disk.space.replication_blocked() {
+            self.follower.no_space = false;
+            self.follower.ack_due = true;
         }
-        if self.stalled != env.disk.space.stalled() {
-            self.stalled = env.disk.space.stalled();
-            self.ack_due = true;
+        if self.follower.stalled != env.disk.space.stalled() {
+            self.follower.stalled = env.disk.space.stalled();
+            self.follower.ack_due = true;
         }
         // Without room it would only ask for what it cannot keep.
-        if !self.no_space {
+        if !self.follower.no_space {
             self.replica.on_tick(now.at, &mut self.effects);
         }
         self.perform(env, now);
         let wait_ms = self.settings.log.flush_ms;
         if self
+            .flush
             .unflushed_since
             .is_some_and(|since| now.at.ms_since(since) >= wait_ms)
         {
@@ -344,7 +327,7 @@ impl Partition {
     }
 
     fn next_deadline(&self, now: MonotonicMs) -> Option<MonotonicMs> {
-        if self.no_space {
+        if self.follower.no_space {
             return None;
         }
         self.replica.next_deadline(now)
@@ -366,10 +349,10 @@ impl Partition {
                 start,
             } => {
                 self.follow(env, None);
-                self.no_space = false;
+                self.follower.no_space = false;
                 self.begin_epoch(leader_epoch, start);
                 env.metrics.became_leader.one();
-                info!(topic = %self.topic, partition = %self.id.partition, %leader_epoch, %start,
+                info!(topic = %self.handle.topic, partition = %self.id.partition, %leader_epoch, %start,
                     "became leader");
                 // Whatever is not flushed yet counts only once it is.
                 self.start_flush_in_mode_ack(env);
@@ -379,7 +362,7 @@ impl Partition {
                 start,
             } => {
                 self.begin_epoch(leader_epoch, start);
-                info!(topic = %self.topic, partition = %self.id.partition, %leader_epoch, %start,
+                info!(topic = %self.handle.topic, partition = %self.id.partition, %leader_epoch, %start,
                     "leads on in a new epoch");
             }
             Effect::LeadershipEnded => {
@@ -389,7 +372,7 @@ impl Partition {
                 leader,
                 leader_epoch,
             } => {
-                info!(topic = %self.topic, partition = %self.id.partition, %leader_epoch, ?leader,
+                info!(topic = %self.handle.topic, partition = %self.id.partition, %leader_epoch, ?leader,
                     "became follower");
                 self.drop_empty_epochs(env);
                 if active(Mutant::TruncateToOwnHighWatermark) {
@@ -397,20 +380,20 @@ impl Partition {
                 }
                 self.start_flush_in_mode_ack(env);
                 self.follow(env, leader.filter(|leader| *leader != env.config.broker_id));
-                self.readable = true;
+                self.changes.readable = true;
             }
             Effect::HighWatermark(_) => {
-                self.dirty = true;
-                self.readable = true;
-                self.marks_due = true;
+                self.changes.view = true;
+                self.changes.readable = true;
+                self.changes.marks = true;
             }
             Effect::ProposeIsr(proposal) => env.link.report(Report::Isr(self.id, proposal)),
             Effect::IsrChanged { joined, left } => {
                 env.metrics.isr_expands.add_len(joined.len());
                 env.metrics.isr_shrinks.add_len(left.len());
-                info!(topic = %self.topic, partition = %self.id.partition, ?joined, ?left,
+                info!(topic = %self.handle.topic, partition = %self.id.partition, ?joined, ?left,
                     "isr changed");
-                self.dirty = true;
+                self.changes.view = true;
             }
             Effect::Subscribe {
                 leader,
@@ -419,7 +402,7 @@ impl Partition {
             } => {
                 self.subscribe(env, now, leader, leader_epoch, subscription);
             }
-            Effect::Acknowledge => self.ack_due = true,
+            Effect::Acknowledge => self.follower.ack_due = true,
         }
     }
 
@@ -433,7 +416,8 @@ impl Partition {
         let marks = self.replica.marks();
         let is_leader = self.replica.leader().is_some();
         let is_behind = is_leader && self.replica.high_watermark() < marks.log_end_offset;
-        let waits = self.no_space || self.flush_failed || self.unflushed_since.is_some();
+        let waits =
+            self.follower.no_space || self.flush.failed || self.flush.unflushed_since.is_some();
         let is_asked =
             !self.produces.is_idle() || !self.confirmations.is_idle() || !self.log_start.is_idle();
         deadline.is_none() && self.damage.is_none() && !(is_behind || waits || is_asked)
@@ -443,18 +427,18 @@ impl Partition {
     /// `on_tick` before its regular turn.
     pub(crate) fn settle(&mut self, env: &Env, now: Now) -> Option<MonotonicMs> {
         self.start_flush_in_mode_ack(env);
-        if std::mem::take(&mut self.marks_due) {
+        if std::mem::take(&mut self.changes.marks) {
             self.send_marks();
         }
         self.send_ack(env);
         // Whoever has an answer may read what it speaks of: publication first.
-        if std::mem::take(&mut self.dirty) {
+        if std::mem::take(&mut self.changes.view) {
             self.publish();
         }
         self.answer_waiting();
         self.settle_confirmations(env);
         self.settle_log_start(env);
-        if std::mem::take(&mut self.readable) {
+        if std::mem::take(&mut self.changes.readable) {
             self.handle.wake();
         }
         let deadline = self.next_deadline(now.at);

@@ -24,6 +24,7 @@ use ottla_types::{BrokerId, LeaderEpoch, Offset, PartitionEpoch, PartitionId};
 use crate::api::{LeaderHint, NotServed, ReplicaRole, ReplicaStatus};
 
 /// A partition at one moment.
+#[derive(Default)]
 pub(crate) struct View {
     pub(crate) role: ReplicaRole,
     /// Its log directory failed.
@@ -243,24 +244,7 @@ mod tests {
     use super::*;
 
     fn handle(partition: i32) -> PartitionHandle {
-        let view = View {
-            role: ReplicaRole::Leader,
-            failed: false,
-            leader: None,
-            leader_epoch: LeaderEpoch::ZERO,
-            epoch_start_offset: None,
-            log_start_offset: Offset::ZERO,
-            high_watermark: Offset::ZERO,
-            log_end_offset: Offset::ZERO,
-            flushed_offset: Offset::ZERO,
-            size_bytes: 0,
-            epochs: Arc::from([]),
-            isr: Arc::from([]),
-            partition_epoch: PartitionEpoch::default(),
-            min_isr: 1,
-            reader: None,
-            has_lost_records: false,
-        };
+        let view = View::default();
         let id = PartitionId {
             topic_id: TopicId::new(uuid::Uuid::from_u128(1)).unwrap(),
             partition: PartitionIndex(partition),

@@ -70,8 +70,8 @@ impl Partition {
         let Some(log) = self.log.as_mut() else {
             return false;
         };
-        let (topic, partition) = (&self.topic, self.id.partition);
-        self.dirty |= matches!(step, Ok(CleanStep::Swap));
+        let (topic, partition) = (&self.handle.topic, self.id.partition);
+        self.changes.view |= matches!(step, Ok(CleanStep::Swap));
         let step = step.and_then(|step| log.apply_cleaning(&mut running.pass).map(|()| step));
         match step {
             Ok(CleanStep::Continue | CleanStep::Swap) => return true,
@@ -105,7 +105,7 @@ impl Partition {
     pub(super) fn refill(&mut self, env: &Env, now: Now, reason: &str) {
         let Some(log) = self.log.as_mut() else { return };
         let (start, end) = (log.log_start_offset(), log.log_end_offset());
-        warn!(topic = %self.topic, partition = %self.id.partition, %end, reason, "refilling compacted replica from its leader");
+        warn!(topic = %self.handle.topic, partition = %self.id.partition, %end, reason, "refilling compacted replica from its leader");
         env.metrics.cleaner_refills.one();
         let outcome = log.truncate_fully_and_start_at(start);
         let outcome = outcome.and_then(|()| self.keep_new_log_start(env, start));

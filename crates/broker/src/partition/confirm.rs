@@ -98,9 +98,9 @@ impl Partition {
 
     /// As follower: the leader has begun this round.
     pub(super) fn see_confirmation(&mut self, round: u64) {
-        if round > self.confirm_seen {
-            self.confirm_seen = round;
-            self.ack_due = true;
+        if round > self.follower.confirm_seen {
+            self.follower.confirm_seen = round;
+            self.follower.ack_due = true;
         }
     }
 
@@ -111,7 +111,7 @@ impl Partition {
                 self.confirmations.refuse();
                 return;
             };
-            if !leader.has_min_isr() || !self.eligible_outside_isr.is_empty() {
+            if !leader.has_min_isr() || !self.metadata.elr.is_empty() {
                 self.confirmations.answer_all(Confirmation::AskController);
                 return;
             }

@@ -23,6 +23,17 @@ use super::{Now, Partition};
 /// Between two reports of the same damage.
 const REPORT_MS: u64 = 2_000;
 
+/// The progress of a replica's repair after log corruption.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Health {
+    /// No repair is in progress.
+    Healthy,
+    /// Truncating the corrupt segments failed. The follower retries before it subscribes again.
+    TruncationDue,
+    /// The corrupt segments were removed, and the replica has not rejoined the ISR yet.
+    Refilling,
+}
+
 /// Damage that is not healed yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Damaged {
@@ -39,27 +50,27 @@ impl Partition {
     /// Sees whether a read or a scrub has found anything, and asks the controller for help.
     pub(super) fn look_for_damage(&mut self, env: &Env, now: Now) {
         let Some(damage) = self.found_damage() else {
-            self.dirty |= self.damage.take().is_some();
+            self.changes.view |= self.damage.take().is_some();
             return;
         };
         let isr = self.replica.leader().map(|leader| leader.isr().len());
-        let alone = isr == Some(1) && self.eligible_outside_isr.is_empty();
+        let alone = isr == Some(1) && self.metadata.elr.is_empty();
         let known = self.damage;
         if known.is_none() {
             env.metrics.damaged_replicas_found.one();
         }
         if known.is_none_or(|known| known.alone != alone) {
-            let (topic, partition, offset) = (&self.topic, self.id.partition, damage.offset);
+            let (topic, partition, offset) = (&self.handle.topic, self.id.partition, damage.offset);
             if alone {
                 error!(%topic, %partition, %offset,
                     "records are damaged, and no other replica in sync has them");
             } else {
                 warn!(%topic, %partition, %offset, "replica is damaged, others take over");
             }
-            self.dirty = true;
+            self.changes.view = true;
         }
         let mut next_report = known.map_or(now.at, |known| known.next_report);
-        if !alone && self.leader_hint.is_some() && now.at >= next_report {
+        if !alone && self.metadata.leader.is_some() && now.at >= next_report {
             env.link.report(Report::Damage(self.id));
             next_report = now.at.plus_ms(REPORT_MS);
         }
@@ -86,11 +97,14 @@ impl Partition {
             return;
         };
         let outcome = log.set_damage_aside();
-        self.anew_due = outcome.is_err();
+        self.health = match outcome {
+            Ok(()) => Health::Refilling,
+            Err(_) => Health::TruncationDue,
+        };
         let end = log.log_end_offset();
-        info!(topic = %self.topic, partition = %self.id.partition, %end,
+        info!(topic = %self.handle.topic, partition = %self.id.partition, %end,
             "damaged replica is filled again from its leader");
-        self.damaged = true;
+
         self.after_truncation(env, now, outcome);
     }
 
@@ -102,15 +116,17 @@ impl Partition {
         let forgotten = log.forget_damage(refilled);
         // Else it is tried again: a file that stays says at the next start that this replica is damaged.
         if forgotten.is_ok() {
-            (self.damaged, self.anew_due) = (false, false);
+            self.health = Health::Healthy;
         }
         match forgotten {
             Ok(_) if refilled => {
                 env.metrics.damaged_replicas_healed.one();
-                info!(topic = %self.topic, partition = %self.id.partition, "replica is whole again");
+                info!(topic = %self.handle.topic, partition = %self.id.partition, "replica is whole again");
             }
-            Ok(lost) => error!(topic = %self.topic, partition = %self.id.partition, files = ?lost,
-                "records were lost, what is left of them is kept"),
+            Ok(lost) => {
+                error!(topic = %self.handle.topic, partition = %self.id.partition, files = ?lost,
+                "records were lost, what is left of them is kept")
+            }
             Err(error) => self.on_log_error(env, &error),
         }
     }

@@ -16,7 +16,7 @@ impl Partition {
         if env.disk.log_dir.failed() {
             self.fail(env, error);
         } else {
-            warn!(topic = %self.topic, partition = %self.id.partition, %error, "log operation");
+            warn!(topic = %self.handle.topic, partition = %self.id.partition, %error, "log operation");
         }
     }
 
@@ -26,7 +26,7 @@ impl Partition {
         if self.log.is_none() {
             return;
         }
-        error!(topic = %self.topic, partition = %self.id.partition, %error, "log failed");
+        error!(topic = %self.handle.topic, partition = %self.id.partition, %error, "log failed");
         self.take_offline(env, &ProduceError::Storage);
         if env.disk.log_dir.failed() {
             env.disk.failed.notify_one();
@@ -39,7 +39,7 @@ impl Partition {
     /// with `error`.
     pub(crate) fn end(&mut self, env: &Env, error: &ProduceError) -> Option<Log> {
         let log = self.take_offline(env, error);
-        self.leader_hint = None;
+        self.metadata.leader = None;
         self.publish();
         self.handle.wake();
         log
@@ -50,7 +50,7 @@ impl Partition {
         self.follow(env, None);
         self.replica.on_log_failed(&mut self.effects);
         self.effects.clear();
-        self.dirty = true;
+        self.changes.view = true;
         self.log.take()
     }
 
@@ -62,8 +62,8 @@ impl Partition {
         self.confirmations.refuse();
         self.log_start.refuse(&match error {
             ProduceError::Storage => DeleteRecordsError::Storage,
-            _ => NotServed::NotLeader(self.leader_hint).into(),
+            _ => NotServed::NotLeader(self.metadata.leader).into(),
         });
-        self.readable = true;
+        self.changes.readable = true;
     }
 }

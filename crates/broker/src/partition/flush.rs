@@ -3,49 +3,60 @@
 use std::sync::Arc;
 
 use ottla_storage::{FlushDone, Log};
-use ottla_types::FlushMode;
+use ottla_types::{FlushMode, MonotonicMs};
 
 use crate::{env::Env, mailbox::Input};
 
 use super::{Now, Partition};
 
+/// The flush progress of one log.
+#[derive(Default)]
+pub(super) struct FlushState {
+    /// The log generation for which a flush is in flight, if any.
+    in_flight: Option<u64>,
+    /// Whether the last flush failed with a transient error. The next tick retries it.
+    pub(super) failed: bool,
+    /// When the oldest unflushed byte was written. Tracked only in flush mode `page`.
+    pub(super) unflushed_since: Option<MonotonicMs>,
+}
+
 impl Partition {
     pub(crate) fn on_flushed(&mut self, env: &Env, now: Now, done: FlushDone, micros: u64) {
         // One of a replica that was here before speaks of another log.
-        if self.flushing != Some(done.generation()) {
+        if self.flush.in_flight != Some(done.generation()) {
             return;
         }
-        self.flushing = None;
+        self.flush.in_flight = None;
         env.metrics.log_flushes.one();
         env.metrics.log_flush_micros.add(micros);
         let Some(log) = self.log.as_mut() else { return };
         if let Err(error) = log.on_flushed(done) {
             // Not at once again: whatever was missing has to come back first.
-            self.flush_failed = true;
+            self.flush.failed = true;
             self.on_log_error(env, &error);
             return;
         }
         if log.flushed_offset() >= log.log_end_offset() {
-            self.unflushed_since = None;
+            self.flush.unflushed_since = None;
         }
-        self.ack_due = true;
+        self.follower.ack_due = true;
         self.on_log_changed(env, now);
     }
 
     pub(super) fn start_flush_in_mode_ack(&mut self, env: &Env) {
-        if self.flush_mode == FlushMode::Ack || self.leader_flushes {
+        if self.settings.flush_mode == FlushMode::Ack || self.metadata.leader_flushes {
             self.start_flush(env);
         }
     }
 
     pub(crate) fn start_flush(&mut self, env: &Env) {
-        if self.flushing.is_some() || self.flush_failed {
+        if self.flush.in_flight.is_some() || self.flush.failed {
             return;
         }
         let Some(job) = self.log.as_mut().and_then(Log::begin_flush) else {
             return;
         };
-        self.flushing = Some(job.generation());
+        self.flush.in_flight = Some(job.generation());
         let (id, mailbox, clock) = (self.id, Arc::clone(&env.mailbox), env.clock.clone());
         let flushes = Arc::clone(&env.disk.flushes);
         env.disk.flush_pool.submit(move || {
@@ -58,10 +69,10 @@ impl Partition {
 
     /// In mode `page`: notes that unflushed bytes are there, and flushes every so many messages.
     pub(super) fn note_unflushed(&mut self, env: &Env, now: Now) {
-        if self.flush_mode == FlushMode::Ack {
+        if self.settings.flush_mode == FlushMode::Ack {
             return;
         }
-        self.unflushed_since.get_or_insert(now.at);
+        self.flush.unflushed_since.get_or_insert(now.at);
         let Some(log) = self.log.as_ref() else { return };
         let unflushed = log.log_end_offset().since(log.flushed_offset());
         let limit = i64::try_from(self.settings.log.flush_messages).unwrap_or(i64::MAX);

@@ -11,18 +11,37 @@ use ottla_types::{BrokerId, FlushMode, LeaderEpoch, Offset};
 
 use crate::{env::Env, mailbox::FrameInput};
 
-use super::{Now, Partition, log_marks};
+use super::{Health, Now, Partition, log_marks};
 
 /// How long a follower without room waits before it asks for more.
 const NO_SPACE_BACK_OFF_MS: u64 = 1_000;
 
+/// The state that a replica keeps about its leader while it is a follower.
+#[derive(Default)]
+pub(super) struct FollowerState {
+    /// The leader whose replica stream this partition holds a reference on.
+    leader: Option<BrokerId>,
+    /// The highest high watermark and log start offset received on the latest subscription.
+    leader_marks: Option<FrameFacts>,
+    /// The latest leadership confirmation round received on this subscription.
+    pub(super) confirm_seen: u64,
+    /// Whether to send an acknowledgement to the leader at the end of this shard round.
+    pub(super) ack_due: bool,
+    /// Whether replication is paused because an append found the disk full.
+    pub(super) no_space: bool,
+    /// Whether the disk was stalled at the last tick. A change is reported to the leader.
+    pub(super) stalled: bool,
+    /// The leader epoch in which a truncation was last rejected, so that retries are not logged.
+    pub(super) stale_leader_epoch: Option<LeaderEpoch>,
+}
+
 impl Partition {
     /// Counts this partition on the stream to the leader it follows.
     pub(super) fn follow(&mut self, env: &Env, leader: Option<BrokerId>) {
-        if self.following == leader {
+        if self.follower.leader == leader {
             return;
         }
-        if let Some(old) = self.following.take() {
+        if let Some(old) = self.follower.leader.take() {
             env.peers.fetchers.release(old);
         }
         if let Some(new) = leader {
@@ -32,7 +51,7 @@ impl Partition {
                 self.replica.on_link_up(new, &mut self.effects);
             }
         }
-        self.following = leader;
+        self.follower.leader = leader;
     }
 
     pub(crate) fn on_link_up(&mut self, env: &Env, now: Now, leader: BrokerId) {
@@ -52,7 +71,7 @@ impl Partition {
         leader_epoch: LeaderEpoch,
         subscription: u64,
     ) {
-        if self.anew_due {
+        if self.health == Health::TruncationDue {
             // The leader would take the log for whole. Once it is cut this subscribes again.
             self.start_anew(env, now);
             return;
@@ -62,7 +81,7 @@ impl Partition {
             self.replica.back_off(now.at, NO_SPACE_BACK_OFF_MS);
             return;
         }
-        self.confirm_seen = 0;
+        self.follower.confirm_seen = 0;
         let marks = self.replica.marks();
         let last_epoch =
             lineage::last_record_epoch(&self.epochs, marks.log_start_offset, marks.log_end_offset);
@@ -76,7 +95,7 @@ impl Partition {
             flushed_offset: marks.flushed_offset.get(),
             log_start_offset: Some(self.kept_log_start().get()),
             unsubscribe: false,
-            no_space: self.no_space,
+            no_space: self.follower.no_space,
             stalled: env.disk.space.stalled(),
         };
         env.peers.fetchers.subscribe(leader, message);
@@ -84,7 +103,7 @@ impl Partition {
 
     /// A frame from the leader; its credit returns when `input` is dropped.
     pub(crate) fn on_frame(&mut self, env: &Env, now: Now, input: &FrameInput) {
-        if self.following != Some(input.leader) && !active(Mutant::EpochNotChecked) {
+        if self.follower.leader != Some(input.leader) && !active(Mutant::EpochNotChecked) {
             env.metrics.replica_frames_dropped.one();
             return;
         }
@@ -141,8 +160,8 @@ impl Partition {
         self.note_unflushed(env, now);
         self.on_log_changed(env, now);
         self.take_marks(env, now, facts);
-        if self.flush_mode == FlushMode::Page || active(Mutant::ReportBeforeFlush) {
-            self.ack_due = true;
+        if self.settings.flush_mode == FlushMode::Page || active(Mutant::ReportBeforeFlush) {
+            self.follower.ack_due = true;
         }
     }
 
@@ -153,7 +172,7 @@ impl Partition {
                 self.on_no_space(env, now);
             }
             AppendError::TooManyFiles => {
-                warn!(topic = %self.topic, partition = %self.id.partition, %error, "append");
+                warn!(topic = %self.handle.topic, partition = %self.id.partition, %error, "append");
                 self.replica.back_off(now.at, NO_SPACE_BACK_OFF_MS);
             }
             AppendError::Io(_) => self.fail(env, error),
@@ -162,7 +181,7 @@ impl Partition {
             | AppendError::OutOfOrder { .. }
             | AppendError::EpochRegressed { .. }
             | AppendError::OffsetsExhausted => {
-                warn!(topic = %self.topic, partition = %self.id.partition, %error,
+                warn!(topic = %self.handle.topic, partition = %self.id.partition, %error,
                     "frame refused");
                 env.metrics.corrupt_batches.one();
                 self.replica.back_off(now.at, 0);
@@ -172,18 +191,18 @@ impl Partition {
 
     /// The leader proposes that we leave the ISR; we ask again when there is room.
     fn on_no_space(&mut self, env: &Env, now: Now) {
-        if !self.no_space {
-            warn!(topic = %self.topic, partition = %self.id.partition, "no space to replicate");
+        if !self.follower.no_space {
+            warn!(topic = %self.handle.topic, partition = %self.id.partition, "no space to replicate");
         }
         env.metrics.no_space_rejections.one();
-        self.no_space = true;
-        self.ack_due = true;
+        self.follower.no_space = true;
+        self.follower.ack_due = true;
         self.replica.back_off(now.at, NO_SPACE_BACK_OFF_MS);
     }
 
     fn take_marks(&mut self, env: &Env, now: Now, facts: &FrameFacts) {
         // Marks may overtake the records that they speak of, and are not sent again.
-        let told = self.told.take().filter(|told| {
+        let told = self.follower.leader_marks.take().filter(|told| {
             told.leader_epoch == facts.leader_epoch && told.subscription == facts.subscription
         });
         let told = told.unwrap_or(*facts);
@@ -192,7 +211,7 @@ impl Partition {
             log_start_offset: facts.log_start_offset.max(told.log_start_offset),
             ..*facts
         };
-        self.told = Some(facts);
+        self.follower.leader_marks = Some(facts);
         self.move_log_start(env, now, facts.log_start_offset);
         self.replica.on_leader_marks(&facts, &mut self.effects);
         self.perform(env, now);
@@ -209,7 +228,7 @@ impl Partition {
         // The high watermark is no bound here: after a restart it can be below the touched offset.
         // An electable replica only cuts uncommitted records, whatever marks it inherited.
         let touched = log.cleaner_marks().touched.min(log.log_end_offset());
-        if to < touched && !self.truncation_guard.is_electable {
+        if to < touched && !self.metadata.is_electable {
             return self.refill(env, now, "records that replaced older values are truncated");
         }
         let outcome = log.truncate_to(to);
@@ -229,10 +248,10 @@ impl Partition {
             self.replica.marks().log_end_offset,
             self.replica.high_watermark(),
         );
-        info!(topic = %self.topic, partition = %self.id.partition, %to, %end, "truncating log");
+        info!(topic = %self.handle.topic, partition = %self.id.partition, %to, %end, "truncating log");
         env.metrics.truncations.one();
         if to < high_watermark {
-            warn!(topic = %self.topic, partition = %self.id.partition, %to, %high_watermark,
+            warn!(topic = %self.handle.topic, partition = %self.id.partition, %to, %high_watermark,
                 "truncation below the high watermark");
             env.metrics.truncations_below_high_watermark.one();
         }
@@ -249,25 +268,27 @@ impl Partition {
                 return;
             }
         }
-        self.unflushed_since = None;
+        self.flush.unflushed_since = None;
         self.refresh_epochs();
         if let Some(log) = self.log.as_ref() {
             self.replica.on_truncated(log_marks(log), &mut self.effects);
         }
-        self.dirty = true;
-        self.readable = true;
+        self.changes.view = true;
+        self.changes.readable = true;
     }
 
     /// Tells the leader how far this replica is, once per round.
     pub(super) fn send_ack(&mut self, env: &Env) {
-        if !std::mem::take(&mut self.ack_due) {
+        if !std::mem::take(&mut self.follower.ack_due) {
             return;
         }
         let Some(follower) = self.replica.follower() else {
             return;
         };
-        let Some(leader) = self.following else { return };
-        if !follower.is_subscribed() && !self.no_space {
+        let Some(leader) = self.follower.leader else {
+            return;
+        };
+        if !follower.is_subscribed() && !self.follower.no_space {
             return;
         }
         let marks = self.replica.marks();
@@ -282,9 +303,9 @@ impl Partition {
             } else {
                 marks.flushed_offset.get()
             },
-            no_space: self.no_space,
+            no_space: self.follower.no_space,
             stalled: env.disk.space.stalled(),
-            confirm: self.confirm_seen,
+            confirm: self.follower.confirm_seen,
             log_start_offset: Some(self.kept_log_start().get()),
         };
         env.peers.fetchers.ack(leader, self.id, ack);

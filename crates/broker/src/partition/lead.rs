@@ -39,7 +39,7 @@ impl Partition {
             log.assign_epoch(leader_epoch, start);
         }
         self.refresh_epochs();
-        self.readable = true;
+        self.changes.readable = true;
     }
 
     /// A follower asks for everything from its log end on.
@@ -85,7 +85,7 @@ impl Partition {
         // is committed must keep its place; anybody else begins where this log does, even if that is lower:
         // what was told to be gone is gone here, too.
         let counts = leader.maximal_isr().contains(&input.follower)
-            || self.eligible_outside_isr.contains(&input.follower);
+            || self.metadata.elr.contains(&input.follower);
         let position = match position {
             Position::Matches
                 if input.last_epoch.is_none()
@@ -121,7 +121,7 @@ impl Partition {
     }
 
     fn accept(&mut self, env: &Env, now: Now, input: &SubscribeInput) {
-        debug!(topic = %self.topic, partition = %self.id.partition, follower = %input.follower,
+        debug!(topic = %self.handle.topic, partition = %self.id.partition, follower = %input.follower,
             offset = %input.log_end_offset, "follower subscribed");
         let session = Session::new(
             input.incarnation,
@@ -204,7 +204,7 @@ impl Partition {
 
     fn report(&mut self, env: &Env, now: Now, report: FollowerReport) {
         if let Err(error) = self.replica.on_report(now.at, report, &mut self.effects) {
-            debug!(topic = %self.topic, partition = %self.id.partition,
+            debug!(topic = %self.handle.topic, partition = %self.id.partition,
                 follower = %report.broker_id, %error, "report not counted");
         }
         self.perform(env, now);
@@ -433,7 +433,7 @@ impl Partition {
             return;
         }
         if !matches!(error, ottla_storage::ReadError::Corrupt { .. }) {
-            warn!(topic = %self.topic, partition = %self.id.partition, %follower, %error,
+            warn!(topic = %self.handle.topic, partition = %self.id.partition, %follower, %error,
                 "read for a follower failed");
         } else if self.damage.is_none() {
             // Told once: see what becomes of damage.

@@ -106,7 +106,7 @@ impl Partition {
 
     /// Why nothing is deleted by way of this replica.
     fn no_deletions(&self) -> DeleteRecordsError {
-        match (&self.log, self.leader_hint) {
+        match (&self.log, self.metadata.leader) {
             (None, None) => DeleteRecordsError::Storage,
             (_, leader) => NotServed::NotLeader(leader).into(),
         }
@@ -131,7 +131,7 @@ impl Partition {
         });
         // Records bring the marks along, and take the place of those that wait.
         let tells = matches!(frame.kind, FrameKind::Marks | FrameKind::Data { .. });
-        if self.no_space && of_last_subscription && tells {
+        if self.follower.no_space && of_last_subscription && tells {
             self.move_log_start(env, now, frame.log_start_offset);
         }
     }
@@ -174,8 +174,8 @@ impl Partition {
         self.refresh_epochs();
         if self.replica.marks().log_start_offset != before {
             // Waiting fetches may stand below it, and followers have to hear of it.
-            self.readable = true;
-            self.marks_due = true;
+            self.changes.readable = true;
+            self.changes.marks = true;
         }
     }
 
@@ -232,7 +232,7 @@ impl Partition {
             log_start.asked = None;
         }
         log_start.kept = log_start.kept.max(kept);
-        self.ack_due = true;
+        self.follower.ack_due = true;
     }
 
     /// Asks for what is not on disk yet, and answers those whose records are gone everywhere.
@@ -256,7 +256,7 @@ impl Partition {
         };
         // Below min ISR one that left the ISR may be elected as it comes back, from before all this
         // (KIP-966). Who waits is answered once it is in sync, or hears that his time is over.
-        if !self.eligible_outside_isr.is_empty() {
+        if !self.metadata.elr.is_empty() {
             return;
         }
         let Some(reached) = leader.low_watermark(self.log_start.kept) else {

@@ -103,7 +103,12 @@ impl Partition {
 
     /// Takes over the rejections that the shard recorded before it could identify this partition (P-8).
     pub(crate) fn claim_rejected(&mut self, now: Now, unclaimed: &mut UnclaimedBatches) {
-        unclaimed.claim(now.at, self.id, &self.topic, &mut self.produces.rejected);
+        unclaimed.claim(
+            now.at,
+            self.id,
+            &self.handle.topic,
+            &mut self.produces.rejected,
+        );
     }
 
     pub(crate) fn has_queued(&self) -> bool {
@@ -141,7 +146,8 @@ impl Partition {
         if self.log.is_none() {
             // Once the controller has moved the leadership, its clients are told where to.
             let elsewhere = self
-                .leader_hint
+                .metadata
+                .leader
                 .filter(|hint| hint.0 != env.config.broker_id);
             return Err(match elsewhere {
                 Some(hint) => NotServed::NotLeader(Some(hint)).into(),
@@ -152,7 +158,7 @@ impl Partition {
             if active(Mutant::EpochNotChecked) {
                 return Ok(());
             }
-            return Err(NotServed::NotLeader(self.leader_hint).into());
+            return Err(NotServed::NotLeader(self.metadata.leader).into());
         };
         if queued.ticket.acks == Acks::All && !leader.has_min_isr() {
             let (in_sync, required) = (leader.isr().len(), leader.min_isr());

@@ -36,7 +36,7 @@ impl Partition {
         let view = View {
             role,
             failed: self.log.is_none(),
-            leader: self.leader_hint,
+            leader: self.metadata.leader,
             leader_epoch: self.replica.leader_epoch().unwrap_or_default(),
             epoch_start_offset: leader.map(|leader| leader.epoch_start_offset()),
             log_start_offset: marks.log_start_offset,
@@ -59,7 +59,7 @@ impl Partition {
     pub(crate) fn marks(&self) -> Option<PartitionMarks> {
         let log = self.log.as_ref()?;
         Some(PartitionMarks {
-            topic: self.topic.to_string(),
+            topic: self.handle.topic.to_string(),
             id: self.id,
             recovery_point: log.flushed_offset(),
             log_start_offset: log.log_start_offset(),
@@ -81,7 +81,7 @@ impl Partition {
             .any(|log| log.broker_id == env.config.broker_id && log.broker_epoch == broker_epoch);
         if said
             || self.log.is_none()
-            || !image.asks_for_log(&self.topic, record, env.config.broker_id)
+            || !image.asks_for_log(&self.handle.topic, record, env.config.broker_id)
         {
             return;
         }
@@ -123,7 +123,7 @@ impl Partition {
                 });
         if !same {
             self.epochs = epoch_starts(log);
-            self.dirty = true;
+            self.changes.view = true;
         }
     }
 }

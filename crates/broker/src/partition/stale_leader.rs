@@ -8,7 +8,7 @@ use tracing::error;
 
 use ottla_link::Report;
 use ottla_replication::lineage;
-use ottla_types::{LeaderEpoch, Offset};
+use ottla_types::Offset;
 
 use crate::{env::Env, mailbox::FrameInput};
 
@@ -17,21 +17,10 @@ use super::{Now, Partition};
 /// Pause before the next subscription, which repeats the report if the leader is still the same.
 const RETRY_MS: u64 = 500;
 
-/// What a follower needs to judge and report a truncation.
-#[derive(Default)]
-pub(super) struct TruncationGuard {
-    /// From the partition's metadata.
-    pub(super) last_unclean_epoch: Option<LeaderEpoch>,
-    /// Whether this replica is in the ISR or the ELR, and so must keep every committed record.
-    pub(super) is_electable: bool,
-    /// The leader epoch of the last refusal: retries are not logged or counted.
-    refused_in: Option<LeaderEpoch>,
-}
-
 impl Partition {
     pub(super) fn would_lose_committed(&self, to: Offset) -> bool {
         let committed = self.replica.marks().log_start_offset..self.replica.high_watermark();
-        let unclean = self.truncation_guard.last_unclean_epoch;
+        let unclean = self.metadata.last_unclean_epoch;
         lineage::loses_committed_records(&self.epochs, committed, to, unclean)
     }
 
@@ -44,9 +33,9 @@ impl Partition {
         to: Offset,
     ) {
         let leader_epoch = frame.facts.leader_epoch;
-        if self.truncation_guard.refused_in.replace(leader_epoch) != Some(leader_epoch) {
+        if self.follower.stale_leader_epoch.replace(leader_epoch) != Some(leader_epoch) {
             env.metrics.truncations_refused.one();
-            error!(topic = %self.topic, partition = %self.id.partition, leader = %frame.leader,
+            error!(topic = %self.handle.topic, partition = %self.id.partition, leader = %frame.leader,
                 %leader_epoch, %to, high_watermark = %self.replica.high_watermark(),
                 "leader lacks committed records: refusing to truncate them");
         }
