@@ -123,8 +123,8 @@ impl Mailbox {
             return;
         }
         for ack in acks {
-            let of = |ack: &AckInput| (ack.incarnation, ack.subscription);
-            match state.batch.acks.entry((ack.id, ack.follower)) {
+            let of = |ack: &AckInput| (ack.report.incarnation, ack.subscription);
+            match state.batch.acks.entry((ack.id, ack.report.broker_id)) {
                 Entry::Occupied(known) if of(known.get()) > of(&ack) => {}
                 Entry::Occupied(mut known) => {
                     known.insert(ack);
@@ -213,15 +213,17 @@ mod tests {
     fn a_late_acknowledgement_of_an_old_lane_does_not_hide_a_newer_one() {
         let ack = |incarnation, subscription, log_end| AckInput {
             id: produce(0).id,
-            follower: BrokerId(2),
-            incarnation: BrokerEpoch::saturating(incarnation),
-            leader_epoch: LeaderEpoch::ZERO,
             subscription,
-            log_end_offset: Offset::saturating(log_end),
-            flushed_offset: Offset::ZERO,
-            log_start_offset: None,
-            no_space: false,
-            stalled: false,
+            report: ottla_replication::FollowerReport {
+                broker_id: BrokerId(2),
+                incarnation: BrokerEpoch::saturating(incarnation),
+                leader_epoch: LeaderEpoch::ZERO,
+                log_end_offset: Offset::saturating(log_end),
+                flushed_offset: Offset::ZERO,
+                log_start_offset: None,
+                no_space: false,
+                stalled: false,
+            },
             confirm: 0,
         };
         let mailbox = Mailbox::new(100, 10);
@@ -230,9 +232,9 @@ mod tests {
             let batch = mailbox.next_batch(Duration::ZERO);
             let ack = batch.acks.values().next().copied().unwrap();
             (
-                ack.incarnation.get(),
+                ack.report.incarnation.get(),
                 ack.subscription,
-                ack.log_end_offset.get(),
+                ack.report.log_end_offset.get(),
             )
         };
         assert_eq!(taken(&[ack(1, 7, 5), ack(1, 7, 6)]), (1, 7, 6));

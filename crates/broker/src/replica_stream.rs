@@ -25,6 +25,7 @@ use tonic::Status;
 use tracing::{debug, info};
 
 use ottla_link::MetadataCache;
+use ottla_replication::FollowerReport;
 use ottla_rpc::{
     convert,
     replication::{Ack, FollowerMessage, Hello, LeaderMessage, Subscribe},
@@ -194,16 +195,19 @@ impl FollowerStreams {
         } else {
             Input::Subscribe(SubscribeInput {
                 id,
-                follower,
-                incarnation: lane.incarnation,
-                leader_epoch,
                 subscription,
-                log_end_offset: Offset::saturating(subscribe.log_end_offset),
                 last_epoch: LeaderEpoch::new(subscribe.last_epoch),
-                flushed_offset: Offset::saturating(subscribe.flushed_offset),
-                log_start_offset: subscribe.log_start_offset.and_then(Offset::new),
-                no_space: subscribe.no_space,
-                stalled: subscribe.stalled,
+                report: FollowerReport {
+                    broker_id: follower,
+                    incarnation: lane.incarnation,
+                    leader_epoch,
+                    log_end_offset: Offset::saturating(subscribe.log_end_offset),
+
+                    flushed_offset: Offset::saturating(subscribe.flushed_offset),
+                    log_start_offset: subscribe.log_start_offset.and_then(Offset::new),
+                    no_space: subscribe.no_space,
+                    stalled: subscribe.stalled,
+                },
                 lane: Arc::clone(lane),
             })
         };
@@ -214,15 +218,18 @@ impl FollowerStreams {
 fn ack_input(lane: &Lane, ack: &Ack) -> Option<AckInput> {
     Some(AckInput {
         id: convert::partition_id(&ack.topic_id, ack.partition).ok()?,
-        follower: lane.follower,
-        incarnation: lane.incarnation,
-        leader_epoch: LeaderEpoch::new(ack.leader_epoch)?,
         subscription: ack.subscription,
-        log_end_offset: Offset::new(ack.log_end_offset)?,
-        flushed_offset: Offset::new(ack.flushed_offset)?,
-        log_start_offset: ack.log_start_offset.and_then(Offset::new),
-        no_space: ack.no_space,
-        stalled: ack.stalled,
+        report: FollowerReport {
+            broker_id: lane.follower,
+            incarnation: lane.incarnation,
+            leader_epoch: LeaderEpoch::new(ack.leader_epoch)?,
+
+            log_end_offset: Offset::new(ack.log_end_offset)?,
+            flushed_offset: Offset::new(ack.flushed_offset)?,
+            log_start_offset: ack.log_start_offset.and_then(Offset::new),
+            no_space: ack.no_space,
+            stalled: ack.stalled,
+        },
         confirm: ack.confirm,
     })
 }

@@ -362,7 +362,7 @@ impl Shard {
         } else {
             input
                 .lane
-                .push_unknown(input.id, input.leader_epoch, input.subscription);
+                .push_unknown(input.id, input.report.leader_epoch, input.subscription);
         }
     }
 

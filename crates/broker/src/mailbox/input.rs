@@ -7,12 +7,12 @@ use tokio::sync::oneshot;
 
 use ottla_metadata::{Changed, Image};
 use ottla_records::BatchHeader;
-use ottla_replication::{FrameFacts, IsrAnswer, IsrProposal};
+use ottla_replication::{FollowerReport, FrameFacts, IsrAnswer, IsrProposal};
 use ottla_storage::{
     ActiveProducer, CleanError, CleanPass, CleanStep, CleanerMarks, FlushDone, Log, PartitionMarks,
     ReadError,
 };
-use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, MonotonicMs, Offset, PartitionId};
+use ottla_types::{BrokerId, LeaderEpoch, MonotonicMs, Offset, PartitionId};
 
 use crate::{
     api::DeleteRecordsError,
@@ -40,15 +40,8 @@ impl ProduceInput {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct AckInput {
     pub(crate) id: PartitionId,
-    pub(crate) follower: BrokerId,
-    pub(crate) incarnation: BrokerEpoch,
-    pub(crate) leader_epoch: LeaderEpoch,
     pub(crate) subscription: u64,
-    pub(crate) log_end_offset: Offset,
-    pub(crate) flushed_offset: Offset,
-    pub(crate) log_start_offset: Option<Offset>,
-    pub(crate) no_space: bool,
-    pub(crate) stalled: bool,
+    pub(crate) report: FollowerReport,
     /// Newest round of confirmation that reached it.
     pub(crate) confirm: u64,
 }
@@ -57,16 +50,10 @@ pub(crate) struct AckInput {
 #[derive(Clone)]
 pub(crate) struct SubscribeInput {
     pub(crate) id: PartitionId,
-    pub(crate) follower: BrokerId,
-    pub(crate) incarnation: BrokerEpoch,
-    pub(crate) leader_epoch: LeaderEpoch,
     pub(crate) subscription: u64,
-    pub(crate) log_end_offset: Offset,
+    pub(crate) report: FollowerReport,
+    /// Leader epoch of the follower's last record, or `None` if its log is empty.
     pub(crate) last_epoch: Option<LeaderEpoch>,
-    pub(crate) flushed_offset: Offset,
-    pub(crate) log_start_offset: Option<Offset>,
-    pub(crate) no_space: bool,
-    pub(crate) stalled: bool,
     pub(crate) lane: Arc<Lane>,
 }
 

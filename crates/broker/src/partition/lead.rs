@@ -5,7 +5,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tracing::{debug, warn};
 
-use ottla_replication::{FollowerReport, lineage, lineage::Position};
+use ottla_replication::{
+    FollowerReport, Leader,
+    lineage::{self, Position},
+};
 use ottla_rpc::replication as rpc;
 use ottla_storage::Appended;
 use ottla_types::{BrokerId, LeaderEpoch, Offset};
@@ -49,54 +52,32 @@ impl Partition {
         now: Now,
         input: &SubscribeInput,
     ) -> Subscribed {
+        let report = &input.report;
         let known = self.replica.leader_epoch();
-        if known.is_none_or(|known| input.leader_epoch > known) {
+        if known.is_none_or(|known| report.leader_epoch > known) {
             return Subscribed::Park;
         }
         let Some(leader) = self.replica.leader() else {
             self.refuse(env, input, rpc::FrameError::NotLeader);
             return Subscribed::Answered;
         };
-        if input.leader_epoch != leader.leader_epoch() {
+        if report.leader_epoch != leader.leader_epoch() {
             self.refuse(env, input, rpc::FrameError::FencedLeaderEpoch);
             return Subscribed::Answered;
         }
-        if !leader.replicas().contains(&input.follower) {
+        if !leader.replicas().contains(&report.broker_id) {
             self.refuse(env, input, rpc::FrameError::UnknownPartition);
             return Subscribed::Answered;
         }
         // Late, or repeated: what the follower has may have moved on since.
-        let stale = self.sessions.get(&input.follower).is_some_and(|session| {
-            (session.incarnation, session.subscription) >= (input.incarnation, input.subscription)
+        let stale = self.sessions.get(&report.broker_id).is_some_and(|session| {
+            (session.incarnation, session.subscription) >= (report.incarnation, input.subscription)
         });
         if stale {
             return Subscribed::Answered;
         }
-        self.sessions.remove(&input.follower);
-        let marks = self.replica.marks();
-        let position = lineage::compare(
-            &self.epochs,
-            marks.log_start_offset,
-            marks.log_end_offset,
-            input.last_epoch,
-            input.log_end_offset,
-        );
-        // A log without records has no epoch to compare, and may have ended elsewhere. Who holds all that
-        // is committed must keep its place; anybody else begins where this log does, even if that is lower:
-        // what was told to be gone is gone here, too.
-        let counts = leader.maximal_isr().contains(&input.follower)
-            || self.metadata.elr.contains(&input.follower);
-        let position = match position {
-            Position::Matches
-                if input.last_epoch.is_none()
-                    && input.log_end_offset > marks.log_start_offset
-                    && !counts =>
-            {
-                Position::OutOfRange
-            }
-            position => position,
-        };
-        match position {
+        self.sessions.remove(&report.broker_id);
+        match self.follower_position(leader, input) {
             Position::Matches => self.accept(env, now, input),
             Position::Diverges { epoch, end } => {
                 env.metrics.replica_subscriptions_refused.one();
@@ -120,40 +101,43 @@ impl Partition {
         Subscribed::Answered
     }
 
+    /// Compares a subscribing follower's log with the leader's.
+    fn follower_position(&self, leader: &Leader, input: &SubscribeInput) -> Position {
+        let marks = self.replica.marks();
+        let (start, end) = (marks.log_start_offset, marks.log_end_offset);
+        let (follower, follower_end) = (input.report.broker_id, input.report.log_end_offset);
+        // An empty follower log has no epoch to compare. An electable follower must keep its position.
+        // Any other restarts at the leader's log start offset, even if that is lower than its own:
+        // the leader has applied every acknowledged DeleteRecords.
+        let is_electable =
+            leader.maximal_isr().contains(&follower) || self.metadata.elr.contains(&follower);
+        if input.last_epoch.is_none() && follower_end > start && !is_electable {
+            return Position::OutOfRange;
+        }
+        lineage::compare(&self.epochs, start, end, input.last_epoch, follower_end)
+    }
+
     fn accept(&mut self, env: &Env, now: Now, input: &SubscribeInput) {
-        debug!(topic = %self.handle.topic, partition = %self.id.partition, follower = %input.follower,
-            offset = %input.log_end_offset, "follower subscribed");
+        debug!(topic = %self.handle.topic, partition = %self.id.partition, follower = %input.report.broker_id,
+            offset = %input.report.log_end_offset, "follower subscribed");
         let session = Session::new(
-            input.incarnation,
+            input.report.incarnation,
             input.subscription,
             Arc::clone(&input.lane),
-            input.log_end_offset,
+            input.report.log_end_offset,
             now.at,
         );
-        self.sessions.insert(input.follower, session);
+        self.sessions.insert(input.report.broker_id, session);
         // The marks again on every subscription: what was sent before may have been lost.
         input.lane.push_control(self.frame(input.subscription));
-        self.report(
-            env,
-            now,
-            FollowerReport {
-                broker_id: input.follower,
-                incarnation: input.incarnation,
-                leader_epoch: input.leader_epoch,
-                log_end_offset: input.log_end_offset,
-                flushed_offset: input.flushed_offset,
-                log_start_offset: input.log_start_offset,
-                no_space: input.no_space,
-                stalled: input.stalled,
-            },
-        );
-        self.advance_session(env, input.follower);
+        self.report(env, now, input.report);
+        self.advance_session(env, input.report.broker_id);
     }
 
     fn refuse(&self, env: &Env, input: &SubscribeInput, error: rpc::FrameError) {
         env.metrics.replica_subscriptions_refused.one();
         let frame = rpc::Frame {
-            leader_epoch: input.leader_epoch.get(),
+            leader_epoch: input.report.leader_epoch.get(),
             error: error.into(),
             ..self.frame(input.subscription)
         };
@@ -176,30 +160,18 @@ impl Partition {
     }
 
     pub(crate) fn on_ack(&mut self, env: &Env, now: Now, ack: &AckInput) {
-        let Some(session) = self.sessions.get_mut(&ack.follower) else {
+        let Some(session) = self.sessions.get_mut(&ack.report.broker_id) else {
             return;
         };
         // An acknowledgement of another subscription may speak of another log.
-        if session.subscription != ack.subscription || session.incarnation != ack.incarnation {
+        if session.subscription != ack.subscription || session.incarnation != ack.report.incarnation
+        {
             return;
         }
-        session.acknowledged(ack.log_end_offset, now.at);
-        self.confirmations.heard(ack.follower, ack.confirm);
-        self.report(
-            env,
-            now,
-            FollowerReport {
-                broker_id: ack.follower,
-                incarnation: ack.incarnation,
-                leader_epoch: ack.leader_epoch,
-                log_end_offset: ack.log_end_offset,
-                flushed_offset: ack.flushed_offset,
-                log_start_offset: ack.log_start_offset,
-                no_space: ack.no_space,
-                stalled: ack.stalled,
-            },
-        );
-        self.advance_session(env, ack.follower);
+        session.acknowledged(ack.report.log_end_offset, now.at);
+        self.confirmations.heard(ack.report.broker_id, ack.confirm);
+        self.report(env, now, ack.report);
+        self.advance_session(env, ack.report.broker_id);
     }
 
     fn report(&mut self, env: &Env, now: Now, report: FollowerReport) {
@@ -240,7 +212,8 @@ impl Partition {
                 State::Live if session.next == first && !session.is_over_share() => {
                     self.send_live(env, follower, &batches, next);
                 }
-                State::Live => self.fall_behind(follower),
+                // The follower has fallen behind. Its next acknowledgement resumes the session.
+                State::Live => session.state = State::Waiting,
                 State::Reading { .. } => session.keep(&batches),
                 State::Draining | State::Waiting => {}
             }
@@ -264,13 +237,6 @@ impl Partition {
             session.sent(next, bytes);
             env.metrics.replication_bytes_out.add_len(bytes);
         } else {
-            session.state = State::Waiting;
-        }
-    }
-
-    fn fall_behind(&mut self, follower: BrokerId) {
-        if let Some(session) = self.sessions.get_mut(&follower) {
-            // Woken by the next acknowledgement, which also frees its share.
             session.state = State::Waiting;
         }
     }
