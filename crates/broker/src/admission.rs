@@ -1,8 +1,8 @@
-//! How batches of producers get into the shards' mailboxes.
+//! Routes produce batches to the mailboxes of their shards.
 //!
 //! # Invariant
-//! What is refused where its partition is to be, the partition's shard hears of, or a later batch
-//! of the same producer could be taken before it (P-8).
+//! The shard learns of every rejected batch for a partition that it hosts or may soon host.
+//! Otherwise it could accept the producer's next batch first (P-8).
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use crate::{
     view::PartitionRegistry,
 };
 
-/// What admission looks at.
+/// Broker state needed to route produce batches to shards.
 pub(crate) struct Admission<'a> {
     pub(crate) broker_id: BrokerId,
     pub(crate) closing: bool,
@@ -28,7 +28,7 @@ pub(crate) struct Admission<'a> {
 }
 
 impl Admission<'_> {
-    /// Puts every entry into the mailbox of its shard, or refuses it.
+    /// Enqueues each batch in its shard's mailbox, or fails it immediately.
     pub(crate) fn admit(&self, entries: Vec<ProduceEntry>, acks: Acks) -> Arc<Completion> {
         let completion = Completion::new(entries.len());
         let mut by_shard: Vec<Vec<ProduceInput>> = Vec::new();
@@ -69,9 +69,9 @@ impl Admission<'_> {
         completion
     }
 
-    /// What need not go to a shard: partitions that are elsewhere. One that is to be here is the
-    /// shard's to refuse, which remembers what it refused (P-8); so is one of which nothing is known
-    /// yet, because a client may have heard of it from a broker whose metadata is newer.
+    /// Returns an error if the partition is known and assigned only to other brokers. Batches for
+    /// unknown partitions go to the shard, which tracks their rejection (P-8), because the client
+    /// may have newer metadata than this broker.
     fn refuse_early(&self, id: PartitionId) -> Option<ProduceError> {
         if self.registry.contains(id) {
             return None;

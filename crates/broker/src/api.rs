@@ -1,7 +1,7 @@
-//! The words in which the edge and the coordinators talk to the broker.
+//! Request, response and error types of the broker's API, used by the gateway and the coordinators.
 //!
-//! Domain terms only: which Kafka error code an error becomes is decided in `gateway`. Errors say
-//! whether the write may still happen (P-6, P-7).
+//! The gateway maps these errors to Kafka error codes. Each produce error states whether the write
+//! may still take effect (P-6, P-7).
 
 use bytes::{Bytes, BytesMut};
 use tokio::time::Instant;
@@ -11,55 +11,56 @@ use ottla_records::BatchHeader;
 use ottla_storage::LogSlice;
 use ottla_types::{BrokerId, LeaderEpoch, Offset, PartitionId, WallClockMs};
 
-/// How far the broker has come in its life.
+/// The broker's lifecycle state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BrokerState {
-    /// Opening its log directory, looking for the quorum.
+    /// The broker is opening its log directory and connecting to the controllers.
     Starting,
-    /// Recovering logs, registered but fenced.
+    /// The broker is recovering its logs and is still fenced.
     Recovering,
-    /// Unfenced: serves its partitions.
+    /// The broker is unfenced and serves its partitions.
     Running,
-    /// Handing its leaderships over, still serving.
+    /// The broker is transferring its leaderships before shutdown and still serves requests.
     PendingControlledShutdown,
-    /// Closing its logs: answers nothing any more.
+    /// The broker is closing its logs and no longer serves requests.
     ShuttingDown,
 }
 
-/// What a producer wants to be told.
+/// The producer's `acks` setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Acks {
-    /// Nothing (acks=0).
+    /// The producer expects no response (acks=0).
     None,
-    /// The leader has appended (acks=1).
+    /// Respond once the leader has appended the batch (acks=1).
     Leader,
-    /// Every in-sync replica stores it (acks=all), P-1.
+    /// Respond once every in-sync replica stores the batch (acks=all, P-1).
     All,
 }
 
 /// One batch for one partition, validated by the caller.
 #[derive(Debug)]
 pub struct ProduceEntry {
-    /// Where it goes.
+    /// The partition to append to.
     pub id: PartitionId,
-    /// The batch; offsets and leader epoch are stamped in place.
+    /// The encoded batch. The append writes the base offset and leader epoch into it in place.
     pub batch: BytesMut,
-    /// Its parsed header.
+    /// The batch's parsed header.
     pub header: BatchHeader,
 }
 
-/// A batch stands in the log.
+/// The result of a successful append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Produced {
-    /// Offset of its first record; of the original for a duplicate.
+    /// Offset of the batch's first record. For a duplicate, this is the offset of the original
+    /// batch.
     pub base_offset: Offset,
-    /// The time stamped on it, if the topic uses LogAppendTime.
+    /// The timestamp that the broker assigned, if the topic uses LogAppendTime.
     pub log_append_time: Option<WallClockMs>,
-    /// First offset still readable.
+    /// The first offset that is still readable.
     pub log_start_offset: Offset,
 }
 
-/// Who leads a partition, as far as this broker knows.
+/// A partition's leader and leader epoch, if this broker knows them.
 pub type LeaderHint = Option<(BrokerId, LeaderEpoch)>;
 
 /// Why this broker does not serve a request for a partition. The client should refresh its metadata.
@@ -108,48 +109,50 @@ pub enum ProduceError {
     /// Nothing was written: the ISR is below `min.insync.replicas`.
     #[error("{in_sync} replicas in sync, {required} required")]
     NotEnoughReplicas {
-        /// Members of the ISR.
+        /// The current size of the ISR.
         in_sync: usize,
-        /// `min.insync.replicas`.
+        /// The effective `min.insync.replicas`.
         required: usize,
     },
-    /// Written, but the ISR fell below `min.insync.replicas` meanwhile.
+    /// The batch was appended, but the ISR then shrank below `min.insync.replicas`.
     #[error("fewer replicas in sync than required after the append")]
     NotEnoughReplicasAfterAppend,
-    /// Written or not, nobody knew before the deadline.
+    /// The request timed out. The batch may or may not have been written.
     #[error("timed out")]
     TimedOut,
-    /// Nothing was written: a gap in the producer's sequence.
+    /// Nothing was written: the producer's sequence number has a gap.
     #[error("sequence out of order")]
     OutOfOrderSequence,
-    /// Nothing was written: an earlier batch of the producer was refused and has to come first.
+    /// Nothing was written: the producer must first resend an earlier batch that was rejected
+    /// (P-8).
     #[error("an earlier batch was refused and has to come first")]
     EarlierRefused,
     /// Nothing was written: the producer id has a newer epoch.
     #[error("producer epoch is fenced")]
     InvalidProducerEpoch,
-    /// Nothing was written: a non-transactional batch inside a transaction.
+    /// Nothing was written: the batch is not transactional, but its producer has an open
+    /// transaction.
     #[error("transaction state does not allow this batch")]
     InvalidTxnState,
     /// Nothing was written: the disk is full.
     #[error("no space on the log directory")]
     NoSpace,
-    /// The log directory failed; the batch may or may not be there.
+    /// The log directory failed. The batch may or may not have been written.
     #[error("the log directory failed")]
     Storage,
-    /// Written here, not known to be replicated: it may yet become durable.
+    /// Leadership ended after the local append. The next leader may or may not commit the batch.
     #[error("leadership ended before the append was replicated")]
     OutcomeUnknown,
-    /// Written here, and possibly committed by a later leader, before the topic was deleted.
+    /// The topic was deleted after the local append. The batch may have been committed before that.
     #[error("the topic was deleted before the append was acknowledged")]
     DeletedAfterAppend,
-    /// Nothing was written: too much is waiting already, or too many files are open.
+    /// Nothing was written: the shard's queue is full, or too many files are open.
     #[error("the admission budget is spent")]
     Throttled,
-    /// Nothing was written: the batch does not fit a segment.
+    /// Nothing was written: the batch is larger than `segment.bytes`.
     #[error("the batch is larger than a segment")]
     BatchTooLargeForSegment,
-    /// Nothing was written: the batch is not what its header says.
+    /// Nothing was written: the batch does not match its header.
     #[error("the batch is not valid")]
     Corrupt,
     /// Nothing was written: the broker is shutting down.
@@ -157,21 +160,21 @@ pub enum ProduceError {
     ShuttingDown,
 }
 
-/// Which records a consumer may see.
+/// The consumer's `isolation.level`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Isolation {
-    /// All below the high watermark.
+    /// Read records up to the high watermark.
     ReadUncommitted,
-    /// All below the last stable offset.
+    /// Read records up to the last stable offset.
     ReadCommitted,
 }
 
-/// Who reads.
+/// The kind of client that sent the fetch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reader {
     /// A consumer: reads committed records from the leader.
     Consumer {
-        /// Its rack, if it said one.
+        /// The consumer's `client.rack`, if set.
         rack: Option<String>,
     },
     /// A debugging consumer (replica id -2): reads any replica up to its log end.
@@ -183,48 +186,50 @@ pub enum Reader {
 /// One partition of a fetch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchPartition {
-    /// The partition.
+    /// The partition being fetched.
     pub id: PartitionId,
-    /// First offset wanted.
+    /// The first offset to read.
     pub offset: Offset,
-    /// Most bytes of this partition.
+    /// Maximum number of bytes to return for this partition.
     pub max_bytes: usize,
-    /// The epoch the reader believes in (KIP-320).
+    /// The leader epoch in the client's metadata, used for fencing (KIP-320).
     pub current_leader_epoch: Option<LeaderEpoch>,
-    /// Epoch of the last record it has (KIP-320).
+    /// Leader epoch of the last record that the client fetched, used to detect truncation
+    /// (KIP-320).
     pub last_fetched_epoch: Option<LeaderEpoch>,
 }
 
 /// A fetch of several partitions.
 #[derive(Clone, Debug)]
 pub struct FetchRequest {
-    /// The partitions, in the order in which they share `max_bytes`.
+    /// The partitions to read. Earlier partitions use up `max_bytes` first.
     pub partitions: Vec<FetchPartition>,
-    /// Most bytes in total; the first partition with data may exceed it by one batch (KIP-74).
+    /// Maximum total response size in bytes. The first partition with data may exceed it by one
+    /// batch (KIP-74).
     pub max_bytes: usize,
-    /// Wait until so many bytes are there.
+    /// The fetch waits until this many bytes are available.
     pub min_bytes: usize,
-    /// Wait no longer than this.
+    /// The time at which the fetch stops waiting for `min_bytes`.
     pub deadline: Instant,
-    /// What the reader may see.
+    /// The isolation level, which decides the highest readable offset.
     pub isolation: Isolation,
-    /// Who reads.
+    /// The kind of client that sent the fetch.
     pub reader: Reader,
 }
 
-/// The records of one partition's answer, whole batches.
+/// The whole record batches fetched from one partition.
 #[derive(Clone, Debug)]
 pub enum FetchedRecords {
-    /// Nothing.
+    /// No records were read.
     Empty,
-    /// In memory.
+    /// Batches copied into memory.
     Memory(Bytes),
-    /// A range of a segment file.
+    /// A range of a segment file, to be sent with `sendfile`.
     File(LogSlice),
 }
 
 impl FetchedRecords {
-    /// Size in bytes.
+    /// Returns the size of the records in bytes.
     #[must_use]
     pub fn len(&self) -> usize {
         match self {
@@ -234,45 +239,46 @@ impl FetchedRecords {
         }
     }
 
-    /// True if there are none.
+    /// Returns whether no records were read.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 }
 
-/// An aborted transaction that overlaps the records of an answer.
+/// An aborted transaction that overlaps the fetched records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AbortedTransaction {
-    /// Whose.
+    /// The producer that wrote the aborted transaction.
     pub producer_id: ottla_types::ProducerId,
-    /// Its first offset.
+    /// The first offset of the aborted transaction.
     pub first_offset: Offset,
 }
 
-/// What was read of one partition.
+/// The records and offsets fetched from one partition.
 #[derive(Clone, Debug)]
 pub struct FetchedPartition {
     /// First offset not known to be committed.
     pub high_watermark: Offset,
-    /// Bounds `read_committed`.
+    /// The offset below which `read_committed` consumers may read.
     pub last_stable_offset: Offset,
-    /// First offset still readable.
+    /// The first offset that is still readable.
     pub log_start_offset: Offset,
-    /// The records.
+    /// The fetched record batches.
     pub records: FetchedRecords,
-    /// The reader's log diverges: the largest epoch it shares with us, and where that ends here.
+    /// Set if the client's position diverges from the log: the largest common epoch and its end
+    /// offset.
     pub diverging: Option<(LeaderEpoch, Offset)>,
     /// Aborted transactions among the records (`read_committed` only).
     pub aborted: Vec<AbortedTransaction>,
 }
 
-/// The answer for one partition of a fetch.
+/// The fetch result for one partition.
 #[derive(Clone, Debug)]
 pub struct FetchAnswer {
-    /// The partition.
+    /// The partition being fetched.
     pub id: PartitionId,
-    /// What was read, or why nothing was.
+    /// The fetched data, or the partition's error.
     pub result: Result<FetchedPartition, FetchError>,
 }
 
@@ -282,18 +288,18 @@ pub enum FetchError {
     /// This broker does not serve the partition.
     #[error(transparent)]
     NotServed(#[from] NotServed),
-    /// The offset is not in the log.
+    /// The fetch offset is outside the log.
     #[error("offset is outside {log_start}..={end}")]
     OffsetOutOfRange {
-        /// First offset still readable.
+        /// The first offset that is still readable.
         log_start: Offset,
-        /// End of what the reader may ask for.
+        /// The log end offset, which is the highest valid fetch offset.
         end: Offset,
     },
-    /// The log directory failed, or what was read is damaged.
+    /// The log directory failed, or the requested records are corrupt on this replica.
     #[error("storage failed")]
     Storage,
-    /// What was read is damaged, and no other replica is known to have it.
+    /// The requested records are corrupt, and no other replica is known to have them.
     #[error("the records are damaged")]
     Lost,
     /// The broker is shutting down.
@@ -301,27 +307,27 @@ pub enum FetchError {
     ShuttingDown,
 }
 
-/// Which offset is asked for.
+/// The offset that a ListOffsets request looks up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OffsetQuery {
-    /// The end of what the reader may see.
+    /// The high watermark, or the last stable offset for `read_committed`.
     Latest,
-    /// The log start.
+    /// The log start offset.
     Earliest,
     /// The record with the greatest timestamp.
     MaxTimestamp,
-    /// The first record at or after this time.
+    /// The first record at or after this timestamp, in milliseconds since the Unix epoch.
     Timestamp(i64),
 }
 
-/// An offset found.
+/// The result of a ListOffsets lookup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FoundOffset {
-    /// The offset.
+    /// The offset that matches the query.
     pub offset: Offset,
-    /// Its record's timestamp, where a record was looked up.
+    /// The record's timestamp. Set only for timestamp queries.
     pub timestamp: Option<i64>,
-    /// Its leader epoch, if known.
+    /// The leader epoch at the offset, if known.
     pub leader_epoch: Option<LeaderEpoch>,
 }
 
@@ -331,7 +337,8 @@ pub enum ListOffsetsError {
     /// This broker does not serve the partition.
     #[error(transparent)]
     NotServed(#[from] NotServed),
-    /// A new leader whose high watermark has not reached its epoch's start (P-42).
+    /// The new leader's high watermark has not reached the start of its epoch yet (P-42), or a
+    /// timestamp lookup could not start before the deadline.
     #[error("offset not available yet")]
     OffsetNotAvailable,
     /// The log directory failed.
@@ -339,19 +346,19 @@ pub enum ListOffsetsError {
     Storage,
 }
 
-/// Why records were not deleted, or are not known to be gone from every live replica.
+/// Why a DeleteRecords request failed. The records may still have been deleted on some replicas.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DeleteRecordsError {
     /// This broker does not serve the partition.
     #[error(transparent)]
     NotServed(#[from] NotServed),
-    /// Nothing was deleted: the offset is not committed.
+    /// Nothing was deleted: the offset is above the high watermark.
     #[error("the offset is above the high watermark {high_watermark}")]
     OffsetOutOfRange {
         /// First offset not known to be committed.
         high_watermark: Offset,
     },
-    /// Deleted here; some live replica has not followed in time.
+    /// Not every live replica confirmed the deletion before the deadline.
     #[error("timed out")]
     TimedOut,
     /// The log directory failed.
@@ -359,7 +366,7 @@ pub enum DeleteRecordsError {
     Storage,
 }
 
-/// Why the producers of a partition could not be told.
+/// Why a DescribeProducers request failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DescribeProducersError {
     /// This broker does not serve the partition.
@@ -370,52 +377,52 @@ pub enum DescribeProducersError {
     Storage,
 }
 
-/// A replica's role.
+/// A replica's role in its partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ReplicaRole {
-    /// Leads.
+    /// The replica is the partition's leader.
     Leader,
-    /// Follows.
+    /// The replica is a follower.
     Follower,
-    /// Neither: its log directory failed, or it has no role yet.
+    /// The replica's log has failed, or the replica has not received metadata yet.
     #[default]
     Offline,
 }
 
-/// A replica as last published by its shard.
+/// A snapshot of a local replica's role and offsets.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReplicaStatus {
-    /// Its role.
+    /// The replica's current role.
     pub role: ReplicaRole,
-    /// The epoch of that role.
+    /// The replica's current leader epoch.
     pub leader_epoch: LeaderEpoch,
-    /// Where the leader's epoch begins in its log; `None` on others.
+    /// The first offset of the current leader epoch. Set only on the leader.
     pub epoch_start_offset: Option<Offset>,
-    /// First offset still readable.
+    /// The first offset that is still readable.
     pub log_start_offset: Offset,
     /// First offset not known to be committed.
     pub high_watermark: Offset,
-    /// The offset the next record gets.
+    /// The offset that the next appended record will get.
     pub log_end_offset: Offset,
-    /// Everything below is on disk.
+    /// All records below this offset are fsynced.
     pub flushed_offset: Offset,
     /// Compaction may have removed tombstones below this offset.
     pub purged_offset: Offset,
     /// Size of the log on disk.
     pub size_bytes: u64,
-    /// Committed in-sync replicas, as the leader knows them; empty on others.
+    /// The committed ISR. Empty unless this replica is the leader.
     pub isr: Vec<BrokerId>,
 }
 
-/// Which log directory this broker has, for DescribeLogDirs.
+/// The state of this broker's log directory, for DescribeLogDirs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogDirInfo {
-    /// Its path.
+    /// The path of the log directory.
     pub path: std::path::PathBuf,
-    /// It has failed.
+    /// Whether the log directory is offline after an I/O error.
     pub failed: bool,
-    /// Size of the file system.
+    /// Total size of the file system, once measured.
     pub total_bytes: Option<u64>,
-    /// Room left.
+    /// Free space on the file system, once measured.
     pub usable_bytes: Option<u64>,
 }

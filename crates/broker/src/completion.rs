@@ -1,7 +1,8 @@
-//! One answer for a produce request of many partitions.
+//! Collects the per-partition results of one produce request.
 //!
-//! Shards fill slots; the last one wakes whoever waits. The waiting ends at the deadline: what is
-//! not answered then is unknown (P-7), and whatever was admitted goes on.
+//! Shards fill one slot per batch, and the last result wakes the request's task. At the deadline,
+//! batches without a result time out with an unknown outcome (P-7). Their appends are not
+//! cancelled.
 
 use std::{
     future::Future,
@@ -27,7 +28,7 @@ struct Slots {
     waker: Option<Waker>,
 }
 
-/// The shared half that shards answer into.
+/// The result slots of a produce request, shared between its task and the shards.
 #[derive(Debug)]
 pub(crate) struct Completion {
     slots: Mutex<Slots>,
@@ -47,7 +48,7 @@ impl Completion {
         })
     }
 
-    /// Answers one slot; the first answer stands.
+    /// Stores the result of one batch. Later results for the same slot are ignored.
     pub(crate) fn answer(&self, slot: usize, answer: Answer) {
         let mut slots = self.slots.lock();
         let Some(empty) = slots
@@ -67,7 +68,7 @@ impl Completion {
         }
     }
 
-    /// The answers, once all are there; nobody waits for them any more.
+    /// Takes the results if every batch has one.
     pub(crate) fn take_if_done(&self) -> Option<Vec<Answer>> {
         let mut slots = self.slots.lock();
         if slots.missing > 0 {
@@ -76,12 +77,11 @@ impl Completion {
         Some(slots.answers.drain(..).flatten().collect())
     }
 
-    /// Whoever waited has given up.
+    /// Marks the request as timed out or cancelled, so that shards can stop tracking it.
     pub(crate) fn abandon(&self) {
         self.abandoned.store(true, Ordering::Relaxed);
     }
 
-    /// Nobody waits any more.
     pub(crate) fn is_abandoned(&self) -> bool {
         self.abandoned.load(Ordering::Relaxed)
     }
@@ -100,7 +100,8 @@ impl Ticket {
     }
 }
 
-/// The outcome of a produce: one result per entry, in order. Dropping it stops only the waiting.
+/// A future that yields one result per produced batch, in request order. Dropping it does not
+/// cancel the appends.
 #[must_use = "the answer is only in the future's output"]
 pub struct ProduceAnswer {
     completion: Arc<Completion>,

@@ -1,4 +1,4 @@
-//! Deleting the old end of a log, and looking at its producers: what is asked of its shard.
+//! DeleteRecords and DescribeProducers, which are forwarded to the partition's shard.
 
 use tokio::{
     sync::oneshot,
@@ -15,9 +15,8 @@ use crate::{
 };
 
 impl BrokerHandle {
-    /// Deletes all records of a partition led here below `before`, or below the high watermark if
-    /// that is `None`, and tells the low watermark: the least log start of the live replicas,
-    /// which no crash of theirs takes back.
+    /// Deletes the records below `before`, or below the high watermark if it is `None`. Returns the
+    /// low watermark: the smallest persisted log start offset among the live replicas.
     ///
     /// # Errors
     /// See [`DeleteRecordsError`].
@@ -35,13 +34,13 @@ impl BrokerHandle {
         self.shared.router.of(id).post(Input::DeleteRecords(input));
         match timeout_at(deadline, answer).await {
             Ok(Ok(answer)) => answer.map_err(|error| self.unless_removed(id, error)),
-            // A shard that has ended, or that has no such partition any more.
+            // The shard dropped the request: it has stopped or no longer hosts the partition.
             Ok(Err(_)) => Err(self.not_hosted(id).into()),
             Err(_) => Err(DeleteRecordsError::TimedOut),
         }
     }
 
-    /// The idempotent producers that a partition's replica here knows, by id.
+    /// Returns the idempotent producers known to the local replica, ordered by producer id.
     ///
     /// # Errors
     /// See [`DescribeProducersError`].

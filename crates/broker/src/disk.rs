@@ -55,8 +55,8 @@ impl Disk {
     }
 }
 
-/// Whether the disk has room: produce stops first, then replication, metadata never (P-23). And
-/// whether it answers (P-24).
+/// Flags for a full or stalled disk (P-24). As space runs out, produce requests are blocked first
+/// and replication second. Metadata writes are never blocked (P-23).
 #[derive(Debug, Default)]
 pub(crate) struct Space {
     produce_blocked: AtomicBool,
@@ -66,19 +66,20 @@ pub(crate) struct Space {
 }
 
 impl Space {
-    /// The disk refused a write for lack of room: nothing more is tried until it is found to have
-    /// some.
+    /// Blocks produce requests and replication after a write failed with a disk-full error, until a
+    /// space check unblocks them.
     pub(crate) fn deny(&self) {
         self.set(true, true);
         self.denied.notify_one();
     }
 
-    /// Waits until the disk has refused a write.
+    /// Waits until a write fails with a disk-full error.
     pub(crate) async fn denied(&self) {
         self.denied.notified().await;
     }
 
-    /// Flushes do not come back: the ISR should not wait for what is stored here.
+    /// Returns whether flushes have stopped completing, in which case the ISR should not wait for
+    /// this broker.
     pub(crate) fn stalled(&self) -> bool {
         self.stalled.load(Ordering::Relaxed)
     }
@@ -103,7 +104,8 @@ impl Space {
     }
 }
 
-/// Files of deleted segments, until nobody can be reading them.
+/// Deleted segments whose files are kept for `file.delete.delay.ms`, because fetches may still be
+/// reading them.
 #[derive(Default)]
 pub(crate) struct Trash {
     files: Mutex<Vec<(MonotonicMs, DeletedSegment)>>,
@@ -118,7 +120,7 @@ impl Trash {
         }
     }
 
-    /// Removes what is due; waits for the disk.
+    /// Removes the files whose deletion delay has passed. Blocks on disk I/O.
     pub(crate) fn empty(&self, now: MonotonicMs) {
         let due: Vec<_> = self
             .files

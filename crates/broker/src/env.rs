@@ -1,4 +1,4 @@
-//! What a shard's partitions reach outside of themselves; none of it ever makes them wait.
+//! The broker services that partitions use: disk, replica streams, controller link and metrics.
 
 use std::sync::Arc;
 

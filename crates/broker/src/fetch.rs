@@ -1,11 +1,11 @@
-//! Reading: from published views, files on the I/O pool, and a wait for what is not there yet.
+//! Serves fetch requests from published partition views, without involving the shards.
 //!
-//! A fetch needs no shard: it looks at each partition's view, reads if something is readable, and
-//! otherwise registers with the partitions and looks again when one of them moves.
+//! If too little data is available, the fetch registers as a waiter on its partitions and retries
+//! when one of them advances.
 //!
 //! # Invariant
-//! Nothing at or above the reader's bound is ever given out (P-41, R-17): the bound is taken from
-//! the view before the file is read.
+//! A fetch never returns records at or above the client's limit, such as the high watermark (P-41,
+//! The limit is taken from the view before the file is read.
 
 mod reading;
 mod residency;
@@ -32,12 +32,12 @@ use crate::{
 
 use reading::{How, Read, Wanted};
 
-/// What a look at one partition's view found.
+/// The result of checking one fetched partition against its published view.
 #[derive(Clone)]
 enum Look {
-    /// Answer this; nothing is to be read.
+    /// The partition has an error or a diverging epoch, which is returned without waiting.
     Done(Result<FetchedPartition, FetchError>),
-    /// Nothing readable yet.
+    /// The fetch offset is valid, but no records are available yet.
     Empty(FetchedPartition),
     /// Records below `upper` can be read.
     Readable {
@@ -47,7 +47,7 @@ enum Look {
     },
 }
 
-/// Counts a waiting fetch while it waits, and retires its waiter.
+/// Guard for a waiting fetch. Dropping it retires the waiter and decrements the purgatory gauge.
 struct Waiting<'a> {
     broker: &'a BrokerHandle,
     waiter: Arc<Waiter>,
@@ -65,8 +65,9 @@ impl Drop for Waiting<'_> {
 }
 
 impl BrokerHandle {
-    /// Reads partitions; waits until `min_bytes` are there or what fits the answer, an answer cannot
-    /// wait, or the deadline has passed. Only the answer that an offset is beyond the log takes longer, if need be.
+    /// Fetches records. Returns once `min_bytes` are available, the response is full, a partition
+    /// has an error, or the deadline passes. An offset beyond the log end may take longer, because
+    /// leadership is confirmed first.
     pub async fn fetch(&self, request: FetchRequest) -> Vec<FetchAnswer> {
         let mut answers = self.fetch_by_deadline(&request).await;
         self.confirm_ends(&request, &mut answers).await;
@@ -100,7 +101,7 @@ impl BrokerHandle {
             waiter: Arc::new(Waiter::new(handles.len())),
         };
         loop {
-            // Register first, look second: a move in between is not missed.
+            // Register before checking, so that an append between the two steps is not missed.
             for (slot, handle) in handles.iter().enumerate() {
                 if let Some(handle) = handle {
                     handle.register(&waiting.waiter, slot);
@@ -120,9 +121,9 @@ impl BrokerHandle {
         }
     }
 
-    /// A leader that was cut off may lack what a later one has committed: only one that still leads
-    /// says that a consumer's offset is beyond the log, or the consumer would begin anew elsewhere
-    /// and skip records (P-29).
+    /// Confirms leadership before returning OFFSET_OUT_OF_RANGE for an offset beyond the log end. A
+    /// deposed leader may lack committed records, and the consumer would reset its offset and skip
+    /// them (P-29).
     async fn confirm_ends(&self, request: &FetchRequest, answers: &mut [FetchAnswer]) {
         if !matches!(request.reader, Reader::Consumer { .. }) {
             return;
@@ -140,12 +141,14 @@ impl BrokerHandle {
         join_all(confirmations).await;
     }
 
-    /// Whether this broker leads the partition, and its log ends before the offset asked for.
+    /// Returns whether this broker is the confirmed leader and its log ends before the fetch
+    /// offset.
     async fn ends_before(&self, partition: &FetchPartition) -> bool {
         let Some(handle) = self.shared.registry.get(partition.id) else {
             return false;
         };
-        // The view may be newer than the one that was answered from: epoch and end belong together.
+        // Recheck the log end offset, so that it comes from the same view as the epoch being
+        // confirmed.
         let view = handle.view.load_full();
         let deadline = Instant::now() + CONFIRMATION_WAIT;
         partition.offset > view.log_end_offset
@@ -168,7 +171,8 @@ impl BrokerHandle {
         answers
     }
 
-    /// The answers as of now, and whether they should be given without waiting for more.
+    /// Reads the currently available data. Also returns whether to respond without waiting for
+    /// more.
     async fn look_and_read(
         &self,
         request: &FetchRequest,
@@ -200,8 +204,8 @@ impl BrokerHandle {
             .flatten()
             .map(|partition| partition.records.len())
             .sum();
-        // Whole batches seldom fill a limit to the byte. Where more is there already, no wait adds to
-        // the answer: a consumer that is behind would get one for each `fetch.max.wait.ms`.
+        // If a size limit or segment boundary ended the read, waiting adds nothing. A lagging
+        // consumer would otherwise get only one response per `fetch.max.wait.ms`.
         let full = bytes >= request.min_bytes || (is_cut && bytes > 0);
         let done = urgent || full || results.iter().any(Result::is_err);
         let ids = request.partitions.iter().map(|partition| partition.id);
@@ -213,7 +217,7 @@ impl BrokerHandle {
         )
     }
 
-    /// Reads what is readable, in order, sharing the request's byte limit.
+    /// Reads the partitions that have data, in request order, within the request's byte limit.
     async fn read(&self, request: &FetchRequest, looks: Vec<Look>) -> Read {
         let wanted = Wanted::of(request);
         let how = if matches!(request.reader, Reader::LocalReplica) {
@@ -250,7 +254,7 @@ fn look(request: &FetchRequest, partition: &FetchPartition, handle: &PartitionHa
     }
 }
 
-/// Whether some partition has something to read, or an answer that cannot wait.
+/// Returns whether any requested partition has records or an error to return.
 pub(crate) fn has_answer(registry: &PartitionRegistry, request: &FetchRequest) -> bool {
     request.partitions.iter().any(|partition| {
         let handle = registry.get(partition.id);
@@ -258,7 +262,7 @@ pub(crate) fn has_answer(registry: &PartitionRegistry, request: &FetchRequest) -
     })
 }
 
-/// What can be read of one partition at this moment, into memory and on this thread.
+/// Reads one partition into memory on the calling thread, without waiting for new records.
 pub(crate) fn fetch_at_once(
     registry: &PartitionRegistry,
     image: &Image,
@@ -278,7 +282,7 @@ pub(crate) fn fetch_at_once(
     result.unwrap_or(Err(FetchError::ShuttingDown))
 }
 
-/// Role and epoch checks.
+/// Checks that the replica is online and that its role and leader epoch permit the fetch.
 fn check(
     view: &View,
     request: &FetchRequest,
@@ -324,7 +328,8 @@ fn look_at(view: Arc<View>, request: &FetchRequest, partition: &FetchPartition) 
             Some(epoch),
             partition.offset,
         ) {
-            // Where nothing is left to compare with, an offset that exists is as good as any.
+            // If the epoch history cannot verify the position, only the offset range check below
+            // applies.
             Position::Matches | Position::OutOfRange => {}
             Position::Diverges { epoch, end } => {
                 let diverging = Some((epoch, end));

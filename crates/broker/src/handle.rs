@@ -1,4 +1,4 @@
-//! The broker as everybody else in the process sees it: named methods, no channels.
+//! [`BrokerHandle`], the broker's API for the other components in the process.
 
 use std::{
     sync::{
@@ -39,7 +39,7 @@ use crate::{
     worker_pool::WorkerPool,
 };
 
-/// What all handles share.
+/// The state shared by all clones of a broker handle.
 pub(crate) struct Shared {
     pub(crate) config: Arc<BrokerConfig>,
     pub(crate) metrics: Arc<BrokerMetrics>,
@@ -49,12 +49,12 @@ pub(crate) struct Shared {
     pub(crate) router: Arc<Router>,
     pub(crate) io_pool: Arc<WorkerPool>,
     pub(crate) cleaner: Arc<Cleaner>,
-    /// Lookups by time that may use its threads: each may read long, and fetches need them too.
+    /// Limits concurrent timestamp lookups, so that they cannot occupy all I/O threads and starve
+    /// fetches.
     pub(crate) lookup_turns: Arc<Semaphore>,
     pub(crate) link: Link,
     pub(crate) fetchers: Weak<Fetchers>,
-    /// Owned by the broker's threads and tasks: a handle that outlives them must not keep the
-    /// directory locked.
+    /// Weak, so that a handle that outlives the broker does not keep the log directory locked.
     pub(crate) log_dir: Weak<LogDir>,
     pub(crate) producer_ids: tokio::sync::Mutex<ProducerIdBlock>,
     pub(crate) space: Arc<Space>,
@@ -70,45 +70,45 @@ impl Shared {
     }
 }
 
-/// Producer ids handed out by the controller and not by us yet (C-11).
+/// The unused part of the producer id block that the controller allocated to this broker (C-11).
 #[derive(Default)]
 pub(crate) struct ProducerIdBlock {
     next: i64,
     end: i64,
 }
 
-/// A cheap handle on a running broker.
+/// A cheaply cloneable handle to a running broker.
 #[derive(Clone)]
 pub struct BrokerHandle {
     pub(crate) shared: Arc<Shared>,
 }
 
 impl BrokerHandle {
-    /// `node.id`.
+    /// Returns this broker's `node.id`.
     #[must_use]
     pub fn broker_id(&self) -> BrokerId {
         self.shared.config.broker_id
     }
 
-    /// The current registration, while there is one.
+    /// Returns the broker epoch, or `None` while the broker is not registered.
     #[must_use]
     pub fn broker_epoch(&self) -> Option<BrokerEpoch> {
         self.shared.link.broker_epoch()
     }
 
-    /// The cluster as this broker knows it.
+    /// Returns this broker's current metadata image.
     #[must_use]
     pub fn image(&self) -> Arc<Image> {
         self.shared.image.load_full()
     }
 
-    /// Index of the image, whenever it moves.
+    /// Subscribes to the metadata image's index, which changes with every update.
     #[must_use]
     pub fn image_changes(&self) -> watch::Receiver<u64> {
         self.shared.image.changes()
     }
 
-    /// Waits until the metadata here names this broker among the live ones, as it is registered now.
+    /// Waits until the local metadata shows this broker as unfenced under its current broker epoch.
     pub async fn wait_live(&self) {
         let is_live = |image: &Image| {
             let own = image.broker(self.shared.config.broker_id);
@@ -117,7 +117,7 @@ impl BrokerHandle {
         self.shared.image.until(is_live).await;
     }
 
-    /// How far the broker has come in its life.
+    /// Returns the broker's lifecycle state.
     #[must_use]
     pub fn state(&self) -> BrokerState {
         match self.shared.state.load(Ordering::SeqCst) {
@@ -129,7 +129,8 @@ impl BrokerHandle {
         }
     }
 
-    /// Registered, unfenced and heard of it lately, and its log directory is fine (M-21).
+    /// Returns whether the broker is running, unfenced, in recent contact with the controller, and
+    /// has a healthy log directory (M-21).
     #[must_use]
     pub fn is_ready(&self) -> bool {
         self.state() == BrokerState::Running
@@ -139,22 +140,22 @@ impl BrokerHandle {
             && !self.shared.space.stalled()
     }
 
-    /// Why the quorum has refused this broker for good, if it has.
+    /// Returns the reason if the controllers have permanently rejected this broker.
     #[must_use]
     pub fn refused(&self) -> Option<String> {
         self.shared.link.rejection().borrow().clone()
     }
 
-    /// Whether the replica stream from `broker` broke a moment ago: its process may be dead while
-    /// metadata still names it as a leader.
+    /// Returns whether the replica stream from `broker` broke recently. That broker may be dead
+    /// although the metadata still lists it as a leader.
     #[must_use]
     pub fn is_suspect(&self, broker: BrokerId) -> bool {
         let fetchers = self.shared.fetchers.upgrade();
         fetchers.is_some_and(|fetchers| fetchers.is_suspect(broker))
     }
 
-    /// Whether some partition here follows `broker`: only then does [`BrokerHandle::is_suspect`]
-    /// have anything to go by.
+    /// Returns whether any local replica follows `broker`. If not, [`BrokerHandle::is_suspect`]
+    /// cannot detect its failure.
     #[must_use]
     pub fn follows(&self, broker: BrokerId) -> bool {
         let fetchers = self.shared.fetchers.upgrade();
@@ -175,7 +176,8 @@ impl BrokerHandle {
         }
     }
 
-    /// What a partition led here has published; who leads it, if that is another broker.
+    /// Returns the partition's published view, or an error unless this broker leads it in the given
+    /// epoch.
     pub(crate) fn led_view(
         &self,
         id: PartitionId,
@@ -192,7 +194,7 @@ impl BrokerHandle {
         Ok(view)
     }
 
-    /// Whether this replica leads and takes appends.
+    /// Returns whether this broker is the partition's leader.
     #[must_use]
     pub fn leads(&self, id: PartitionId) -> bool {
         self.replica_status(id)
@@ -222,9 +224,8 @@ impl BrokerHandle {
         }
     }
 
-    /// Enqueues every entry in its owning shard before returning, so the place of each batch in
-    /// its log is fixed by the order of calls; the future only waits, and no longer than
-    /// `deadline`.
+    /// Enqueues every batch in its shard before returning, so the order of calls fixes the order in
+    /// the log. The returned future only waits for the results, until `deadline`.
     pub fn produce(
         &self,
         entries: Vec<ProduceEntry>,
@@ -242,10 +243,10 @@ impl BrokerHandle {
         ProduceAnswer::new(admission.admit(entries, acks), deadline)
     }
 
-    /// Takes a command to the active controller, again and again until the deadline.
+    /// Sends a command to the active controller, retrying until the deadline.
     ///
     /// # Errors
-    /// No decision is known: see [`ControllerError`].
+    /// Returns a [`ControllerError`] if no decision was received.
     pub async fn execute(
         &self,
         command: Command,
@@ -254,7 +255,7 @@ impl BrokerHandle {
         self.shared.link.execute(command, deadline).await
     }
 
-    /// Waits until the image includes `index`; false at the deadline.
+    /// Waits until the metadata image includes `index`. Returns false on timeout.
     pub async fn wait_for_image(&self, index: u64, deadline: Instant) -> bool {
         self.image_until(|image| image.index >= index, deadline)
             .await
@@ -277,10 +278,10 @@ impl BrokerHandle {
         self.shared.link.barrier(deadline).await
     }
 
-    /// A producer id that nobody has had before (C-11).
+    /// Returns a new producer id that is unique in the cluster (C-11).
     ///
     /// # Errors
-    /// A block is needed and no controller gave one in time.
+    /// Fails if a new id block is needed and no controller allocates one in time.
     pub async fn next_producer_id(&self) -> Result<ProducerId, ControllerError> {
         let mut block = self.shared.producer_ids.lock().await;
         if block.next >= block.end {
@@ -322,10 +323,10 @@ impl BrokerHandle {
         }
     }
 
-    /// The controller quorum, as its leader sees it.
+    /// Queries the active controller for the state of the quorum.
     ///
     /// # Errors
-    /// No active controller answered in time.
+    /// Fails if no active controller responds before the deadline.
     pub async fn describe_quorum(
         &self,
         deadline: Instant,
@@ -333,19 +334,19 @@ impl BrokerHandle {
         self.shared.link.describe_quorum(deadline).await
     }
 
-    /// The active controller, as far as this broker knows.
+    /// Returns the last known active controller.
     #[must_use]
     pub fn active_controller(&self) -> Option<BrokerId> {
         self.shared.link.active_controller()
     }
 
-    /// A local replica as last published by its shard.
+    /// Returns the role and offsets of the local replica, if there is one.
     #[must_use]
     pub fn replica_status(&self, id: PartitionId) -> Option<ReplicaStatus> {
         Some(self.shared.registry.get(id)?.view.load().status())
     }
 
-    /// Every partition with a replica here.
+    /// Returns the sorted ids of all partitions with a replica on this broker.
     #[must_use]
     pub fn local_partitions(&self) -> Vec<PartitionId> {
         let mut ids: Vec<PartitionId> = self.shared.registry.all().keys().copied().collect();
@@ -353,7 +354,7 @@ impl BrokerHandle {
         ids
     }
 
-    /// The log directory.
+    /// Returns the path, health and free space of the log directory.
     #[must_use]
     pub fn log_dir_info(&self) -> LogDirInfo {
         let space = *self.shared.space_bytes.lock();
@@ -365,12 +366,12 @@ impl BrokerHandle {
         }
     }
 
-    /// Has every log here read and checked, now and as fast as that may be.
+    /// Starts a CRC check of all local logs at the maximum scrub rate.
     pub fn scrub(&self) {
         self.shared.scrubbing.request();
     }
 
-    /// How far that is, and every replica here that is known to be damaged.
+    /// Returns the progress of the log scrub and the local replicas with known corruption.
     #[must_use]
     pub fn scrub_status(&self) -> ScrubStatus {
         let all = self.shared.registry.all();
@@ -393,13 +394,13 @@ impl BrokerHandle {
             .dir(&self.shared.config.log_dir)
     }
 
-    /// The counters.
+    /// Returns the broker's counters.
     #[must_use]
     pub fn metrics(&self) -> Arc<BrokerMetrics> {
         Arc::clone(&self.shared.metrics)
     }
 
-    /// Counters and gauges at this moment.
+    /// Returns the current values of all counters and gauges.
     #[must_use]
     pub fn metrics_snapshot(&self) -> MetricsSnapshot {
         let shared = &self.shared;
@@ -429,7 +430,8 @@ impl BrokerHandle {
                 let in_sync = view.isr.len();
                 snapshot.leader_count += 1;
                 if let Some(record) = image.partition(handle.id) {
-                    // A replica that is still to come is not missing.
+                    // Replicas being added by a reassignment do not make a partition
+                    // under-replicated.
                     let assigned = record
                         .replicas
                         .len()

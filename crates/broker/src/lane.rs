@@ -1,4 +1,5 @@
-//! One stream to a follower: what waits to be sent on it, and what the follower has not given back.
+//! Send queues and credit-based flow control for replica streams. A lane is one stream: each
+//! follower has a live lane and a catch-up lane to each of its leaders.
 
 mod follower;
 
@@ -18,27 +19,29 @@ use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionId};
 
 pub(crate) use follower::{CreditGuard, Out, Outbound};
 
-/// Records in one message at most, unless a single frame is larger.
+/// Maximum record bytes in one message to a follower, unless a single frame is larger.
 const MESSAGE_BYTES_MAX: usize = 2 << 20;
-/// Marks of a busy stream are sent this often.
+/// Minimum delay after a message before sending one that only updates high watermarks and log start
+/// offsets.
 const MARKS_INTERVAL: Duration = Duration::from_millis(5);
-/// Answers to subscriptions that a follower has not read; each partition has one at most.
+/// Maximum number of queued frames before the stream is closed. A well-behaved follower has
+/// at most one unread subscription response per partition.
 const CONTROL_FRAMES_MAX: usize = 1 << 20;
 
 #[derive(Default)]
 struct LaneState {
     frames: VecDeque<(Frame, usize)>,
-    /// Marks without data, the newest of each partition.
+    /// The latest unsent high watermark and log start offset of each partition.
     marks: BTreeMap<PartitionId, Frame>,
-    /// Bytes pushed and not given back.
+    /// Record bytes for which the follower has not returned flow-control credit.
     used: usize,
-    /// Partitions that were refused for lack of credit.
+    /// Partitions that are blocked until flow-control credit returns.
     waiting: Vec<PartitionId>,
     last_sent: Option<Instant>,
     closed: bool,
 }
 
-/// One stream to one follower.
+/// The leader's send queue for one replica stream to one follower.
 pub(crate) struct Lane {
     pub(crate) number: u64,
     pub(crate) follower: BrokerId,
@@ -70,7 +73,7 @@ impl Lane {
         self.state.lock().closed
     }
 
-    /// Distinguishes it from every other lane of this process.
+    /// Returns this stream's id, which is unique within the broker.
     pub(crate) fn number(&self) -> u64 {
         self.number
     }
@@ -79,7 +82,8 @@ impl Lane {
         self.window
     }
 
-    /// Sends records if there is credit; if not, the partition is told when there is.
+    /// Queues a frame with records. Returns false if the stream is closed or out of credit. A
+    /// blocked partition is notified when credit returns.
     pub(crate) fn push_data(&self, frame: Frame, bytes: usize, id: PartitionId) -> bool {
         let mut state = self.state.lock();
         if state.closed {
@@ -92,7 +96,7 @@ impl Lane {
             return false;
         }
         state.used += bytes;
-        // The data carries newer marks.
+        // The data frame carries newer offsets than the queued offset-only frame.
         state.marks.remove(&id);
         state.frames.push_back((frame, bytes));
         drop(state);
@@ -100,7 +104,7 @@ impl Lane {
         true
     }
 
-    /// Sends an answer to a subscription; always goes.
+    /// Queues a frame without records, bypassing flow control.
     pub(crate) fn push_control(&self, frame: Frame) {
         let mut state = self.state.lock();
         if state.closed {
@@ -108,7 +112,7 @@ impl Lane {
         }
         if state.frames.len() >= CONTROL_FRAMES_MAX {
             drop(state);
-            self.close(); // It asks without end and reads nothing.
+            self.close(); // The follower keeps subscribing without reading the responses.
             return;
         }
         state.frames.push_back((frame, 0));
@@ -116,13 +120,13 @@ impl Lane {
         self.notify.notify_one();
     }
 
-    /// Sends the marks of a partition, soon.
+    /// Queues a high watermark and log start offset update, replacing the partition's unsent one.
     pub(crate) fn push_marks(&self, id: PartitionId, frame: Frame) {
         let mut state = self.state.lock();
         if state.closed {
             return;
         }
-        // If others wait, the stream knows when they are due.
+        // If other offset updates are queued, the sender's timer is already running.
         let is_first = state.marks.is_empty();
         state.marks.insert(id, frame);
         drop(state);
@@ -131,7 +135,7 @@ impl Lane {
         }
     }
 
-    /// Answers a subscription to a partition that is not here.
+    /// Rejects a subscription to a partition that this broker does not host.
     pub(crate) fn push_unknown(
         &self,
         id: PartitionId,
@@ -160,7 +164,7 @@ impl Lane {
         std::mem::take(&mut state.waiting)
     }
 
-    /// False if it was closed before.
+    /// Closes the stream. Returns false if it was already closed.
     pub(crate) fn close(&self) -> bool {
         let mut state = self.state.lock();
         let was_closed = std::mem::replace(&mut state.closed, true);
@@ -171,7 +175,8 @@ impl Lane {
         !was_closed
     }
 
-    /// What is ready to go, or how long to wait for more before looking again.
+    /// Takes the next message, or returns `Ok(None)` if the stream is closed. `Err` means that
+    /// nothing is ready, and carries the time when a delayed offset update is due.
     pub(crate) fn take(&self, now: Instant) -> Result<Option<LeaderMessage>, Option<Instant>> {
         let mut state = self.state.lock();
         if state.closed {
@@ -181,7 +186,8 @@ impl Lane {
             if state.marks.is_empty() {
                 return Err(None);
             }
-            // An idle stream sends marks at once, a busy one within the interval.
+            // An idle stream sends offset updates immediately. A busy one batches them for
+            // `MARKS_INTERVAL`.
             let due = state.last_sent.map(|sent| sent + MARKS_INTERVAL);
             if let Some(due) = due.filter(|due| *due > now) {
                 return Err(Some(due));

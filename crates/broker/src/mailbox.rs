@@ -1,12 +1,12 @@
-//! A shard's inbox: bounded admission for clients, and a door beside it for everything else.
+//! A shard's input queue.
 //!
 //! # Invariants
-//! * Client requests have a budget in entries and bytes; beyond it they are refused at once, and the
-//!   shard hears of it before it sees what comes after (P-8).
-//! * Replication, completions and metadata never wait behind that budget: two brokers whose
-//!   producers wait for each other's acknowledgements cannot block each other.
-//! * Followers' acknowledgements are coalesced: one per partition and follower, the latest of the
-//!   newest subscription. Two lanes of one follower may overlap for a moment, in any order.
+//! * Queued produce batches are limited in count and bytes. Excess batches are rejected
+//!   immediately, and the shard learns of the rejection before it sees later batches (P-8).
+//! * Replication, I/O completions and metadata bypass that limit, so two brokers cannot deadlock
+//!   waiting for each other's acknowledgements.
+//! * Only the latest acknowledgement of the newest subscription is kept per partition and follower,
+//!   because an old and a new stream may briefly overlap.
 
 mod input;
 mod router;
@@ -21,17 +21,17 @@ use crate::rejected::{BatchSequence, BatchTarget};
 pub(crate) use input::*;
 pub(crate) use router::{Router, shard_of};
 
-/// Refused batches that one round is told of.
+/// Maximum number of rejected batches reported to a shard in one round.
 const REFUSED_MAX: usize = 16_384;
 
-/// Everything that had arrived when the shard looked.
+/// All messages that a shard takes from its mailbox for one round.
 #[derive(Default)]
 pub(crate) struct Batch {
     pub(crate) inputs: Vec<Input>,
     pub(crate) acks: BTreeMap<(PartitionId, BrokerId), AckInput>,
     pub(crate) produces: Vec<ProduceInput>,
-    /// Idempotent batches that were refused for lack of room, before those in `produces` that came
-    /// later.
+    /// Idempotent batches rejected before they reached the shard. The shard records them before it
+    /// handles `produces` (P-8).
     pub(crate) refused: Vec<(BatchTarget, BatchSequence)>,
 }
 
@@ -56,7 +56,7 @@ impl State {
     }
 }
 
-/// A shard's inbox.
+/// A shard's input queue.
 pub(crate) struct Mailbox {
     state: Mutex<State>,
     wake: Condvar,
@@ -74,7 +74,8 @@ impl Mailbox {
         }
     }
 
-    /// Admits all entries of one request for this shard, or gives them back.
+    /// Enqueues all of a request's batches for this shard, or returns them if the mailbox is full
+    /// or closed.
     pub(crate) fn admit(&self, produces: Vec<ProduceInput>) -> Result<(), Vec<ProduceInput>> {
         let bytes: usize = produces.iter().map(|produce| produce.batch.len()).sum();
         let mut state = self.state.lock();
@@ -105,7 +106,7 @@ impl Mailbox {
         }
     }
 
-    /// Puts in what must not wait.
+    /// Enqueues a message that is exempt from the produce limits.
     pub(crate) fn post(&self, input: Input) {
         let mut state = self.state.lock();
         if state.closed {
@@ -115,8 +116,8 @@ impl Mailbox {
         self.notify(state);
     }
 
-    /// Puts in acknowledgements; a later one of the same partition and follower replaces it,
-    /// unless it is of an earlier registration or subscription.
+    /// Enqueues follower acknowledgements. Each replaces the queued one for its partition and
+    /// follower, unless it has an older broker epoch or subscription id.
     pub(crate) fn post_acks(&self, acks: impl Iterator<Item = AckInput>) {
         let mut state = self.state.lock();
         if state.closed {
@@ -145,7 +146,7 @@ impl Mailbox {
         }
     }
 
-    /// Waits for inputs, at most `patience`; empty when that has passed.
+    /// Takes all queued messages, waiting up to `patience` if there are none.
     pub(crate) fn next_batch(&self, patience: std::time::Duration) -> Batch {
         let mut state = self.state.lock();
         if state.batch.is_empty() {
@@ -156,17 +157,16 @@ impl Mailbox {
         state.take()
     }
 
-    /// Everything that has arrived; does not wait.
+    /// Takes all queued messages without waiting.
     pub(crate) fn take(&self) -> Batch {
         self.state.lock().take()
     }
 
-    /// Whether nothing has arrived.
     pub(crate) fn is_empty(&self) -> bool {
         self.state.lock().batch.is_empty()
     }
 
-    /// Takes nothing more; gives what was left.
+    /// Closes the mailbox and returns the messages that were still queued.
     pub(crate) fn close(&self) -> Batch {
         let mut state = self.state.lock();
         state.closed = true;
@@ -257,7 +257,7 @@ mod tests {
         let told = batch.refused.iter().map(|(_, header)| header.producer_id);
         assert_eq!(told.collect::<Vec<_>>(), [7]);
         assert!(mailbox.next_batch(Duration::ZERO).refused.is_empty());
-        // However many are refused, a round hears of some.
+        // The number of rejections reported per round is bounded.
         assert!(mailbox.admit(vec![produce(90)]).is_ok());
         for _ in 0..REFUSED_MAX + 10 {
             assert!(mailbox.admit(vec![idempotent()]).is_err());

@@ -1,11 +1,11 @@
-//! What the broker counts and measures.
+//! The broker's counters and gauges.
 //!
-//! Counters move where things happen; gauges are read off the published views and the image when
-//! somebody asks. Names are given where they are exported.
+//! Gauges are computed on demand from the partition views and the metadata image. The `server`
+//! crate assigns the exported metric names.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// A counter that only rises.
+/// A monotonically increasing counter.
 #[derive(Debug, Default)]
 pub struct Counter(AtomicU64);
 
@@ -22,7 +22,7 @@ impl Counter {
         self.add(1);
     }
 
-    /// Its value.
+    /// Returns the counter's current value.
     #[must_use]
     pub fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
@@ -37,14 +37,14 @@ macro_rules! counters {
             $($(#[$doc])* pub $name: Counter,)*
         }
 
-        /// The counters' values at one moment.
+        /// A snapshot of the broker's counters.
         #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
         pub struct CounterValues {
             $($(#[$doc])* pub $name: u64,)*
         }
 
         impl BrokerMetrics {
-            /// All counters as they are now.
+            /// Returns a snapshot of all counters.
             #[must_use]
             pub fn values(&self) -> CounterValues {
                 CounterValues { $($name: self.$name.get(),)* }
@@ -56,7 +56,7 @@ macro_rules! counters {
 counters! {
     /// Bytes appended for producers.
     bytes_in,
-    /// Bytes handed to consumers.
+    /// Record bytes returned to consumers.
     bytes_out,
     /// Records appended for producers.
     messages_in,
@@ -66,113 +66,115 @@ counters! {
     replication_bytes_in,
     /// Bytes sent to followers.
     replication_bytes_out,
-    /// Members that left an ISR led here.
+    /// Replicas removed from the ISR of a partition that this broker leads.
     isr_shrinks,
-    /// Members that joined an ISR led here.
+    /// Replicas added to the ISR of a partition that this broker leads.
     isr_expands,
-    /// ISR proposals refused or without answer.
+    /// ISR proposals that were rejected or got no response.
     failed_isr_updates,
-    /// Produce entries that failed.
+    /// Produced batches that failed.
     failed_produce_requests,
-    /// Fetched partitions that failed.
+    /// Per-partition errors in fetch responses.
     failed_fetch_requests,
-    /// Flushes completed.
+    /// Completed log flushes.
     log_flushes,
-    /// Microseconds spent in them.
+    /// Total time spent in log flushes, in microseconds.
     log_flush_micros,
     /// Times this broker became the leader of a partition.
     became_leader,
-    /// Truncations as follower.
+    /// Log truncations performed as a follower.
     truncations,
-    /// Truncations below the follower's own high watermark: after an unclean election only.
+    /// Truncations below the follower's own high watermark. Expected only after an unclean
+    /// election.
     truncations_below_high_watermark,
-    /// Truncations refused because the leader lacked committed records.
+    /// Truncations rejected because the leader lacked committed records.
     truncations_refused,
-    /// Log directories found at start to be an older copy.
+    /// Log directories detected at startup as restored from an older copy.
     stale_directories,
-    /// Subscriptions of followers that were refused or diverged.
+    /// Follower subscriptions that were rejected or had a diverging log.
     replica_subscriptions_refused,
-    /// Frames dropped: late, repeated or out of order.
+    /// Replication frames dropped as stale, duplicate or out of order.
     replica_frames_dropped,
-    /// Produces refused for lack of room on the disk.
+    /// Appends rejected because the disk was full.
     no_space_rejections,
-    /// Produces refused because the admission budget was spent.
+    /// Produced batches rejected because the shard's queue was full.
     throttled_produces,
-    /// Batches found damaged, on the way or on disk.
+    /// Corrupt batches detected during replication, in transit or on disk.
     corrupt_batches,
-    /// Replicas found damaged while they served.
+    /// Replicas in which log corruption was detected.
     damaged_replicas_found,
-    /// Damaged replicas that were filled again and are back in the ISR.
+    /// Corrupt replicas that were repaired from their leader and rejoined the ISR.
     damaged_replicas_healed,
     /// Compaction passes completed.
     cleaner_passes,
-    /// Microseconds that they took.
+    /// Total duration of completed compaction passes, in microseconds.
     cleaner_micros,
     /// Bytes read by the cleaner.
     cleaner_read_bytes,
     /// Bytes written by the cleaner.
     cleaner_written_bytes,
-    /// Records removed by completed passes.
+    /// Records removed by completed compaction passes.
     cleaner_removed_records,
     /// Compacted replicas that were discarded and copied again from their leader.
     cleaner_refills,
-    /// Bytes of logs that scrubs have read.
+    /// Log bytes read by the scrubber's CRC checks.
     scrubbed_bytes,
-    /// Scrubs of all logs that came to their end.
+    /// Completed scrubber passes over all logs.
     scrubs,
-    /// Times the wall clock was found to have been set by more than ten minutes.
+    /// Detected wall clock jumps of more than ten minutes.
     clock_jumps,
 }
 
-/// Counters and gauges at one moment.
+/// A snapshot of the broker's counters and gauges.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MetricsSnapshot {
-    /// The counters.
+    /// The values of all counters.
     pub counters: CounterValues,
     /// The counters of the controller link.
     pub link: ottla_link::LinkStats,
-    /// Partitions led here with fewer in sync than assigned (M-1).
+    /// Partitions led by this broker whose ISR is smaller than the replica set (M-1).
     pub under_replicated_partitions: usize,
-    /// Partitions led here that are on their way to other replicas.
+    /// Partitions led by this broker that are being reassigned.
     pub reassigning_partitions: usize,
-    /// Partitions led here with fewer in sync than required (M-4).
+    /// Partitions led by this broker whose ISR is below `min.insync.replicas` (M-4).
     pub under_min_isr_partitions: usize,
-    /// Partitions led here with exactly as many in sync as required.
+    /// Partitions led by this broker whose ISR size equals `min.insync.replicas`.
     pub at_min_isr_partitions: usize,
-    /// Replicas here whose log failed.
+    /// Local replicas whose log has failed.
     pub offline_replicas: usize,
-    /// Replicas here that are known to be damaged and not healed yet.
+    /// Local replicas with known, unrepaired corruption.
     pub damaged_replicas: usize,
-    /// Partitions led here.
+    /// Partitions led by this broker.
     pub leader_count: usize,
-    /// Replicas here.
+    /// Replicas hosted on this broker.
     pub partition_count: usize,
     /// Partitions of the cluster without a leader, in this broker's image (M-2).
     pub offline_partitions: usize,
     /// Fetches that wait for data.
     pub fetch_purgatory_size: usize,
-    /// Bytes of produce requests that wait in shards.
+    /// Bytes of produce requests queued in shard mailboxes.
     pub admission_bytes: usize,
-    /// Index of the metadata image.
+    /// The last metadata log index that this broker has applied.
     pub metadata_index: u64,
-    /// How far the image is behind what the controller had applied when it last said so.
+    /// Number of metadata log entries by which this broker trails the controller's last reported
+    /// index.
     pub metadata_lag: u64,
-    /// 1 while fenced or unregistered.
+    /// Whether the broker is fenced or unregistered.
     pub fenced: bool,
     /// Failed log directories (M-10).
     pub offline_log_directories: usize,
-    /// Stray partition directories here (S-20).
+    /// Local partition directories that the metadata does not account for (S-20).
     pub stray_partitions: usize,
-    /// Bytes in all logs.
+    /// Total size of all local logs, in bytes.
     pub log_bytes: u64,
-    /// The state of compaction.
+    /// Log compaction gauges.
     pub cleaner: CleanerGauges,
 }
 
-/// The state of the compacted logs at the cleaner's last search.
+/// Log compaction gauges, as of the cleaner's last scan for dirty logs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CleanerGauges {
-    /// Replicas that are damaged, or whose last pass failed.
+    /// Compacted replicas that are corrupt, or whose last compaction pass failed.
     pub uncleanable_partitions: usize,
     /// The highest dirty ratio, in percent.
     pub max_dirty_percent: u64,

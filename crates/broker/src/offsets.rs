@@ -15,9 +15,10 @@ use crate::{
 };
 
 impl BrokerHandle {
-    /// Finds one offset of a partition led here; `None` if no record matches. The end of the log,
-    /// and that it has no such record, are told only once the leadership has been confirmed, within
-    /// the deadline: a later leader may have told a higher end, or have the record (P-42, P-29).
+    /// Looks up an offset on the leader. Returns `None` if no record matches.
+    ///
+    /// Leadership is confirmed before returning the latest offset or `None`, because a newer leader
+    /// may have more records (P-42, P-29).
     ///
     /// # Errors
     /// See [`ListOffsetsError`].
@@ -43,7 +44,8 @@ impl BrokerHandle {
                 leader_epoch,
             }));
         }
-        // P-42: what a new leader knows as committed may be less than clients were told before.
+        // A new leader's high watermark may be lower than one that clients have already seen
+        // (P-42).
         if view
             .epoch_start_offset
             .is_some_and(|start| view.high_watermark < start)
@@ -66,7 +68,8 @@ impl BrokerHandle {
         Ok(found)
     }
 
-    /// The record below `upper` that is asked for by its time, if its turn comes before the deadline.
+    /// Looks up a record below `upper` by timestamp on the I/O pool. Fails if no lookup permit is
+    /// free before the deadline.
     async fn find_record(
         &self,
         view: &View,
@@ -82,7 +85,7 @@ impl BrokerHandle {
             return Err(ListOffsetsError::OffsetNotAvailable);
         };
         let job = move || {
-            let _turn = turn; // Until it is done, whoever still waits for it.
+            let _turn = turn; // Hold the permit even if the request is cancelled.
             match query {
                 OffsetQuery::Timestamp(timestamp) => reader.offset_for_timestamp(timestamp, upper),
                 OffsetQuery::MaxTimestamp | OffsetQuery::Latest | OffsetQuery::Earliest => {
@@ -100,9 +103,10 @@ impl BrokerHandle {
         }))
     }
 
-    /// Where an epoch ends in a log led here; `None` if the epoch is newer than any known. That is
-    /// told only once the leadership has been confirmed: the epoch may be that of a later leader,
-    /// and a consumer that takes its position for cut off skips what was committed there (P-29).
+    /// Returns the end offset of a leader epoch, or `None` if the epoch is newer than any known.
+    ///
+    /// Leadership is confirmed before returning `None`. The epoch may belong to a newer leader, and
+    /// the consumer would wrongly assume truncation and skip records (P-29).
     ///
     /// # Errors
     /// See [`ListOffsetsError`].
@@ -121,7 +125,7 @@ impl BrokerHandle {
         Ok(end)
     }
 
-    /// Nothing was committed by a later leader before the call.
+    /// Confirms that this broker still leads the partition in the view's leader epoch.
     async fn confirm_view(
         &self,
         id: PartitionId,

@@ -1,8 +1,9 @@
-//! One replica with everything its shard owns of it: log, replication machine, waiters, sessions.
+//! A partition replica as owned by its shard: log, replication state machine, pending requests and
+//! follower sessions.
 //!
 //! # Invariants
-//! * One flush in flight per log; its completion starts the next (group commit).
-//! * Whatever changes is published once per round, before anybody is answered or woken.
+//! * At most one flush per log is in flight. The next one covers all appends since (group commit).
+//! * Changes are published once per shard round, before responses are sent or fetches are woken.
 
 mod cleaning;
 mod confirm;
@@ -53,7 +54,7 @@ use publish::epoch_starts;
 
 use session::Session;
 
-/// The moment of a round, on both clocks.
+/// The monotonic and wall-clock time at the start of a shard round.
 #[derive(Clone, Copy)]
 pub(crate) struct Now {
     pub(crate) at: MonotonicMs,
@@ -198,8 +199,8 @@ impl Partition {
         self.replica.last_subscription()
     }
 
-    /// Metadata says what this replica is; settings before roles, because the configs of an update
-    /// bind the leaders it names.
+    /// Applies a metadata update. `settings` is set if the topic's configuration may have changed.
+    /// Settings are applied before the role, so that a new leader starts with them.
     pub(crate) fn on_image(
         &mut self,
         env: &Env,
@@ -289,7 +290,8 @@ impl Partition {
         self.perform(env, now);
     }
 
-    /// The log's marks have moved: the machine judges what follows from it.
+    /// Reports the log's new offsets to the replication state machine and performs the resulting
+    /// effects.
     fn on_log_changed(&mut self, env: &Env, now: Now) {
         let Some(log) = self.log.as_ref() else { return };
         self.replica
@@ -311,7 +313,7 @@ impl Partition {
             self.follower.stalled = env.disk.space.stalled();
             self.follower.ack_due = true;
         }
-        // Without room it would only ask for what it cannot keep.
+        // Do not resubscribe while the disk is full, because the records could not be stored.
         if !self.follower.no_space {
             self.replica.on_tick(now.at, &mut self.effects);
         }
@@ -333,7 +335,7 @@ impl Partition {
         self.replica.next_deadline(now)
     }
 
-    /// Performs what the machine asked for.
+    /// Performs the pending effects of the replication state machine.
     fn perform(&mut self, env: &Env, now: Now) {
         while !self.effects.is_empty() {
             for effect in std::mem::take(&mut self.effects) {
@@ -354,7 +356,7 @@ impl Partition {
                 env.metrics.became_leader.one();
                 info!(topic = %self.handle.topic, partition = %self.id.partition, %leader_epoch, %start,
                     "became leader");
-                // Whatever is not flushed yet counts only once it is.
+                // Records appended as a follower cannot be committed until they are flushed.
                 self.start_flush_in_mode_ack(env);
             }
             Effect::LeadershipContinues {
@@ -406,12 +408,13 @@ impl Partition {
         }
     }
 
-    /// Whether it can do with fewer regular turns, as of the last round that had to do with it.
+    /// Returns whether the partition had no pending work after its last round, and so needs fewer
+    /// ticks.
     pub(crate) fn is_at_rest(&self) -> bool {
         self.at_rest
     }
 
-    /// Whether nothing is under way that the passing of time could change.
+    /// Returns whether the partition has no pending request, retry or unreplicated record.
     fn rests(&self, deadline: Option<MonotonicMs>) -> bool {
         let marks = self.replica.marks();
         let is_leader = self.replica.leader().is_some();
@@ -423,15 +426,16 @@ impl Partition {
         deadline.is_none() && self.damage.is_none() && !(is_behind || waits || is_asked)
     }
 
-    /// Ends the round for this partition: flush, frames, answers, publication, wake-ups. Says when it wants
-    /// `on_tick` before its regular turn.
+    /// Finishes a shard round: starts a flush, notifies peers, publishes the view, sends responses
+    /// and wakes fetches. Returns the deadline of the next retry, if any.
     pub(crate) fn settle(&mut self, env: &Env, now: Now) -> Option<MonotonicMs> {
         self.start_flush_in_mode_ack(env);
         if std::mem::take(&mut self.changes.marks) {
             self.send_marks();
         }
         self.send_ack(env);
-        // Whoever has an answer may read what it speaks of: publication first.
+        // Publish before responding, so that a client can immediately read its acknowledged
+        // records.
         if std::mem::take(&mut self.changes.view) {
             self.publish();
         }

@@ -1,13 +1,13 @@
-//! The follower's side of replica streams: one link per leader, with a live and a catch-up lane.
+//! The follower's side of replica streams: a live stream and a catch-up stream (the two lanes) to
+//! each leader.
 //!
-//! A link exists from the first partition that follows that leader; it connects while at least one
-//! does, and again within 20 to 100 ms when it breaks. Shards put in subscriptions and
-//! acknowledgements without waiting; acknowledgements of one partition are coalesced.
+//! The streams stay connected while any local replica follows that leader, and reconnect within 20
+//! to 100 ms. Shards enqueue subscriptions and acknowledgements without blocking.
 //!
 //! # Invariants
-//! * Every frame received returns its credit once, when its [`CreditGuard`] is dropped, on the
-//!   stream it came by; credit of a broken stream is void.
-//! * A stream carries one registration of this broker: a new broker epoch means a new stream.
+//! * Each received frame returns its flow-control credit exactly once, on its own stream, when its
+//!   [`CreditGuard`] is dropped.
+//! * A stream belongs to one broker epoch. Re-registering opens a new stream.
 
 pub(crate) mod driven;
 mod facts;
@@ -44,40 +44,43 @@ use facts::frame_facts;
 const BACK_OFF_MIN: Duration = Duration::from_millis(20);
 const BACK_OFF_MAX: Duration = Duration::from_millis(100);
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_000);
-/// How often a stream checks that it still is what metadata says.
+/// How often a replica stream checks that it is still needed and matches the current metadata.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// How long a broken stream makes its leader suspect: by then the controller has decided.
+/// How long a leader is suspected dead after its stream breaks. The controller fences a dead broker
+/// within this time.
 const SUSPECT_FOR: Duration = Duration::from_secs(3);
-/// Largest message accepted; frames are about a chunk, but one batch may be larger.
+/// Maximum size of a message from a leader. Messages are usually small, but must fit the largest
+/// batch.
 const MESSAGE_BYTES_MAX: usize = 256 << 20;
-/// HTTP/2 windows: the streams have their own credit, so these only must not be in the way.
+/// The HTTP/2 window size. Replica streams have their own flow control, so this is large enough
+/// never to limit them.
 pub(crate) const HTTP2_WINDOW_BYTES: u32 = 64 << 20;
 
-/// The streams to one leader.
+/// The connection state for one leader.
 struct Link {
     leader: BrokerId,
-    /// Partitions that follow it.
+    /// Number of local replicas that follow this leader.
     wanted: AtomicUsize,
     wake: Notify,
     up: AtomicBool,
-    /// When the live lane's stream was broken from the other side, until it is up again.
+    /// When the live stream was closed by the leader or the network. Cleared on reconnect.
     broke: Mutex<Option<Instant>>,
-    /// The live lane's way out while it is up.
+    /// The send queue of the live stream, while it is connected.
     live: Mutex<Option<Arc<Out>>>,
 }
 
-/// Every link of this broker.
+/// The replica streams from this broker to all leaders that it follows.
 pub(crate) struct Fetchers {
     broker_id: BrokerId,
-    /// This broker's registration; negative for none.
+    /// This broker's epoch, or a negative value while it is unregistered.
     controller_link: ottla_link::Link,
     router: Arc<Router>,
-    /// Where streams are kept up; `None` if somebody else does that.
+    /// The runtime for the stream tasks, or `None` if the simulator drives the streams.
     runtime: Option<tokio::runtime::Handle>,
     tasks: TaskTracker,
     shutdown: CancellationToken,
     links: Mutex<HashMap<BrokerId, Arc<Link>>>,
-    /// To hand to tasks.
+    /// A self-reference for spawning stream tasks.
     this: Weak<Fetchers>,
 }
 
@@ -102,24 +105,25 @@ impl Fetchers {
         })
     }
 
-    /// One more partition follows `leader`.
+    /// Counts one more replica as following `leader`. The first one causes the streams to connect.
     pub(crate) fn acquire(&self, leader: BrokerId) {
         let link = self.link(leader);
         link.wanted.fetch_add(1, Ordering::SeqCst);
         link.wake.notify_waiters();
     }
 
-    /// One fewer does.
+    /// Counts one replica fewer as following `leader`. The streams close when none is left.
     pub(crate) fn release(&self, leader: BrokerId) {
         self.link(leader).wanted.fetch_sub(1, Ordering::SeqCst);
     }
 
-    /// A stream to `leader` is up: a subscription may go out.
+    /// Returns whether the live stream to `leader` is connected.
     pub(crate) fn is_up(&self, leader: BrokerId) -> bool {
         self.link(leader).up.load(Ordering::SeqCst)
     }
 
-    /// Whether the stream from `leader` broke a moment ago and is not up again: it may be dead.
+    /// Returns whether the stream to `leader` broke recently and has not reconnected, which
+    /// suggests that the leader is dead.
     pub(crate) fn is_suspect(&self, leader: BrokerId) -> bool {
         let links = self.links.lock();
         links.get(&leader).is_some_and(|link| {
@@ -131,19 +135,20 @@ impl Fetchers {
         })
     }
 
-    /// Whether some partition here follows `leader`: only then can it become suspect.
+    /// Returns whether any local replica follows `leader`.
     pub(crate) fn follows(&self, leader: BrokerId) -> bool {
         let links = self.links.lock();
         let link = links.get(&leader);
         link.is_some_and(|link| link.wanted.load(Ordering::SeqCst) > 0)
     }
 
-    /// Sends a subscription; lost if the stream is down, and made anew when it is up.
+    /// Queues a subscription. It is dropped if the stream is down, and the partition resubscribes
+    /// on reconnect.
     pub(crate) fn subscribe(&self, leader: BrokerId, subscribe: Subscribe) {
         self.send(leader, |outbound| outbound.subscribes.push(subscribe));
     }
 
-    /// Sends an acknowledgement; the newest of each partition counts.
+    /// Queues an acknowledgement, replacing any unsent one for the same partition.
     pub(crate) fn ack(&self, leader: BrokerId, id: PartitionId, ack: Ack) {
         self.send(leader, |outbound| {
             outbound.acks.insert(id, ack);
@@ -182,7 +187,8 @@ impl Fetchers {
         link
     }
 
-    /// A lane's life: connects while wanted, again and again.
+    /// Keeps one stream to a leader connected while any replica needs it, reconnecting with
+    /// back-off.
     async fn run(&self, link: Arc<Link>, lane: u32) {
         let mut back_off = BACK_OFF_MIN;
         while !self.shutdown.is_cancelled() {
@@ -210,7 +216,8 @@ impl Fetchers {
         }
     }
 
-    /// Where the leader is, and who we are; `None` while either is unknown.
+    /// Returns the leader's address and both brokers' identities, or `None` while either is
+    /// unregistered.
     fn target(&self, leader: BrokerId) -> Option<Target> {
         let image = self.controller_link.metadata().load();
         let broker = image.brokers.get(&leader)?;
@@ -223,7 +230,7 @@ impl Fetchers {
         })
     }
 
-    /// True if the stream was up at some time.
+    /// Runs one connection until it ends. Returns whether it was established.
     async fn connect_and_serve(&self, link: &Arc<Link>, lane: u32, target: &Target) -> bool {
         let serve = self.serve(link, lane, target);
         tokio::select! {
@@ -263,7 +270,8 @@ impl Fetchers {
         let mut inbound = tokio::time::timeout(CONNECT_TIMEOUT, replicate).await??;
         info!(leader = %link.leader, lane, address = %target.address, "replica stream up");
         let session = self.begin(link, lane, &out);
-        // Not a sleep in each turn: a busy stream would never come to its end.
+        // Use an interval, because a sleep would restart with every message and never fire on a
+        // busy stream.
         let mut check = tokio::time::interval(CHECK_INTERVAL);
         loop {
             tokio::select! {
@@ -359,7 +367,7 @@ struct Target {
     broker_epoch: i64,
 }
 
-/// Takes a stream down again, however its task ends.
+/// Guard for a connected replica stream. Dropping it closes the send queue and notifies the shards.
 struct LinkSession {
     router: Arc<Router>,
     link: Arc<Link>,
@@ -368,7 +376,7 @@ struct LinkSession {
 }
 
 impl LinkSession {
-    /// The other side ended it.
+    /// Records that the leader or the network closed the stream.
     fn broke(&self) {
         if self.lane == 0 {
             *self.link.broke.lock() = Some(Instant::now());

@@ -1,10 +1,9 @@
-//! The leader's side of replica streams: lanes to followers, their credit, and the gRPC service.
+//! The leader's side of replica streams: the gRPC service and the open lanes of all followers.
 //!
 //! # Invariants
-//! * Bytes on a lane that the follower has not given back never exceed the window, one frame
-//!   larger than the window aside.
-//! * Frames of one lane leave in the order in which they were pushed; marks alone may be merged.
-//! * Credit belongs to the lane: it ends with the stream.
+//! * The bytes in flight on a lane never exceed its window, except for a single oversized frame.
+//! * A lane sends frames in the order they were queued. Only offset updates are coalesced.
+//! * Flow-control credit belongs to one lane and is discarded when it closes.
 
 mod hello;
 
@@ -38,10 +37,10 @@ use crate::{
     mailbox::{AckInput, Input, Router, SubscribeInput},
 };
 
-/// Largest message accepted from a follower, whose acknowledgements of a hundred thousand partitions
-/// take less; a short message may be many objects.
+/// Maximum size of a message from a follower. It fits acknowledgements for 100,000 partitions and
+/// bounds the memory used for decoding.
 pub(crate) const FOLLOWER_MESSAGE_BYTES_MAX: usize = 16 << 20;
-/// Ends the lane when the response stream is dropped, because the connection is gone.
+/// Closes a follower's send queue when its gRPC response stream is dropped.
 struct LaneGuard {
     lane: Arc<Lane>,
     streams: Arc<FollowerStreams>,
@@ -90,7 +89,7 @@ impl FollowerStreams {
         }
     }
 
-    /// The catch-up lane of the same life of the same follower, if it has one open.
+    /// Returns the catch-up stream of the same follower and broker epoch as `live`, if one is open.
     pub(crate) fn catch_up_lane(&self, live: &Lane) -> Option<Arc<Lane>> {
         let lanes = self.lanes.lock();
         let lane = lanes.get(&(live.follower, 1))?;
@@ -145,9 +144,8 @@ impl FollowerStreams {
             });
             return;
         }
-        // Partitions that were catching up on this lane would wait for its credit for ever: the
-        // live lane ends with it, whichever of the two was opened first, and the follower subscribes
-        // everything anew.
+        // Partitions would wait forever for credit from a closed catch-up stream. Close the live
+        // stream too, so that the follower resubscribes all partitions.
         let live = self.lanes.lock().get(&(lane.follower, 0)).cloned();
         if let Some(live) = live.filter(|live| ended && live.incarnation == lane.incarnation) {
             live.close();
@@ -317,7 +315,7 @@ mod tests {
                 TaskTracker::new(),
                 CancellationToken::new(),
             );
-            // The follower connects both at once: either may be first.
+            // The follower opens both streams concurrently, so either may arrive first.
             let open = |lane| streams.open(&Hello { lane, ..hello() }).unwrap();
             let (one, other) = (open(first), open(1 - first));
             let (live, catch_up) = if first == 0 {
@@ -327,7 +325,7 @@ mod tests {
             };
             streams.remove(1, &catch_up);
             assert!(live.is_closed(), "lane {first} was first");
-            // The new one is not taken down by what is told of the old one again.
+            // Removing the old catch-up stream again must not close the new live stream.
             let live = open(0);
             streams.remove(1, &catch_up);
             assert!(!live.is_closed());

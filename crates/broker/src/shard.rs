@@ -1,9 +1,8 @@
-//! A shard: one OS thread that owns a set of partitions outright.
+//! A shard: one OS thread that exclusively owns a set of partitions.
 //!
-//! It only appends and decides. It drains its mailbox whole, so that many small appends become one
-//! write, one flush request and one round of answers. No partition state is behind a lock, and
-//! nothing here waits for anything but its mailbox, the appends themselves, and the making of new
-//! logs, which the flush pool helps with.
+//! Each round drains the whole mailbox, so that many small appends share one write and one flush.
+//! Partition state needs no locks. Reads and flushes run on thread pools, and the shard blocks only
+//! for its mailbox, for writes and for creating logs.
 
 mod cleaning;
 mod deleting;
@@ -33,16 +32,16 @@ use crate::{
 pub(crate) use end::End;
 use end::refuse_all;
 
-/// The regular turn of every partition.
+/// Interval between timer ticks for active partitions.
 const TICK_MS: u64 = 200;
-/// A partition at rest has one of so many regular turns.
+/// An idle partition is processed only once in this many ticks.
 const TICKS_AT_REST: u64 = 5;
-/// How long a subscription waits for metadata that its follower already has.
+/// How long a subscription waits for the leader's metadata to catch up with the follower's.
 const PARK_MS: u64 = 1_000;
-/// Parked subscriptions at most; beyond, the oldest is refused.
+/// Maximum number of subscriptions waiting for metadata. Further ones are rejected.
 const PARKED_MAX: usize = 65_536;
 
-/// A shard's state, on its thread.
+/// The state owned by one shard thread.
 pub(crate) struct Shard {
     number: usize,
     shards: usize,
@@ -53,28 +52,28 @@ pub(crate) struct Shard {
     first_subscription: u64,
     /// Cache for [`Shard::topic_settings`]: image index, topic name and resolved settings.
     last_settings: Option<(u64, String, TopicSettings)>,
-    /// Boxed: the map's nodes have room for eleven, and thousands of partitions may rest.
+    /// Partitions are boxed, because partly filled B-tree nodes would otherwise waste memory.
     partitions: BTreeMap<PartitionId, Box<Partition>>,
-    /// Partitions with something to settle at the end of the round.
+    /// Partitions that received input in this round and must publish their changes at its end.
     touched: BTreeSet<PartitionId>,
     parked: Vec<(SubscribeInput, MonotonicMs)>,
     image: Arc<Image>,
-    /// What producers sent to partitions that were not here yet.
     unclaimed: UnclaimedBatches,
-    /// Their log could not be opened yet; with the topic's name.
+    /// Assigned partitions whose log could not be opened yet, with their topic names.
     missing: BTreeMap<PartitionId, Arc<str>>,
-    /// Some of these are not tried before then.
+    /// Earliest retry time for logs that failed to open with a persistent error.
     next_opening: BTreeMap<PartitionId, MonotonicMs>,
-    /// Deleted, but the disk would not have it yet.
+    /// Removed partitions whose directory could not be deleted yet, with their topic names.
     undeleted: BTreeMap<PartitionId, Arc<str>>,
-    /// Partitions that moved away and back, with the removal that is recorded in their directory.
+    /// Partitions that were reassigned away and back, with the leader epoch of the removal as
+    /// recorded on disk.
     readded: BTreeMap<PartitionId, LeaderEpoch>,
-    /// Some were set aside, and are still on the disk.
+    /// Whether directories renamed for deletion still have to be removed from disk.
     purge_due: bool,
     added: Vec<Arc<PartitionHandle>>,
     removed: Vec<PartitionId>,
     next_tick: MonotonicMs,
-    /// Regular turns so far.
+    /// Number of timer ticks so far.
     ticks: u64,
     next_maintenance: MonotonicMs,
     retention_clock: RetentionClock,
@@ -117,7 +116,7 @@ impl Shard {
         }
     }
 
-    /// The thread's life.
+    /// Runs the shard's event loop until it is stopped.
     pub(crate) fn run(mut self) {
         loop {
             let batch = self
@@ -131,7 +130,8 @@ impl Shard {
         }
     }
 
-    /// One turn: all that has arrived, then what time asks for, then what follows from both.
+    /// Runs one round: handles the inputs, runs due timers, then publishes the changes. Returns the
+    /// stop request if there was one.
     pub(crate) fn step(&mut self, batch: Batch) -> Option<End> {
         let now = self.now();
         let end = self.round(now, batch);
@@ -145,7 +145,7 @@ impl Shard {
         None
     }
 
-    /// When it wants a turn, whether anything has arrived or not.
+    /// Returns when the shard must run next even without input.
     pub(crate) fn next_tick(&self) -> MonotonicMs {
         self.next_tick
     }
@@ -210,7 +210,8 @@ impl Shard {
         }
     }
 
-    /// Lets one partition, if it is here, handle something, and settles it at the round's end.
+    /// Calls `handle` on the partition if this shard hosts it, and marks it for end-of-round
+    /// processing.
     fn with(&mut self, id: PartitionId, handle: impl FnOnce(&mut Partition, &Env)) {
         if let Some(partition) = self.partitions.get_mut(&id) {
             handle(partition, &self.env);
@@ -404,7 +405,8 @@ impl Shard {
                 ids.extend(self.partitions.keys().filter(gone));
             }
         }
-        // What is gone first: a topic re-created under its name needs the directory's name.
+        // Process deleted partitions first, because a re-created topic reuses their directory names
+        //
         let (stay, go): (Vec<_>, Vec<_>) = ids
             .into_iter()
             .partition(|id| image.partition(*id).is_some());
@@ -421,7 +423,7 @@ impl Shard {
             .is_some_and(|record| record.replicas.contains(&self.env.config.broker_id))
     }
 
-    /// Brings partitions in line with the image.
+    /// Creates, updates or deletes the given partitions to match the metadata image.
     fn assign(&mut self, now: Now, image: &Arc<Image>, ids: &[PartitionId], configs: bool) {
         self.create_missing(now, image, ids);
         for id in ids {
@@ -449,7 +451,7 @@ impl Shard {
         self.next_tick = now.at.plus_ms(TICK_MS);
         self.ticks += 1;
         let all = self.ticks.is_multiple_of(TICKS_AT_REST);
-        // Settled at once: thousands are not looked up again for it.
+        // Finish each partition's round in this loop, to avoid a second map lookup per partition.
         for partition in self.partitions.values_mut() {
             if partition.is_at_rest() && !all {
                 continue;
@@ -470,11 +472,12 @@ impl Shard {
         self.tick_cleaner(now);
         self.delete_again();
         let image = Arc::clone(&self.image);
-        // Before there is any metadata nobody knows what is assigned here.
+        // Replica assignments are unknown until the first metadata image arrives.
         if image.index > 0 {
             self.next_opening.retain(|_, at| *at > now.at);
             let missing = self.missing.keys().copied();
-            // One that is not wanted any more goes at once.
+            // A deleted partition is removed immediately, without waiting for its next open
+            // attempt.
             let is_due = |id: &PartitionId| {
                 image.partition(*id).is_none() || !self.next_opening.contains_key(id)
             };
@@ -488,7 +491,7 @@ impl Shard {
     }
 
     fn look_at_clocks(&mut self, now: Now) {
-        // One shard speaks for all.
+        // Only shard 0 reports a clock jump, so that it is counted once.
         if self.retention_clock.has_jumped(now.at, now.wall) && self.number == 0 {
             self.env.metrics.clock_jumps.one();
             warn!(

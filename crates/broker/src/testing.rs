@@ -1,8 +1,8 @@
-//! Small things that several tests build.
+//! Fixtures shared by the broker's unit tests.
 
 use ottla_records::{BatchBuilder, BatchHeader};
 
-/// A header of a valid batch.
+/// Returns the header of a valid batch with one record.
 pub(crate) fn any_header() -> BatchHeader {
     let mut builder = BatchBuilder::new(0);
     builder.push(0, None, Some(b"value"), &[]);

@@ -1,9 +1,9 @@
-//! What a shard publishes of a partition: an immutable snapshot that anyone may read without a hop.
+//! Immutable partition snapshots, published by the shards and readable from any thread.
 //!
 //! # Invariants
 //! * `log_start <= last_stable_offset <= high_watermark <= log_end` in every snapshot.
-//! * Whoever waits for a partition registers first and looks second; a shard publishes first and
-//!   wakes second: no wake-up is lost.
+//! * A fetch registers before it reads the view, and a shard publishes before it wakes fetches, so
+//!   no wake-up is lost.
 
 use std::{
     collections::HashMap,
@@ -23,11 +23,11 @@ use ottla_types::{BrokerId, LeaderEpoch, Offset, PartitionEpoch, PartitionId};
 
 use crate::api::{LeaderHint, NotServed, ReplicaRole, ReplicaStatus};
 
-/// A partition at one moment.
+/// An immutable snapshot of a replica's role, offsets and log.
 #[derive(Default)]
 pub(crate) struct View {
     pub(crate) role: ReplicaRole,
-    /// Its log directory failed.
+    /// Whether the replica's log has failed or was closed.
     pub(crate) failed: bool,
     pub(crate) leader: LeaderHint,
     pub(crate) leader_epoch: LeaderEpoch,
@@ -39,11 +39,11 @@ pub(crate) struct View {
     pub(crate) size_bytes: u64,
     pub(crate) epochs: Arc<[EpochStart]>,
     pub(crate) isr: Arc<[BrokerId]>,
-    /// As leader, the version of the partition's record that the ISR is from.
+    /// The partition epoch of `isr`. Set only on the leader.
     pub(crate) partition_epoch: PartitionEpoch,
     pub(crate) min_isr: usize,
     pub(crate) reader: Option<LogReader>,
-    /// Some of the log is damaged, and nobody else is known to have it.
+    /// Whether the log has corrupt records that no other replica is known to have.
     pub(crate) has_lost_records: bool,
 }
 
@@ -53,7 +53,8 @@ impl View {
         self.high_watermark
     }
 
-    /// Asserts what holds of every replica at every moment: what is served would be wrong.
+    /// Panics if the view's offsets are out of order, because fetches would return wrong
+    /// data.
     pub(crate) fn check(&self) {
         let marks = [
             self.log_start_offset,
@@ -105,19 +106,19 @@ impl View {
     }
 }
 
-/// Somebody who waits for records in one or more partitions.
+/// A fetch that waits for records on one or more partitions.
 ///
-/// It stands in the list of a partition at most once, however often others wake it.
+/// It appears at most once in each partition's waiter list, however often it is woken.
 #[derive(Debug)]
 pub(crate) struct Waiter {
     pub(crate) notify: Notify,
     done: AtomicBool,
-    /// For each of its partitions, whether it stands in that one's list.
+    /// For each fetched partition, whether this waiter is in that partition's waiter list.
     listed: Vec<AtomicBool>,
 }
 
 impl Waiter {
-    /// One that waits for so many partitions.
+    /// Creates a waiter for the given number of partitions.
     pub(crate) fn new(partitions: usize) -> Waiter {
         Waiter {
             notify: Notify::new(),
@@ -126,24 +127,25 @@ impl Waiter {
         }
     }
 
-    /// Notes that it stands in this list, or does not; what was noted before.
+    /// Sets whether this waiter is registered with the partition in `slot`. Returns the previous
+    /// value.
     fn set_listed(&self, slot: usize, listed: bool) -> bool {
         let noted = self.listed.get(slot);
         noted.is_some_and(|noted| noted.swap(listed, Ordering::SeqCst))
     }
 
-    /// The waiter has its answer; entries that name it are dead.
+    /// Marks the fetch as complete, so that partitions can remove it from their waiter lists.
     pub(crate) fn finish(&self) {
         self.done.store(true, Ordering::Relaxed);
     }
 }
 
-/// A partition hosted here, as the outside sees it.
+/// The part of a local partition that other threads can access: its view and its waiting fetches.
 pub(crate) struct PartitionHandle {
     pub(crate) id: PartitionId,
     pub(crate) topic: Arc<str>,
     pub(crate) view: ArcSwap<View>,
-    /// Who waits, and which of its partitions this one is.
+    /// The waiting fetches, each with this partition's index in its request.
     waiters: Mutex<Vec<(Arc<Waiter>, usize)>>,
     has_waiters: AtomicBool,
 }
@@ -166,8 +168,8 @@ impl PartitionHandle {
         }
     }
 
-    /// Wakes `waiter` at the next publication that moves what can be read; this is its partition
-    /// number `slot`.
+    /// Registers `waiter` to be woken when the readable range changes. `slot` is this partition's
+    /// index in the fetch request.
     pub(crate) fn register(&self, waiter: &Arc<Waiter>, slot: usize) {
         if waiter.set_listed(slot, true) {
             return;
@@ -180,7 +182,7 @@ impl PartitionHandle {
         self.has_waiters.store(true, Ordering::SeqCst);
     }
 
-    /// Wakes everybody who waits here; after the view was stored.
+    /// Wakes all waiting fetches. Call this after publishing the new view.
     pub(crate) fn wake(&self) {
         if !self.has_waiters.load(Ordering::SeqCst) {
             return;
@@ -191,18 +193,18 @@ impl PartitionHandle {
             std::mem::take(&mut *waiters)
         };
         for (waiter, slot) in waiters {
-            // Before it is notified: it registers again before it looks again.
+            // Clear the flag before notifying, so that the woken fetch can register again.
             waiter.set_listed(slot, false);
             waiter.notify.notify_one();
         }
     }
 }
 
-/// Every partition hosted here, by id.
+/// The partitions hosted on this broker, by id.
 #[derive(Default)]
 pub(crate) struct PartitionRegistry {
     partitions: ArcSwap<HashMap<PartitionId, Arc<PartitionHandle>>>,
-    /// Fetches that wait.
+    /// Number of fetches that are waiting for data.
     pub(crate) purgatory_size: AtomicUsize,
 }
 
@@ -219,7 +221,8 @@ impl PartitionRegistry {
         self.partitions.load_full()
     }
 
-    /// Adds and removes in one step: a shard collects a whole metadata update first.
+    /// Adds and removes partitions atomically. This copies the map, so shards call it once per
+    /// metadata update.
     pub(crate) fn change(&self, added: &[Arc<PartitionHandle>], removed: &[PartitionId]) {
         if added.is_empty() && removed.is_empty() {
             return;

@@ -1,9 +1,8 @@
-//! Reading what was found readable: several partitions under one limit, from their files.
+//! Reads the records of a fetch from segment files.
 //!
-//! A socket is fed with `sendfile` from threads that serve many sockets, and a page that is not in
-//! memory would stop all of them. So the I/O pool, which locates a range, looks whether it is there
-//! (`residency.rs`) and reads it if not. Only a little that was written a moment ago is read by those
-//! threads themselves.
+//! Network threads call `sendfile`, so a page cache miss would block all of their connections. The
+//! I/O pool therefore locates each range and loads it if it is not cached. Network threads read
+//! only small, recently written ranges themselves.
 
 use std::{fs::File, io, os::fd::AsFd, sync::Arc};
 
@@ -18,25 +17,25 @@ use crate::{
     view::View,
 };
 
-/// More partitions than this are not read on a thread that serves sockets.
+/// Maximum number of partitions that a fetch reads inline on a network thread.
 const AT_ONCE_MAX: usize = 16;
 
-/// Nor more than this of any: a copy that goes with the rest of the answer then costs less than a `sendfile`
-/// of its own, and the I/O pool has more threads for what takes time.
+/// Maximum bytes per partition for a read on a network thread. Up to this size, copying is cheaper
+/// than a separate `sendfile` call.
 const AT_ONCE_BYTES_MAX: usize = 16 << 10;
 
-/// What was read of several partitions, in their order.
+/// The per-partition results of a read, in request order.
 pub(super) struct Read {
     pub(super) results: Vec<Result<FetchedPartition, FetchError>>,
-    /// One of them has more that can be read now: a limit or the end of a segment came first.
+    /// Whether a size limit or segment boundary left available records unread.
     pub(super) is_cut: bool,
 }
 
-/// What a request asks for.
+/// The offsets and size limits of a fetch request.
 pub(super) struct Wanted {
-    /// From where on, and how many bytes at most.
+    /// The fetch offset and byte limit of each partition.
     pub(super) partitions: Vec<(Offset, usize)>,
-    /// Of all of them together.
+    /// The byte limit for all partitions together.
     pub(super) max_bytes: usize,
 }
 
@@ -50,19 +49,19 @@ impl Wanted {
     }
 }
 
-/// How records are read.
+/// How fetched records are read from their segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum How {
-    /// Into memory.
+    /// Copy the records into memory.
     Copied,
-    /// As ranges of files, once they are in the page cache.
+    /// Load the records into the page cache and return file ranges for `sendfile`.
     Ranges,
-    /// Into memory, if it is little and need not be waited for.
+    /// Copy the records into memory, but fail if they are large or the read would block.
     AtOnce,
 }
 
-/// Reads on this thread, which serves sockets: what was written a moment ago is in the page cache, and
-/// costs less than to ask another thread. `None` if anything would have to wait for the disk.
+/// Reads recently written records directly on the network thread, which is cheaper than using the
+/// I/O pool. Returns `None` if the read is too large or would block on the disk.
 pub(super) fn read_at_once(looks: &[Look], wanted: &Wanted) -> Option<Read> {
     let readable = |look: &&Look| matches!(look, Look::Readable { .. });
     if looks.iter().filter(readable).count() > AT_ONCE_MAX {
@@ -71,8 +70,8 @@ pub(super) fn read_at_once(looks: &[Look], wanted: &Wanted) -> Option<Read> {
     without_waiting(|| read_all(looks, wanted, How::AtOnce))
 }
 
-/// Reads in the order of the request, so that a partition behind others has its turn when those have less.
-/// `None` only of what is to be read at once: something cannot.
+/// Reads the partitions in request order until the byte limit is used up. Returns `None` only if an
+/// inline read must be retried on the I/O pool.
 pub(super) fn read_all(looks: &[Look], wanted: &Wanted, how: How) -> Option<Read> {
     let (mut left, mut first, mut is_cut) = (wanted.max_bytes, true, false);
     let mut results = Vec::with_capacity(looks.len());
@@ -101,13 +100,14 @@ pub(super) fn read_all(looks: &[Look], wanted: &Wanted, how: How) -> Option<Read
         match read {
             Ok((records, next_offset)) => {
                 is_cut |= next_offset < *upper;
-                // KIP-74: the first partition with data gives at least one batch, later ones may not.
+                // Only the first partition with data may exceed the limits to return one batch
+                // (KIP-74).
                 first &= records.is_empty();
                 left = left.saturating_sub(records.len());
                 answer.records = records;
                 results.push(Ok(answer));
             }
-            // Whatever it is, it is met again by who may wait.
+            // Retry on the I/O pool, which may block and will report any real error.
             Err(_) if how == How::AtOnce => return None,
             Err(error) => results.push(read_failed(answer, view, &error)),
         }
@@ -115,7 +115,7 @@ pub(super) fn read_all(looks: &[Look], wanted: &Wanted, how: How) -> Option<Read
     Some(Read { results, is_cut })
 }
 
-/// Whole batches between two offsets, and the offset at which they end.
+/// Reads whole batches from `offset` up to `upper`. Returns them with the next offset to read.
 fn read_one(
     reader: &LogReader,
     (offset, upper): (Offset, Offset),
@@ -123,7 +123,7 @@ fn read_one(
     at_least_one: bool,
     how: How,
 ) -> Result<(FetchedRecords, Offset), ReadError> {
-    // Of a damaged log only what was checked is given out (P-28).
+    // A log with known corruption serves only CRC-checked batches (P-28).
     let is_damaged = reader.damage().is_some();
     if how == How::Copied || (is_damaged && how == How::Ranges) {
         let (bytes, next_offset) = reader.read(offset, upper, limit, at_least_one)?;
@@ -146,9 +146,9 @@ fn read_one(
         let bytes = slice.read().map_err(ReadError::Io)?;
         return Ok((FetchedRecords::Memory(bytes), slice.next_offset));
     }
-    // Whoever sends it must not wait for the disk, and what comes from there need not be what was written:
-    // both take a read of all of it, here. Of a closed segment nobody knows when that was: a page in
-    // memory may have been read ahead.
+    // Read and CRC-check the range unless it is cached and in the active segment. This keeps
+    // `sendfile` from blocking and detects disk corruption. Cached pages of older segments may come
+    // from read-ahead, so they are checked too.
     let is_here = |file: Arc<File>| is_here(file.as_fd(), slice.position, slice.len);
     let slice = if slice.is_newest()
         && slice
@@ -180,7 +180,7 @@ fn read_failed(
             log_start: view.log_start_offset,
             end: view.log_end_offset,
         }),
-        // A truncation is under way: the reader asks again.
+        // The log is being truncated. Return no records, so that the client fetches again.
         ReadError::Truncated => Ok(answer),
         ReadError::Corrupt { .. } if view.has_lost_records => Err(FetchError::Lost),
         ReadError::Corrupt { .. } | ReadError::Io(_) => {

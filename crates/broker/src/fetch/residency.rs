@@ -1,14 +1,15 @@
-//! Whether a file range is in the page cache before it is sent. Memory may still run out until then:
-//! then one read is slow.
+//! Checks whether a file range is in the page cache. Pages may still be evicted before they are
+//! sent, which only slows that send.
 
 use std::os::fd::BorrowedFd;
 
 use rustix::io::{Errno, ReadWriteFlags, preadv2};
 
-/// What the kernel reads ahead at a time: a range is looked at in pieces of this size.
+/// The kernel's read-ahead size. Page cache residency is sampled in pieces of this size.
 const PIECE_BYTES: usize = 128 << 10;
 
-/// Whether all of a range is in memory, as far as the ends of its pieces tell.
+/// Returns whether a file range is in the page cache, by sampling the first and last byte of each
+/// piece.
 pub(crate) fn is_here(file: BorrowedFd<'_>, position: u64, len: usize) -> bool {
     let offset = |bytes: usize| position.saturating_add(u64::try_from(bytes).unwrap_or(0));
     (0..len).step_by(PIECE_BYTES).all(|at| {
@@ -17,7 +18,8 @@ pub(crate) fn is_here(file: BorrowedFd<'_>, position: u64, len: usize) -> bool {
     })
 }
 
-/// Whether a byte can be had without waiting for the disk; true where the file system cannot tell.
+/// Returns whether a byte can be read without disk I/O. Returns true if the file system does not
+/// support the check.
 fn is_resident(file: BorrowedFd<'_>, offset: u64) -> bool {
     let mut byte = [0];
     let mut slices = [std::io::IoSliceMut::new(&mut byte)];
@@ -41,7 +43,7 @@ mod tests {
         assert!(is_here(file.as_fd(), 5, len - 5), "just written");
         file.sync_all().unwrap();
         fadvise(&file, 0, None, Advice::DontNeed).unwrap();
-        // True only where files live in memory.
+        // Not asserted, because tmpfs never evicts pages.
         println!("still here: {}", is_here(file.as_fd(), 5, len - 5));
         let mut all = vec![0; len];
         rustix::io::pread(&file, &mut all, 0).unwrap();

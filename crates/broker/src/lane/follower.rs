@@ -8,10 +8,11 @@ use tokio::sync::Notify;
 use ottla_rpc::replication::{Ack, FollowerMessage, Hello, Subscribe};
 use ottla_types::PartitionId;
 
-/// Credit of the live lane waits for an acknowledgement to go with it, up to so much.
+/// On the live stream, less flow-control credit than this is sent with the next acknowledgement
+/// instead of in its own message.
 const CREDIT_ALONE_BYTES: u64 = 1 << 20;
 
-/// What goes out on one stream next.
+/// The contents of the follower's next message to the leader.
 #[derive(Default)]
 pub(crate) struct Outbound {
     pub(crate) hello: Option<Hello>,
@@ -21,10 +22,10 @@ pub(crate) struct Outbound {
     pub(crate) closed: bool,
 }
 
-/// One stream's way out.
+/// The follower's send queue for one replica stream.
 #[derive(Default)]
 pub(crate) struct Out {
-    /// Acknowledgements go this way, too.
+    /// Whether this is the live stream, which also carries acknowledgements.
     is_live: bool,
     outbound: Mutex<Outbound>,
     notify: Notify,
@@ -53,14 +54,14 @@ impl Out {
         }
     }
 
-    /// Sends credit that no acknowledgement has taken along.
+    /// Sends any flow-control credit that is still waiting for an acknowledgement to carry it.
     pub(crate) fn return_rest(&self) {
         if self.outbound.lock().credit > 0 {
             self.notify.notify_one();
         }
     }
 
-    /// The next message; `None` once closed.
+    /// Waits for the next message to send. Returns `None` once the stream is closed.
     pub(crate) async fn next(&self) -> Option<FollowerMessage> {
         while !self.outbound.lock().closed {
             if let Some(message) = self.take() {
@@ -71,7 +72,7 @@ impl Out {
         None
     }
 
-    /// What has gathered, if anything has.
+    /// Takes all queued items as one message, or returns `None` if the queue is empty.
     pub(crate) fn take(&self) -> Option<FollowerMessage> {
         let mut outbound = self.outbound.lock();
         let idle = outbound.hello.is_none()
@@ -87,7 +88,7 @@ impl Out {
     }
 }
 
-/// Gives a frame's bytes back to the leader when it is dropped.
+/// Returns a frame's flow-control credit to the leader when dropped.
 pub(crate) struct CreditGuard {
     pub(crate) bytes: u64,
     pub(crate) out: Weak<Out>,

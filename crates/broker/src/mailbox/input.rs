@@ -1,4 +1,4 @@
-//! What a shard is told. Everything names its partition; nothing needs an order across partitions.
+//! The messages that a shard receives. Their order matters only within one partition.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ use crate::{
     rejected::{BatchSequence, BatchTarget},
 };
 
-/// One batch of a producer.
+/// A produced batch queued for its shard.
 pub(crate) struct ProduceInput {
     pub(crate) id: PartitionId,
     pub(crate) batch: BytesMut,
@@ -36,17 +36,17 @@ impl ProduceInput {
     }
 }
 
-/// A follower's acknowledgement.
+/// A follower's acknowledgement of replicated records.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct AckInput {
     pub(crate) id: PartitionId,
     pub(crate) subscription: u64,
     pub(crate) report: FollowerReport,
-    /// Newest round of confirmation that reached it.
+    /// The latest leadership confirmation round that the follower has received.
     pub(crate) confirm: u64,
 }
 
-/// A follower asks for a partition from its log end on.
+/// A follower's request to stream a partition from its log end offset.
 #[derive(Clone)]
 pub(crate) struct SubscribeInput {
     pub(crate) id: PartitionId,
@@ -57,153 +57,153 @@ pub(crate) struct SubscribeInput {
     pub(crate) lane: Arc<Lane>,
 }
 
-/// A frame from a leader.
+/// A replication frame received from a leader.
 pub(crate) struct FrameInput {
     pub(crate) id: PartitionId,
     pub(crate) leader: BrokerId,
     pub(crate) facts: FrameFacts,
     pub(crate) records: Vec<Bytes>,
-    /// The leader's marks if the records are from its compacted range, else zero.
+    /// The leader's compaction offsets if the records are from its compacted range, otherwise zero.
     pub(crate) cleaner_marks: CleanerMarks,
-    /// Newest round of confirmation that its leader has begun.
+    /// The leader's latest leadership confirmation round.
     pub(crate) confirm: u64,
-    /// Returns the frame's credit when the frame is done with, used or refused.
+    /// Returns the frame's flow-control credit when the frame is dropped.
     #[allow(dead_code, reason = "held for its drop")]
     pub(crate) credit: CreditGuard,
 }
 
-/// A log found and recovered at start.
+/// An opened and recovered log, ready to be handed to its shard.
 pub(crate) struct RecoveredLog {
     pub(crate) id: PartitionId,
     pub(crate) topic: Arc<str>,
     pub(crate) log: Log,
     pub(crate) high_watermark: Offset,
-    /// Recovery found damage below what was durable.
+    /// Whether recovery found corruption in records that had been flushed.
     pub(crate) damaged: bool,
 }
 
-/// A read for a follower that is behind.
+/// The result of a disk read for a follower that is catching up.
 pub(crate) struct ChunkRead {
     pub(crate) id: PartitionId,
     pub(crate) follower: BrokerId,
     pub(crate) subscription: u64,
-    /// The log that was read.
+    /// The log generation when the read started, used to detect a concurrent truncation.
     pub(crate) generation: u64,
-    /// Its marks before the read.
+    /// The log's compaction offsets when the read started, used to detect concurrent compaction.
     pub(crate) cleaner_marks: CleanerMarks,
     pub(crate) from: Offset,
     pub(crate) result: Result<(Bytes, Offset), ReadError>,
 }
 
-/// A client deletes records.
+/// A DeleteRecords request for one partition.
 pub(crate) struct DeleteRecordsInput {
     pub(crate) id: PartitionId,
-    /// All below goes; `None` is the high watermark.
+    /// Records below this offset are deleted. `None` means the high watermark.
     pub(crate) before: Option<Offset>,
-    /// Answered with the low watermark.
+    /// Receives the partition's new low watermark.
     pub(crate) reply: oneshot::Sender<Result<Offset, DeleteRecordsError>>,
 }
 
-/// What became of a log start on its way to the disk.
+/// The result of checkpointing a partition's log start offset.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LogStartKept {
     pub(crate) id: PartitionId,
-    /// In which life of its log it was asked for.
+    /// The log generation for which the checkpoint was requested.
     pub(crate) life: u64,
-    /// It is there; `None` if it could not be written.
+    /// The persisted log start offset, or `None` if the write failed.
     pub(crate) kept: Option<Offset>,
 }
 
-/// A compaction pass on its way between a shard and the cleaner pool.
+/// A compaction pass in progress, handed back and forth between a shard and the cleaner pool.
 pub(crate) struct RunningPass {
     pub(crate) id: PartitionId,
     pub(crate) pass: CleanPass,
     pub(crate) started: MonotonicMs,
-    /// When the I/O limit allows the next step.
+    /// When the cleaner's I/O rate limit allows the next step.
     pub(crate) resume_micros: u64,
 }
 
-/// What is known about the leadership.
+/// The result of confirming leadership through the ISR.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Confirmation {
-    /// It held at some instant after the question.
+    /// This replica was still the leader at some point after the request arrived.
     Leads,
-    /// It is over, or was never ours.
+    /// This replica is not the leader in the requested epoch.
     NotLeader,
-    /// Only the controllers know.
+    /// The ISR cannot confirm leadership, so the caller must query the controller.
     AskController,
 }
 
-/// Anything but a client's request or an acknowledgement.
+/// A message to a shard, other than a produced batch or a follower's acknowledgement.
 pub(crate) enum Input {
-    /// Logs recovered at start.
+    /// Take ownership of logs that were recovered at startup.
     Adopt(Vec<RecoveredLog>),
-    /// A log found at start that could not be opened.
+    /// A log was found at startup but could not be opened.
     Unopened { id: PartitionId, topic: Arc<str> },
-    /// Metadata moved.
+    /// The cluster metadata changed.
     Image {
         image: Arc<Image>,
         changed: Arc<Changed>,
     },
-    /// Frames from a leader.
+    /// Replication frames arrived from a leader.
     Frames(Vec<FrameInput>),
-    /// A follower subscribes.
+    /// A follower subscribes to a partition.
     Subscribe(SubscribeInput),
-    /// A follower wants no more of it.
+    /// A follower cancels its subscription to a partition.
     Unsubscribe {
         id: PartitionId,
         follower: BrokerId,
         subscription: u64,
     },
-    /// A follower's live lane closed.
+    /// A follower's live replica stream closed.
     StreamClosed { follower: BrokerId, lane: u64 },
-    /// A lane has credit again for a session that waits.
+    /// A follower returned flow-control credit, so this blocked partition may send again.
     Credit { id: PartitionId, follower: BrokerId },
-    /// A read for a follower is done.
+    /// A catch-up read for a follower completed.
     ChunkRead(ChunkRead),
-    /// A stream to a leader is up.
+    /// The replica stream to a leader connected.
     LinkUp { leader: BrokerId },
-    /// It broke.
+    /// The replica stream to a leader closed.
     LinkDown { leader: BrokerId },
-    /// A flush is done.
+    /// A log flush completed.
     Flushed {
         id: PartitionId,
         done: FlushDone,
         micros: u64,
     },
-    /// The controller has answered a proposal, or nobody knows.
+    /// An ISR proposal got a response from the controller or timed out.
     IsrAnswered {
         id: PartitionId,
         proposal: IsrProposal,
         answer: IsrAnswer,
     },
-    /// Somebody must know whether this replica still leads in this epoch.
+    /// Confirm that this replica is still the leader in the given epoch.
     Confirm {
         id: PartitionId,
         leader_epoch: LeaderEpoch,
         reply: oneshot::Sender<Confirmation>,
     },
-    /// A client deletes records.
+    /// A DeleteRecords request for one partition.
     DeleteRecords(DeleteRecordsInput),
-    /// Log starts are on disk as they were asked to be, or are not.
+    /// A write of the log start offset checkpoint succeeded or failed.
     LogStartsKept(Vec<LogStartKept>),
-    /// Which producers the log knows.
+    /// A DescribeProducers request for one partition.
     DescribeProducers {
         id: PartitionId,
         reply: oneshot::Sender<Option<Vec<ActiveProducer>>>,
     },
     /// The partition may start a compaction pass.
     CleanAdmitted(PartitionId),
-    /// A compaction pass is back from the cleaner pool.
+    /// The cleaner pool completed a step of a compaction pass.
     CleanStep(Box<RunningPass>, Result<CleanStep, CleanError>),
-    /// The disk has room again, or none.
+    /// The disk became full or stalled, or recovered.
     SpaceChanged,
-    /// The log directory failed: so has every log in it.
+    /// The log directory failed, so all of its replicas must go offline.
     DirectoryFailed,
-    /// Answer everybody, close the logs, end the thread.
+    /// Fail pending requests, close the logs and stop the shard.
     Close {
         done: oneshot::Sender<Vec<PartitionMarks>>,
     },
-    /// End the thread as a killed process would.
+    /// Stop the shard without flushing, to simulate a crash.
     Kill,
 }

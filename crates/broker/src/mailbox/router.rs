@@ -6,7 +6,7 @@ use ottla_types::PartitionId;
 
 use super::{Input, Mailbox};
 
-/// Every shard's inbox, and which partition belongs to which.
+/// The mailboxes of all shards, addressable by partition.
 pub(crate) struct Router {
     mailboxes: Vec<Arc<Mailbox>>,
 }
@@ -39,7 +39,8 @@ impl Router {
     }
 }
 
-/// A topic's partitions go round the shards, each topic starting elsewhere.
+/// Returns the shard that owns a partition. Partitions are assigned round-robin, starting at a hash
+/// of the topic id.
 pub(crate) fn shard_of(id: PartitionId, shards: usize) -> usize {
     let (high, low) = id.topic_id.uuid().as_u64_pair();
     let start = (high ^ low).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 33;

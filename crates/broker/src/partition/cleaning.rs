@@ -1,4 +1,4 @@
-//! A replica's part in compaction: when it may be cleaned, and what follows from each step.
+//! Log compaction for one replica: planning a pass and applying the result of each step.
 
 use tracing::{error, info, warn};
 
@@ -7,24 +7,28 @@ use ottla_storage::{CleanError, CleanLimits, CleanPass, CleanPlan, CleanStep};
 use super::{Now, Partition};
 use crate::{env::Env, mailbox::RunningPass};
 
-/// After a failed pass the partition sits out this many periods of `log.cleaner.backoff.ms`.
+/// After a failed compaction pass, the partition is skipped for this many `log.cleaner.backoff.ms`
+/// periods.
 const RETRY_BACKOFFS: u64 = 20;
 
 impl Partition {
-    /// Whether the last pass failed, or the log is damaged.
+    /// Returns whether the log is compacted and is either corrupt or failed its last compaction
+    /// pass.
     pub(crate) fn is_uncleanable(&self) -> bool {
         self.settings.log.compaction.is_some()
             && (self.retry_cleaning_at.is_some() || self.damage.is_some())
     }
 
-    /// What a pass would do now; `None` if the log is not compacted or cannot be cleaned now.
+    /// Plans a compaction pass. Returns `None` if the log is not compacted or cannot be cleaned
+    /// now.
     pub(crate) fn plan_cleaning(&mut self, env: &Env, now: Now) -> Option<CleanPlan> {
         // Without a leader epoch the topic's own configuration has not arrived yet.
         self.replica.leader_epoch()?;
         self.settings.log.compaction?;
         let durable_start = self.kept_log_start();
         let log = self.log.as_mut()?;
-        // A pass drops what lies below the log start, so a crash must not take that start back.
+        // Compaction drops records below the log start offset, so that offset must be persisted
+        // first.
         if durable_start != log.log_start_offset() || self.retry_cleaning_at > Some(now.at) {
             return None;
         }
@@ -53,13 +57,14 @@ impl Partition {
         let limits = CleanLimits {
             key_map_bytes: settings.dedupe_buffer_bytes / settings.threads.max(1),
             io_buffer_bytes: settings.io_buffer_bytes / settings.threads.max(1),
-            // Cleaning frees space, so it goes on after replication has stopped (P-23).
+            // Compaction frees space, so it may use less free space than replication requires
+            // (P-23).
             free_bytes_min: env.config.replication_free_bytes_min / 2,
         };
         Some(self.log.as_ref()?.begin_cleaning(plan, limits))
     }
 
-    /// Applies the result of a step; returns whether the pass continues.
+    /// Applies the result of a compaction step. Returns whether the pass continues.
     pub(crate) fn on_clean_step(
         &mut self,
         env: &Env,
@@ -101,7 +106,8 @@ impl Partition {
         false
     }
 
-    /// Discards the log of a follower that cannot be continued from a compacted leader (ADR 13).
+    /// Discards the follower's log and replicates it again, because compaction has made it
+    /// impossible to continue (ADR 13).
     pub(super) fn refill(&mut self, env: &Env, now: Now, reason: &str) {
         let Some(log) = self.log.as_mut() else { return };
         let (start, end) = (log.log_start_offset(), log.log_end_offset());

@@ -1,17 +1,13 @@
-//! Whether this replica still leads, asked of those who would know (P-18, P-29, C-12).
+//! Confirms through the ISR that this replica is still the leader (P-18, P-29, C-12).
 //!
-//! A leader that was paused or cut off believes in an epoch that may be over. It asks every other
-//! member of the maximal ISR whether it still follows in this epoch. Whoever led next would have
-//! been one of them, and by following elsewhere it would not answer; so when all have answered, no
-//! later epoch had committed anything before the round began. No clock is trusted, nothing is
-//! written, and no controller is needed.
+//! A paused or partitioned leader may not know that its epoch has ended. It sends a round number to
+//! the other members of the maximal ISR, which echo it only while they follow in this epoch. Any
+//! successor would be one of them. So once all have echoed, no later epoch had committed anything
+//! when the round began. This needs no clock, write or controller.
 //!
 //! # Invariants
-//! * A round's number is drawn after everybody who waits for it had asked, and a follower repeats
-//!   only numbers that it saw while it followed in this epoch.
-//! * Where somebody outside the maximal ISR may be elected (below `min.insync.replicas`, where
-//!   eligible leader replicas exist, KIP-966), the ISR's word proves nothing: the controller's is
-//!   needed.
+//! * A round starts after all of its requests have arrived.
+//! * If a replica outside the maximal ISR is electable (KIP-966), only the controller can confirm.
 
 use std::collections::BTreeMap;
 
@@ -25,32 +21,32 @@ use super::Partition;
 
 type Reply = oneshot::Sender<Confirmation>;
 
-/// Who waits for which round.
+/// The pending leadership confirmation requests of one partition.
 #[derive(Default)]
 pub(super) struct Confirmations {
-    /// Number of the last round begun; rises over all epochs.
+    /// Number of the latest confirmation round. It keeps increasing across leader epochs.
     round: u64,
-    /// Those whom the round in flight answers; none if there is none.
+    /// Requests that the confirmation round in flight will complete.
     asked: Vec<Reply>,
-    /// Those who came after it had begun.
+    /// Requests that arrived after the current confirmation round began, and wait for the next.
     next: Vec<Reply>,
-    /// The newest round that each follower has repeated, in this epoch.
+    /// The latest confirmation round that each follower has echoed in this leader epoch.
     heard: BTreeMap<BrokerId, u64>,
 }
 
 impl Confirmations {
-    /// The number that frames carry.
+    /// Returns the confirmation round number to send to the followers.
     pub(super) fn last_round(&self) -> u64 {
         self.round
     }
 
-    /// A follower has seen this round.
+    /// Records that a follower has echoed a confirmation round.
     pub(super) fn heard(&mut self, follower: BrokerId, round: u64) {
         let heard = self.heard.entry(follower).or_default();
         *heard = round.max(*heard);
     }
 
-    /// The epoch is over.
+    /// Fails all pending confirmations because the leader epoch has ended.
     pub(super) fn refuse(&mut self) {
         self.heard.clear();
         self.answer_all(Confirmation::NotLeader);
@@ -66,7 +62,7 @@ impl Confirmations {
         self.asked.is_empty() && self.next.is_empty()
     }
 
-    /// Begins the next round; false if nobody waits for it.
+    /// Starts the next confirmation round. Returns false if no request is waiting for one.
     fn begin(&mut self) -> bool {
         self.next.retain(|reply| !reply.is_closed());
         if self.next.is_empty() {
@@ -85,18 +81,18 @@ impl Confirmations {
 }
 
 impl Partition {
-    /// Somebody must know whether this replica leads in `leader_epoch`.
+    /// Queues a request to confirm that this replica still leads in `leader_epoch`.
     pub(crate) fn on_confirm(&mut self, leader_epoch: LeaderEpoch, reply: Reply) {
         let leads = self.replica.leader().map(|leader| leader.leader_epoch());
         if leads == Some(leader_epoch) {
-            // Answered when the shard's round ends.
             self.confirmations.next.push(reply);
         } else {
             let _ = reply.send(Confirmation::NotLeader);
         }
     }
 
-    /// As follower: the leader has begun this round.
+    /// Records a confirmation round received from the leader, to be echoed in the next
+    /// acknowledgement.
     pub(super) fn see_confirmation(&mut self, round: u64) {
         if round > self.follower.confirm_seen {
             self.follower.confirm_seen = round;
@@ -104,7 +100,7 @@ impl Partition {
         }
     }
 
-    /// Begins rounds and answers those that everybody has heard of.
+    /// Starts confirmation rounds and completes those that the whole maximal ISR has echoed.
     pub(super) fn settle_confirmations(&mut self, env: &Env) {
         while !self.confirmations.is_idle() {
             let Some(leader) = self.replica.leader() else {
@@ -120,8 +116,8 @@ impl Partition {
                 if !self.confirmations.begin() {
                     return;
                 }
-                // At once, not with the next marks: somebody waits. A follower that subscribes
-                // later hears of it with the answer to its subscription.
+                // Send the round number immediately, because a client is waiting. A follower that
+                // subscribes later receives it in the subscription response.
                 for session in self.sessions.values() {
                     session.lane.push_control(self.frame(session.subscription));
                 }

@@ -1,13 +1,13 @@
-//! A replica whose log was found damaged while it served (P-28).
+//! Repairs a replica whose log is found corrupt at run time (P-28).
 //!
-//! It goes on, reading only what it checks, until the controller has let others lead and taken it
-//! out of ISR and ELR. With the epoch that says so nothing counts that it told its leader before:
-//! then it cuts its log before the damage, and follows like one that has fallen behind.
+//! The replica serves only CRC-checked reads until the controller has moved leadership away and
+//! removed it from the ISR and ELR. That starts a new leader epoch, which voids its earlier
+//! acknowledgements. It then truncates the corrupt segments and catches up as a normal follower.
 //!
 //! # Invariants
-//! * The log is cut only in an epoch in which the leader has not heard of it.
-//! * Where nobody else has what was committed nothing is cut: what is sound stays readable, and
-//!   what is lost is said.
+//! * The log is truncated only in an epoch in which it has reported no progress.
+//! * The last copy of committed records is never truncated. Valid batches stay readable, and reads
+//!   of corrupt ones fail.
 
 use tracing::{error, info, warn};
 
@@ -20,7 +20,7 @@ use crate::env::Env;
 
 use super::{Now, Partition};
 
-/// Between two reports of the same damage.
+/// Interval between repeated reports of the same corruption to the controller.
 const REPORT_MS: u64 = 2_000;
 
 /// The progress of a replica's repair after log corruption.
@@ -34,11 +34,11 @@ pub(super) enum Health {
     Refilling,
 }
 
-/// Damage that is not healed yet.
+/// The reporting state of unrepaired log corruption.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Damaged {
     next_report: MonotonicMs,
-    /// Nobody else is known to have the records.
+    /// Whether this is the only replica known to have the committed records.
     pub(super) alone: bool,
 }
 
@@ -47,7 +47,7 @@ impl Partition {
         self.log.as_ref().and_then(Log::damage)
     }
 
-    /// Sees whether a read or a scrub has found anything, and asks the controller for help.
+    /// Checks whether a read or a scrub has found corruption, and reports it to the controller.
     pub(super) fn look_for_damage(&mut self, env: &Env, now: Now) {
         let Some(damage) = self.found_damage() else {
             self.changes.view |= self.damage.take().is_some();
@@ -77,7 +77,8 @@ impl Partition {
         self.damage = Some(Damaged { next_report, alone });
     }
 
-    /// Whether the log may be cut before its damage once `record` is taken in.
+    /// Returns whether `record` makes it safe to truncate the corrupt segments: it starts a new
+    /// epoch in which this replica is a follower and not electable.
     pub(super) fn may_start_anew(&self, env: &Env, record: &PartitionRecord) -> bool {
         let member = [&record.isr, &record.elr, &record.last_known_elr];
         let counts = member.iter().any(|of| of.contains(&env.config.broker_id));
@@ -91,7 +92,8 @@ impl Partition {
         unheard && follows && !counts && self.found_damage().is_some()
     }
 
-    /// Cuts the log before the damage; the leader has the rest.
+    /// Quarantines the first corrupt segment and all later ones, so that they are replicated again
+    /// from the leader.
     pub(super) fn start_anew(&mut self, env: &Env, now: Now) {
         let (Some(log), Some(_)) = (self.log.as_mut(), self.replica.follower()) else {
             return;
@@ -108,13 +110,14 @@ impl Partition {
         self.after_truncation(env, now, outcome);
     }
 
-    /// The controller was told, took this replica out of the ISR, and has let it in again: whole,
-    /// unless it leads because nobody had more.
+    /// Clears the corruption marker once the replica is back in the ISR. If it returned as the
+    /// leader, no replica had more data and the quarantined records are lost.
     pub(super) fn forget_damage(&mut self, env: &Env, record: &PartitionRecord) {
         let refilled = record.leader != Some(env.config.broker_id);
         let Some(log) = self.log.as_mut() else { return };
         let forgotten = log.forget_damage(refilled);
-        // Else it is tried again: a file that stays says at the next start that this replica is damaged.
+        // On failure the next metadata update retries, because a leftover marker would flag the
+        // replica as corrupt at the next startup.
         if forgotten.is_ok() {
             self.health = Health::Healthy;
         }

@@ -1,4 +1,4 @@
-//! How a partition ends on this broker: its disk failed, or it is closed or deleted.
+//! Partition teardown after a loss of leadership, a log failure, a shutdown or a deletion.
 
 use ottla_storage::Log;
 use tracing::{error, warn};
@@ -11,7 +11,7 @@ use crate::{
 use super::Partition;
 
 impl Partition {
-    /// An operation failed: if the disk is to blame, the replica is gone until the next start.
+    /// Handles a failed log operation. Takes the replica offline if the log directory has failed.
     pub(super) fn on_log_error(&mut self, env: &Env, error: &ottla_storage::LogError) {
         if env.disk.log_dir.failed() {
             self.fail(env, error);
@@ -20,8 +20,8 @@ impl Partition {
         }
     }
 
-    /// The log directory failed (S-6), or what belongs to this partition alone: nothing is served or
-    /// acknowledged from here any more.
+    /// Takes the replica offline after its log or the whole log directory failed (S-6), and reports
+    /// the failure.
     pub(crate) fn fail(&mut self, env: &Env, error: &dyn std::error::Error) {
         if self.log.is_none() {
             return;

@@ -1,4 +1,5 @@
-//! Flushing: one in flight per log, the next begins when it completes (group commit).
+//! Log flushing with group commit: one flush per log is in flight, and the next starts when it
+//! completes.
 
 use std::sync::Arc;
 
@@ -22,7 +23,7 @@ pub(super) struct FlushState {
 
 impl Partition {
     pub(crate) fn on_flushed(&mut self, env: &Env, now: Now, done: FlushDone, micros: u64) {
-        // One of a replica that was here before speaks of another log.
+        // Ignore a flush completion from an earlier log generation.
         if self.flush.in_flight != Some(done.generation()) {
             return;
         }
@@ -31,7 +32,8 @@ impl Partition {
         env.metrics.log_flush_micros.add(micros);
         let Some(log) = self.log.as_mut() else { return };
         if let Err(error) = log.on_flushed(done) {
-            // Not at once again: whatever was missing has to come back first.
+            // Delay the retry until the next tick, so that a transient error does not cause a busy
+            // loop.
             self.flush.failed = true;
             self.on_log_error(env, &error);
             return;
@@ -67,7 +69,8 @@ impl Partition {
         });
     }
 
-    /// In mode `page`: notes that unflushed bytes are there, and flushes every so many messages.
+    /// Tracks unflushed data in flush mode `page`, and starts a flush when `flush.messages` is
+    /// reached.
     pub(super) fn note_unflushed(&mut self, env: &Env, now: Now) {
         if self.settings.flush_mode == FlushMode::Ack {
             return;

@@ -1,4 +1,4 @@
-//! The follower's side of replication: subscribing, appending, cutting, acknowledging.
+//! The follower's side of replication: subscribing, appending, truncating and acknowledging.
 
 use bytes::Bytes;
 use tracing::{info, warn};
@@ -13,7 +13,7 @@ use crate::{env::Env, mailbox::FrameInput};
 
 use super::{Health, Now, Partition, log_marks};
 
-/// How long a follower without room waits before it asks for more.
+/// Delay before a follower resubscribes after a full disk or another transient storage error.
 const NO_SPACE_BACK_OFF_MS: u64 = 1_000;
 
 /// The state that a replica keeps about its leader while it is a follower.
@@ -36,7 +36,7 @@ pub(super) struct FollowerState {
 }
 
 impl Partition {
-    /// Counts this partition on the stream to the leader it follows.
+    /// Switches this partition to the replica stream of `leader`, and releases its previous stream.
     pub(super) fn follow(&mut self, env: &Env, leader: Option<BrokerId>) {
         if self.follower.leader == leader {
             return;
@@ -72,7 +72,8 @@ impl Partition {
         subscription: u64,
     ) {
         if self.health == Health::TruncationDue {
-            // The leader would take the log for whole. Once it is cut this subscribes again.
+            // Truncate the corrupt segments first, or the leader would count them as replicated. A
+            // successful truncation resubscribes.
             self.start_anew(env, now);
             return;
         }
@@ -101,7 +102,7 @@ impl Partition {
         env.peers.fetchers.subscribe(leader, message);
     }
 
-    /// A frame from the leader; its credit returns when `input` is dropped.
+    /// Handles a frame from the leader. Dropping `input` returns the frame's flow-control credit.
     pub(crate) fn on_frame(&mut self, env: &Env, now: Now, input: &FrameInput) {
         if self.follower.leader != Some(input.leader) && !active(Mutant::EpochNotChecked) {
             env.metrics.replica_frames_dropped.one();
@@ -189,7 +190,8 @@ impl Partition {
         }
     }
 
-    /// The leader proposes that we leave the ISR; we ask again when there is room.
+    /// Pauses replication until the disk has free space, and notifies the leader so that it can
+    /// shrink the ISR.
     fn on_no_space(&mut self, env: &Env, now: Now) {
         if !self.follower.no_space {
             warn!(topic = %self.handle.topic, partition = %self.id.partition, "no space to replicate");
@@ -201,7 +203,8 @@ impl Partition {
     }
 
     fn take_marks(&mut self, env: &Env, now: Now, facts: &FrameFacts) {
-        // Marks may overtake the records that they speak of, and are not sent again.
+        // A high watermark or log start offset can arrive before the records it covers and is not
+        // resent, so keep the highest values received.
         let told = self.follower.leader_marks.take().filter(|told| {
             told.leader_epoch == facts.leader_epoch && told.subscription == facts.subscription
         });
@@ -225,8 +228,9 @@ impl Partition {
         }
         self.note_truncation(env, to);
         let Some(log) = self.log.as_mut() else { return };
-        // The high watermark is no bound here: after a restart it can be below the touched offset.
-        // An electable replica only cuts uncommitted records, whatever marks it inherited.
+        // Compaction may have removed older values in favor of the records being truncated. Compare
+        // with the highest compacted offset, which can exceed the high watermark after a restart.
+        // An electable replica is exempt, because it truncates only uncommitted records.
         let touched = log.cleaner_marks().touched.min(log.log_end_offset());
         if to < touched && !self.metadata.is_electable {
             return self.refill(env, now, "records that replaced older values are truncated");
@@ -260,7 +264,8 @@ impl Partition {
     pub(super) fn after_truncation(&mut self, env: &Env, now: Now, outcome: Result<(), LogError>) {
         if let Err(error) = outcome {
             self.on_log_error(env, &error);
-            // What was cut is gone, whatever went wrong after that: damage in what is left, say.
+            // A failed truncation may still have shortened the log. If so, the state machine must
+            // learn the new offsets.
             let known = self.replica.marks().log_end_offset;
             let is_cut = |log: &Log| log.log_end_offset() < known;
             if !self.log.as_ref().is_some_and(is_cut) {
@@ -277,7 +282,7 @@ impl Partition {
         self.changes.readable = true;
     }
 
-    /// Tells the leader how far this replica is, once per round.
+    /// Reports this follower's progress to the leader, at most once per shard round.
     pub(super) fn send_ack(&mut self, env: &Env) {
         if !std::mem::take(&mut self.follower.ack_due) {
             return;

@@ -24,17 +24,18 @@ use super::{
     session::{CHUNK_BYTES, Session, State},
 };
 
-/// What becomes of a subscription.
+/// The outcome of handling a follower's subscription.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Subscribed {
-    /// It is answered.
+    /// The subscription was accepted, rejected or ignored as stale.
     Answered,
-    /// Metadata is behind it: try again when that has moved, within its time.
+    /// The follower has newer metadata than this broker. Retry the subscription after the next
+    /// metadata update.
     Park,
 }
 
 impl Partition {
-    /// As leader, of a new epoch: what followers had subscribed to was another one.
+    /// Starts a new leader epoch and drops the subscriptions and confirmations of the previous one.
     pub(super) fn begin_epoch(&mut self, leader_epoch: LeaderEpoch, start: Offset) {
         self.sessions.clear();
         self.confirmations.refuse();
@@ -45,7 +46,7 @@ impl Partition {
         self.changes.readable = true;
     }
 
-    /// A follower asks for everything from its log end on.
+    /// Handles a follower's request to stream records from its log end offset.
     pub(crate) fn on_subscribe(
         &mut self,
         env: &Env,
@@ -69,7 +70,7 @@ impl Partition {
             self.refuse(env, input, rpc::FrameError::UnknownPartition);
             return Subscribed::Answered;
         }
-        // Late, or repeated: what the follower has may have moved on since.
+        // Ignore a late or duplicate subscription, because its offsets may be out of date.
         let stale = self.sessions.get(&report.broker_id).is_some_and(|session| {
             (session.incarnation, session.subscription) >= (report.incarnation, input.subscription)
         });
@@ -128,7 +129,8 @@ impl Partition {
             now.at,
         );
         self.sessions.insert(input.report.broker_id, session);
-        // The marks again on every subscription: what was sent before may have been lost.
+        // Always send the high watermark and log start offset, because earlier frames may have been
+        // lost.
         input.lane.push_control(self.frame(input.subscription));
         self.report(env, now, input.report);
         self.advance_session(env, input.report.broker_id);
@@ -144,7 +146,7 @@ impl Partition {
         input.lane.push_control(frame);
     }
 
-    /// A parked subscription's time is over.
+    /// Rejects a subscription whose leader epoch did not reach this broker's metadata in time.
     pub(crate) fn refuse_parked(&self, env: &Env, input: &SubscribeInput) {
         self.refuse(env, input, rpc::FrameError::UnknownLeaderEpoch);
     }
@@ -163,7 +165,8 @@ impl Partition {
         let Some(session) = self.sessions.get_mut(&ack.report.broker_id) else {
             return;
         };
-        // An acknowledgement of another subscription may speak of another log.
+        // Ignore an acknowledgement from another subscription: the follower may have truncated its
+        // log since.
         if session.subscription != ack.subscription || session.incarnation != ack.report.incarnation
         {
             return;
@@ -195,7 +198,8 @@ impl Partition {
         }
     }
 
-    /// Sends freshly appended batches, from memory, before they are flushed here.
+    /// Sends newly appended batches to the followers from memory, without waiting for the local
+    /// flush.
     pub(super) fn push_appended(&mut self, env: &Env, appended: &[Appended]) {
         if self.sessions.is_empty() || appended.is_empty() {
             return;
@@ -245,7 +249,8 @@ impl Partition {
         self.advance_session(env, follower);
     }
 
-    /// Lets a session that is not live do what it can do now.
+    /// Advances a lagging follower's session: reads its next chunk from disk, or switches to live
+    /// pushes once it has caught up.
     fn advance_session(&mut self, env: &Env, follower: BrokerId) {
         let log_end = self.replica.marks().log_end_offset;
         let Some(session) = self.sessions.get_mut(&follower) else {
@@ -319,7 +324,7 @@ impl Partition {
             return;
         };
         if !same_log {
-            // The log was truncated or compacted during the read, so the marks may not describe it.
+            // The log was truncated or compacted during the read, so read the chunk again.
             self.advance_session(env, follower);
             return;
         }
@@ -372,7 +377,8 @@ impl Partition {
         };
         let separate = lane.number() != session.lane.number();
         if !lane.push_data(frame, bytes, self.id) {
-            // The lane tells when it has credit; the chunk is read again then.
+            // The stream is out of flow-control credit. The chunk is read again when credit
+            // returns.
             return;
         }
         env.metrics.replication_bytes_out.add_len(bytes);
@@ -385,10 +391,10 @@ impl Partition {
         self.advance_session(env, follower);
     }
 
-    /// What cannot be read cannot be sent: the follower starts anew, where it is told to.
+    /// Ends a follower's session after a failed catch-up read, and sends the error to the follower.
     fn on_chunk_failed(&mut self, env: &Env, follower: BrokerId, error: &ottla_storage::ReadError) {
         if matches!(error, ottla_storage::ReadError::OutOfRange { .. }) {
-            // Deleted while the follower had yet to read it: it starts over at the log start.
+            // The follower's next offset was deleted, so it must restart at the log start offset.
             if let Some(session) = self.sessions.remove(&follower) {
                 let frame = rpc::Frame {
                     out_of_range: true,
@@ -402,7 +408,7 @@ impl Partition {
             warn!(topic = %self.handle.topic, partition = %self.id.partition, %follower, %error,
                 "read for a follower failed");
         } else if self.damage.is_none() {
-            // Told once: see what becomes of damage.
+            // Count corruption only until it is known. `damage.rs` logs and reports it.
             env.metrics.corrupt_batches.one();
         }
         let Some(session) = self.sessions.remove(&follower) else {
@@ -415,7 +421,7 @@ impl Partition {
         session.lane.push_control(frame);
     }
 
-    /// Tells every subscribed follower the marks as they are now.
+    /// Sends the current high watermark and log start offset to every subscribed follower.
     pub(super) fn send_marks(&self) {
         if self.replica.leader().is_none() {
             return;
@@ -427,7 +433,7 @@ impl Partition {
         }
     }
 
-    /// A frame without records.
+    /// Builds a replication frame with the leader's current offsets and no records.
     pub(super) fn frame(&self, subscription: u64) -> rpc::Frame {
         rpc::Frame {
             topic_id: self.topic_id.clone(),

@@ -1,11 +1,10 @@
-//! The old end of the log: what moves it, when that is on disk, and who waits for it
-//! (DeleteRecords).
+//! Advances and persists the log start offset, for retention and DeleteRecords.
 //!
 //! # Invariants
-//! * Nobody is told that records are gone before that is on the disk of every live replica, nor
-//!   while one that is away may be elected with them.
-//! * The checkpoint never says more than the log's start: a start that has to fall, because a
-//!   leader without what is here was elected, is on disk before anything is appended there.
+//! * DeleteRecords succeeds only after every live replica has persisted the new offset and no
+//!   replica outside the ISR is electable.
+//! * The checkpoint never exceeds the log start offset. If a new leader forces the offset down, the
+//!   checkpoint is rewritten before the next append.
 
 use ottla_replication::{FrameFacts, FrameKind};
 use ottla_storage::{ActiveProducer, DeletedSegment, Log, LogError};
@@ -20,28 +19,28 @@ use crate::{
 
 use super::{Now, Partition};
 
-/// Somebody who waits until all below an offset is gone from every live replica.
+/// A DeleteRecords request that waits for every live replica to apply it.
 struct Deletion {
     before: Offset,
     reply: oneshot::Sender<Result<Offset, DeleteRecordsError>>,
 }
 
-/// What is known of the log start's way to the disk, and who waits for it.
+/// The checkpoint state of the log start offset, and the DeleteRecords requests that wait for it.
 pub(super) struct LogStart {
-    /// On disk.
+    /// The persisted log start offset.
     kept: Offset,
-    /// On its way there.
+    /// The log start offset whose checkpoint write is in flight.
     asked: Option<Offset>,
-    /// It did not get there; asked again at the next tick.
+    /// Whether the last checkpoint write failed. The next tick retries it.
     failed: bool,
-    /// The generation of the log in which it last fell: what was asked before says nothing any
-    /// more, nor what was asked for a replica that was here before.
+    /// The log generation at the last log reset. Checkpoint completions for other generations are
+    /// ignored.
     life: u64,
     deletions: Vec<Deletion>,
 }
 
 impl LogStart {
-    /// Of a log as recovered: where it starts is where it would start again.
+    /// Creates the state for a recovered log, whose start offset is already durable.
     pub(super) fn new(log: &Log) -> LogStart {
         LogStart {
             kept: log.log_start_offset(),
@@ -52,7 +51,7 @@ impl LogStart {
         }
     }
 
-    /// Whether nobody waits, and nothing has to be asked again.
+    /// Returns whether no DeleteRecords request and no checkpoint retry is pending.
     pub(super) fn is_idle(&self) -> bool {
         self.deletions.is_empty() && !self.failed
     }
@@ -65,7 +64,7 @@ impl LogStart {
         }
     }
 
-    /// Whoever waits is told that it will not be.
+    /// Fails all pending DeleteRecords requests.
     pub(super) fn refuse(&mut self, why: &DeleteRecordsError) {
         for deletion in self.deletions.drain(..) {
             let _ = deletion.reply.send(Err(why.clone()));
@@ -74,13 +73,12 @@ impl LogStart {
 }
 
 impl Partition {
-    /// A client deletes records: the log starts later at once, and the client hears of it once
-    /// every live replica has followed.
+    /// Handles DeleteRecords. The log start offset advances immediately, and the response waits for
+    /// all live replicas.
     pub(crate) fn on_delete_records(&mut self, env: &Env, now: Now, input: DeleteRecordsInput) {
         match self.deletion_of(input.before) {
             Ok(before) => {
                 self.move_log_start(env, now, before);
-                // Answered when the shard's round ends, or later.
                 self.log_start.deletions.push(Deletion {
                     before,
                     reply: input.reply,
@@ -104,7 +102,7 @@ impl Partition {
         }
     }
 
-    /// Why nothing is deleted by way of this replica.
+    /// Returns the DeleteRecords error for a replica that is not the leader.
     fn no_deletions(&self) -> DeleteRecordsError {
         match (&self.log, self.metadata.leader) {
             (None, None) => DeleteRecordsError::Storage,
@@ -112,7 +110,7 @@ impl Partition {
         }
     }
 
-    /// Moves the log start up to this offset, as far as the log reaches.
+    /// Advances the log start offset to `to`, capped at the log end offset.
     pub(super) fn move_log_start(&mut self, env: &Env, now: Now, to: Offset) {
         let Some(log) = self.log.as_mut() else { return };
         let to = to.min(log.log_end_offset());
@@ -122,22 +120,23 @@ impl Partition {
         }
     }
 
-    /// Without room this replica takes no records and stands in no subscription. What the leader has
-    /// deleted goes here all the same: nothing else may ever make room (P-23).
+    /// Applies the leader's log start offset while replication is paused by a full disk. Deleting
+    /// records may be the only way to free space (P-23).
     pub(super) fn delete_without_room(&mut self, env: &Env, now: Now, frame: &FrameFacts) {
         let of_last_subscription = self.replica.follower().is_some_and(|follower| {
             frame.leader_epoch == follower.leader_epoch()
                 && frame.subscription == follower.subscription()
         });
-        // Records bring the marks along, and take the place of those that wait.
+        // Data frames also carry the log start offset, and replace any queued offset-only frame.
         let tells = matches!(frame.kind, FrameKind::Marks | FrameKind::Data { .. });
         if self.follower.no_space && of_last_subscription && tells {
             self.move_log_start(env, now, frame.log_start_offset);
         }
     }
 
-    /// Regular work on the log; records expire by `time`. Nothing goes before metadata has said what
-    /// this replica is: until then the log has the settings of a topic without configs (P-22).
+    /// Expires producers, rolls the active segment and applies retention as of `time`. Does nothing
+    /// before the first metadata arrives, because the topic's retention settings are unknown until
+    /// then (P-22).
     pub(crate) fn maintain(&mut self, env: &Env, now: Now, time: WallClockMs) {
         if self.replica.leader_epoch().is_none() {
             return;
@@ -146,7 +145,7 @@ impl Partition {
         let Some(log) = self.log.as_mut() else { return };
         log.expire_producers(now.at);
         let rolled = log.maybe_roll(now.wall);
-        // Also where there is no room for a new segment: this makes some.
+        // Apply retention even if the roll failed on a full disk, because retention frees space.
         let outcome = log.apply_retention(time, high_watermark);
         if let Err(error) = rolled {
             self.on_log_error(env, &error);
@@ -154,7 +153,8 @@ impl Partition {
         self.on_old_end_cut(env, now, outcome);
     }
 
-    /// The log start may have moved, even where a segment below it could not be set aside.
+    /// Handles the result of deleting old segments. The log start offset may have advanced even on
+    /// an error.
     fn on_old_end_cut(
         &mut self,
         env: &Env,
@@ -163,7 +163,7 @@ impl Partition {
     ) {
         match outcome {
             Ok(deleted) => {
-                // Their files stay for a while: readers may still hold them.
+                // Delay removing the segment files, because fetches may still be reading them.
                 let due = now.at.plus_ms(self.settings.log.file_delete_delay_ms);
                 env.disk.trash.put(deleted, due);
             }
@@ -173,19 +173,20 @@ impl Partition {
         self.on_log_changed(env, now);
         self.refresh_epochs();
         if self.replica.marks().log_start_offset != before {
-            // Waiting fetches may stand below it, and followers have to hear of it.
+            // Wake fetches that may now be out of range, and send the new log start offset to the
+            // followers.
             self.changes.readable = true;
             self.changes.marks = true;
         }
     }
 
-    /// The log start that no crash takes back.
+    /// Returns the persisted log start offset.
     pub(super) fn kept_log_start(&self) -> Offset {
         self.log_start.kept
     }
 
-    /// The log was dropped and starts at `offset` now, which may be lower than its checkpoint
-    /// says. A start would take that for the sign that all here is deleted.
+    /// Records that the log was reset to start at `offset`. Rewrites the checkpoint if it is
+    /// higher, because recovery would otherwise treat the new records as deleted.
     pub(super) fn keep_new_log_start(&mut self, env: &Env, offset: Offset) -> Result<(), LogError> {
         let Some(log) = self.log.as_ref() else {
             return Ok(());
@@ -199,8 +200,8 @@ impl Partition {
         Ok(())
     }
 
-    /// Tries again where the log start fell and the disk would not have it: nothing may be asked
-    /// for, and so appended, before it does.
+    /// Retries a failed checkpoint of a lowered log start offset. The follower must not subscribe
+    /// until this succeeds.
     pub(super) fn keep_fallen_log_start(&mut self, env: &Env) -> Result<(), LogError> {
         match self.log.as_ref().map(Log::log_start_offset) {
             Some(start) if start < self.log_start.kept => self.keep_new_log_start(env, start),
@@ -208,9 +209,9 @@ impl Partition {
         }
     }
 
-    /// A log without records is about to begin with a batch that holds its start. Where that is may
-    /// be said on disk by the name of its first segment alone, which goes, and the leader may have
-    /// told it already: so it is written down before.
+    /// Checkpoints the log start offset before an empty log appends a batch that begins below it.
+    /// That append replaces the first segment, whose file name may be the only durable record of an
+    /// acknowledged DeleteRecords.
     pub(super) fn keep_start_inside(&self, env: &Env, frame: &FrameFacts) -> Result<(), LogError> {
         let start = self.replica.marks().log_start_offset;
         if matches!(frame.kind, FrameKind::Data { base_offset, .. } if base_offset < start) {
@@ -235,7 +236,8 @@ impl Partition {
         self.follower.ack_due = true;
     }
 
-    /// Asks for what is not on disk yet, and answers those whose records are gone everywhere.
+    /// Requests a checkpoint if the log start offset has advanced, and completes the DeleteRecords
+    /// requests that all live replicas have applied.
     pub(super) fn settle_log_start(&mut self, env: &Env) {
         if let Some(log) = self.log.as_ref() {
             let start = log.log_start_offset();
@@ -254,8 +256,8 @@ impl Partition {
             self.log_start.refuse(&why);
             return;
         };
-        // Below min ISR one that left the ISR may be elected as it comes back, from before all this
-        // (KIP-966). Who waits is answered once it is in sync, or hears that his time is over.
+        // An eligible leader replica (KIP-966) could be elected with the deleted records still in
+        // its log. Requests wait until the ELR is empty, or time out.
         if !self.metadata.elr.is_empty() {
             return;
         }
@@ -274,7 +276,7 @@ impl Partition {
         }
     }
 
-    /// Which producers the log knows; `None` if it has failed.
+    /// Returns the log's active producers, or `None` if the log has failed.
     pub(crate) fn producers(&self) -> Option<Vec<ActiveProducer>> {
         self.log.as_ref().map(Log::producers)
     }

@@ -1,4 +1,4 @@
-//! Appending for producers, and answering them.
+//! The leader's produce path: checks, appends and acknowledges batches.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -19,7 +19,7 @@ use crate::{
 
 use super::{Now, Partition};
 
-/// Bytes that one vectored write takes at most.
+/// Size at which the batches collected in a round are written with one vectored write.
 const GROUP_BYTES_MAX: usize = 4 << 20;
 
 /// The produce requests in progress on one partition.
@@ -68,13 +68,13 @@ impl Produces {
     }
 }
 
-/// Batches that become one write.
+/// Batches collected for a single log write.
 #[derive(Default)]
 struct Group {
     batches: Vec<BytesMut>,
     tickets: Vec<(Ticket, BatchHeader)>,
     bytes: usize,
-    /// Epoch and last sequence of each producer in the group: its next batch continues from here.
+    /// The epoch and last sequence number of each producer with a batch in this pending write.
     producers: BTreeMap<i64, (i16, i32)>,
 }
 
@@ -115,7 +115,7 @@ impl Partition {
         !self.produces.queued.is_empty()
     }
 
-    /// Appends what was queued, in order, in as few writes as sequence checks allow.
+    /// Appends the queued batches in order, in as few writes as the sequence checks allow.
     pub(crate) fn append_queued(&mut self, env: &Env, now: Now) {
         let mut group = Group::default();
         for queued in std::mem::take(&mut self.produces.queued) {
@@ -144,7 +144,8 @@ impl Partition {
 
     fn check_may_append(&self, env: &Env, queued: &ProduceInput) -> Result<(), ProduceError> {
         if self.log.is_none() {
-            // Once the controller has moved the leadership, its clients are told where to.
+            // The log has failed. Redirect the client if the controller has already elected another
+            // leader.
             let elsewhere = self
                 .metadata
                 .leader
@@ -168,7 +169,8 @@ impl Partition {
             env.metrics.no_space_rejections.one();
             return Err(ProduceError::NoSpace);
         }
-        // Here, because a group of batches is refused as one.
+        // Check the size before the append, where one oversized batch would fail all batches of the
+        // write.
         let size_bytes = u64::try_from(queued.batch.len()).unwrap_or(u64::MAX);
         if size_bytes > self.settings.log.segment_bytes {
             return Err(ProduceError::BatchTooLargeForSegment);
@@ -323,7 +325,8 @@ impl Partition {
                     produced,
                     ticket,
                 };
-                // Duplicates may wait for less than what was appended since.
+                // Keep the queue sorted: a duplicate batch waits for its original offset, which may
+                // be lower than others.
                 let at = self
                     .produces
                     .waiting
@@ -333,7 +336,7 @@ impl Partition {
         }
     }
 
-    /// Answers everybody whose records the high watermark has passed (P-1).
+    /// Acknowledges every batch that the high watermark has passed (P-1).
     pub(super) fn answer_waiting(&mut self) {
         self.produces.answer_ready();
         if self.produces.is_idle() {
@@ -356,7 +359,6 @@ impl Partition {
         }
     }
 
-    /// The epoch in which this replica leads.
     pub(super) fn leader_epoch(&self) -> LeaderEpoch {
         self.replica.leader_epoch().unwrap_or_default()
     }

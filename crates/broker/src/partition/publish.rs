@@ -1,4 +1,4 @@
-//! What a partition shows of itself: its view, its marks for the checkpoints, its epochs.
+//! Exports a partition's state: its published view, checkpoint offsets and leader epoch history.
 
 use std::sync::Arc;
 
@@ -67,7 +67,7 @@ impl Partition {
         })
     }
 
-    /// Tells the controller how long this log is, if it cannot name a leader before it knows.
+    /// Reports the log's last epoch and end offset if the controller needs them to elect a leader.
     pub(super) fn report_log(&self, env: &Env, image: &Image, record: &PartitionRecord) {
         let Some(broker_epoch) = image
             .broker(env.config.broker_id)

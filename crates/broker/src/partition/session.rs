@@ -1,14 +1,13 @@
-//! A follower's subscription, on the leader's side: live from memory, or catching up from files.
+//! The leader's state for one follower subscription.
 //!
-//! A session is *live* while each append goes to the live lane at once. Behind, it reads files on
-//! the I/O pool; its chunks go to the catch-up lane while they do not reach the log end, so that
-//! gigabytes never stand before the live tail. At the tail, once nothing is outstanding on the
-//! catch-up lane, the last chunk and whatever was appended during its read go to the live lane,
-//! and the session is live.
+//! A *live* session gets each append from memory on the live lane. A lagging session reads chunks
+//! from disk and sends them on the catch-up lane, so that bulk data never delays other partitions'
+//! live traffic. Its last chunk, and the appends made during that read, go to the live lane, and
+//! the session becomes live.
 //!
 //! # Invariant
-//! Between the two lanes there is no order; so nothing is sent on the live lane while the
-//! catch-up lane holds anything unacknowledged of this session.
+//! The two lanes are not ordered relative to each other. A session therefore sends no records on
+//! the live lane while it has unacknowledged records on the catch-up lane.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -18,43 +17,44 @@ use ottla_types::{BrokerEpoch, MonotonicMs, Offset};
 
 use crate::lane::Lane;
 
-/// One chunk read from files.
+/// Size of one disk read for a follower that is catching up.
 pub(super) const CHUNK_BYTES: usize = 1 << 20;
-/// Appends kept in memory for a session whose last chunk is being read.
+/// Maximum bytes of new appends buffered for a follower while its catch-up read is in flight.
 const PENDING_BYTES_MAX: usize = 4 << 20;
 
-/// Where a session stands.
+/// The sending state of a follower's session.
 pub(super) enum State {
-    /// Appends go out as they happen.
+    /// The follower is caught up, and each append is sent to it immediately.
     Live,
-    /// A read is in flight; `pending` holds what was appended since it was asked for.
+    /// A catch-up read is in flight. `pending` buffers the batches appended since it started.
     Reading {
-        /// The log end when the read was asked for.
+        /// The log end offset when the read started.
         until: Offset,
         pending: Vec<Bytes>,
         pending_bytes: usize,
-        /// `pending` grew too large and was dropped: another read follows.
+        /// Whether the buffered appends exceeded their limit and were dropped, so that another read
+        /// is needed.
         overflow: bool,
     },
-    /// Waits for the follower to acknowledge what the catch-up lane carries.
+    /// The session waits for the follower to acknowledge all records sent on the catch-up stream.
     Draining,
-    /// Waits for credit.
+    /// The session waits for flow-control credit or for an acknowledgement.
     Waiting,
 }
 
-/// One follower's subscription.
+/// One follower's subscription to this partition.
 pub(super) struct Session {
     pub(super) incarnation: BrokerEpoch,
     pub(super) subscription: u64,
-    /// The live lane it came in on.
+    /// The live replica stream on which the subscription arrived.
     pub(super) lane: Arc<Lane>,
     pub(super) state: State,
-    /// Everything below has been sent.
+    /// The next offset to send to the follower.
     pub(super) next: Offset,
-    /// Sent and not acknowledged: end offset and size.
+    /// The end offset and size of each frame that the follower has not acknowledged.
     outstanding: VecDeque<(Offset, usize)>,
     pub(super) outstanding_bytes: usize,
-    /// End of what was sent on the catch-up lane; acknowledged once the follower is here.
+    /// End offset of the unacknowledged records on the catch-up stream, if there are any.
     pub(super) catch_up_end: Option<Offset>,
     /// When the follower subscribed, or last acknowledged new records.
     pub(super) progressed_at: MonotonicMs,
@@ -87,7 +87,7 @@ impl Session {
         self.outstanding_bytes += bytes;
     }
 
-    /// The follower's log end is here.
+    /// Releases the sent frames that the follower's acknowledged log end offset covers.
     pub(super) fn acknowledged(&mut self, log_end: Offset, now: MonotonicMs) {
         while self
             .outstanding
@@ -104,7 +104,7 @@ impl Session {
         }
     }
 
-    /// Keeps an append for the end of the read in flight.
+    /// Buffers appended batches, to be sent when the catch-up read in flight completes.
     pub(super) fn keep(&mut self, batches: &[Bytes]) {
         let State::Reading {
             pending,
@@ -127,7 +127,8 @@ impl Session {
         pending.extend_from_slice(batches);
     }
 
-    /// Nothing of this partition may go out before more is acknowledged: a quarter of the window.
+    /// Returns whether this partition's unacknowledged bytes exceed its quarter of the stream's
+    /// flow-control window.
     pub(super) fn is_over_share(&self) -> bool {
         self.outstanding_bytes > self.lane.window_bytes() / 4
     }

@@ -1,5 +1,5 @@
-//! A follower whose cleanly elected leader lacks committed records, for example because the leader
-//! was restored from a volume snapshot.
+//! Protects a follower from a cleanly elected leader that lacks committed records, for example
+//! because the leader was restored from a volume snapshot.
 //!
 //! # Invariant
 //! The follower keeps its log and acknowledges nothing to that leader.
@@ -14,7 +14,8 @@ use crate::{env::Env, mailbox::FrameInput};
 
 use super::{Now, Partition};
 
-/// Pause before the next subscription, which repeats the report if the leader is still the same.
+/// Delay before resubscribing to a leader that lacks committed records. Each attempt reports that
+/// leader to the controller again.
 const RETRY_MS: u64 = 500;
 
 impl Partition {
@@ -24,7 +25,7 @@ impl Partition {
         lineage::loses_committed_records(&self.epochs, committed, to, unclean)
     }
 
-    /// Keeps the log, and asks the controller to remove the leader that sent `frame`.
+    /// Skips the truncation and requests that the controller remove the leader that sent `frame`.
     pub(super) fn refuse_truncation(
         &mut self,
         env: &Env,

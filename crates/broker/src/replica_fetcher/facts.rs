@@ -1,4 +1,4 @@
-//! What a frame says, as the replication machine takes it.
+//! Converts protobuf replication frames into inputs for the replication state machine.
 
 use ottla_records::batches;
 use ottla_replication::{FrameFacts, FrameKind};
@@ -6,8 +6,8 @@ use ottla_rpc::replication::Frame;
 use ottla_storage::CleanerMarks;
 use ottla_types::{LeaderEpoch, Offset};
 
-/// A frame without its bytes. Batches that do not parse make it a refusal: the follower asks
-/// again. Their content is checked where they are appended.
+/// Extracts a frame's epoch, offsets and kind. Malformed batches count as a rejection, so that the
+/// follower resubscribes. CRCs are checked later, on append.
 pub(super) fn frame_facts(frame: &Frame) -> Option<FrameFacts> {
     let kind = if frame.error != 0 {
         FrameKind::Refused
@@ -32,7 +32,8 @@ pub(super) fn frame_facts(frame: &Frame) -> Option<FrameFacts> {
     })
 }
 
-/// The leader's marks, which are zero unless the frame is from its compacted range.
+/// Returns the leader's compaction offsets, which are zero unless the frame is from its compacted
+/// range.
 pub(super) fn cleaner_marks(frame: &Frame) -> CleanerMarks {
     let compacted = frame.compacted.unwrap_or_default();
     CleanerMarks {
@@ -54,7 +55,7 @@ fn data_kind(frame: &Frame) -> Option<FrameKind> {
             batch_epoch = batch_epoch.max(header.leader_epoch().unwrap_or_default());
         }
     }
-    // The frame also covers the gap before its first batch.
+    // A frame from a compacted range also covers the offset gap before its first batch.
     let from = frame
         .compacted
         .map(|compacted| Offset::saturating(compacted.from_offset));

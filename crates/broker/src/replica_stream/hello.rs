@@ -1,5 +1,5 @@
-//! Whether who calls itself a follower is one: of this cluster, meant for this broker, and in
-//! the registration that the controllers have given it.
+//! Validates a follower's handshake: its cluster id, the leader id and its current broker
+//! epoch.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use ottla_types::{BrokerEpoch, BrokerId};
 /// How long a registration may take to be known here.
 const REGISTRATION_WAIT: Duration = Duration::from_millis(250);
 
-/// The follower and its incarnation, if they are what the metadata says.
+/// Returns the follower's id and broker epoch if the handshake matches the metadata.
 pub(super) fn check(
     hello: &Hello,
     broker_id: BrokerId,
@@ -39,7 +39,8 @@ pub(super) fn check(
     Ok((follower, incarnation))
 }
 
-/// Waits a moment for the registration that a follower names: it may know of it before we do.
+/// Waits briefly for the follower's broker epoch to reach the local metadata, which may lag behind
+/// the follower's.
 pub(super) async fn await_registration(hello: &Hello, image: &MetadataCache) {
     let follower = BrokerId::new(hello.follower_id);
     let epoch = BrokerEpoch::new(hello.follower_broker_epoch);
@@ -55,7 +56,7 @@ pub(super) fn refuse(reason: &str) -> Status {
     Status::failed_precondition(reason.to_owned())
 }
 
-/// The incarnation in which a broker is registered, as far as known.
+/// Returns a broker's epoch according to the metadata image.
 fn registered(image: &Image, broker: BrokerId) -> Option<BrokerEpoch> {
     image.brokers.get(&broker).map(|broker| broker.epoch)
 }

@@ -15,14 +15,15 @@ use crate::{
     partition::Now,
 };
 
-/// Steps of an unthrottled pass between two visits to the shard.
+/// Compaction steps that an unthrottled pass runs on the cleaner pool before returning to the
+/// shard.
 const STEPS_PER_JOB: usize = 8;
 
 /// The compaction state of a shard.
 #[derive(Default)]
 pub(super) struct Cleaning {
     last_scan: MonotonicMs,
-    /// Passes that are ahead of `log.cleaner.io.max.bytes.per.second`.
+    /// Compaction passes that are paused by `log.cleaner.io.max.bytes.per.second`.
     throttled: Vec<RunningPass>,
 }
 
@@ -54,7 +55,7 @@ impl Shard {
         self.env.cleaner.submit(due.into_iter().map(|(_, id)| id));
     }
 
-    /// Starts a pass, unless the partition has gone or no longer needs one.
+    /// Starts a compaction pass, unless the partition was removed or no longer needs one.
     pub(super) fn on_clean_admitted(&mut self, now: Now, id: PartitionId) {
         let now = self.with_retention_time(now);
         match self
@@ -108,7 +109,7 @@ impl Shard {
             self.cleaning.throttled.push(*running);
             return;
         }
-        // Unused budget expires, so a pass that was held up does not burst.
+        // Unused I/O budget expires, so that a delayed compaction pass does not burst.
         let floor_micros = now_micros.saturating_sub(2_000 * super::TICK_MS);
         let (mailbox, metrics) = (Arc::clone(&self.env.mailbox), Arc::clone(&self.env.metrics));
         self.env.cleaner.pool.submit(move || {

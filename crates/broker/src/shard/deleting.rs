@@ -1,8 +1,9 @@
-//! A partition that leaves this broker.
+//! Removes partitions that are no longer assigned to this broker.
 //!
 //! # Invariant
-//! A log is deleted only if the metadata says that its topic was deleted or this replica was moved
-//! away. Absence from the metadata is no evidence: the controllers may have been restored (S-20).
+//! A log is deleted only if the metadata records that its topic was deleted or this replica was
+//! reassigned. Absence from the metadata is not enough, because the controllers may have been
+//! restored from a backup (S-20).
 
 use std::sync::Arc;
 
@@ -14,12 +15,12 @@ use super::Shard;
 use crate::api::ProduceError;
 
 impl Shard {
-    /// The topic is gone, or this broker is no replica of it any more.
+    /// Removes a partition whose topic was deleted or whose replica was reassigned.
     pub(super) fn delete(&mut self, id: PartitionId) {
         let Some(mut partition) = self.partitions.remove(&id) else {
             if let Some(topic) = self.missing.remove(&id) {
-                // Its log could not be opened, but may have a directory, whose name a topic made
-                // anew would wait for.
+                // The log was never opened, but its directory may exist and would block a
+                // re-created topic.
                 self.undeleted.insert(id, topic);
                 self.delete_again();
             }
@@ -27,7 +28,8 @@ impl Shard {
         };
         self.touched.remove(&id);
         self.removed.push(id);
-        // Should it come back, nothing late may be taken for its new log's.
+        // If the partition returns, its subscription ids must not match late frames for the old
+        // replica.
         self.first_subscription = self.first_subscription.max(partition.last_subscription());
         // Appended records survive on other replicas, unless the topic is deleted.
         let why = match self.image.partition(id) {
@@ -53,7 +55,8 @@ impl Shard {
         }
     }
 
-    /// Deletes a closed log or keeps it as a stray; false if that must be retried.
+    /// Deletes a closed log, or keeps it as a stray directory. Returns false if the operation must
+    /// be retried.
     fn dispose(&self, topic: &str, id: PartitionId) -> Result<bool, LogDirError> {
         let log_dir = &self.env.disk.log_dir;
         let disposal = if self.image.deleted_topics.contains(&id.topic_id) {
@@ -92,7 +95,8 @@ impl Shard {
         }
     }
 
-    /// Deletes what could not be deleted before: its name is not free until then.
+    /// Retries failed log deletions. A directory's name cannot be reused until its deletion
+    /// succeeds.
     pub(super) fn delete_again(&mut self) {
         if self.undeleted.is_empty() || self.env.disk.log_dir.failed() {
             return;
@@ -102,13 +106,14 @@ impl Shard {
         undeleted.retain(|id, topic| !matches!(self.dispose(topic, *id), Ok(true)));
         self.undeleted = undeleted;
         if self.undeleted.len() < before {
-            // A topic made anew may have met what was left of the old one.
+            // Retry failed opens now, because the deleted directory may have blocked a re-created
+            // topic.
             self.next_opening.clear();
         }
         self.purge_due = true;
     }
 
-    /// Frees the room of what was deleted, once for all of it.
+    /// Removes all directories that were renamed for deletion, in one job on the I/O pool.
     pub(super) fn purge_deleted(&mut self) {
         if !std::mem::take(&mut self.purge_due) {
             return;

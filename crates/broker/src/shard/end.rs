@@ -1,4 +1,4 @@
-//! How a shard ends: every log closed, or nothing done at all, as a killed process would.
+//! Stops a shard, either gracefully or by simulating a crash.
 
 use ottla_storage::PartitionMarks;
 use tokio::sync::oneshot;
@@ -8,14 +8,13 @@ use crate::{api::ProduceError, mailbox::ProduceInput};
 
 use super::Shard;
 
-/// How a shard's thread ends.
+/// A request to stop a shard, gracefully or as if killed.
 pub(crate) enum End {
     Close(oneshot::Sender<Vec<PartitionMarks>>),
     Kill,
 }
 
 impl Shard {
-    /// Ends in one way or the other.
     pub(crate) fn end(self, end: End) {
         match end {
             End::Close(done) => self.close(done),
@@ -23,9 +22,10 @@ impl Shard {
         }
     }
 
-    /// Answers everybody, flushes and closes every log; gives the marks of those closed cleanly.
+    /// Fails pending requests, flushes and closes all logs, and sends the offsets of the cleanly
+    /// closed logs to `done`.
     ///
-    /// The flush pool closes them, so that thousands wait for the disk side by side.
+    /// The logs are closed concurrently on the flush pool.
     fn close(mut self, done: oneshot::Sender<Vec<PartitionMarks>>) {
         self.refuse_queue(&ProduceError::ShuttingDown);
         let (closed, all_closed) = std::sync::mpsc::channel();
@@ -49,12 +49,12 @@ impl Shard {
             });
         }
         drop(closed);
-        // Ends when the last job has, with its sender.
+        // The iterator ends when the last close job drops its sender.
         let marks = all_closed.iter().flatten().collect();
         let _ = done.send(marks);
     }
 
-    /// Ends as a killed process would: nothing is flushed, nobody is answered in kind.
+    /// Simulates a crash: nothing is flushed, and pending produces fail with an unknown outcome.
     fn kill(mut self) {
         self.refuse_queue(&ProduceError::OutcomeUnknown);
         for partition in self.partitions.values_mut() {
@@ -67,7 +67,7 @@ impl Shard {
     }
 }
 
-/// Answers what has not been appended.
+/// Fails queued batches that were never appended.
 pub(super) fn refuse_all(produces: impl IntoIterator<Item = ProduceInput>, why: &ProduceError) {
     for produce in produces {
         produce.ticket.answer(Err(why.clone()));

@@ -1,4 +1,4 @@
-//! A partition that is new to its shard: its log is opened, or made.
+//! Opens or creates the logs of newly assigned partitions.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -11,17 +11,17 @@ use tracing::warn;
 use super::Shard;
 use crate::{mailbox::RecoveredLog, partition::Now};
 
-/// Between two attempts to open a log that the disk cannot read.
+/// Delay before retrying a log that failed to open with a persistent disk error.
 const REOPEN_MS: u64 = 30_000;
 
-/// A log of a partition that is new here, or why there is none.
+/// The result of opening or creating a log.
 type Opened = Result<(Log, Recovery), LogError>;
 
 impl Shard {
-    /// Makes the partitions of `ids` that are assigned to this broker and not here yet; says which are now.
+    /// Creates the partitions in `ids` that are assigned to this broker and not hosted yet.
     ///
-    /// Every new log waits for the disk several times, so all of them are opened at once: a thousand
-    /// one after the other would keep the shard from its other partitions for seconds.
+    /// The logs are opened concurrently. Each needs several fsyncs, so opening a thousand in
+    /// sequence would block the shard for seconds.
     pub(super) fn create_missing(&mut self, now: Now, image: &Arc<Image>, ids: &[PartitionId]) {
         let mut missing = Vec::new();
         for id in ids {
@@ -50,7 +50,8 @@ impl Shard {
                     .map_or(Ok(()), |stray| log_dir.import_stray(stray, topic, *id))
                     .and_then(|()| open(&log_dir, topic, *id, &settings.log, now, counts));
                 if let (Ok(_), Some(removal)) = (&opened, image.last_removal(*id, me)) {
-                    // Only saves the shard the syncs: it repeats the call and logs a failure.
+                    // This only moves the fsyncs off the shard thread. The shard repeats the call
+                    // and logs any failure.
                     let _ = log_dir.record_readded(topic, id.partition, removal);
                 }
                 all.lock().insert(*id, opened);
@@ -79,10 +80,9 @@ impl Shard {
         }
     }
 
-    /// Tried again at every tick, or now and then where only help from outside would mend it: a disk may
-    /// take seconds to say that it cannot read. Of a log that it knew as this partition's and could not open,
-    /// recovery has told the controller; of records that nobody knows whose they are, not yet. Once
-    /// nothing counts on them here, they make room.
+    /// Schedules a retry for a log that failed to open: at the next tick, or after `REOPEN_MS` for
+    /// a persistent disk error, since each attempt may block for seconds. Reports a directory
+    /// without a topic id to the controller. Recovery has already reported other failures.
     fn not_opened(&mut self, now: Now, topic: &str, id: PartitionId, error: &LogError) {
         if self.env.disk.log_dir.failed() {
             self.env.disk.failed.notify_one();
@@ -100,7 +100,8 @@ impl Shard {
     }
 }
 
-/// Opens a log, or makes it. Records that nobody knows whose they are make room if nothing `counts` on them.
+/// Opens or creates a log. An existing directory without a topic id is quarantined and replaced,
+/// unless the cluster relies on this replica's data.
 fn open(
     log_dir: &LogDir,
     topic: &str,
@@ -119,7 +120,7 @@ fn open(
     log_dir.open_log(topic, id, config.clone(), now.wall)
 }
 
-/// Whether somebody may rely on what this replica has stored.
+/// Returns whether the cluster may rely on this replica to hold committed records.
 fn counts_here(image: &Image, id: PartitionId, me: BrokerId) -> bool {
     image
         .partition(id)
