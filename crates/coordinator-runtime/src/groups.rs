@@ -1,50 +1,19 @@
-//! Hosted consumer groups: the coordinators of the `__consumer_offsets` partitions this broker
-//! leads, and warm standbys for those it follows.
-//!
-//! One owner has them all. It folds the committed records of every local replica into that
-//! partition's base; where it leads it drives the groups, appends what they want stored, and
-//! answers once that is committed.
-//!
-//! # Invariants
-//! * A partition serves only while this broker leads it in the epoch in which it was activated,
-//!   after everything below that epoch's start was applied (G-6, P-44).
-//! * An answer that grants something without storing anything waits until the leadership has been
-//!   confirmed after the question came (P-29, C-12).
-//! * Records are folded in the order of the log, each once, and only when committed.
-//! * Whoever asked gets exactly one answer: when the record is committed, when it may not be, or
-//!   when the leadership is gone.
-//!
-//! Start at [`GroupsHandle`] for what can be asked, at `owner.rs` for what decides, at
-//! `task.rs` for what runs it.
+//! The group coordinator as an instance of the runtime, on the topic `__consumer_offsets`.
 
-mod checkpoint;
-mod checkpoints;
-mod clock;
+mod calls;
 mod config;
-mod confirm;
-mod create;
-mod driven;
-mod handle;
-mod held;
-mod hosted;
-mod numbers;
-mod offsets_log;
-mod owner;
-mod roles;
-mod serve;
-mod tail;
-mod task;
+mod machine;
 mod topics;
-mod write;
+
+use ottla_coordinator::Coordinator;
+
+use crate::{handle::Handle, service::Service};
 
 pub use self::{
-    config::GroupsConfig,
-    driven::{Coordination, DrivenGroups, PendingGroup},
-    handle::{Groups, GroupsHandle},
-    numbers::GroupNumbers,
-    offsets_log::OffsetsLog,
+    calls::{DeleteGroup, DeleteOffsets, DescribeGroup, JoinGroup},
+    config::{GroupsConfig, OFFSETS_TOPIC},
+    machine::GroupMetrics,
 };
-
 pub use ottla_coordinator::{
     CommitPartition, CommitRequest, CommitTopic, CommittedOffset, CommittedTopic, DeletedOffset,
     DescribedMember, FetchOffsetsRequest, FetchedOffset, FetchedTopic, GenerationId,
@@ -52,8 +21,18 @@ pub use ottla_coordinator::{
     JoinedMember, LeaveRequest, LeavingMember, Protocol, SyncRequest, Synced,
 };
 
-/// The internal topic that holds groups and their offsets.
-pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
+/// The running group coordinator of one broker.
+pub type Groups = Service<Coordinator>;
 
-#[cfg(test)]
-mod tests;
+/// A handle to the group coordinator of one broker.
+pub type GroupsHandle = Handle<Coordinator>;
+
+impl GroupsHandle {
+    /// Lists the groups that this broker coordinates.
+    ///
+    /// # Errors
+    /// See [`Handle::scan`].
+    pub async fn list(&self) -> Result<Vec<GroupListing>, GroupError> {
+        self.scan(|groups| groups.list().collect()).await
+    }
+}

@@ -1,6 +1,45 @@
-//! Hosts the group coordinator on top of a broker.
+//! Runs coordinators: state machines whose state is stored in a replicated internal topic.
+//!
+//! The runtime keeps one [`StateMachine`] per local replica of the topic. On a follower it replays
+//! committed records, which makes the follower a warm standby. On the leader it also serves
+//! [`Call`]s, batches their records, and responds once those are committed.
+//!
+//! [`Runtime`] is the sans-IO core: it takes [`Event`]s and returns [`Work`]. [`Service`] drives it
+//! on tokio, and callers use its [`Handle`]. [`groups`] is the instance for consumer groups.
+//!
+//! # Invariants
+//! * A partition serves only in the leader epoch in which it was activated, and only after all
+//!   records of earlier epochs were applied (G-6, P-44).
+//! * A response that grants something without writing a record waits for a leadership confirmation
+//!   that started after the request arrived (P-29, C-12).
+//! * Only committed records are applied, in log order.
+//! * Every call gets exactly one response.
 
+mod batch;
+mod broker;
+mod call;
+mod checkpoint;
+mod config;
 pub mod groups;
-mod offsets_log;
+mod handle;
+mod machine;
+mod partition;
+mod runtime;
+mod service;
+mod tail;
+mod topic;
+mod work;
 
-use ottla_broker::*;
+pub use broker::BrokerAccess;
+pub use call::{Call, PendingResponse, Request, Served};
+pub use checkpoint::{DiskJob, DiskResult};
+pub use config::{RuntimeConfig, TopicSpec};
+pub use handle::Handle;
+pub use machine::{Context, Entry, StateMachine};
+pub use runtime::{ActivePartition, Runtime};
+pub use service::Service;
+pub use tail::{TailRead, TailResult};
+pub use work::{Event, Ticket, Work};
+
+#[cfg(test)]
+mod tests;

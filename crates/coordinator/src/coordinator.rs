@@ -16,8 +16,8 @@ use ottla_types::{MonotonicMs, PartitionIndex, ProducerId, TopicId};
 
 use crate::{
     CommittedState, Effect, GroupError, GroupRules, HeartbeatRequest, JoinRequest, LeaveRequest,
-    OffsetsRecord, PersistToken, Reply, ReplyToken, SyncRequest,
-    group::{Group, Now, accepted, check_size},
+    Now, OffsetsRecord, PersistToken, Reply, ReplyToken, SyncRequest,
+    group::{Group, accepted, check_size},
     outbox::{Outbox, Purpose},
 };
 
@@ -149,7 +149,7 @@ impl Coordinator {
     }
 
     /// What is to be done since the last call, in order.
-    pub fn take_effects(&mut self) -> Vec<Effect> {
+    pub fn take_effects(&mut self) -> Vec<Effect<OffsetsRecord, Reply>> {
         self.outbox.take_effects()
     }
 

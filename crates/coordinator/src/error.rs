@@ -1,5 +1,7 @@
 //! Why a group request was refused.
 
+use crate::effect::CoordinatorError;
+
 /// One list for all group APIs: Kafka's clients treat these errors alike wherever they appear.
 ///
 /// Unless said otherwise nothing was changed. A request answered with one of the first three may
@@ -63,4 +65,15 @@ pub enum GroupError {
     /// What would have to be stored does not fit one batch of the internal topic.
     #[error("the record is too large")]
     RecordTooLarge,
+}
+
+impl From<CoordinatorError> for GroupError {
+    fn from(error: CoordinatorError) -> GroupError {
+        match error {
+            CoordinatorError::NotAvailable => GroupError::CoordinatorNotAvailable,
+            CoordinatorError::LoadInProgress => GroupError::CoordinatorLoadInProgress,
+            CoordinatorError::NotCoordinator => GroupError::NotCoordinator,
+            CoordinatorError::RecordTooLarge => GroupError::RecordTooLarge,
+        }
+    }
 }

@@ -22,7 +22,7 @@ use bytes::Bytes;
 
 use ottla_types::{MonotonicMs, PartitionIndex, WallClockMs};
 
-use crate::{GenerationId, GroupError, GroupMetadataValue, OffsetsRecord, outbox::Outbox};
+use crate::{GenerationId, GroupError, GroupMetadataValue, Now, OffsetsRecord, outbox::Outbox};
 
 pub(crate) use self::{commit::accepted, room::check_size};
 
@@ -55,16 +55,6 @@ impl GroupState {
             GroupState::Dead => "Dead",
         }
     }
-}
-
-/// The instant of an input, on both clocks. Timers use the first; the second only ends up in
-/// records (P-22).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Now {
-    /// For every deadline.
-    pub monotonic: MonotonicMs,
-    /// For timestamps in records.
-    pub wall: WallClockMs,
 }
 
 /// A group as its coordinator drives it.

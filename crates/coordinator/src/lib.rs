@@ -15,6 +15,7 @@
 mod committed;
 mod config;
 mod coordinator;
+mod effect;
 mod error;
 mod generation;
 mod group;
@@ -27,10 +28,11 @@ mod subscription;
 pub use committed::{CommittedGroup, CommittedOffset, CommittedState};
 pub use config::GroupRules;
 pub use coordinator::{Coordinator, Topics};
+pub use effect::{CoordinatorError, Effect, Now, PersistToken, ReplyToken};
 pub use error::GroupError;
 pub use generation::GenerationId;
-pub use group::{GroupState, Now};
-pub use outbox::{DeletedOffset, Effect, PersistToken, Reply, ReplyToken};
+pub use group::GroupState;
+pub use outbox::{DeletedOffset, Reply};
 pub use placement::partition_for_group;
 pub use record::{
     DecodeError, EncodeError, GroupMetadataValue, MemberMetadata, OffsetCommitValue, OffsetsRecord,

@@ -1,18 +1,10 @@
 //! What a step of the coordinator asks its host to do.
 
 use crate::{
-    GenerationId, GroupError,
+    Effect, GenerationId, GroupError, PersistToken, ReplyToken,
     record::OffsetsRecord,
     request::{CommittedTopic, Joined, Synced},
 };
-
-/// The host's name for somebody who waits for an answer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct ReplyToken(pub u64);
-
-/// The coordinator's name for records that it wants stored.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct PersistToken(pub u64);
 
 /// One answer of [`crate::Coordinator::delete_offsets`].
 pub type DeletedOffset = (String, ottla_types::PartitionIndex, Result<(), GroupError>);
@@ -30,16 +22,6 @@ pub enum Reply {
     DeleteGroup(Result<(), GroupError>),
     /// To the deletion of offsets.
     DeleteOffsets(Result<Vec<DeletedOffset>, GroupError>),
-}
-
-/// One thing to do, in order.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Effect {
-    /// Answer.
-    Reply(ReplyToken, Reply),
-    /// Append these records and say with [`crate::Coordinator::on_persisted`] when they are
-    /// committed, or that they may not be. The order of these effects is the order in the log.
-    Persist(PersistToken, Vec<OffsetsRecord>),
 }
 
 /// What a stored record was for.
@@ -82,7 +64,7 @@ pub(crate) enum Purpose {
 /// Collects effects, and remembers what each persist is for.
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
-    effects: Vec<Effect>,
+    effects: Vec<Effect<OffsetsRecord, Reply>>,
     pending: std::collections::BTreeMap<PersistToken, Purpose>,
     next_token: u64,
 }
@@ -124,7 +106,7 @@ impl Outbox {
         std::mem::take(&mut self.pending).into_values().collect()
     }
 
-    pub(crate) fn take_effects(&mut self) -> Vec<Effect> {
+    pub(crate) fn take_effects(&mut self) -> Vec<Effect<OffsetsRecord, Reply>> {
         std::mem::take(&mut self.effects)
     }
 }

@@ -16,7 +16,7 @@ use std::fmt;
 
 use ottla_broker::MetricsSnapshot;
 use ottla_controller::ControllerMetrics;
-use ottla_coordinator_runtime::groups::GroupNumbers;
+use ottla_coordinator_runtime::groups::GroupMetrics;
 use ottla_gateway::GatewaySnapshot;
 use prometheus_client::{
     collector::Collector,
@@ -29,7 +29,7 @@ use prometheus_client::{
 pub(crate) struct NodeMetrics {
     pub(crate) started_at_seconds: f64,
     pub(crate) broker: Option<MetricsSnapshot>,
-    pub(crate) groups: Option<GroupNumbers>,
+    pub(crate) groups: Option<GroupMetrics>,
     pub(crate) gateway: Option<GatewaySnapshot>,
     pub(crate) controller: Option<ControllerMetrics>,
 }

@@ -385,7 +385,7 @@ impl NodeStatus for NodeState {
                 .lock()
                 .as_ref()
                 .map(BrokerHandle::metrics_snapshot),
-            groups: self.groups.lock().as_ref().map(GroupsHandle::numbers),
+            groups: self.groups.lock().as_ref().map(GroupsHandle::metrics),
             gateway: self.gateway.lock().as_deref().map(GatewayMetrics::snapshot),
             controller: self
                 .controller

@@ -1,8 +1,13 @@
-//! What an operator sets about groups and their internal topic, as plain values.
+//! Settings of the group coordinator and its internal topic.
 
 use ottla_coordinator::GroupRules;
 
-/// Configuration of hosted groups; the defaults are Kafka's.
+use crate::config::{RuntimeConfig, TopicSpec};
+
+/// The internal topic that stores group metadata and committed offsets.
+pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
+
+/// Configuration of the group coordinator; the defaults are Kafka's.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupsConfig {
     /// `group.min.session.timeout.ms`.
@@ -25,16 +30,15 @@ pub struct GroupsConfig {
     pub offsets_topic_partitions: i32,
     /// `offsets.topic.replication.factor`; `None` is min(3, registered brokers).
     pub offsets_topic_replication_factor: Option<i16>,
-    /// So many brokers are waited for, for a while, before the internal topic is created without a
-    /// replication factor.
+    /// Without a replication factor, topic creation waits up to 30 s for this many brokers.
     pub brokers_expected: usize,
     /// `offsets.topic.segment.bytes`.
     pub offsets_topic_segment_bytes: u64,
-    /// Most bytes of one batch of the internal topic (`message.max.bytes`).
+    /// Maximum size of one batch in the internal topic (`message.max.bytes`).
     pub offsets_batch_bytes_max: usize,
-    /// How often a partition is looked for whose checkpoint is due.
+    /// Minimum interval between two checkpoints of one offsets partition.
     pub checkpoint_interval_ms: u64,
-    /// Fewer records are replayed in no time.
+    /// Minimum number of new records that justifies a checkpoint.
     pub checkpoint_records_min: i64,
 }
 
@@ -62,6 +66,23 @@ impl Default for GroupsConfig {
 }
 
 impl GroupsConfig {
+    pub(super) fn runtime(&self) -> RuntimeConfig {
+        RuntimeConfig {
+            topic: TopicSpec {
+                name: OFFSETS_TOPIC.to_owned(),
+                partitions: self.offsets_topic_partitions,
+                replication_factor: self.offsets_topic_replication_factor,
+                brokers_expected: self.brokers_expected,
+                segment_bytes: self.offsets_topic_segment_bytes,
+            },
+            batch_bytes_max: self.offsets_batch_bytes_max,
+            write_timeout_ms: self.offsets_commit_timeout_ms,
+            expiry_interval_ms: self.offsets_retention_check_interval_ms,
+            checkpoint_interval_ms: self.checkpoint_interval_ms,
+            checkpoint_records_min: self.checkpoint_records_min,
+        }
+    }
+
     pub(super) fn rules(&self) -> GroupRules {
         GroupRules {
             session_timeout_min_ms: self.session_timeout_min_ms,

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use ottla_types::PartitionIndex;
 
 use crate::{
-    GroupDescription, GroupError, GroupListing, GroupState, OffsetsRecord, Reply, ReplyToken,
-    group::{Group, Now},
+    GroupDescription, GroupError, GroupListing, GroupState, Now, OffsetsRecord, Reply, ReplyToken,
+    group::Group,
     outbox::{DeletedOffset, Purpose},
 };
 

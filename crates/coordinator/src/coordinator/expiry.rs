@@ -8,9 +8,7 @@ use std::collections::BTreeSet;
 use ottla_types::{MonotonicMs, PartitionIndex};
 
 use crate::{
-    CommittedGroup, CommittedOffset, GroupState, OffsetsRecord,
-    group::{Group, Now},
-    outbox::Purpose,
+    CommittedGroup, CommittedOffset, GroupState, Now, OffsetsRecord, group::Group, outbox::Purpose,
 };
 
 use super::{Coordinator, Topics, admin::tombstone};

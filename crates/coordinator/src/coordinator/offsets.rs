@@ -10,10 +10,8 @@ use ottla_types::{PartitionIndex, WallClockMs};
 
 use crate::{
     CommitPartition, CommitRequest, CommitTopic, CommittedGroup, CommittedTopic,
-    FetchOffsetsRequest, FetchedOffset, FetchedTopic, GroupError, OffsetCommitValue, OffsetsRecord,
-    Reply, ReplyToken,
-    group::{Group, Now},
-    outbox::Purpose,
+    FetchOffsetsRequest, FetchedOffset, FetchedTopic, GroupError, Now, OffsetCommitValue,
+    OffsetsRecord, Reply, ReplyToken, group::Group, outbox::Purpose,
 };
 
 use super::{Coordinator, GROUP_ID_BYTES_MAX, Topics};

@@ -10,8 +10,8 @@ use ottla_types::{MonotonicMs, PartitionIndex, TopicId, WallClockMs};
 use crate::{
     CommitPartition, CommitRequest, CommitTopic, CommittedTopic, Coordinator, Effect,
     FetchOffsetsRequest, GenerationId, GroupError, GroupRules, HeartbeatRequest, JoinRequest,
-    Joined, OffsetsRecord, PersistToken, Protocol, Reply, ReplyToken, SyncRequest, Synced, Topics,
-    group::Now,
+    Joined, Now, OffsetsRecord, PersistToken, Protocol, Reply, ReplyToken, SyncRequest, Synced,
+    Topics,
 };
 
 pub(super) const GROUP: &str = "g";

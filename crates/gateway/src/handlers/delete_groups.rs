@@ -1,5 +1,6 @@
 //! DeleteGroups: empty groups and their offsets.
 
+use ottla_coordinator_runtime::groups::DeleteGroup;
 use ottla_wire::{
     ErrorCode,
     messages::{
@@ -17,14 +18,14 @@ pub(super) async fn handle(
     let names = request
         .groups_names
         .iter()
-        .map(|id| id.to_string())
+        .map(|id| DeleteGroup(id.to_string()))
         .collect();
-    let deleted = cx.groups().delete_groups(names).await;
+    let deleted = cx.groups().call_all(names).await;
     let rows = request
         .groups_names
         .into_iter()
         .zip(deleted)
-        .map(|(group_id, (_, result))| {
+        .map(|(group_id, result)| {
             let code = result.map_or_else(|error| error_code::group(&error), |()| ErrorCode::None);
             DeletableGroupResult::default()
                 .with_group_id(group_id)

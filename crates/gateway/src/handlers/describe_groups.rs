@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ottla_coordinator_runtime::groups::{GroupDescription, GroupError};
+use ottla_coordinator_runtime::groups::{DescribeGroup, GroupDescription, GroupError};
 use ottla_wire::messages::{
     DescribeGroupsRequest, DescribeGroupsResponse, GroupId,
     describe_groups_response::{DescribedGroup, DescribedGroupMember},
@@ -24,7 +24,7 @@ pub(super) async fn handle(
         if !seen.insert(group_id.clone()) {
             continue;
         }
-        let described = cx.groups().describe(&group_id).await;
+        let described = cx.groups().call(DescribeGroup(group_id.to_string())).await;
         let row = row(version, group_id, described);
         groups.push(if version >= 3 {
             row.with_authorized_operations(operations)

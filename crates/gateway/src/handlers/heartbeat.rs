@@ -16,7 +16,7 @@ pub(super) async fn handle(cx: &RequestContext, request: HeartbeatRequest) -> He
         member_id: request.member_id.to_string(),
         group_instance_id: request.group_instance_id.map(|id| id.to_string()),
     };
-    let result = cx.groups().heartbeat(alive).await;
+    let result = cx.groups().call(alive).await;
     let code = result.map_or_else(|error| error_code::group(&error), |()| ErrorCode::None);
     HeartbeatResponse::default().with_error_code(code.code())
 }

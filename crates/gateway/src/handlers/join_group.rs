@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use ottla_coordinator_runtime::groups::{GroupError, JoinRequest, Joined, Protocol};
+use ottla_coordinator_runtime::groups::{GroupError, JoinGroup, JoinRequest, Joined, Protocol};
 use ottla_wire::{
     StrBytes,
     messages::{JoinGroupRequest, JoinGroupResponse, join_group_response::JoinGroupResponseMember},
@@ -32,7 +32,7 @@ pub(super) async fn handle(cx: &RequestContext, request: JoinGroupRequest) -> Jo
         member_id_required: version >= 4,
         skip_assignment_supported: version >= 9,
     };
-    match cx.groups().join(join).await {
+    match cx.groups().call(JoinGroup::new(join)).await {
         Ok(joined) => accepted(version, joined),
         Err(error) => refused(version, member_id, &error),
     }

@@ -23,7 +23,7 @@ pub(super) async fn handle(cx: &RequestContext, request: LeaveGroupRequest) -> L
         members: members.iter().map(leaving).collect(),
     };
     let response = LeaveGroupResponse::default();
-    let results = match cx.groups().leave(leave).await {
+    let results = match cx.groups().call(leave).await {
         Ok(results) => results,
         Err(error) => return response.with_error_code(error_code::group(&error).code()),
     };

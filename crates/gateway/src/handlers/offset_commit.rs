@@ -32,7 +32,7 @@ pub(super) async fn handle(
         retention_ms: own_retention.filter(|ms| *ms >= 0),
         topics: request.topics.iter().map(commit_topic).collect(),
     };
-    let topics = match cx.groups().commit_offsets(commit).await {
+    let topics = match cx.groups().call(commit).await {
         Ok(committed) => committed.into_iter().map(committed_topic).collect(),
         Err(error) => {
             let code = group_code(&error, cx.version());

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ottla_coordinator_runtime::groups::DeleteOffsets;
 use ottla_types::PartitionIndex;
 use ottla_wire::{
     ErrorCode,
@@ -24,7 +25,14 @@ pub(super) async fn handle(
         (topic.name.to_string(), indexes.collect())
     });
     let asked: Vec<(String, Vec<PartitionIndex>)> = asked.collect();
-    let deleted = match cx.groups().delete_offsets(&request.group_id, asked).await {
+    let deleted = match cx
+        .groups()
+        .call(DeleteOffsets {
+            group_id: request.group_id.to_string(),
+            topics: asked,
+        })
+        .await
+    {
         Ok(deleted) => deleted,
         Err(error) => {
             let code = error_code::group(&error);

@@ -49,7 +49,7 @@ async fn many_groups(cx: &RequestContext, mut request: OffsetFetchRequest) -> Of
         }),
         require_stable,
     });
-    let fetched = cx.groups().fetch_offsets(asked.collect()).await;
+    let fetched = cx.groups().call_all(asked.collect()).await;
     let groups = request
         .groups
         .into_iter()
@@ -77,12 +77,7 @@ async fn one_group(cx: &RequestContext, request: OffsetFetchRequest) -> OffsetFe
         topics,
         require_stable: request.require_stable,
     };
-    let fetched = cx
-        .groups()
-        .fetch_offsets(vec![asked])
-        .await
-        .into_iter()
-        .next();
+    let fetched = cx.groups().call_all(vec![asked]).await.into_iter().next();
     let response = OffsetFetchResponse::default();
     match fetched.unwrap_or(Err(GroupError::CoordinatorNotAvailable)) {
         Ok(topics) => response.with_topics(topics.into_iter().map(old_topic).collect()),

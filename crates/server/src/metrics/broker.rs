@@ -3,7 +3,7 @@
 use std::{fmt, time::Duration};
 
 use ottla_broker::MetricsSnapshot;
-use ottla_coordinator_runtime::groups::GroupNumbers;
+use ottla_coordinator_runtime::groups::GroupMetrics;
 use prometheus_client::encoding::DescriptorEncoder;
 
 use super::encode::{gauge_family, metrics};
@@ -158,7 +158,7 @@ fn storage(encoder: &mut DescriptorEncoder, stats: &MetricsSnapshot) -> fmt::Res
     }
 }
 
-pub(super) fn groups(encoder: &mut DescriptorEncoder, groups: &GroupNumbers) -> fmt::Result {
+pub(super) fn groups(encoder: &mut DescriptorEncoder, groups: &GroupMetrics) -> fmt::Result {
     metrics! { encoder;
         gauge "kafka_coordinator_group_groupmetadatamanager_numgroups" = groups.groups,
             "Consumer groups coordinated by this broker.";

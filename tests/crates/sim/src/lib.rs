@@ -12,6 +12,7 @@ mod check;
 mod clients;
 mod compaction;
 mod controller;
+mod coordinator;
 mod event;
 mod follower;
 mod groups;

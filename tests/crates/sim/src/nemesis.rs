@@ -424,7 +424,7 @@ impl World {
         let at = &mut self.nodes[node];
         at.jobs.clear();
         at.requests.clear();
-        if let Some(mut groups) = at.groups.take() {
+        if let Some(groups) = at.groups.take() {
             groups.stop();
         }
         let stopped = at.broker.take().map(|broker| broker.stop());

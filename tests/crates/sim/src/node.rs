@@ -10,13 +10,15 @@ use ottla_broker::{
     BrokerConfig, LogConfig, TopicSettings,
     driven::{DiskJob, DrivenBroker, DrivenClock},
 };
-use ottla_coordinator_runtime::groups::{DrivenGroups, OFFSETS_TOPIC};
+use ottla_coordinator::Coordinator;
+use ottla_coordinator_runtime::groups::OFFSETS_TOPIC;
 use ottla_link::{RequestId, Subject};
 use ottla_storage::testing::{Faults, MemFiles};
 use ottla_types::{BrokerId, FlushMode, MonotonicMs, PartitionId, WallClockMs};
 
 use crate::{
     clients::PendingRequest,
+    coordinator::DrivenCoordinator,
     event::Event,
     params::{Micros, Params},
     rot::Rotten,
@@ -48,7 +50,7 @@ pub(crate) struct Node {
     pub(crate) life: u32,
     pub(crate) broker: Option<DrivenBroker>,
     /// The group coordinator, while the broker runs in a simulation with groups.
-    pub(crate) groups: Option<DrivenGroups>,
+    pub(crate) groups: Option<DrivenCoordinator<Coordinator>>,
     pub(crate) clock: Arc<DrivenClock>,
     started: Micros,
     /// Drift of the node's monotonic clock, in parts per million.
@@ -177,7 +179,7 @@ impl Node {
         self.broker = opened.ok();
         let hosted = self.broker.as_ref().zip(params.groups.as_ref());
         self.groups =
-            hosted.map(|(broker, groups)| DrivenGroups::new(broker.handle(), groups.config()));
+            hosted.map(|(broker, groups)| DrivenCoordinator::new(broker.handle(), groups.config()));
         if let Some(broker) = &self.broker {
             let (id, life) = (
                 u64::try_from(self.id.get()).unwrap_or(0),

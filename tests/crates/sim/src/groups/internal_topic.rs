@@ -134,7 +134,7 @@ impl World {
         let at = &mut self.nodes[node];
         let Some(groups) = &mut at.groups else { return };
         let mut found = Vec::new();
-        for begun in groups.coordinations() {
+        for begun in groups.runtime.active_partitions() {
             let epoch = begun.leader_epoch.get();
             if !self.groups.begun.insert((node, at.life, begun.id, epoch)) {
                 continue;

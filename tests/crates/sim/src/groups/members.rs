@@ -254,7 +254,7 @@ impl World {
             return;
         };
         let at = &mut self.groups.members[member];
-        let found = groups.find_coordinator(&at.group).ok();
+        let found = groups.find_coordinator(&at.group);
         at.coordinator = self.nodes.iter().position(|node| Some(node.id) == found);
     }
 

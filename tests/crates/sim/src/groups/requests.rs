@@ -1,13 +1,16 @@
 //! Delivers requests and responses between group members and coordinators.
 
+use ottla_coordinator::Coordinator;
+use ottla_coordinator_runtime::PendingResponse;
 use ottla_coordinator_runtime::groups::{
-    CommitRequest, CommittedTopic, DrivenGroups, FetchOffsetsRequest, FetchedTopic, GroupError,
-    HeartbeatRequest, JoinRequest, Joined, LeaveRequest, PendingGroup, SyncRequest, Synced,
+    CommitRequest, CommittedTopic, FetchOffsetsRequest, FetchedTopic, GroupError, HeartbeatRequest,
+    JoinGroup, JoinRequest, Joined, LeaveRequest, SyncRequest, Synced,
 };
 use ottla_metadata::Outcome;
 use ottla_types::PartitionId;
 
 use crate::{
+    coordinator::DrivenCoordinator,
     event::{Event, Request},
     net::Place,
     params::{MS, Micros, SECOND},
@@ -51,6 +54,8 @@ struct Grant {
     served: Option<(PartitionId, i32)>,
 }
 
+type PendingGroup<T> = PendingResponse<T, GroupError>;
+
 enum Pending {
     Join(PendingGroup<Joined>),
     Sync(PendingGroup<Synced>),
@@ -93,7 +98,7 @@ pub(crate) enum GroupMessage {
 }
 
 impl Pending {
-    fn take(&mut self, groups: &mut DrivenGroups) -> Option<Reply> {
+    fn take(&mut self, groups: &mut DrivenCoordinator<Coordinator>) -> Option<Reply> {
         match self {
             Pending::Join(pending) => pending.take().map(Reply::Join),
             Pending::Sync(pending) => pending.take().map(Reply::Sync),
@@ -165,8 +170,11 @@ impl World {
         let at = &mut self.nodes[node];
         let Some(groups) = &mut at.groups else { return };
         let pending = match question {
-            Question::Join(request) => Pending::Join(groups.join(request, unique)),
-            Question::Sync(request) => Pending::Sync(groups.sync(request)),
+            Question::Join(request) => Pending::Join(groups.call(JoinGroup {
+                request,
+                id_suffix: unique,
+            })),
+            Question::Sync(request) => Pending::Sync(groups.call(request)),
             Question::Heartbeat(request) => {
                 let group = request.group_id.clone();
                 let grant = Grant {
@@ -174,11 +182,11 @@ impl World {
                     served,
                     group,
                 };
-                Pending::Heartbeat(groups.heartbeat(request), grant)
+                Pending::Heartbeat(groups.call(request), grant)
             }
-            Question::Commit(request) => Pending::Commit(groups.commit_offsets(request)),
-            Question::Fetch(request) => Pending::Fetch(groups.fetch_offsets(request)),
-            Question::Leave(request) => Pending::Leave(groups.leave(request)),
+            Question::Commit(request) => Pending::Commit(groups.call(request)),
+            Question::Fetch(request) => Pending::Fetch(groups.call(request)),
+            Question::Leave(request) => Pending::Leave(groups.call(request)),
         };
         self.groups.pending.push(Asked {
             node,
@@ -268,9 +276,9 @@ impl World {
                 return;
             }
             self.groups.questions.remove(&node);
-            groups.answer_question(None);
+            groups.on_barrier(None);
         }
-        let Some(command) = groups.take_question() else {
+        let Some(command) = groups.take_barrier() else {
             return;
         };
         let (token, command) = (self.new_id(), Box::new(command));
@@ -289,7 +297,7 @@ impl World {
         self.groups.questions.remove(&node);
         if let Some(groups) = &mut self.nodes[node].groups {
             let index = decided.map(|(index, _)| index);
-            groups.answer_question(index);
+            groups.on_barrier(index);
         }
     }
 }

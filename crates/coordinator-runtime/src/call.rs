@@ -1,0 +1,196 @@
+//! Typed calls to a state machine, and their type-erased form that the runtime queues.
+
+use tokio::sync::oneshot::{self, error::TryRecvError};
+use tracing::error;
+
+use ottla_coordinator::{CoordinatorError, ReplyToken};
+
+use crate::machine::{Context, StateMachine};
+
+/// One operation of a coordinator. Implementing this trait makes it callable through every driver.
+pub trait Call<S: StateMachine>: Send + 'static {
+    /// The result of a successful call.
+    type Response: Send + 'static;
+
+    /// Whether a deposed leader must not return success (P-29). If set, a success produced in the
+    /// step that served the call waits for a leadership confirmation. A later reply is sent
+    /// directly, so it must follow a committed write.
+    const CONFIRM_LEADERSHIP: bool;
+
+    /// Returns the coordinator key (a group id, for example), whose hash selects the partition.
+    fn key(&self) -> &str;
+
+    /// Returns the response to give while the partition is loading. With `None` the call waits
+    /// briefly for the load to finish and then fails with `LoadInProgress`.
+    fn response_while_loading(&self) -> Option<Self::Response> {
+        None
+    }
+
+    /// Runs the call on the active state machine. `token` identifies a deferred reply.
+    fn serve(
+        self,
+        machine: &mut S,
+        cx: Context<'_>,
+        token: ReplyToken,
+    ) -> Served<S, Self::Response>;
+}
+
+/// The result of a call to the state machine `S`.
+type CallResult<S, T> = Result<T, <S as StateMachine>::Error>;
+
+/// The immediate outcome of [`Call::serve`].
+pub enum Served<S: StateMachine, T> {
+    /// The response is available now.
+    Done(CallResult<S, T>),
+    /// The state machine will emit a reply; the function extracts the response from it.
+    Deferred(fn(S::Reply) -> Option<CallResult<S, T>>),
+}
+
+/// Builds a [`Served::Deferred`] that expects the given variant of the state machine's reply enum.
+#[macro_export]
+macro_rules! deferred {
+    ($variant:path) => {
+        $crate::Served::Deferred(|reply| {
+            let $variant(result) = reply else { return None };
+            Some(result)
+        })
+    };
+}
+
+/// The receiving end of a call's response. A dropped request yields `NotAvailable`.
+pub struct PendingResponse<T, E>(oneshot::Receiver<Result<T, E>>);
+
+impl<T, E: From<CoordinatorError>> PendingResponse<T, E> {
+    /// Returns the response if it has arrived.
+    pub fn take(&mut self) -> Option<Result<T, E>> {
+        match self.0.try_recv() {
+            Ok(response) => Some(response),
+            Err(TryRecvError::Empty) => None,
+            Err(TryRecvError::Closed) => Some(Err(CoordinatorError::NotAvailable.into())),
+        }
+    }
+
+    pub(crate) async fn wait(self) -> Result<T, E> {
+        self.0.await.map_err(|_| CoordinatorError::NotAvailable)?
+    }
+}
+
+/// A call of any type, together with the channel for its response.
+pub struct Request<S: StateMachine>(pub(crate) RequestKind<S>);
+
+pub(crate) enum RequestKind<S: StateMachine> {
+    Call(Box<dyn AnyCall<S>>),
+    Scan(Scan<S>),
+}
+
+type Scan<S> = Box<dyn FnOnce(Result<Vec<&S>, CoordinatorError>) + Send>;
+
+impl<S: StateMachine> Request<S> {
+    /// Creates a request that runs `call` on the partition of its key.
+    pub fn call<C: Call<S>>(call: C) -> (Request<S>, PendingResponse<C::Response, S::Error>) {
+        let (sender, receiver) = oneshot::channel();
+        let kind = RequestKind::Call(Box::new(Envelope { call, sender }));
+        (Request(kind), PendingResponse(receiver))
+    }
+
+    /// Creates a request that concatenates the results of `read` over all active partitions.
+    pub fn scan<T: Send + 'static>(
+        read: impl FnMut(&S) -> Vec<T> + Send + 'static,
+    ) -> (Request<S>, PendingResponse<Vec<T>, S::Error>) {
+        let (sender, receiver) = oneshot::channel();
+        let kind = RequestKind::Scan(Box::new(move |machines| {
+            let rows = machines.map(|machines| machines.into_iter().flat_map(read).collect());
+            drop(sender.send(rows.map_err(S::Error::from)));
+        }));
+        (Request(kind), PendingResponse(receiver))
+    }
+}
+
+/// A withheld successful response. Calling it with an error sends that error instead.
+pub(crate) type Unconfirmed = Box<dyn FnOnce(Result<(), CoordinatorError>) + Send>;
+
+/// A call that waits for its reply. Calling it responds, unless leadership must be confirmed first.
+pub(crate) type Waiter<R> =
+    Box<dyn FnOnce(Result<R, CoordinatorError>) -> Option<Unconfirmed> + Send>;
+
+/// The state of a call after it was served.
+pub(crate) enum CallState<R> {
+    Done(Option<Unconfirmed>),
+    Waiting(Waiter<R>),
+}
+
+/// The object-safe form of [`Call`].
+pub(crate) trait AnyCall<S: StateMachine>: Send {
+    fn key(&self) -> &str;
+    fn waits_for_load(&self) -> bool;
+    fn serve(
+        self: Box<Self>,
+        machine: &mut S,
+        cx: Context<'_>,
+        token: ReplyToken,
+    ) -> CallState<S::Reply>;
+    fn serve_while_loading(self: Box<Self>) -> Option<Unconfirmed>;
+    fn reject(self: Box<Self>, error: CoordinatorError);
+}
+
+struct Envelope<S: StateMachine, C: Call<S>> {
+    call: C,
+    sender: oneshot::Sender<CallResult<S, C::Response>>,
+}
+
+impl<S: StateMachine, C: Call<S>> AnyCall<S> for Envelope<S, C> {
+    fn key(&self) -> &str {
+        self.call.key()
+    }
+
+    fn waits_for_load(&self) -> bool {
+        self.call.response_while_loading().is_none()
+    }
+
+    fn serve(
+        self: Box<Self>,
+        machine: &mut S,
+        cx: Context<'_>,
+        token: ReplyToken,
+    ) -> CallState<S::Reply> {
+        let Envelope { call, sender } = *self;
+        match call.serve(machine, cx, token) {
+            Served::Done(result) => CallState::Done(respond::<S, C>(sender, result)),
+            Served::Deferred(extract) => CallState::Waiting(Box::new(move |reply| {
+                let result = match reply.map(extract) {
+                    Ok(Some(result)) => result,
+                    Ok(None) => {
+                        error!(coordinator = S::NAME, "reply does not match its request");
+                        Err(CoordinatorError::NotAvailable.into())
+                    }
+                    Err(error) => Err(error.into()),
+                };
+                respond::<S, C>(sender, result)
+            })),
+        }
+    }
+
+    fn serve_while_loading(self: Box<Self>) -> Option<Unconfirmed> {
+        let response = self.call.response_while_loading();
+        let result = response.ok_or_else(|| CoordinatorError::LoadInProgress.into());
+        respond::<S, C>(self.sender, result)
+    }
+
+    fn reject(self: Box<Self>, error: CoordinatorError) {
+        drop(self.sender.send(Err(error.into())));
+    }
+}
+
+/// Sends the response, or returns it unsent if it needs a leadership confirmation.
+fn respond<S: StateMachine, C: Call<S>>(
+    sender: oneshot::Sender<CallResult<S, C::Response>>,
+    result: CallResult<S, C::Response>,
+) -> Option<Unconfirmed> {
+    if C::CONFIRM_LEADERSHIP && result.is_ok() {
+        return Some(Box::new(move |confirmed| {
+            drop(sender.send(confirmed.map_err(S::Error::from).and(result)));
+        }));
+    }
+    drop(sender.send(result));
+    None
+}

@@ -1,0 +1,33 @@
+//! The settings that the runtime needs for any kind of coordinator.
+
+/// Settings of one coordinator runtime.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RuntimeConfig {
+    /// The internal topic that stores the coordinator's state.
+    pub topic: TopicSpec,
+    /// Maximum size of one record batch in the internal topic.
+    pub batch_bytes_max: usize,
+    /// How long a write waits for replication before it fails.
+    pub write_timeout_ms: u64,
+    /// Interval between two scans for expired state.
+    pub expiry_interval_ms: u64,
+    /// Minimum interval between two checkpoints of one partition.
+    pub checkpoint_interval_ms: u64,
+    /// Minimum number of new records that justifies a checkpoint.
+    pub checkpoint_records_min: i64,
+}
+
+/// The name of an internal topic and the settings with which it is created.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TopicSpec {
+    /// The topic name.
+    pub name: String,
+    /// The number of partitions.
+    pub partitions: i32,
+    /// The replication factor; `None` means min(3, registered brokers).
+    pub replication_factor: Option<i16>,
+    /// Without a replication factor, creation waits up to 30 s for this many brokers to register.
+    pub brokers_expected: usize,
+    /// The topic's `segment.bytes`.
+    pub segment_bytes: u64,
+}

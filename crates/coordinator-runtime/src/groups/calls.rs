@@ -1,0 +1,177 @@
+//! The calls of the group coordinator, one [`Call`] implementation per operation.
+
+use ottla_coordinator::{
+    CommitRequest, CommittedTopic, Coordinator, DeletedOffset, FetchOffsetsRequest, FetchedTopic,
+    GroupDescription, GroupError, HeartbeatRequest, JoinRequest, Joined, LeaveRequest, Reply,
+    ReplyToken, SyncRequest, Synced,
+};
+use ottla_types::PartitionIndex;
+
+use crate::{
+    call::{Call, Served},
+    deferred,
+    machine::Context,
+};
+
+use super::topics::ImageTopics;
+
+type Outcome<C> = Served<Coordinator, <C as Call<Coordinator>>::Response>;
+
+/// Joins a group. The response arrives when the join phase ends and the generation is committed.
+pub struct JoinGroup {
+    /// The member's JoinGroup request.
+    pub request: JoinRequest,
+    /// The unique suffix of the member id, if the coordinator has to generate one.
+    pub id_suffix: String,
+}
+
+impl JoinGroup {
+    /// Creates the call with a random member id suffix.
+    #[must_use]
+    pub fn new(request: JoinRequest) -> JoinGroup {
+        let id_suffix = uuid::Uuid::new_v4().to_string();
+        JoinGroup { request, id_suffix }
+    }
+}
+
+impl Call<Coordinator> for JoinGroup {
+    type Response = Joined;
+    const CONFIRM_LEADERSHIP: bool = true;
+
+    fn key(&self) -> &str {
+        &self.request.group_id
+    }
+
+    fn serve(self, groups: &mut Coordinator, cx: Context<'_>, token: ReplyToken) -> Outcome<Self> {
+        groups.join(cx.now, &self.request, &self.id_suffix, token);
+        deferred!(Reply::Join)
+    }
+}
+
+impl Call<Coordinator> for SyncRequest {
+    type Response = Synced;
+    const CONFIRM_LEADERSHIP: bool = true;
+
+    fn key(&self) -> &str {
+        &self.group_id
+    }
+
+    fn serve(self, groups: &mut Coordinator, cx: Context<'_>, token: ReplyToken) -> Outcome<Self> {
+        groups.sync(cx.now, &self, token);
+        deferred!(Reply::Sync)
+    }
+}
+
+impl Call<Coordinator> for HeartbeatRequest {
+    type Response = ();
+    const CONFIRM_LEADERSHIP: bool = true;
+
+    fn key(&self) -> &str {
+        &self.group_id
+    }
+
+    /// Accepts heartbeats while loading, because clients treat `COORDINATOR_LOAD_IN_PROGRESS` on a
+    /// heartbeat as fatal. An unknown member is rejected on its next heartbeat.
+    fn response_while_loading(&self) -> Option<()> {
+        Some(())
+    }
+
+    fn serve(self, groups: &mut Coordinator, cx: Context<'_>, _: ReplyToken) -> Outcome<Self> {
+        Served::Done(groups.heartbeat(cx.now, &self))
+    }
+}
+
+impl Call<Coordinator> for LeaveRequest {
+    type Response = Vec<Result<(), GroupError>>;
+    const CONFIRM_LEADERSHIP: bool = false;
+
+    fn key(&self) -> &str {
+        &self.group_id
+    }
+
+    fn serve(self, groups: &mut Coordinator, cx: Context<'_>, _: ReplyToken) -> Outcome<Self> {
+        Served::Done(groups.leave(cx.now, &self))
+    }
+}
+
+impl Call<Coordinator> for CommitRequest {
+    type Response = Vec<CommittedTopic>;
+    const CONFIRM_LEADERSHIP: bool = false;
+
+    fn key(&self) -> &str {
+        &self.group_id
+    }
+
+    fn serve(self, groups: &mut Coordinator, cx: Context<'_>, token: ReplyToken) -> Outcome<Self> {
+        groups.commit_offsets(cx.now, &self, &ImageTopics(cx.image), token);
+        deferred!(Reply::Commit)
+    }
+}
+
+impl Call<Coordinator> for FetchOffsetsRequest {
+    type Response = Vec<FetchedTopic>;
+    const CONFIRM_LEADERSHIP: bool = true;
+
+    fn key(&self) -> &str {
+        &self.group_id
+    }
+
+    fn serve(self, groups: &mut Coordinator, cx: Context<'_>, _: ReplyToken) -> Outcome<Self> {
+        Served::Done(Ok(groups.fetch_offsets(&self, &ImageTopics(cx.image))))
+    }
+}
+
+/// Describes the group with this id, or fails with `GroupIdNotFound`.
+pub struct DescribeGroup(pub String);
+
+impl Call<Coordinator> for DescribeGroup {
+    type Response = GroupDescription;
+    const CONFIRM_LEADERSHIP: bool = false;
+
+    fn key(&self) -> &str {
+        &self.0
+    }
+
+    fn serve(self, groups: &mut Coordinator, _: Context<'_>, _: ReplyToken) -> Outcome<Self> {
+        Served::Done(groups.describe(&self.0))
+    }
+}
+
+/// Deletes the empty group with this id and all its offsets.
+pub struct DeleteGroup(pub String);
+
+impl Call<Coordinator> for DeleteGroup {
+    type Response = ();
+    const CONFIRM_LEADERSHIP: bool = false;
+
+    fn key(&self) -> &str {
+        &self.0
+    }
+
+    fn serve(self, groups: &mut Coordinator, cx: Context<'_>, token: ReplyToken) -> Outcome<Self> {
+        groups.delete_group(cx.now, &self.0, token);
+        deferred!(Reply::DeleteGroup)
+    }
+}
+
+/// Deletes a group's committed offsets for topics that no member subscribes to (KIP-496).
+pub struct DeleteOffsets {
+    /// The group id.
+    pub group_id: String,
+    /// The topic names and partitions whose offsets are deleted.
+    pub topics: Vec<(String, Vec<PartitionIndex>)>,
+}
+
+impl Call<Coordinator> for DeleteOffsets {
+    type Response = Vec<DeletedOffset>;
+    const CONFIRM_LEADERSHIP: bool = false;
+
+    fn key(&self) -> &str {
+        &self.group_id
+    }
+
+    fn serve(self, groups: &mut Coordinator, cx: Context<'_>, token: ReplyToken) -> Outcome<Self> {
+        groups.delete_offsets(&self.group_id, &self.topics, &ImageTopics(cx.image), token);
+        deferred!(Reply::DeleteOffsets)
+    }
+}

@@ -1,0 +1,144 @@
+//! Adapts the pure group state machine to the runtime's [`StateMachine`] trait.
+
+use std::{convert::Infallible, fmt::Display};
+
+use bytes::Bytes;
+
+use ottla_coordinator::{
+    Coordinator, CoordinatorError, Effect, GroupError, GroupState, Now, OffsetsRecord,
+    PersistToken, Reply,
+};
+use ottla_metadata::Image;
+use ottla_types::{LeaderEpoch, MonotonicMs, ProducerId};
+
+use crate::{
+    config::RuntimeConfig,
+    machine::{Context, Entry, StateMachine},
+};
+
+use super::{config::GroupsConfig, topics::ImageTopics};
+
+/// Counts of the groups and offsets that this broker coordinates.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct GroupMetrics {
+    /// Number of groups in any state.
+    pub groups: usize,
+    /// Number of groups in state `PreparingRebalance`.
+    pub preparing_rebalance: usize,
+    /// Number of groups in state `CompletingRebalance`.
+    pub completing_rebalance: usize,
+    /// Number of groups in state `Stable`.
+    pub stable: usize,
+    /// Number of groups in state `Dead`.
+    pub dead: usize,
+    /// Number of groups in state `Empty`.
+    pub empty: usize,
+    /// Number of committed offsets.
+    pub offsets: usize,
+}
+
+impl StateMachine for Coordinator {
+    const NAME: &'static str = "groups";
+    const CHECKPOINT_MAGIC: [u8; 8] = *b"OTTLAGRP";
+
+    type Config = GroupsConfig;
+    type Record = OffsetsRecord;
+    type Reply = Reply;
+    type Error = GroupError;
+    type Outbound = Infallible;
+    type Completion = Infallible;
+    type Metrics = GroupMetrics;
+
+    fn runtime_config(config: &GroupsConfig) -> RuntimeConfig {
+        config.runtime()
+    }
+
+    fn new(config: &GroupsConfig) -> Coordinator {
+        Coordinator::new(config.rules())
+    }
+
+    fn encode(record: &OffsetsRecord) -> Option<(Bytes, Option<Bytes>)> {
+        record.encode().ok()
+    }
+
+    fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<OffsetsRecord>, impl Display> {
+        OffsetsRecord::decode(key, value)
+    }
+
+    fn apply(&mut self, now: Now, entry: Entry<OffsetsRecord>) {
+        match entry {
+            Entry::Record(record) => Coordinator::apply(self, now, record),
+            Entry::Transactional(producer, record) => self.apply_transactional(producer, record),
+            Entry::Marker(producer, marker) => self.end_transaction(now, producer, marker.commit),
+        }
+    }
+
+    fn snapshot_after(&self, after: Option<&str>) -> Option<(&str, Vec<OffsetsRecord>)> {
+        self.committed().records_after(after)
+    }
+
+    fn open_transactions(&self) -> impl Iterator<Item = (ProducerId, &OffsetsRecord)> {
+        self.committed().open_records()
+    }
+
+    fn activate(&mut self, cx: Context<'_>, _epoch: LeaderEpoch) {
+        Coordinator::activate(self, cx.now);
+        // Topics may have been deleted while the partition had no coordinator.
+        self.on_metadata(cx);
+    }
+
+    fn deactivate(&mut self) {
+        Coordinator::deactivate(self);
+    }
+
+    fn take_effects(&mut self) -> Vec<Effect<OffsetsRecord, Reply>> {
+        Coordinator::take_effects(self)
+    }
+
+    fn on_persisted(
+        &mut self,
+        now: Now,
+        token: PersistToken,
+        result: Result<(), CoordinatorError>,
+    ) {
+        Coordinator::on_persisted(self, now, token, result.map_err(GroupError::from));
+    }
+
+    fn next_deadline(&self) -> Option<MonotonicMs> {
+        Coordinator::next_deadline(self)
+    }
+
+    fn on_time(&mut self, cx: Context<'_>) {
+        Coordinator::on_time(self, cx.now);
+    }
+
+    fn on_stall(&mut self, ms: u64) {
+        self.extend_sessions(ms);
+    }
+
+    fn expire(&mut self, cx: Context<'_>) {
+        Coordinator::expire(self, cx.now, &ImageTopics(cx.image));
+    }
+
+    fn is_affected(old: &Image, new: &Image) -> bool {
+        old.topics.keys().any(|id| !new.topics.contains_key(id))
+    }
+
+    fn on_metadata(&mut self, cx: Context<'_>) {
+        self.on_topics_changed(&ImageTopics(cx.image));
+    }
+
+    fn add_metrics(&self, metrics: &mut GroupMetrics) {
+        metrics.offsets += self.committed().offset_count();
+        for state in self.states() {
+            metrics.groups += 1;
+            match state {
+                GroupState::Empty => metrics.empty += 1,
+                GroupState::PreparingRebalance => metrics.preparing_rebalance += 1,
+                GroupState::CompletingRebalance => metrics.completing_rebalance += 1,
+                GroupState::Stable => metrics.stable += 1,
+                GroupState::Dead => metrics.dead += 1,
+            }
+        }
+    }
+}

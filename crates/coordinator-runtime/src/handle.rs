@@ -1,0 +1,90 @@
+//! The handle through which request handlers call a running coordinator service.
+
+use std::{sync::Arc, time::Duration};
+
+use futures::future::join_all;
+use parking_lot::Mutex;
+use tokio::{sync::mpsc, time::Instant};
+
+use ottla_coordinator::CoordinatorError;
+use ottla_types::BrokerId;
+
+use crate::{
+    call::{Call, PendingResponse, Request},
+    machine::StateMachine,
+    topic::InternalTopic,
+};
+
+/// How long a request waits for space in a full inbox before it fails with `NotAvailable`.
+const INBOX_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A cloneable handle to a coordinator service. Dropping a call's future does not cancel the call.
+pub struct Handle<S: StateMachine> {
+    pub(crate) inbox: mpsc::Sender<Request<S>>,
+    pub(crate) topic: Arc<InternalTopic>,
+    pub(crate) metrics: Arc<Mutex<S::Metrics>>,
+}
+
+impl<S: StateMachine> Clone for Handle<S> {
+    fn clone(&self) -> Handle<S> {
+        Handle {
+            inbox: self.inbox.clone(),
+            topic: Arc::clone(&self.topic),
+            metrics: Arc::clone(&self.metrics),
+        }
+    }
+}
+
+impl<S: StateMachine> Handle<S> {
+    /// Returns the broker that coordinates `key`, creating the internal topic if it is missing.
+    ///
+    /// # Errors
+    /// `NotAvailable` until the topic exists and the key's partition has an unfenced leader.
+    pub async fn find_coordinator(
+        &self,
+        key: &str,
+        deadline: Instant,
+    ) -> Result<BrokerId, S::Error> {
+        let coordinator = self.topic.find_coordinator(key, deadline).await;
+        Ok(coordinator.ok_or(CoordinatorError::NotAvailable)?)
+    }
+
+    /// Runs a call on this broker's coordinator for the call's key.
+    ///
+    /// # Errors
+    /// The state machine rejects the call, or the runtime fails it with a [`CoordinatorError`].
+    pub async fn call<C: Call<S>>(&self, call: C) -> Result<C::Response, S::Error> {
+        self.send(Request::call(call)).await
+    }
+
+    /// Runs several calls concurrently and returns their results in order.
+    pub async fn call_all<C: Call<S>>(&self, calls: Vec<C>) -> Vec<Result<C::Response, S::Error>> {
+        join_all(calls.into_iter().map(|call| self.call(call))).await
+    }
+
+    /// Concatenates the results of `read` over all partitions that this broker coordinates.
+    ///
+    /// # Errors
+    /// `LoadInProgress` while any partition is loading; `NotAvailable` if overloaded or stopped.
+    pub async fn scan<T: Send + 'static>(
+        &self,
+        read: impl FnMut(&S) -> Vec<T> + Send + 'static,
+    ) -> Result<Vec<T>, S::Error> {
+        self.send(Request::scan(read)).await
+    }
+
+    /// Returns the coordinator's gauges, which are refreshed every two seconds.
+    #[must_use]
+    pub fn metrics(&self) -> S::Metrics {
+        self.metrics.lock().clone()
+    }
+
+    async fn send<T>(
+        &self,
+        (request, response): (Request<S>, PendingResponse<T, S::Error>),
+    ) -> Result<T, S::Error> {
+        // Dropping a request that could not be enqueued fails its response with `NotAvailable`.
+        drop(self.inbox.send_timeout(request, INBOX_TIMEOUT).await);
+        response.wait().await
+    }
+}

@@ -1,0 +1,120 @@
+//! A state machine together with its position in the log.
+//!
+//! The position advances only over committed records, in log order.
+
+use ottla_broker::ReplicaStatus;
+use ottla_coordinator::Now;
+use ottla_types::{MonotonicMs, Offset};
+
+use crate::{
+    checkpoint::{Checkpoint, Draft},
+    machine::StateMachine,
+    tail::{DecodedBatch, Position},
+};
+
+/// The state derived from one partition's log. A reload replaces it as a whole.
+pub(crate) struct ReplayedState<S> {
+    pub(crate) machine: S,
+    /// The replay position; `None` until the checkpoint file has been read.
+    pub(crate) position: Option<Position>,
+    /// False after restoring a checkpoint, until a read shows that the log has not diverged from it.
+    matches_log: bool,
+    /// The log's purged offset when the replay from the log start began; zero after a checkpoint.
+    purged_offset: Offset,
+    /// The checkpoint that is being encoded.
+    pub(crate) draft: Option<Draft>,
+    /// The offset of the latest checkpoint.
+    pub(crate) checkpoint_offset: Offset,
+    /// The earliest time for the next checkpoint.
+    pub(crate) checkpoint_after: MonotonicMs,
+}
+
+impl<S: StateMachine> ReplayedState<S> {
+    pub(crate) fn new(config: &S::Config) -> ReplayedState<S> {
+        ReplayedState {
+            machine: S::new(config),
+            position: None,
+            matches_log: false,
+            purged_offset: Offset::ZERO,
+            draft: None,
+            checkpoint_offset: Offset::ZERO,
+            checkpoint_after: MonotonicMs(0),
+        }
+    }
+
+    /// Starts the replay from the checkpoint if that lies within the log, else from the log start.
+    pub(crate) fn restore(
+        &mut self,
+        now: Now,
+        status: &ReplicaStatus,
+        checkpoint: Option<Checkpoint<S::Record>>,
+    ) {
+        let usable = status.log_start_offset.max(status.purged_offset)..=status.log_end_offset;
+        let position = match checkpoint.filter(|found| usable.contains(&found.position.offset)) {
+            Some(Checkpoint { position, entries }) => {
+                for entry in entries {
+                    self.machine.apply(now, entry);
+                }
+                position
+            }
+            None => {
+                self.purged_offset = status.purged_offset;
+                self.matches_log = true;
+                Position {
+                    offset: status.log_start_offset,
+                    epoch: None,
+                }
+            }
+        };
+        self.position = Some(position);
+        self.checkpoint_offset = position.offset;
+    }
+
+    /// Applies batches that continue the replayed log, skipping those already applied.
+    pub(crate) fn replay(
+        &mut self,
+        now: Now,
+        batches: impl IntoIterator<Item = DecodedBatch<S::Record>>,
+    ) {
+        let Some(position) = &mut self.position else {
+            return;
+        };
+        self.matches_log = true;
+        for batch in batches {
+            if batch.end.offset > position.offset {
+                for entry in batch.entries {
+                    self.machine.apply(now, entry);
+                }
+                *position = batch.end;
+            }
+        }
+    }
+
+    /// Returns the next offset to apply.
+    pub(crate) fn offset(&self) -> Offset {
+        self.position
+            .map_or(Offset::ZERO, |position| position.offset)
+    }
+
+    /// Returns whether all records of earlier leader epochs are committed, and all committed
+    /// records are applied (G-6).
+    pub(crate) fn is_loaded(&self, status: &ReplicaStatus) -> bool {
+        let committed = status.high_watermark;
+        self.matches_log
+            && status
+                .epoch_start_offset
+                .is_some_and(|start| committed >= start)
+            && self.offset() >= committed
+    }
+
+    /// Returns whether compaction may have removed tombstones that were not applied yet. Continuing
+    /// the replay could then keep deleted state.
+    pub(crate) fn may_miss_tombstones(&self, status: &ReplicaStatus) -> bool {
+        status.purged_offset != self.purged_offset && self.offset() < status.purged_offset
+    }
+
+    /// Returns the number of records applied since the latest checkpoint.
+    pub(crate) fn since_checkpoint(&self) -> i64 {
+        self.offset().since(self.checkpoint_offset)
+    }
+}

@@ -1,0 +1,245 @@
+//! The tokio driver: one task that feeds events to the runtime and performs its work.
+
+use std::{
+    convert::Infallible,
+    sync::Arc,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
+
+use futures::{
+    FutureExt, StreamExt,
+    future::{BoxFuture, OptionFuture},
+    stream::FuturesUnordered,
+};
+use parking_lot::Mutex;
+use tokio::{
+    sync::{mpsc, watch},
+    task::spawn_blocking,
+    time::{Instant, sleep_until},
+};
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
+
+use ottla_broker::vital;
+use ottla_coordinator::Now;
+use ottla_storage::OsFiles;
+use ottla_types::{MonotonicMs, WallClockMs};
+
+use crate::{
+    broker::BrokerAccess,
+    call::Request,
+    checkpoint::DiskJob,
+    handle::Handle,
+    machine::StateMachine,
+    runtime::Runtime,
+    tail::{TailRead, is_large},
+    topic::InternalTopic,
+    work::{Event, Work},
+};
+
+/// Capacity of the request inbox. The requests' memory is charged to their client connections.
+const INBOX_REQUESTS_MAX: usize = 2_048;
+/// Maximum number of requests served in one step. Their records share an append.
+const STEP_REQUESTS_MAX: usize = 512;
+
+/// A running coordinator task for one internal topic.
+pub struct Service<S: StateMachine> {
+    handle: Handle<S>,
+    stop: CancellationToken,
+    tasks: TaskTracker,
+}
+
+impl<S: StateMachine> Service<S> {
+    /// Starts a coordinator that has no outbound requests, on the current tokio runtime.
+    #[must_use]
+    pub fn start(
+        broker: Arc<dyn BrokerAccess>,
+        config: S::Config,
+        shutdown: CancellationToken,
+    ) -> Service<S>
+    where
+        S: StateMachine<Outbound = Infallible>,
+    {
+        Service::start_with_sender(broker, config, shutdown, |never| match never {})
+    }
+
+    /// Starts a coordinator whose outbound requests are performed by `send`. Its futures keep
+    /// running after a leadership change, so each needs its own timeout.
+    #[must_use]
+    pub fn start_with_sender(
+        broker: Arc<dyn BrokerAccess>,
+        config: S::Config,
+        shutdown: CancellationToken,
+        send: impl FnMut(S::Outbound) -> BoxFuture<'static, S::Completion> + Send + 'static,
+    ) -> Service<S> {
+        let clock = Clock(Instant::now());
+        let replicas = Arc::clone(&broker);
+        let replica_status = move |id| replicas.replica_status(id);
+        let runtime = Runtime::new(broker.broker_id(), replica_status, config, clock.now());
+        let (inbox, requests) = mpsc::channel(INBOX_REQUESTS_MAX);
+        let topic = InternalTopic::new(Arc::clone(&broker), runtime.topic().clone());
+        let handle = Handle {
+            inbox,
+            topic: Arc::new(topic),
+            metrics: Arc::default(),
+        };
+        let (stop, tasks) = (shutdown.child_token(), TaskTracker::new());
+        let driver = Driver {
+            image_changes: broker.image_changes(),
+            broker,
+            clock,
+            requests,
+            send: Box::new(send),
+            metrics: Arc::clone(&handle.metrics),
+            in_flight: FuturesUnordered::new(),
+            disk_jobs: FuturesUnordered::new(),
+            tail: None,
+        };
+        tasks.spawn(vital(S::NAME, driver.run(runtime, stop.clone())));
+        tasks.close();
+        Service {
+            handle,
+            stop,
+            tasks,
+        }
+    }
+
+    /// Returns a handle for calling the coordinator.
+    #[must_use]
+    pub fn handle(&self) -> Handle<S> {
+        self.handle.clone()
+    }
+
+    /// Fails all outstanding calls, writes the final checkpoints and waits for the task to end.
+    /// Call this before stopping the broker.
+    pub async fn stop(self) {
+        self.stop.cancel();
+        self.tasks.wait().await;
+    }
+}
+
+type Sender<Outbound, Completion> =
+    Box<dyn FnMut(Outbound) -> BoxFuture<'static, Completion> + Send>;
+
+struct Driver<S: StateMachine> {
+    broker: Arc<dyn BrokerAccess>,
+    clock: Clock,
+    requests: mpsc::Receiver<Request<S>>,
+    image_changes: watch::Receiver<u64>,
+    send: Sender<S::Outbound, S::Completion>,
+    metrics: Arc<Mutex<S::Metrics>>,
+    /// Appends, leadership confirmations and outbound requests in flight.
+    in_flight: FuturesUnordered<BoxFuture<'static, Event<S>>>,
+    disk_jobs: FuturesUnordered<BoxFuture<'static, Event<S>>>,
+    tail: Option<BoxFuture<'static, Event<S>>>,
+}
+
+impl<S: StateMachine> Driver<S> {
+    async fn run(mut self, mut runtime: Runtime<S>, stop: CancellationToken) {
+        self.image_changes.mark_changed(); // Deliver the current image as the first event.
+        while let Some(event) = self.next_event(runtime.next_wake(), &stop).await {
+            for work in runtime.step(self.clock.now(), event) {
+                self.start(work);
+            }
+        }
+        drop(self.requests);
+        let checkpoints = runtime.shut_down();
+        while self.disk_jobs.next().await.is_some() {}
+        for job in checkpoints {
+            run_disk_job::<S>(Arc::clone(&self.broker), job).await;
+        }
+    }
+
+    /// Waits for the next event. Returns `None` at shutdown.
+    async fn next_event(
+        &mut self,
+        wake: MonotonicMs,
+        stop: &CancellationToken,
+    ) -> Option<Event<S>> {
+        let mut requests = Vec::new();
+        tokio::select! {
+            biased;
+            () = stop.cancelled() => None,
+            changed = self.image_changes.changed() => {
+                changed.ok().map(|()| Event::Image(self.broker.image()))
+            }
+            Some(event) = self.in_flight.next() => Some(event),
+            Some(event) = self.disk_jobs.next() => Some(event),
+            Some(event) = OptionFuture::from(self.tail.as_mut()) => {
+                self.tail = None;
+                Some(event)
+            }
+            count = self.requests.recv_many(&mut requests, STEP_REQUESTS_MAX) => {
+                (count > 0).then_some(Event::Requests(requests))
+            }
+            () = sleep_until(self.clock.instant(wake)) => Some(Event::Time),
+        }
+    }
+
+    fn start(&mut self, work: Work<S>) {
+        let broker = &self.broker;
+        match work {
+            Work::Append(ticket, entry, acks, deadline) => {
+                let append = broker.produce(entry, acks, self.clock.instant(deadline));
+                let event = append.map(move |result| Event::Appended(ticket, result));
+                self.in_flight.push(event.boxed());
+            }
+            Work::Confirm(ticket, epoch, deadline) => {
+                let deadline = self.clock.instant(deadline);
+                let confirm = broker.confirm_leadership(ticket.partition, epoch, deadline);
+                let event = confirm.map(move |leads| Event::Confirmed(ticket, leads));
+                self.in_flight.push(event.boxed());
+            }
+            Work::Send(ticket, outbound) => {
+                let event = (self.send)(outbound).map(move |done| Event::Completed(ticket, done));
+                self.in_flight.push(event.boxed());
+            }
+            Work::Disk(job) => self
+                .disk_jobs
+                .push(run_disk_job(Arc::clone(broker), job).boxed()),
+            Work::Tail(read) => self.tail = read.map(|read| tail(Arc::clone(broker), read).boxed()),
+            Work::Metrics(metrics) => *self.metrics.lock() = metrics,
+        }
+    }
+}
+
+async fn run_disk_job<S: StateMachine>(broker: Arc<dyn BrokerAccess>, job: DiskJob) -> Event<S> {
+    let skipped = job.skipped();
+    let result = spawn_blocking(move || {
+        let dir = broker.partition_dir(job.partition);
+        job.run::<S>(&OsFiles, dir)
+    });
+    Event::Disk(result.await.unwrap_or(skipped))
+}
+
+async fn tail<S: StateMachine>(broker: Arc<dyn BrokerAccess>, read: TailRead) -> Event<S> {
+    let responses = broker.fetch(read.fetch_request()).await;
+    if !responses.iter().any(is_large) {
+        return Event::Tailed(read.decode::<S>(responses));
+    }
+    let decoded = spawn_blocking(move || read.decode::<S>(responses)).await;
+    Event::Tailed(decoded.unwrap_or_default())
+}
+
+/// Converts between tokio's clock and milliseconds since the service started.
+struct Clock(Instant);
+
+impl Clock {
+    #[allow(
+        clippy::disallowed_methods,
+        reason = "the driver reads the clocks for the runtime"
+    )]
+    fn now(&self) -> Now {
+        let wall = SystemTime::now()
+            .duration_since(UNIX_EPOCH)
+            .unwrap_or_default();
+        Now {
+            monotonic: MonotonicMs(u64::try_from(self.0.elapsed().as_millis()).unwrap_or(u64::MAX)),
+            wall: WallClockMs(i64::try_from(wall.as_millis()).unwrap_or(i64::MAX)),
+        }
+    }
+
+    fn instant(&self, time: MonotonicMs) -> Instant {
+        let instant = self.0.checked_add(Duration::from_millis(time.0));
+        instant.unwrap_or_else(|| Instant::now() + Duration::from_secs(86_400))
+    }
+}

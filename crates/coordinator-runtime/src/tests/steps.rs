@@ -1,0 +1,96 @@
+//! The owner alone, one step after another: what must not fall between two events of one step.
+
+use std::{collections::VecDeque, sync::Arc};
+
+use tokio::time::Instant;
+
+use ottla_coordinator::{Coordinator, Now};
+use ottla_types::{MonotonicMs, WallClockMs};
+
+use super::{cluster::*, hosting::*};
+use crate::{
+    BrokerAccess, Call, Event, Request, Runtime, Work,
+    groups::{GroupError, GroupsConfig, JoinGroup, OFFSETS_TOPIC},
+};
+
+struct Steps {
+    log: Arc<dyn BrokerAccess>,
+    runtime: Runtime<Coordinator>,
+    now: Now,
+}
+
+impl Steps {
+    /// The first broker, which leads the one offsets partition.
+    async fn new(cluster: &Arc<Cluster>) -> Steps {
+        cluster.create_topic(OFFSETS_TOPIC, 1);
+        let log = cluster.log_of(BROKERS[0]);
+        let replicas = Arc::clone(&log);
+        let status_of = Box::new(move |id| replicas.replica_status(id));
+        let config = GroupsConfig {
+            initial_rebalance_delay_ms: 0,
+            ..GroupsConfig::default()
+        };
+        let now = Now {
+            monotonic: MonotonicMs(1_000),
+            wall: WallClockMs(1_000),
+        };
+        let runtime = Runtime::new(BROKERS[0], status_of, config, now);
+        let image = Event::Image(log.image());
+        let mut steps = Steps { log, runtime, now };
+        steps.run(image).await;
+        steps
+    }
+
+    /// One event with all that follows from it.
+    async fn run(&mut self, event: Event<Coordinator>) {
+        let mut events = VecDeque::from([event]);
+        while let Some(event) = events.pop_front() {
+            for work in self.runtime.step(self.now, event) {
+                match work {
+                    Work::Append(ticket, entry, acks, _) => {
+                        let result = self.log.produce(entry, acks, Instant::now()).await;
+                        events.push_back(Event::Appended(ticket, result));
+                    }
+                    Work::Confirm(ticket, ..) => events.push_back(Event::Confirmed(ticket, true)),
+                    Work::Disk(job) => events.push_back(Event::Disk(job.skipped())),
+                    Work::Tail(_) | Work::Metrics(_) => {}
+                }
+            }
+        }
+    }
+
+    async fn ask<C: Call<Coordinator>>(&mut self, call: C) -> Answer<C::Response> {
+        let (request, mut response) = Request::call(call);
+        self.run(Event::Requests(vec![request])).await;
+        response.take()
+    }
+}
+
+/// None if there is none yet.
+type Answer<T> = Option<Result<T, GroupError>>;
+
+#[tokio::test]
+async fn a_sync_is_answered_though_the_leadership_ends_in_the_step_that_serves_it() {
+    let cluster = Cluster::new();
+    let mut steps = Steps::new(&cluster).await;
+    let join = |member_id| JoinGroup::new(join_request(member_id));
+    let given = steps.ask(join(None)).await;
+    let Some(Err(GroupError::MemberIdRequired { member_id })) = given else {
+        panic!("{given:?}")
+    };
+    let joined = steps.ask(join(Some(member_id))).await.unwrap().unwrap();
+    for ends in [false, true] {
+        // The owner looks at its replicas again.
+        steps.now.monotonic = steps.now.monotonic.plus_ms(500);
+        if ends {
+            cluster.lead(BROKERS[1]);
+        }
+        let request = sync_request(&joined);
+        let synced = steps.ask(request).await;
+        match synced {
+            Some(Ok(_)) if !ends => {}
+            Some(Err(GroupError::NotCoordinator)) if ends => {}
+            other => panic!("{other:?}"),
+        }
+    }
+}

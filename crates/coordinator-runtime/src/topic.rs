@@ -1,0 +1,145 @@
+//! Creates an internal topic on first use and maps coordinator keys to its partitions.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+
+use tokio::{sync::Mutex, time::Instant};
+use tracing::{info, warn};
+use uuid::Uuid;
+
+use ottla_coordinator::partition_for_group;
+use ottla_metadata::{Command, CommandError, CreateTopic, Image, Outcome, PartitionRecord};
+use ottla_types::{BrokerId, PartitionId, TopicId};
+
+use crate::{broker::BrokerAccess, config::TopicSpec};
+
+/// How long topic creation waits for the expected brokers to register.
+const BROKERS_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long FindCoordinator waits for topic creation. The timeout is short because the client's
+/// later requests on the same connection are blocked meanwhile.
+const CREATION_TIMEOUT: Duration = Duration::from_millis(500);
+
+impl TopicSpec {
+    /// Returns the leader of the partition that stores `key`, unless that broker is fenced.
+    #[must_use]
+    pub fn coordinator_for(&self, image: &Image, key: &str) -> Option<BrokerId> {
+        let leader = self.partition_for(image, key)?.1.leader?;
+        (!image.brokers.get(&leader)?.fenced).then_some(leader)
+    }
+
+    /// Returns the partition that stores `key`, or `None` if the topic does not exist.
+    pub(crate) fn partition_for<'a>(
+        &self,
+        image: &'a Image,
+        key: &str,
+    ) -> Option<(PartitionId, &'a PartitionRecord)> {
+        let topic = image.topic(&self.name)?;
+        let id = PartitionId {
+            topic_id: topic.topic_id,
+            partition: partition_for_group(key, i32::try_from(topic.partitions.len()).ok()?),
+        };
+        Some((id, topic.partitions.get(&id.partition)?))
+    }
+
+    /// Returns the topic's partitions that have a replica on the given broker.
+    pub(crate) fn replicas_on(&self, image: &Image, broker_id: BrokerId) -> Vec<PartitionId> {
+        let Some(topic) = image.topic(&self.name) else {
+            return Vec::new();
+        };
+        topic
+            .partitions
+            .iter()
+            .filter(|(_, record)| record.replicas.contains(&broker_id))
+            .map(|(index, _)| PartitionId {
+                topic_id: topic.topic_id,
+                partition: *index,
+            })
+            .collect()
+    }
+}
+
+/// An internal topic that is created when a client first looks for a coordinator.
+pub(crate) struct InternalTopic {
+    broker: Arc<dyn BrokerAccess>,
+    spec: TopicSpec,
+    /// Held by the request that is creating the topic. Concurrent requests fail and are retried.
+    creating: Mutex<()>,
+    first_requested: OnceLock<Instant>,
+}
+
+impl InternalTopic {
+    pub(crate) fn new(broker: Arc<dyn BrokerAccess>, spec: TopicSpec) -> InternalTopic {
+        InternalTopic {
+            broker,
+            spec,
+            creating: Mutex::default(),
+            first_requested: OnceLock::new(),
+        }
+    }
+
+    pub(crate) async fn find_coordinator(&self, key: &str, deadline: Instant) -> Option<BrokerId> {
+        if self.broker.image().topic(&self.spec.name).is_none() && !self.awaits_brokers() {
+            let _creating = self.creating.try_lock().ok()?;
+            let deadline = deadline.min(Instant::now() + CREATION_TIMEOUT);
+            self.create(create_command(&self.spec)?, deadline).await;
+        }
+        self.spec.coordinator_for(&self.broker.image(), key)
+    }
+
+    /// Returns whether creation should wait for more brokers. Clients often connect before all
+    /// brokers of a new cluster have registered, and the topic keeps its initial replicas.
+    fn awaits_brokers(&self) -> bool {
+        let waited = self.first_requested.get_or_init(Instant::now).elapsed();
+        self.spec.replication_factor.is_none()
+            && self.broker.image().brokers.len() < self.spec.brokers_expected
+            && waited < BROKERS_TIMEOUT
+    }
+
+    /// Creates the topic and waits until this broker's metadata contains it. Failures are logged.
+    async fn create(&self, command: Command, deadline: Instant) {
+        let topic = self.spec.name.as_str();
+        let (index, results) = match self.broker.execute(command, deadline).await {
+            Ok((index, Outcome::CreatedTopics(results))) => (index, results),
+            Ok((_, outcome)) => return warn!(topic, ?outcome, "internal topic creation rejected"),
+            Err(error) => return warn!(topic, %error, "internal topic creation failed"),
+        };
+        match results.first() {
+            Some(Ok(created)) => info!(
+                topic,
+                partitions = created.partitions,
+                replication_factor = created.replication_factor,
+                "created internal topic"
+            ),
+            Some(Err(CommandError::TopicAlreadyExists(_))) | None => {}
+            Some(Err(error)) => return warn!(topic, %error, "internal topic creation rejected"),
+        }
+        self.broker.wait_for_image(index, deadline).await;
+    }
+}
+
+fn create_command(spec: &TopicSpec) -> Option<Command> {
+    let id = Uuid::new_v4();
+    let (seed, _) = id.as_u64_pair();
+    let configs = BTreeMap::from([
+        ("cleanup.policy".to_owned(), "compact".to_owned()),
+        ("compression.type".to_owned(), "producer".to_owned()),
+        ("segment.bytes".to_owned(), spec.segment_bytes.to_string()),
+    ]);
+    let topic = CreateTopic {
+        name: spec.name.clone(),
+        topic_id: TopicId::new(id)?,
+        partitions: Some(spec.partitions),
+        replication_factor: spec.replication_factor,
+        assignments: BTreeMap::new(),
+        configs,
+        seed,
+    };
+    Some(Command::CreateTopics {
+        topics: vec![topic],
+        validate_only: false,
+        live: Default::default(),
+    })
+}
