@@ -20,9 +20,9 @@ use crate::{
     worker_pool::WorkerPool,
 };
 
-/// Admits partitions to cleaning.
+/// Limits how many partitions are compacted concurrently.
 pub(crate) struct Cleaner {
-    /// Runs the steps of all passes.
+    /// Thread pool for the I/O and decoding of compaction passes.
     pub(crate) pool: Arc<WorkerPool>,
     router: Arc<Router>,
     state: Mutex<State>,
@@ -32,7 +32,7 @@ pub(crate) struct Cleaner {
 struct State {
     settings: CleanerSettings,
     waiting: VecDeque<PartitionId>,
-    /// Partitions that are waiting or admitted.
+    /// Partitions that are queued for compaction or being compacted.
     submitted: BTreeSet<PartitionId>,
     gauges_by_shard: BTreeMap<usize, CleanerGauges>,
 }
@@ -54,7 +54,7 @@ impl Cleaner {
         self.update(|state| state.settings = settings);
     }
 
-    /// Queues the partitions that are not waiting or admitted already.
+    /// Queues partitions for compaction, skipping those already queued or running.
     pub(crate) fn submit(&self, ids: impl IntoIterator<Item = PartitionId>) {
         self.update(|state| {
             let new = ids.into_iter().filter(|id| state.submitted.insert(*id));
@@ -62,7 +62,8 @@ impl Cleaner {
         });
     }
 
-    /// Ends the admission of a partition. With `requeue` it goes to the back of the queue.
+    /// Frees a partition's compaction slot. With `requeue`, the partition moves to the back of the
+    /// queue.
     pub(crate) fn release(&self, id: PartitionId, requeue: bool) {
         self.update(|state| {
             if requeue {

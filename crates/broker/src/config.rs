@@ -1,4 +1,4 @@
-//! What a broker is told at its start: plain values, read from the configuration by `server`.
+//! Broker settings as plain values, which the `server` crate reads from the configuration.
 
 use std::{path::PathBuf, sync::Arc};
 
@@ -6,13 +6,16 @@ use ottla_metadata::{Endpoint, Image};
 use ottla_storage::{Files, LogConfig, OsFiles};
 use ottla_types::{BrokerId, FlushMode};
 
-/// Settings of one topic as they are in force: dynamic ones over static ones. The one that decides
-/// what is committed, `min.insync.replicas`, comes from the image, as the controllers see it.
+/// The effective settings of one topic, with dynamic configs overriding static ones.
+///
+/// `min.insync.replicas` is read from the metadata image instead, so that brokers and controllers
+/// agree on it.
 #[derive(Clone, Debug)]
 pub struct TopicSettings {
-    /// What the log needs to know.
+    /// Segment, retention, flush and compaction settings.
     pub log: LogConfig,
-    /// `flush.messages` of 1 is `Ack` (design: durability is the default).
+    /// Whether writes are acknowledged after fsync (`Ack`, for the default `flush.messages=1`) or
+    /// before.
     pub flush_mode: FlushMode,
 }
 
@@ -28,18 +31,19 @@ impl Default for TopicSettings {
 /// Resolves a topic's settings from its name and the image's dynamic configs.
 pub type TopicSettingsOf = Arc<dyn Fn(&Image, &str) -> TopicSettings + Send + Sync>;
 
-/// The `log.cleaner.*` settings that hold for the whole broker.
+/// The broker-wide `log.cleaner.*` settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CleanerSettings {
-    /// Passes that run at a time and share the limits below; 0 turns compaction off.
+    /// Number of concurrent compaction passes, which share the memory and I/O limits. 0 disables
+    /// compaction.
     pub threads: usize,
-    /// Time between two searches for dirty logs.
+    /// Interval between checks for logs that need compaction.
     pub backoff_ms: u64,
-    /// Memory for key maps.
+    /// Total memory for the cleaner's key-to-offset maps.
     pub dedupe_buffer_bytes: usize,
-    /// Bytes read at a time.
+    /// Size of the cleaner's read buffer.
     pub io_buffer_bytes: usize,
-    /// Limit on bytes read plus bytes written; `None` is no limit.
+    /// Limit on the cleaner's reads plus writes per second; `None` is unlimited.
     pub io_bytes_per_second_max: Option<u64>,
 }
 
@@ -67,7 +71,7 @@ pub struct BrokerConfig {
     pub cluster_id: Option<String>,
     /// The log directory.
     pub log_dir: PathBuf,
-    /// The file system that it is in.
+    /// The file system of the log directory. Tests use an in-memory one.
     pub files: Arc<dyn Files>,
     /// Node id and `host:port` of every configured controller; bootstrap servers have no id.
     pub controllers: Vec<(Option<BrokerId>, String)>,
@@ -81,9 +85,9 @@ pub struct BrokerConfig {
     pub topic_settings: TopicSettingsOf,
     /// Settings of the log cleaner, dynamic configs included.
     pub cleaner_settings: CleanerSettingsOf,
-    /// Threads that own partitions; 0 for min(cores, 4).
+    /// Number of shard threads, which own the partitions. 0 selects [`default_threads`].
     pub shards: usize,
-    /// Threads that wait for fsync.
+    /// Number of threads that run fsync.
     pub flush_threads: usize,
     /// `num.io.threads`: threads that read files.
     pub io_threads: usize,
@@ -101,28 +105,29 @@ pub struct BrokerConfig {
     pub recovery_point_checkpoint_interval_ms: u64,
     /// `log.retention.check.interval.ms`.
     pub retention_check_interval_ms: u64,
-    /// Limit of the controlled shutdown.
+    /// Timeout for handing over leaderships in a controlled shutdown.
     pub controlled_shutdown_ms_max: u64,
-    /// Bytes of client requests that may wait in one shard.
+    /// Maximum bytes of produce batches queued per shard.
     pub admission_bytes_max: usize,
-    /// Client requests' entries that may wait in one shard.
+    /// Maximum number of produce batches queued per shard.
     pub admission_entries_max: usize,
-    /// Byte credit of a live replica stream.
+    /// Flow-control window of the stream that carries new appends to a follower.
     pub live_window_bytes: usize,
-    /// Byte credit of a catch-up replica stream.
+    /// Flow-control window of the stream on which a lagging follower catches up.
     pub catch_up_window_bytes: usize,
-    /// Produce is refused when less room than this is left on the disk (P-23).
+    /// Free disk space below which produce requests are rejected (P-23).
     pub produce_free_bytes_min: u64,
-    /// Replication is refused when less room than this is left; metadata goes on.
+    /// Free disk space below which this broker stops replicating from leaders.
     pub replication_free_bytes_min: u64,
-    /// Within this time every flushed byte of every log is read and checked; 0 for only when asked.
+    /// Period within which the scrubber verifies the checksums of all logs. 0 scrubs only on
+    /// request.
     pub scrub_period_ms: u64,
-    /// Checking reads no more than this a second.
+    /// Maximum read rate of the scrubber.
     pub scrub_bytes_per_second_max: u64,
 }
 
 impl BrokerConfig {
-    /// A configuration with every limit at its default.
+    /// Creates a configuration with default limits.
     #[must_use]
     pub fn new(
         broker_id: BrokerId,
@@ -163,7 +168,7 @@ impl BrokerConfig {
         }
     }
 
-    /// The number of shards that `shards` asks for.
+    /// Returns the number of shards, applying the default if `shards` is 0.
     #[must_use]
     pub fn shard_count(&self) -> usize {
         if self.shards > 0 {
@@ -173,8 +178,8 @@ impl BrokerConfig {
     }
 }
 
-/// Shards, and threads for the network, where nobody says how many: each takes half of the cores. With more
-/// than one thread for each core a small request costs a fifth more.
+/// Returns the default number of shard threads, and of network threads: half the cores, from 1 to
+/// 4. More than one thread per core makes small requests about 20% more expensive.
 #[must_use]
 pub fn default_threads() -> usize {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);

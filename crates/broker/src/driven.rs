@@ -100,7 +100,7 @@ impl DrivenBroker {
         let mailbox = || Mailbox::new(config.admission_bytes_max, config.admission_entries_max);
         let mailboxes = (0..config.shard_count()).map(|_| Arc::new(mailbox()));
         let router = Arc::new(Router::new(mailboxes.collect()));
-        let io_pool = Arc::new(WorkerPool::by_hand());
+        let io_pool = Arc::new(WorkerPool::manual());
         let link = new_link(&config, &router, &log_dir, &io_pool);
         let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
         let fetchers = Fetchers::new(
@@ -129,7 +129,7 @@ impl DrivenBroker {
             registry,
             disk: Arc::new(Disk::new(
                 log_dir,
-                Arc::new(WorkerPool::by_hand()),
+                Arc::new(WorkerPool::manual()),
                 io_pool,
                 Arc::clone(&router),
                 1,
@@ -318,8 +318,8 @@ impl DrivenBroker {
     /// # Errors
     /// A log could not be closed, or the directory not be written: then there is no marker.
     pub fn stop(mut self) -> Result<(), LogDirError> {
-        self.disk.flush_pool.do_at_once();
-        self.disk.io_pool.do_at_once();
+        self.disk.flush_pool.run_inline();
+        self.disk.io_pool.run_inline();
         let mut marks: Vec<PartitionMarks> = Vec::new();
         for (number, shard) in std::mem::take(&mut self.shards).into_iter().enumerate() {
             let (done, mut closed) = oneshot::channel();

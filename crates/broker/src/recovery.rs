@@ -1,7 +1,8 @@
-//! Opening every log found on disk, several at a time, before this broker serves anything.
+//! Log recovery: opens every log on disk in parallel before the broker serves requests.
 //!
-//! Of a log that is damaged or cannot be opened the controller is told, so that this replica leads
-//! nothing; one that only lacks room is tried again, and the broker stays fenced meanwhile.
+//! Logs that are corrupt or cannot be opened are reported to the controller, so that those replicas
+//! are not elected. Transient errors such as a full disk are retried while the broker stays
+//! fenced.
 
 use std::{
     sync::{
@@ -26,18 +27,19 @@ use crate::{
     used_counters::UsedCounters,
 };
 
-/// Between two attempts where only room or a file descriptor is missing.
-const RETRY: Duration = Duration::from_millis(500);
+/// Delay before retrying after running out of disk space or file descriptors.
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// What recovery came to.
+/// The result of recovering all logs in the log directory.
 #[derive(Debug, Default)]
 pub(crate) struct Recovered {
-    /// Replicas that are damaged below what was durable, or whose log cannot be opened.
+    /// Replicas that lost flushed records, or whose log cannot be opened.
     pub(crate) damaged: Vec<PartitionId>,
     pub(crate) counters: UsedCounters,
 }
 
-/// Opens every log and gives each to its shard; waits for the disk, so never on an async thread.
+/// Opens every log and hands it to its shard. Blocks on disk I/O, so it must not run on an async
+/// thread.
 pub(crate) fn recover(
     config: &BrokerConfig,
     log_dir: &LogDir,
@@ -45,7 +47,7 @@ pub(crate) fn recover(
     clock: &Clock,
     stop: &CancellationToken,
 ) -> Result<Recovered, LogDirError> {
-    let found = find_patiently(log_dir, stop)?;
+    let found = list_with_retries(log_dir, stop)?;
     if let Err(error) = log_dir.purge_deleted() {
         warn!(%error, "remove deleted partitions");
     }
@@ -54,7 +56,7 @@ pub(crate) fn recover(
         Ok(count) => warn!(count, "found stray partitions, see `ottla stray list`"),
         Err(error) => warn!(%error, "count stray partitions"),
     }
-    let begun = clock.now();
+    let started = clock.now();
     let next = AtomicUsize::new(0);
     let damaged = Mutex::new(Vec::new());
     let truncated = AtomicUsize::new(0);
@@ -69,23 +71,24 @@ pub(crate) fn recover(
     let open_one = || {
         while let Some((topic, id)) = found.get(next.fetch_add(1, Ordering::Relaxed)) {
             let open = || {
-                // Metadata comes later, and with it the topic's own settings.
+                // Use default settings. The topic's own config is applied once metadata arrives.
                 let settings = (config.topic_settings)(&image, topic);
                 log_dir.open_log(topic, *id, settings.log, clock.wall())
             };
-            match open_patiently(open, topic, *id, stop) {
+            match open_with_retries(open, topic, *id, stop) {
                 Ok((log, recovery)) => {
                     if recovery.damaged_below_durable {
-                        warn!(%topic, partition = %id.partition, "damaged below what was durable");
+                        warn!(%topic, partition = %id.partition, "log has lost flushed records");
                         damaged.lock().push(*id);
                     }
                     if recovery.truncated_bytes > 0 {
                         truncated.fetch_add(1, Ordering::Relaxed);
                         info!(%topic, partition = %id.partition,
                             bytes = recovery.truncated_bytes, end = %log.log_end_offset(),
-                            "cut a torn tail");
+                            "truncated a torn tail");
                     }
-                    // Of a damaged log the marks are what tells, until the controller knows.
+                    // A damaged log keeps its checkpoint, which is the only evidence of the loss
+                    // until the controller has been notified.
                     if recovery.checkpoint_ahead && !recovery.damaged_below_durable {
                         ahead.lock().push(PartitionMarks {
                             topic: topic.clone(),
@@ -104,8 +107,8 @@ pub(crate) fn recover(
                         damaged: recovery.damaged_below_durable,
                     });
                 }
-                // Its shard opens it again when metadata assigns it, and deletes it if none does;
-                // until then it is offline.
+                // The replica stays offline. Its shard retries or removes the log once metadata
+                // arrives.
                 Err(error) => {
                     damaged.lock().push(*id);
                     error!(%topic, partition = %id.partition, %error, "recover log");
@@ -125,15 +128,16 @@ pub(crate) fn recover(
         logs = found.len(),
         truncated = truncated.into_inner(),
         damaged = damaged.lock().len(),
-        ms = clock.now().ms_since(begun),
+        ms = clock.now().ms_since(started),
         "logs recovered"
     );
-    // Before the logs grow again: the next start would take new records for those of which the marks spoke.
+    // Lower checkpoints that exceed the log end before any new append. Otherwise the next startup
+    // would treat the new records as flushed or committed.
     let ahead = ahead.into_inner();
     if !ahead.is_empty()
         && let Err(error) = log_dir.write_checkpoints(&ahead)
     {
-        warn!(%error, "bring checkpoints down to what the logs have");
+        warn!(%error, "lower checkpoints to the log end offsets");
     }
     for (shard, logs) in logs.into_iter().enumerate() {
         router.mailbox(shard).post(Input::Adopt(logs.into_inner()));
@@ -144,9 +148,9 @@ pub(crate) fn recover(
     })
 }
 
-/// Looks for logs, again and again while no file can be opened: who gave up would stay fenced (P-11).
-/// A partition that cannot be read is left out; its shard tells the controller when it opens it.
-fn find_patiently(
+/// Lists the partitions on disk, retrying transient errors (P-11). Skips unreadable partitions,
+/// which their shards report when they fail to open them.
+fn list_with_retries(
     log_dir: &LogDir,
     stop: &CancellationToken,
 ) -> Result<Vec<(String, PartitionId)>, LogDirError> {
@@ -156,16 +160,16 @@ fn find_patiently(
             .and_then(|_| log_dir.list_partitions());
         match found {
             Err(error) if error.is_transient() && !stop.is_cancelled() => {
-                warn!(%error, "look for logs, trying again");
-                std::thread::sleep(RETRY);
+                warn!(%error, "list logs, retrying");
+                std::thread::sleep(RETRY_DELAY);
             }
             found => return found,
         }
     }
 }
 
-/// Opens a log, again and again while only room is missing.
-fn open_patiently(
+/// Opens a log, retrying transient errors until `stop` is cancelled.
+fn open_with_retries(
     open: impl Fn() -> Result<(Log, Recovery), LogError>,
     topic: &str,
     id: PartitionId,
@@ -174,10 +178,10 @@ fn open_patiently(
     loop {
         match open() {
             Err(error) if error.is_transient() && !stop.is_cancelled() => {
-                warn!(%topic, partition = %id.partition, %error, "recover log, trying again");
-                std::thread::sleep(RETRY);
+                warn!(%topic, partition = %id.partition, %error, "recover log, retrying");
+                std::thread::sleep(RETRY_DELAY);
             }
-            answer => return answer,
+            result => return result,
         }
     }
 }
@@ -223,8 +227,8 @@ mod tests {
             .0
     }
 
-    /// Three records whose high watermark is told to be `high_watermark`; the process is killed.
-    fn written(config: &BrokerConfig, high_watermark: Offset) {
+    /// Writes three records and a checkpoint with `high_watermark`, without a clean shutdown.
+    fn write_log(config: &BrokerConfig, high_watermark: Offset) {
         let (log_dir, now) = (open(config), WallClockMs(1));
         let id = PartitionId {
             topic_id: TopicId::new(Uuid::from_u128(1)).unwrap(),
@@ -250,7 +254,7 @@ mod tests {
         log_dir.write_checkpoints(&[marks]).unwrap();
     }
 
-    /// A start that ends before anybody has heard of it; how many logs were damaged.
+    /// Runs recovery without registering the broker. Returns the number of damaged logs.
     fn start(config: &BrokerConfig) -> usize {
         let router = Router::new(vec![Arc::new(Mailbox::new(1 << 20, 100))]);
         let stop = CancellationToken::new();
@@ -259,10 +263,10 @@ mod tests {
     }
 
     #[test]
-    fn s4_a_high_watermark_beyond_the_log_comes_down_before_the_log_grows() {
+    fn s4_recovery_lowers_a_checkpoint_beyond_the_log_end() {
         let files = MemFiles::new();
         let config = config(&files, FlushMode::Page);
-        written(&config, Offset::saturating(100));
+        write_log(&config, Offset::saturating(100));
         assert_eq!(start(&config), 0);
         let marks = files.content(Path::new("/data/replication-offset-checkpoint"));
         let marks = String::from_utf8(marks.unwrap()).unwrap();
@@ -273,7 +277,7 @@ mod tests {
     fn s2_a_log_that_lost_its_end_is_damaged_at_the_next_start_too() {
         let files = MemFiles::new();
         let config = config(&files, FlushMode::Ack);
-        written(&config, Offset::saturating(3));
+        write_log(&config, Offset::saturating(3));
         let segment = Path::new("/data/t-0/00000000000000000000.log");
         files.corrupt(segment, |bytes| bytes.truncate(2 * bytes.len() / 3));
         assert_eq!((start(&config), start(&config)), (1, 1));

@@ -1,46 +1,46 @@
-//! The time of day by which records expire: a wall clock that jumps deletes nothing early (P-22).
+//! The clock for time-based retention, which prevents a wall clock jump from deleting records early
+//! (P-22).
 
 use ottla_types::{MonotonicMs, WallClockMs};
 
-/// So far the two clocks may be apart before somebody is told: 10 minutes.
+/// Difference between wall clock and monotonic clock that is reported as a jump: 10 minutes.
 const JUMP_MS: i64 = 600_000;
 
-/// The wall clock, held back by the monotonic one.
+/// A wall clock that never advances faster than the monotonic clock.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RetentionClock {
-    since: MonotonicMs,
-    wall_then: WallClockMs,
-    /// The clocks were apart when they were last looked at.
-    apart: bool,
+    started: MonotonicMs,
+    wall_at_start: WallClockMs,
+    /// Whether the two clocks differed by more than `JUMP_MS` at the last check.
+    diverged: bool,
 }
 
 impl RetentionClock {
-    /// Takes what the wall clock shows now for right.
+    /// Creates a retention clock that trusts the current wall clock time.
     pub(crate) fn new(now: MonotonicMs, wall: WallClockMs) -> RetentionClock {
         RetentionClock {
-            since: now,
-            wall_then: wall,
-            apart: false,
+            started: now,
+            wall_at_start: wall,
+            diverged: false,
         }
     }
 
-    /// The earlier of what the wall clock shows, and of what it would show had nobody set it since
-    /// the start. A clock that was set right after the start thus keeps records longer, up to the
-    /// next start.
+    /// Returns the earlier of the wall clock and the startup time plus monotonic uptime. A forward
+    /// correction of the wall clock therefore delays retention until the next restart.
     pub(crate) fn time(&self, now: MonotonicMs, wall: WallClockMs) -> WallClockMs {
-        wall.min(self.unset(now))
+        wall.min(self.expected_wall(now))
     }
 
-    /// Whether the wall clock has been found far from there since the last look; once a jump.
+    /// Returns whether the wall clock has jumped since the last call. Reports each jump once.
     pub(crate) fn has_jumped(&mut self, now: MonotonicMs, wall: WallClockMs) -> bool {
-        let apart = wall.0.abs_diff(self.unset(now).0) > JUMP_MS.unsigned_abs();
-        let before = std::mem::replace(&mut self.apart, apart);
-        apart && !before
+        let diverged = wall.0.abs_diff(self.expected_wall(now).0) > JUMP_MS.unsigned_abs();
+        let before = std::mem::replace(&mut self.diverged, diverged);
+        diverged && !before
     }
 
-    fn unset(&self, now: MonotonicMs) -> WallClockMs {
-        let ran = i64::try_from(now.ms_since(self.since)).unwrap_or(i64::MAX);
-        WallClockMs(self.wall_then.0.saturating_add(ran))
+    fn expected_wall(&self, now: MonotonicMs) -> WallClockMs {
+        let uptime_ms = i64::try_from(now.ms_since(self.started)).unwrap_or(i64::MAX);
+        WallClockMs(self.wall_at_start.0.saturating_add(uptime_ms))
     }
 }
 
@@ -57,11 +57,11 @@ mod tests {
         let mut clock = RetentionClock::new(at(0), wall(0));
         assert_eq!(clock.time(at(5), wall(5)), wall(5));
         assert!(!clock.has_jumped(at(5), wall(5)));
-        // Ahead by two days, and told once.
+        // A jump of two days forward is ignored and reported once.
         assert_eq!(clock.time(at(6), wall(54)), wall(6));
         assert!(clock.has_jumped(at(6), wall(54)));
         assert!(!clock.has_jumped(at(7), wall(55)));
-        // Back again, then behind.
+        // The wall clock is corrected, then jumps backward.
         assert!(!clock.has_jumped(at(8), wall(8)));
         assert_eq!(clock.time(at(9), wall(3)), wall(3));
         assert!(clock.has_jumped(at(9), wall(3)));

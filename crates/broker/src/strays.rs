@@ -1,17 +1,17 @@
-//! Listing and purging this broker's stray partitions. An import is a controller command.
+//! Lists and purges stray partitions: logs on disk that the metadata does not account for.
 
 use ottla_storage::{LogDir, LogDirError, Stray};
 use uuid::Uuid;
 
 use crate::handle::BrokerHandle;
 
-/// Why strays could not be listed or purged.
+/// An error listing or purging stray partitions.
 #[derive(Debug, thiserror::Error)]
 pub enum StrayError {
     /// The log directory cannot be read or changed.
     #[error(transparent)]
     Storage(#[from] LogDirError),
-    /// A partition is about to take this stray as its log. Nothing was purged.
+    /// The stray log is being imported into a partition. Nothing was purged.
     #[error("stray {} is being imported", .0.simple())]
     Importing(Uuid),
     /// The broker is shutting down.
@@ -28,7 +28,7 @@ impl BrokerHandle {
         self.on_log_dir(|log_dir| Ok(log_dir.list_strays()?)).await
     }
 
-    /// Deletes these strays for good; ids that do not exist are ignored.
+    /// Permanently deletes the given stray partitions. Unknown ids are ignored.
     ///
     /// # Errors
     /// See [`StrayError`].
@@ -47,7 +47,7 @@ impl BrokerHandle {
         &self,
         work: impl FnOnce(&LogDir) -> Result<T, LogDirError> + Send + 'static,
     ) -> Result<T, StrayError> {
-        // Slow work must leave I/O threads for fetches.
+        // Take a permit, so that slow directory scans leave I/O threads free for fetches.
         let _permit = self.shared.lookup_turns.acquire().await;
         let log_dir = self
             .shared

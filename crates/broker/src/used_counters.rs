@@ -1,7 +1,8 @@
-//! Producer ids and leader epochs found in the logs at start, for controllers restored from a backup.
+//! Reports the producer ids and leader epochs found in the logs to a controller restored from a
+//! backup.
 //!
-//! Such controllers would hand both out again. A new producer's batches would then be acknowledged
-//! and dropped as duplicates, and a leader could not append below its log's last epoch.
+//! Such a controller would issue both again. A new producer's batches would then be acknowledged
+//! but dropped as duplicates, and a leader could not append with an epoch below its log's last one.
 
 use std::time::Duration;
 
@@ -14,12 +15,13 @@ use ottla_types::{LeaderEpoch, PartitionId, ProducerId};
 
 use crate::handle::Shared;
 
-/// A client can write any producer id. Larger ones are ignored, so that it cannot exhaust them.
+/// Largest producer id reported to the controller. A client can write any id, and must not be able
+/// to exhaust the id space.
 const PRODUCER_ID_MAX: i64 = i64::MAX / 2;
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY: Duration = Duration::from_millis(200);
 
-/// What the recovered logs use.
+/// The highest producer id and the latest leader epochs in the recovered logs.
 #[derive(Debug, Default)]
 pub(crate) struct UsedCounters {
     producer_id: Option<ProducerId>,
@@ -35,8 +37,8 @@ impl UsedCounters {
             .extend(log.latest_epoch().map(|epoch| (log.id(), epoch)));
     }
 
-    /// Returns once the controllers' counters are beyond these; normally at once. The image must
-    /// include this broker's registration.
+    /// Advances the controller's producer id and leader epochs if the logs are ahead, retrying
+    /// until it succeeds. The metadata image must include this broker's registration.
     pub(crate) async fn report(self, shared: &Shared) {
         let image = shared.image.load_full();
         let producer_id = self.producer_id.filter(|id| *id >= image.next_producer_id);

@@ -1,18 +1,15 @@
-//! Tasks that a broker cannot do without.
+//! Aborts the process when an essential background task panics.
 
 use std::panic::AssertUnwindSafe;
 
 use futures::FutureExt;
 use tracing::error;
 
-/// Runs a task whose panic ends the process: without it the broker would look alive, keep its leaderships
-/// and serve less than it says. Elsewhere its partitions and groups go on.
+/// Runs a task and aborts the process if it panics. Without the task the broker would look healthy
+/// and keep its leaderships while not working; aborting triggers a failover.
 pub async fn vital(name: &'static str, task: impl Future<Output = ()>) {
     if AssertUnwindSafe(task).catch_unwind().await.is_err() {
-        error!(
-            task = name,
-            "a task that this broker needs has panicked: the process ends"
-        );
+        error!(task = name, "essential task panicked, aborting");
         std::process::abort();
     }
 }

@@ -1,12 +1,11 @@
-//! Threads for work that waits for the disk: fsync in one pool, file reads in another.
+//! Thread pools for blocking disk work such as fsync and file reads.
 //!
-//! Each pool is a queue and its threads. Submitters are bounded by what they are: a log has one
-//! flush in flight, a replica session one read, a fetch one job; so the queue needs no limit of
-//! its own and nobody ever waits for room in it.
+//! The job queue is unbounded and submitting never blocks, because submitters limit themselves: one
+//! flush per log, one read per follower session and one job per fetch.
 //!
-//! A job whose answer somebody awaits may panic: whoever awaits it gets nothing, and the thread
-//! lives on. Bytes that make a reader panic must not take one broker after another. Any
-//! other job's panic is the process's end, because what it leaves undone nobody would see.
+//! A panic in a job started with [`WorkerPool::run`] is caught and returned as `None`, so that data
+//! which crashes a reader cannot take down one broker after another. A panic in any other job
+//! aborts the process, because no caller would notice the unfinished work.
 
 use std::{
     cell::Cell,
@@ -21,14 +20,14 @@ use std::{
 
 use parking_lot::{Condvar, Mutex};
 
-/// Something to do.
+/// A unit of blocking work for a thread pool.
 pub(crate) type Job = Box<dyn FnOnce() + Send>;
 
 thread_local! {
     static CAUGHT: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Whether a panic on this thread is caught just now and answered as an error.
+/// Returns whether a panic on this thread would currently be caught and turned into an error.
 #[must_use]
 pub fn panics_are_caught() -> bool {
     CAUGHT.get()
@@ -38,8 +37,8 @@ pub fn panics_are_caught() -> bool {
 struct Queue {
     jobs: VecDeque<Job>,
     closed: bool,
-    /// Jobs are done by whoever submits them.
-    at_once: bool,
+    /// Whether jobs run inline on the submitting thread.
+    inline: bool,
 }
 
 #[derive(Default)]
@@ -59,7 +58,7 @@ impl WorkerPool {
         WorkerPool::start_with(name, threads, || {})
     }
 
-    /// A pool whose threads yield the CPU to those that serve requests.
+    /// Starts a pool whose threads have a lower CPU priority than request threads.
     pub(crate) fn start_in_background(name: &str, threads: usize) -> std::io::Result<WorkerPool> {
         // On Linux the nice value belongs to the calling thread. Failure only costs latency.
         WorkerPool::start_with(name, threads, || {
@@ -84,52 +83,51 @@ impl WorkerPool {
         })
     }
 
-    /// A pool without threads: somebody takes the jobs out, one by one, and does them.
-    pub(crate) fn by_hand() -> WorkerPool {
+    /// Creates a pool without threads. The caller runs its jobs through [`WorkerPool::take`].
+    pub(crate) fn manual() -> WorkerPool {
         WorkerPool {
             inner: Arc::new(Inner::default()),
             threads: Mutex::new(Vec::new()),
         }
     }
 
-    /// Takes the job that has waited longest.
+    /// Removes and returns the oldest queued job.
     pub(crate) fn take(&self) -> Option<Job> {
         self.inner.queue.lock().jobs.pop_front()
     }
 
-    /// From now on a job is done where it is submitted.
-    pub(crate) fn do_at_once(&self) {
-        self.inner.queue.lock().at_once = true;
+    /// Makes all later jobs run inline on the submitting thread.
+    pub(crate) fn run_inline(&self) {
+        self.inner.queue.lock().inline = true;
     }
 
-    /// Runs the job on some thread; after `close` it is dropped.
+    /// Queues a job, or drops it if the pool is closed.
     pub(crate) fn submit(&self, job: impl FnOnce() + Send + 'static) {
         self.inner.submit(job);
     }
 
-    /// Does `work` for each of `0..count` and waits for all: on this thread, and on those of the pool
-    /// that have time, which look after each piece whether somebody else wants something. For work that
-    /// waits for the disk, which answers many at once.
+    /// Runs `work` for each index in `0..count` on the calling thread and the pool in parallel, and
+    /// waits for all. Pool threads yield to other queued jobs after each item.
     pub(crate) fn for_each(&self, count: usize, work: impl Fn(usize) + Send + Sync + 'static) {
         let helpers = self.threads.lock().len().min(count.saturating_sub(1));
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(ForEach {
             work,
             count,
             next: AtomicUsize::new(0),
-            left: Mutex::new(count),
+            remaining: Mutex::new(count),
             done: Condvar::new(),
         });
         for _ in 0..helpers {
-            self.inner.help(&shared);
+            self.inner.submit_helper(&shared);
         }
-        while shared.do_one() {}
-        let mut left = shared.left.lock();
-        while *left > 0 {
-            shared.done.wait(&mut left);
+        while shared.run_next() {}
+        let mut remaining = shared.remaining.lock();
+        while *remaining > 0 {
+            shared.done.wait(&mut remaining);
         }
     }
 
-    /// Runs the job and gives its result; `None` if the pool is closed, or the job panicked.
+    /// Runs a job and returns its result, or `None` if the pool is closed or the job panicked.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
         job: impl FnOnce() -> T + Send + 'static,
@@ -137,8 +135,8 @@ impl WorkerPool {
         let (send, receive) = tokio::sync::oneshot::channel();
         self.submit(move || {
             CAUGHT.set(true);
-            // What the job was given is dropped with it, and what it shares is behind locks that
-            // are not poisoned, or immutable.
+            // Unwind-safe: the job's own state is dropped, and shared state is immutable or behind
+            // non-poisoning locks.
             let result = catch_unwind(AssertUnwindSafe(job));
             CAUGHT.set(false);
             if let Ok(result) = result {
@@ -148,7 +146,7 @@ impl WorkerPool {
         receive.await.ok()
     }
 
-    /// Finishes what is queued and ends the threads.
+    /// Runs the remaining queued jobs and joins the threads.
     pub(crate) fn close(&self) {
         self.inner.queue.lock().closed = true;
         self.inner.wake.notify_all();
@@ -165,26 +163,26 @@ impl Drop for WorkerPool {
     }
 }
 
-/// Work that several threads share.
-struct Shared<W> {
+/// State of one [`WorkerPool::for_each`] call, shared by the threads that work on it.
+struct ForEach<W> {
     work: W,
     count: usize,
     next: AtomicUsize,
-    left: Mutex<usize>,
+    remaining: Mutex<usize>,
     done: Condvar,
 }
 
-impl<W: Fn(usize)> Shared<W> {
-    /// False if there was none left to do.
-    fn do_one(&self) -> bool {
+impl<W: Fn(usize)> ForEach<W> {
+    /// Runs the next work item. Returns `false` if none is left.
+    fn run_next(&self) -> bool {
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         if number >= self.count {
             return false;
         }
         (self.work)(number);
-        let mut left = self.left.lock();
-        *left -= 1;
-        if *left == 0 {
+        let mut remaining = self.remaining.lock();
+        *remaining -= 1;
+        if *remaining == 0 {
             self.done.notify_one();
         }
         true
@@ -194,7 +192,7 @@ impl<W: Fn(usize)> Shared<W> {
 impl Inner {
     fn submit(&self, job: impl FnOnce() + Send + 'static) {
         let mut queue = self.queue.lock();
-        if queue.at_once && !queue.closed {
+        if queue.inline && !queue.closed {
             drop(queue);
             job();
         } else if !queue.closed {
@@ -204,12 +202,16 @@ impl Inner {
         }
     }
 
-    /// Does a piece of shared work at a time, each behind what others have asked for meanwhile.
-    fn help<W: Fn(usize) + Send + Sync + 'static>(self: &Arc<Self>, shared: &Arc<Shared<W>>) {
+    /// Queues a job that runs one work item and then requeues itself, so that other jobs are not
+    /// starved.
+    fn submit_helper<W: Fn(usize) + Send + Sync + 'static>(
+        self: &Arc<Self>,
+        shared: &Arc<ForEach<W>>,
+    ) {
         let (inner, shared) = (Arc::clone(self), Arc::clone(shared));
         self.submit(move || {
-            if shared.do_one() {
-                inner.help(&shared);
+            if shared.run_next() {
+                inner.submit_helper(&shared);
             }
         });
     }
@@ -237,7 +239,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn results_come_back_and_closing_drops_later_jobs() {
+    async fn run_returns_results_until_the_pool_is_closed() {
         let pool = WorkerPool::start("test", 2).unwrap();
         assert_eq!(pool.run(|| 40 + 2).await, Some(42));
         pool.close();
@@ -245,12 +247,12 @@ mod tests {
     }
 
     #[test]
-    fn shared_work_is_done_once_and_with_or_without_help() {
+    fn for_each_runs_every_item_once_even_without_free_threads() {
         let busy = WorkerPool::start("test", 1).unwrap();
         let (release, held) = std::sync::mpsc::channel::<()>();
         busy.submit(move || held.recv().unwrap());
         let idle = WorkerPool::start("test", 3).unwrap();
-        for pool in [&WorkerPool::by_hand(), &busy, &idle] {
+        for pool in [&WorkerPool::manual(), &busy, &idle] {
             for count in [0, 1, 100] {
                 let done = Arc::new(Mutex::new(Vec::new()));
                 let all = Arc::clone(&done);
@@ -264,19 +266,19 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn x2_a_job_that_panics_is_answered_and_its_thread_lives_on() {
+    async fn x2_a_panicking_job_returns_none_and_its_thread_survives() {
         let pool = WorkerPool::start("test", 1).unwrap();
         let panicked: Option<u32> = pool
             .run(|| {
                 assert!(panics_are_caught());
-                panic!("bytes that nobody thought of")
+                panic!("unexpected input")
             })
             .await;
         assert_eq!(panicked, None);
         assert_eq!(pool.run(panics_are_caught).await, Some(true));
         let (send, receive) = std::sync::mpsc::channel();
         pool.submit(move || send.send(panics_are_caught()).unwrap());
-        assert!(!receive.recv().unwrap(), "nobody awaits this one");
+        assert!(!receive.recv().unwrap(), "submit does not catch panics");
         pool.close();
     }
 }

@@ -6,32 +6,32 @@ use ottla_types::MonotonicMs;
 
 const IDLE: u64 = 0;
 
-/// The flushes under way, by when they began.
+/// Start times of the flushes in flight.
 pub(crate) struct Flushes {
     begun_ms: Box<[AtomicU64]>,
 }
 
 impl Flushes {
-    /// For at most so many at once; what is beyond is not seen.
+    /// Creates a tracker with a fixed number of slots. Further concurrent flushes are not tracked.
     pub(crate) fn new(at_once: usize) -> Flushes {
         Flushes {
             begun_ms: (0..at_once).map(|_| AtomicU64::new(IDLE)).collect(),
         }
     }
 
-    /// Runs a flush that is seen while it lasts.
+    /// Runs `flush` and tracks it while it is in flight.
     pub(crate) fn during<T>(&self, now: MonotonicMs, flush: impl FnOnce() -> T) -> T {
         let begun = now.0.max(1);
         let free = self.begun_ms.iter().find(|slot| {
             slot.compare_exchange(IDLE, begun, Ordering::Relaxed, Ordering::Relaxed)
                 .is_ok()
         });
-        // Freed also where the flush panics: a stall that never ends would be seen.
+        // Release the slot even on a panic, which would otherwise look like a permanent stall.
         let _freed = free.map(Freed);
         flush()
     }
 
-    /// How long the oldest has been under way; zero if there is none.
+    /// Returns the age of the oldest flush in flight, or zero if there is none.
     pub(crate) fn longest_ms(&self, now: MonotonicMs) -> u64 {
         let begun = self
             .begun_ms
@@ -42,7 +42,7 @@ impl Flushes {
     }
 }
 
-/// Frees the place when it is dropped.
+/// Releases a flush tracking slot on drop.
 struct Freed<'a>(&'a AtomicU64);
 
 impl Drop for Freed<'_> {

@@ -1,5 +1,5 @@
-//! Brings log starts to the disk, for all partitions of the directory together: one write covers
-//! all that moved while the one before was under way.
+//! Persists the log start offsets of a log directory. One checkpoint write covers all offsets that
+//! changed during the previous write.
 
 use std::{
     collections::BTreeMap,
@@ -19,12 +19,12 @@ use crate::{
 
 #[derive(Default)]
 struct State {
-    /// The newest start that each partition asks for, and in which life of its log.
-    asked: BTreeMap<PartitionId, (u64, Offset)>,
+    /// Each partition's latest log start offset to persist, tagged to identify its log instance.
+    pending: BTreeMap<PartitionId, (u64, Offset)>,
     writing: bool,
 }
 
-/// The way of log starts to the disk.
+/// Batches writes of the log start offset checkpoint.
 pub(crate) struct LogStarts {
     log_dir: Weak<LogDir>,
     io_pool: Arc<WorkerPool>,
@@ -46,10 +46,10 @@ impl LogStarts {
         }
     }
 
-    /// Has this log start written; the partition's shard is told what became of it.
+    /// Schedules a log start offset to be persisted. The result is posted to the partition's shard.
     pub(crate) fn keep(self: &Arc<Self>, id: PartitionId, life: u64, start: Offset) {
         let mut state = self.state.lock();
-        state.asked.insert(id, (life, start));
+        state.pending.insert(id, (life, start));
         if !std::mem::replace(&mut state.writing, true) {
             let this = Arc::clone(self);
             self.io_pool.submit(move || this.write());
@@ -58,15 +58,16 @@ impl LogStarts {
 
     fn write(&self) {
         loop {
-            let asked = {
+            let pending = {
                 let mut state = self.state.lock();
-                if state.asked.is_empty() {
+                if state.pending.is_empty() {
                     state.writing = false;
                     return;
                 }
-                std::mem::take(&mut state.asked)
+                std::mem::take(&mut state.pending)
             };
-            // The logs say themselves where they start: at what was asked, or later by now.
+            // The checkpoint takes each log's current start offset, which is at least the requested
+            // one.
             let written = match self.log_dir.upgrade().map(|dir| dir.write_log_starts()) {
                 Some(Ok(())) => true,
                 Some(Err(error)) => {
@@ -77,7 +78,7 @@ impl LogStarts {
             };
             let mut by_shard: Vec<Vec<LogStartKept>> = Vec::new();
             by_shard.resize_with(self.router.all().len(), Vec::new);
-            for (id, (life, start)) in asked {
+            for (id, (life, start)) in pending {
                 by_shard[self.router.shard_of(id)].push(LogStartKept {
                     id,
                     life,
