@@ -11,15 +11,15 @@ mod support {
 
 mod chaos;
 mod cluster;
+mod controlled_shutdown;
 mod damage;
 mod delete_records;
 mod disk;
 mod disk_failover;
 mod fetch;
-mod forgotten;
-mod handed_over;
-mod modes;
+mod flush_modes;
+mod lost_metadata;
 mod new_leader;
 mod reassign;
-mod refused;
+mod rejected_batches;
 mod retention;

@@ -11,7 +11,7 @@ use crate::{
 impl World {
     /// Records each leader's committed prefix and checks that it agrees with all earlier commits
     /// (P-2).
-    pub(crate) fn note_committed(&mut self, state: &mut State) -> Result<(), Violation> {
+    pub(crate) fn record_committed(&mut self, state: &mut State) -> Result<(), Violation> {
         for number in state.nodes {
             let Some(leading) = &self.nodes.facts(number).leads else {
                 continue;
@@ -20,13 +20,15 @@ impl World {
             let end = leading.committed;
             let known = end.min(committed.len());
             if node.log[..known] != committed[..known] {
-                let (id, calls, was) = (node.id, told(&node.log[..end]), told(committed));
-                let what = format!("leader {id} commits {calls}, but {was} was committed earlier");
-                return Err(Violation::new("P-2", what));
+                let (id, calls, was) =
+                    (node.id, format_log(&node.log[..end]), format_log(committed));
+                let message =
+                    format!("leader {id} commits {calls}, but {was} was committed earlier");
+                return Err(Violation::new("P-2", message));
             }
             if end > known {
                 let committed = node.log[..end].to_vec();
-                state.committed = self.logs.number(committed).0;
+                state.committed = self.logs.intern(committed).0;
             }
         }
         Ok(())
@@ -51,8 +53,8 @@ impl World {
                 && !leading.maximal_isr.contains_all(record.isr)
             {
                 let id = node.id;
-                let what = format!("leader {id} does not wait for every member of the isr");
-                return Err(Violation::new("R-12", what));
+                let message = format!("leader {id} does not wait for every member of the isr");
+                return Err(Violation::new("R-12", message));
             }
         }
         Ok(())
@@ -76,10 +78,10 @@ impl World {
         if stored.starts_with(committed) {
             return Ok(());
         }
-        let (broker, stored, committed) = (node.id, told(stored), told(committed));
-        let what =
+        let (broker, stored, committed) = (node.id, format_log(stored), format_log(committed));
+        let message =
             format!("broker {broker} may lead and stores {stored}, committed is {committed}");
-        Err(Violation::new(id, what))
+        Err(Violation::new(id, message))
     }
 
     /// Checks that two brokers never lead in the same epoch, and that their logs match up to
@@ -91,21 +93,21 @@ impl World {
         };
         let (a, b) = (self.node(state, one), self.node(state, other));
         if epoch_of(one).is_some() && epoch_of(one) == epoch_of(other) {
-            let what = format!("brokers {} and {} lead in one epoch", a.id, b.id);
-            return Err(Violation::new("R-1", what));
+            let message = format!("brokers {} and {} lead in one epoch", a.id, b.id);
+            return Err(Violation::new("R-1", message));
         }
         let last = a.log.iter().zip(&b.log).rposition(|(a, b)| a.0 == b.0);
         if last.is_none_or(|last| a.log[..=last] == b.log[..=last]) {
             return Ok(());
         }
-        let (x, y) = (told(&a.log), told(&b.log));
-        let what = format!("broker {} has {x}, broker {} has {y}", a.id, b.id);
-        Err(Violation::new("R-2", what))
+        let (x, y) = (format_log(&a.log), format_log(&b.log));
+        let message = format!("broker {} has {x}, broker {} has {y}", a.id, b.id);
+        Err(Violation::new("R-2", message))
     }
 }
 
 /// Formats a log as the leader epochs of its records, such as `[e0 e2]`.
-pub(crate) fn told(log: &[Entry]) -> String {
+pub(crate) fn format_log(log: &[Entry]) -> String {
     let epochs: Vec<String> = log.iter().map(|(epoch, _)| format!("e{epoch}")).collect();
     format!("[{}]", epochs.join(" "))
 }

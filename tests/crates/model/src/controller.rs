@@ -76,10 +76,10 @@ impl Controller {
             contents: Vec::new(),
         };
         for broker in BROKERS {
-            controller.hear(rules, &Event::Register(broker, Loss::Nothing));
-            controller.hear(rules, &Event::Unfence(broker));
+            controller.handle(rules, &Event::Register(broker, Loss::Nothing));
+            controller.handle(rules, &Event::Unfence(broker));
         }
-        let unclean = rules.lacks(Guard::ElectionFromMembers).to_string();
+        let unclean = rules.is_disabled(Guard::ElectFromIsrOrElr).to_string();
         let key = "unclean.leader.election.enable".to_owned();
         controller.apply(Command::CreateTopics {
             topics: vec![CreateTopic {
@@ -98,7 +98,7 @@ impl Controller {
     }
 
     /// Applies an event. Returns a response only for an ISR proposal.
-    pub(crate) fn hear(&mut self, rules: &Rules, event: &Event) -> Option<IsrAnswer> {
+    pub(crate) fn handle(&mut self, rules: &Rules, event: &Event) -> Option<IsrAnswer> {
         match event {
             Event::Fence(broker) => {
                 self.live.remove(broker);
@@ -141,9 +141,9 @@ impl Controller {
     }
 
     fn registration(&self, rules: &Rules, broker: BrokerId, loss: Loss) -> Registration {
-        let told = !rules.lacks(Guard::UncleanRestartLeaves);
+        let reports_loss = !rules.is_disabled(Guard::RemoveAfterUncleanRestart);
         let mode = rules.bounds.mode;
-        let power_cut = matches!(loss, Loss::Unflushed { .. }) && told;
+        let power_cut = matches!(loss, Loss::Unflushed { .. }) && reports_loss;
         let process = u128::from(self.state.image().index / INDEX_STEP);
         Registration {
             broker_id: broker,
@@ -155,7 +155,7 @@ impl Controller {
             endpoints: Vec::new(),
             replication_address: String::new(),
             rack: None,
-            unclean: loss == Loss::Disk && told,
+            unclean: loss == Loss::Disk && reports_loss,
             damaged: BTreeSet::new(),
             power_cut: power_cut.then_some(mode),
             default_flush_mode: mode,
@@ -173,7 +173,7 @@ impl Controller {
         proposal: &IsrProposal,
     ) -> IsrAnswer {
         let mut isr = proposal.isr.clone();
-        if rules.lacks(Guard::IncarnationOfJoins) {
+        if rules.is_disabled(Guard::CheckBrokerEpochOnJoin) {
             for (member, seen) in &mut isr {
                 *seen = Some(self.incarnation(*member));
             }

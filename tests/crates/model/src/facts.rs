@@ -10,7 +10,7 @@ pub(crate) struct Members(u8);
 
 impl Members {
     fn of<'a>(brokers: impl IntoIterator<Item = &'a BrokerId>) -> Members {
-        let places = brokers.into_iter().filter_map(place_of);
+        let places = brokers.into_iter().filter_map(index_of);
         Members(places.fold(0, |bits, place| bits | 1 << place))
     }
 
@@ -23,7 +23,7 @@ impl Members {
     }
 }
 
-fn place_of(broker: &BrokerId) -> Option<usize> {
+fn index_of(broker: &BrokerId) -> Option<usize> {
     BROKERS.iter().position(|id| id == broker)
 }
 
@@ -58,7 +58,7 @@ impl From<&Node> for NodeFacts {
                 committed: index(leader.high_watermark()),
                 maximal_isr: Members::of(&leader.maximal_isr()),
             }),
-            follows: follows.and_then(|(leader, epoch)| Some((place_of(&leader)?, epoch))),
+            follows: follows.and_then(|(leader, epoch)| Some((index_of(&leader)?, epoch))),
             proposal: proposal.map(|it| (it.leader_epoch, it.partition_epoch)),
         }
     }
@@ -81,7 +81,7 @@ impl From<&Controller> for RecordFacts {
         RecordFacts {
             leader_epoch: record.leader_epoch,
             partition_epoch: record.partition_epoch,
-            leader: record.leader.as_ref().and_then(place_of),
+            leader: record.leader.as_ref().and_then(index_of),
             isr: Members::of(&record.isr),
             elr: Members::of(&record.elr),
             fenced: Members::of(fenced),

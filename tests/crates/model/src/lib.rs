@@ -13,13 +13,13 @@
 
 mod checks;
 mod controller;
+mod describe;
 mod facts;
+mod interner;
 mod moves;
 mod node;
-mod numbered;
 mod rules;
 mod search;
-mod story;
 mod world;
 
 pub use rules::{Bounds, Guard, Rules};

@@ -60,11 +60,11 @@ fn main() -> ExitCode {
         arguments.crashes,
         arguments.late,
     ];
-    let asked = Bounds {
+    let requested = Bounds {
         states_max: arguments.states_max,
         ..Bounds::new(mode, counts)
     };
-    let bounds = without.map_or(asked, Guard::bounds);
+    let bounds = without.map_or(requested, Guard::bounds);
     if let Some(guard) = without {
         println!("without {guard:?}");
     }

@@ -11,7 +11,7 @@ pub(crate) enum Move {
     Produce(usize),
     Flush(usize),
     FlushLate(usize),
-    LongTime(usize),
+    LagTimeout(usize),
     Stop(usize, Loss),
     Start(usize),
     Fence(usize),
@@ -35,7 +35,7 @@ impl fmt::Display for Move {
             Move::Produce(at) => write!(f, "broker {} appends a record", name(at)),
             Move::Flush(at) => write!(f, "broker {} flushes its log", name(at)),
             Move::FlushLate(at) => write!(f, "broker {} starts a slow flush", name(at)),
-            Move::LongTime(at) => {
+            Move::LagTimeout(at) => {
                 write!(f, "broker {} reaches the replica lag timeout", name(at))
             }
             Move::Stop(at, Loss::Nothing) => write!(f, "broker {} is killed", name(at)),

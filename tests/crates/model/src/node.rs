@@ -17,7 +17,7 @@ use crate::rules::{Guard, Rules};
 
 mod sends;
 
-/// The model's constant time. Only [`Input::LongTime`] passes a later one, so timeouts can fire in
+/// The model's constant time. Only [`Input::LagTimeout`] passes a later one, so timeouts can fire in
 /// any state and states never differ by their clock alone.
 const NOW: MonotonicMs = MonotonicMs(0);
 const FAR_AHEAD: MonotonicMs = MonotonicMs(1_000_000);
@@ -45,7 +45,7 @@ pub(crate) enum Input {
     /// A flush that began earlier completes.
     Flushed {
         /// Broker epoch that started the flush. The completion is ignored after a restart.
-        life: BrokerEpoch,
+        broker_epoch: BrokerEpoch,
         generation: u8,
         up_to: usize,
     },
@@ -59,7 +59,7 @@ pub(crate) enum Input {
         proposal: IsrProposal,
         answer: IsrAnswer,
     },
-    LongTime,
+    LagTimeout,
     Stop(Loss),
     Start(BrokerEpoch),
 }
@@ -183,12 +183,14 @@ impl Node {
                 replica.on_log(NOW, self.marks(), &mut effects);
             }
             Input::Flushed {
-                life,
+                broker_epoch,
                 generation,
                 up_to,
             } => {
                 let same_log = *generation == self.generation;
-                if *life == self.incarnation && (same_log || rules.lacks(Guard::FlushOfThisLog)) {
+                if *broker_epoch == self.incarnation
+                    && (same_log || rules.is_disabled(Guard::CheckFlushGeneration))
+                {
                     self.flushed = self.flushed.max(*up_to).min(self.log.len());
                     if same_log {
                         self.durable = self.durable.max(*up_to);
@@ -207,7 +209,7 @@ impl Node {
             Input::Answer { proposal, answer } => {
                 replica.on_isr_answer(NOW, proposal, answer, &mut effects);
             }
-            Input::LongTime => replica.on_tick(FAR_AHEAD, &mut effects),
+            Input::LagTimeout => replica.on_tick(FAR_AHEAD, &mut effects),
             Input::Stop(_) | Input::Start(_) => {}
         }
         self.perform(rules, replica, effects);
@@ -234,12 +236,12 @@ impl Node {
             return None;
         }
         self.sessions.remove(&from);
-        let (end, asked) = (offset(self.log.len()), subscribe.last_epoch);
+        let (end, last_epoch) = (offset(self.log.len()), subscribe.last_epoch);
         let kind = match lineage::compare(
             &self.epochs,
             Offset::ZERO,
             end,
-            asked,
+            last_epoch,
             report.log_end_offset,
         ) {
             Position::Matches => FrameKind::Marks,
@@ -274,7 +276,7 @@ impl Node {
             incarnation: report.incarnation,
             subscription,
         };
-        if rules.lacks(Guard::EpochOfReports) {
+        if rules.is_disabled(Guard::CheckReportEpoch) {
             report.leader_epoch = replica.leader_epoch().unwrap_or(report.leader_epoch);
         } else if self.sessions.get(&report.broker_id) != Some(&session) {
             return;
@@ -299,9 +301,9 @@ impl Node {
             FrameVerdict::Truncate { to } | FrameVerdict::RestartAt { offset: to } => {
                 let (id, known) = (self.id, replica.high_watermark());
                 if to < known {
-                    let what =
+                    let message =
                         format!("broker {id} truncates to {to}, below high watermark {known}");
-                    return Err(Violation::new("R-7", what));
+                    return Err(Violation::new("R-7", message));
                 }
                 self.truncate(index(to));
                 replica.on_truncated(self.marks(), effects);
@@ -328,13 +330,13 @@ impl Node {
                 Effect::LeadershipEnded => self.sessions.clear(),
                 Effect::BecameFollower { .. } => {
                     self.drop_empty_epochs();
-                    if rules.lacks(Guard::LineageTruncates) {
+                    if rules.is_disabled(Guard::TruncateByLeaderEpoch) {
                         self.truncate(index(replica.high_watermark()));
                         replica.on_truncated(self.marks(), &mut Vec::new());
                     }
                 }
                 Effect::ProposeIsr(proposal) => {
-                    if rules.lacks(Guard::PendingRemovalBinds) {
+                    if rules.is_disabled(Guard::IsrShrinkAwaitsCommit) {
                         pretend_committed(replica, &proposal);
                     }
                     self.proposal = Some(proposal);
@@ -431,12 +433,12 @@ fn check_marks(id: BrokerId, before: &Replica, after: &Replica) -> Result<(), Vi
     let (from, to) = (before.high_watermark(), after.high_watermark());
     let same_leader = after.leader().is_some() && before.leader().is_some();
     if same_leader && before.leader_epoch() == after.leader_epoch() && to < from {
-        let what = format!("the high watermark of leader {id} falls from {from} to {to}");
-        return Err(Violation::new("R-6", what));
+        let message = format!("the high watermark of leader {id} falls from {from} to {to}");
+        return Err(Violation::new("R-6", message));
     }
     if to > after.marks().log_end_offset {
-        let what = format!("broker {id} has its high watermark {to} beyond its log");
-        return Err(Violation::new("R-17", what));
+        let message = format!("broker {id} has its high watermark {to} beyond its log");
+        return Err(Violation::new("R-17", message));
     }
     Ok(())
 }

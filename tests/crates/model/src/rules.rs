@@ -62,44 +62,44 @@ impl fmt::Display for Bounds {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Guard {
     /// An ISR shrink takes effect only after the controller commits it (R-12, B-9).
-    PendingRemovalBinds,
+    IsrShrinkAwaitsCommit,
     /// A follower truncates by leader epoch history, not to its own high watermark (R-8, B-1).
-    LineageTruncates,
+    TruncateByLeaderEpoch,
     /// Leaders are elected only from the ISR and ELR.
-    ElectionFromMembers,
+    ElectFromIsrOrElr,
     /// A follower acknowledgement is valid only in its own leader epoch.
-    EpochOfReports,
+    CheckReportEpoch,
     /// A replica joins the ISR only with the broker epoch in which it caught up (R-13, B-3).
-    IncarnationOfJoins,
+    CheckBrokerEpochOnJoin,
     /// A flush that started before a truncation is ignored.
-    FlushOfThisLog,
+    CheckFlushGeneration,
     /// A broker that lost data is removed from the ISR and ELR when it registers (R-14, B-4).
-    UncleanRestartLeaves,
+    RemoveAfterUncleanRestart,
 }
 
 impl Guard {
     /// All safeguards, in the order that `--without` numbers them.
     pub const ALL: [Guard; 7] = [
-        Guard::PendingRemovalBinds,
-        Guard::LineageTruncates,
-        Guard::ElectionFromMembers,
-        Guard::EpochOfReports,
-        Guard::IncarnationOfJoins,
-        Guard::FlushOfThisLog,
-        Guard::UncleanRestartLeaves,
+        Guard::IsrShrinkAwaitsCommit,
+        Guard::TruncateByLeaderEpoch,
+        Guard::ElectFromIsrOrElr,
+        Guard::CheckReportEpoch,
+        Guard::CheckBrokerEpochOnJoin,
+        Guard::CheckFlushGeneration,
+        Guard::RemoveAfterUncleanRestart,
     ];
 
     /// Returns the smallest bounds in which disabling this safeguard violates an invariant.
     #[must_use]
     pub fn bounds(self) -> Bounds {
         let (mode, counts) = match self {
-            Guard::PendingRemovalBinds => (FlushMode::Ack, [1, 0, 0, 0, 0]),
-            Guard::LineageTruncates => (FlushMode::Ack, [1, 1, 1, 0, 0]),
-            Guard::ElectionFromMembers => (FlushMode::Ack, [1, 2, 3, 0, 0]),
-            Guard::EpochOfReports => (FlushMode::Page, [2, 2, 3, 0, 1]),
-            Guard::IncarnationOfJoins => (FlushMode::Ack, [1, 0, 2, 1, 0]),
-            Guard::FlushOfThisLog => (FlushMode::Ack, [2, 1, 1, 0, 1]),
-            Guard::UncleanRestartLeaves => (FlushMode::Ack, [1, 1, 2, 1, 0]),
+            Guard::IsrShrinkAwaitsCommit => (FlushMode::Ack, [1, 0, 0, 0, 0]),
+            Guard::TruncateByLeaderEpoch => (FlushMode::Ack, [1, 1, 1, 0, 0]),
+            Guard::ElectFromIsrOrElr => (FlushMode::Ack, [1, 2, 3, 0, 0]),
+            Guard::CheckReportEpoch => (FlushMode::Page, [2, 2, 3, 0, 1]),
+            Guard::CheckBrokerEpochOnJoin => (FlushMode::Ack, [1, 0, 2, 1, 0]),
+            Guard::CheckFlushGeneration => (FlushMode::Ack, [2, 1, 1, 0, 1]),
+            Guard::RemoveAfterUncleanRestart => (FlushMode::Ack, [1, 1, 2, 1, 0]),
         };
         Bounds::new(mode, counts)
     }
@@ -115,7 +115,7 @@ pub struct Rules {
 }
 
 impl Rules {
-    pub(crate) fn lacks(&self, guard: Guard) -> bool {
+    pub(crate) fn is_disabled(&self, guard: Guard) -> bool {
         self.without == Some(guard)
     }
 }

@@ -5,8 +5,8 @@ use std::fmt;
 use ottla_invariants::Violation;
 
 use crate::{
+    interner::Interner,
     moves::Move,
-    numbered::Numbered,
     rules::Rules,
     world::{State, World},
 };
@@ -75,7 +75,7 @@ impl fmt::Display for Counterexample {
 
 struct Search {
     world: World,
-    states: Numbered<State>,
+    states: Interner<State>,
     parents: Vec<u32>,
 }
 
@@ -85,10 +85,10 @@ pub fn search(rules: Rules) -> Report {
     let (world, first) = World::new(rules);
     let mut search = Search {
         world,
-        states: Numbered::default(),
+        states: Interner::default(),
         parents: vec![0],
     };
-    search.states.number(first);
+    search.states.intern(first);
     search.run()
 }
 
@@ -105,13 +105,13 @@ impl Search {
             moves.clear();
             let mut broken = self.world.moves(&from, &mut moves).err();
             seen += moves.len();
-            for (what, next) in &moves {
-                if !self.states.number(*next).1 {
+            for (transition, next) in &moves {
+                if !self.states.intern(*next).1 {
                     continue;
                 }
                 self.parents.push(at);
                 if let Err(violation) = self.world.check(next) {
-                    broken = Some((*what, violation));
+                    broken = Some((*transition, violation));
                     break;
                 }
             }
@@ -137,19 +137,20 @@ impl Search {
 
     /// Builds a counterexample from the path to state `at` and the violating transition `last`.
     fn explain(&mut self, at: u32, last: Move, violation: Violation) -> Counterexample {
-        let mut way = vec![at];
-        while let Some(place) = way.last().copied().filter(|place| *place != 0) {
-            way.push(self.parents[place as usize]);
+        let mut path = vec![at];
+        while let Some(place) = path.last().copied().filter(|place| *place != 0) {
+            path.push(self.parents[place as usize]);
         }
-        way.reverse();
+        path.reverse();
         let mut steps = Vec::new();
-        for pair in way.windows(2) {
+        for pair in path.windows(2) {
             let (from, to) = (*self.states.get(pair[0]), *self.states.get(pair[1]));
             let mut moves = Vec::new();
             let _ = self.world.moves(&from, &mut moves);
             let taken = moves.iter().find(|(_, next)| *next == to);
-            let what = taken.map_or_else(String::new, |(what, _)| what.to_string());
-            steps.push(format!("{what}{}", self.world.difference(&from, &to)));
+            let transition =
+                taken.map_or_else(String::new, |(transition, _)| transition.to_string());
+            steps.push(format!("{transition}{}", self.world.difference(&from, &to)));
         }
         steps.push(last.to_string());
         Counterexample { violation, steps }

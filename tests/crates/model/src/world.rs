@@ -17,8 +17,8 @@ use ottla_types::{BrokerEpoch, BrokerId};
 use crate::{
     controller::{Controller, Event},
     facts::{NodeFacts, RecordFacts},
+    interner::{FastHasher, Interner, SummaryInterner},
     node::{Entry, Input, Loss, Node},
-    numbered::{Described, Mix, Numbered},
     rules::Rules,
 };
 
@@ -43,7 +43,7 @@ pub(crate) struct State {
     pub(crate) committed: u32,
     produced: u8,
     stopped: u8,
-    overtaken: u8,
+    delayed_count: u8,
 }
 
 /// A delayed message and its recipient.
@@ -60,7 +60,7 @@ enum Step {
     Learn,
     Produce,
     Flush,
-    LongTime,
+    LagTimeout,
     Answer,
     Deliver,
     Withdraw,
@@ -74,7 +74,7 @@ enum Step {
 
 /// A controller action concerning one broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Decree {
+enum ControllerAction {
     Fence(usize),
     Unfence(usize),
     Register(usize),
@@ -83,41 +83,41 @@ enum Decree {
 }
 
 #[derive(Clone, Copy)]
-struct Ruling {
+struct ActionResult {
     controller: u32,
     assignment: u32,
     answer: u32,
 }
 
-type Memo<K, V> = HashMap<K, V, BuildHasherDefault<Mix>>;
+type Memo<K, V> = HashMap<K, V, BuildHasherDefault<FastHasher>>;
 
 /// All interned components and memoized transitions.
 pub(crate) struct World {
     rules: Rules,
-    pub(crate) nodes: Described<Node, NodeFacts>,
-    pub(crate) controllers: Described<Controller, RecordFacts>,
-    pub(crate) logs: Numbered<Vec<Entry>>,
-    lates: Numbered<Late>,
-    assignments: Numbered<Assignment>,
-    unread: Numbered<Vec<u32>>,
-    answers: Numbered<Option<IsrAnswer>>,
+    pub(crate) nodes: SummaryInterner<Node, NodeFacts>,
+    pub(crate) controllers: SummaryInterner<Controller, RecordFacts>,
+    pub(crate) logs: Interner<Vec<Entry>>,
+    late_messages: Interner<Late>,
+    assignments: Interner<Assignment>,
+    unread: Interner<Vec<u32>>,
+    answers: Interner<Option<IsrAnswer>>,
     steps: Memo<(Step, u32, u32), (u32, u32)>,
-    rulings: Memo<(Decree, u32, u32), Ruling>,
+    action_results: Memo<(ControllerAction, u32, u32), ActionResult>,
 }
 
 impl World {
     pub(crate) fn new(rules: Rules) -> (World, State) {
         let mut world = World {
             rules,
-            nodes: Described::default(),
-            controllers: Described::default(),
-            logs: Numbered::default(),
-            lates: Numbered::default(),
-            assignments: Numbered::default(),
-            unread: Numbered::default(),
-            answers: Numbered::default(),
+            nodes: SummaryInterner::default(),
+            controllers: SummaryInterner::default(),
+            logs: Interner::default(),
+            late_messages: Interner::default(),
+            assignments: Interner::default(),
+            unread: Interner::default(),
+            answers: Interner::default(),
             steps: Memo::default(),
-            rulings: Memo::default(),
+            action_results: Memo::default(),
         };
         let controller = Controller::new(&rules);
         let first = controller.assignment();
@@ -125,20 +125,20 @@ impl World {
             let mut node = Node::new(id, controller.incarnation(id), &rules);
             let learned = node.step(&rules, &Input::Assignment(first.clone()));
             learned.expect("the initial assignment is valid");
-            world.nodes.number(node)
+            world.nodes.intern(node)
         });
-        world.lates.number(Late::Nothing);
-        world.answers.number(None);
-        world.assignments.number(first);
+        world.late_messages.intern(Late::Nothing);
+        world.answers.intern(None);
+        world.assignments.intern(first);
         let state = State {
-            controller: world.controllers.number(controller),
+            controller: world.controllers.intern(controller),
             nodes,
-            unread: [world.unread.number(Vec::new()).0; 3],
+            unread: [world.unread.intern(Vec::new()).0; 3],
             late: [0; LATE_MAX],
-            committed: world.logs.number(Vec::new()).0,
+            committed: world.logs.intern(Vec::new()).0,
             produced: 0,
             stopped: 0,
-            overtaken: 0,
+            delayed_count: 0,
         };
         (world, state)
     }
@@ -150,7 +150,7 @@ impl World {
     /// Returns the numbers of distinct broker states, controller states and state machine
     /// executions.
     pub(crate) fn parts(&self) -> [usize; 3] {
-        let runs = self.steps.len() + self.rulings.len();
+        let runs = self.steps.len() + self.action_results.len();
         [self.nodes.len(), self.controllers.len(), runs]
     }
 
@@ -179,9 +179,9 @@ impl World {
         }
         // Report a panic in a state machine as a violation, so that it gets a counterexample.
         let run = panic::AssertUnwindSafe(|| self.run(step, one, other));
-        let done = panic::catch_unwind(run).unwrap_or_else(|said| {
-            let what = said.downcast_ref::<String>().map_or("", String::as_str);
-            Err(Violation::new("panic", what))
+        let done = panic::catch_unwind(run).unwrap_or_else(|payload| {
+            let message = payload.downcast_ref::<String>().map_or("", String::as_str);
+            Err(Violation::new("panic", message))
         })?;
         self.steps.insert((step, one, other), done);
         Ok(done)
@@ -194,18 +194,18 @@ impl World {
             Step::Learn => Some(Input::Assignment(self.assignments.get(other).clone())),
             Step::Produce => Some(Input::Produce),
             Step::Flush => Some(Input::Flush),
-            Step::LongTime => Some(Input::LongTime),
+            Step::LagTimeout => Some(Input::LagTimeout),
             Step::Stop(loss) => Some(Input::Stop(loss)),
             Step::Start(incarnation) => Some(Input::Start(incarnation)),
-            Step::Answer => node.take_answer(self.answers.get(other).clone()),
-            Step::Forget => node.take_answer(None),
-            Step::Withdraw => node.take_answer(Some(IsrAnswer::Unknown)),
-            Step::Deliver => match self.lates.get(other) {
+            Step::Answer => node.complete_proposal(self.answers.get(other).clone()),
+            Step::Forget => node.complete_proposal(None),
+            Step::Withdraw => node.complete_proposal(Some(IsrAnswer::Unknown)),
+            Step::Deliver => match self.late_messages.get(other) {
                 Late::ToBroker(_, input) => Some(input.clone()),
                 Late::Nothing | Late::ToController(_) => None,
             },
             Step::Subscribe | Step::Report | Step::Replicate => {
-                done.1 = self.talk(step, &mut node, other)?;
+                done.1 = self.exchange(step, &mut node, other)?;
                 None
             }
         };
@@ -216,12 +216,12 @@ impl World {
             let newest = self.assignments.get(other).clone();
             node.step(&self.rules, &Input::Assignment(newest))?;
         }
-        done.0 = self.nodes.number(node);
+        done.0 = self.nodes.intern(node);
         Ok(done)
     }
 
     /// Delivers one message between two brokers, and the reply if there is one.
-    fn talk(&mut self, step: Step, sender: &mut Node, receiver: u32) -> Result<u32, Violation> {
+    fn exchange(&mut self, step: Step, sender: &mut Node, receiver: u32) -> Result<u32, Violation> {
         let mut receiver = self.nodes.get(receiver).clone();
         let message = match step {
             Step::Subscribe => sender.subscribe(),
@@ -233,23 +233,28 @@ impl World {
         {
             sender.step(&self.rules, &Input::Frame(reply))?;
         }
-        Ok(self.nodes.number(receiver))
+        Ok(self.nodes.intern(receiver))
     }
 
     /// Applies a controller action. Returns the next state and the response id, or `None` if that
     /// state exceeds the bounds.
-    fn decree(&mut self, from: &State, decree: Decree, about: u32) -> Option<(State, u32)> {
-        let key = (decree, from.controller, about);
-        let ruling = match self.rulings.get(&key) {
+    fn controller_action(
+        &mut self,
+        from: &State,
+        controller_action: ControllerAction,
+        about: u32,
+    ) -> Option<(State, u32)> {
+        let key = (controller_action, from.controller, about);
+        let result = match self.action_results.get(&key) {
             Some(known) => *known,
             None => {
-                let ruling = self.decide(from.controller, decree, about);
-                self.rulings.insert(key, ruling);
-                ruling
+                let result = self.decide(from.controller, controller_action, about);
+                self.action_results.insert(key, result);
+                result
             }
         };
         let before = self.controllers.facts(from.controller);
-        let after = self.controllers.facts(ruling.controller);
+        let after = self.controllers.facts(result.controller);
         let bounds = &self.rules.bounds;
         if after.leader_epoch.get() > i32::from(bounds.leader_changes)
             || after.partition_epoch.get() > i32::from(bounds.versions)
@@ -259,45 +264,53 @@ impl World {
         let (same_epoch, leader) = (before.leader_epoch == after.leader_epoch, after.leader);
         let same_version = before.partition_epoch == after.partition_epoch;
         let mut next = *from;
-        next.controller = ruling.controller;
-        if ruling.controller != from.controller {
+        next.controller = result.controller;
+        if result.controller != from.controller {
             for at in 0..BROKERS.len() {
                 let concerned = !same_epoch || leader == Some(at);
                 if concerned && self.nodes.facts(from.nodes[at]).is_up {
-                    next.unread[at] = self.tell(next.unread[at], ruling.assignment, same_version);
+                    next.unread[at] =
+                        self.queue_update(next.unread[at], result.assignment, same_version);
                 }
             }
         }
-        Some((next, ruling.answer))
+        Some((next, result.answer))
     }
 
-    fn decide(&mut self, controller: u32, decree: Decree, about: u32) -> Ruling {
+    fn decide(
+        &mut self,
+        controller: u32,
+        controller_action: ControllerAction,
+        about: u32,
+    ) -> ActionResult {
         let mut controller = self.controllers.get(controller).clone();
-        let event = match decree {
-            Decree::Fence(at) => Event::Fence(BROKERS[at]),
-            Decree::Unfence(at) => Event::Unfence(BROKERS[at]),
-            Decree::Register(at) => Event::Register(BROKERS[at], self.nodes.get(about).loss),
-            Decree::Alter(_) => {
+        let event = match controller_action {
+            ControllerAction::Fence(at) => Event::Fence(BROKERS[at]),
+            ControllerAction::Unfence(at) => Event::Unfence(BROKERS[at]),
+            ControllerAction::Register(at) => {
+                Event::Register(BROKERS[at], self.nodes.get(about).loss)
+            }
+            ControllerAction::Alter(_) => {
                 let proposed = self.nodes.get(about).propose();
                 proposed.expect("the broker has a pending proposal")
             }
-            Decree::AlterLate => match self.lates.get(about) {
+            ControllerAction::AlterLate => match self.late_messages.get(about) {
                 Late::ToController(event) => event.clone(),
                 Late::Nothing | Late::ToBroker(..) => unreachable!("not for the controller"),
             },
         };
-        let answer = controller.hear(&self.rules, &event);
+        let answer = controller.handle(&self.rules, &event);
         let assignment = controller.assignment();
-        Ruling {
-            controller: self.controllers.number(controller),
-            assignment: self.assignments.number(assignment).0,
-            answer: self.answers.number(answer).0,
+        ActionResult {
+            controller: self.controllers.intern(controller),
+            assignment: self.assignments.intern(assignment).0,
+            answer: self.answers.intern(answer).0,
         }
     }
 
     /// Queues a metadata update for a broker. It replaces the last queued update if only broker
     /// registrations changed.
-    fn tell(&mut self, unread: u32, assignment: u32, same_version: bool) -> u32 {
+    fn queue_update(&mut self, unread: u32, assignment: u32, same_version: bool) -> u32 {
         let mut versions = self.unread.get(unread).clone();
         if versions.last() == Some(&assignment) {
             return unread;
@@ -306,6 +319,6 @@ impl World {
             versions.pop();
         }
         versions.push(assignment);
-        self.unread.number(versions).0
+        self.unread.intern(versions).0
     }
 }

@@ -98,7 +98,7 @@ impl Node {
 
     /// Ends the in-flight ISR proposal and returns the response as an input. A committed proposal
     /// yields none, because the broker learns of it through metadata.
-    pub(crate) fn take_answer(&mut self, answer: Option<IsrAnswer>) -> Option<Input> {
+    pub(crate) fn complete_proposal(&mut self, answer: Option<IsrAnswer>) -> Option<Input> {
         let proposal = self.proposal.take()?;
         match answer? {
             IsrAnswer::Committed { .. } => None,
@@ -109,7 +109,7 @@ impl Node {
     /// Returns the completion of a flush that starts now, for later delivery.
     pub(crate) fn flushed_later(&self) -> Input {
         Input::Flushed {
-            life: self.incarnation,
+            broker_epoch: self.incarnation,
             generation: self.generation,
             up_to: self.log.len(),
         }

@@ -6,7 +6,7 @@
 use ottla_model::{Bounds, Guard, Rules, search};
 use ottla_types::FlushMode;
 
-fn holds(bounds: Bounds) {
+fn assert_invariants(bounds: Bounds) {
     let report = search(Rules {
         bounds,
         without: None,
@@ -17,24 +17,24 @@ fn holds(bounds: Bounds) {
 
 #[test]
 fn r1_to_r13_hold_over_two_leader_changes() {
-    holds(Bounds::new(FlushMode::Ack, [1, 2, 3, 0, 0]));
-    holds(Bounds::new(FlushMode::Page, [2, 2, 3, 0, 0]));
+    assert_invariants(Bounds::new(FlushMode::Ack, [1, 2, 3, 0, 0]));
+    assert_invariants(Bounds::new(FlushMode::Page, [2, 2, 3, 0, 0]));
 }
 
 #[test]
 fn r1_to_r14_hold_when_a_broker_loses_data() {
-    holds(Bounds::new(FlushMode::Ack, [1, 1, 2, 1, 0]));
-    holds(Bounds::new(FlushMode::Page, [1, 1, 2, 1, 0]));
+    assert_invariants(Bounds::new(FlushMode::Ack, [1, 1, 2, 1, 0]));
+    assert_invariants(Bounds::new(FlushMode::Page, [1, 1, 2, 1, 0]));
 }
 
 #[test]
 fn r3_r11_r12_hold_with_a_delayed_message() {
-    holds(Bounds::new(FlushMode::Ack, [1, 1, 2, 0, 1]));
-    holds(Bounds::new(FlushMode::Page, [2, 1, 1, 0, 1]));
+    assert_invariants(Bounds::new(FlushMode::Ack, [1, 1, 2, 0, 1]));
+    assert_invariants(Bounds::new(FlushMode::Page, [2, 1, 1, 0, 1]));
 }
 
 /// Returns the id of the invariant that is violated when `guard` is disabled.
-fn breaks(guard: Guard) -> &'static str {
+fn violated_without(guard: Guard) -> &'static str {
     let report = search(Rules {
         bounds: guard.bounds(),
         without: Some(guard),
@@ -45,35 +45,35 @@ fn breaks(guard: Guard) -> &'static str {
 
 #[test]
 fn r12_an_isr_shrink_must_wait_for_its_commit() {
-    assert_eq!(breaks(Guard::PendingRemovalBinds), "R-12");
+    assert_eq!(violated_without(Guard::IsrShrinkAwaitsCommit), "R-12");
 }
 
 #[test]
 fn r8_a_follower_must_not_truncate_to_its_high_watermark() {
-    assert_eq!(breaks(Guard::LineageTruncates), "R-4");
+    assert_eq!(violated_without(Guard::TruncateByLeaderEpoch), "R-4");
 }
 
 #[test]
 fn r14_leaders_must_come_from_the_isr_or_elr() {
-    assert_eq!(breaks(Guard::ElectionFromMembers), "R-4");
+    assert_eq!(violated_without(Guard::ElectFromIsrOrElr), "R-4");
 }
 
 #[test]
 fn r11_a_report_must_count_in_its_own_epoch_only() {
-    assert_eq!(breaks(Guard::EpochOfReports), "R-4");
+    assert_eq!(violated_without(Guard::CheckReportEpoch), "R-4");
 }
 
 #[test]
 fn r13_an_isr_expansion_must_check_the_broker_epoch() {
-    assert_eq!(breaks(Guard::IncarnationOfJoins), "R-4");
+    assert_eq!(violated_without(Guard::CheckBrokerEpochOnJoin), "R-4");
 }
 
 #[test]
 fn r3_a_flush_from_before_a_truncation_must_not_count() {
-    assert_eq!(breaks(Guard::FlushOfThisLog), "R-4");
+    assert_eq!(violated_without(Guard::CheckFlushGeneration), "R-4");
 }
 
 #[test]
 fn r14_an_unclean_restart_must_leave_the_isr_and_elr() {
-    assert_eq!(breaks(Guard::UncleanRestartLeaves), "R-5");
+    assert_eq!(violated_without(Guard::RemoveAfterUncleanRestart), "R-5");
 }

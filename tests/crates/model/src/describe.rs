@@ -1,7 +1,7 @@
 //! Describes state changes for counterexample output.
 
 use crate::{
-    checks::told,
+    checks::format_log,
     node::Node,
     world::{BROKERS, State, World},
 };
@@ -34,14 +34,17 @@ impl World {
             ));
         }
         if from.committed != to.committed {
-            add(format!("committed: {}", told(self.logs.get(to.committed))));
+            add(format!(
+                "committed: {}",
+                format_log(self.logs.get(to.committed))
+            ));
         }
         lines
     }
 }
 
 fn describe(node: &Node) -> String {
-    let (id, log, durable) = (node.id, told(&node.log), node.durable);
+    let (id, log, durable) = (node.id, format_log(&node.log), node.durable);
     let Some(replica) = &node.replica else {
         return format!("broker {id}: down, log {log}");
     };

@@ -6,34 +6,33 @@ use std::hash::{Hash, Hasher};
 use hashbrown::HashTable;
 
 /// A two-way mapping between distinct values and sequential ids.
-pub(crate) struct Numbered<T> {
+pub(crate) struct Interner<T> {
     members: Vec<T>,
-    places: HashTable<u32>,
+    ids: HashTable<u32>,
 }
 
-impl<T> Default for Numbered<T> {
-    fn default() -> Numbered<T> {
-        Numbered {
+impl<T> Default for Interner<T> {
+    fn default() -> Interner<T> {
+        Interner {
             members: Vec::new(),
-            places: HashTable::new(),
+            ids: HashTable::new(),
         }
     }
 }
 
-impl<T: Eq + Hash> Numbered<T> {
+impl<T: Eq + Hash> Interner<T> {
     /// Interns a value. Returns its id and whether it is new.
-    pub(crate) fn number(&mut self, member: T) -> (u32, bool) {
+    pub(crate) fn intern(&mut self, member: T) -> (u32, bool) {
         let members = &self.members;
-        let at = |place: &u32| &members[*place as usize];
+        let at = |id: &u32| &members[*id as usize];
         let hash = hash_of(&member);
-        if let Some(place) = self.places.find(hash, |place| *at(place) == member) {
-            return (*place, false);
+        if let Some(id) = self.ids.find(hash, |id| *at(id) == member) {
+            return (*id, false);
         }
-        let place = u32::try_from(members.len()).expect("2^32 states cannot fit in memory");
-        self.places
-            .insert_unique(hash, place, |place| hash_of(at(place)));
+        let id = u32::try_from(members.len()).expect("2^32 states cannot fit in memory");
+        self.ids.insert_unique(hash, id, |id| hash_of(at(id)));
         self.members.push(member);
-        (place, true)
+        (id, true)
     }
 
     pub(crate) fn get(&self, number: u32) -> &T {
@@ -46,23 +45,23 @@ impl<T: Eq + Hash> Numbered<T> {
 }
 
 /// An interner that also caches a summary of each value.
-pub(crate) struct Described<T, F> {
-    members: Numbered<T>,
+pub(crate) struct SummaryInterner<T, F> {
+    members: Interner<T>,
     facts: Vec<F>,
 }
 
-impl<T, F> Default for Described<T, F> {
-    fn default() -> Described<T, F> {
-        Described {
-            members: Numbered::default(),
+impl<T, F> Default for SummaryInterner<T, F> {
+    fn default() -> SummaryInterner<T, F> {
+        SummaryInterner {
+            members: Interner::default(),
             facts: Vec::new(),
         }
     }
 }
 
-impl<T: Eq + Hash, F: for<'a> From<&'a T>> Described<T, F> {
-    pub(crate) fn number(&mut self, member: T) -> u32 {
-        let (number, is_new) = self.members.number(member);
+impl<T: Eq + Hash, F: for<'a> From<&'a T>> SummaryInterner<T, F> {
+    pub(crate) fn intern(&mut self, member: T) -> u32 {
+        let (number, is_new) = self.members.intern(member);
         if is_new {
             self.facts.push(F::from(self.members.get(number)));
         }
@@ -83,22 +82,22 @@ impl<T: Eq + Hash, F: for<'a> From<&'a T>> Described<T, F> {
 }
 
 fn hash_of(value: &impl Hash) -> u64 {
-    let mut mix = Mix::default();
+    let mut mix = FastHasher::default();
     value.hash(&mut mix);
     mix.finish()
 }
 
 /// A fast non-cryptographic hasher for the small integers that make up a state.
 #[derive(Clone, Default)]
-pub(crate) struct Mix(u64);
+pub(crate) struct FastHasher(u64);
 
-impl Mix {
+impl FastHasher {
     fn add(&mut self, word: u64) {
         self.0 = (self.0.rotate_left(5) ^ word).wrapping_mul(0xf135_7aea_2e62_a9c5);
     }
 }
 
-impl Hasher for Mix {
+impl Hasher for FastHasher {
     fn write(&mut self, bytes: &[u8]) {
         for chunk in bytes.chunks(8) {
             let mut word = [0; 8];
