@@ -34,14 +34,14 @@ impl Admission<'_> {
         let mut by_shard: Vec<Vec<ProduceInput>> = Vec::new();
         by_shard.resize_with(self.router.all().len(), Vec::new);
         for (slot, entry) in entries.into_iter().enumerate() {
-            let refusal = if self.closing {
+            let rejection = if self.closing {
                 Some(ProduceError::ShuttingDown)
             } else {
-                self.refuse_early(entry.id)
+                self.check_assignment(entry.id)
             };
-            if let Some(error) = refusal {
+            if let Some(error) = rejection {
                 self.metrics.failed_produce_requests.one();
-                completion.answer(slot, Err(error));
+                completion.complete(slot, Err(error));
                 continue;
             }
             by_shard[self.router.shard_of(entry.id)].push(ProduceInput {
@@ -59,10 +59,10 @@ impl Admission<'_> {
             if produces.is_empty() {
                 continue;
             }
-            if let Err(refused) = self.router.mailbox(shard).admit(produces) {
-                self.metrics.throttled_produces.add_len(refused.len());
-                for produce in refused {
-                    produce.ticket.answer(Err(ProduceError::Throttled));
+            if let Err(rejected) = self.router.mailbox(shard).admit(produces) {
+                self.metrics.throttled_produces.add_len(rejected.len());
+                for produce in rejected {
+                    produce.ticket.complete(Err(ProduceError::Throttled));
                 }
             }
         }
@@ -72,13 +72,13 @@ impl Admission<'_> {
     /// Returns an error if the partition is known and assigned only to other brokers. Batches for
     /// unknown partitions go to the shard, which tracks their rejection (P-8), because the client
     /// may have newer metadata than this broker.
-    fn refuse_early(&self, id: PartitionId) -> Option<ProduceError> {
+    fn check_assignment(&self, id: PartitionId) -> Option<ProduceError> {
         if self.registry.contains(id) {
             return None;
         }
         let image = self.image.load();
         let assigned = image.partition(id);
-        let elsewhere = assigned.is_some_and(|it| !it.replicas.contains(&self.broker_id));
+        let elsewhere = assigned.is_some_and(|record| !record.replicas.contains(&self.broker_id));
         elsewhere.then(|| NotServed::not_hosted(&image, id).into())
     }
 }
@@ -91,7 +91,7 @@ mod tests {
     use crate::mailbox::Mailbox;
 
     #[test]
-    fn p8_what_is_not_known_here_yet_is_for_the_shard_to_refuse_and_remember() {
+    fn p8_batches_for_unknown_partitions_reach_the_shard() {
         let mailbox = Arc::new(Mailbox::new(1 << 20, 100));
         let admission = Admission {
             broker_id: BrokerId(1),
@@ -113,7 +113,7 @@ mod tests {
         let completion = admission.admit(vec![entry], Acks::All);
         assert!(
             completion.take_if_done().is_none(),
-            "answered by nobody yet"
+            "the batch is still pending"
         );
         assert_eq!(mailbox.take().produces.len(), 1);
     }

@@ -125,7 +125,7 @@ pub enum ProduceError {
     OutOfOrderSequence,
     /// Nothing was written: the producer must first resend an earlier batch that was rejected
     /// (P-8).
-    #[error("an earlier batch was refused and has to come first")]
+    #[error("an earlier batch from this producer was rejected and must be resent first")]
     EarlierRefused,
     /// Nothing was written: the producer id has a newer epoch.
     #[error("producer epoch is fenced")]
@@ -147,7 +147,7 @@ pub enum ProduceError {
     #[error("the topic was deleted before the append was acknowledged")]
     DeletedAfterAppend,
     /// Nothing was written: the shard's queue is full, or too many files are open.
-    #[error("the admission budget is spent")]
+    #[error("the broker is overloaded")]
     Throttled,
     /// Nothing was written: the batch is larger than `segment.bytes`.
     #[error("the batch is larger than a segment")]

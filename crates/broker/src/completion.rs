@@ -19,11 +19,11 @@ use tokio::time::{Instant, Sleep};
 
 use crate::api::{Acks, ProduceError, Produced};
 
-pub(crate) type Answer = Result<Produced, ProduceError>;
+pub(crate) type ProduceResult = Result<Produced, ProduceError>;
 
 #[derive(Debug)]
 struct Slots {
-    answers: Vec<Option<Answer>>,
+    results: Vec<Option<ProduceResult>>,
     missing: usize,
     waker: Option<Waker>,
 }
@@ -38,7 +38,7 @@ pub(crate) struct Completion {
 impl Completion {
     pub(crate) fn new(count: usize) -> Arc<Completion> {
         let slots = Slots {
-            answers: vec![None; count],
+            results: vec![None; count],
             missing: count,
             waker: None,
         };
@@ -49,16 +49,16 @@ impl Completion {
     }
 
     /// Stores the result of one batch. Later results for the same slot are ignored.
-    pub(crate) fn answer(&self, slot: usize, answer: Answer) {
+    pub(crate) fn complete(&self, slot: usize, result: ProduceResult) {
         let mut slots = self.slots.lock();
         let Some(empty) = slots
-            .answers
+            .results
             .get_mut(slot)
-            .filter(|answer| answer.is_none())
+            .filter(|result| result.is_none())
         else {
             return;
         };
-        *empty = Some(answer);
+        *empty = Some(result);
         slots.missing -= 1;
         if slots.missing == 0
             && let Some(waker) = slots.waker.take()
@@ -69,12 +69,12 @@ impl Completion {
     }
 
     /// Takes the results if every batch has one.
-    pub(crate) fn take_if_done(&self) -> Option<Vec<Answer>> {
+    pub(crate) fn take_if_done(&self) -> Option<Vec<ProduceResult>> {
         let mut slots = self.slots.lock();
         if slots.missing > 0 {
             return None;
         }
-        Some(slots.answers.drain(..).flatten().collect())
+        Some(slots.results.drain(..).flatten().collect())
     }
 
     /// Marks the request as timed out or cancelled, so that shards can stop tracking it.
@@ -95,14 +95,14 @@ pub(crate) struct Ticket {
 }
 
 impl Ticket {
-    pub(crate) fn answer(self, answer: Answer) {
-        self.completion.answer(self.slot, answer);
+    pub(crate) fn complete(self, result: ProduceResult) {
+        self.completion.complete(self.slot, result);
     }
 }
 
 /// A future that yields one result per produced batch, in request order. Dropping it does not
 /// cancel the appends.
-#[must_use = "the answer is only in the future's output"]
+#[must_use = "await the future to get the produce results"]
 pub struct ProduceAnswer {
     completion: Arc<Completion>,
     deadline: Instant,
@@ -118,19 +118,19 @@ impl ProduceAnswer {
         }
     }
 
-    fn take(&self, unanswered: &ProduceError) -> Vec<Answer> {
-        let answers = std::mem::take(&mut self.completion.slots.lock().answers);
-        answers
+    fn take(&self, default_error: &ProduceError) -> Vec<ProduceResult> {
+        let results = std::mem::take(&mut self.completion.slots.lock().results);
+        results
             .into_iter()
-            .map(|a| a.unwrap_or_else(|| Err(unanswered.clone())))
+            .map(|a| a.unwrap_or_else(|| Err(default_error.clone())))
             .collect()
     }
 }
 
 impl Future for ProduceAnswer {
-    type Output = Vec<Answer>;
+    type Output = Vec<ProduceResult>;
 
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Vec<Answer>> {
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Vec<ProduceResult>> {
         let this = &mut *self;
         let mut slots = this.completion.slots.lock();
         if slots.missing == 0 {
@@ -163,17 +163,17 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn what_is_unanswered_at_the_deadline_timed_out() {
+    async fn batches_without_a_result_time_out_at_the_deadline() {
         let completion = Completion::new(2);
         let deadline = Instant::now() + Duration::from_millis(20);
-        let answer = ProduceAnswer::new(Arc::clone(&completion), deadline);
-        completion.answer(1, Err(ProduceError::NoSpace));
-        completion.answer(1, Err(ProduceError::Storage));
+        let result = ProduceAnswer::new(Arc::clone(&completion), deadline);
+        completion.complete(1, Err(ProduceError::NoSpace));
+        completion.complete(1, Err(ProduceError::Storage));
         assert_eq!(
-            answer.await,
+            result.await,
             vec![Err(ProduceError::TimedOut), Err(ProduceError::NoSpace)]
         );
         assert!(completion.is_abandoned());
-        completion.answer(0, Err(ProduceError::Storage));
+        completion.complete(0, Err(ProduceError::Storage));
     }
 }

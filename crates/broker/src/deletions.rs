@@ -29,11 +29,11 @@ impl BrokerHandle {
         if !self.shared.registry.contains(id) {
             return Err(self.not_hosted(id).into());
         }
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         let input = DeleteRecordsInput { id, before, reply };
         self.shared.router.of(id).post(Input::DeleteRecords(input));
-        match timeout_at(deadline, answer).await {
-            Ok(Ok(answer)) => answer.map_err(|error| self.unless_removed(id, error)),
+        match timeout_at(deadline, response).await {
+            Ok(Ok(response)) => response.map_err(|error| self.unless_removed(id, error)),
             // The shard dropped the request: it has stopped or no longer hosts the partition.
             Ok(Err(_)) => Err(self.not_hosted(id).into()),
             Err(_) => Err(DeleteRecordsError::TimedOut),
@@ -51,12 +51,12 @@ impl BrokerHandle {
         if !self.shared.registry.contains(id) {
             return Err(self.not_hosted(id).into());
         }
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         self.shared
             .router
             .of(id)
             .post(Input::DescribeProducers { id, reply });
-        let known = answer.await.map_err(|_| self.not_hosted(id))?;
-        known.ok_or(DescribeProducersError::Storage)
+        let producers = response.await.map_err(|_| self.not_hosted(id))?;
+        producers.ok_or(DescribeProducersError::Storage)
     }
 }

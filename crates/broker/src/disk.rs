@@ -129,7 +129,7 @@ impl Trash {
             .collect();
         for (_, segment) in due {
             if let Err(error) = segment.remove() {
-                tracing::warn!(%error, "remove a deleted segment");
+                tracing::warn!(%error, "could not remove a deleted segment");
             }
         }
     }

@@ -30,18 +30,18 @@ use crate::{
     view::{PartitionHandle, PartitionRegistry, View, Waiter},
 };
 
-use reading::{How, Read, Wanted};
+use reading::{Read, ReadLimits, ReadMode};
 
 /// The result of checking one fetched partition against its published view.
 #[derive(Clone)]
-enum Look {
+enum ReadPlan {
     /// The partition has an error or a diverging epoch, which is returned without waiting.
     Done(Result<FetchedPartition, FetchError>),
     /// The fetch offset is valid, but no records are available yet.
     Empty(FetchedPartition),
     /// Records below `upper` can be read.
     Readable {
-        answer: FetchedPartition,
+        response: FetchedPartition,
         view: Arc<View>,
         upper: Offset,
     },
@@ -69,14 +69,14 @@ impl BrokerHandle {
     /// has an error, or the deadline passes. An offset beyond the log end may take longer, because
     /// leadership is confirmed first.
     pub async fn fetch(&self, request: FetchRequest) -> Vec<FetchAnswer> {
-        let mut answers = self.fetch_by_deadline(&request).await;
-        self.confirm_ends(&request, &mut answers).await;
-        for answer in &mut answers {
-            if let Err(error) = &mut answer.result {
-                *error = self.unless_removed(answer.id, error.clone());
+        let mut responses = self.fetch_by_deadline(&request).await;
+        self.confirm_out_of_range(&request, &mut responses).await;
+        for response in &mut responses {
+            if let Err(error) = &mut response.result {
+                *error = self.unless_removed(response.id, error.clone());
             }
         }
-        self.counted(&request, answers)
+        self.record_metrics(&request, responses)
     }
 
     async fn fetch_by_deadline(&self, request: &FetchRequest) -> Vec<FetchAnswer> {
@@ -88,9 +88,9 @@ impl BrokerHandle {
         let may_wait = request.min_bytes > 0
             && !request.partitions.is_empty()
             && request.deadline > Instant::now();
-        let (answers, done) = self.look_and_read(request, &handles).await;
+        let (responses, done) = self.try_fetch(request, &handles).await;
         if done || !may_wait {
-            return answers;
+            return responses;
         }
         self.shared
             .registry
@@ -107,16 +107,16 @@ impl BrokerHandle {
                     handle.register(&waiting.waiter, slot);
                 }
             }
-            let (answers, done) = self.look_and_read(request, &handles).await;
+            let (responses, done) = self.try_fetch(request, &handles).await;
             if done {
-                return answers;
+                return responses;
             }
             let woken = waiting.waiter.notify.notified();
             if tokio::time::timeout_at(request.deadline, woken)
                 .await
                 .is_err()
             {
-                return answers;
+                return responses;
             }
         }
     }
@@ -124,18 +124,18 @@ impl BrokerHandle {
     /// Confirms leadership before returning OFFSET_OUT_OF_RANGE for an offset beyond the log end. A
     /// deposed leader may lack committed records, and the consumer would reset its offset and skip
     /// them (P-29).
-    async fn confirm_ends(&self, request: &FetchRequest, answers: &mut [FetchAnswer]) {
+    async fn confirm_out_of_range(&self, request: &FetchRequest, responses: &mut [FetchAnswer]) {
         if !matches!(request.reader, Reader::Consumer { .. }) {
             return;
         }
-        let asked = request.partitions.iter().zip(answers);
-        let beyond = asked.filter(|(partition, answer)| {
-            matches!(answer.result, Err(FetchError::OffsetOutOfRange { end, .. })
+        let requested = request.partitions.iter().zip(responses);
+        let beyond = requested.filter(|(partition, response)| {
+            matches!(response.result, Err(FetchError::OffsetOutOfRange { end, .. })
                 if partition.offset > end)
         });
-        let confirmations = beyond.map(|(partition, answer)| async move {
+        let confirmations = beyond.map(|(partition, response)| async move {
             if !self.ends_before(partition).await {
-                answer.result = Err(NotServed::NotLeader(None).into());
+                response.result = Err(NotServed::NotLeader(None).into());
             }
         });
         join_all(confirmations).await;
@@ -157,10 +157,14 @@ impl BrokerHandle {
                 .await
     }
 
-    fn counted(&self, request: &FetchRequest, answers: Vec<FetchAnswer>) -> Vec<FetchAnswer> {
+    fn record_metrics(
+        &self,
+        request: &FetchRequest,
+        responses: Vec<FetchAnswer>,
+    ) -> Vec<FetchAnswer> {
         let metrics = &self.shared.metrics;
-        for answer in &answers {
-            match &answer.result {
+        for response in &responses {
+            match &response.result {
                 Ok(partition) if !matches!(request.reader, Reader::LocalReplica) => {
                     metrics.bytes_out.add_len(partition.records.len());
                 }
@@ -168,35 +172,35 @@ impl BrokerHandle {
                 Err(_) => metrics.failed_fetch_requests.one(),
             }
         }
-        answers
+        responses
     }
 
     /// Reads the currently available data. Also returns whether to respond without waiting for
     /// more.
-    async fn look_and_read(
+    async fn try_fetch(
         &self,
         request: &FetchRequest,
         handles: &[Option<Arc<PartitionHandle>>],
     ) -> (Vec<FetchAnswer>, bool) {
-        let looks: Vec<Look> = request
+        let plans: Vec<ReadPlan> = request
             .partitions
             .iter()
             .zip(handles)
             .map(|(partition, handle)| match handle {
-                Some(handle) => look(request, partition, handle),
-                None => Look::Done(Err(self.not_hosted(partition.id).into())),
+                Some(handle) => plan(request, partition, handle),
+                None => ReadPlan::Done(Err(self.not_hosted(partition.id).into())),
             })
             .collect();
-        let urgent = looks.iter().any(|look| matches!(look, Look::Done(_)));
-        let readable = looks
+        let urgent = plans.iter().any(|plan| matches!(plan, ReadPlan::Done(_)));
+        let readable = plans
             .iter()
-            .any(|look| matches!(look, Look::Readable { .. }));
-        let Read { results, is_cut } = if readable {
-            self.read(request, looks).await
+            .any(|plan| matches!(plan, ReadPlan::Readable { .. }));
+        let Read { results, has_more } = if readable {
+            self.read(request, plans).await
         } else {
             Read {
-                results: looks.into_iter().map(Look::without_records).collect(),
-                is_cut: false,
+                results: plans.into_iter().map(ReadPlan::without_records).collect(),
+                has_more: false,
             }
         };
         let bytes: usize = results
@@ -206,7 +210,7 @@ impl BrokerHandle {
             .sum();
         // If a size limit or segment boundary ended the read, waiting adds nothing. A lagging
         // consumer would otherwise get only one response per `fetch.max.wait.ms`.
-        let full = bytes >= request.min_bytes || (is_cut && bytes > 0);
+        let full = bytes >= request.min_bytes || (has_more && bytes > 0);
         let done = urgent || full || results.iter().any(Result::is_err);
         let ids = request.partitions.iter().map(|partition| partition.id);
         (
@@ -218,39 +222,39 @@ impl BrokerHandle {
     }
 
     /// Reads the partitions that have data, in request order, within the request's byte limit.
-    async fn read(&self, request: &FetchRequest, looks: Vec<Look>) -> Read {
-        let wanted = Wanted::of(request);
-        let how = if matches!(request.reader, Reader::LocalReplica) {
-            How::Copied
-        } else if let Some(read) = reading::read_at_once(&looks, &wanted) {
+    async fn read(&self, request: &FetchRequest, plans: Vec<ReadPlan>) -> Read {
+        let limits = ReadLimits::new(request);
+        let mode = if matches!(request.reader, Reader::LocalReplica) {
+            ReadMode::Copied
+        } else if let Some(read) = reading::read_inline(&plans, &limits) {
             return read;
         } else {
-            How::Ranges
+            ReadMode::Ranges
         };
-        let count = looks.len();
-        let job = move || reading::read_all(&looks, &wanted, how);
+        let count = plans.len();
+        let job = move || reading::read_all(&plans, &limits, mode);
         let read = self.shared.io_pool.run(job).await.flatten();
         read.unwrap_or_else(|| Read {
             results: (0..count).map(|_| Err(FetchError::ShuttingDown)).collect(),
-            is_cut: false,
+            has_more: false,
         })
     }
 }
 
-impl Look {
+impl ReadPlan {
     fn without_records(self) -> Result<FetchedPartition, FetchError> {
         match self {
-            Look::Done(result) => result,
-            Look::Empty(answer) | Look::Readable { answer, .. } => Ok(answer),
+            ReadPlan::Done(result) => result,
+            ReadPlan::Empty(response) | ReadPlan::Readable { response, .. } => Ok(response),
         }
     }
 }
 
-fn look(request: &FetchRequest, partition: &FetchPartition, handle: &PartitionHandle) -> Look {
+fn plan(request: &FetchRequest, partition: &FetchPartition, handle: &PartitionHandle) -> ReadPlan {
     let view = handle.view.load_full();
     match check(&view, request, partition) {
-        Err(error) => Look::Done(Err(error)),
-        Ok(()) => look_at(view, request, partition),
+        Err(error) => ReadPlan::Done(Err(error)),
+        Ok(()) => plan_range(view, request, partition),
     }
 }
 
@@ -258,7 +262,7 @@ fn look(request: &FetchRequest, partition: &FetchPartition, handle: &PartitionHa
 pub(crate) fn has_answer(registry: &PartitionRegistry, request: &FetchRequest) -> bool {
     request.partitions.iter().any(|partition| {
         let handle = registry.get(partition.id);
-        handle.is_none_or(|handle| !matches!(look(request, partition, &handle), Look::Empty(_)))
+        handle.is_none_or(|handle| !matches!(plan(request, partition, &handle), ReadPlan::Empty(_)))
     })
 }
 
@@ -272,12 +276,12 @@ pub(crate) fn fetch_at_once(
     let Some(handle) = registry.get(partition.id) else {
         return Err(NotServed::not_hosted(image, partition.id).into());
     };
-    let looks = vec![look(request, partition, &handle)];
-    let wanted = Wanted {
+    let plans = vec![plan(request, partition, &handle)];
+    let limits = ReadLimits {
         partitions: vec![(partition.offset, partition.max_bytes)],
         max_bytes: request.max_bytes,
     };
-    let read = reading::read_all(&looks, &wanted, How::Copied);
+    let read = reading::read_all(&plans, &limits, ReadMode::Copied);
     let result = read.and_then(|mut read| read.results.pop());
     result.unwrap_or(Err(FetchError::ShuttingDown))
 }
@@ -298,7 +302,7 @@ fn check(
     }?)
 }
 
-fn look_at(view: Arc<View>, request: &FetchRequest, partition: &FetchPartition) -> Look {
+fn plan_range(view: Arc<View>, request: &FetchRequest, partition: &FetchPartition) -> ReadPlan {
     let upper = match request.reader {
         Reader::Debug => view.log_end_offset,
         Reader::Consumer { .. } if active(Mutant::FetchBeyondHighWatermark) => view.log_end_offset,
@@ -308,7 +312,7 @@ fn look_at(view: Arc<View>, request: &FetchRequest, partition: &FetchPartition) 
             Isolation::ReadCommitted => view.last_stable_offset(),
         },
     };
-    let answer = FetchedPartition {
+    let response = FetchedPartition {
         high_watermark: view.high_watermark,
         last_stable_offset: view.last_stable_offset(),
         log_start_offset: view.log_start_offset,
@@ -318,7 +322,7 @@ fn look_at(view: Arc<View>, request: &FetchRequest, partition: &FetchPartition) 
     };
     let out_of_range = || {
         let (log_start, end) = (view.log_start_offset, view.log_end_offset);
-        Look::Done(Err(FetchError::OffsetOutOfRange { log_start, end }))
+        ReadPlan::Done(Err(FetchError::OffsetOutOfRange { log_start, end }))
     };
     if let Some(epoch) = partition.last_fetched_epoch {
         match lineage::compare(
@@ -333,9 +337,9 @@ fn look_at(view: Arc<View>, request: &FetchRequest, partition: &FetchPartition) 
             Position::Matches | Position::OutOfRange => {}
             Position::Diverges { epoch, end } => {
                 let diverging = Some((epoch, end));
-                return Look::Done(Ok(FetchedPartition {
+                return ReadPlan::Done(Ok(FetchedPartition {
                     diverging,
-                    ..answer
+                    ..response
                 }));
             }
         }
@@ -344,10 +348,10 @@ fn look_at(view: Arc<View>, request: &FetchRequest, partition: &FetchPartition) 
         return out_of_range();
     }
     if partition.offset >= upper {
-        return Look::Empty(answer);
+        return ReadPlan::Empty(response);
     }
-    Look::Readable {
-        answer,
+    ReadPlan::Readable {
+        response,
         view,
         upper,
     }

@@ -316,7 +316,7 @@ impl BrokerHandle {
                 }
                 (_, outcome) => {
                     return Err(ControllerError::Unavailable(format!(
-                        "answered {outcome:?}"
+                        "unexpected controller response: {outcome:?}"
                     )));
                 }
             }

@@ -17,7 +17,7 @@ use ottla_rpc::{
 };
 use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionId};
 
-pub(crate) use follower::{CreditGuard, Out, Outbound};
+pub(crate) use follower::{CreditGuard, Outbound, SendQueue};
 
 /// Maximum record bytes in one message to a follower, unless a single frame is larger.
 const MESSAGE_BYTES_MAX: usize = 2 << 20;

@@ -22,7 +22,7 @@ pub(crate) use input::*;
 pub(crate) use router::{Router, shard_of};
 
 /// Maximum number of rejected batches reported to a shard in one round.
-const REFUSED_MAX: usize = 16_384;
+const REJECTED_MAX: usize = 16_384;
 
 /// All messages that a shard takes from its mailbox for one round.
 #[derive(Default)]
@@ -32,7 +32,7 @@ pub(crate) struct Batch {
     pub(crate) produces: Vec<ProduceInput>,
     /// Idempotent batches rejected before they reached the shard. The shard records them before it
     /// handles `produces` (P-8).
-    pub(crate) refused: Vec<(BatchTarget, BatchSequence)>,
+    pub(crate) rejected: Vec<(BatchTarget, BatchSequence)>,
 }
 
 impl Batch {
@@ -85,9 +85,9 @@ impl Mailbox {
             && (state.produce_bytes.saturating_add(bytes) > self.produce_bytes_max
                 || queued.saturating_add(produces.len()) > self.produce_entries_max);
         if full || state.closed {
-            let capacity = REFUSED_MAX.saturating_sub(state.batch.refused.len());
+            let capacity = REJECTED_MAX.saturating_sub(state.batch.rejected.len());
             let idempotent = produces.iter().filter_map(ProduceInput::rejection);
-            state.batch.refused.extend(idempotent.take(capacity));
+            state.batch.rejected.extend(idempotent.take(capacity));
             return Err(produces);
         }
         state.produce_bytes += bytes;
@@ -99,10 +99,10 @@ impl Mailbox {
     /// Reports a batch that was rejected before it reached the mailbox (P-8). Unknown partitions may
     /// fill only half of the queue, so that they cannot crowd out the rejections of known ones.
     pub(crate) fn post_rejected(&self, target: BatchTarget, batch: BatchSequence, is_known: bool) {
-        let limit = REFUSED_MAX / if is_known { 1 } else { 2 };
-        let refused = &mut self.state.lock().batch.refused;
-        if refused.len() < limit {
-            refused.push((target, batch));
+        let limit = REJECTED_MAX / if is_known { 1 } else { 2 };
+        let rejected = &mut self.state.lock().batch.rejected;
+        if rejected.len() < limit {
+            rejected.push((target, batch));
         }
     }
 
@@ -124,9 +124,9 @@ impl Mailbox {
             return;
         }
         for ack in acks {
-            let of = |ack: &AckInput| (ack.report.incarnation, ack.subscription);
+            let version = |ack: &AckInput| (ack.report.incarnation, ack.subscription);
             match state.batch.acks.entry((ack.id, ack.report.broker_id)) {
-                Entry::Occupied(known) if of(known.get()) > of(&ack) => {}
+                Entry::Occupied(known) if version(known.get()) > version(&ack) => {}
                 Entry::Occupied(mut known) => {
                     known.insert(ack);
                 }
@@ -146,12 +146,12 @@ impl Mailbox {
         }
     }
 
-    /// Takes all queued messages, waiting up to `patience` if there are none.
-    pub(crate) fn next_batch(&self, patience: std::time::Duration) -> Batch {
+    /// Takes all queued messages, waiting up to `timeout` if there are none.
+    pub(crate) fn next_batch(&self, timeout: std::time::Duration) -> Batch {
         let mut state = self.state.lock();
         if state.batch.is_empty() {
             state.sleeping = true;
-            let _timed_out = self.wake.wait_for(&mut state, patience);
+            let _timed_out = self.wake.wait_for(&mut state, timeout);
             state.sleeping = false;
         }
         state.take()
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn p8_a_round_is_told_what_was_refused_before_it() {
+    fn p8_rejections_reach_the_shard_with_the_next_round() {
         let mailbox = Mailbox::new(100, 10);
         let idempotent = || {
             let mut produce = produce(20);
@@ -254,20 +254,20 @@ mod tests {
         assert!(mailbox.admit(vec![produce(90)]).is_ok());
         assert!(mailbox.admit(vec![idempotent(), produce(20)]).is_err());
         let batch = mailbox.next_batch(Duration::ZERO);
-        let told = batch.refused.iter().map(|(_, header)| header.producer_id);
-        assert_eq!(told.collect::<Vec<_>>(), [7]);
-        assert!(mailbox.next_batch(Duration::ZERO).refused.is_empty());
+        let producer_ids = batch.rejected.iter().map(|(_, header)| header.producer_id);
+        assert_eq!(producer_ids.collect::<Vec<_>>(), [7]);
+        assert!(mailbox.next_batch(Duration::ZERO).rejected.is_empty());
         // The number of rejections reported per round is bounded.
         assert!(mailbox.admit(vec![produce(90)]).is_ok());
-        for _ in 0..REFUSED_MAX + 10 {
+        for _ in 0..REJECTED_MAX + 10 {
             assert!(mailbox.admit(vec![idempotent()]).is_err());
         }
         let batch = mailbox.next_batch(Duration::ZERO);
-        assert_eq!(batch.refused.len(), REFUSED_MAX);
+        assert_eq!(batch.rejected.len(), REJECTED_MAX);
     }
 
     #[test]
-    fn a_full_budget_refuses_clients_but_not_the_rest() {
+    fn a_full_mailbox_rejects_only_produce_batches() {
         let mailbox = Mailbox::new(100, 10);
         assert!(mailbox.admit(vec![produce(90)]).is_ok());
         assert!(mailbox.admit(vec![produce(20)]).is_err());

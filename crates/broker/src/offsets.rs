@@ -80,12 +80,12 @@ impl BrokerHandle {
         let Some(reader) = view.reader.clone() else {
             return Err(ListOffsetsError::Storage);
         };
-        let turn = Arc::clone(&self.shared.lookup_turns).acquire_owned();
-        let Ok(turn) = timeout_at(deadline, turn).await else {
+        let permit = Arc::clone(&self.shared.lookup_turns).acquire_owned();
+        let Ok(permit) = timeout_at(deadline, permit).await else {
             return Err(ListOffsetsError::OffsetNotAvailable);
         };
         let job = move || {
-            let _turn = turn; // Hold the permit even if the request is cancelled.
+            let _permit = permit; // Hold the permit even if the request is cancelled.
             match query {
                 OffsetQuery::Timestamp(timestamp) => reader.offset_for_timestamp(timestamp, upper),
                 OffsetQuery::MaxTimestamp | OffsetQuery::Latest | OffsetQuery::Earliest => {
@@ -114,10 +114,10 @@ impl BrokerHandle {
         &self,
         id: PartitionId,
         current_leader_epoch: Option<LeaderEpoch>,
-        asked: LeaderEpoch,
+        requested: LeaderEpoch,
     ) -> Result<Option<(LeaderEpoch, Offset)>, ListOffsetsError> {
         let view = self.led_view(id, current_leader_epoch)?;
-        let end = lineage::end_offset_for_epoch(&view.epochs, view.log_end_offset, asked);
+        let end = lineage::end_offset_for_epoch(&view.epochs, view.log_end_offset, requested);
         let deadline = Instant::now() + CONFIRMATION_WAIT;
         if end.is_none() {
             self.confirm_view(id, &view, deadline).await?;

@@ -8,18 +8,18 @@
 mod cleaning;
 mod confirm;
 mod damage;
-mod end;
 mod flush;
 mod follow;
 mod lead;
 mod log_start;
 mod produce;
 mod publish;
+mod teardown;
 
 mod session;
 mod stale_leader;
 
-pub(crate) use lead::Subscribed;
+pub(crate) use lead::SubscribeOutcome;
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -45,7 +45,7 @@ use crate::{
 };
 
 use confirm::Confirmations;
-use damage::{Damaged, Health};
+use damage::{DamageState, Health};
 use flush::FlushState;
 use follow::FollowerState;
 use log_start::LogStart;
@@ -77,7 +77,7 @@ pub(crate) struct Partition {
     log_start: LogStart,
     health: Health,
     /// Reporting state for corruption that is still present in the log.
-    damage: Option<Damaged>,
+    damage: Option<DamageState>,
     /// Earliest time of the next compaction pass, if the last one failed.
     retry_cleaning_at: Option<MonotonicMs>,
     replica: Replica,
@@ -88,7 +88,7 @@ pub(crate) struct Partition {
     confirmations: Confirmations,
     follower: FollowerState,
     changes: Changes,
-    at_rest: bool,
+    idle: bool,
 }
 
 /// Partition metadata that the replication state machine does not track.
@@ -107,7 +107,7 @@ struct Metadata {
     is_electable: bool,
 }
 
-/// Changes in the current shard round that [`Partition::settle`] must announce.
+/// Changes in the current shard round that [`Partition::finish_round`] must announce.
 #[derive(Default)]
 struct Changes {
     /// The published partition view is out of date.
@@ -187,7 +187,7 @@ impl Partition {
                 view: true,
                 ..Changes::default()
             },
-            at_rest: false,
+            idle: false,
         }
     }
 
@@ -249,11 +249,11 @@ impl Partition {
             || record.elr.contains(&env.config.broker_id);
         self.sessions
             .retain(|follower, _| record.replicas.contains(follower));
-        let start_anew = self.may_start_anew(env, record);
+        let quarantine_damage = self.may_quarantine_damage(env, record);
         self.replica
             .on_assignment(now.at, &assignment, &mut self.effects);
-        if start_anew {
-            self.start_anew(env, now);
+        if quarantine_damage {
+            self.quarantine_damage(env, now);
         }
         self.changes.view = true;
         self.perform(env, now);
@@ -304,7 +304,7 @@ impl Partition {
         self.produces.drop_abandoned();
         self.log_start.on_tick();
         self.flush.failed = false;
-        self.look_for_damage(env, now);
+        self.check_damage(env, now);
         if self.follower.no_space && !env.disk.space.replication_blocked() {
             self.follower.no_space = false;
             self.follower.ack_due = true;
@@ -365,7 +365,7 @@ impl Partition {
             } => {
                 self.begin_epoch(leader_epoch, start);
                 info!(topic = %self.handle.topic, partition = %self.id.partition, %leader_epoch, %start,
-                    "leads on in a new epoch");
+                    "continuing as leader in a new epoch");
             }
             Effect::LeadershipEnded => {
                 self.abort_requests(&ProduceError::OutcomeUnknown);
@@ -410,25 +410,25 @@ impl Partition {
 
     /// Returns whether the partition had no pending work after its last round, and so needs fewer
     /// ticks.
-    pub(crate) fn is_at_rest(&self) -> bool {
-        self.at_rest
+    pub(crate) fn is_idle(&self) -> bool {
+        self.idle
     }
 
     /// Returns whether the partition has no pending request, retry or unreplicated record.
-    fn rests(&self, deadline: Option<MonotonicMs>) -> bool {
+    fn has_no_work(&self, deadline: Option<MonotonicMs>) -> bool {
         let marks = self.replica.marks();
         let is_leader = self.replica.leader().is_some();
         let is_behind = is_leader && self.replica.high_watermark() < marks.log_end_offset;
-        let waits =
+        let has_retries =
             self.follower.no_space || self.flush.failed || self.flush.unflushed_since.is_some();
-        let is_asked =
+        let has_requests =
             !self.produces.is_idle() || !self.confirmations.is_idle() || !self.log_start.is_idle();
-        deadline.is_none() && self.damage.is_none() && !(is_behind || waits || is_asked)
+        deadline.is_none() && self.damage.is_none() && !(is_behind || has_retries || has_requests)
     }
 
     /// Finishes a shard round: starts a flush, notifies peers, publishes the view, sends responses
     /// and wakes fetches. Returns the deadline of the next retry, if any.
-    pub(crate) fn settle(&mut self, env: &Env, now: Now) -> Option<MonotonicMs> {
+    pub(crate) fn finish_round(&mut self, env: &Env, now: Now) -> Option<MonotonicMs> {
         self.start_flush_in_mode_ack(env);
         if std::mem::take(&mut self.changes.marks) {
             self.send_marks();
@@ -439,14 +439,14 @@ impl Partition {
         if std::mem::take(&mut self.changes.view) {
             self.publish();
         }
-        self.answer_waiting();
-        self.settle_confirmations(env);
-        self.settle_log_start(env);
+        self.complete_committed();
+        self.advance_confirmations(env);
+        self.advance_log_start(env);
         if std::mem::take(&mut self.changes.readable) {
             self.handle.wake();
         }
         let deadline = self.next_deadline(now.at);
-        self.at_rest = self.rests(deadline);
+        self.idle = self.has_no_work(deadline);
         deadline
     }
 }

@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_rejected_long_ago_forbids_nothing() {
+    fn expired_rejections_do_not_block_batches() {
         let mut rejected = RejectedBatches::default();
         rejected.record(MonotonicMs(0), batch(7, 0, 0));
         let later = MonotonicMs(RETENTION_MS);
@@ -217,17 +217,17 @@ mod tests {
     }
 
     #[test]
-    fn p8_a_gap_is_explained_while_what_was_in_flight_arrives() {
+    fn p8_a_gap_is_retriable_shortly_after_a_rejection() {
         let mut rejected = RejectedBatches::default();
         rejected.record(MonotonicMs(0), batch(7, 0, 4));
-        let told = |now, sequence| rejected.gap_error(MonotonicMs(now), batch(7, 0, sequence));
-        assert_eq!(told(1, 5), ProduceError::EarlierRefused);
-        assert_eq!(told(1, 3), ProduceError::OutOfOrderSequence, "it is older");
-        assert_eq!(told(IN_FLIGHT_MS, 5), ProduceError::OutOfOrderSequence);
+        let error = |now, sequence| rejected.gap_error(MonotonicMs(now), batch(7, 0, sequence));
+        assert_eq!(error(1, 5), ProduceError::EarlierRefused);
+        assert_eq!(error(1, 3), ProduceError::OutOfOrderSequence, "it is older");
+        assert_eq!(error(IN_FLIGHT_MS, 5), ProduceError::OutOfOrderSequence);
     }
 
     #[test]
-    fn x17_the_producers_remembered_are_bounded() {
+    fn x17_tracked_producers_are_bounded() {
         let now = MonotonicMs(1_000);
         let mut rejected = RejectedBatches::default();
         for id in 0..3_000 {

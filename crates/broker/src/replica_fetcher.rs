@@ -9,8 +9,8 @@
 //!   [`CreditGuard`] is dropped.
 //! * A stream belongs to one broker epoch. Re-registering opens a new stream.
 
+mod decode;
 pub(crate) mod driven;
-mod facts;
 
 use std::{
     collections::HashMap,
@@ -35,11 +35,11 @@ use ottla_rpc::{
 use ottla_types::{BrokerId, PartitionId};
 
 use crate::{
-    lane::{CreditGuard, Out, Outbound},
+    lane::{CreditGuard, Outbound, SendQueue},
     mailbox::{FrameInput, Input, Router},
 };
 
-use facts::frame_facts;
+use decode::frame_facts;
 
 const BACK_OFF_MIN: Duration = Duration::from_millis(20);
 const BACK_OFF_MAX: Duration = Duration::from_millis(100);
@@ -66,7 +66,7 @@ struct Link {
     /// When the live stream was closed by the leader or the network. Cleared on reconnect.
     broke: Mutex<Option<Instant>>,
     /// The send queue of the live stream, while it is connected.
-    live: Mutex<Option<Arc<Out>>>,
+    live: Mutex<Option<Arc<SendQueue>>>,
 }
 
 /// The replica streams from this broker to all leaders that it follows.
@@ -238,7 +238,7 @@ impl Fetchers {
             served = serve => match served {
                 Ok(()) => true,
                 Err(error) => {
-                    debug!(leader = %link.leader, lane, %error, "replica stream");
+                    debug!(leader = %link.leader, lane, %error, "replica stream connection failed");
                     false
                 }
             },
@@ -260,7 +260,7 @@ impl Fetchers {
             .max_frame_size(HTTP2_FRAME_BYTES_MAX)
             .connect()
             .await?;
-        let out = Arc::new(Out::new(lane));
+        let out = Arc::new(SendQueue::new(lane));
         let hello = self.hello(link.leader, lane, target);
         out.with(|outbound| outbound.hello = Some(hello));
         let outbound = futures::stream::unfold(Arc::clone(&out), |out| async move {
@@ -288,7 +288,7 @@ impl Fetchers {
                     }
                 },
                 _ = check.tick() => {
-                    out.return_rest();
+                    out.flush_credit();
                     let unwanted = link.wanted.load(Ordering::SeqCst) == 0;
                     if unwanted || self.target(link.leader).as_ref() != Some(target) {
                         break;
@@ -310,7 +310,7 @@ impl Fetchers {
         }
     }
 
-    fn begin(&self, link: &Arc<Link>, lane: u32, out: &Arc<Out>) -> LinkSession {
+    fn begin(&self, link: &Arc<Link>, lane: u32, out: &Arc<SendQueue>) -> LinkSession {
         if lane == 0 {
             *link.live.lock() = Some(Arc::clone(out));
             *link.broke.lock() = None;
@@ -326,7 +326,7 @@ impl Fetchers {
         }
     }
 
-    fn receive(&self, leader: BrokerId, out: &Arc<Out>, message: LeaderMessage) {
+    fn receive(&self, leader: BrokerId, out: &Arc<SendQueue>, message: LeaderMessage) {
         let mut by_shard: Vec<Vec<FrameInput>> = Vec::new();
         by_shard.resize_with(self.router.all().len(), Vec::new);
         for frame in message.frames {
@@ -345,7 +345,7 @@ impl Fetchers {
                 id,
                 leader,
                 facts,
-                cleaner_marks: facts::cleaner_marks(&frame),
+                cleaner_marks: decode::cleaner_marks(&frame),
                 records: frame.records,
                 confirm: frame.confirm,
                 credit,
@@ -372,7 +372,7 @@ struct LinkSession {
     router: Arc<Router>,
     link: Arc<Link>,
     lane: u32,
-    out: Arc<Out>,
+    out: Arc<SendQueue>,
 }
 
 impl LinkSession {

@@ -111,7 +111,7 @@ impl FollowerStreams {
             .get(&slot)
             .is_some_and(|known| known.incarnation > incarnation)
         {
-            return Err(hello::refuse("a newer incarnation is connected"));
+            return Err(hello::reject("a newer incarnation is connected"));
         }
         let old = lanes.insert(slot, Arc::clone(&lane));
         drop(lanes);
@@ -247,17 +247,17 @@ impl Replicate for ReplicationService {
     ) -> Result<Self::Outbound, Status> {
         let first = tokio::time::timeout(Duration::from_secs(5), inbound.message())
             .await
-            .map_err(|_| Status::deadline_exceeded("no hello"))??;
+            .map_err(|_| Status::deadline_exceeded("timed out waiting for the hello message"))??;
         let hello = first
             .and_then(|message| message.hello)
             .ok_or_else(|| Status::invalid_argument("the first message must be a hello"))?;
         let streams = Arc::clone(&self.streams);
         hello::await_registration(&hello, &streams.image).await;
-        let lane = streams.open(&hello).inspect_err(|refused| {
+        let lane = streams.open(&hello).inspect_err(|status| {
             debug!(
                 follower = hello.follower_id,
-                reason = refused.message(),
-                "follower refused"
+                reason = status.message(),
+                "follower connection rejected"
             );
         })?;
         info!(follower = %lane.follower, lane = hello.lane, incarnation = %lane.incarnation,
@@ -304,7 +304,7 @@ mod tests {
     };
 
     #[test]
-    fn r19_a_catch_up_lane_that_ends_takes_the_live_lane_with_it() {
+    fn r19_closing_the_catch_up_lane_closes_the_live_lane() {
         for first in [0, 1] {
             let streams = FollowerStreams::new(
                 BrokerId(1),

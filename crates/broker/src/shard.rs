@@ -30,12 +30,12 @@ use crate::{
 };
 
 pub(crate) use end::End;
-use end::refuse_all;
+use end::reject_all;
 
 /// Interval between timer ticks for active partitions.
 const TICK_MS: u64 = 200;
 /// An idle partition is processed only once in this many ticks.
-const TICKS_AT_REST: u64 = 5;
+const IDLE_TICKS: u64 = 5;
 /// How long a subscription waits for the leader's metadata to catch up with the follower's.
 const PARK_MS: u64 = 1_000;
 /// Maximum number of subscriptions waiting for metadata. Further ones are rejected.
@@ -62,9 +62,9 @@ pub(crate) struct Shard {
     /// Assigned partitions whose log could not be opened yet, with their topic names.
     missing: BTreeMap<PartitionId, Arc<str>>,
     /// Earliest retry time for logs that failed to open with a persistent error.
-    next_opening: BTreeMap<PartitionId, MonotonicMs>,
+    retry_open_at: BTreeMap<PartitionId, MonotonicMs>,
     /// Removed partitions whose directory could not be deleted yet, with their topic names.
-    undeleted: BTreeMap<PartitionId, Arc<str>>,
+    pending_deletions: BTreeMap<PartitionId, Arc<str>>,
     /// Partitions that were reassigned away and back, with the leader epoch of the removal as
     /// recorded on disk.
     readded: BTreeMap<PartitionId, LeaderEpoch>,
@@ -106,8 +106,8 @@ impl Shard {
             image: Arc::new(Image::default()),
             unclaimed: UnclaimedBatches::default(),
             missing: BTreeMap::new(),
-            next_opening: BTreeMap::new(),
-            undeleted: BTreeMap::new(),
+            retry_open_at: BTreeMap::new(),
+            pending_deletions: BTreeMap::new(),
             readded: BTreeMap::new(),
             purge_due: false,
             cleaning: cleaning::Cleaning::default(),
@@ -141,7 +141,7 @@ impl Shard {
         if now.at >= self.next_tick {
             self.tick(now);
         }
-        self.settle(now);
+        self.finish_round(now);
         None
     }
 
@@ -161,11 +161,11 @@ impl Shard {
         for input in batch.inputs {
             match input {
                 Input::Close { done } => {
-                    refuse_all(batch.produces, &ProduceError::ShuttingDown);
+                    reject_all(batch.produces, &ProduceError::ShuttingDown);
                     return Some(End::Close(done));
                 }
                 Input::Kill => {
-                    refuse_all(batch.produces, &ProduceError::OutcomeUnknown);
+                    reject_all(batch.produces, &ProduceError::OutcomeUnknown);
                     return Some(End::Kill);
                 }
                 input => self.handle(now, input),
@@ -174,7 +174,7 @@ impl Shard {
         for ack in batch.acks.into_values() {
             self.with(ack.id, |partition, env| partition.on_ack(env, now, &ack));
         }
-        for (target, batch) in batch.refused {
+        for (target, batch) in batch.rejected {
             self.record_rejected(now, target, batch);
         }
         for produce in batch.produces {
@@ -187,7 +187,7 @@ impl Shard {
                     self.record_rejected(now, target, batch);
                 }
                 let error = NotServed::not_hosted(&self.image, produce.id);
-                produce.ticket.answer(Err(error.into()));
+                produce.ticket.complete(Err(error.into()));
             }
         }
         for id in &self.touched {
@@ -340,26 +340,26 @@ impl Shard {
     }
 
     fn on_subscribe(&mut self, now: Now, input: SubscribeInput, until: Option<MonotonicMs>) {
-        use crate::partition::Subscribed;
-        let answered = self.partitions.get_mut(&input.id).map(|partition| {
+        use crate::partition::SubscribeOutcome;
+        let outcome = self.partitions.get_mut(&input.id).map(|partition| {
             self.touched.insert(input.id);
             partition.on_subscribe(&self.env, now, &input)
         });
-        if answered == Some(Subscribed::Answered) {
+        if outcome == Some(SubscribeOutcome::Handled) {
             return;
         }
         let until = until.unwrap_or(now.at.plus_ms(PARK_MS));
         if now.at >= until || self.parked.len() >= PARKED_MAX {
-            self.refuse_parked(&input);
+            self.reject_parked(&input);
         } else {
             self.parked.push((input, until));
             self.next_tick = self.next_tick.min(until);
         }
     }
 
-    fn refuse_parked(&self, input: &SubscribeInput) {
+    fn reject_parked(&self, input: &SubscribeInput) {
         if let Some(partition) = self.partitions.get(&input.id) {
-            partition.refuse_parked(&self.env, input);
+            partition.reject_parked(&self.env, input);
         } else {
             input
                 .lane
@@ -399,18 +399,18 @@ impl Shard {
                     .filter(|id| self.owns(*id)),
             );
             if changed.brokers || !changed.removed_topics.is_empty() {
-                let gone = |id: &&PartitionId| {
+                let is_affected = |id: &&PartitionId| {
                     changed.brokers || changed.removed_topics.contains(&id.topic_id)
                 };
-                ids.extend(self.partitions.keys().filter(gone));
+                ids.extend(self.partitions.keys().filter(is_affected));
             }
         }
         // Process deleted partitions first, because a re-created topic reuses their directory names
         //
-        let (stay, go): (Vec<_>, Vec<_>) = ids
+        let (existing, deleted): (Vec<_>, Vec<_>) = ids
             .into_iter()
             .partition(|id| image.partition(*id).is_some());
-        for ids in [go, stay] {
+        for ids in [deleted, existing] {
             self.assign(now, &image, &ids, changed.all || changed.configs);
         }
         self.publish_registry();
@@ -450,14 +450,14 @@ impl Shard {
     fn tick(&mut self, now: Now) {
         self.next_tick = now.at.plus_ms(TICK_MS);
         self.ticks += 1;
-        let all = self.ticks.is_multiple_of(TICKS_AT_REST);
+        let all = self.ticks.is_multiple_of(IDLE_TICKS);
         // Finish each partition's round in this loop, to avoid a second map lookup per partition.
         for partition in self.partitions.values_mut() {
-            if partition.is_at_rest() && !all {
+            if partition.is_idle() && !all {
                 continue;
             }
             partition.on_tick(&self.env, now);
-            if let Some(deadline) = partition.settle(&self.env, now) {
+            if let Some(deadline) = partition.finish_round(&self.env, now) {
                 self.next_tick = self.next_tick.min(deadline);
             }
         }
@@ -465,21 +465,21 @@ impl Shard {
             self.next_maintenance = now
                 .at
                 .plus_ms(self.env.config.retention_check_interval_ms.max(1_000));
-            self.look_at_clocks(now);
+            self.check_clock_jump(now);
             let time = self.retention_clock.time(now.at, now.wall);
             self.with_all(|partition, env| partition.maintain(env, now, time));
         }
         self.tick_cleaner(now);
-        self.delete_again();
+        self.retry_deletions();
         let image = Arc::clone(&self.image);
         // Replica assignments are unknown until the first metadata image arrives.
         if image.index > 0 {
-            self.next_opening.retain(|_, at| *at > now.at);
+            self.retry_open_at.retain(|_, at| *at > now.at);
             let missing = self.missing.keys().copied();
             // A deleted partition is removed immediately, without waiting for its next open
             // attempt.
             let is_due = |id: &PartitionId| {
-                image.partition(*id).is_none() || !self.next_opening.contains_key(id)
+                image.partition(*id).is_none() || !self.retry_open_at.contains_key(id)
             };
             let missing: Vec<_> = missing.filter(is_due).collect();
             self.assign(now, &image, &missing, true);
@@ -490,21 +490,21 @@ impl Shard {
         }
     }
 
-    fn look_at_clocks(&mut self, now: Now) {
+    fn check_clock_jump(&mut self, now: Now) {
         // Only shard 0 reports a clock jump, so that it is counted once.
         if self.retention_clock.has_jumped(now.at, now.wall) && self.number == 0 {
             self.env.metrics.clock_jumps.one();
             warn!(
                 wall_ms = now.wall.0,
-                "the wall clock jumped: no record expires earlier for it"
+                "the wall clock jumped: retention will not expire records early"
             );
         }
     }
 
-    fn settle(&mut self, now: Now) {
+    fn finish_round(&mut self, now: Now) {
         for id in std::mem::take(&mut self.touched) {
             if let Some(partition) = self.partitions.get_mut(&id)
-                && let Some(deadline) = partition.settle(&self.env, now)
+                && let Some(deadline) = partition.finish_round(&self.env, now)
             {
                 self.next_tick = self.next_tick.min(deadline);
             }

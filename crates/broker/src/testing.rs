@@ -6,5 +6,5 @@ use ottla_records::{BatchBuilder, BatchHeader};
 pub(crate) fn any_header() -> BatchHeader {
     let mut builder = BatchBuilder::new(0);
     builder.push(0, None, Some(b"value"), &[]);
-    BatchHeader::parse(&builder.build()).expect("what was built parses")
+    BatchHeader::parse(&builder.build()).expect("the built batch is valid")
 }

@@ -64,7 +64,7 @@ impl View {
         ];
         assert!(
             marks.is_sorted(),
-            "log start, last stable offset, high watermark and log end do not rise: {marks:?}"
+            "log start, last stable offset, high watermark and log end are out of order: {marks:?}"
         );
     }
 

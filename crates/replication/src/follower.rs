@@ -47,7 +47,7 @@ enum Phase {
     /// A subscription was sent to the leader.
     Subscribed {
         /// Whether the leader has accepted the subscription.
-        taken: bool,
+        accepted: bool,
     },
     /// The subscription failed and is retried at `until`.
     BackingOff { until: MonotonicMs },
@@ -160,9 +160,9 @@ impl Follower {
         if !current && !active(Mutant::EpochNotChecked) {
             return FrameVerdict::Ignore;
         }
-        let taken = matches!(frame.kind, FrameKind::Marks | FrameKind::Data { .. });
-        if taken && self.phase == (Phase::Subscribed { taken: false }) {
-            self.phase = Phase::Subscribed { taken: true };
+        let accepted = matches!(frame.kind, FrameKind::Marks | FrameKind::Data { .. });
+        if accepted && self.phase == (Phase::Subscribed { accepted: false }) {
+            self.phase = Phase::Subscribed { accepted: true };
             effects.push(Effect::Acknowledge);
         }
         let log_end = marks.log_end_offset;
@@ -210,7 +210,7 @@ impl Follower {
     fn subscribe(&mut self, effects: &mut Vec<Effect>) {
         let Some(leader) = self.leader else { return };
         self.subscription += 1;
-        self.phase = Phase::Subscribed { taken: false };
+        self.phase = Phase::Subscribed { accepted: false };
         effects.push(Effect::Subscribe {
             leader,
             leader_epoch: self.leader_epoch,
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn r19_a_log_that_is_cut_before_its_leader_is_reached_asks_once_it_is() {
+    fn r19_a_follower_truncated_while_disconnected_subscribes_on_connect() {
         let (leader, epoch) = (BrokerId(1), LeaderEpoch::saturating(3));
         let mut effects = Vec::new();
         let mut follower = Follower::new(Some(leader), epoch, 0);
@@ -269,7 +269,7 @@ mod tests {
         follower.on_link_up(leader, &mut effects);
         assert!(follower.is_subscribed());
         follower.on_truncated(&mut effects);
-        assert_eq!(effects.len(), 2, "asked again");
+        assert_eq!(effects.len(), 2, "resubscribed");
     }
 
     #[test]
@@ -298,7 +298,7 @@ mod tests {
         for subscription in 1..4 {
             follower.on_link_up(leader, &mut Vec::new());
             let late = receive(&mut follower, subscription - 1, FrameKind::Marks);
-            assert_eq!(late, [], "of the one before");
+            assert_eq!(late, [], "stale subscription");
             let first = receive(&mut follower, subscription, FrameKind::Marks);
             assert_eq!(first, [Effect::Acknowledge]);
             assert_eq!(receive(&mut follower, subscription, FrameKind::Marks), []);

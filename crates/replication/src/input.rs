@@ -71,10 +71,10 @@ pub struct FollowerReport {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReportRejected {
     /// The report belongs to a different leader epoch (KIP-101, R-11).
-    #[error("of another leader epoch")]
+    #[error("the leader epoch does not match")]
     WrongEpoch,
     /// The leader has already seen a newer broker epoch from this follower (KIP-903).
-    #[error("of an earlier incarnation")]
+    #[error("stale broker epoch")]
     StaleIncarnation,
     /// The sender is not an assigned follower of the partition.
     #[error("not a replica")]

@@ -28,7 +28,7 @@ struct Pending {
     /// The ISR last proposed.
     proposed: Members,
     /// Every member of any proposal on this partition epoch that may yet be committed.
-    binding: BTreeSet<BrokerId>,
+    possible_members: BTreeSet<BrokerId>,
     /// Whether an earlier attempt had an unknown outcome and may still be committed.
     earlier_unknown: bool,
     /// When to resend the proposal, or `None` while waiting for the controller's response.
@@ -78,11 +78,11 @@ impl Isr {
 
     /// Returns the maximal ISR: the committed members plus those that a pending proposal may add.
     pub(crate) fn maximal(&self) -> impl Iterator<Item = BrokerId> + '_ {
-        let binding = self
+        let possible_members = self
             .pending
             .iter()
-            .flat_map(|pending| pending.binding.iter());
-        let added = binding.filter(|member| !self.committed.contains(member));
+            .flat_map(|pending| pending.possible_members.iter());
+        let added = possible_members.filter(|member| !self.committed.contains(member));
         let stays = |member: &&BrokerId| {
             !active(Mutant::PendingRemovalCounts)
                 || self
@@ -98,7 +98,7 @@ impl Isr {
             || self
                 .pending
                 .as_ref()
-                .is_some_and(|pending| pending.binding.contains(&broker))
+                .is_some_and(|pending| pending.possible_members.contains(&broker))
     }
 
     pub(crate) fn may_propose(&self, now: MonotonicMs) -> bool {
@@ -114,7 +114,7 @@ impl Isr {
         let members = as_registered(&proposed, registered);
         self.pending = Some(Pending {
             proposed: members.clone(),
-            binding: proposed,
+            possible_members: proposed,
             earlier_unknown: false,
             retry_at: None,
         });
@@ -163,7 +163,7 @@ impl Isr {
     }
 
     /// Handles the controller's rejection of the latest proposal attempt.
-    pub(crate) fn on_refused(
+    pub(crate) fn on_rejected(
         &mut self,
         now: MonotonicMs,
         registered: &BTreeMap<BrokerId, Registered>,

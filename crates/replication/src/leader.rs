@@ -70,7 +70,7 @@ pub struct Leader {
     /// Whether this uncleanly elected leader has yet to report its recovery to the controller.
     recovering: bool,
     /// The highest low watermark returned to a DeleteRecords client.
-    told_low_watermark: Offset,
+    acked_low_watermark: Offset,
 }
 
 impl Leader {
@@ -96,7 +96,7 @@ impl Leader {
             high_watermark: high_watermark.min(marks.log_end_offset),
             append_times: AppendTimes::new(now),
             recovering: assignment.recovering,
-            told_low_watermark: marks.log_start_offset,
+            acked_low_watermark: marks.log_start_offset,
         };
         leader.set_replicas(assignment);
         leader
@@ -283,10 +283,10 @@ impl Leader {
         &mut self,
         now: MonotonicMs,
         proposed_on: PartitionEpoch,
-        answer: &IsrAnswer,
+        response: &IsrAnswer,
         effects: &mut Vec<Effect>,
     ) {
-        match answer {
+        match response {
             IsrAnswer::Committed {
                 partition_epoch,
                 isr,
@@ -296,7 +296,7 @@ impl Leader {
                 self.on_isr_changed(now, delta, effects);
             }
             _ if proposed_on != self.isr.partition_epoch() => {}
-            IsrAnswer::Refused => self.isr.on_refused(now, &self.registered),
+            IsrAnswer::Refused => self.isr.on_rejected(now, &self.registered),
             IsrAnswer::Outdated => self.isr.on_outdated(now),
             IsrAnswer::Unknown => self.isr.on_unknown(now),
         }
@@ -329,14 +329,14 @@ impl Leader {
     /// Proposes ISR changes, then advances the high watermark. In this order, a follower that has
     /// just caught up enters the maximal ISR before the high watermark moves ahead again.
     fn advance(&mut self, now: MonotonicMs, effects: &mut Vec<Effect>) {
-        self.settle_flush_mode();
+        self.complete_flush_mode_switch();
         self.propose(now, effects);
         self.advance_high_watermark(now, effects);
     }
 
     /// Completes a switch to flush mode `Ack` once the ISR has flushed up to the high watermark.
     /// Until then, committed records may exist only in page caches.
-    fn settle_flush_mode(&mut self) {
+    fn complete_flush_mode_switch(&mut self) {
         if self.flush_mode == self.settings.flush_mode {
             return;
         }
@@ -423,7 +423,7 @@ impl Leader {
             && !follower.stalled
             && self
                 .reported(broker)
-                .is_some_and(|stored| self.starts_high_enough(stored))
+                .is_some_and(|stored| self.has_applied_deletions(stored))
             && self
                 .registered
                 .get(&broker)

@@ -29,7 +29,7 @@ pub enum Position {
     OutOfRange,
 }
 
-/// Returns the largest known epoch that does not exceed `asked`, with its end offset.
+/// Returns the largest known epoch that does not exceed `requested`, with its end offset.
 ///
 /// The latest epoch ends at `log_end`. An epoch older than all known ones ends where the first
 /// known epoch starts. An epoch newer than the latest yields `None`.
@@ -37,16 +37,16 @@ pub enum Position {
 pub fn end_offset_for_epoch(
     epochs: &[EpochStart],
     log_end: Offset,
-    asked: LeaderEpoch,
+    requested: LeaderEpoch,
 ) -> Option<EpochStart> {
-    let after = epochs.partition_point(|(epoch, _)| *epoch <= asked);
+    let after = epochs.partition_point(|(epoch, _)| *epoch <= requested);
     if after == 0 {
-        return epochs.first().map(|(_, start)| (asked, *start));
+        return epochs.first().map(|(_, start)| (requested, *start));
     }
     let (epoch, _) = epochs.get(after.checked_sub(1)?)?;
     match epochs.get(after) {
         Some((_, next_start)) => Some((*epoch, *next_start)),
-        None if *epoch == asked => Some((*epoch, log_end)),
+        None if *epoch == requested => Some((*epoch, log_end)),
         None => None,
     }
 }
@@ -91,7 +91,7 @@ pub fn compare(
     if follower_end < log_start {
         return Position::OutOfRange;
     }
-    let Some(asked) = follower_epoch else {
+    let Some(requested) = follower_epoch else {
         // An empty follower log may start at any offset within the leader's log.
         return if follower_end > log_end {
             Position::OutOfRange
@@ -99,18 +99,18 @@ pub fn compare(
             Position::Matches
         };
     };
-    let is_forgotten = epochs.first().is_none_or(|(first, _)| asked < *first);
-    if follower_end == log_start && is_forgotten {
+    let predates_history = epochs.first().is_none_or(|(first, _)| requested < *first);
+    if follower_end == log_start && predates_history {
         // All of the follower's records lie below the leader's log start offset and cannot be
         // verified, so the follower must discard them.
         return Position::OutOfRange;
     }
-    let is_known = || epochs.iter().any(|(epoch, _)| *epoch == asked);
+    let is_known = || epochs.iter().any(|(epoch, _)| *epoch == requested);
     if active(Mutant::UnknownEpochMatches) && !is_known() && follower_end <= log_end {
         return Position::Matches;
     }
-    match end_offset_for_epoch(epochs, log_end, asked) {
-        Some((epoch, end)) if epoch == asked && follower_end <= end => Position::Matches,
+    match end_offset_for_epoch(epochs, log_end, requested) {
+        Some((epoch, end)) if epoch == requested && follower_end <= end => Position::Matches,
         Some((epoch, end)) => Position::Diverges { epoch, end },
         None => match epochs.last() {
             Some((epoch, _)) => Position::Diverges {
@@ -186,14 +186,14 @@ mod tests {
             loses_committed_records(&epochs, committed, at(to), LeaderEpoch::new(unclean))
         };
         assert!(loses(0, 20, 19, -1));
-        assert!(!loses(0, 20, 20, -1), "only the uncommitted tail goes");
+        assert!(!loses(0, 20, 20, -1), "truncates only uncommitted records");
         assert!(!loses(20, 20, 5, -1), "no committed record is left");
         assert!(!loses(0, 20, 5, 5), "written before the election");
         assert!(loses(0, 20, 5, 4), "written after the election");
     }
 
     #[test]
-    fn the_lookup_of_kip_101() {
+    fn end_offset_for_epoch_follows_kip_101() {
         let epochs = [(e(2), o(10)), (e(4), o(20)), (e(7), o(30))];
         assert_eq!(
             end_offset_for_epoch(&epochs, o(50), e(7)),
@@ -233,10 +233,10 @@ mod tests {
             panic!("logs diverge");
         };
         assert_eq!((epoch, end), (e(2), o(15)));
-        let cut = truncation_point(&follower, o(14), epoch, end);
-        assert_eq!(cut, o(8));
+        let truncation = truncation_point(&follower, o(14), epoch, end);
+        assert_eq!(truncation, o(8));
         assert_eq!(
-            compare(&leader, o(0), o(20), Some(e(1)), cut),
+            compare(&leader, o(0), o(20), Some(e(1)), truncation),
             Position::Matches
         );
     }
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_without_any_epoch_of_the_leaders_is_cut_to_its_start() {
+    fn a_log_without_a_common_epoch_is_fully_truncated() {
         // The follower was the leader of epoch 1 from offset 0. The current leader has no records
         // of that epoch.
         let leader = [(e(0), o(0)), (e(4), o(9))];
@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn what_lies_below_the_log_start_is_not_taken_for_a_prefix_of_ours() {
+    fn records_below_the_leaders_log_start_do_not_match() {
         // The leader has deleted its records below offset 5, so it no longer knows epoch 2.
         let leader = [(e(3), o(5)), (e(4), o(8))];
         let at = |epoch, end| compare(&leader, o(5), o(10), Some(e(epoch)), o(end));
@@ -297,11 +297,11 @@ mod tests {
         assert_eq!(at(3, 7), Position::Matches);
         // A follower that extends past the leader's log start offset first truncates to that
         // offset.
-        let cut = Position::Diverges {
+        let truncation = Position::Diverges {
             epoch: e(2),
             end: o(5),
         };
-        assert_eq!(at(2, 6), cut);
+        assert_eq!(at(2, 6), truncation);
         assert_eq!(truncation_point(&[(e(2), o(0))], o(6), e(2), o(5)), o(5));
     }
 }

@@ -139,8 +139,8 @@ impl Replica {
             self.leader_epoch = Some(assignment.leader_epoch);
             return;
         }
-        if newer && self.leads_on_in(assignment) {
-            self.lead_on(now, assignment, effects);
+        if newer && self.leads_next_epoch(assignment) {
+            self.continue_leadership(now, assignment, effects);
         } else if newer || matches!(self.role, Role::Offline) {
             self.take_role(now, assignment, effects);
         } else if let Role::Leader(leader) = &mut self.role {
@@ -151,7 +151,7 @@ impl Replica {
 
     /// Returns whether this leader also leads the very next epoch, which proves that no other
     /// broker led in between.
-    fn leads_on_in(&self, assignment: &Assignment) -> bool {
+    fn leads_next_epoch(&self, assignment: &Assignment) -> bool {
         self.leader().is_some_and(|leader| {
             assignment.leader == Some(self.local)
                 && assignment.leader_epoch == leader.leader_epoch().next()
@@ -160,7 +160,12 @@ impl Replica {
 
     /// Continues leadership in a new epoch. Keeps the high watermark but discards follower
     /// progress, because a removed replica may return without its log.
-    fn lead_on(&mut self, now: MonotonicMs, assignment: &Assignment, effects: &mut Vec<Effect>) {
+    fn continue_leadership(
+        &mut self,
+        now: MonotonicMs,
+        assignment: &Assignment,
+        effects: &mut Vec<Effect>,
+    ) {
         self.leader_epoch = Some(assignment.leader_epoch);
         effects.push(Effect::LeadershipContinues {
             leader_epoch: assignment.leader_epoch,
@@ -307,13 +312,13 @@ impl Replica {
         &mut self,
         now: MonotonicMs,
         proposal: &IsrProposal,
-        answer: &IsrAnswer,
+        response: &IsrAnswer,
         effects: &mut Vec<Effect>,
     ) {
         if let Role::Leader(leader) = &mut self.role
             && leader.leader_epoch() == proposal.leader_epoch
         {
-            leader.on_isr_answer(now, proposal.partition_epoch, answer, effects);
+            leader.on_isr_answer(now, proposal.partition_epoch, response, effects);
         }
         self.sync_high_watermark();
     }

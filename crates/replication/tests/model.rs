@@ -5,7 +5,7 @@
 //! Checked: R-2 (log matching), R-3 and R-4 (the whole ISR stores every committed record), R-5
 //! (leader completeness), R-6, R-7, R-12 (the maximal ISR covers the committed ISR), R-17 and R-19.
 
-#![allow(clippy::unwrap_used, reason = "a test may fail where it stands")]
+#![allow(clippy::unwrap_used, reason = "tests may panic")]
 
 mod model {
     mod checks;
@@ -16,12 +16,12 @@ mod model {
     mod receive;
 }
 
-use model::cluster::{Cluster, Dice};
+use model::cluster::{Cluster, Rng};
 use ottla_types::FlushMode;
 use proptest::prelude::*;
 
 fn run(seed: u64, steps: usize, mode: FlushMode) {
-    let mut cluster = Cluster::new(mode, Dice::new(seed));
+    let mut cluster = Cluster::new(mode, Rng::new(seed));
     for _ in 0..steps {
         cluster.step();
         cluster.check();
@@ -47,7 +47,7 @@ proptest! {
 #[test]
 fn the_same_seed_gives_the_same_history() {
     let history = |seed| {
-        let mut cluster = Cluster::new(FlushMode::Ack, Dice::new(seed));
+        let mut cluster = Cluster::new(FlushMode::Ack, Rng::new(seed));
         for _ in 0..300 {
             cluster.step();
         }
@@ -57,12 +57,12 @@ fn the_same_seed_gives_the_same_history() {
 }
 
 #[test]
-fn something_is_committed_and_leaders_change() {
+fn schedules_cover_commits_elections_and_reassignments() {
     let mut committed = 0;
     let mut elections = 0;
     let mut moves = 0;
     for seed in 0..60 {
-        let mut cluster = Cluster::new(FlushMode::Ack, Dice::new(seed));
+        let mut cluster = Cluster::new(FlushMode::Ack, Rng::new(seed));
         for _ in 0..3_000 {
             cluster.step();
             cluster.check();
@@ -82,6 +82,6 @@ fn something_is_committed_and_leaders_change() {
 /// Regression: a duplicated subscription rewound the leader's session to offsets that had since
 /// been deleted, which made the follower discard its log.
 #[test]
-fn r4_a_repeated_subscription_is_no_new_one() {
+fn r4_a_duplicate_subscription_is_ignored() {
     run(6_921_115_581_117_148_006, 583, FlushMode::Page);
 }

@@ -11,38 +11,38 @@ use tracing::warn;
 use ottla_storage::{LogReader, ReadError, without_waiting};
 use ottla_types::Offset;
 
-use super::{Look, residency::is_here};
+use super::{ReadPlan, residency::is_cached};
 use crate::{
     api::{FetchError, FetchRequest, FetchedPartition, FetchedRecords},
     view::View,
 };
 
 /// Maximum number of partitions that a fetch reads inline on a network thread.
-const AT_ONCE_MAX: usize = 16;
+const INLINE_PARTITIONS_MAX: usize = 16;
 
 /// Maximum bytes per partition for a read on a network thread. Up to this size, copying is cheaper
 /// than a separate `sendfile` call.
-const AT_ONCE_BYTES_MAX: usize = 16 << 10;
+const INLINE_BYTES_MAX: usize = 16 << 10;
 
 /// The per-partition results of a read, in request order.
 pub(super) struct Read {
     pub(super) results: Vec<Result<FetchedPartition, FetchError>>,
     /// Whether a size limit or segment boundary left available records unread.
-    pub(super) is_cut: bool,
+    pub(super) has_more: bool,
 }
 
 /// The offsets and size limits of a fetch request.
-pub(super) struct Wanted {
+pub(super) struct ReadLimits {
     /// The fetch offset and byte limit of each partition.
     pub(super) partitions: Vec<(Offset, usize)>,
     /// The byte limit for all partitions together.
     pub(super) max_bytes: usize,
 }
 
-impl Wanted {
-    pub(super) fn of(request: &FetchRequest) -> Wanted {
+impl ReadLimits {
+    pub(super) fn new(request: &FetchRequest) -> ReadLimits {
         let partitions = request.partitions.iter();
-        Wanted {
+        ReadLimits {
             partitions: partitions.map(|p| (p.offset, p.max_bytes)).collect(),
             max_bytes: request.max_bytes,
         }
@@ -51,68 +51,68 @@ impl Wanted {
 
 /// How fetched records are read from their segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum How {
+pub(super) enum ReadMode {
     /// Copy the records into memory.
     Copied,
     /// Load the records into the page cache and return file ranges for `sendfile`.
     Ranges,
     /// Copy the records into memory, but fail if they are large or the read would block.
-    AtOnce,
+    Inline,
 }
 
 /// Reads recently written records directly on the network thread, which is cheaper than using the
 /// I/O pool. Returns `None` if the read is too large or would block on the disk.
-pub(super) fn read_at_once(looks: &[Look], wanted: &Wanted) -> Option<Read> {
-    let readable = |look: &&Look| matches!(look, Look::Readable { .. });
-    if looks.iter().filter(readable).count() > AT_ONCE_MAX {
+pub(super) fn read_inline(plans: &[ReadPlan], limits: &ReadLimits) -> Option<Read> {
+    let readable = |plan: &&ReadPlan| matches!(plan, ReadPlan::Readable { .. });
+    if plans.iter().filter(readable).count() > INLINE_PARTITIONS_MAX {
         return None;
     }
-    without_waiting(|| read_all(looks, wanted, How::AtOnce))
+    without_waiting(|| read_all(plans, limits, ReadMode::Inline))
 }
 
 /// Reads the partitions in request order until the byte limit is used up. Returns `None` only if an
 /// inline read must be retried on the I/O pool.
-pub(super) fn read_all(looks: &[Look], wanted: &Wanted, how: How) -> Option<Read> {
-    let (mut left, mut first, mut is_cut) = (wanted.max_bytes, true, false);
-    let mut results = Vec::with_capacity(looks.len());
-    for (look, (offset, partition_bytes)) in looks.iter().zip(&wanted.partitions) {
-        let Look::Readable {
-            answer,
+pub(super) fn read_all(plans: &[ReadPlan], limits: &ReadLimits, mode: ReadMode) -> Option<Read> {
+    let (mut left, mut first, mut has_more) = (limits.max_bytes, true, false);
+    let mut results = Vec::with_capacity(plans.len());
+    for (plan, (offset, partition_bytes)) in plans.iter().zip(&limits.partitions) {
+        let ReadPlan::Readable {
+            response,
             view,
             upper,
-        } = look
+        } = plan
         else {
-            results.push(look.clone().without_records());
+            results.push(plan.clone().without_records());
             continue;
         };
         let Some(reader) = view.reader.as_ref() else {
             results.push(Err(FetchError::Storage));
             continue;
         };
-        let mut answer = answer.clone();
+        let mut response = response.clone();
         let limit = left.min(*partition_bytes);
         if limit == 0 && !first {
-            is_cut = true;
-            results.push(Ok(answer));
+            has_more = true;
+            results.push(Ok(response));
             continue;
         }
-        let read = read_one(reader, (*offset, *upper), limit, first, how);
+        let read = read_one(reader, (*offset, *upper), limit, first, mode);
         match read {
             Ok((records, next_offset)) => {
-                is_cut |= next_offset < *upper;
+                has_more |= next_offset < *upper;
                 // Only the first partition with data may exceed the limits to return one batch
                 // (KIP-74).
                 first &= records.is_empty();
                 left = left.saturating_sub(records.len());
-                answer.records = records;
-                results.push(Ok(answer));
+                response.records = records;
+                results.push(Ok(response));
             }
             // Retry on the I/O pool, which may block and will report any real error.
-            Err(_) if how == How::AtOnce => return None,
-            Err(error) => results.push(read_failed(answer, view, &error)),
+            Err(_) if mode == ReadMode::Inline => return None,
+            Err(error) => results.push(read_failed(response, view, &error)),
         }
     }
-    Some(Read { results, is_cut })
+    Some(Read { results, has_more })
 }
 
 /// Reads whole batches from `offset` up to `upper`. Returns them with the next offset to read.
@@ -121,11 +121,11 @@ fn read_one(
     (offset, upper): (Offset, Offset),
     limit: usize,
     at_least_one: bool,
-    how: How,
+    mode: ReadMode,
 ) -> Result<(FetchedRecords, Offset), ReadError> {
     // A log with known corruption serves only CRC-checked batches (P-28).
     let is_damaged = reader.damage().is_some();
-    if how == How::Copied || (is_damaged && how == How::Ranges) {
+    if mode == ReadMode::Copied || (is_damaged && mode == ReadMode::Ranges) {
         let (bytes, next_offset) = reader.read(offset, upper, limit, at_least_one)?;
         let records = if bytes.is_empty() {
             FetchedRecords::Empty
@@ -138,8 +138,8 @@ fn read_one(
     if slice.is_empty() {
         return Ok((FetchedRecords::Empty, slice.next_offset));
     }
-    if how == How::AtOnce {
-        let is_small = slice.is_newest() && slice.len <= AT_ONCE_BYTES_MAX;
+    if mode == ReadMode::Inline {
+        let is_small = slice.is_newest() && slice.len <= INLINE_BYTES_MAX;
         if is_damaged || !is_small {
             return Err(ReadError::Io(io::ErrorKind::WouldBlock.into()));
         }
@@ -149,11 +149,11 @@ fn read_one(
     // Read and CRC-check the range unless it is cached and in the active segment. This keeps
     // `sendfile` from blocking and detects disk corruption. Cached pages of older segments may come
     // from read-ahead, so they are checked too.
-    let is_here = |file: Arc<File>| is_here(file.as_fd(), slice.position, slice.len);
+    let is_cached = |file: Arc<File>| is_cached(file.as_fd(), slice.position, slice.len);
     let slice = if slice.is_newest()
         && slice
             .descriptor()
-            .is_ok_and(|file| file.is_none_or(is_here))
+            .is_ok_and(|file| file.is_none_or(is_cached))
     {
         slice
     } else {
@@ -164,7 +164,7 @@ fn read_one(
 }
 
 fn read_failed(
-    answer: FetchedPartition,
+    response: FetchedPartition,
     view: &View,
     error: &ReadError,
 ) -> Result<FetchedPartition, FetchError> {
@@ -175,13 +175,13 @@ fn read_failed(
             offset,
             log_end_offset,
             ..
-        } if offset > log_end_offset => Ok(answer),
+        } if offset > log_end_offset => Ok(response),
         ReadError::OutOfRange { .. } => Err(FetchError::OffsetOutOfRange {
             log_start: view.log_start_offset,
             end: view.log_end_offset,
         }),
         // The log is being truncated. Return no records, so that the client fetches again.
-        ReadError::Truncated => Ok(answer),
+        ReadError::Truncated => Ok(response),
         ReadError::Corrupt { .. } if view.has_lost_records => Err(FetchError::Lost),
         ReadError::Corrupt { .. } | ReadError::Io(_) => {
             warn!(%error, "read failed");

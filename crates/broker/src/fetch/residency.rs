@@ -10,7 +10,7 @@ const PIECE_BYTES: usize = 128 << 10;
 
 /// Returns whether a file range is in the page cache, by sampling the first and last byte of each
 /// piece.
-pub(crate) fn is_here(file: BorrowedFd<'_>, position: u64, len: usize) -> bool {
+pub(crate) fn is_cached(file: BorrowedFd<'_>, position: u64, len: usize) -> bool {
     let offset = |bytes: usize| position.saturating_add(u64::try_from(bytes).unwrap_or(0));
     (0..len).step_by(PIECE_BYTES).all(|at| {
         let last = len.min(at + PIECE_BYTES) - 1;
@@ -36,18 +36,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_range_that_was_dropped_from_memory_is_missed_until_it_is_read() {
+    fn a_range_is_cached_after_a_write_and_after_a_read() {
         let mut file = tempfile::tempfile().unwrap();
         let len = 10 * PIECE_BYTES + 17;
         file.write_all(&vec![7; len]).unwrap();
-        assert!(is_here(file.as_fd(), 5, len - 5), "just written");
+        assert!(is_cached(file.as_fd(), 5, len - 5), "just written");
         file.sync_all().unwrap();
         fadvise(&file, 0, None, Advice::DontNeed).unwrap();
         // Not asserted, because tmpfs never evicts pages.
-        println!("still here: {}", is_here(file.as_fd(), 5, len - 5));
+        println!("still cached: {}", is_cached(file.as_fd(), 5, len - 5));
         let mut all = vec![0; len];
         rustix::io::pread(&file, &mut all, 0).unwrap();
-        assert!(is_here(file.as_fd(), 5, len - 5), "read again");
-        is_here(file.as_fd(), u64::MAX, 100);
+        assert!(is_cached(file.as_fd(), 5, len - 5), "read again");
+        is_cached(file.as_fd(), u64::MAX, 100);
     }
 }

@@ -10,7 +10,7 @@ use ottla_types::PartitionId;
 
 /// On the live stream, less flow-control credit than this is sent with the next acknowledgement
 /// instead of in its own message.
-const CREDIT_ALONE_BYTES: u64 = 1 << 20;
+const CREDIT_FLUSH_BYTES: u64 = 1 << 20;
 
 /// The contents of the follower's next message to the leader.
 #[derive(Default)]
@@ -24,18 +24,18 @@ pub(crate) struct Outbound {
 
 /// The follower's send queue for one replica stream.
 #[derive(Default)]
-pub(crate) struct Out {
+pub(crate) struct SendQueue {
     /// Whether this is the live stream, which also carries acknowledgements.
     is_live: bool,
     outbound: Mutex<Outbound>,
     notify: Notify,
 }
 
-impl Out {
-    pub(crate) fn new(lane: u32) -> Out {
-        Out {
+impl SendQueue {
+    pub(crate) fn new(lane: u32) -> SendQueue {
+        SendQueue {
             is_live: lane == 0,
-            ..Out::default()
+            ..SendQueue::default()
         }
     }
 
@@ -47,7 +47,7 @@ impl Out {
     pub(crate) fn return_credit(&self, bytes: u64) {
         let mut outbound = self.outbound.lock();
         outbound.credit += bytes;
-        let may_wait = self.is_live && outbound.credit < CREDIT_ALONE_BYTES;
+        let may_wait = self.is_live && outbound.credit < CREDIT_FLUSH_BYTES;
         drop(outbound);
         if !may_wait {
             self.notify.notify_one();
@@ -55,7 +55,7 @@ impl Out {
     }
 
     /// Sends any flow-control credit that is still waiting for an acknowledgement to carry it.
-    pub(crate) fn return_rest(&self) {
+    pub(crate) fn flush_credit(&self) {
         if self.outbound.lock().credit > 0 {
             self.notify.notify_one();
         }
@@ -91,7 +91,7 @@ impl Out {
 /// Returns a frame's flow-control credit to the leader when dropped.
 pub(crate) struct CreditGuard {
     pub(crate) bytes: u64,
-    pub(crate) out: Weak<Out>,
+    pub(crate) out: Weak<SendQueue>,
 }
 
 impl Drop for CreditGuard {

@@ -25,7 +25,7 @@ impl Partition {
         // Without a leader epoch the topic's own configuration has not arrived yet.
         self.replica.leader_epoch()?;
         self.settings.log.compaction?;
-        let durable_start = self.kept_log_start();
+        let durable_start = self.persisted_log_start();
         let log = self.log.as_mut()?;
         // Compaction drops records below the log start offset, so that offset must be persisted
         // first.
@@ -114,7 +114,7 @@ impl Partition {
         warn!(topic = %self.handle.topic, partition = %self.id.partition, %end, reason, "refilling compacted replica from its leader");
         env.metrics.cleaner_refills.one();
         let outcome = log.truncate_fully_and_start_at(start);
-        let outcome = outcome.and_then(|()| self.keep_new_log_start(env, start));
+        let outcome = outcome.and_then(|()| self.persist_reset_log_start(env, start));
         self.after_truncation(env, now, outcome);
     }
 }

@@ -27,11 +27,11 @@ pub(super) struct Confirmations {
     /// Number of the latest confirmation round. It keeps increasing across leader epochs.
     round: u64,
     /// Requests that the confirmation round in flight will complete.
-    asked: Vec<Reply>,
+    in_flight: Vec<Reply>,
     /// Requests that arrived after the current confirmation round began, and wait for the next.
     next: Vec<Reply>,
     /// The latest confirmation round that each follower has echoed in this leader epoch.
-    heard: BTreeMap<BrokerId, u64>,
+    echoed: BTreeMap<BrokerId, u64>,
 }
 
 impl Confirmations {
@@ -41,25 +41,25 @@ impl Confirmations {
     }
 
     /// Records that a follower has echoed a confirmation round.
-    pub(super) fn heard(&mut self, follower: BrokerId, round: u64) {
-        let heard = self.heard.entry(follower).or_default();
-        *heard = round.max(*heard);
+    pub(super) fn record_echo(&mut self, follower: BrokerId, round: u64) {
+        let echoed = self.echoed.entry(follower).or_default();
+        *echoed = round.max(*echoed);
     }
 
     /// Fails all pending confirmations because the leader epoch has ended.
-    pub(super) fn refuse(&mut self) {
-        self.heard.clear();
-        self.answer_all(Confirmation::NotLeader);
+    pub(super) fn reject(&mut self) {
+        self.echoed.clear();
+        self.complete_all(Confirmation::NotLeader);
     }
 
-    fn answer_all(&mut self, confirmation: Confirmation) {
-        for reply in self.asked.drain(..).chain(self.next.drain(..)) {
+    fn complete_all(&mut self, confirmation: Confirmation) {
+        for reply in self.in_flight.drain(..).chain(self.next.drain(..)) {
             let _ = reply.send(confirmation);
         }
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        self.asked.is_empty() && self.next.is_empty()
+        self.in_flight.is_empty() && self.next.is_empty()
     }
 
     /// Starts the next confirmation round. Returns false if no request is waiting for one.
@@ -68,23 +68,23 @@ impl Confirmations {
         if self.next.is_empty() {
             return false;
         }
-        self.asked = std::mem::take(&mut self.next);
+        self.in_flight = std::mem::take(&mut self.next);
         self.round += 1;
         true
     }
 
-    fn is_heard_by(&self, follower: BrokerId) -> bool {
-        self.heard
+    fn is_echoed_by(&self, follower: BrokerId) -> bool {
+        self.echoed
             .get(&follower)
-            .is_some_and(|heard| *heard >= self.round)
+            .is_some_and(|echoed| *echoed >= self.round)
     }
 }
 
 impl Partition {
     /// Queues a request to confirm that this replica still leads in `leader_epoch`.
     pub(crate) fn on_confirm(&mut self, leader_epoch: LeaderEpoch, reply: Reply) {
-        let leads = self.replica.leader().map(|leader| leader.leader_epoch());
-        if leads == Some(leader_epoch) {
+        let current_epoch = self.replica.leader().map(|leader| leader.leader_epoch());
+        if current_epoch == Some(leader_epoch) {
             self.confirmations.next.push(reply);
         } else {
             let _ = reply.send(Confirmation::NotLeader);
@@ -93,7 +93,7 @@ impl Partition {
 
     /// Records a confirmation round received from the leader, to be echoed in the next
     /// acknowledgement.
-    pub(super) fn see_confirmation(&mut self, round: u64) {
+    pub(super) fn on_confirmation_round(&mut self, round: u64) {
         if round > self.follower.confirm_seen {
             self.follower.confirm_seen = round;
             self.follower.ack_due = true;
@@ -101,18 +101,20 @@ impl Partition {
     }
 
     /// Starts confirmation rounds and completes those that the whole maximal ISR has echoed.
-    pub(super) fn settle_confirmations(&mut self, env: &Env) {
+    pub(super) fn advance_confirmations(&mut self, env: &Env) {
         while !self.confirmations.is_idle() {
             let Some(leader) = self.replica.leader() else {
-                self.confirmations.refuse();
+                self.confirmations.reject();
                 return;
             };
             if !leader.has_min_isr() || !self.metadata.elr.is_empty() {
-                self.confirmations.answer_all(Confirmation::AskController);
+                self.confirmations.complete_all(Confirmation::AskController);
                 return;
             }
-            self.confirmations.asked.retain(|reply| !reply.is_closed());
-            if self.confirmations.asked.is_empty() {
+            self.confirmations
+                .in_flight
+                .retain(|reply| !reply.is_closed());
+            if self.confirmations.in_flight.is_empty() {
                 if !self.confirmations.begin() {
                     return;
                 }
@@ -129,11 +131,11 @@ impl Partition {
             others.remove(&env.config.broker_id);
             if !others
                 .iter()
-                .all(|member| self.confirmations.is_heard_by(*member))
+                .all(|member| self.confirmations.is_echoed_by(*member))
             {
                 return;
             }
-            for reply in self.confirmations.asked.drain(..) {
+            for reply in self.confirmations.in_flight.drain(..) {
                 let _ = reply.send(Confirmation::Leads);
             }
         }

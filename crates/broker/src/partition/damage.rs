@@ -36,10 +36,10 @@ pub(super) enum Health {
 
 /// The reporting state of unrepaired log corruption.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Damaged {
+pub(super) struct DamageState {
     next_report: MonotonicMs,
     /// Whether this is the only replica known to have the committed records.
-    pub(super) alone: bool,
+    pub(super) is_last_copy: bool,
 }
 
 impl Partition {
@@ -48,53 +48,58 @@ impl Partition {
     }
 
     /// Checks whether a read or a scrub has found corruption, and reports it to the controller.
-    pub(super) fn look_for_damage(&mut self, env: &Env, now: Now) {
+    pub(super) fn check_damage(&mut self, env: &Env, now: Now) {
         let Some(damage) = self.found_damage() else {
             self.changes.view |= self.damage.take().is_some();
             return;
         };
         let isr = self.replica.leader().map(|leader| leader.isr().len());
-        let alone = isr == Some(1) && self.metadata.elr.is_empty();
+        let is_last_copy = isr == Some(1) && self.metadata.elr.is_empty();
         let known = self.damage;
         if known.is_none() {
             env.metrics.damaged_replicas_found.one();
         }
-        if known.is_none_or(|known| known.alone != alone) {
+        if known.is_none_or(|known| known.is_last_copy != is_last_copy) {
             let (topic, partition, offset) = (&self.handle.topic, self.id.partition, damage.offset);
-            if alone {
+            if is_last_copy {
                 error!(%topic, %partition, %offset,
-                    "records are damaged, and no other replica in sync has them");
+                    "log is corrupt and no other in-sync replica has the records");
             } else {
-                warn!(%topic, %partition, %offset, "replica is damaged, others take over");
+                warn!(%topic, %partition, %offset, "log is corrupt, failing over to other replicas");
             }
             self.changes.view = true;
         }
         let mut next_report = known.map_or(now.at, |known| known.next_report);
-        if !alone && self.metadata.leader.is_some() && now.at >= next_report {
+        if !is_last_copy && self.metadata.leader.is_some() && now.at >= next_report {
             env.link.report(Report::Damage(self.id));
             next_report = now.at.plus_ms(REPORT_MS);
         }
-        self.damage = Some(Damaged { next_report, alone });
+        self.damage = Some(DamageState {
+            next_report,
+            is_last_copy,
+        });
     }
 
     /// Returns whether `record` makes it safe to truncate the corrupt segments: it starts a new
     /// epoch in which this replica is a follower and not electable.
-    pub(super) fn may_start_anew(&self, env: &Env, record: &PartitionRecord) -> bool {
-        let member = [&record.isr, &record.elr, &record.last_known_elr];
-        let counts = member.iter().any(|of| of.contains(&env.config.broker_id));
-        let unheard = self
+    pub(super) fn may_quarantine_damage(&self, env: &Env, record: &PartitionRecord) -> bool {
+        let electable = [&record.isr, &record.elr, &record.last_known_elr];
+        let is_electable = electable
+            .iter()
+            .any(|replicas| replicas.contains(&env.config.broker_id));
+        let is_new_epoch = self
             .replica
             .leader_epoch()
             .is_none_or(|known| record.leader_epoch > known);
         let follows = record
             .leader
             .is_some_and(|leader| leader != env.config.broker_id);
-        unheard && follows && !counts && self.found_damage().is_some()
+        is_new_epoch && follows && !is_electable && self.found_damage().is_some()
     }
 
     /// Quarantines the first corrupt segment and all later ones, so that they are replicated again
     /// from the leader.
-    pub(super) fn start_anew(&mut self, env: &Env, now: Now) {
+    pub(super) fn quarantine_damage(&mut self, env: &Env, now: Now) {
         let (Some(log), Some(_)) = (self.log.as_mut(), self.replica.follower()) else {
             return;
         };
@@ -105,7 +110,7 @@ impl Partition {
         };
         let end = log.log_end_offset();
         info!(topic = %self.handle.topic, partition = %self.id.partition, %end,
-            "damaged replica is filled again from its leader");
+            "refilling corrupt replica from its leader");
 
         self.after_truncation(env, now, outcome);
     }
@@ -115,20 +120,20 @@ impl Partition {
     pub(super) fn forget_damage(&mut self, env: &Env, record: &PartitionRecord) {
         let refilled = record.leader != Some(env.config.broker_id);
         let Some(log) = self.log.as_mut() else { return };
-        let forgotten = log.forget_damage(refilled);
+        let cleared = log.forget_damage(refilled);
         // On failure the next metadata update retries, because a leftover marker would flag the
         // replica as corrupt at the next startup.
-        if forgotten.is_ok() {
+        if cleared.is_ok() {
             self.health = Health::Healthy;
         }
-        match forgotten {
+        match cleared {
             Ok(_) if refilled => {
                 env.metrics.damaged_replicas_healed.one();
-                info!(topic = %self.handle.topic, partition = %self.id.partition, "replica is whole again");
+                info!(topic = %self.handle.topic, partition = %self.id.partition, "corrupt replica repaired");
             }
             Ok(lost) => {
                 error!(topic = %self.handle.topic, partition = %self.id.partition, files = ?lost,
-                "records were lost, what is left of them is kept")
+                "records were lost, keeping the corrupt segment files")
             }
             Err(error) => self.on_log_error(env, &error),
         }

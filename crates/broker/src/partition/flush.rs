@@ -71,7 +71,7 @@ impl Partition {
 
     /// Tracks unflushed data in flush mode `page`, and starts a flush when `flush.messages` is
     /// reached.
-    pub(super) fn note_unflushed(&mut self, env: &Env, now: Now) {
+    pub(super) fn track_unflushed(&mut self, env: &Env, now: Now) {
         if self.settings.flush_mode == FlushMode::Ack {
             return;
         }

@@ -74,10 +74,10 @@ impl Partition {
         if self.health == Health::TruncationDue {
             // Truncate the corrupt segments first, or the leader would count them as replicated. A
             // successful truncation resubscribes.
-            self.start_anew(env, now);
+            self.quarantine_damage(env, now);
             return;
         }
-        if let Err(error) = self.keep_fallen_log_start(env) {
+        if let Err(error) = self.persist_lowered_log_start(env) {
             self.on_log_error(env, &error);
             self.replica.back_off(now.at, NO_SPACE_BACK_OFF_MS);
             return;
@@ -94,7 +94,7 @@ impl Partition {
             log_end_offset: marks.log_end_offset.get(),
             last_epoch: last_epoch.map_or(-1, LeaderEpoch::get),
             flushed_offset: marks.flushed_offset.get(),
-            log_start_offset: Some(self.kept_log_start().get()),
+            log_start_offset: Some(self.persisted_log_start().get()),
             unsubscribe: false,
             no_space: self.follower.no_space,
             stalled: env.disk.space.stalled(),
@@ -114,18 +114,18 @@ impl Partition {
         match verdict {
             FrameVerdict::Ignore => {
                 env.metrics.replica_frames_dropped.one();
-                self.delete_without_room(env, now, &input.facts);
+                self.delete_while_disk_full(env, now, &input.facts);
             }
             FrameVerdict::Append => {
-                self.see_confirmation(input.confirm);
+                self.on_confirmation_round(input.confirm);
                 self.append_frame(env, now, input);
             }
             FrameVerdict::Marks => {
-                self.see_confirmation(input.confirm);
-                self.take_marks(env, now, &input.facts);
+                self.on_confirmation_round(input.confirm);
+                self.apply_leader_marks(env, now, &input.facts);
             }
             FrameVerdict::Truncate { to } if self.would_lose_committed(to) => {
-                self.refuse_truncation(env, now, input, to);
+                self.reject_truncation(env, now, input, to);
             }
             FrameVerdict::Truncate { to } => self.truncate(env, now, to),
             FrameVerdict::RestartAt { offset } => self.restart_at(env, now, offset),
@@ -139,7 +139,7 @@ impl Partition {
             self.on_no_space(env, now);
             return;
         }
-        if let Err(error) = self.keep_start_inside(env, facts) {
+        if let Err(error) = self.persist_start_inside_batch(env, facts) {
             self.on_log_error(env, &error);
             self.replica.back_off(now.at, NO_SPACE_BACK_OFF_MS);
             return;
@@ -147,7 +147,9 @@ impl Partition {
         let Some(log) = self.log.as_mut() else { return };
         let appended = match log.continue_from(input.cleaner_marks) {
             Ok(true) => log.append_as_follower(records, now.wall),
-            Ok(false) => return self.refill(env, now, "it missed tombstones that have expired"),
+            Ok(false) => {
+                return self.refill(env, now, "the follower missed tombstones that have expired");
+            }
             Err(error) => Err(error.into()),
         };
         match appended {
@@ -158,9 +160,9 @@ impl Partition {
             Err(error) => self.on_append_failed(env, now, &error),
         }
         self.refresh_epochs();
-        self.note_unflushed(env, now);
+        self.track_unflushed(env, now);
         self.on_log_changed(env, now);
-        self.take_marks(env, now, facts);
+        self.apply_leader_marks(env, now, facts);
         if self.settings.flush_mode == FlushMode::Page || active(Mutant::ReportBeforeFlush) {
             self.follower.ack_due = true;
         }
@@ -173,7 +175,7 @@ impl Partition {
                 self.on_no_space(env, now);
             }
             AppendError::TooManyFiles => {
-                warn!(topic = %self.handle.topic, partition = %self.id.partition, %error, "append");
+                warn!(topic = %self.handle.topic, partition = %self.id.partition, %error, "follower append failed");
                 self.replica.back_off(now.at, NO_SPACE_BACK_OFF_MS);
             }
             AppendError::Io(_) => self.fail(env, error),
@@ -183,7 +185,7 @@ impl Partition {
             | AppendError::EpochRegressed { .. }
             | AppendError::OffsetsExhausted => {
                 warn!(topic = %self.handle.topic, partition = %self.id.partition, %error,
-                    "frame refused");
+                    "rejected invalid records from the leader");
                 env.metrics.corrupt_batches.one();
                 self.replica.back_off(now.at, 0);
             }
@@ -202,16 +204,17 @@ impl Partition {
         self.replica.back_off(now.at, NO_SPACE_BACK_OFF_MS);
     }
 
-    fn take_marks(&mut self, env: &Env, now: Now, facts: &FrameFacts) {
+    fn apply_leader_marks(&mut self, env: &Env, now: Now, facts: &FrameFacts) {
         // A high watermark or log start offset can arrive before the records it covers and is not
         // resent, so keep the highest values received.
-        let told = self.follower.leader_marks.take().filter(|told| {
-            told.leader_epoch == facts.leader_epoch && told.subscription == facts.subscription
+        let previous = self.follower.leader_marks.take().filter(|previous| {
+            previous.leader_epoch == facts.leader_epoch
+                && previous.subscription == facts.subscription
         });
-        let told = told.unwrap_or(*facts);
+        let previous = previous.unwrap_or(*facts);
         let facts = FrameFacts {
-            high_watermark: facts.high_watermark.max(told.high_watermark),
-            log_start_offset: facts.log_start_offset.max(told.log_start_offset),
+            high_watermark: facts.high_watermark.max(previous.high_watermark),
+            log_start_offset: facts.log_start_offset.max(previous.log_start_offset),
             ..*facts
         };
         self.follower.leader_marks = Some(facts);
@@ -226,7 +229,7 @@ impl Partition {
             self.restart_at(env, now, to);
             return;
         }
-        self.note_truncation(env, to);
+        self.record_truncation(env, to);
         let Some(log) = self.log.as_mut() else { return };
         // Compaction may have removed older values in favor of the records being truncated. Compare
         // with the highest compacted offset, which can exceed the high watermark after a restart.
@@ -240,14 +243,14 @@ impl Partition {
     }
 
     fn restart_at(&mut self, env: &Env, now: Now, offset: Offset) {
-        self.note_truncation(env, offset);
+        self.record_truncation(env, offset);
         let Some(log) = self.log.as_mut() else { return };
         let outcome = log.truncate_fully_and_start_at(offset);
-        let outcome = outcome.and_then(|()| self.keep_new_log_start(env, offset));
+        let outcome = outcome.and_then(|()| self.persist_reset_log_start(env, offset));
         self.after_truncation(env, now, outcome);
     }
 
-    fn note_truncation(&self, env: &Env, to: Offset) {
+    fn record_truncation(&self, env: &Env, to: Offset) {
         let (end, high_watermark) = (
             self.replica.marks().log_end_offset,
             self.replica.high_watermark(),
@@ -267,8 +270,8 @@ impl Partition {
             // A failed truncation may still have shortened the log. If so, the state machine must
             // learn the new offsets.
             let known = self.replica.marks().log_end_offset;
-            let is_cut = |log: &Log| log.log_end_offset() < known;
-            if !self.log.as_ref().is_some_and(is_cut) {
+            let is_truncated = |log: &Log| log.log_end_offset() < known;
+            if !self.log.as_ref().is_some_and(is_truncated) {
                 self.replica.back_off(now.at, NO_SPACE_BACK_OFF_MS);
                 return;
             }
@@ -311,7 +314,7 @@ impl Partition {
             no_space: self.follower.no_space,
             stalled: env.disk.space.stalled(),
             confirm: self.follower.confirm_seen,
-            log_start_offset: Some(self.kept_log_start().get()),
+            log_start_offset: Some(self.persisted_log_start().get()),
         };
         env.peers.fetchers.ack(leader, self.id, ack);
     }

@@ -26,9 +26,9 @@ use super::{
 
 /// The outcome of handling a follower's subscription.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Subscribed {
+pub(crate) enum SubscribeOutcome {
     /// The subscription was accepted, rejected or ignored as stale.
-    Answered,
+    Handled,
     /// The follower has newer metadata than this broker. Retry the subscription after the next
     /// metadata update.
     Park,
@@ -38,7 +38,7 @@ impl Partition {
     /// Starts a new leader epoch and drops the subscriptions and confirmations of the previous one.
     pub(super) fn begin_epoch(&mut self, leader_epoch: LeaderEpoch, start: Offset) {
         self.sessions.clear();
-        self.confirmations.refuse();
+        self.confirmations.reject();
         if let Some(log) = self.log.as_mut() {
             log.assign_epoch(leader_epoch, start);
         }
@@ -52,30 +52,30 @@ impl Partition {
         env: &Env,
         now: Now,
         input: &SubscribeInput,
-    ) -> Subscribed {
+    ) -> SubscribeOutcome {
         let report = &input.report;
         let known = self.replica.leader_epoch();
         if known.is_none_or(|known| report.leader_epoch > known) {
-            return Subscribed::Park;
+            return SubscribeOutcome::Park;
         }
         let Some(leader) = self.replica.leader() else {
-            self.refuse(env, input, rpc::FrameError::NotLeader);
-            return Subscribed::Answered;
+            self.reject(env, input, rpc::FrameError::NotLeader);
+            return SubscribeOutcome::Handled;
         };
         if report.leader_epoch != leader.leader_epoch() {
-            self.refuse(env, input, rpc::FrameError::FencedLeaderEpoch);
-            return Subscribed::Answered;
+            self.reject(env, input, rpc::FrameError::FencedLeaderEpoch);
+            return SubscribeOutcome::Handled;
         }
         if !leader.replicas().contains(&report.broker_id) {
-            self.refuse(env, input, rpc::FrameError::UnknownPartition);
-            return Subscribed::Answered;
+            self.reject(env, input, rpc::FrameError::UnknownPartition);
+            return SubscribeOutcome::Handled;
         }
         // Ignore a late or duplicate subscription, because its offsets may be out of date.
         let stale = self.sessions.get(&report.broker_id).is_some_and(|session| {
             (session.incarnation, session.subscription) >= (report.incarnation, input.subscription)
         });
         if stale {
-            return Subscribed::Answered;
+            return SubscribeOutcome::Handled;
         }
         self.sessions.remove(&report.broker_id);
         match self.follower_position(leader, input) {
@@ -99,7 +99,7 @@ impl Partition {
                 input.lane.push_control(frame);
             }
         }
-        Subscribed::Answered
+        SubscribeOutcome::Handled
     }
 
     /// Compares a subscribing follower's log with the leader's.
@@ -136,7 +136,7 @@ impl Partition {
         self.advance_session(env, input.report.broker_id);
     }
 
-    fn refuse(&self, env: &Env, input: &SubscribeInput, error: rpc::FrameError) {
+    fn reject(&self, env: &Env, input: &SubscribeInput, error: rpc::FrameError) {
         env.metrics.replica_subscriptions_refused.one();
         let frame = rpc::Frame {
             leader_epoch: input.report.leader_epoch.get(),
@@ -147,8 +147,8 @@ impl Partition {
     }
 
     /// Rejects a subscription whose leader epoch did not reach this broker's metadata in time.
-    pub(crate) fn refuse_parked(&self, env: &Env, input: &SubscribeInput) {
-        self.refuse(env, input, rpc::FrameError::UnknownLeaderEpoch);
+    pub(crate) fn reject_parked(&self, env: &Env, input: &SubscribeInput) {
+        self.reject(env, input, rpc::FrameError::UnknownLeaderEpoch);
     }
 
     pub(crate) fn on_unsubscribe(&mut self, follower: BrokerId, subscription: u64) {
@@ -172,7 +172,8 @@ impl Partition {
             return;
         }
         session.acknowledged(ack.report.log_end_offset, now.at);
-        self.confirmations.heard(ack.report.broker_id, ack.confirm);
+        self.confirmations
+            .record_echo(ack.report.broker_id, ack.confirm);
         self.report(env, now, ack.report);
         self.advance_session(env, ack.report.broker_id);
     }
@@ -180,7 +181,7 @@ impl Partition {
     fn report(&mut self, env: &Env, now: Now, report: FollowerReport) {
         if let Err(error) = self.replica.on_report(now.at, report, &mut self.effects) {
             debug!(topic = %self.handle.topic, partition = %self.id.partition,
-                follower = %report.broker_id, %error, "report not counted");
+                follower = %report.broker_id, %error, "ignored follower progress report");
         }
         self.perform(env, now);
     }
@@ -204,7 +205,7 @@ impl Partition {
         if self.sessions.is_empty() || appended.is_empty() {
             return;
         }
-        let batches: Vec<Bytes> = appended.iter().map(|one| one.bytes.clone()).collect();
+        let batches: Vec<Bytes> = appended.iter().map(|batch| batch.bytes.clone()).collect();
         let first = appended[0].base_offset;
         let next = appended[appended.len() - 1].last_offset.next();
         let followers: Vec<BrokerId> = self.sessions.keys().copied().collect();
@@ -218,7 +219,7 @@ impl Partition {
                 }
                 // The follower has fallen behind. Its next acknowledgement resumes the session.
                 State::Live => session.state = State::Waiting,
-                State::Reading { .. } => session.keep(&batches),
+                State::Reading { .. } => session.buffer(&batches),
                 State::Draining | State::Waiting => {}
             }
         }

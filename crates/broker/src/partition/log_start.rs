@@ -30,7 +30,7 @@ pub(super) struct LogStart {
     /// The persisted log start offset.
     kept: Offset,
     /// The log start offset whose checkpoint write is in flight.
-    asked: Option<Offset>,
+    in_flight: Option<Offset>,
     /// Whether the last checkpoint write failed. The next tick retries it.
     failed: bool,
     /// The log generation at the last log reset. Checkpoint completions for other generations are
@@ -44,7 +44,7 @@ impl LogStart {
     pub(super) fn new(log: &Log) -> LogStart {
         LogStart {
             kept: log.log_start_offset(),
-            asked: None,
+            in_flight: None,
             failed: false,
             life: log.generation(),
             deletions: Vec::new(),
@@ -60,14 +60,14 @@ impl LogStart {
         self.deletions
             .retain(|deletion| !deletion.reply.is_closed());
         if std::mem::take(&mut self.failed) {
-            self.asked = None;
+            self.in_flight = None;
         }
     }
 
     /// Fails all pending DeleteRecords requests.
-    pub(super) fn refuse(&mut self, why: &DeleteRecordsError) {
+    pub(super) fn reject(&mut self, error: &DeleteRecordsError) {
         for deletion in self.deletions.drain(..) {
-            let _ = deletion.reply.send(Err(why.clone()));
+            let _ = deletion.reply.send(Err(error.clone()));
         }
     }
 }
@@ -76,7 +76,7 @@ impl Partition {
     /// Handles DeleteRecords. The log start offset advances immediately, and the response waits for
     /// all live replicas.
     pub(crate) fn on_delete_records(&mut self, env: &Env, now: Now, input: DeleteRecordsInput) {
-        match self.deletion_of(input.before) {
+        match self.deletion_offset(input.before) {
             Ok(before) => {
                 self.move_log_start(env, now, before);
                 self.log_start.deletions.push(Deletion {
@@ -90,9 +90,9 @@ impl Partition {
         }
     }
 
-    fn deletion_of(&self, before: Option<Offset>) -> Result<Offset, DeleteRecordsError> {
+    fn deletion_offset(&self, before: Option<Offset>) -> Result<Offset, DeleteRecordsError> {
         if self.replica.leader().is_none() {
-            return Err(self.no_deletions());
+            return Err(self.not_leader_error());
         }
         let high_watermark = self.replica.high_watermark();
         match before {
@@ -103,7 +103,7 @@ impl Partition {
     }
 
     /// Returns the DeleteRecords error for a replica that is not the leader.
-    fn no_deletions(&self) -> DeleteRecordsError {
+    fn not_leader_error(&self) -> DeleteRecordsError {
         match (&self.log, self.metadata.leader) {
             (None, None) => DeleteRecordsError::Storage,
             (_, leader) => NotServed::NotLeader(leader).into(),
@@ -116,20 +116,20 @@ impl Partition {
         let to = to.min(log.log_end_offset());
         if to > log.log_start_offset() {
             let outcome = log.set_log_start_offset(to);
-            self.on_old_end_cut(env, now, outcome);
+            self.on_segments_deleted(env, now, outcome);
         }
     }
 
     /// Applies the leader's log start offset while replication is paused by a full disk. Deleting
     /// records may be the only way to free space (P-23).
-    pub(super) fn delete_without_room(&mut self, env: &Env, now: Now, frame: &FrameFacts) {
-        let of_last_subscription = self.replica.follower().is_some_and(|follower| {
+    pub(super) fn delete_while_disk_full(&mut self, env: &Env, now: Now, frame: &FrameFacts) {
+        let is_current = self.replica.follower().is_some_and(|follower| {
             frame.leader_epoch == follower.leader_epoch()
                 && frame.subscription == follower.subscription()
         });
         // Data frames also carry the log start offset, and replace any queued offset-only frame.
-        let tells = matches!(frame.kind, FrameKind::Marks | FrameKind::Data { .. });
-        if self.follower.no_space && of_last_subscription && tells {
+        let has_log_start = matches!(frame.kind, FrameKind::Marks | FrameKind::Data { .. });
+        if self.follower.no_space && is_current && has_log_start {
             self.move_log_start(env, now, frame.log_start_offset);
         }
     }
@@ -150,12 +150,12 @@ impl Partition {
         if let Err(error) = rolled {
             self.on_log_error(env, &error);
         }
-        self.on_old_end_cut(env, now, outcome);
+        self.on_segments_deleted(env, now, outcome);
     }
 
     /// Handles the result of deleting old segments. The log start offset may have advanced even on
     /// an error.
-    fn on_old_end_cut(
+    fn on_segments_deleted(
         &mut self,
         env: &Env,
         now: Now,
@@ -181,18 +181,22 @@ impl Partition {
     }
 
     /// Returns the persisted log start offset.
-    pub(super) fn kept_log_start(&self) -> Offset {
+    pub(super) fn persisted_log_start(&self) -> Offset {
         self.log_start.kept
     }
 
     /// Records that the log was reset to start at `offset`. Rewrites the checkpoint if it is
     /// higher, because recovery would otherwise treat the new records as deleted.
-    pub(super) fn keep_new_log_start(&mut self, env: &Env, offset: Offset) -> Result<(), LogError> {
+    pub(super) fn persist_reset_log_start(
+        &mut self,
+        env: &Env,
+        offset: Offset,
+    ) -> Result<(), LogError> {
         let Some(log) = self.log.as_ref() else {
             return Ok(());
         };
         self.log_start.life = log.generation();
-        self.log_start.asked = None;
+        self.log_start.in_flight = None;
         if offset < self.log_start.kept {
             env.disk.log_dir.write_log_starts()?;
         }
@@ -202,9 +206,9 @@ impl Partition {
 
     /// Retries a failed checkpoint of a lowered log start offset. The follower must not subscribe
     /// until this succeeds.
-    pub(super) fn keep_fallen_log_start(&mut self, env: &Env) -> Result<(), LogError> {
+    pub(super) fn persist_lowered_log_start(&mut self, env: &Env) -> Result<(), LogError> {
         match self.log.as_ref().map(Log::log_start_offset) {
-            Some(start) if start < self.log_start.kept => self.keep_new_log_start(env, start),
+            Some(start) if start < self.log_start.kept => self.persist_reset_log_start(env, start),
             Some(_) | None => Ok(()),
         }
     }
@@ -212,7 +216,11 @@ impl Partition {
     /// Checkpoints the log start offset before an empty log appends a batch that begins below it.
     /// That append replaces the first segment, whose file name may be the only durable record of an
     /// acknowledged DeleteRecords.
-    pub(super) fn keep_start_inside(&self, env: &Env, frame: &FrameFacts) -> Result<(), LogError> {
+    pub(super) fn persist_start_inside_batch(
+        &self,
+        env: &Env,
+        frame: &FrameFacts,
+    ) -> Result<(), LogError> {
         let start = self.replica.marks().log_start_offset;
         if matches!(frame.kind, FrameKind::Data { base_offset, .. } if base_offset < start) {
             env.disk.log_dir.write_log_starts()?;
@@ -229,8 +237,8 @@ impl Partition {
             log_start.failed = true;
             return;
         };
-        if log_start.asked == Some(kept) {
-            log_start.asked = None;
+        if log_start.in_flight == Some(kept) {
+            log_start.in_flight = None;
         }
         log_start.kept = log_start.kept.max(kept);
         self.follower.ack_due = true;
@@ -238,11 +246,11 @@ impl Partition {
 
     /// Requests a checkpoint if the log start offset has advanced, and completes the DeleteRecords
     /// requests that all live replicas have applied.
-    pub(super) fn settle_log_start(&mut self, env: &Env) {
+    pub(super) fn advance_log_start(&mut self, env: &Env) {
         if let Some(log) = self.log.as_ref() {
             let start = log.log_start_offset();
-            if start > self.log_start.kept && self.log_start.asked < Some(start) {
-                self.log_start.asked = Some(start);
+            if start > self.log_start.kept && self.log_start.in_flight < Some(start) {
+                self.log_start.in_flight = Some(start);
                 env.disk
                     .log_starts
                     .keep(self.id, self.log_start.life, start);
@@ -252,8 +260,8 @@ impl Partition {
             return;
         }
         let Some(leader) = self.replica.leader() else {
-            let why = self.no_deletions();
-            self.log_start.refuse(&why);
+            let error = self.not_leader_error();
+            self.log_start.reject(&error);
             return;
         };
         // An eligible leader replica (KIP-966) could be elected with the deleted records still in
@@ -261,18 +269,18 @@ impl Partition {
         if !self.metadata.elr.is_empty() {
             return;
         }
-        let Some(reached) = leader.low_watermark(self.log_start.kept) else {
+        let Some(low_watermark) = leader.low_watermark(self.log_start.kept) else {
             return;
         };
         let deletions = &mut self.log_start.deletions;
-        let gone = deletions.extract_if(.., |deletion| deletion.before <= reached);
-        let gone: Vec<Deletion> = gone.collect();
-        if gone.is_empty() {
+        let completed = deletions.extract_if(.., |deletion| deletion.before <= low_watermark);
+        let completed: Vec<Deletion> = completed.collect();
+        if completed.is_empty() {
             return;
         }
-        self.replica.on_low_watermark_told(reached);
-        for deletion in gone {
-            let _ = deletion.reply.send(Ok(reached));
+        self.replica.on_low_watermark_told(low_watermark);
+        for deletion in completed {
+            let _ = deletion.reply.send(Ok(low_watermark));
         }
     }
 

@@ -36,7 +36,7 @@ pub(super) struct Produces {
 
 struct WaitingProduce {
     /// The high watermark at which the batch is committed.
-    reach: Offset,
+    end_offset: Offset,
     produced: Produced,
     ticket: Ticket,
 }
@@ -54,23 +54,23 @@ impl Produces {
 
     /// Acknowledges the batches that need no further replication and fails all others with `error`.
     pub(super) fn abort(&mut self, error: &ProduceError) {
-        self.answer_ready();
+        self.complete_ready();
         let queued = self.queued.drain(..).map(|queued| queued.ticket);
         for ticket in queued.chain(self.waiting.drain(..).map(|waiting| waiting.ticket)) {
-            ticket.answer(Err(error.clone()));
+            ticket.complete(Err(error.clone()));
         }
     }
 
-    fn answer_ready(&mut self) {
+    fn complete_ready(&mut self) {
         for (ticket, produced) in self.ready.drain(..) {
-            ticket.answer(Ok(produced));
+            ticket.complete(Ok(produced));
         }
     }
 }
 
 /// Batches collected for a single log write.
 #[derive(Default)]
-struct Group {
+struct WriteGroup {
     batches: Vec<BytesMut>,
     tickets: Vec<(Ticket, BatchHeader)>,
     bytes: usize,
@@ -78,7 +78,7 @@ struct Group {
     producers: BTreeMap<i64, (i16, i32)>,
 }
 
-impl Group {
+impl WriteGroup {
     fn push(&mut self, input: ProduceInput) {
         let header = input.header;
         if header.producer_id >= 0 {
@@ -117,7 +117,7 @@ impl Partition {
 
     /// Appends the queued batches in order, in as few writes as the sequence checks allow.
     pub(crate) fn append_queued(&mut self, env: &Env, now: Now) {
-        let mut group = Group::default();
+        let mut group = WriteGroup::default();
         for queued in std::mem::take(&mut self.produces.queued) {
             let checked = self.check_may_append(env, &queued);
             if checked
@@ -132,7 +132,7 @@ impl Partition {
                 Ok(Some((original, end))) => self.appended(queued.ticket, original, end),
                 Err(error) => {
                     env.metrics.failed_produce_requests.one();
-                    queued.ticket.answer(Err(error));
+                    queued.ticket.complete(Err(error));
                 }
             }
             if group.bytes >= GROUP_BYTES_MAX {
@@ -184,7 +184,7 @@ impl Partition {
         &mut self,
         env: &Env,
         now: Now,
-        group: &mut Group,
+        group: &mut WriteGroup,
         header: &BatchHeader,
     ) -> Result<Option<(Produced, Offset)>, ProduceError> {
         if header.producer_id < 0 {
@@ -234,8 +234,8 @@ impl Partition {
         }
     }
 
-    fn append_group(&mut self, env: &Env, now: Now, group: &mut Group) {
-        let Group {
+    fn append_group(&mut self, env: &Env, now: Now, group: &mut WriteGroup) {
+        let WriteGroup {
             batches, tickets, ..
         } = std::mem::take(group);
         if batches.is_empty() {
@@ -244,7 +244,7 @@ impl Partition {
         let epoch = self.leader_epoch();
         let Some(log) = self.log.as_mut() else {
             for (ticket, _) in tickets {
-                ticket.answer(Err(ProduceError::Storage));
+                ticket.complete(Err(ProduceError::Storage));
             }
             return;
         };
@@ -263,13 +263,13 @@ impl Partition {
         let appended = match outcome {
             Ok(appended) => appended,
             Err(error) => {
-                let answer = produce_error(&error);
+                let failure = produce_error(&error);
                 env.metrics.failed_produce_requests.add_len(tickets.len());
                 for (ticket, header) in tickets {
                     if let Some(batch) = BatchSequence::new(&header) {
                         self.record_rejected(now, batch);
                     }
-                    ticket.answer(Err(answer.clone()));
+                    ticket.complete(Err(failure.clone()));
                 }
                 match &error {
                     AppendError::Io(_) => self.fail(env, &error),
@@ -295,7 +295,7 @@ impl Partition {
             };
             self.appended(ticket, produced, appended.last_offset.next());
         }
-        self.note_unflushed(env, now);
+        self.track_unflushed(env, now);
         self.on_log_changed(env, now);
     }
 
@@ -307,21 +307,21 @@ impl Partition {
         env.metrics.batches_in.add_len(appended.len());
         env.metrics
             .bytes_in
-            .add_len(appended.iter().map(|one| one.bytes.len()).sum());
+            .add_len(appended.iter().map(|batch| batch.bytes.len()).sum());
     }
 
-    fn appended(&mut self, ticket: Ticket, produced: Produced, reach: Offset) {
+    fn appended(&mut self, ticket: Ticket, produced: Produced, end_offset: Offset) {
         match ticket.acks {
             Acks::None | Acks::Leader => self.produces.ready.push((ticket, produced)),
             Acks::All if active(Mutant::AckBeforeReplication) => {
                 self.produces.ready.push((ticket, produced));
             }
-            Acks::All if reach <= self.replica.high_watermark() => {
+            Acks::All if end_offset <= self.replica.high_watermark() => {
                 self.produces.ready.push((ticket, produced));
             }
             Acks::All => {
                 let waiting = WaitingProduce {
-                    reach,
+                    end_offset,
                     produced,
                     ticket,
                 };
@@ -330,15 +330,15 @@ impl Partition {
                 let at = self
                     .produces
                     .waiting
-                    .partition_point(|other| other.reach <= reach);
+                    .partition_point(|other| other.end_offset <= end_offset);
                 self.produces.waiting.insert(at, waiting);
             }
         }
     }
 
     /// Acknowledges every batch that the high watermark has passed (P-1).
-    pub(super) fn answer_waiting(&mut self) {
-        self.produces.answer_ready();
+    pub(super) fn complete_committed(&mut self) {
+        self.produces.complete_ready();
         if self.produces.is_idle() {
             return;
         }
@@ -346,16 +346,16 @@ impl Partition {
         let Some(leader) = self.replica.leader() else {
             return;
         };
-        let enough = leader.has_min_isr();
+        let has_min_isr = leader.has_min_isr();
         let waiting = &mut self.produces.waiting;
-        let committed = waiting.partition_point(|waiting| waiting.reach <= high_watermark);
+        let committed = waiting.partition_point(|waiting| waiting.end_offset <= high_watermark);
         for waiting in waiting.drain(..committed) {
-            let answer = if enough {
+            let result = if has_min_isr {
                 Ok(waiting.produced)
             } else {
                 Err(ProduceError::NotEnoughReplicasAfterAppend)
             };
-            waiting.ticket.answer(answer);
+            waiting.ticket.complete(result);
         }
     }
 

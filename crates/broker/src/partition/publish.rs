@@ -50,7 +50,7 @@ impl Partition {
                 .map_or_else(Default::default, |leader| leader.partition_epoch()),
             min_isr: leader.map_or(1, |leader| leader.min_isr()),
             reader: self.log.as_ref().map(Log::reader),
-            has_lost_records: self.damage.is_some_and(|damage| damage.alone),
+            has_lost_records: self.damage.is_some_and(|damage| damage.is_last_copy),
         };
         view.check();
         self.handle.view.store(Arc::new(view));
@@ -75,11 +75,11 @@ impl Partition {
         else {
             return;
         };
-        let said = record
+        let is_reported = record
             .reported_logs
             .iter()
             .any(|log| log.broker_id == env.config.broker_id && log.broker_epoch == broker_epoch);
-        if said
+        if is_reported
             || self.log.is_none()
             || !image.asks_for_log(&self.handle.topic, record, env.config.broker_id)
         {

@@ -105,7 +105,7 @@ impl Session {
     }
 
     /// Buffers appended batches, to be sent when the catch-up read in flight completes.
-    pub(super) fn keep(&mut self, batches: &[Bytes]) {
+    pub(super) fn buffer(&mut self, batches: &[Bytes]) {
         let State::Reading {
             pending,
             pending_bytes,

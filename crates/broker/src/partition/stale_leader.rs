@@ -26,7 +26,7 @@ impl Partition {
     }
 
     /// Skips the truncation and requests that the controller remove the leader that sent `frame`.
-    pub(super) fn refuse_truncation(
+    pub(super) fn reject_truncation(
         &mut self,
         env: &Env,
         now: Now,

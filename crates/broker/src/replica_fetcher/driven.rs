@@ -5,7 +5,7 @@ use std::sync::{Arc, atomic::Ordering};
 use ottla_rpc::replication::{FollowerMessage, Hello, LeaderMessage};
 use ottla_types::BrokerId;
 
-use super::{Fetchers, Link, LinkSession, Out, Target};
+use super::{Fetchers, Link, LinkSession, SendQueue, Target};
 
 /// A stream to a leader that has been asked for.
 pub(crate) struct Call {
@@ -54,7 +54,7 @@ impl Fetchers {
 
     /// The leader has taken the call.
     pub(crate) fn up(self: &Arc<Self>, call: Call) -> Uplink {
-        let out = Arc::new(Out::new(call.lane));
+        let out = Arc::new(SendQueue::new(call.lane));
         Uplink {
             fetchers: Arc::clone(self),
             session: self.begin(&call.link, call.lane, &out),

@@ -21,20 +21,22 @@ pub(super) fn check(
     image: &Image,
 ) -> Result<(BrokerId, BrokerEpoch), Status> {
     let follower =
-        BrokerId::new(hello.follower_id).ok_or_else(|| refuse("negative follower id"))?;
+        BrokerId::new(hello.follower_id).ok_or_else(|| reject("negative follower id"))?;
     let incarnation = BrokerEpoch::new(hello.follower_broker_epoch)
-        .ok_or_else(|| refuse("negative broker epoch"))?;
+        .ok_or_else(|| reject("negative broker epoch"))?;
     if hello.leader_id != broker_id.get() {
-        return Err(refuse("this is another broker"));
+        return Err(reject("the leader id does not match this broker"));
     }
     if image.cluster_id.as_ref() != Some(&hello.cluster_id) {
-        return Err(refuse("another cluster"));
+        return Err(reject("the cluster id does not match"));
     }
     if registered(image, follower) != Some(incarnation) {
-        return Err(refuse("not the registration that is known here"));
+        return Err(reject(
+            "the follower's broker epoch does not match the metadata",
+        ));
     }
     if hello.lane > 1 {
-        return Err(refuse("no such lane"));
+        return Err(reject("no such lane"));
     }
     Ok((follower, incarnation))
 }
@@ -52,7 +54,7 @@ pub(super) async fn await_registration(hello: &Hello, image: &MetadataCache) {
     image.image_until(is_known, deadline).await;
 }
 
-pub(super) fn refuse(reason: &str) -> Status {
+pub(super) fn reject(reason: &str) -> Status {
     Status::failed_precondition(reason.to_owned())
 }
 
@@ -103,7 +105,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn x18_only_a_registered_follower_of_this_cluster_is_let_in() {
+    fn x18_only_registered_followers_of_this_cluster_are_accepted() {
         let image = image();
         assert!(check(&hello(), BrokerId(1), &image).is_ok());
         let wrong: [fn(&mut Hello); 8] = [
@@ -126,7 +128,7 @@ pub(super) mod tests {
     }
 
     #[tokio::test]
-    async fn x18_a_registration_that_is_on_its_way_is_waited_for_and_no_longer() {
+    async fn x18_the_wait_for_a_registration_is_bounded() {
         let shared = MetadataCache::default();
         let began = Instant::now();
         await_registration(&hello(), &shared).await;

@@ -21,8 +21,8 @@ impl Shard {
             if let Some(topic) = self.missing.remove(&id) {
                 // The log was never opened, but its directory may exist and would block a
                 // re-created topic.
-                self.undeleted.insert(id, topic);
-                self.delete_again();
+                self.pending_deletions.insert(id, topic);
+                self.retry_deletions();
             }
             return;
         };
@@ -32,12 +32,12 @@ impl Shard {
         // replica.
         self.first_subscription = self.first_subscription.max(partition.last_subscription());
         // Appended records survive on other replicas, unless the topic is deleted.
-        let why = match self.image.partition(id) {
+        let error = match self.image.partition(id) {
             Some(_) => ProduceError::OutcomeUnknown,
             None => ProduceError::DeletedAfterAppend,
         };
         self.readded.remove(&id);
-        if let Some(log) = partition.end(&self.env, &why) {
+        if let Some(log) = partition.end(&self.env, &error) {
             self.env.disk.log_dir.release_log(log);
         }
         if self.env.disk.log_dir.failed() {
@@ -45,13 +45,13 @@ impl Shard {
         }
         let topic = &partition.handle().topic;
         let disposed = self.dispose(topic, id).unwrap_or_else(|error| {
-            warn!(%topic, partition = %id.partition, %error, "remove log");
+            warn!(%topic, partition = %id.partition, %error, "log removal failed");
             false
         });
         if disposed {
             self.purge_due = true;
         } else {
-            self.undeleted.insert(id, Arc::clone(topic));
+            self.pending_deletions.insert(id, Arc::clone(topic));
         }
     }
 
@@ -89,7 +89,7 @@ impl Shard {
             {
                 Ok(()) => drop(self.readded.insert(id, removal)),
                 Err(error) => {
-                    warn!(%topic, partition = %id.partition, %error, "record re-added replica")
+                    warn!(%topic, partition = %id.partition, %error, "could not record the re-added replica")
                 }
             }
         }
@@ -97,18 +97,18 @@ impl Shard {
 
     /// Retries failed log deletions. A directory's name cannot be reused until its deletion
     /// succeeds.
-    pub(super) fn delete_again(&mut self) {
-        if self.undeleted.is_empty() || self.env.disk.log_dir.failed() {
+    pub(super) fn retry_deletions(&mut self) {
+        if self.pending_deletions.is_empty() || self.env.disk.log_dir.failed() {
             return;
         }
-        let mut undeleted = std::mem::take(&mut self.undeleted);
-        let before = undeleted.len();
-        undeleted.retain(|id, topic| !matches!(self.dispose(topic, *id), Ok(true)));
-        self.undeleted = undeleted;
-        if self.undeleted.len() < before {
+        let mut pending_deletions = std::mem::take(&mut self.pending_deletions);
+        let before = pending_deletions.len();
+        pending_deletions.retain(|id, topic| !matches!(self.dispose(topic, *id), Ok(true)));
+        self.pending_deletions = pending_deletions;
+        if self.pending_deletions.len() < before {
             // Retry failed opens now, because the deleted directory may have blocked a re-created
             // topic.
-            self.next_opening.clear();
+            self.retry_open_at.clear();
         }
         self.purge_due = true;
     }
@@ -121,7 +121,7 @@ impl Shard {
         let log_dir = Arc::clone(&self.env.disk.log_dir);
         self.env.disk.io_pool.submit(move || {
             if let Err(error) = log_dir.purge_deleted() {
-                warn!(%error, "purge deleted logs");
+                warn!(%error, "could not remove deleted log directories");
             }
         });
     }

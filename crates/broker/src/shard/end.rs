@@ -27,7 +27,7 @@ impl Shard {
     ///
     /// The logs are closed concurrently on the flush pool.
     fn close(mut self, done: oneshot::Sender<Vec<PartitionMarks>>) {
-        self.refuse_queue(&ProduceError::ShuttingDown);
+        self.reject_queued(&ProduceError::ShuttingDown);
         let (closed, all_closed) = std::sync::mpsc::channel();
         for (id, mut partition) in std::mem::take(&mut self.partitions) {
             let mark = partition.marks();
@@ -44,7 +44,7 @@ impl Shard {
                             ..mark
                         }));
                     }
-                    Err(error) => warn!(%id, %error, "close log"),
+                    Err(error) => warn!(%id, %error, "could not close log"),
                 }
             });
         }
@@ -56,20 +56,20 @@ impl Shard {
 
     /// Simulates a crash: nothing is flushed, and pending produces fail with an unknown outcome.
     fn kill(mut self) {
-        self.refuse_queue(&ProduceError::OutcomeUnknown);
+        self.reject_queued(&ProduceError::OutcomeUnknown);
         for partition in self.partitions.values_mut() {
             drop(partition.end(&self.env, &ProduceError::OutcomeUnknown));
         }
     }
 
-    fn refuse_queue(&self, why: &ProduceError) {
-        refuse_all(self.env.mailbox.close().produces, why);
+    fn reject_queued(&self, error: &ProduceError) {
+        reject_all(self.env.mailbox.close().produces, error);
     }
 }
 
 /// Fails queued batches that were never appended.
-pub(super) fn refuse_all(produces: impl IntoIterator<Item = ProduceInput>, why: &ProduceError) {
+pub(super) fn reject_all(produces: impl IntoIterator<Item = ProduceInput>, error: &ProduceError) {
     for produce in produces {
-        produce.ticket.answer(Err(why.clone()));
+        produce.ticket.complete(Err(error.clone()));
     }
 }

@@ -38,18 +38,18 @@ impl Shard {
         let all = Arc::new(Mutex::new(BTreeMap::new()));
         let open_one = {
             let (missing, image, all) = (Arc::clone(&missing), Arc::clone(image), Arc::clone(&all));
-            let (log_dir, me) = (
+            let (log_dir, broker_id) = (
                 Arc::clone(&self.env.disk.log_dir),
                 self.env.config.broker_id,
             );
             move |number: usize| {
                 let (id, topic, settings) = &missing[number];
-                let counts = counts_here(&image, *id, me);
+                let relied_on = is_relied_on(&image, *id, broker_id);
                 let stray = image.partition(*id).and_then(|record| record.imported_from);
                 let opened = stray
                     .map_or(Ok(()), |stray| log_dir.import_stray(stray, topic, *id))
-                    .and_then(|()| open(&log_dir, topic, *id, &settings.log, now, counts));
-                if let (Ok(_), Some(removal)) = (&opened, image.last_removal(*id, me)) {
+                    .and_then(|()| open(&log_dir, topic, *id, &settings.log, now, relied_on));
+                if let (Ok(_), Some(removal)) = (&opened, image.last_removal(*id, broker_id)) {
                     // This only moves the fsyncs off the shard thread. The shard repeats the call
                     // and logs any failure.
                     let _ = log_dir.record_readded(topic, id.partition, removal);
@@ -63,9 +63,9 @@ impl Shard {
             match all.remove(id) {
                 Some(Ok((log, recovery))) => {
                     self.missing.remove(id);
-                    self.next_opening.remove(id);
+                    self.retry_open_at.remove(id);
                     // The replica was assigned again before its old log was deleted, and reuses that log.
-                    self.undeleted.remove(id);
+                    self.pending_deletions.remove(id);
                     self.adopt(RecoveredLog {
                         id: *id,
                         topic: Arc::from(&**topic),
@@ -74,7 +74,7 @@ impl Shard {
                         damaged: recovery.damaged_below_durable,
                     });
                 }
-                Some(Err(error)) => self.not_opened(now, topic, *id, &error),
+                Some(Err(error)) => self.on_open_failed(now, topic, *id, &error),
                 None => {}
             }
         }
@@ -83,16 +83,16 @@ impl Shard {
     /// Schedules a retry for a log that failed to open: at the next tick, or after `REOPEN_MS` for
     /// a persistent disk error, since each attempt may block for seconds. Reports a directory
     /// without a topic id to the controller. Recovery has already reported other failures.
-    fn not_opened(&mut self, now: Now, topic: &str, id: PartitionId, error: &LogError) {
+    fn on_open_failed(&mut self, now: Now, topic: &str, id: PartitionId, error: &LogError) {
         if self.env.disk.log_dir.failed() {
             self.env.disk.failed.notify_one();
         }
-        let lasts = matches!(error, LogError::Disk(error) if !error.is_transient());
-        if lasts {
-            self.next_opening.insert(id, now.at.plus_ms(REOPEN_MS));
+        let is_persistent = matches!(error, LogError::Disk(error) if !error.is_transient());
+        if is_persistent {
+            self.retry_open_at.insert(id, now.at.plus_ms(REOPEN_MS));
         }
         if self.missing.insert(id, Arc::from(topic)).is_none() {
-            warn!(%topic, partition = %id.partition, %error, "open log");
+            warn!(%topic, partition = %id.partition, %error, "could not open log");
             if matches!(error, LogError::TopicIdMismatch { found: None, .. }) {
                 self.env.link.reregister_with_damage(&[id]);
             }
@@ -108,21 +108,21 @@ fn open(
     id: PartitionId,
     config: &LogConfig,
     now: Now,
-    counts: bool,
+    relied_on: bool,
 ) -> Opened {
     let opened = log_dir.open_log(topic, id, config.clone(), now.wall);
-    if counts || !matches!(opened, Err(LogError::TopicIdMismatch { found: None, .. })) {
+    if relied_on || !matches!(opened, Err(LogError::TopicIdMismatch { found: None, .. })) {
         return opened;
     }
     if let Err(error) = log_dir.set_stray_aside(topic, id) {
-        warn!(%topic, partition = %id.partition, %error, "set records aside");
+        warn!(%topic, partition = %id.partition, %error, "could not quarantine a directory without a topic id");
     }
     log_dir.open_log(topic, id, config.clone(), now.wall)
 }
 
 /// Returns whether the cluster may rely on this replica to hold committed records.
-fn counts_here(image: &Image, id: PartitionId, me: BrokerId) -> bool {
+fn is_relied_on(image: &Image, id: PartitionId, broker_id: BrokerId) -> bool {
     image
         .partition(id)
-        .is_none_or(|record| record.counts_on(me) || record.leader == Some(me))
+        .is_none_or(|record| record.counts_on(broker_id) || record.leader == Some(broker_id))
 }

@@ -21,7 +21,7 @@ impl Leader {
     /// Records a low watermark returned to a client. A replica with a lower log start offset can no
     /// longer join the ISR, because electing it would bring deleted records back.
     pub fn on_low_watermark_told(&mut self, low_watermark: Offset) {
-        self.told_low_watermark = self.told_low_watermark.max(low_watermark);
+        self.acked_low_watermark = self.acked_low_watermark.max(low_watermark);
     }
 
     fn is_live(&self, broker: BrokerId) -> bool {
@@ -31,9 +31,9 @@ impl Leader {
 
     /// Returns whether the follower has applied every acknowledged DeleteRecords. A follower that
     /// reports no log start offset passes.
-    pub(super) fn starts_high_enough(&self, stored: Stored) -> bool {
+    pub(super) fn has_applied_deletions(&self, stored: Stored) -> bool {
         stored
             .log_start_offset
-            .is_none_or(|start| start >= self.told_low_watermark)
+            .is_none_or(|start| start >= self.acked_low_watermark)
     }
 }

@@ -18,7 +18,7 @@ impl Leader {
             .copied()
             .filter(|member| !self.must_leave(now, *member))
             .collect();
-        self.let_stalled_go(&mut proposed);
+        self.remove_stalled(&mut proposed);
         for (broker, follower) in &self.followers {
             // To join the ISR, a follower must have reached the high watermark and the start of
             // this epoch. It must also be well within the lag limit. Otherwise a follower
@@ -44,7 +44,7 @@ impl Leader {
 
     /// Removes followers with a stalled disk, but never below `min.insync.replicas`: that would not
     /// unblock producers, and the disk may recover at any time (P-24).
-    fn let_stalled_go(&self, members: &mut BTreeSet<BrokerId>) {
+    fn remove_stalled(&self, members: &mut BTreeSet<BrokerId>) {
         let stalled = self
             .followers
             .iter()

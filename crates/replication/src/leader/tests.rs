@@ -85,9 +85,9 @@ impl Fixture {
     }
 
     /// Delivers the controller's response to the proposal for the current partition epoch.
-    fn answer(&mut self, answer: &IsrAnswer) {
+    fn response(&mut self, response: &IsrAnswer) {
         let proposed_on = self.leader.isr.partition_epoch();
-        self.run(|leader, now, effects| leader.on_isr_answer(now, proposed_on, answer, effects));
+        self.run(|leader, now, effects| leader.on_isr_answer(now, proposed_on, response, effects));
     }
 
     fn report(&mut self, report: FollowerReport) -> Vec<Effect> {
@@ -136,7 +136,7 @@ fn in_mode_ack_only_flushed_offsets_count_and_in_mode_page_the_log_end_does() {
 }
 
 #[test]
-fn a_topic_switched_to_ack_counts_as_such_once_the_isr_has_flushed() {
+fn a_switch_to_ack_mode_completes_once_the_isr_has_flushed() {
     let mut f = Fixture::new(FlushMode::Page, &[ME, B2]);
     f.log(0, 10);
     f.report(report(B2, 10, 0));
@@ -171,7 +171,7 @@ fn a_follower_with_an_unconfirmed_offset_older_than_the_limit_leaves() {
     assert_eq!(
         proposed(&f.tick(900)),
         None,
-        "the age is that of the record, not of the silence"
+        "lag is measured from the append, not from the last report"
     );
     assert_eq!(proposed(&f.tick(200)), Some(vec![ME, B2]));
     assert_eq!(
@@ -195,7 +195,7 @@ fn under_steady_load_a_follower_that_is_never_at_the_end_stays() {
 }
 
 #[test]
-fn a_topic_switched_to_ack_counts_as_such_although_records_never_stop() {
+fn a_switch_to_ack_mode_completes_under_constant_load() {
     let mut f = Fixture::new(FlushMode::Page, &[ME, B2, B3]);
     f.log(0, 10);
     f.report(report(B2, 10, 0));
@@ -212,7 +212,7 @@ fn a_topic_switched_to_ack_counts_as_such_although_records_never_stop() {
 }
 
 #[test]
-fn a_stalled_disk_costs_a_membership_only_where_there_are_enough() {
+fn a_stalled_follower_is_removed_only_above_min_isr() {
     let stalled = FollowerReport {
         stalled: true,
         ..report(B2, 0, 0)
@@ -226,7 +226,7 @@ fn a_stalled_disk_costs_a_membership_only_where_there_are_enough() {
 }
 
 #[test]
-fn new_settings_commit_nothing_before_it_is_known_who_leads() {
+fn new_settings_apply_only_with_the_next_assignment() {
     let mut f = Fixture::new(FlushMode::Ack, &[ME]);
     f.log(10, 10);
     assert_eq!(f.leader.high_watermark(), o(0), "below min isr");
@@ -241,7 +241,7 @@ fn new_settings_commit_nothing_before_it_is_known_who_leads() {
 }
 
 #[test]
-fn a_follower_with_a_full_disk_leaves_at_once() {
+fn a_follower_with_a_full_disk_is_removed_immediately() {
     let mut f = Fixture::new(FlushMode::Ack, &[ME, B2, B3]);
     f.log(1, 1);
     let full = FollowerReport {
@@ -252,7 +252,7 @@ fn a_follower_with_a_full_disk_leaves_at_once() {
 }
 
 #[test]
-fn an_addition_binds_at_once_and_an_unknown_outcome_keeps_it() {
+fn a_proposed_member_stays_in_the_maximal_isr_until_resolved() {
     let mut f = Fixture::new(FlushMode::Ack, &[ME, B2]);
     f.log(10, 10);
     f.report(report(B2, 10, 10));
@@ -263,11 +263,15 @@ fn an_addition_binds_at_once_and_an_unknown_outcome_keeps_it() {
     );
     f.log(20, 20);
     f.report(report(B2, 20, 20));
-    assert_eq!(f.leader.high_watermark(), o(10), "R-12: the addition binds");
-    f.answer(&IsrAnswer::Unknown);
+    assert_eq!(
+        f.leader.high_watermark(),
+        o(10),
+        "R-12: the proposed member counts"
+    );
+    f.response(&IsrAnswer::Unknown);
     assert_eq!(f.leader.high_watermark(), o(10));
     assert_eq!(proposed(&f.tick(150)), Some(vec![ME, B2, B3]), "sent again");
-    f.answer(&IsrAnswer::Refused);
+    f.response(&IsrAnswer::Refused);
     assert_eq!(
         f.leader.high_watermark(),
         o(10),
@@ -276,7 +280,7 @@ fn an_addition_binds_at_once_and_an_unknown_outcome_keeps_it() {
     assert_eq!(
         proposed(&f.tick(150)),
         Some(vec![ME, B2]),
-        "the committed one settles it"
+        "proposes the committed ISR"
     );
     f.tick(600);
     f.run(|leader, now, effects| leader.on_assignment(now, &assignment(2, &[ME, B2]), effects));
@@ -284,33 +288,43 @@ fn an_addition_binds_at_once_and_an_unknown_outcome_keeps_it() {
 }
 
 #[test]
-fn b67_a_proposal_sent_again_means_the_lives_it_was_made_for() {
+fn b67_a_retried_proposal_keeps_its_broker_epochs() {
     let mut f = Fixture::new(FlushMode::Ack, &[ME]);
     f.log(10, 10);
-    let lives = |effects: Vec<Effect>| {
+    let broker_epochs = |effects: Vec<Effect>| {
         effects.into_iter().find_map(|effect| {
             let Effect::ProposeIsr(proposal) = effect else {
                 return None;
             };
-            Some(proposal.isr.iter().map(|(_, of)| *of).collect::<Vec<_>>())
+            Some(
+                proposal
+                    .isr
+                    .iter()
+                    .map(|(_, epoch)| *epoch)
+                    .collect::<Vec<_>>(),
+            )
         })
     };
     let old = Some(BrokerEpoch::saturating(7));
-    let first = lives(f.report(report(B2, 10, 10)));
+    let first = broker_epochs(f.report(report(B2, 10, 10)));
     assert_eq!(first, Some(vec![old, old]));
-    f.answer(&IsrAnswer::Unknown);
+    f.response(&IsrAnswer::Unknown);
     // Broker 2 restarts with an empty disk. It was in neither ISR nor ELR, so the partition epoch
     // does not change.
     let mut returned = assignment(1, &[ME]);
     let new = Some(BrokerEpoch::saturating(9));
     returned.registered.get_mut(&B2).unwrap().epoch = BrokerEpoch::saturating(9);
     f.run(|leader, now, effects| leader.on_assignment(now, &returned, effects));
-    assert_eq!(lives(f.tick(150)), first, "the controller will refuse it");
-    f.answer(&IsrAnswer::Refused);
     assert_eq!(
-        lives(f.tick(150)),
+        broker_epochs(f.tick(150)),
+        first,
+        "keeps the old broker epochs"
+    );
+    f.response(&IsrAnswer::Refused);
+    assert_eq!(
+        broker_epochs(f.tick(150)),
         Some(vec![old]),
-        "what stands settles it"
+        "proposes the committed ISR"
     );
     f.run(|leader, now, effects| {
         returned.partition_epoch = PartitionEpoch::saturating(2);
@@ -320,11 +334,11 @@ fn b67_a_proposal_sent_again_means_the_lives_it_was_made_for() {
         incarnation: BrokerEpoch::saturating(9),
         ..report(B2, 10, 10)
     };
-    assert_eq!(lives(f.report(caught_up)), Some(vec![old, new]));
+    assert_eq!(broker_epochs(f.report(caught_up)), Some(vec![old, new]));
 }
 
 #[test]
-fn r12_an_answer_to_an_earlier_proposal_says_nothing_of_the_next() {
+fn r12_a_late_response_does_not_affect_the_next_proposal() {
     let mut f = Fixture::new(FlushMode::Ack, &[ME]);
     f.log(10, 10);
     let first = f.leader.isr.partition_epoch();
@@ -340,13 +354,16 @@ fn r12_an_answer_to_an_earlier_proposal_says_nothing_of_the_next() {
     };
     for late in [committed, IsrAnswer::Refused, IsrAnswer::Unknown] {
         f.run(|leader, now, effects| leader.on_isr_answer(now, first, &late, effects));
-        assert!(f.leader.isr.in_maximal(B3), "it binds still: {late:?}");
-        assert_eq!(proposed(&f.tick(150)), None, "and is sent once: {late:?}");
+        assert!(
+            f.leader.isr.in_maximal(B3),
+            "still in the maximal ISR: {late:?}"
+        );
+        assert_eq!(proposed(&f.tick(150)), None, "not resent: {late:?}");
     }
 }
 
 #[test]
-fn another_incarnation_starts_from_nothing_and_joins_only_as_registered() {
+fn a_follower_joins_only_under_its_registered_broker_epoch() {
     let mut f = Fixture::new(FlushMode::Ack, &[ME, B2]);
     f.log(10, 10);
     f.report(report(B2, 10, 10));
@@ -372,7 +389,7 @@ fn another_incarnation_starts_from_nothing_and_joins_only_as_registered() {
     assert_eq!(late, Err(ReportRejected::WrongEpoch), "R-11");
 }
 
-fn behind_by_little() -> Fixture {
+fn nearly_caught_up() -> Fixture {
     let mut f = Fixture::new(FlushMode::Ack, &[ME, B2]);
     f.log(10, 10);
     f.report(report(B2, 10, 10));
@@ -392,8 +409,8 @@ fn behind_by_little() -> Fixture {
 }
 
 #[test]
-fn a_follower_that_is_almost_there_is_waited_for_and_joins() {
-    let mut f = behind_by_little();
+fn a_nearly_caught_up_follower_can_join() {
+    let mut f = nearly_caught_up();
     assert_eq!(
         proposed(&f.report(report(B3, 12, 12))),
         Some(vec![ME, B2, B3])
@@ -401,8 +418,8 @@ fn a_follower_that_is_almost_there_is_waited_for_and_joins() {
 }
 
 #[test]
-fn a_follower_that_is_stuck_almost_there_is_not_waited_for_long() {
-    let mut f = behind_by_little();
+fn a_stuck_follower_delays_the_high_watermark_only_briefly() {
+    let mut f = nearly_caught_up();
     assert!(f.tick(400).contains(&Effect::HighWatermark(o(20))));
 }
 
@@ -419,22 +436,26 @@ fn the_low_watermark_is_that_of_the_slowest_live_replica() {
     let mut f = Fixture::new(FlushMode::Ack, &[ME, B2, B3]);
     f.log(10, 10);
     f.report(starts_at(B2, Some(7)));
-    assert_eq!(f.leader.low_watermark(o(9)), None, "nothing is known of B3");
+    assert_eq!(f.leader.low_watermark(o(9)), None, "B3 has not reported");
     f.report(starts_at(B3, Some(4)));
     assert_eq!(f.leader.low_watermark(o(9)), Some(o(4)));
     f.report(starts_at(B3, Some(9)));
     assert_eq!(f.leader.low_watermark(o(9)), Some(o(7)));
-    assert_eq!(f.leader.low_watermark(o(5)), Some(o(5)), "our own counts");
+    assert_eq!(
+        f.leader.low_watermark(o(5)),
+        Some(o(5)),
+        "includes the leader"
+    );
     f.report(starts_at(B3, None));
     assert_eq!(
         f.leader.low_watermark(o(9)),
         Some(o(7)),
-        "one that tells no more has told before"
+        "keeps the last reported log start"
     );
 }
 
 #[test]
-fn the_low_watermark_waits_for_nobody_who_is_dead() {
+fn the_low_watermark_ignores_fenced_replicas_outside_the_isr() {
     let mut f = Fixture::new(FlushMode::Ack, &[ME, B2, B3]);
     f.log(10, 10);
     f.report(starts_at(B2, Some(7)));
@@ -450,7 +471,7 @@ fn the_low_watermark_waits_for_nobody_who_is_dead() {
 }
 
 #[test]
-fn r17_a_replica_that_starts_below_a_told_low_watermark_does_not_join() {
+fn r17_a_replica_below_an_acknowledged_low_watermark_cannot_join() {
     let mut f = Fixture::new(FlushMode::Ack, &[ME, B2]);
     f.log(10, 10);
     f.report(report(B2, 10, 10));
@@ -463,7 +484,7 @@ fn r17_a_replica_that_starts_below_a_told_low_watermark_does_not_join() {
 }
 
 #[test]
-fn a_replica_that_does_not_tell_its_log_start_joins_as_before() {
+fn a_replica_that_reports_no_log_start_can_join() {
     let mut f = Fixture::new(FlushMode::Ack, &[ME, B2]);
     f.log(10, 10);
     f.report(report(B2, 10, 10));

@@ -15,7 +15,7 @@ impl Cluster {
             let hw = node.replica.high_watermark();
             assert!(!node.up || hw <= offset(node.log.len()), "R-17");
             assert!(!node.up || node.log_start <= hw, "R-17: {}", node.id);
-            assert!(node.kept_start <= node.log_start || !node.up, "R-17");
+            assert!(node.persisted_start <= node.log_start || !node.up, "R-17");
             if let Role::Leader(leader) = node.replica.role() {
                 let seen = self
                     .led
@@ -61,10 +61,10 @@ impl Cluster {
             assert_eq!(node.log[..count], self.committed[..], "R-4: {member}");
             // Every ISR member must have persisted all acknowledged record deletions.
             assert!(
-                node.kept_start >= self.told,
-                "R-17: {member} starts at {}, {} was told",
-                node.kept_start,
-                self.told
+                node.persisted_start >= self.acked_deletion,
+                "R-17: {member} starts at {}, below the acknowledged {}",
+                node.persisted_start,
+                self.acked_deletion
             );
         }
     }
@@ -85,7 +85,7 @@ impl Cluster {
             let covered = current.isr.iter().all(|b| leader.maximal_isr().contains(b));
             assert!(
                 covered || removed_elsewhere,
-                "R-12: an addition does not bind"
+                "R-12: the maximal ISR lacks an added member"
             );
         }
     }

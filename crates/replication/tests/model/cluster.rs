@@ -11,11 +11,11 @@ use super::{
 };
 
 /// A small deterministic random number generator (xorshift64*).
-pub(crate) struct Dice(u64);
+pub(crate) struct Rng(u64);
 
-impl Dice {
-    pub(crate) fn new(seed: u64) -> Dice {
-        Dice(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1)
+impl Rng {
+    pub(crate) fn new(seed: u64) -> Rng {
+        Rng(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1)
     }
 
     pub(crate) fn below(&mut self, n: usize) -> usize {
@@ -53,23 +53,23 @@ pub(super) enum Message {
         /// Whether the leader has already timed out waiting for this proposal's response.
         given_up: bool,
     },
-    Answer {
+    Response {
         proposal: IsrProposal,
-        answer: IsrAnswer,
+        response: IsrAnswer,
     },
 }
 
 pub(crate) struct Cluster {
     pub(super) mode: FlushMode,
     pub(super) settings: Settings,
-    pub(super) dice: Dice,
+    pub(super) rng: Rng,
     pub(super) now: MonotonicMs,
     pub(crate) controller: Controller,
     pub(super) nodes: BTreeMap<BrokerId, Node>,
     pub(super) network: Vec<(BrokerId, Message)>,
     pub(crate) committed: Vec<Entry>,
     /// The highest DeleteRecords offset acknowledged to a client.
-    pub(crate) told: Offset,
+    pub(crate) acked_deletion: Offset,
     pub(super) next_value: u64,
     /// Number of replicas removed by reassignment.
     pub(crate) moves: usize,
@@ -81,7 +81,7 @@ pub(crate) struct Cluster {
 pub(super) const CONTROLLER: BrokerId = BrokerId(99);
 
 impl Cluster {
-    pub(crate) fn new(mode: FlushMode, dice: Dice) -> Cluster {
+    pub(crate) fn new(mode: FlushMode, rng: Rng) -> Cluster {
         let settings = Settings {
             flush_mode: mode,
             min_insync_replicas: 2,
@@ -91,7 +91,7 @@ impl Cluster {
         Cluster {
             mode,
             settings,
-            dice,
+            rng,
             now: MonotonicMs(1),
             controller: Controller::new(&ids),
             nodes: ids
@@ -100,7 +100,7 @@ impl Cluster {
                 .collect(),
             network: Vec::new(),
             committed: Vec::new(),
-            told: Offset::ZERO,
+            acked_deletion: Offset::ZERO,
             next_value: 0,
             moves: 0,
             led: BTreeMap::new(),
@@ -108,27 +108,27 @@ impl Cluster {
     }
 
     fn pick(&mut self) -> BrokerId {
-        BrokerId(i32::try_from(self.dice.below(3)).unwrap())
+        BrokerId(i32::try_from(self.rng.below(3)).unwrap())
     }
 
     pub(crate) fn step(&mut self) {
         let id = self.pick();
-        match self.dice.below(100) {
+        match self.rng.below(100) {
             0..10 => self.produce(id),
             10..20 => self.flush(id),
             20..62 => self.deliver(),
             62 => self.lose(),
             63 => self.repeat(),
-            64..74 => self.learn(id),
+            64..74 => self.apply_metadata(id),
             74..84 => self.push(id),
             84..87 => self.pass_time(),
-            87 => match self.dice.below(2) {
+            87 => match self.rng.below(2) {
                 0 => self.delete(id),
-                _ => self.keep_log_start(id),
+                _ => self.persist_log_start(id),
             },
             88..92 => self.toggle_link(id),
             92 => {
-                if self.dice.below(3) == 0 {
+                if self.rng.below(3) == 0 {
                     self.controller.fence(id);
                 }
             }
@@ -137,8 +137,8 @@ impl Cluster {
                     self.controller.unfence(id);
                 }
             }
-            95 if self.dice.below(2) == 0 => {
-                let kept = self.dice.below(4);
+            95 if self.rng.below(2) == 0 => {
+                let kept = self.rng.below(4);
                 let mode = self.mode;
                 let node = self.nodes.get_mut(&id).unwrap();
                 if node.up {
@@ -151,7 +151,7 @@ impl Cluster {
                     self.restart(id);
                 }
             }
-            99 => match self.dice.below(8) {
+            99 => match self.rng.below(8) {
                 0 | 1 => self.reset_streams(id),
                 2 => self.moves += usize::from(self.controller.drop_replica(id)),
                 3 | 4 => self.controller.add_replica(id),
@@ -219,7 +219,7 @@ impl Cluster {
             leader_epoch: follower.leader_epoch(),
             log_end_offset: offset(node.log.len()),
             flushed_offset: offset(node.flushed),
-            log_start_offset: Some(node.kept_start),
+            log_start_offset: Some(node.persisted_start),
             no_space: false,
             stalled: false,
         };
@@ -238,8 +238,8 @@ impl Cluster {
             return;
         }
         // Deliver most messages in order and some out of order.
-        let at = match self.dice.below(4) {
-            0 => self.dice.below(self.network.len()),
+        let at = match self.rng.below(4) {
+            0 => self.rng.below(self.network.len()),
             _ => 0,
         };
         let (to, message) = self.network.remove(at);
@@ -248,9 +248,9 @@ impl Cluster {
 
     fn lose(&mut self) {
         if !self.network.is_empty() {
-            let at = self.dice.below(self.network.len());
+            let at = self.rng.below(self.network.len());
             // The controller may commit a proposal long after its sender timed out.
-            let late = self.dice.below(2) == 0;
+            let late = self.rng.below(2) == 0;
             if let (_, Message::Propose { .. }) = &self.network[at]
                 && late
             {
@@ -276,35 +276,35 @@ impl Cluster {
                 *given_up = true;
                 (*from, proposal.clone())
             }
-            (to, Message::Answer { proposal, .. }) => (*to, proposal.clone()),
+            (to, Message::Response { proposal, .. }) => (*to, proposal.clone()),
             _ => return,
         };
-        let answer = IsrAnswer::Unknown;
+        let response = IsrAnswer::Unknown;
         self.network
-            .push((to, Message::Answer { proposal, answer }));
+            .push((to, Message::Response { proposal, response }));
     }
 
     fn repeat(&mut self) {
         if !self.network.is_empty() {
-            let at = self.dice.below(self.network.len());
+            let at = self.rng.below(self.network.len());
             // ISR proposals and their responses are RPCs, which are never duplicated.
             if !matches!(
                 self.network[at].1,
-                Message::Propose { .. } | Message::Answer { .. }
+                Message::Propose { .. } | Message::Response { .. }
             ) {
                 self.network.push(self.network[at].clone());
             }
         }
     }
 
-    fn learn(&mut self, id: BrokerId) {
+    fn apply_metadata(&mut self, id: BrokerId) {
         let now = self.now;
         let node = self.nodes.get_mut(&id).unwrap();
         if !node.up || node.cursor >= self.controller.versions.len() {
             return;
         }
         // Sometimes skip directly to the latest metadata version.
-        if self.dice.below(8) == 0 {
+        if self.rng.below(8) == 0 {
             node.cursor = self.controller.versions.len() - 1;
         }
         let version = self.controller.versions[node.cursor].clone();
@@ -320,7 +320,7 @@ impl Cluster {
 
     fn toggle_link(&mut self, id: BrokerId) {
         let other = self.pick();
-        let up = self.dice.below(5) > 0;
+        let up = self.rng.below(5) > 0;
         self.set_link(id, other, up);
     }
 
@@ -352,7 +352,7 @@ impl Cluster {
     fn pass_time(&mut self) {
         self.now = self
             .now
-            .plus_ms(50 + u64::try_from(self.dice.below(400)).unwrap());
+            .plus_ms(50 + u64::try_from(self.rng.below(400)).unwrap());
         self.tick_all();
     }
 
@@ -415,8 +415,8 @@ impl Cluster {
         self.network.retain(|(_, message)| {
             matches!(
                 message,
-                Message::Answer {
-                    answer: IsrAnswer::Unknown,
+                Message::Response {
+                    response: IsrAnswer::Unknown,
                     ..
                 }
             )
@@ -433,7 +433,7 @@ impl Cluster {
         for round in 0..80 {
             for id in ids {
                 while self.nodes[&id].cursor < self.controller.versions.len() {
-                    self.learn(id);
+                    self.apply_metadata(id);
                 }
                 for other in ids {
                     if round % 10 == 0 {
@@ -446,7 +446,7 @@ impl Cluster {
                 }
                 self.push(id);
                 self.flush(id);
-                self.keep_log_start(id);
+                self.persist_log_start(id);
             }
             while !self.network.is_empty() {
                 let (to, message) = self.network.remove(0);

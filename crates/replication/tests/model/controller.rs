@@ -151,11 +151,11 @@ impl Controller {
         let mut next = current.clone();
         next.isr = proposal.isr.iter().map(|(member, _)| *member).collect();
         next.partition_epoch = next.partition_epoch.next();
-        let answer = IsrAnswer::Committed {
+        let response = IsrAnswer::Committed {
             partition_epoch: next.partition_epoch,
             isr: next.isr.clone(),
         };
         self.versions.push(next);
-        answer
+        response
     }
 }

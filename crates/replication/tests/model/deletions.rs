@@ -15,8 +15,8 @@ impl Cluster {
         let Some(leader) = node.replica.leader().filter(|_| node.up) else {
             return;
         };
-        let room = index(leader.high_watermark()).saturating_sub(index(node.log_start));
-        let to = offset(index(node.log_start) + self.dice.below(room + 1));
+        let deletable = index(leader.high_watermark()).saturating_sub(index(node.log_start));
+        let to = offset(index(node.log_start) + self.rng.below(deletable + 1));
         node.move_log_start(to);
         node.deleting = node.deleting.max(Some(to));
         let mut effects = Vec::new();
@@ -25,27 +25,27 @@ impl Cluster {
     }
 
     /// Persists the node's log start offset.
-    pub(super) fn keep_log_start(&mut self, id: BrokerId) {
+    pub(super) fn persist_log_start(&mut self, id: BrokerId) {
         let node = self.nodes.get_mut(&id).unwrap();
-        if node.up && node.kept_start != node.log_start {
-            node.kept_start = node.log_start;
+        if node.up && node.persisted_start != node.log_start {
+            node.persisted_start = node.log_start;
             self.report(id);
-            self.tell_low_watermark(id);
+            self.ack_deletion(id);
         }
     }
 
     /// Acknowledges the pending DeleteRecords once the low watermark has reached its offset.
-    pub(super) fn tell_low_watermark(&mut self, id: BrokerId) {
+    pub(super) fn ack_deletion(&mut self, id: BrokerId) {
         let node = self.nodes.get_mut(&id).unwrap();
         let Some(leader) = node.replica.leader() else {
             node.deleting = None;
             return;
         };
-        let reached = leader.low_watermark(node.kept_start);
+        let reached = leader.low_watermark(node.persisted_start);
         if let Some(deleting) = node.deleting.filter(|to| reached >= Some(*to)) {
             node.deleting = None;
             node.replica.on_low_watermark_told(deleting);
-            self.told = self.told.max(deleting);
+            self.acked_deletion = self.acked_deletion.max(deleting);
         }
     }
 }

@@ -25,7 +25,7 @@ pub(crate) struct Node {
     pub(crate) log: Vec<Entry>,
     pub(crate) log_start: Offset,
     /// The persisted log start offset, which survives a crash.
-    pub(crate) kept_start: Offset,
+    pub(crate) persisted_start: Offset,
     /// The offset of the pending DeleteRecords request on a leader.
     pub(crate) deleting: Option<Offset>,
     pub(crate) flushed: usize,
@@ -53,7 +53,7 @@ impl Node {
             incarnation: BrokerEpoch::saturating(1),
             log: Vec::new(),
             log_start: Offset::ZERO,
-            kept_start: Offset::ZERO,
+            persisted_start: Offset::ZERO,
             deleting: None,
             flushed: 0,
             epochs: Vec::new(),
@@ -105,7 +105,7 @@ impl Node {
         self.log = committed[..index(at)].to_vec();
         self.flushed = self.log.len();
         self.epochs.clear();
-        (self.log_start, self.kept_start) = (at, at);
+        (self.log_start, self.persisted_start) = (at, at);
     }
 
     pub(crate) fn append(&mut self, entries: &[Entry]) {
@@ -172,7 +172,7 @@ impl Node {
     ) {
         self.up = true;
         self.deleting = None;
-        self.log_start = self.kept_start;
+        self.log_start = self.persisted_start;
         if offset(self.log.len()) < self.log_start {
             self.start_at(self.log_start, committed);
         }

@@ -22,18 +22,18 @@ impl Cluster {
             else {
                 return;
             };
-            let answer = self.controller.alter(from, &proposal);
+            let response = self.controller.alter(from, &proposal);
             if given_up {
                 return;
             }
             // Sometimes lose the response, so that the leader sees an unknown outcome.
-            let answer = if self.dice.below(4) == 0 {
+            let response = if self.rng.below(4) == 0 {
                 IsrAnswer::Unknown
             } else {
-                answer
+                response
             };
             self.network
-                .push((from, Message::Answer { proposal, answer }));
+                .push((from, Message::Response { proposal, response }));
             return;
         }
         if !self.nodes[&to].up {
@@ -53,12 +53,12 @@ impl Cluster {
                     let _ = node.replica.on_report(now, report, &mut effects);
                 }
                 self.perform(to, effects);
-                self.tell_low_watermark(to);
+                self.ack_deletion(to);
             }
             Message::Frame { facts, entries } => self.on_frame(to, facts, &entries),
-            Message::Answer { proposal, answer } => {
+            Message::Response { proposal, response } => {
                 node.replica
-                    .on_isr_answer(now, &proposal, &answer, &mut effects);
+                    .on_isr_answer(now, &proposal, &response, &mut effects);
                 self.perform(to, effects);
             }
             Message::Propose { .. } => {}
@@ -151,14 +151,14 @@ impl Cluster {
                 self.take_marks(to, &facts, &mut effects);
             }
             FrameVerdict::Marks => self.take_marks(to, &facts, &mut effects),
-            FrameVerdict::Truncate { to: cut } => {
+            FrameVerdict::Truncate { to: truncation } => {
                 // A follower never truncates below its own high watermark.
                 assert!(
-                    cut >= node.replica.high_watermark(),
-                    "{to} would cut to {cut}, below its high watermark {}",
+                    truncation >= node.replica.high_watermark(),
+                    "{to} would cut to {truncation}, below its high watermark {}",
                     node.replica.high_watermark()
                 );
-                node.truncate(cut);
+                node.truncate(truncation);
                 node.flushed = node.log.len();
                 node.replica.on_truncated(node.marks(), &mut effects);
             }
@@ -237,7 +237,7 @@ impl Cluster {
                         log_end: offset(node.log.len()),
                         last_epoch: node.last_record_epoch(),
                         flushed: offset(node.flushed),
-                        log_start: node.kept_start,
+                        log_start: node.persisted_start,
                     };
                     self.network.push((leader, message));
                 }

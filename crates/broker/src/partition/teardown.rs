@@ -16,7 +16,7 @@ impl Partition {
         if env.disk.log_dir.failed() {
             self.fail(env, error);
         } else {
-            warn!(topic = %self.handle.topic, partition = %self.id.partition, %error, "log operation");
+            warn!(topic = %self.handle.topic, partition = %self.id.partition, %error, "log operation failed");
         }
     }
 
@@ -59,8 +59,8 @@ impl Partition {
     pub(super) fn abort_requests(&mut self, error: &ProduceError) {
         self.produces.abort(error);
         self.sessions.clear();
-        self.confirmations.refuse();
-        self.log_start.refuse(&match error {
+        self.confirmations.reject();
+        self.log_start.reject(&match error {
             ProduceError::Storage => DeleteRecordsError::Storage,
             _ => NotServed::NotLeader(self.metadata.leader).into(),
         });
