@@ -4,6 +4,7 @@
 //! Partition state needs no locks. Reads and flushes run on thread pools, and the shard blocks only
 //! for its mailbox, for writes and for creating logs.
 
+mod assignment;
 mod cleaning;
 mod deleting;
 mod end;
@@ -14,7 +15,7 @@ use std::{
     sync::Arc,
 };
 
-use ottla_metadata::{Changed, Image};
+use ottla_metadata::Image;
 use ottla_types::{LeaderEpoch, MonotonicMs, PartitionId};
 use tracing::warn;
 
@@ -22,8 +23,8 @@ use crate::{
     api::{NotServed, ProduceError},
     config::TopicSettings,
     env::Env,
-    mailbox::{Batch, FrameInput, Input, RecoveredLog, SubscribeInput, shard_of},
-    partition::{Now, Partition},
+    mailbox::{Batch, FrameInput, Input, SubscribeInput},
+    partition::{Now, Partition, SubscribeOutcome},
     rejected::{BatchSequence, BatchTarget, UnclaimedBatches},
     retention_clock::RetentionClock,
     view::{PartitionHandle, PartitionRegistry},
@@ -242,93 +243,55 @@ impl Shard {
                 id,
                 follower,
                 subscription,
-            } => {
-                self.with(id, |partition, _| {
-                    partition.on_unsubscribe(follower, subscription)
-                });
-            }
+            } => self.with(id, |p, _| p.on_unsubscribe(follower, subscription)),
             Input::StreamClosed { follower, lane } => {
                 self.parked.retain(|(input, _)| input.lane.number() != lane);
-                self.with_all(|partition, env| {
-                    partition.on_stream_closed(env, now, follower, lane);
+                self.with_all(|p, env| {
+                    p.on_stream_closed(env, now, follower, lane);
                 });
             }
-            Input::Credit { id, follower } => {
-                self.with(id, |partition, env| partition.on_credit(env, follower));
-            }
-            Input::ChunkRead(read) => {
-                self.with(read.id, |partition, env| partition.on_chunk_read(env, read));
-            }
-            Input::LinkUp { leader } => {
-                self.with_all(|partition, env| partition.on_link_up(env, now, leader));
-            }
-            Input::LinkDown { leader } => {
-                self.with_all(|partition, _| partition.on_link_down(leader));
-            }
+            Input::Credit { id, follower } => self.with(id, |p, env| p.on_credit(env, follower)),
+            Input::ChunkRead(read) => self.with(read.id, |p, env| p.on_chunk_read(env, read)),
+            Input::LinkUp { leader } => self.with_all(|p, env| p.on_link_up(env, now, leader)),
+            Input::LinkDown { leader } => self.with_all(|p, _| p.on_link_down(leader)),
             Input::Flushed { id, done, micros } => {
-                self.with(id, |partition, env| {
-                    partition.on_flushed(env, now, done, micros)
-                });
+                self.with(id, |p, env| p.on_flushed(env, now, done, micros))
             }
             Input::IsrAnswered {
                 id,
                 proposal,
                 answer,
-            } => self.with(id, |partition, env| {
-                partition.on_isr_answer(env, now, &proposal, &answer);
+            } => self.with(id, |p, env| {
+                p.on_isr_answer(env, now, &proposal, &answer);
             }),
             Input::Confirm {
                 id,
                 leader_epoch,
                 reply,
-            } => self.with(id, |partition, _| {
-                partition.on_confirm(leader_epoch, reply);
+            } => self.with(id, |p, _| {
+                p.on_confirm(leader_epoch, reply);
             }),
-            Input::DeleteRecords(input) => self.with(input.id, |partition, env| {
-                partition.on_delete_records(env, now, input);
+            Input::DeleteRecords(input) => self.with(input.id, |p, env| {
+                p.on_delete_records(env, now, input);
             }),
             Input::LogStartsKept(all) => {
                 for done in all {
-                    self.with(done.id, |partition, _| partition.on_log_start_kept(&done));
+                    self.with(done.id, |p, _| p.on_log_start_kept(&done));
                 }
             }
             Input::DescribeProducers { id, reply } => {
-                if let Some(partition) = self.partitions.get(&id) {
-                    let _ = reply.send(partition.producers());
+                if let Some(p) = self.partitions.get(&id) {
+                    let _ = reply.send(p.producers());
                 }
             }
             Input::CleanAdmitted(id) => self.on_clean_admitted(now, id),
             Input::CleanStep(running, step) => self.on_clean_step(now, running, step),
-            Input::SpaceChanged => self.with_all(|partition, env| partition.on_tick(env, now)),
-            Input::DirectoryFailed => self.with_all(|partition, env| {
-                partition.fail(env, &ottla_storage::DiskError::DirectoryFailed);
+            Input::SpaceChanged => self.with_all(|p, env| p.on_tick(env, now)),
+            Input::DirectoryFailed => self.with_all(|p, env| {
+                p.fail(env, &ottla_storage::DiskError::DirectoryFailed);
             }),
             Input::Close { .. } | Input::Kill => {}
         }
-    }
-
-    /// Takes ownership of an opened log and creates its partition.
-    fn adopt(&mut self, recovered: RecoveredLog) {
-        let id = recovered.id;
-        let settings = self.topic_settings(&recovered.topic);
-        let mut partition = Partition::new(&self.env, recovered, settings, self.first_subscription);
-        partition.claim_rejected(self.now(), &mut self.unclaimed);
-        self.added.push(Arc::clone(partition.handle()));
-        self.partitions.insert(id, Box::new(partition));
-    }
-
-    /// Resolves a topic's settings in the current image. Caches the last result, because a topic's
-    /// partitions are processed consecutively.
-    fn topic_settings(&mut self, topic: &str) -> TopicSettings {
-        if let Some((index, name, settings)) = &self.last_settings
-            && *index == self.image.index
-            && name == topic
-        {
-            return settings.clone();
-        }
-        let settings = (self.env.config.topic_settings)(&self.image, topic);
-        self.last_settings = Some((self.image.index, topic.to_owned(), settings.clone()));
-        settings
     }
 
     fn on_frames(&mut self, now: Now, frames: Vec<FrameInput>) {
@@ -340,7 +303,6 @@ impl Shard {
     }
 
     fn on_subscribe(&mut self, now: Now, input: SubscribeInput, until: Option<MonotonicMs>) {
-        use crate::partition::SubscribeOutcome;
         let outcome = self.partitions.get_mut(&input.id).map(|partition| {
             self.touched.insert(input.id);
             partition.on_subscribe(&self.env, now, &input)
@@ -371,80 +333,6 @@ impl Shard {
         for (input, until) in std::mem::take(&mut self.parked) {
             self.on_subscribe(now, input, Some(until));
         }
-    }
-
-    fn owns(&self, id: PartitionId) -> bool {
-        shard_of(id, self.shards) == self.number
-    }
-
-    fn on_image(&mut self, now: Now, image: Arc<Image>, changed: &Changed) {
-        self.image = image;
-        let image = Arc::clone(&self.image);
-        let mut ids: BTreeSet<PartitionId> = BTreeSet::new();
-        if changed.all || changed.configs {
-            self.env
-                .cleaner
-                .configure((self.env.config.cleaner_settings)(&image));
-            let assigned = image
-                .partitions()
-                .filter(|(_, record)| record.replicas.contains(&self.env.config.broker_id));
-            ids.extend(assigned.map(|(id, _)| id).filter(|id| self.owns(*id)));
-            ids.extend(self.partitions.keys());
-        } else {
-            ids.extend(
-                changed
-                    .partitions
-                    .iter()
-                    .copied()
-                    .filter(|id| self.owns(*id)),
-            );
-            if changed.brokers || !changed.removed_topics.is_empty() {
-                let is_affected = |id: &&PartitionId| {
-                    changed.brokers || changed.removed_topics.contains(&id.topic_id)
-                };
-                ids.extend(self.partitions.keys().filter(is_affected));
-            }
-        }
-        // Process deleted partitions first, because a re-created topic reuses their directory names
-        //
-        let (existing, deleted): (Vec<_>, Vec<_>) = ids
-            .into_iter()
-            .partition(|id| image.partition(*id).is_some());
-        for ids in [deleted, existing] {
-            self.assign(now, &image, &ids, changed.all || changed.configs);
-        }
-        self.publish_registry();
-        self.retry_parked(now);
-    }
-
-    fn is_assigned(&self, image: &Image, id: PartitionId) -> bool {
-        image
-            .partition(id)
-            .is_some_and(|record| record.replicas.contains(&self.env.config.broker_id))
-    }
-
-    /// Creates, updates or deletes the given partitions to match the metadata image.
-    fn assign(&mut self, now: Now, image: &Arc<Image>, ids: &[PartitionId], configs: bool) {
-        self.create_missing(now, image, ids);
-        for id in ids {
-            if self.is_assigned(image, *id) {
-                self.record_readded(*id);
-                let topic = image.topics.get(&id.topic_id).filter(|_| configs);
-                let settings = topic.map(|topic| self.topic_settings(&topic.name));
-                self.with(*id, |partition, env| {
-                    partition.on_image(env, now, image, settings);
-                });
-            } else {
-                self.delete(*id);
-            }
-        }
-        self.purge_deleted();
-    }
-
-    fn publish_registry(&mut self) {
-        let added = std::mem::take(&mut self.added);
-        let removed = std::mem::take(&mut self.removed);
-        self.registry.change(&added, &removed);
     }
 
     fn tick(&mut self, now: Now) {
