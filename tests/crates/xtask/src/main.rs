@@ -18,6 +18,12 @@ struct Arguments {
 enum Command {
     /// Crate edges, file lengths, file heads and unsafe code against their tables.
     Tidy,
+    /// Print the import graph of a crate's top-level modules, lowest layer first.
+    Modules {
+        /// Directory name under crates/.
+        #[arg(default_value = "broker")]
+        name: String,
+    },
     /// Writes docs/reference/configuration.md from the tables of keys.
     Docs {
         /// Only says whether it is up to date.
@@ -29,6 +35,7 @@ enum Command {
 fn main() -> ExitCode {
     let done = match Arguments::parse().command {
         Command::Tidy => tidy::run(),
+        Command::Modules { name } => tidy::modules::print(&name),
         Command::Docs { check } => docs::run(check),
     };
     match done {

@@ -2,6 +2,7 @@
 
 mod edges;
 mod files;
+pub(crate) mod modules;
 
 use anyhow::{Result, bail};
 
@@ -9,6 +10,7 @@ use anyhow::{Result, bail};
 pub(crate) fn run() -> Result<()> {
     let mut problems = edges::check()?;
     problems.extend(files::check()?);
+    problems.extend(modules::check()?);
     for problem in &problems {
         eprintln!("tidy: {problem}");
     }

@@ -113,7 +113,7 @@ fn check_pure_lints(root: &Path) -> Result<Vec<String>> {
     Ok(problems)
 }
 
-fn collect(directory: &Path, sources: &mut Vec<PathBuf>) -> Result<()> {
+pub(super) fn collect(directory: &Path, sources: &mut Vec<PathBuf>) -> Result<()> {
     let entries =
         fs::read_dir(directory).with_context(|| format!("list {}", directory.display()))?;
     for entry in entries {
