@@ -1,1 +1,1 @@
-"""The main job: a year of flights through a cluster whose nodes are killed, stopped and restarted. See README.md."""
+"""The demo: streams a year of flight records through a cluster while its nodes fail. See README.md."""

@@ -1,4 +1,4 @@
-"""The main job, start to end: `tests/python.sh -m flights --help`."""
+"""Stream 336,776 flight records through a cluster while nodes fail, and verify that none is lost or duplicated."""
 
 import argparse
 import shutil
@@ -25,7 +25,7 @@ from harness.recorded import violations as of_history
 
 TOPIC = "flights"
 PARTITIONS = 12
-#: How long the group may need for the rest once everything was produced.
+#: Time allowed for the consumers to catch up after the last record was produced.
 _DRAIN_LIMIT_S = 180.0
 _FINISH_LIMIT_S = 180.0
 
@@ -33,41 +33,41 @@ _FINISH_LIMIT_S = 180.0
 def main() -> int:
     parser = argparse.ArgumentParser(prog="flights", description=__doc__)
     target.add_arguments(parser)
-    parser.add_argument("--duration", type=float, default=90.0, help="seconds to produce all flights in (default: 90)")
-    parser.add_argument("--calm", action="store_true", help="no faults")
+    parser.add_argument("--duration", type=float, default=90.0, help="seconds to spend producing (default: 90)")
+    parser.add_argument("--calm", action="store_true", help="run without injecting faults")
     arguments = parser.parse_args()
     require_verifier()
     console = Console()
-    console.step("reading the flights")
+    console.step("loading the data set: all flights from New York in 2013")
     flights = data.load()
-    console.step(f"{len(flights):,} flights, {sum(f.key is None for f in flights):,} of them without a tail number")
+    console.step(f"{len(flights):,} flights, keyed by tail number ({sum(f.key is None for f in flights):,} unkeyed)")
     cluster = target.make(arguments)
 
     def run() -> None:
-        console.step(f"ready at {cluster.bootstrap}; the active controller is node {faults.controller(cluster)}")
+        console.step(f"cluster ready at {cluster.bootstrap}; active controller: node {faults.controller(cluster)}")
         directory = run_directory("flights")
         try:
             job(cluster, flights, arguments, console, directory)
         except BaseException:
-            print(f"---- kept, the clients' files: {directory}", file=sys.stderr)
+            print(f"---- client files kept in {directory}", file=sys.stderr)
             raise
         shutil.rmtree(directory)
 
-    return scenario.play(console, cluster, f"the main job on {cluster.name}", run)
+    return scenario.play(console, cluster, f"flights demo on {cluster.name}", run)
 
 
 def job(
     cluster: Cluster, flights: Sequence[Flight], arguments: argparse.Namespace, console: Console, directory: Path
 ) -> None:
-    """Produces, consumes, breaks and checks; raises `Violation` with all that is wrong."""
+    """Produces and consumes while injecting faults, then verifies the result. Raises `Violation` on failure."""
     topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
-    console.step(f"topic {TOPIC}: {PARTITIONS} partitions, replication factor 3, min.insync.replicas 2")
+    console.step(f"created topic {TOPIC}: {PARTITIONS} partitions, replication factor 3, min.insync.replicas=2")
     history = History(directory / "flights.jsonl")
     planned = [] if arguments.calm else [fault.what for fault in faults.SCHEDULE]
     history.begin("flights", planned, [] if arguments.calm else WANTED)
     producer = PacedProducer(cluster.bootstrap, TOPIC, flights, arguments.duration, history)
     with history, Group(cluster.bootstrap, TOPIC, len(flights), directory, history.path) as group:
-        console.step(f"a group of {len(group.received)} consumers; producing for {arguments.duration:.0f} s")
+        console.step(f"started a group of {len(group.received)} consumers; producing for {arguments.duration:.0f} s")
         producer.start()
         try:
             watch = _Watch(producer, group, arguments.duration, console)
@@ -77,42 +77,42 @@ def job(
             watch.reach(1.0)
             producer.finish(_FINISH_LIMIT_S)
             acks = producer.acks
-            console.step(f"{acks.acked:,} of {len(flights):,} acknowledged, {len(acks.errors)} errors")
+            console.step(f"{acks.acked:,} of {len(flights):,} records acknowledged, {len(acks.errors)} errors")
             watch.drain()
         finally:
             producer.abandon()
         group.leave()
-        console.step("the group has left; reading the log with a fresh consumer")
+        console.step("consumers finished; reading the whole topic again to verify it")
         reader = LogReader(cluster.bootstrap, TOPIC, recorded=FinalRead(history, TOPIC, data.row_of))
         found, violations = verify(reader, producer.acks, group, flights)
         _report(console, reader, found, producer, group)
-        console.step("the verifier reads the history")
+        console.step("verifying the history")
         violations += of_history(history)
     if violations:
         raise Violation(violations)
 
 
 class _Watch:
-    """Shows progress while time passes."""
+    """Waits for milestones of the run while updating the progress bar."""
 
     def __init__(self, producer: PacedProducer, group: Group, duration_s: float, console: Console) -> None:
         self._producer, self._group, self._duration_s, self._console = producer, group, duration_s, console
 
     def reach(self, share: float) -> None:
-        """Waits until this share of the flights was sent."""
+        """Waits until the fraction `share` of the flights has been sent."""
         while self._producer.share_sent < share and self._producer.running:
             self._tick()
         if self._producer.acks.errors:
             raise Violation([f"produce: {error}" for error in self._producer.acks.errors])
 
     def spend(self, share: float) -> None:
-        """Waits for this share of the planned time."""
+        """Waits for the fraction `share` of the planned duration."""
         until = time.monotonic() + share * self._duration_s
         while time.monotonic() < until:
             self._tick()
 
     def drain(self) -> None:
-        """Waits until the group has seen everything, or for the limit: the verdict tells what is missing."""
+        """Waits until the group has consumed every flight. On a timeout, verification reports the missing ones."""
         deadline = time.monotonic() + _DRAIN_LIMIT_S
         while not self._group.complete and time.monotonic() < deadline:
             self._tick()
@@ -130,14 +130,14 @@ class _Watch:
 def _report(console: Console, reader: LogReader, found: Audit, producer: PacedProducer, group: Group) -> None:
     stalls = longest_stalls(producer.acks)
     console.table(
-        ("partition", "log start", "log end", "flights", "longest stall, ms"),
+        ("partition", "log start", "log end", "flights", "longest stall (ms)"),
         [(p, start, end, found.counts[p], stalls.get(p, 0.0) * 1000) for p, (start, end) in reader.bounds.items()],
     )
-    console.step(f"in the log: {sum(found.counts.values()):,} records, {len(found.places):,} different flights")
+    console.step(f"stored: {sum(found.counts.values()):,} records, {len(found.places):,} distinct flights")
     seen = ", ".join(f"{count:,}" for count in group.received)
     again = sum(group.received) - len(group.places)
-    console.step(f"the group: {len(group.places):,} different flights ({seen} by consumer; {again:,} delivered again)")
-    console.step(f"the longest stall of any partition: {max(stalls.values(), default=0.0) * 1000:,.0f} ms")
+    console.step(f"consumed: {len(group.places):,} distinct flights (per consumer: {seen}; redelivered: {again:,})")
+    console.step(f"longest produce stall on any partition: {max(stalls.values(), default=0.0) * 1000:,.0f} ms")
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""What happens to the cluster while the flights go through it."""
+"""The demo's schedule of node failures."""
 
 from dataclasses import dataclass
 from typing import Protocol
@@ -13,7 +13,7 @@ from harness.waiting import until
 
 @dataclass(frozen=True)
 class Fault:
-    """One node goes down when a share of the flights was sent, and stays down for a share of the planned time."""
+    """An outage that starts when the fraction `down_at` of flights is sent and lasts `down_for` of the run time."""
 
     what: str
     down_at: float
@@ -22,31 +22,31 @@ class Fault:
 
 
 SCHEDULE = (
-    Fault("SIGKILL to a broker", 0.12, 0.12, graceful=False),
-    Fault("SIGKILL to the node with the active controller", 0.40, 0.12, graceful=False),
-    Fault("graceful stop of another node", 0.68, 0.12, graceful=True),
+    Fault("killing a broker with SIGKILL", 0.12, 0.12, graceful=False),
+    Fault("killing the controller with SIGKILL", 0.40, 0.12, graceful=False),
+    Fault("stopping a broker with SIGTERM", 0.68, 0.12, graceful=True),
 )
 
 
 class Progress(Protocol):
-    """The run as the schedule sees it. Both waits show progress."""
+    """The waits that the fault schedule uses. Both keep the progress bar updated."""
 
     def reach(self, share: float) -> None:
-        """Waits until this share of the flights was sent."""
+        """Waits until the fraction `share` of the flights has been sent."""
 
     def spend(self, share: float) -> None:
-        """Waits for this share of the planned time."""
+        """Waits for the fraction `share` of the planned duration."""
 
 
 def controller(cluster: Cluster, limit_s: float = 60) -> int:
-    """The active controller, waited for."""
+    """Waits for an active controller and returns its node id."""
     return until("an active controller", limit_s, cluster.active_controller, poll_s=0.1)
 
 
 def run(cluster: Cluster, topic: str, console: Console, progress: Progress, history: History) -> None:
-    """Carries the schedule out.
+    """Runs the fault schedule.
 
-    A node goes down only while every replica is in sync: with two of three down, nothing could be acknowledged.
+    Each fault waits until all replicas are in sync, because acks=all needs two of the three replicas.
     """
     killed: set[int] = set()
     for fault in SCHEDULE:
@@ -56,7 +56,7 @@ def run(cluster: Cluster, topic: str, console: Console, progress: Progress, hist
         victim = active if "controller" in fault.what else _other(cluster, active, killed)
         killed.add(victim)
         role = "the active controller" if victim == active else "not the active controller"
-        console.step(f"FAULT: {fault.what}: node {victim} ({role})")
+        console.step(f"FAULT: {fault.what} (node {victim}, {role})")
         down = Down(history, cluster, topic, fault.what, victim)
         if fault.graceful:
             cluster.stop(victim)
@@ -65,7 +65,7 @@ def run(cluster: Cluster, topic: str, console: Console, progress: Progress, hist
             cluster.kill(victim)
         down.is_down()
         progress.spend(fault.down_for)
-        console.step(f"node {victim} is started again")
+        console.step(f"restarting node {victim}")
         cluster.restart(victim)
         console.step(f"node {victim} is ready; waiting until every replica is in sync")
         partitions = wait_in_sync(cluster, topic)
@@ -75,6 +75,6 @@ def run(cluster: Cluster, topic: str, console: Console, progress: Progress, hist
 
 
 def _other(cluster: Cluster, active: int, killed: set[int]) -> int:
-    """A node that has not been down yet, if possible one without the active controller."""
+    """Picks a node that has not failed yet, preferably not the active controller."""
     fresh = [node for node in cluster.node_ids if node not in killed] or list(cluster.node_ids)
     return next((node for node in fresh if node != active), fresh[0])

@@ -1,4 +1,4 @@
-"""The consumer group: three member processes, and what they have received so far."""
+"""Runs the demo's three consumer processes and tracks the records that they receive."""
 
 import subprocess
 import sys
@@ -14,7 +14,7 @@ NAME = "flights-readers"
 
 
 class Group:
-    """A context manager: leaving it ends the members."""
+    """The demo's consumer group. As a context manager, starts the members and kills them on exit."""
 
     def __init__(self, bootstrap: str, topic: str, flights: int, directory: Path, history: Path) -> None:
         self._bootstrap, self._topic, self._history = bootstrap, topic, history
@@ -22,7 +22,7 @@ class Group:
         self._read = [0] * MEMBERS
         self._latest: list[dict[int, int]] = [{} for _ in range(MEMBERS)]
         self._members: list[subprocess.Popen[bytes]] = []
-        #: Where the group saw each row: (partition, offset).
+        #: The (partition, offset) at which the group received each row.
         self.places: dict[int, tuple[int, int]] = {}
         self.received = [0] * MEMBERS
         self.assignments = [0] * MEMBERS
@@ -45,11 +45,11 @@ class Group:
 
     @property
     def complete(self) -> bool:
-        """Whether the group saw every flight."""
+        """Whether the group has received every flight."""
         return len(self.places) == self._flights
 
     def update(self) -> None:
-        """Takes in what the members wrote since the last call."""
+        """Reads the entries that the members have appended to their files since the last call."""
         for n, path in enumerate(self._files):
             with path.open("rb") as file:
                 file.seek(self._read[n])
@@ -60,10 +60,10 @@ class Group:
                 self._take(n, partition, offset, row)
             code = self._members[n].poll()
             if code:
-                raise RuntimeError(f"consumer {n} of the group ended with {code}")
+                raise RuntimeError(f"consumer {n} exited with code {code}")
 
     def leave(self, limit_s: float = 30) -> None:
-        """Lets the members commit and leave."""
+        """Signals the members to commit and leave the group, and waits for them to exit."""
         for member in self._members:
             if member.stdin:
                 member.stdin.close()
@@ -74,11 +74,11 @@ class Group:
                 self.violations.append(f"group: consumer {n} did not close within {limit_s:.0f} s")
                 continue
             if code != 0:
-                self.violations.append(f"group: consumer {n} ended with {code}")
+                self.violations.append(f"group: consumer {n} exited with code {code}")
         self.update()
 
     def committed(self, partitions: int) -> dict[int, int]:
-        """The group's committed offset of each partition (-1: none)."""
+        """Returns the group's committed offset for each partition, or -1 if there is none."""
         consumer = Consumer({"bootstrap.servers": self._bootstrap, "group.id": NAME, "log_level": 2, **CLIENT})
         try:
             asked = [TopicPartition(self._topic, number) for number in range(partitions)]

@@ -1,7 +1,6 @@
-"""One consumer of the group: a process of its own, as it would be in use.
+"""Run one member of the demo's consumer group until stdin is closed.
 
-Appends what it receives to a file, one fixed-size entry each, and to the history of the run; prints nothing but errors.
-Ends when its standard input is closed.
+Each received record is appended to a file as a fixed-size entry, and to the verifier history.
 """
 
 import argparse
@@ -17,7 +16,7 @@ from kafka import ConsumerRebalanceListener, KafkaConsumer, TopicPartition
 from flights.data import row_of
 from harness.history import Fields, History, place, polled
 
-#: Partition, offset, row. An assignment is marked by an entry with partition -1.
+#: File entry layout: partition, offset, row number. Partition -1 marks a new assignment.
 ENTRY = struct.Struct("<iqq")
 ASSIGNED = -1
 
@@ -25,15 +24,15 @@ ASSIGNED = -1
 class _Marker(ConsumerRebalanceListener):  # type: ignore[misc]
     def __init__(self, assigned: threading.Event, history: History, process: str, group: str) -> None:
         self._assigned, self._history, self._process, self._group = assigned, history, process, group
-        #: What came or went since the poll before.
+        #: Partitions assigned or revoked since the previous poll.
         self.moved: list[dict[str, Fields]] = []
 
     def on_partitions_revoked(self, revoked: Iterable[TopicPartition]) -> None:
-        """What was received is written already. This client says the same whether it gives up or has lost."""
+        """Records the partitions as lost, because kafka-python does not distinguish revoked from lost."""
         self._own("lost", revoked)
 
     def on_partitions_assigned(self, assigned: Iterable[TopicPartition]) -> None:
-        """Positions may go back to what was committed last."""
+        """Records a new assignment, after which positions may rewind to the committed offsets."""
         self._assigned.set()
         self._own("assigned", assigned)
 

@@ -1,4 +1,4 @@
-"""Sends the flights at an even pace and keeps what the cluster answered."""
+"""Produces the flights at a steady rate and records the acknowledgements."""
 
 import threading
 import time
@@ -12,7 +12,7 @@ from harness.acks import AckLog
 from harness.history import History
 from harness.recorded import Sends
 
-#: The part of the flights that is held back to a trickle until the last fault is over: every fault meets a load.
+#: The final fraction of the flights is sent slowly until the last fault ends, so every fault happens under load.
 _TAIL_SHARE = 0.08
 _TRICKLE_PER_S = 200.0
 
@@ -31,7 +31,7 @@ class PacedProducer:
         self._abandoned = threading.Event()
         self._producer = Producer({
             "bootstrap.servers": bootstrap, "acks": "all", "enable.idempotence": True, "compression.type": "zstd",
-            # A node that comes back is used again soon; the defaults wait up to ten seconds.
+            # Reconnect quickly to a restarted node. The default backoff is up to ten seconds.
             "reconnect.backoff.ms": 50, "reconnect.backoff.max.ms": 500, "message.timeout.ms": 120_000,
             "log_level": 2,
         })
@@ -39,31 +39,31 @@ class PacedProducer:
 
     @property
     def share_sent(self) -> float:
-        """How much of the flights was handed over."""
+        """The fraction of the flights that has been passed to the client."""
         return len(self.acks) / len(self._flights)
 
     @property
     def running(self) -> bool:
-        """Whether there is more to send or to wait for."""
+        """Whether the producer is still sending or waiting for acknowledgements."""
         return self._thread.is_alive()
 
     def start(self) -> None:
-        """Begins to send."""
+        """Starts the producer thread."""
         self._thread.start()
 
     def faults_over(self) -> None:
-        """No fault will follow: the held-back flights may go at full pace."""
+        """Signals that all faults are over, so the remaining flights are sent at the full rate."""
         self._faults_over.set()
 
     def finish(self, limit_s: float) -> None:
-        """Waits until every flight was answered."""
+        """Waits until every flight is acknowledged or has failed."""
         self._thread.join(limit_s)
         if self._thread.is_alive():
             self.acks.errors.append(f"the producer did not finish within {limit_s:.0f} s")
             self.abandon()
 
     def abandon(self) -> None:
-        """Stops in the middle, when the run has failed."""
+        """Stops the producer thread without sending the remaining flights."""
         self._abandoned.set()
         self._thread.join(10)
 
@@ -72,7 +72,7 @@ class PacedProducer:
             self._send_all()
             while self._producer.flush(0.2) and not self._abandoned.is_set():
                 pass
-        except KafkaException as error:  # The client has given up for good.
+        except KafkaException as error:  # The producer has a fatal error.
             self.acks.errors.append(f"produce: {error}")
 
     def _send_all(self) -> None:
@@ -80,7 +80,7 @@ class PacedProducer:
         while row < len(self._flights) and not self._abandoned.is_set():
             now = time.monotonic()
             held_back = row >= self._tail and not self._faults_over.is_set()
-            # What a full queue kept from being sent is caught up a second's worth at most.
+            # A token bucket: after the client's queue was full, catch up by at most one second's worth of records.
             allowed = min(allowed + (now - before) * (_TRICKLE_PER_S if held_back else self._pace), self._pace)
             before = now
             while allowed >= 1 and row < len(self._flights) and self._send(row):

@@ -1,4 +1,4 @@
-"""The main job, as the demo runs it but faster."""
+"""Runs a shortened flights demo as a test."""
 
 from collections.abc import Callable
 

@@ -1,4 +1,4 @@
-"""The verdict on a run: the log against what was acknowledged, and the group against the log."""
+"""Checks the log against the producer's acknowledgements, and the consumed records against the log."""
 
 from collections.abc import Sequence
 
@@ -10,7 +10,7 @@ from harness.logread import LogReader, Record
 
 
 def verify(reader: LogReader, acks: AckLog, group: Group, flights: Sequence[Flight]) -> tuple[Audit, list[str]]:
-    """What the log holds, and every violation found."""
+    """Returns the audit of the log and all violations."""
     wrong_bytes: list[str] = []
     partition_of: dict[bytes, int] = {}
 
@@ -20,7 +20,7 @@ def verify(reader: LogReader, acks: AckLog, group: Group, flights: Sequence[Flig
             sent = flights[row]
             if (record.key, record.value) != (sent.key, sent.value):
                 wrong_bytes.append(f"bytes: row {row} at {record.partition}@{record.offset} differs from what was sent")
-        # Order per key follows from the order within each partition (which `audit` checks) and this.
+        # If each key stays in one partition, the per-partition order that `audit` checks implies per-key order.
         if record.key is not None and partition_of.setdefault(record.key, record.partition) != record.partition:
             wrong_bytes.append(f"order: key {record.key!r} is in two partitions")
         return row
