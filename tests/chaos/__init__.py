@@ -1,1 +1,1 @@
-"""Faults at random on a cluster under load, each seen in force, and a verdict on what clients saw: docs/internals/chaos.md."""
+"""Injects random faults into a cluster under load and verifies the client history (docs/internals/chaos.md)."""

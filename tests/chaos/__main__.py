@@ -1,6 +1,6 @@
-"""Faults at random under load, judged by what the clients saw: `just chaos`, `tests/python.sh -m chaos --help`.
+"""Inject random faults into a cluster under load and verify what the clients observed.
 
-A run is a series of episodes, each with a cluster, a seed and a history of its own. docs/internals/chaos.md has the faults.
+A run is a series of episodes, each with its own cluster, seed and history. See docs/internals/chaos.md.
 """
 
 import argparse
@@ -44,22 +44,22 @@ def _parse() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="chaos", description=__doc__)
     parser.add_argument("--binary", type=Path, default=target.default_binary(), help="default: %(default)s")
     parser.add_argument("--rig", choices=("namespaces", "compose"), default="namespaces", help="default: %(default)s")
-    parser.add_argument("--minutes", type=float, default=10, help="of faults, in all (default: %(default)s)")
-    parser.add_argument("--episode", type=float, default=4, help="minutes on one cluster (default: %(default)s)")
-    parser.add_argument("--seed", type=int, help="of the first episode; the next has the next (default: by chance)")
-    parser.add_argument("--faults", default=",".join(FAULTS), help="names, separated by commas (default: all)")
-    parser.add_argument("--rate", type=float, default=300, help="records a second and client (default: %(default)s)")
-    parser.add_argument("--hold", type=float, metavar="SECONDS", help="how long each fault lasts (default: by chance)")
-    parser.add_argument("--page", action="store_true", help="topics in flush mode page instead of ack")
-    parser.add_argument("--report", type=Path, default=Path("chaos.html"), help="the page (default: %(default)s)")
-    parser.add_argument("--ledger", type=Path, help="appends a line to this file")
-    parser.add_argument("--list", action="store_true", help="the faults, and nothing else")
+    parser.add_argument("--minutes", type=float, default=10, help="total minutes of faults (default: %(default)s)")
+    parser.add_argument("--episode", type=float, default=4, help="minutes per episode (default: %(default)s)")
+    parser.add_argument("--seed", type=int, help="first episode's seed, incremented per episode (default: random)")
+    parser.add_argument("--faults", default=",".join(FAULTS), help="comma-separated fault names (default: all)")
+    parser.add_argument("--rate", type=float, default=300, help="records/s per client (default: %(default)s)")
+    parser.add_argument("--hold", type=float, metavar="SECONDS", help="duration of each fault (default: random)")
+    parser.add_argument("--page", action="store_true", help="use flush mode page instead of ack")
+    parser.add_argument("--report", type=Path, default=Path("chaos.html"), help="HTML report (default: %(default)s)")
+    parser.add_argument("--ledger", type=Path, help="append a summary row to this Markdown file")
+    parser.add_argument("--list", action="store_true", help="list the faults and exit")
     parser.add_argument("--inside", type=Path, help=argparse.SUPPRESS)
     return parser.parse_args()
 
 
 def _outside(arguments: argparse.Namespace) -> int:
-    """Each episode is a process with namespaces of its own: what it does to the machine ends with it."""
+    """Runs each episode in a child process, so that its namespaces and mounts are cleaned up when it exits."""
     console, outcomes = Console(), []
     seed = arguments.seed if arguments.seed is not None else random.randrange(1, 1 << 31)
     left = arguments.minutes
@@ -86,7 +86,7 @@ def _outside(arguments: argparse.Namespace) -> int:
         if outcomes[-1].is_good:
             shutil.rmtree(directory, ignore_errors=True)
         else:
-            console.step(f"seed {seed}: kept {directory}")
+            console.step(f"seed {seed}: logs and data kept in {directory}")
         seed += 1
     report.print_summary(outcomes)
     report.write_page(arguments.report, outcomes)
@@ -108,7 +108,7 @@ def _inside(arguments: argparse.Namespace) -> int:
     outcome.save(directory / _RESULT)
     console.verdict(outcome.findings, f"chaos with seed {settings.seed}")
     sys.stdout.flush()
-    # A client that cannot reach its cluster any more must not hold the end up.
+    # Skip interpreter cleanup, which can block on a client that can no longer reach the cluster.
     os._exit(0 if outcome.is_good else 1)
 
 

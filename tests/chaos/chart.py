@@ -1,4 +1,4 @@
-"""An episode on one time axis: what was acknowledged and read, which faults were on, and what stood still."""
+"""Draws an episode's timeline: produce throughput, active faults and partition stalls."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from html import escape
@@ -11,13 +11,13 @@ _WIDTH, _LEFT, _RIGHT = 1130, 74, 20
 _FLOW, _LANE, _GAP = 130, 17, 10
 _COLOURS = {Harm.PROCESS: "process", Harm.NETWORK: "network", Harm.DISK: "disk"}
 _LEGEND = (
-    ("ours", "acknowledged to our client"), ("theirs", "acknowledged to librdkafka"), ("process", "processes"),
-    ("network", "network"), ("disk", "disks and clock"), ("other", "moves"), ("stall", "a partition stands still"),
+    ("ours", "acknowledged (Ottla client)"), ("theirs", "acknowledged (librdkafka)"), ("process", "processes"),
+    ("network", "network"), ("disk", "disks and clock"), ("other", "moves"), ("stall", "stalled partitions"),
 )
 
 
 def draw(figures: Mapping[str, Any]) -> str:
-    """An SVG and its legend."""
+    """Returns the timeline as an SVG with an HTML legend."""
     seconds = max(1, figures["seconds"])
     lanes = _lanes(figures["faults"], seconds)
     bottom = _FLOW + _GAP + len(lanes) * _LANE + _GAP + _LANE
@@ -46,7 +46,7 @@ def _grid(seconds: int, bottom: int) -> Iterator[str]:
 
 def _flow(series: Mapping[str, Sequence[int]], seconds: int) -> Iterator[str]:
     lines = {name: counts for name, counts in series.items() if name.startswith("acknowledged")}
-    # A burst after a stall may be ten times the steady rate: the scale is for what is usual.
+    # Scale to the 90th percentile, because a burst after a stall can be ten times the steady rate.
     usual = sorted(count for counts in lines.values() for count in counts)
     top = max(10, usual[int(len(usual) * 0.9)] * 1.6 if usual else 10)
     yield f'<text x="{_LEFT - 8}" y="12" text-anchor="end">{top:.0f}/s</text>'
@@ -66,7 +66,7 @@ def _flow(series: Mapping[str, Sequence[int]], seconds: int) -> Iterator[str]:
 
 
 def _lanes(faults: Sequence[Mapping[str, Any]], seconds: int) -> list[list[Mapping[str, Any]]]:
-    """Faults that were on together lie below each other, and every name has room."""
+    """Assigns faults to chart rows so that no bars or labels overlap."""
     lanes: list[list[Mapping[str, Any]]] = []
     for fault in faults:
         for lane in lanes:
@@ -79,7 +79,7 @@ def _lanes(faults: Sequence[Mapping[str, Any]], seconds: int) -> list[list[Mappi
 
 
 def _right(fault: Mapping[str, Any], seconds: int) -> float:
-    """Where a bar and its name end."""
+    """Returns the x coordinate of the right edge of a fault's bar, including its label."""
     return max(_x(fault["end"], seconds), _x(fault["at"], seconds) + 6.4 * len(fault["fault"]) + 8)
 
 
@@ -105,7 +105,7 @@ def _bar(x: float, y: int, width: float, colour: str, opacity: float) -> str:
 
 
 def _stalls(stalls: Sequence[Mapping[str, Any]], seconds: int, y: int) -> Iterator[str]:
-    """Darker where more partitions stand still at once."""
+    """Draws the row of stalls, darker when more partitions are stalled."""
     yield f'<text x="{_LEFT - 8}" y="{y + 11}" text-anchor="end">stalls</text>'
     edges = sorted({edge for stall in stalls for edge in (stall["at"], stall["end"])})
     for left, right in pairwise(edges):

@@ -1,4 +1,4 @@
-"""The compose cluster: containers whose processes and links can be harmed; their disks are the engine's."""
+"""The Docker Compose chaos environment. It supports process and network faults, but no disk faults."""
 
 from collections.abc import Mapping
 from functools import partial
@@ -12,32 +12,32 @@ from harness.raw import API_VERSIONS, RawConnection
 from harness.scenario import Skipped
 from harness.waiting import until
 
-#: As `deploy/docker-compose.yml` has them in every container.
+#: Container ports, as configured in `deploy/docker-compose.yml`.
 _CONTROLLER, _REPLICATION = 9093, 19091
-#: Longer than any fault keeps a node down.
+#: Timeout for a container to run again. It exceeds the downtime of any fault.
 _AWAY_S = 60.0
 
 
 class ContainerLinks(Links):
-    """Rules in the containers' network namespaces, made with the tools of this machine."""
+    """Applies network faults in the containers' network namespaces, using the host's tools."""
 
     def __init__(self, cluster: OttlaContainers) -> None:
         self._cluster = cluster
 
     @property
     def hosts(self) -> Mapping[int, str]:  # type: ignore[override]
-        """Addresses change when containers start again."""
+        """The containers' current IP addresses, which can change on restart."""
         return {node: self._network(node)["IPAddress"] for node in self._cluster.node_ids}
 
     @property
     def clients(self) -> str:  # type: ignore[override]
-        """Published ports are served from the network's gateway."""
+        """The Docker network's gateway, which is the source address of connections to published ports."""
         return self._network(self._cluster.node_ids[0])["Gateway"]
 
     def run_in(self, node: int, *command: str) -> str:
-        # A container has a network only while it runs; another fault may have ended it, or end it just now.
+        # The network namespace exists only while the container runs. Retry if a concurrent fault stops it.
         while True:
-            pid = until(f"node {node} runs", _AWAY_S, partial(self._pid, node))
+            pid = until(f"node {node} running", _AWAY_S, partial(self._pid, node))
             try:
                 return run("nsenter", f"--net=/proc/{pid}/ns/net", "--", *command)
             except Skipped:
@@ -48,7 +48,7 @@ class ContainerLinks(Links):
         return self._cluster.inspect(node)["State"]["Pid"]
 
     def reaches(self, host: str, port: int, limit_s: float = 1.0, origin: int | None = None) -> bool:
-        """The engine accepts connections in a container's stead: it must answer, too."""
+        """Requires an ApiVersions response, because Docker's proxy accepts connections even if the node is down."""
         if origin is not None:
             return super().reaches(host, port, limit_s, origin)
         try:
@@ -63,7 +63,7 @@ class ContainerLinks(Links):
 
 
 class Compose(Rig):
-    """The rig that is shipped."""
+    """The cluster of `deploy/docker-compose.yml` as a chaos environment."""
 
     name = "docker compose, three containers"
     cluster: OttlaContainers
@@ -71,7 +71,7 @@ class Compose(Rig):
     def __init__(self, binary: Path) -> None:
         missing = containers.engine_missing()
         if missing:
-            raise Skipped(f"no containers here: {missing}")
+            raise Skipped(f"Docker is unavailable: {missing}")
         self.binary = binary
         containers.build_image(binary)
         self.cluster = OttlaContainers()

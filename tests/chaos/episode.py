@@ -1,4 +1,4 @@
-"""One episode: a fresh cluster, some minutes of faults under load, and the verdict on all of it."""
+"""Runs one chaos episode: starts a cluster, injects faults under load and verifies the result."""
 
 import json
 import shutil
@@ -29,34 +29,34 @@ from harness.statements import broken
 from harness.waiting import LimitExceeded, until
 
 TOPICS = (THEIRS, OURS)
-#: F-6, as the verifier is to take it: readers need the time to notice that their node is back.
+#: The recovery deadline (F-6) passed to the verifier. It includes the time that consumers need to reconnect.
 _HEAL_LIMIT_MS = 60_000
-#: The least that may be had: segments roll while nodes die.
+#: The minimum segment size, so that segments roll during faults.
 _SEGMENT_BYTES = 1 << 20
 
 
 @dataclass
 class Settings:
-    """What an episode is made of, all of it from its seed but the length and the choice of faults."""
+    """The parameters of an episode. All random choices derive from `seed`."""
 
     seed: int
     minutes: float
     faults: list[str]
     rate: float
-    #: Mode `page` instead of `ack`: losses of power at all nodes are left out then.
+    #: Use flush mode `page` instead of `ack`. This excludes the `power-all` fault.
     flush_page: bool = False
-    #: How long each fault lasts; None leaves it to the seed.
+    #: Duration of every fault, or None for random durations.
     hold_s: float | None = None
 
 
 @dataclass
 class Outcome:
-    """What came of it."""
+    """The result of an episode."""
 
     settings: Settings
     rig: str
     seconds: float = 0.0
-    #: The verifier's exit code, None where it was not reached.
+    #: The verifier's exit code, or None if the episode failed before verification.
     verdict: int | None = None
     said: str = ""
     findings: list[str] = field(default_factory=list)
@@ -65,23 +65,23 @@ class Outcome:
 
     @property
     def is_good(self) -> bool:
-        """Whether no promise was broken, and the run was hard enough to tell."""
+        """Whether no guarantee was violated and the history has enough evidence to show it."""
         return self.verdict == 0 and not self.findings
 
     @property
     def word(self) -> str:
-        """The verdict: a run that looked at too little is no pass, and no broken promise either."""
+        """The verdict: "valid", "FAILED", or "unproven" if there is no violation but too little evidence."""
         if self.is_good:
             return "valid"
         return "unproven" if self.verdict == 3 and len(self.findings) == 1 else "FAILED"
 
     def save(self, path: Path) -> None:
-        """For whoever puts the report together."""
+        """Writes the outcome as JSON for the parent process, which builds the report."""
         path.write_text(json.dumps(asdict(self)))
 
 
 def play(rig: Rig, settings: Settings, directory: Path, say: Callable[[str], None]) -> Outcome:
-    """Runs it. Everything that is wrong is in the outcome; the cluster's logs are kept then."""
+    """Runs an episode. Failures are returned in the outcome, and the node logs are then kept."""
     outcome, began = Outcome(settings, rig.name), time.monotonic()
     random, body = Random(settings.seed), History(directory / "body.jsonl")
     try:
@@ -100,12 +100,12 @@ def play(rig: Rig, settings: Settings, directory: Path, say: Callable[[str], Non
                         outcome.findings += nemesis.findings
                         outcome.events = watch.events
                 outcome.findings += offsets.findings
-                say("faults are over: everybody reads to the end")
+                say("faults finished; waiting for consumers to catch up")
                 outcome.findings += load.finish()
             _read_all(rig, body)
             removed = keyed.final_read(rig.cluster.bootstrap, body)
             say(f"compaction has removed {removed} records of {keyed.KEYED}")
-            # The containers look for dirty logs only every 15 seconds.
+            # In the containers, the log cleaner runs only every 15 seconds.
             if not removed and (rig.name != "compose" or settings.minutes >= 1):
                 outcome.findings.append(f"L-6: {keyed.KEYED} was never compacted")
             outcome.findings += _replicas(rig)
@@ -116,7 +116,7 @@ def play(rig: Rig, settings: Settings, directory: Path, say: Callable[[str], Non
                 raise Violation(outcome.findings)
     except Violation:
         pass
-    except Exception as error:  # Whatever ends it is part of the outcome.
+    except Exception as error:  # Report any exception as a finding.
         outcome.findings.append(f"{type(error).__name__}: {error}")
         outcome.findings += _panics(rig)
     outcome.seconds = time.monotonic() - began
@@ -136,7 +136,7 @@ def _read_all(rig: Rig, body: History) -> None:
 
 
 def _replicas(rig: Rig) -> list[str]:
-    """R-2, byte for byte."""
+    """Checks that the replicas of each partition become byte-identical (R-2)."""
     found = []
     for topic in TOPICS:
         try:
@@ -161,7 +161,10 @@ def _panics(rig: Rig) -> list[str]:
 def _judge(
     directory: Path, body: History, nemesis: Nemesis, outcome: Outcome, say: Callable[[str], None]
 ) -> None:
-    """Puts the header before the body: which faults came, and what they had to cause, is known only now."""
+    """Prepends the history header and runs the verifier.
+
+    The header lists the injected faults and their expected events, which are known only at the end.
+    """
     whole = directory / "history.jsonl"
     planned = sorted({name for this in nemesis.rounds for name in this.faults})
     wanted = (*WANTED, "coordinator-move") if any(this.replaces for this in nemesis.rounds) else ()
@@ -170,7 +173,7 @@ def _judge(
         history.begin(f"chaos {outcome.settings.seed}", planned, wanted, topics, heal_limit_ms=_HEAL_LIMIT_MS)
     with whole.open("ab") as to, body.path.open("rb") as rest:
         shutil.copyfileobj(rest, to)
-    say("the verifier reads the history")
+    say("verifying the history")
     outcome.verdict, outcome.said = histories.judge(whole)
     if outcome.verdict != 0:
-        outcome.findings.append(f"ottla-verifier ends with {outcome.verdict}")
+        outcome.findings.append(f"ottla-verifier exited with code {outcome.verdict}")

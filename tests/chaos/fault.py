@@ -1,4 +1,4 @@
-"""What a fault is, and what it is given when it happens."""
+"""The fault registry, and the context passed to a running fault."""
 
 import enum
 import time
@@ -11,59 +11,59 @@ from harness.history import History
 
 
 class Harm(enum.Enum):
-    """What a fault takes hold of. Two faults at once never take hold of the same thing of one node."""
+    """The resource that a fault affects. Concurrent faults never affect the same resource of the same node."""
 
     PROCESS = "process"
     NETWORK = "network"
     DISK = "disk"
-    #: Data are lost for good, which one node at a time may suffer (P-14).
+    #: Permanent data loss, which is allowed on only one node at a time (P-14).
     DATA = "data"
 
 
 @dataclass
 class Act:
-    """One fault as it happens: to whom, for how long, and what was seen of it."""
+    """One injection of a fault: its target nodes, duration and probe results."""
 
     rig: Rig
     history: History
     random: Random
     fault: str
     nodes: tuple[int, ...]
-    #: In words: the nodes, and why they were chosen.
+    #: Display text for the target nodes and their role.
     target: str
-    #: What the load writes to.
+    #: The topics that the workload produces to.
     topics: tuple[str, ...]
-    #: How long it lasts, where the fault has no course of its own.
+    #: The fault's duration, unless the fault has its own schedule.
     seconds: float
     say: Callable[[str], None]
     probes: list[str] = field(default_factory=list)
-    #: Nodes that may end by themselves under this fault.
+    #: Nodes that are allowed to exit because of this fault.
     may_end: set[int] = field(default_factory=set)
 
     @property
     def node(self) -> int:
-        """The node, of a fault that has one."""
+        """The target of a single-node fault."""
         return self.nodes[0]
 
     def seen(self, in_force: bool, what: str) -> None:
-        """What a probe found, which does not trust the fault's own command."""
+        """Records the result of a probe, an independent check that the fault took effect."""
         self.history.note(
             "nemesis", "fault", phase="probe", fault=self.fault, target=self.target, in_force=in_force, seen=what
         )
         if in_force:
             self.probes.append(what)
-        self.say(f"{self.fault} on {self.target}: {'' if in_force else 'NOT IN FORCE: '}{what}")
+        self.say(f"{self.fault} on {self.target}: {'' if in_force else 'NO EFFECT: '}{what}")
 
     def hold(self, seconds: float | None = None) -> None:
-        """Lets the fault last."""
+        """Sleeps while the fault stays active."""
         time.sleep(self.seconds if seconds is None else seconds)
 
     def unreachable(self, node: int, limit_s: float = 1.0) -> bool:
-        """Whether clients get no connection to a node."""
+        """Returns whether clients fail to connect to the node."""
         return not self.rig.links.reaches(*self.rig.kafka(node), limit_s=limit_s)
 
     def until(self, condition: Callable[[], bool], limit_s: float) -> bool:
-        """Waits for what a probe looks for; whether it came."""
+        """Polls `condition` and returns whether it became true within `limit_s`."""
         deadline = time.monotonic() + limit_s
         while not condition():
             if time.monotonic() > deadline:
@@ -80,24 +80,24 @@ class Fault:
     """One kind of fault."""
 
     name: str
-    #: Its numbers in docs/reference/reliability.md.
+    #: The fault's ids in docs/reference/reliability.md.
     ids: str
     course: Course
     harms: frozenset[Harm]
-    #: Every node, instead of one that is chosen.
+    #: Whether the fault targets all nodes instead of one.
     everyone: bool
-    #: Between which bounds its length is drawn.
+    #: The range from which the fault's duration is drawn.
     seconds: tuple[float, float]
-    #: Whether it needs processes, disks and links of our own making.
+    #: Whether the fault requires the `namespaces` rig and cannot run in containers.
     local: bool
-    #: What longest stall of a partition section H allows where it comes alone, counted from its start.
+    #: The longest partition stall allowed when this is the only active fault.
     stall_s: float
-    #: A node that it lasts so long on has left every ISR, and others lead its partitions; None where that is not sure.
+    #: Duration after which the target must have lost its leaderships and left every ISR, or None if not guaranteed.
     replaced_after_s: float | None
 
     @property
     def what(self) -> str:
-        """The first line of its description."""
+        """The first line of the fault function's docstring, shown in `--list` and in reports."""
         return (self.course.__doc__ or "").strip().partition("\n")[0]
 
 
@@ -108,7 +108,7 @@ def fault(
     name: str, ids: str, *harms: Harm, everyone: bool = False, seconds: tuple[float, float] = (1.0, 8.0),
     local: bool = False, stall_s: float = 15.0, replaced_after_s: float | None = None,
 ) -> Callable[[Course], Course]:
-    """Registers the course of a fault: it begins, is probed, lasts, and is undone, all in one function."""
+    """Registers a function that injects a fault, probes it, waits and then removes it."""
 
     def register(course: Course) -> Course:
         FAULTS[name] = Fault(

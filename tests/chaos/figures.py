@@ -1,4 +1,4 @@
-"""What a history tells by the second: throughput, errors, faults, and the stalls of each partition."""
+"""Computes per-second throughput, errors, faults and partition stalls from a history."""
 
 import json
 import math
@@ -7,15 +7,15 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-#: Shorter ones are nobody's concern.
+#: Stalls shorter than this are not reported.
 _STALL_S = 0.5
-#: Where a fault is blamed for a stall that begins after its end: what it broke must first be noticed.
+#: A stall that starts up to this long after a fault ends is still attributed to the fault.
 _AFTERMATH_S = 5.0
 _SENDS, _POLLS = "send", "poll"
 
 
 def read(path: Path) -> dict[str, Any]:
-    """Goes through the file once. Times are seconds from its first line."""
+    """Computes the statistics in one pass over a history file. Times are seconds since its first event."""
     first: float | None = None
     series: dict[str, dict[int, int]] = defaultdict(lambda: defaultdict(int))
     faults: list[dict[str, Any]] = []
@@ -83,7 +83,7 @@ def _fault(
 
 
 def _stalls(of: tuple[str, int], pairs: list[tuple[float, float]]) -> Iterator[dict[str, Any]]:
-    """The times without an answer while a record waited for one."""
+    """Yields the intervals in which a partition had pending records but acknowledged none."""
     previous = -math.inf
     for asked, answered in sorted(pairs, key=lambda pair: pair[1]):
         began = max(previous, asked)
@@ -93,7 +93,7 @@ def _stalls(of: tuple[str, int], pairs: list[tuple[float, float]]) -> Iterator[d
 
 
 def _blame(fault: dict[str, Any], stalls: list[dict[str, Any]]) -> float:
-    """The longest stall of a partition that a fault may have caused, alone or with others."""
+    """Returns the longest partition stall that overlaps the fault or closely follows it."""
     until = fault["end"] + _AFTERMATH_S
     return max((stall["s"] for stall in stalls if stall["end"] >= fault["at"] and stall["at"] <= until), default=0.0)
 

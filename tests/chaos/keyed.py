@@ -1,4 +1,4 @@
-"""The compacted topic of a run: our client writes keys and tombstones, and librdkafka does the final read."""
+"""The compacted topic of a chaos run. Ottla's client writes keys and tombstones, and librdkafka reads them back."""
 
 import time
 
@@ -10,7 +10,7 @@ from harness.topics import CLIENT
 from harness.waiting import LimitExceeded
 
 KEYED = "chaos-keyed"
-#: Tombstones expire within many faults, so absent replicas must refill, but they outlast the final read (K-28).
+#: Tombstones expire during longer faults, forcing offline replicas to refill, but outlast the final read (K-28).
 CONFIG = {"cleanup.policy": "compact", "max.compaction.lag.ms": "1000", "delete.retention.ms": "3000"}
 PARTITIONS = 3
 _READ_LIMIT_S = 120

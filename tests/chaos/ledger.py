@@ -1,4 +1,4 @@
-"""The ledger in docs/internals/chaos.md: a line a run, so that runs add up."""
+"""Appends one summary row per chaos run to a Markdown table."""
 
 import subprocess
 import time
@@ -10,7 +10,7 @@ from chaos.episode import Outcome
 
 
 def append(path: Path, outcomes: Sequence[Outcome]) -> None:
-    """Adds a row to the table that ends the file."""
+    """Appends a row to the table at the end of the file."""
     seeds = [outcome.settings.seed for outcome in outcomes]
     kinds = report.tallies(outcomes)
     bad = [f"{outcome.settings.seed} {outcome.word}" for outcome in outcomes if not outcome.is_good]
@@ -26,7 +26,7 @@ def append(path: Path, outcomes: Sequence[Outcome]) -> None:
 
 
 def _commit() -> str:
-    """The commit; `-dirty` where other code than its own was built."""
+    """Returns the short commit hash, with `-dirty` if the server sources have uncommitted changes."""
     def git(*words: str) -> str:
         return subprocess.run(["git", *words], capture_output=True, text=True, check=False).stdout.strip()
 

@@ -1,6 +1,6 @@
-"""The load of a run: librdkafka and our own client, each with a topic of its own, and a group that shares one.
+"""The chaos workload: librdkafka and Ottla's client on separate topics, plus a consumer group.
 
-Everything that they ask for and are told goes into the history.
+Every operation and its result is recorded in the history.
 """
 
 import logging
@@ -29,31 +29,31 @@ from harness.waiting import until
 THEIRS, OURS, GROUP = "chaos-librdkafka", "chaos-ottla", "chaos-group"
 PARTITIONS = 6
 _RECORD_BYTES = 1_000
-#: A cut swallows what is on a connection: only the client's own patience ends its waiting there.
+#: A network partition drops packets silently, so clients need short timeouts to abandon a dead connection.
 IMPATIENT = {"socket.timeout.ms": 3000, "request.timeout.ms": 3000, "socket.connection.setup.timeout.ms": 1500}
-#: Longer than any fault lasts: what fails for good is a finding.
+#: The delivery timeout exceeds every fault's duration, so any delivery failure is a finding.
 _GIVE_UP_MS = 180_000
 _FINISH_LIMIT_S = 200.0
 _CLOSE_LIMIT_S = 30.0
 
 
 def program() -> Path:
-    """Our client under load, beside the binary that is tested."""
+    """Returns the path of the `ottla-chaos` workload program, by default next to the binary under test."""
     return Path(os.environ.get("OTTLA_CHAOS", default_binary().with_name("ottla-chaos")))
 
 
 def require_program() -> None:
-    """Ends with a hint where it was not built."""
+    """Exits with a build hint if `ottla-chaos` is missing."""
     if not program().is_file():
         sys.exit(f"{program()} is missing: cargo build --release -p ottla-chaos")
 
 
-#: A broker whose clock was set back would rightly refuse what comes from its future.
+#: Disable timestamp validation: a broker whose clock was set back would reject records as too far in the future.
 _ANY_TIME = {"message.timestamp.after.max.ms": str(2**63 - 1)}
 
 
 def _said(about: str, path: Path) -> dict[str, Any]:
-    """Settings of a client of librdkafka that writes down what it does."""
+    """Returns librdkafka settings that log the given debug contexts to `path`."""
     log = logging.getLogger(path.stem)
     log.addHandler(logging.FileHandler(path))
     log.setLevel(logging.DEBUG)
@@ -62,7 +62,7 @@ def _said(about: str, path: Path) -> dict[str, Any]:
 
 
 class Load:
-    """A context manager: leaving it ends every client, whatever happened. `finish` is the orderly way."""
+    """All clients of an episode. `finish` stops them gracefully, and leaving the `with` block stops them by force."""
 
     def __init__(
         self, bootstrap: str, directory: Path, history: History, rate: float, config: Mapping[str, str]
@@ -70,15 +70,15 @@ class Load:
         self._history, self._bootstrap = history, bootstrap
         for topic in (THEIRS, OURS):
             topics.create(bootstrap, topic, PARTITIONS, {**_ANY_TIME, **config})
-        # How it numbers its batches, and when it begins anew, explains most of what an idempotent producer gets wrong.
+        # The `eos` log shows sequence numbers and epoch bumps, which explain most idempotence failures.
         said = _said("eos", directory / "librdkafka.log")
         client = {**IMPATIENT, "message.timeout.ms": _GIVE_UP_MS, **said}
         self._steady = SteadyLoad(bootstrap, THEIRS, PARTITIONS, rate, _RECORD_BYTES, client=client, history=history)
-        # Why one stands still that could go on.
+        # These debug contexts help to diagnose a stuck consumer.
         self._tail = Tail(bootstrap, THEIRS, history, _said("cgrp,topic,metadata", directory / "reader.log"))
         self.group = Group(GROUP, bootstrap, THEIRS, PARTITIONS, directory, config=IMPATIENT)
         topics.create(bootstrap, keyed.KEYED, keyed.PARTITIONS, {**_ANY_TIME, **config, **keyed.CONFIG})
-        #: The processes of our client, by their log files.
+        #: The `ottla-chaos` processes, by log file.
         self._ours: dict[Path, subprocess.Popen[bytes]] = {}
         for topic, partitions, workload in ((OURS, PARTITIONS, []), (keyed.KEYED, keyed.PARTITIONS, ["keyed"])):
             command = [str(program()), bootstrap, topic, str(partitions), str(int(rate)), str(history.path), *workload]
@@ -92,7 +92,7 @@ class Load:
             self.group.start(f"member-{number}", host)
         self._steady.__enter__()
         self._tail.start()
-        until("our client's load", 60, lambda: all("begun" in log.read_text() for log in self._ours))
+        until("ottla-chaos started", 60, lambda: all("begun" in log.read_text() for log in self._ours))
         until("acknowledgements", 60, lambda: self._steady.acks.acked > PARTITIONS)
         return self
 
@@ -104,7 +104,7 @@ class Load:
         self.group.__exit__()
 
     def finish(self) -> list[str]:
-        """Sends no more and lets everybody read to the end; what went wrong."""
+        """Stops producing, waits for all consumers to reach the end, and returns any failures."""
         found = []
         for process in self._ours.values():
             assert process.stdin is not None
@@ -118,9 +118,9 @@ class Load:
             try:
                 code = process.wait(_FINISH_LIMIT_S)
             except subprocess.TimeoutExpired:
-                return [*found, f"our client does not come to its end: {_last_words(log)}"]
+                return [*found, f"ottla-chaos did not finish: {_last_words(log)}"]
             if code != 0:
-                found.append(f"our client ended with {code}: {_last_words(log)}")
+                found.append(f"ottla-chaos exited with code {code}: {_last_words(log)}")
         reading = verdict.read(self.group)
         recorded.write(self._history.path, self.group)
         return found + reading.violations[:20]
@@ -131,7 +131,7 @@ def _last_words(log: Path) -> str:
 
 
 class Tail:
-    """A consumer of librdkafka's that reads a topic as it grows."""
+    """A librdkafka consumer that tails a topic and records its polls."""
 
     def __init__(self, bootstrap: str, topic: str, history: History, said: Mapping[str, Any]) -> None:
         self._topic, self._polls = topic, Polls(history, f"reader-{topic}", topic, number_in)
@@ -145,11 +145,11 @@ class Tail:
         self._thread = threading.Thread(target=self._run, name="tail", daemon=True)
 
     def start(self) -> None:
-        """Begins at the start of every partition."""
+        """Starts consuming every partition from offset 0."""
         self._thread.start()
 
     def stop(self) -> None:
-        """Ends it. What it read is in the history, also where the client never comes to the end of its `close`."""
+        """Stops the consumer. Its polls are already in the history, so the wait for `close` can time out safely."""
         self._over.set()
         if self._thread.is_alive():
             self._thread.join(_CLOSE_LIMIT_S)

@@ -1,6 +1,6 @@
-"""Creates and deletes topics all the time, each request once and to one node.
+"""Continuously creates and deletes topics, sending each request to one node without retries.
 
-K-25 looks for an order of them that explains every answer.
+The verifier checks that the responses are linearizable (K-25).
 """
 
 import itertools
@@ -13,12 +13,12 @@ from harness.history import History
 
 _PAUSE_S = 0.4
 _LIMIT_S = 5.0
-#: A name is left after so many operations: an order must be found among those of one name.
+#: Operations per topic name and client. A small number keeps the linearizability search cheap.
 _OPERATIONS = 8
 
 
 class Names:
-    """Two clients that quarrel about the same names. A context manager: leaving it ends them."""
+    """Two clients that race to create and delete the same topics, for the duration of a `with` block."""
 
     def __init__(self, rig: Rig, history: History, seed: int) -> None:
         self._rig, self._history = rig, history

@@ -1,6 +1,6 @@
-"""Nodes as processes, each in a network namespace of its own, its data on small file systems of its own.
+"""Runs each node in its own network namespace and on its own small file systems.
 
-Needs network and mount namespaces that the runner made; what is done to the machine ends with them.
+The caller must provide private network and mount namespaces, which discard all changes on exit.
 """
 
 import signal
@@ -19,9 +19,9 @@ _LOG_MIB, _METADATA_MIB = 512, 128
 
 
 class Namespaces(Rig):
-    """The rig with every means."""
+    """The chaos environment that supports every kind of fault."""
 
-    name = "processes in network namespaces, on ext4 of their own"
+    name = "processes in network namespaces, on separate ext4 file systems"
     cluster: OttlaProcesses
 
     def __init__(self, binary: Path, workspace: Path, extra: Mapping[str, str] | None = None) -> None:
@@ -31,7 +31,7 @@ class Namespaces(Rig):
             node: {"log.dirs": str(disks.log.path), "metadata.log.dir": str(disks.metadata.path)}
             for node, disks in self.disks.items()
         }
-        # Few partitions for groups: their files are most of what a small cluster makes.
+        # Use few `__consumer_offsets` partitions, which would otherwise account for most files on the small disks.
         properties = {"offsets.topic.num.partitions": "3", **(extra or {})}
         self.cluster = OttlaProcesses(binary, extra=properties, only=places, hosts=self.links.hosts)
         for node, disks in self.disks.items():

@@ -1,4 +1,4 @@
-"""Makes faults, one to three at a time, from a seed: quiet, harm, healing, and again."""
+"""Injects rounds of one to three seeded random faults, and waits for recovery after each round."""
 
 import threading
 import time
@@ -14,20 +14,20 @@ from harness import topics
 from harness.history import History
 from harness.waiting import LimitExceeded
 
-#: F-6: from the end of the faults until every replica is in sync.
+#: Time allowed from the end of the faults until every replica is in sync (F-6).
 HEAL_LIMIT_S = 60.0
-#: How much longer a cluster is watched that was not whole in time: late is not never.
+#: Extra wait after the recovery deadline, to distinguish slow recovery from no recovery.
 _PATIENCE_S = 120.0
 _SETTLE_S = 0.5
 
 
 @dataclass
 class Round:
-    """Faults that were on together."""
+    """A set of faults that were active concurrently."""
 
     faults: list[str]
     targets: list[str]
-    #: Whether leaders and ISRs must have changed: one fault was on alone, and for long enough.
+    #: Whether leaders and ISRs must have changed, because a single fault lasted long enough to force a failover.
     replaces: bool
     began: float
     healed: float = 0.0
@@ -37,7 +37,7 @@ class Round:
 
 @dataclass
 class Nemesis:
-    """Deals the faults so that each comes before any comes again."""
+    """Schedules faults from a shuffled deck, so that every kind is drawn before any is repeated."""
 
     rig: Rig
     history: History
@@ -46,22 +46,22 @@ class Nemesis:
     topics: tuple[str, ...]
     group: str
     say: Callable[[str], None]
-    #: How long each fault lasts, instead of a length by chance.
+    #: Duration of every fault, or None for random durations.
     hold_s: float | None = None
     rounds: list[Round] = field(default_factory=list)
-    #: Broken promises, and whatever else must not happen.
+    #: Violated guarantees and other failures.
     findings: list[str] = field(default_factory=list)
     _deck: list[Fault] = field(default_factory=list)
 
     def run(self, until: float) -> None:
-        """Rounds until that monotonic time; the last one is healed, too."""
+        """Runs rounds until the monotonic time `until`, including recovery from the last round."""
         while time.monotonic() < until:
             time.sleep(self.random.choice((0.5, 2.0, 4.0)))
             self._nobody_ended(set())
             self.round(self.deal())
 
     def round(self, mix: Iterable[Fault]) -> None:
-        """One round with these faults."""
+        """Injects the given faults concurrently and waits for the cluster to recover."""
         acts = self.acts(mix)
         names, targets = [of.name for of, _ in acts], [act.target for _, act in acts]
         this = Round(names, targets, len(acts) == 1 and _replaces(*acts[0]), time.monotonic())
@@ -78,7 +78,7 @@ class Nemesis:
         self._wait_whole(this)
 
     def deal(self) -> list[Fault]:
-        """One to three faults, the next ones of a shuffled deck."""
+        """Draws the next one to three faults from the shuffled deck."""
         mix: list[Fault] = []
         for _ in range(self.random.choice((1, 1, 2, 3))):
             if not self._deck:
@@ -88,7 +88,7 @@ class Nemesis:
         return mix
 
     def acts(self, mix: Iterable[Fault]) -> list[tuple[Fault, Act]]:
-        """Who gets which fault; one that finds nobody free goes back."""
+        """Assigns target nodes to faults. A fault without an available target returns to the deck."""
         taken: set[tuple[Harm, int]] = set()
         acts = []
         for of in mix:
@@ -115,7 +115,7 @@ class Nemesis:
         )
 
     def role_of(self, role: str, free: set[int]) -> int:
-        """Who plays a role now, among those that are free."""
+        """Picks a node from `free`, preferring the one that currently has `role`."""
         return roles.choose(self.rig, self.topics[0], self.group, self.random, role, free)
 
     def _run(self, of: Fault, act: Act) -> None:
@@ -123,7 +123,7 @@ class Nemesis:
         self.history.note("nemesis", "fault", phase="start", **fields)
         try:
             of.course(act)
-        except Exception as error:  # Whatever it is: the others go on, and the run is told.
+        except Exception as error:  # Report the exception and let the other faults continue.
             self.findings.append(f"{of.name} on {act.target}: {type(error).__name__}: {error}")
             self.say("".join(traceback.format_exception(error)))
         finally:
@@ -132,7 +132,7 @@ class Nemesis:
     def _nobody_ended(self, may: set[int]) -> None:
         for node in self.rig.cluster.node_ids:
             if node not in may and not self.rig.cluster.is_running(node):
-                self.findings.append(f"node {node} has ended, and nobody asked it to: {self._last_words(node)}")
+                self.findings.append(f"node {node} exited unexpectedly: {self._last_words(node)}")
                 self.rig.cluster.start_node(node)
 
     def _last_words(self, node: int) -> str:
@@ -140,7 +140,7 @@ class Nemesis:
         return " | ".join(lines[-2:])[:400]
 
     def _wait_whole(self, this: Round) -> None:
-        """R-19: every node ready, every replica in sync."""
+        """Waits until every node is running and every replica is in sync (R-19)."""
         began = time.monotonic()
         deadline = began + HEAL_LIMIT_S + _PATIENCE_S
         missing = "?"
@@ -149,8 +149,8 @@ class Nemesis:
             time.sleep(0.1)
         this.whole_after_s = time.monotonic() - began
         if missing or this.whole_after_s > HEAL_LIMIT_S:
-            state = f"NOT whole: {missing}" if missing else "whole"
-            self.findings.append(f"R-19, F-6: {this.whole_after_s:.0f} s after {this.faults} the cluster is {state}")
+            state = f"NOT recovered: {missing}" if missing else "recovered"
+            self.findings.append(f"R-19, F-6: {this.whole_after_s:.0f} s after {this.faults} the cluster has {state}")
         if missing:
             raise LimitExceeded(self.findings[-1])
         time.sleep(_SETTLE_S)
@@ -163,7 +163,7 @@ class Nemesis:
         for topic in self.topics:
             found = topics.describe(client, topic)
             if not found:
-                return f"nobody describes {topic}"
+                return f"no metadata for {topic}"
             for number, partition in found.items():
                 if partition.leader < 0 or len(partition.isr) < 3:
                     return f"{topic}-{number}: leader {partition.leader}, ISR {partition.isr}"

@@ -1,4 +1,4 @@
-"""Offsets are committed and asked for all the time, so that K-20 has something to judge."""
+"""Continuously commits and fetches offsets, so that the verifier can check them (K-20)."""
 
 import threading
 
@@ -7,17 +7,17 @@ from harness.commits import Committer
 from harness.history import History
 from harness.waiting import LimitExceeded, until
 
-#: A group for each partition of the coordinators' log: their names differ in the last letter, and so do their hashes.
+#: One group per `__consumer_offsets` partition. Consecutive group names hash to consecutive partitions.
 _COMMITTERS = 3
 _PAUSE_S = 0.3
 _LAST_ANSWER_S = 30.0
 
 
 class Offsets:
-    """Clients that commit, and one that watches the group of the load. A context manager: leaving it ends them."""
+    """Runs committing clients and a monitor of the workload group's offsets, for the duration of a `with` block."""
 
     def __init__(self, bootstrap: str, group: str, topic: str, partitions: int, history: History) -> None:
-        # Only the verifier judges it: a commit that is tried again may rightly come after a later one.
+        # Leave the checking to the verifier: a retried commit can legitimately be applied after a newer one.
         self._watch = CommitWatch(bootstrap, group, topic, partitions, history)
         self._clients = [Committer(bootstrap, history, f"committer-{number}", topic) for number in range(_COMMITTERS)]
         self.findings: list[str] = []

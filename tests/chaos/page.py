@@ -1,4 +1,4 @@
-"""The report as one page that needs nothing else: no script, no font, no picture from elsewhere."""
+"""Renders the chaos report as a self-contained HTML page."""
 
 from collections.abc import Sequence
 from html import escape
@@ -50,11 +50,11 @@ pre { white-space: pre-wrap; font-size: 12.5px; color: var(--faint); margin: 8px
 """
 
 
-_TITLES = {"valid": "every promise kept", "unproven": "too little was seen", "FAILED": "promises broken"}
+_TITLES = {"valid": "all guarantees held", "unproven": "not enough evidence", "FAILED": "guarantees violated"}
 
 
 def render(outcomes: Sequence["Outcome"], tallies: Sequence["Tally"], operations: int) -> str:
-    """The whole page."""
+    """Returns the HTML of the report."""
     words = {outcome.word for outcome in outcomes}
     good = words == {"valid"}
     verdict = next(word for word in ("FAILED", "unproven", "valid") if word in words)
@@ -71,13 +71,13 @@ def render(outcomes: Sequence["Outcome"], tallies: Sequence["Tally"], operations
     return (
         f'<!doctype html><html lang="en"><meta charset="utf-8"><title>{title}</title>'
         f'<meta name="viewport" content="width=device-width"><style>{_STYLE}</style><main><h1>{title}</h1>'
-        f'<p class="lead">{escape(outcomes[0].rig)}. Two clients write and read while faults come and go.</p>'
+        f'<p class="lead">{escape(outcomes[0].rig)}. Two clients produce and consume during the faults.</p>'
         f'<div class="tiles">{body}</div>{"".join(map(_episode, outcomes))}{_faults(tallies)}</main></html>\n'
     )
 
 
 def _faults(tallies: Sequence["Tally"]) -> str:
-    """The table of unavailability."""
+    """Renders the table of the longest stalls by fault."""
     rows = []
     for tally in tallies:
         slow = ' class="slow"' if tally.is_slow else ""
@@ -88,8 +88,8 @@ def _faults(tallies: Sequence["Tally"]) -> str:
         )
     return (
         '<section><h2>Unavailability by fault</h2><p class="faint">The longest time in which a partition acknowledged '
-        "nothing although a record waited, in seconds: where the fault came alone, and where others were on.</p>"
-        '<table><tr><th>fault</th><th class="text">what</th><th>times</th><th>seen in force</th><th>alone</th>'
+        "none of its pending records, in seconds: with this fault alone, and mixed with other faults.</p>"
+        '<table><tr><th>fault</th><th class="text">description</th><th>times</th><th>confirmed</th><th>alone</th>'
         f'<th>mixed</th><th>limit</th></tr>{"".join(rows)}</table></section>'
     )
 
@@ -107,6 +107,6 @@ def _episode(outcome: "Outcome") -> str:
         f'<span class="faint">{outcome.seconds:.0f} s; {escape(events) or "no events"}</span></div>'
         f'{chart.draw(outcome.figures) if outcome.figures.get("series") else ""}'
         f'{f"<ul class=findings>{findings}</ul>" if findings else ""}'
-        f"<details><summary>What the verifier says</summary><pre>{escape(outcome.said[:20_000])}</pre></details>"
+        f"<details><summary>Verifier output</summary><pre>{escape(outcome.said[:20_000])}</pre></details>"
         "</section>"
     )

@@ -1,11 +1,11 @@
-"""All three machines lose power at once under load, again and again: `tests/python.sh -m chaos.power`.
+"""Repeatedly simulate a power loss of all three nodes under load.
 
-The data are on ext4 file systems of their own. Power is lost as nodes see it: SIGKILL, then the file systems are shut
-down without writing out their journals, unmounted and mounted again; what was not synced is gone (P-12, P-13, S-1).
+Each node has its own ext4 file systems. The nodes are killed, and the file systems are shut down without a journal
+flush and then remounted, which discards unsynced data (P-12, P-13, S-1).
 
-In mode `ack` nothing acknowledged may be missing, doubled, moved or out of order. In mode `page` the unflushed tail may
-go: the controllers must have counted that it may, nothing acknowledged after the cut may be among it, and all replicas
-agree again.
+In flush mode `ack`, no acknowledged record may be lost, duplicated, moved or reordered. In mode `page`, the
+unflushed tail may be lost, but the controllers must report the possible loss, records acknowledged after the restart
+must survive, and the replicas must converge.
 """
 
 import argparse
@@ -35,7 +35,7 @@ from harness.waiting import until
 
 PARTITIONS = 12
 _TOPIC, _FAULT = "power", "power-all"
-#: What the client has waiting goes first, and a busy machine takes its time over it.
+#: Timeout for new records to be acknowledged. The client first sends its backlog, which is slow on a busy machine.
 _FLOW_LIMIT_S = 240.0
 _POSSIBLE_LOSS = "ottla_controller_possible_loss_elections_total"
 
@@ -45,7 +45,7 @@ def main() -> int:
     parser.add_argument("--binary", type=Path, default=target.default_binary(), help="default: %(default)s")
     parser.add_argument("--rounds", type=int, default=20, help="default: %(default)s")
     parser.add_argument("--flush", choices=("ack", "page"), default="ack", help="default: %(default)s")
-    parser.add_argument("--rate", type=float, default=1_000, help="records a second (default: %(default)s)")
+    parser.add_argument("--rate", type=float, default=1_000, help="records per second (default: %(default)s)")
     parser.add_argument("--seed", type=int, default=1, help="default: %(default)s")
     parser.add_argument("--inside", type=Path, help=argparse.SUPPRESS)
     arguments = parser.parse_args()
@@ -62,17 +62,17 @@ def main() -> int:
         print(f"!! SKIPPED chaos.power: {reason}", flush=True)
         return SKIPPED
     run = _ack if arguments.flush == "ack" else _page
-    what = f"{arguments.rounds} losses of power of all nodes, mode {arguments.flush}"
+    what = f"{arguments.rounds} power losses of all nodes, flush mode {arguments.flush}"
     code = play(console, rig.cluster, what, lambda: run(rig, arguments, console))
     sys.stdout.flush()
     if code == 0:
         shutil.rmtree(arguments.inside, ignore_errors=True)
-    # A client that cannot reach its cluster any more must not hold the end up.
+    # Skip interpreter cleanup, which can block on a client that can no longer reach the cluster.
     os._exit(code)
 
 
 def _ack(rig: Namespaces, arguments: argparse.Namespace, console: Console) -> None:
-    """One load over all rounds; the log is read after each."""
+    """Tests flush mode `ack` with one producer for all rounds, auditing the log after each round."""
     random, bootstrap = Random(arguments.seed), rig.cluster.bootstrap
     topics.create(bootstrap, _TOPIC, PARTITIONS)
     with History(arguments.inside / "history.jsonl") as history:
@@ -100,11 +100,11 @@ def _ack(rig: Namespaces, arguments: argparse.Namespace, console: Console) -> No
         against = violations(history)
         if against:
             raise Violation(against)
-    console.step(f"{load.acks.acked:,} acknowledged, none lost; the verifier calls the history valid")
+    console.step(f"{load.acks.acked:,} acknowledged, none lost; the history is valid")
 
 
 def _page(rig: Namespaces, arguments: argparse.Namespace, console: Console) -> None:
-    """A topic and a producer a round: one that has lost its past cannot go on as the same idempotent producer."""
+    """Tests flush mode `page`. Each round has a new topic and producer, because lost records break idempotence."""
     random, bootstrap, lost_in_all, counted = Random(arguments.seed), rig.cluster.bootstrap, 0, 0.0
     for number in range(1, arguments.rounds + 1):
         topic = f"{_TOPIC}-{number}"
@@ -120,7 +120,7 @@ def _page(rig: Namespaces, arguments: argparse.Namespace, console: Console) -> N
         there = {number_of(record) for record in LogReader(bootstrap, topic)}
         lost = [ack for ack in load.acks.acks() if ack.record not in there]
         lost_in_all += len(lost)
-        # Controllers that start again count what is in their log.
+        # The counter survives restarts, because controllers rebuild it by replaying the metadata log.
         before, counted = counted, max(http.metric(rig.http(node), _POSSIBLE_LOSS) or 0 for node in rig.broker_ids)
         elections = counted - before
         console.step(
@@ -129,25 +129,25 @@ def _page(rig: Namespaces, arguments: argparse.Namespace, console: Console) -> N
         )
         if lost and elections <= 0:
             raise Violation(
-                [f"P-13: {len(lost)} acknowledged records are gone, and no election counts as a possible loss"]
+                [f"P-13: {len(lost)} acknowledged records were lost, but no election reported a possible loss"]
             )
         late = [ack for ack in lost if ack.acked_at > cut_at + took]
         if late or load.acks.errors:
-            raise Violation([f"acknowledged after the cut, and lost: {ack}" for ack in late] + load.acks.errors)
-    console.step(f"{lost_in_all:,} lost in all; the controllers count {counted:.0f} elections with possible loss")
+            raise Violation([f"acknowledged after the restart but lost: {ack}" for ack in late] + load.acks.errors)
+    console.step(f"{lost_in_all:,} records lost in total; {counted:.0f} elections reported a possible loss")
 
 
 def _lose_power(rig: Namespaces, random: Random, history: History | None) -> float:
-    """Seconds until every node is ready again."""
+    """Cuts power to all nodes and restarts them. Returns the seconds until all are ready."""
     fields = {"fault": _FAULT, "target": "all nodes"}
     if history:
         history.note("nemesis", "fault", phase="start", **fields)
     began = rig.cluster.kill(*rig.broker_ids)
     dead = cut_power(rig, rig.broker_ids)
     if not dead:
-        raise RuntimeError("a file system can still be written: no power was lost")
+        raise RuntimeError("the power loss had no effect: a file system is still writable")
     if history:
-        history.note("nemesis", "fault", phase="probe", in_force=True, seen="writes end in errors", **fields)
+        history.note("nemesis", "fault", phase="probe", in_force=True, seen="writes fail", **fields)
     restore_disks(rig, rig.broker_ids)
     for node in random.sample(rig.broker_ids, len(rig.broker_ids)):
         rig.cluster.start_node(node)
@@ -162,7 +162,7 @@ def _lose_power(rig: Namespaces, random: Random, history: History | None) -> flo
 def _await_flow(rig: Namespaces, load: SteadyLoad) -> None:
     since = len(load.acks)
     every = partial(lambda since: len(load.first_acks_after(0, since)) == PARTITIONS, since)
-    until("acknowledgements on every partition after the cut", _FLOW_LIMIT_S, every)
+    until("acknowledgements on every partition after the power loss", _FLOW_LIMIT_S, every)
     topics.wait_in_sync(rig.cluster, load.topic)
 
 

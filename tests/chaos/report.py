@@ -1,4 +1,4 @@
-"""What a run came to, over all its episodes: the text for people, the page for a browser."""
+"""Summarizes all episodes of a chaos run as terminal output and as an HTML report."""
 
 import json
 from collections import defaultdict
@@ -14,39 +14,39 @@ from harness.console import Console
 
 @dataclass
 class Tally:
-    """One kind of fault over a whole run."""
+    """Statistics for one kind of fault over a whole run."""
 
     name: str
     times: int = 0
     seen: int = 0
-    #: The longest stall of a partition, each time it came: alone, and among others.
+    #: The longest partition stall of each injection, without (`alone_s`) and with (`mixed_s`) concurrent faults.
     alone_s: list[float] = field(default_factory=list)
     mixed_s: list[float] = field(default_factory=list)
 
     @property
     def limit_s(self) -> float:
-        """What section "Figures" of docs/reference/reliability.md allows where it comes alone."""
+        """The longest stall that docs/reference/reliability.md allows when this is the only active fault."""
         return FAULTS[self.name].stall_s
 
     @property
     def is_slow(self) -> bool:
-        """Whether it took the service away for longer than that."""
+        """Whether this fault alone caused a stall longer than `limit_s`."""
         return max(self.alone_s, default=0.0) > self.limit_s
 
 
 def load(path: Path) -> Outcome:
-    """An episode's result, as its process left it."""
+    """Loads the outcome that an episode's process saved."""
     found = json.loads(path.read_text())
     return Outcome(**{**found, "settings": Settings(**found["settings"])})
 
 
 def lost(seed: int, rig: str, code: int) -> Outcome:
-    """An episode whose process ended without a result."""
-    return Outcome(Settings(seed, 0, [], 0), rig, findings=[f"the episode's process ended with {code}"])
+    """Returns a failed outcome for an episode whose process exited without saving a result."""
+    return Outcome(Settings(seed, 0, [], 0), rig, findings=[f"the episode's process exited with code {code}"])
 
 
 def tallies(outcomes: Sequence[Outcome]) -> list[Tally]:
-    """By kind of fault, the most disruptive first."""
+    """Returns statistics by kind of fault, longest stall first."""
     found: dict[str, Tally] = {}
     for outcome in outcomes:
         faults = outcome.figures.get("faults", [])
@@ -60,7 +60,7 @@ def tallies(outcomes: Sequence[Outcome]) -> list[Tally]:
 
 
 def operations(outcomes: Sequence[Outcome]) -> int:
-    """All that clients asked for."""
+    """Returns the total number of completed client operations."""
     counts: dict[str, int] = defaultdict(int)
     for outcome in outcomes:
         for kind, count in outcome.figures.get("operations", {}).items():
@@ -69,7 +69,7 @@ def operations(outcomes: Sequence[Outcome]) -> int:
 
 
 def print_summary(outcomes: Sequence[Outcome]) -> None:
-    """Tables on the terminal."""
+    """Prints the stalls by fault, and each episode's timeline and verdict."""
     console = Console()
     console.table(("fault", "times", "seen", "alone s", "mixed s", "limit s"), [
         (t.name, t.times, t.seen, max(t.alone_s, default=0.0), max(t.mixed_s, default=0.0), t.limit_s)
@@ -77,7 +77,7 @@ def print_summary(outcomes: Sequence[Outcome]) -> None:
     ])
     for tally in tallies(outcomes):
         if tally.is_slow:
-            print(f"!! SLOW: {tally.name}: a partition stood still for {max(tally.alone_s):.1f} s")
+            print(f"!! SLOW: {tally.name}: a partition stalled for {max(tally.alone_s):.1f} s")
     for outcome in outcomes:
         _print_timeline(console, outcome)
         done = f"{operations([outcome]):,} operations, {outcome.seconds:.0f} s"
@@ -94,28 +94,28 @@ def print_summary(outcomes: Sequence[Outcome]) -> None:
 def _print_timeline(console: Console, outcome: Outcome) -> None:
     faults = outcome.figures.get("faults", [])
     if faults:
-        print(f"\nseed {outcome.settings.seed}, faults by second:")
+        print(f"\nseed {outcome.settings.seed}, fault timeline in seconds:")
         console.table(("from", "to", "fault", "at", "longest stall s"), [
             (f"{of['at']:.0f}", f"{of['end']:.0f}", of["fault"], of["target"], of["stall_s"]) for of in faults
         ])
 
 
 def _rates(outcome: Outcome) -> str:
-    """What clients got, all together."""
+    """Formats the combined throughput and failure count of all clients."""
     seconds = max(outcome.figures.get("seconds", 0), 1)
     sums: dict[str, int] = defaultdict(int)
     for name, counts in outcome.figures.get("series", {}).items():
         sums[name.split()[0]] += sum(counts)
     written, failed, read = (sums[what] for what in ("acknowledged", "failed", "read"))
-    return f"{written / seconds:,.0f} records a second written, {read / seconds:,.0f} read, {failed:,} writes failed"
+    return f"{written / seconds:,.0f} records/s written, {read / seconds:,.0f} read, {failed:,} writes failed"
 
 
 def write_page(path: Path, outcomes: Sequence[Outcome]) -> None:
-    """One file with everything in it."""
+    """Writes the HTML report."""
     path.write_text(page.render(outcomes, tallies(outcomes), operations(outcomes)))
     print(f"report: {path.absolute()}", flush=True)
 
 
 def _meet(one: dict[str, float], other: dict[str, float]) -> bool:
-    """Whether two faults were on at once, or so near that a stall may be either's."""
+    """Returns whether two faults overlapped or were so close that either could have caused a stall."""
     return one["at"] < other["end"] + 5 and other["at"] < one["end"] + 5

@@ -1,4 +1,4 @@
-"""What faults are done to: a cluster, its links, and its disks where they are ours."""
+"""The environment that faults act on: a cluster, its network links and, if controllable, its disks."""
 
 import abc
 from collections.abc import Callable, Mapping
@@ -13,7 +13,7 @@ from harness.shim import Shim
 
 @dataclass(frozen=True)
 class NodeDisks:
-    """The file systems of one node, and what makes them fail."""
+    """A node's file systems and its fault-injection shim."""
 
     log: SmallDisk
     metadata: SmallDisk
@@ -22,58 +22,58 @@ class NodeDisks:
 
 @dataclass(frozen=True)
 class Ports:
-    """Where the roles of any node listen."""
+    """The controller and replication ports of all nodes."""
 
     controller: tuple[int, ...]
     replication: tuple[int, ...]
 
 
 class Rig(abc.ABC):
-    """Three nodes that may be harmed in every way that the machine allows."""
+    """A three-node cluster with the controls needed to inject faults."""
 
     name: str
-    #: The program that the nodes run, which is the command line, too.
+    #: The `ottla` binary, used both as the server and as the CLI.
     binary: Path
     cluster: Cluster
     links: Links
     ports: Ports
-    #: Empty where the disks are not ours to spoil.
+    #: Disks by node id. Empty if the environment does not support disk faults.
     disks: Mapping[int, NodeDisks] = {}
 
     @property
     def broker_ids(self) -> tuple[int, ...]:
-        """Every broker."""
+        """The ids of all brokers."""
         return self.cluster.broker_ids
 
     @abc.abstractmethod
     def http(self, node: int) -> tuple[str, int]:
-        """Where clients find a node's health and metrics."""
+        """Returns the address of the node's health and metrics endpoints."""
 
     @abc.abstractmethod
     def kafka(self, node: int) -> tuple[str, int]:
-        """Where clients reach a node."""
+        """Returns the address of the node's client listener."""
 
     @abc.abstractmethod
     def pid(self, node: int) -> int:
-        """A running node's process, as this machine numbers it."""
+        """Returns the host pid of a running node."""
 
     @abc.abstractmethod
     def data_dir(self, node: int) -> Path:
-        """Where this machine sees a node's partitions."""
+        """Returns the host path of the node's log directory."""
 
     @abc.abstractmethod
     def log_text(self, node: int) -> str:
-        """All that a node has printed."""
+        """Returns the node's complete log output."""
 
     def start_wrongly(self, node: int, changes: Mapping[str, str], limit_s: float) -> tuple[int | None, str]:
-        """Starts a node that is down with properties that are not its own; its exit code and what it said.
+        """Starts a stopped node with wrong properties, and returns its exit code and output.
 
-        None where it had not ended by then; it has now.
+        If the node is still running after `limit_s`, it is killed and the exit code is None.
         """
         raise NotImplementedError(self.name)
 
     def heal(self, say: Callable[[str], None]) -> None:
-        """Undoes whatever is still wrong, and starts who is down. `say`: told of what had to be undone."""
+        """Removes any remaining faults and starts stopped nodes. Reports paused or stopped nodes through `say`."""
         for node in self.cluster.node_ids:
             if self.cluster.is_running(node) and self.cluster.is_paused(node):
                 say(f"node {node} was still paused")

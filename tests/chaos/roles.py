@@ -1,4 +1,4 @@
-"""Who plays which part at the moment: faults are aimed at roles, not at numbers."""
+"""Finds the node that currently has a role, so that faults can target a leader, controller or coordinator."""
 
 from collections import Counter
 from random import Random
@@ -10,7 +10,7 @@ ROLES = ("leader", "follower", "controller", "coordinator", "any")
 
 
 def choose(rig: Rig, topic: str, group: str, random: Random, role: str, free: set[int]) -> int:
-    """A node of this role among those that are free; any of them where nobody plays it."""
+    """Returns the node with `role` if it is in `free`, otherwise a random node from `free`."""
     found = _of(rig, topic, group, role)
     return found if found in free else random.choice(sorted(free))
 

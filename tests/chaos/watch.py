@@ -1,4 +1,4 @@
-"""Watches the cluster from outside: leaders and coordinators that change, ISRs that do, logs that are cut."""
+"""Records leader changes, coordinator moves, ISR changes and log truncations in the history."""
 
 import threading
 from collections.abc import Mapping
@@ -10,21 +10,21 @@ from harness.history import Fields, History, place
 from harness.topics import Partition
 
 _EVERY_S = 0.25
-#: Who leads a partition of this log coordinates the groups in it.
+#: The leader of a partition of this topic is the coordinator of the groups in that partition.
 _OFFSETS = "__consumer_offsets"
-#: What a node logs when it cuts its log back to its leader's.
+#: The message that a follower logs when it truncates its log to match the leader's.
 _TRUNCATING = "truncating log"
 
 
 class Watch:
-    """A thread that writes events into the history. A context manager."""
+    """A thread that polls metadata and records changes in the history, for the duration of a `with` block."""
 
     def __init__(self, rig: Rig, names: tuple[str, ...], history: History) -> None:
         self._rig, self._names, self._history = rig, names, history
         self._known: dict[tuple[str, int], Partition] = {}
         self._over = threading.Event()
         self._thread = threading.Thread(target=self._run, name="watch")
-        #: How often each event was seen.
+        #: Number of occurrences by event type.
         self.events: dict[str, int] = {}
 
     def __enter__(self) -> "Watch":
@@ -42,12 +42,12 @@ class Watch:
             self.take(topics.describe_all(client) or {})
 
     def take(self, found: Mapping[str, Mapping[int, Partition]]) -> None:
-        """Notes what has changed in the metadata since the last time."""
+        """Records the leader and ISR changes since the previous metadata snapshot."""
         for name in (*self._names, _OFFSETS):
             for number, now in found.get(name, {}).items():
                 before = self._known.get((name, number), now)
                 self._compare(name, number, before, now)
-                # With nobody leading for a moment, the next leader is still compared with the last one.
+                # Remember the last leader while there is none, so that the next leader is compared with it.
                 self._known[name, number] = now if now.leader >= 0 else replace(now, leader=before.leader)
 
     def _compare(self, name: str, number: int, before: Partition, now: Partition) -> None:
@@ -60,7 +60,7 @@ class Watch:
             self._note("isr-growth", f"{before.isr}, then {now.isr}", place(name, number))
 
     def _count_truncations(self) -> None:
-        # A counter would begin anew with each start of its node; the log goes on.
+        # Counts truncations in the node logs. A metric would be reset by every restart.
         for node in self._rig.cluster.node_ids:
             count = self._rig.log_text(node).count(_TRUNCATING)
             if count:

@@ -1,4 +1,4 @@
-"""The faults, by what they harm. Importing a module registers its faults."""
+"""The faults, grouped by the resource they affect. Importing a module registers its faults."""
 
 from chaos.kinds import disks, network, operator, processes, whole
 

@@ -1,4 +1,4 @@
-"""Disks that lose power, fail, hang, run full, forget and lie; and the clock, which the same shim moves."""
+"""Disk faults (power loss, I/O errors, delays, full disks, lost and corrupt files) and wall clock jumps."""
 
 import os
 import shutil
@@ -12,19 +12,19 @@ _CLOCK_JUMPS_S = (-86_400 * 30, -3_600, -5, 5, 700, 3_600, 86_400 * 30)
 
 
 def restart(act: Act, node: int) -> None:
-    """Ends a node in whatever state it is, and starts it again."""
+    """Kills the node if it is still running, and restarts it."""
     act.rig.cluster.kill(node)
     act.rig.cluster.restart(node)
 
 
 @fault("power", "N-4", Harm.PROCESS, Harm.DISK, seconds=(0.0, 6.0), local=True, replaced_after_s=4.0)
 def power(act: Act) -> None:
-    """one machine loses power: what it had not synced is gone"""
+    """one node loses power, and with it all unsynced data"""
     lose_power(act)
 
 
 def cut_power(rig: Rig, nodes: tuple[int, ...]) -> bool:
-    """The processes are dead: no byte of theirs reaches their disks any more. Whether a probe agrees."""
+    """Shuts down the file systems of already killed nodes. Returns whether writes now fail on all of them."""
     disks = [disk for node in nodes for disk in (rig.disks[node].log, rig.disks[node].metadata)]
     for disk in disks:
         disk.cut_power()
@@ -32,18 +32,18 @@ def cut_power(rig: Rig, nodes: tuple[int, ...]) -> bool:
 
 
 def restore_disks(rig: Rig, nodes: tuple[int, ...]) -> None:
-    """They hold what was synced, and the nodes take it for what it is."""
+    """Remounts the nodes' file systems with only the synced data, and simulates a reboot."""
     for node in nodes:
         rig.disks[node].log.restore_power()
-        # The kernel is still the same; a directory that cannot say from which boot it is counts as from another (R-14).
+        # The kernel's boot id has not changed. Delete the stored one so that the node assumes a reboot (R-14).
         (rig.disks[node].log.path / "ottla-boot").unlink(missing_ok=True)
         rig.disks[node].metadata.restore_power()
 
 
 def lose_power(act: Act) -> None:
-    """Nodes die with their disks, and start some time later, in an order by chance."""
+    """Kills the nodes, discards their unsynced data and later restarts them in random order."""
     act.rig.cluster.kill(*act.nodes)
-    act.seen(cut_power(act.rig, act.nodes), "every write to their file systems ends in an error")
+    act.seen(cut_power(act.rig, act.nodes), "writes to the file systems fail")
     act.hold()
     restore_disks(act.rig, act.nodes)
     for node in act.random.sample(act.nodes, len(act.nodes)):
@@ -53,12 +53,12 @@ def lose_power(act: Act) -> None:
 
 
 def _shimmed(act: Act, plan: str, containing: str) -> None:
-    """Calls on a node's files meet what is planned, for a while; those of a node that is away once it is back."""
+    """Applies a shim fault plan to the node for the fault's duration. A stopped node is affected once it restarts."""
     shim = act.rig.disks[act.node].shim
     before = shim.hits(containing)
     shim.plan(plan)
     try:
-        act.seen(act.until(lambda: shim.hits(containing) > before, 30), f"calls met it: {plan}")
+        act.seen(act.until(lambda: shim.hits(containing) > before, 30), f"the shim injected {plan}")
         act.hold()
     finally:
         shim.clear()
@@ -66,19 +66,19 @@ def _shimmed(act: Act, plan: str, containing: str) -> None:
 
 @fault("slow-disk", "N-14", Harm.DISK, seconds=(3.0, 15.0), local=True, stall_s=25.0)
 def slow_disk(act: Act) -> None:
-    """the syncs of a log directory take between 50 ms and for ever"""
+    """each sync in the log directory takes between 50 ms and the whole duration of the fault"""
     _shimmed(act, f"at=/log/ sync-delay={act.random.choice((50, 300, 1000, 60_000))}", "/log/")
 
 
 @fault("slow-metadata", "N-14", Harm.DISK, seconds=(3.0, 10.0), local=True, stall_s=25.0)
 def slow_metadata(act: Act) -> None:
-    """the syncs of a metadata directory take between 50 ms and a second"""
+    """each sync in the metadata directory takes between 50 ms and 1 s"""
     _shimmed(act, f"at=/metadata/ sync-delay={act.random.choice((50, 300, 1000))}", "/metadata/")
 
 
 @fault("io-error", "N-15", Harm.DISK, Harm.PROCESS, seconds=(1.0, 6.0), local=True)
 def io_error(act: Act) -> None:
-    """syncs or writes to a log directory fail; the directory stays failed until the node is started again"""
+    """syncs or writes in the log directory fail; the directory stays offline until the node restarts"""
     act.may_end.add(act.node)
     _shimmed(act, f"at=/log/ {act.random.choice(('sync-eio', 'write-eio'))}", "/log/")
     restart(act, act.node)
@@ -86,16 +86,16 @@ def io_error(act: Act) -> None:
 
 @fault("io-error-metadata", "N-15", Harm.DISK, Harm.PROCESS, seconds=(1.0, 6.0), local=True)
 def io_error_metadata(act: Act) -> None:
-    """syncs of a metadata directory fail, which ends the node"""
+    """syncs in the metadata directory fail, which makes the node exit"""
     act.may_end.add(act.node)
     _shimmed(act, "at=/metadata/ sync-eio", "/metadata/")
     restart(act, act.node)
 
 
-# A node cannot start without room for its own small files: nobody else restarts this one meanwhile.
+# A node cannot start on a full disk, so claim its process to keep other faults from restarting it.
 @fault("full-disk", "N-13", Harm.DISK, Harm.PROCESS, seconds=(2.0, 10.0), local=True)
 def full_disk(act: Act) -> None:
-    """a log directory has not a byte left, and gets space back"""
+    """the log directory's disk fills up completely, then space is freed"""
     disk = act.rig.disks[act.node].log
     disk.fill()
     try:
@@ -107,7 +107,7 @@ def full_disk(act: Act) -> None:
 
 @fault("full-metadata", "N-13", Harm.DISK, Harm.PROCESS, seconds=(2.0, 10.0), local=True)
 def full_metadata(act: Act) -> None:
-    """a metadata directory has not a byte left: a store that cannot write ends its node, with the reason"""
+    """the metadata directory's disk fills up completely; the node exits with an error if a write fails"""
     act.may_end.add(act.node)
     disk = act.rig.disks[act.node].metadata
     disk.fill()
@@ -117,19 +117,19 @@ def full_metadata(act: Act) -> None:
     finally:
         disk.release()
     if not act.rig.cluster.is_running(act.node):
-        act.say(f"node {act.node} had ended")
+        act.say(f"node {act.node} exited")
         restart(act, act.node)
 
 
 @fault("clock", "N-16", Harm.DISK, seconds=(2.0, 12.0), local=True)
 def clock(act: Act) -> None:
-    """a node's wall clock jumps by seconds, hours or a month, either way, and back"""
+    """a node's wall clock jumps forward or backward by seconds, hours or a month, then returns"""
     _shimmed(act, f"clock={act.random.choice(_CLOCK_JUMPS_S)}", "")
 
 
 @fault("wipe", "N-17", Harm.PROCESS, Harm.DISK, Harm.DATA, seconds=(0.0, 5.0), local=True)
 def wipe(act: Act) -> None:
-    """a node comes back with its partitions gone, or its metadata, or all"""
+    """a node restarts with an empty log directory, an empty metadata directory, or both"""
     act.rig.cluster.kill(act.node)
     disks = act.rig.disks[act.node]
     chosen = act.random.choice(((disks.log,), (disks.metadata,), (disks.log, disks.metadata)))
@@ -142,7 +142,7 @@ def wipe(act: Act) -> None:
 
 
 def empty(directory: Path) -> None:
-    """Removes all that a node has put there."""
+    """Deletes everything in the directory except lost+found."""
     for path in directory.iterdir():
         if path.is_dir() and path.name != "lost+found":
             shutil.rmtree(path)
@@ -152,8 +152,8 @@ def empty(directory: Path) -> None:
 
 @fault("derived-files", "N-18", Harm.PROCESS, Harm.DISK, seconds=(0.0, 2.0), local=True)
 def derived_files(act: Act) -> None:
-    """indexes, checkpoints and producer snapshots of a stopped node are deleted, cut or scrambled (S-3)"""
-    # A cluster that has just begun has none yet.
+    """a stopped node's indexes, checkpoints and producer snapshots are deleted, truncated or corrupted (S-3)"""
+    # A new cluster has no index or checkpoint files yet.
     act.until(lambda: len(_derived(act)) > 1, 30)
     act.rig.cluster.kill(act.node)
     harms: tuple[Callable[[Path], None], ...] = (_delete, _halve, _scramble)
@@ -168,7 +168,7 @@ def derived_files(act: Act) -> None:
 
 def _derived(act: Act) -> list[Path]:
     kinds = (".index", ".timeindex", ".txnindex", ".snapshot", "checkpoint")
-    # Partitions may be deleted while this looks.
+    # os.walk tolerates partition directories that are deleted during the scan.
     everything = os.walk(act.rig.data_dir(act.node))
     return [Path(at) / name for at, _, names in everything for name in names if name.endswith(kinds)]
 

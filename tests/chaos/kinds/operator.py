@@ -1,4 +1,4 @@
-"""Mistakes of whoever runs the cluster: the node refuses to start, with its reason in one line."""
+"""Operator mistakes. A misconfigured node must exit at startup with a one-line reason."""
 
 from chaos.fault import Act, Harm, fault
 from harness.waiting import LimitExceeded
@@ -18,8 +18,8 @@ def mistake(act: Act) -> None:
     act.rig.cluster.kill(act.node)
     code, said = act.rig.start_wrongly(act.node, changes, _REFUSAL_LIMIT_S)
     if code is None:
-        raise LimitExceeded(f"N-27: with {changes} node {act.node} runs on after {_REFUSAL_LIMIT_S:.0f} s")
+        raise LimitExceeded(f"N-27: node {act.node} did not exit in {_REFUSAL_LIMIT_S:.0f} s with {changes}")
     lines = [line for line in said.splitlines() if reason in line]
-    act.seen(code > 0 and bool(lines), f"with {changes} it ended with {code}: {(lines or said.splitlines())[-1:]}")
+    act.seen(code > 0 and bool(lines), f"exit code {code} with {changes}: {(lines or said.splitlines())[-1:]}")
     act.hold()
     act.rig.cluster.restart(act.node)

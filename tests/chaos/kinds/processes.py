@@ -1,41 +1,41 @@
-"""Processes that die, stop, stand still or starve."""
+"""Process faults: kills, graceful stops, pauses, and CPU and file descriptor starvation."""
 
 import resource
 import time
 
 from chaos.fault import Act, Harm, fault
 
-#: Sessions last 2 s.
+#: Pause durations below and above the broker session timeout of 2 s.
 _SHORT_S, _LONG_S = (0.2, 1.5), (3.0, 10.0)
 
 
 @fault("kill", "N-1, N-21", Harm.PROCESS, seconds=(0.0, 8.0), replaced_after_s=4.0)
 def kill(act: Act) -> None:
-    """SIGKILL of one node, which is started again"""
+    """one node is killed with SIGKILL and restarted"""
     act.rig.cluster.kill(act.node)
-    act.seen(act.unreachable(act.node), "it accepts no connection")
+    act.seen(act.unreachable(act.node), "the node accepts no connections")
     act.hold()
     act.rig.cluster.restart(act.node)
 
 
 @fault("stop", "N-2", Harm.PROCESS, seconds=(0.0, 3.0), stall_s=3.0, replaced_after_s=1.0)
 def stop(act: Act) -> None:
-    """SIGTERM, an orderly end, and a new start"""
+    """one node is shut down gracefully with SIGTERM and restarted"""
     act.rig.cluster.stop(act.node)
-    act.seen(act.unreachable(act.node), "it has ended in order")
+    act.seen(act.unreachable(act.node), "the node shut down gracefully")
     act.hold()
     act.rig.cluster.restart(act.node)
 
 
 @fault("hiccup", "N-3", Harm.PROCESS, seconds=_SHORT_S)
 def hiccup(act: Act) -> None:
-    """a process stands still for less than its session"""
+    """a node is paused for less than the broker session timeout"""
     _pause(act)
 
 
 @fault("pause", "N-3, N-21", Harm.PROCESS, seconds=_LONG_S, replaced_after_s=6.0)
 def pause(act: Act) -> None:
-    """a process stands still for longer than its session, and goes on as if nothing had been"""
+    """a node is paused for longer than the broker session timeout, then resumed"""
     _pause(act)
 
 
@@ -43,7 +43,7 @@ def _pause(act: Act) -> None:
     cluster = act.rig.cluster
     cluster.pause(act.node)
     try:
-        act.seen(act.until(lambda: cluster.is_paused(act.node), 5), "the system says that it stands still")
+        act.seen(act.until(lambda: cluster.is_paused(act.node), 5), "the process is suspended")
         act.hold()
     finally:
         cluster.resume(act.node)
@@ -51,28 +51,28 @@ def _pause(act: Act) -> None:
 
 @fault("starve", "N-26", Harm.PROCESS, seconds=(5.0, 12.0), stall_s=25.0)
 def starve(act: Act) -> None:
-    """a process gets a twentieth of its time"""
+    """a node is paused 95% of the time"""
     cluster, end = act.rig.cluster, time.monotonic() + act.seconds
     stops = 0
     while time.monotonic() < end:
         cluster.pause(act.node)
         time.sleep(0.095)
-        # A process that waits for a processor stands still only once it would have got one.
+        # Check after the sleep: a process that is waiting for a CPU only stops once it is scheduled.
         stops += cluster.is_paused(act.node)
         cluster.resume(act.node)
         time.sleep(0.005)
-    act.seen(stops > 20, f"it stood still {stops} times, 95 of 100 ms")
+    act.seen(stops > 20, f"paused {stops} times for 95 of every 100 ms")
 
 
 @fault("few-files", "N-26", Harm.PROCESS, seconds=(3.0, 10.0), local=True)
 def few_files(act: Act) -> None:
-    """a process may open no more files and accept no more connections than it has"""
+    """a node runs out of file descriptors and cannot open files or accept connections"""
     pid, refusals = act.rig.pid(act.node), _without_files(act)
     before = resource.prlimit(pid, resource.RLIMIT_NOFILE)
-    # The limit is one above the highest number that may be given out, whatever is free below.
+    # RLIMIT_NOFILE bounds the descriptor number, so a limit of 3 prevents every new descriptor.
     resource.prlimit(pid, resource.RLIMIT_NOFILE, (3, before[1]))
     try:
-        act.seen(act.until(lambda: _without_files(act) > refusals, 10), "it logs that it has too many open files")
+        act.seen(act.until(lambda: _without_files(act) > refusals, 10), "the node logs EMFILE errors")
         act.hold()
     finally:
         if act.rig.cluster.is_running(act.node):
@@ -80,6 +80,6 @@ def few_files(act: Act) -> None:
 
 
 def _without_files(act: Act) -> int:
-    """How often a node has said that it could not open a file or take a connection, the one made here included."""
+    """Opens a connection to provoke EMFILE, and returns how many such errors the node has logged."""
     act.unreachable(act.node)
     return act.rig.log_text(act.node).count("Too many open files")

@@ -1,4 +1,4 @@
-"""What befalls the whole cluster, or goes on for long: storms, kills of all, restarts in turn, moves."""
+"""Cluster-wide and long-running faults: full outages, repeated kills, rolling restarts and reassignments."""
 
 import shutil
 import tempfile
@@ -13,7 +13,7 @@ from chaos.kinds.disks import empty, lose_power
 from harness import http, topics
 from reassign.moves import Moves
 
-#: After how many entries the controllers of these runs take a snapshot.
+#: Number of metadata log entries between controller snapshots in chaos runs.
 SNAPSHOT_ENTRIES = 100
 _CHANGES = 250
 _STALE = "ottla_broker_stale_directories_total"
@@ -22,9 +22,9 @@ _APPLIED = "kafka_controller_kafkacontroller_lastappliedrecordoffset"
 
 @fault("kill-all", "N-22", Harm.PROCESS, everyone=True, seconds=(0.0, 3.0), stall_s=60.0)
 def kill_all(act: Act) -> None:
-    """SIGKILL of every node at once; they are started in any order, with gaps"""
+    """all nodes are killed simultaneously, then restarted in random order with random delays"""
     act.rig.cluster.kill(*act.nodes)
-    act.seen(all(act.unreachable(node) for node in act.nodes), "nobody accepts a connection")
+    act.seen(all(act.unreachable(node) for node in act.nodes), "no node accepts connections")
     act.hold()
     for node in act.random.sample(act.nodes, len(act.nodes)):
         act.rig.cluster.start_node(node)
@@ -35,11 +35,11 @@ def kill_all(act: Act) -> None:
 
 @fault("power-all", "N-4", Harm.PROCESS, Harm.DISK, everyone=True, seconds=(0.0, 2.0), local=True, stall_s=60.0)
 def power_all(act: Act) -> None:
-    """every machine loses power at once"""
+    """all nodes lose power simultaneously"""
     lose_power(act)
 
 
-# Only one node loses data. Holding every process already excludes the other faults that lose data.
+# Only one node loses data. Claiming every node's process already excludes the other data-loss faults.
 @fault("restore", "R-22", Harm.PROCESS, Harm.DISK, everyone=True, local=True, stall_s=60.0)
 def restore(act: Act) -> None:
     """all nodes are killed in turn; the last one returns first, on an older copy of its log directory"""
@@ -68,10 +68,10 @@ def restore(act: Act) -> None:
 
 @fault("majority", "N-21", Harm.PROCESS, everyone=True, seconds=(1.0, 8.0), stall_s=60.0)
 def majority(act: Act) -> None:
-    """two of three nodes are killed: who is left can decide nothing"""
+    """two of the three nodes are killed, so the controller quorum is lost"""
     gone = tuple(act.random.sample(act.nodes, 2))
     act.rig.cluster.kill(*gone)
-    act.seen(all(act.unreachable(node) for node in gone), f"nodes {gone} accept no connection")
+    act.seen(all(act.unreachable(node) for node in gone), f"nodes {gone} accept no connections")
     act.hold()
     for node in gone:
         act.rig.cluster.start_node(node)
@@ -81,7 +81,7 @@ def majority(act: Act) -> None:
 
 @fault("storm", "N-19", Harm.PROCESS, everyone=True, seconds=(15.0, 40.0), stall_s=60.0, replaced_after_s=0.0)
 def storm(act: Act) -> None:
-    """every node is killed again and again, every 2 to 10 s at random"""
+    """every node is killed repeatedly, at random intervals of 2 to 10 s"""
     end, kills = time.monotonic() + act.seconds, 0
     due = {node: time.monotonic() + act.random.uniform(0, 5) for node in act.nodes}
     while time.monotonic() < end:
@@ -98,10 +98,10 @@ def storm(act: Act) -> None:
 
 @fault("rolling", "N-20", Harm.PROCESS, everyone=True, stall_s=3.0, replaced_after_s=0.0)
 def rolling(act: Act) -> None:
-    """every node is restarted in turn with SIGTERM, each once the one before is back in every ISR"""
+    """a rolling restart with SIGTERM, waiting for each node to rejoin every ISR"""
     for node in act.nodes:
         act.rig.cluster.stop(node)
-        act.seen(act.unreachable(node), f"node {node} has ended in order")
+        act.seen(act.unreachable(node), f"node {node} shut down gracefully")
         act.rig.cluster.restart(node)
         for topic in act.topics:
             topics.wait_in_sync(act.rig.cluster, topic)
@@ -109,7 +109,7 @@ def rolling(act: Act) -> None:
 
 @fault("moves", "N-23", everyone=True, seconds=(5.0, 15.0), stall_s=15.0)
 def moves(act: Act) -> None:
-    """replicas leave partitions and come back, and leadership moves with them"""
+    """partition reassignments remove and re-add replicas, including leaders"""
     asked = Moves(act.rig.cluster.bootstrap, act.random.choice(act.topics))
     before = asked.replicas()
     end, taken = time.monotonic() + act.seconds, 0
@@ -118,7 +118,7 @@ def moves(act: Act) -> None:
             plan = {number: _others(act, replicas) for number, replicas in before.items()}
             taken += len(plan) - len(asked.ask(plan))
             act.hold(act.random.uniform(0.5, 4.0))
-        act.seen(taken > 0, f"{taken} moves of {asked.topic} were taken")
+        act.seen(taken > 0, f"{taken} reassignments of {asked.topic} were accepted")
     finally:
         act.until(lambda: not asked.ask(before), 60)
         asked.wait(60)
@@ -128,11 +128,11 @@ def _others(act: Act, replicas: tuple[int, ...]) -> tuple[int, ...]:
     return tuple(act.random.sample(replicas, act.random.choice((2, len(replicas)))))
 
 
-# The others have to decide without it: none of them may have lost its vote (DATA). Only our own rig takes snapshots as
-# often.
+# Claims DATA so that no concurrent fault wipes a voter: the other two nodes must keep a quorum. Only the `namespaces`
+# rig takes snapshots often enough for this fault.
 @fault("absent", "N-24", Harm.PROCESS, Harm.DATA, seconds=(0.0, 1.0), local=True)
 def absent(act: Act) -> None:
-    """a node is away while the controllers take snapshots and purge what it has not seen"""
+    """a node is down while the controllers take snapshots and purge the log entries that it missed"""
     act.rig.cluster.kill(act.node)
     witnesses = [act.rig.http(node) for node in act.rig.cluster.node_ids if node != act.node]
     before = max(http.metric(witness, _APPLIED) or 0 for witness in witnesses)
@@ -142,7 +142,7 @@ def absent(act: Act) -> None:
         resource.incremental_configs = [change]
         act.until(partial(_is_taken, client, resource), 20)
     entries = max(http.metric(witness, _APPLIED) or 0 for witness in witnesses) - before
-    act.seen(entries >= 2 * SNAPSHOT_ENTRIES, f"{entries:.0f} entries were applied without it")
+    act.seen(entries >= 2 * SNAPSHOT_ENTRIES, f"{entries:.0f} entries were applied while the node was down")
     act.hold()
     act.rig.cluster.restart(act.node)
 
