@@ -1,1 +1,1 @@
-"""Clients that others wrote, against a cluster: what works here only grows. Every case also passes on Apache Kafka."""
+"""Compatibility tests with third-party clients and tools. The same tests also run against Apache Kafka."""

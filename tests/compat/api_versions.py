@@ -1,4 +1,4 @@
-"""ApiVersions, asked and read by hand: the ranges a broker advertises, without any client in between."""
+"""Reads the version ranges that a broker advertises, with a hand-encoded ApiVersions request."""
 
 import socket
 import struct
@@ -34,7 +34,7 @@ _LIMIT_S = 10
 
 @dataclass(frozen=True)
 class Range:
-    """Versions of one API, both ends included."""
+    """An inclusive range of versions of one API."""
 
     low: int
     high: int
@@ -44,7 +44,7 @@ class Range:
 
 
 def ask(address: str) -> dict[int, Range]:
-    """The ranges that the broker at `host:port` advertises, by API key."""
+    """Returns the version ranges that the broker at `host:port` advertises, by API key."""
     host, _, port = address.rpartition(":")
     client = b"compat"
     request = struct.pack(">hhih", _API_VERSIONS, 0, 1, len(client)) + client
@@ -54,7 +54,7 @@ def ask(address: str) -> dict[int, Range]:
         answer = _exactly(connection, length)
     _, error, count = struct.unpack_from(">ihi", answer)
     if error != 0:
-        raise AssertionError(f"ApiVersions 0 was answered with error {error}")
+        raise AssertionError(f"ApiVersions v0 failed with error {error}")
     rows = struct.iter_unpack(">hhh", answer[10:10 + 6 * count])
     return {key: Range(low, high) for key, low, high in rows}
 

@@ -1,4 +1,4 @@
-"""The `world` that these tests are given."""
+"""The `world` fixture's class and assertion helpers for the compatibility tests."""
 
 import shutil
 import uuid
@@ -18,32 +18,32 @@ from harness.kafka import KafkaNodes
 
 @dataclass
 class World:
-    """What a case runs against."""
+    """The cluster under test and the helper processes that run clients against it."""
 
     cluster: Cluster
-    #: Where Kafka's own tools are, if anywhere.
+    #: The Kafka installation directory, or None if KAFKA_HOME is not set.
     kafka_home: Path | None
     _programs: dict[str, Program] = field(default_factory=dict)
     _jvm: Jvm | AssertionError | None = None
 
     @property
     def bootstrap(self) -> str:
-        """For clients."""
+        """The `bootstrap.servers` value for clients."""
         return self.cluster.bootstrap
 
     @property
     def is_kafka(self) -> bool:
-        """Whether the cluster is the peer, not ours."""
+        """Whether the cluster is Apache Kafka and not Ottla."""
         return isinstance(self.cluster, KafkaNodes)
 
     @cached_property
     def apis(self) -> dict[int, api_versions.Range]:
-        """What the first broker serves."""
+        """The API version ranges that the first broker advertises."""
         return api_versions.ask(self.bootstrap.partition(",")[0])
 
     @property
     def jvm(self) -> Jvm:
-        """The one Java machine for Java clients and Kafka's tools."""
+        """The JVM shared by all Java client tests and Kafka's tools."""
         if self.kafka_home is None:
             pytest.skip("KAFKA_HOME is not set")
         if shutil.which("javac") is None:
@@ -51,44 +51,44 @@ class World:
         if self._jvm is None:
             try:
                 self._jvm = Jvm(self.kafka_home, self.bootstrap)
-            except AssertionError as error:  # It does not compile: say so again, and quickly.
+            except AssertionError as error:  # Cache the compile error so that later tests fail quickly.
                 self._jvm = error
         if isinstance(self._jvm, AssertionError):
             raise self._jvm
         return self._jvm
 
     def need(self, *apis: str) -> None:
-        """Skips the case where the cluster does not serve these."""
+        """Skips the test unless the cluster serves all of these APIs."""
         for api in apis:
             if api_versions.KEYS[api] not in self.apis:
                 pytest.skip(f"{api} is not served")
 
     def program(self, name: str, make: Callable[[], Program]) -> Program:
-        """A helper program of this name, made at its first use."""
+        """Returns the helper process with this name, creating it on first use."""
         if name not in self._programs:
             self._programs[name] = make()
         return self._programs[name]
 
     def close(self) -> None:
-        """Ends what runs beside the cluster."""
+        """Stops all helper processes."""
         for program in [*self._programs.values(), self._jvm]:
             if isinstance(program, Program):
                 program.close()
 
 
 def fresh(prefix: str) -> str:
-    """A name nobody has used."""
+    """Returns a unique name with the given prefix."""
     return f"{prefix}-{uuid.uuid4().hex[:8]}"
 
 
 def equal(actual: object, expected: object, what: str) -> None:
-    """An assertion that shows both sides."""
+    """Asserts equality, showing both values on failure."""
     if actual != expected:
         raise AssertionError(f"{what}: expected {expected!r}, got {actual!r}")
 
 
 def contains(text: str, parts: Iterable[str], what: str) -> None:
-    """An assertion that every part is somewhere in the text."""
+    """Asserts that `text` contains each of `parts`."""
     for part in parts:
         if part not in text:
             raise AssertionError(f"{what}: {part!r} is not in\n{text}")

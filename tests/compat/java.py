@@ -1,7 +1,7 @@
-"""The Java part: `java/*.java`, compiled against KAFKA_HOME when it changed, and the one machine that runs it.
+"""Compiles `java/*.java` against KAFKA_HOME and runs the Java tests in one shared JVM.
 
-Kafka's command-line tools run in the same machine, each call by the class that its script starts and with that
-class's static state new: what a start of Java costs is paid once, not eighty times.
+Kafka's command-line tools run in the same JVM, to pay its startup time only once. Each call reloads the tool's
+classes, so no static state is shared between calls.
 """
 
 import hashlib
@@ -21,22 +21,22 @@ _CLASS = re.compile(r'run-class\.sh"?\s+(?:-\S+\s+)*([\w.]+)')
 
 @dataclass(frozen=True)
 class Output:
-    """What one call of a tool printed, and its exit code."""
+    """The exit code and output of one tool invocation."""
 
     exit: int
     out: str
     err: str
-    #: How long the call took, the start of the machine not counted.
+    #: Duration of the call, excluding JVM startup.
     seconds: float
 
     @property
     def all(self) -> str:
-        """Both streams."""
+        """The concatenation of stdout and stderr."""
         return self.out + self.err
 
 
 class Jvm(Program):
-    """The Java machine."""
+    """The JVM process that runs Java checks and Kafka's tools."""
 
     def __init__(self, home: Path, bootstrap: str) -> None:
         self._home = home
@@ -46,23 +46,23 @@ class Jvm(Program):
         super().__init__(["java", *options, "-cp", f"{_classes(home)}:{libs}", "compat.Main", bootstrap])
 
     def tool(self, name: str, *arguments: str, stdin: str = "", limit_s: float = 60) -> Output:
-        """Runs what `bin/NAME.sh` runs, whatever its exit code."""
+        """Runs the main class of `bin/NAME.sh`. A non-zero exit code is returned, not raised."""
         script = (self._home / "bin" / f"{name}.sh").read_text()
         found = _CLASS.search(script)
         if found is None:
-            raise AssertionError(f"{name}.sh starts no class")
+            raise AssertionError(f"no main class found in {name}.sh")
         request = {"tool": found[1], "arguments": arguments, "stdin": stdin, "limit_s": limit_s}
         answer = self.ask(request, limit_s + 20)
         return Output(**answer)
 
 
 def checks(source: str) -> list[tuple[str, str]]:
-    """(name, needed API) of every check in one of the files."""
+    """Returns the method name and required API of every `@Check` in a Java source file."""
     return [(name, needs) for needs, name in _CHECK.findall((SOURCES / f"{source}.java").read_text())]
 
 
 def _classes(home: Path) -> Path:
-    """Where the compiled classes are: outside the clone, keyed by the sources and Kafka's version."""
+    """Compiles the Java sources if needed and returns the class directory, cached by sources and Kafka version."""
     files = sorted(SOURCES.glob("*.java"))
     clients = sorted(path.name for path in (home / "libs").glob("kafka-clients-*"))
     key = hashlib.sha256(b"".join(path.read_bytes() for path in files) + repr(clients).encode()).hexdigest()[:16]
@@ -78,6 +78,6 @@ def _classes(home: Path) -> Path:
             raise AssertionError(f"javac:\n{error.stderr}") from error
         try:
             unfinished.rename(made)
-        except OSError:  # Another run was faster.
+        except OSError:  # A concurrent run already created the directory.
             shutil.rmtree(unfinished, ignore_errors=True)
     return made

@@ -14,9 +14,9 @@ from compat import table, versions
 from harness.kafka import kafka_home
 
 PAGE = Path(__file__).parents[2] / "docs/reference/compatibility.md"
-#: The client of each package. Other tests name theirs with the `row` marker.
+#: The table heading for each test package. Other tests set theirs with the `row` marker.
 _CLIENTS = {
-    "aiokafka_client": "aiokafka", "by_hand": "Requests made by hand", "kcat": "kcat",
+    "aiokafka_client": "aiokafka", "by_hand": "Hand-encoded requests", "kcat": "kcat",
     "librdkafka": "confluent-kafka (librdkafka)", "tools": "Kafka's command-line tools",
 }
 

@@ -1,6 +1,6 @@
-"""A helper process that runs one request at a time: JSON lines in, JSON lines out.
+"""A helper process that serves one request at a time, as JSON lines on stdin and stdout.
 
-It is how clients run that cannot be loaded into this process: Java, and a second version of a Python package.
+It runs clients that cannot be loaded into pytest: Java, and a second version of a Python package.
 """
 
 import json
@@ -14,11 +14,11 @@ from typing import Any
 
 
 class TookTooLong(AssertionError):
-    """No answer within the limit."""
+    """The helper process did not respond in time."""
 
 
 class Program:
-    """A process started at the first request, and anew after one that was given up."""
+    """A helper process, started on the first request and restarted after a timeout or exit."""
 
     def __init__(self, command: Sequence[str | Path], environment: Mapping[str, str] | None = None) -> None:
         self._command = [str(part) for part in command]
@@ -27,7 +27,7 @@ class Program:
         self._received = b""
 
     def ask(self, request: Mapping[str, object], limit_s: float) -> dict[str, Any]:
-        """One answer; a program that does not give it in time is ended."""
+        """Sends a request and returns the response. Kills the process on a timeout."""
         process = self._running()
         assert process.stdin is not None
         process.stdin.write(json.dumps(request).encode() + b"\n")
@@ -37,13 +37,13 @@ class Program:
         return answer
 
     def check(self, name: str, limit_s: float = 90) -> None:
-        """Runs one of the program's checks; its failure is an AssertionError with the trace."""
+        """Runs the named check in the helper process. Raises AssertionError with its stack trace on failure."""
         answer = self.ask({"check": name}, limit_s)
         if answer["error"] is not None:
             raise AssertionError(answer["error"])
 
     def close(self) -> None:
-        """Ends the process."""
+        """Kills the helper process."""
         if self._process is not None:
             self._process.kill()
             self._process.wait()
@@ -63,18 +63,18 @@ class Program:
             readable, _, _ = select.select([process.stdout], [], [], limit_s)
             if not readable:
                 self.close()
-                raise TookTooLong(f"no answer within {limit_s:.0f} s")
+                raise TookTooLong(f"no response within {limit_s:.0f} s")
             part = os.read(process.stdout.fileno(), 1 << 20)
             if not part:
                 self.close()
-                raise AssertionError(f"{self._command[0]} ended without an answer")
+                raise AssertionError(f"{self._command[0]} exited without a response")
             self._received += part
         line, _, self._received = self._received.partition(b"\n")
         return line
 
 
 def python_program(module: str, bootstrap: str, packages: Path | None) -> Program:
-    """A Python module of this suite in a process of its own, its packages first from `packages`."""
+    """Creates a helper process that runs `module`, with `packages` first on its import path."""
     path = os.environ.get("PYTHONPATH", "")
     environment = {"PYTHONPATH": f"{packages}{os.pathsep}{path}"} if packages else {}
     return Program([sys.executable, "-m", module, bootstrap], environment)

@@ -1,4 +1,4 @@
-"""`docs/reference/compatibility.md`, written from what a run on both clusters found."""
+"""Generates `docs/reference/compatibility.md` from test results on Ottla and Apache Kafka."""
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
@@ -6,31 +6,34 @@ from dataclasses import dataclass, field
 
 from compat.api_versions import NAMES, Range
 
-#: The client of the cases about what is refused; they have a table of their own.
+#: The `Case.client` value for tests of unsupported features, which get their own table.
 NOT_YET = "Not yet"
 
 _HEAD = """\
 # Compatibility
 
-What was done with which client, on Ottla and on Apache Kafka. Written by
+These tables show which clients and tools are tested against Ottla, and how Apache Kafka does in the same tests. Each
+row is a test in [tests/compat](../../tests/compat), run on three nodes of each system. Only the bootstrap address
+differs.
 
-    bash tests/python.sh -m compat.page
+- *yes*: the test passed.
+- *not yet*: the test needs an API that Ottla does not serve. The [last table](#apis) lists the served APIs.
+- *not tried*: the test is specific to Ottla and is skipped on Kafka.
 
-which runs every line on three Ottla nodes and on three nodes of Apache Kafka. A line says *yes* where everything in
-the case of that name in [tests/compat](../tests/compat) held, with nothing changed but the address of the cluster, and
-*not yet* where the case needs an API that is not served (the last table says which are), *not tried* where it looks at
-something that only Ottla has. The full test tier runs the cases on both; every tier checks that all are listed.
+`bash tests/python.sh -m compat.page` runs the tests and generates this page. The full test tier also runs them on both
+systems, and every tier checks that each test has a row.
 
-Stateful Kafka Streams, Connect, MirrorMaker 2 and quixstreams are tested as [examples](../tests/examples/README.md).
+Stateful Kafka Streams, Connect, MirrorMaker 2 and quixstreams are tested as
+[examples](../../tests/examples/README.md).
 """
 
 
 @dataclass(frozen=True)
 class Case:
-    """The row of one test."""
+    """One test's row in the compatibility table."""
 
     client: str
-    #: Which part of the client, or which tool.
+    #: The client component (producer, admin, ...) or tool under test.
     part: str
     claim: str
     #: How Ottla differs from Kafka here on purpose, and why.
@@ -39,9 +42,9 @@ class Case:
 
 @dataclass
 class Results:
-    """What one run found."""
+    """The test outcomes and advertised API versions of one cluster."""
 
-    #: "passed", "failed" or "skipped".
+    #: Outcome by test: "passed", "failed" or "skipped".
     outcomes: dict[Case, str] = field(default_factory=dict)
     apis: dict[int, Range] = field(default_factory=dict)
 
@@ -49,9 +52,9 @@ class Results:
 def render(
     cases: Sequence[Case], ours: Results, theirs: Results, versions: Sequence[tuple[str, str]], before: str = ""
 ) -> str:
-    """The page. What this run left out is as it was `before`."""
+    """Renders the page. Tests that did not run keep their results from `before`, the previous page."""
     old = {line: cells for line, cells in _lines(before)}
-    # Parts keep their order on the page, and new ones follow them.
+    # Existing components keep their order on the page, and new ones are appended.
     order = {line[:2]: index for index, line in enumerate(old)}
     cases = sorted(cases, key=lambda case: order.get((case.client, case.part), len(old)))
     parts = [_HEAD, "## Clients and tools\n", _table(("client", "version"), versions)]
@@ -59,11 +62,11 @@ def render(
         rows = [
             (case.part, case.claim, *_words(case, ours, theirs, old)) for case in cases if case.client == client
         ]
-        parts += [f"## {client}\n", _table(("part", "what", "Ottla", "Apache Kafka"), rows)]
-    parts += ["## Not yet\n", "What is refused, clearly and at once; a case looks that it is.\n"]
+        parts += [f"## {client}\n", _table(("component", "test", "Ottla", "Apache Kafka"), rows)]
+    parts += ["## Not yet\n", "These features are not implemented. Tests check for a prompt, clear error.\n"]
     refused = [(case.part, case.claim, case.difference) for case in cases if case.client == NOT_YET]
-    parts.append(_table(("tool", "what", "why"), refused))
-    parts += ["## APIs\n", "Versions that the brokers tell clients.\n"]
+    parts.append(_table(("tool", "test", "reason"), refused))
+    parts += ["## APIs\n", "The API versions that brokers advertise to clients.\n"]
     columns = [_apis(results, before, n) for n, results in enumerate((ours, theirs))]
     keys = sorted({key for column in columns for key in column})
     apis = [(key, NAMES.get(key, "?"), *(column.get(key, "–") for column in columns)) for key in keys]
@@ -72,38 +75,38 @@ def render(
 
 
 def listed(page: str) -> list[tuple[str, str, str]]:
-    """(client, part, what) of every line about a case in the page."""
+    """Returns the (client, part, claim) of every test row on the page."""
     return [line for line, _ in _lines(page)]
 
 
 def _lines(page: str) -> Iterator[tuple[tuple[str, str, str], list[str]]]:
-    """The same with the cells that follow."""
+    """Yields each test row's (client, part, claim) and its remaining cells."""
     client = ""
     for line in page.splitlines():
         if line.startswith("## "):
             client = line[3:]
         cells = re.findall(r"(?<=\| )[^|]+(?= \|)", line)
-        if len(cells) > 2 and client not in ("Clients and tools", "APIs") and cells[1] != "what":
+        if len(cells) > 2 and client not in ("Clients and tools", "APIs") and cells[1] != "test":
             yield (client, cells[0], cells[1]), cells[2:]
 
 
 def _words(
     case: Case, ours: Results, theirs: Results, old: Mapping[tuple[str, str, str], list[str]]
 ) -> tuple[str, str]:
-    """What stands in the columns of the two clusters."""
+    """Returns the text of a test's Ottla and Apache Kafka cells."""
     words = {"passed": "yes", "failed": "**no**", "skipped": "not yet"}
     note = f": {case.difference}" if case.difference else ""
     ran, peer = old.get((case.client, case.part, case.claim), ("not run", "not run"))
     if case in ours.outcomes:
         ran = words[ours.outcomes[case]] + note
     if case in theirs.outcomes:
-        # What Kafka has is not missing: the case looks at something of ours, or does not kill its nodes.
+        # A skip on Kafka means that the test is specific to Ottla, not that Kafka lacks a feature.
         peer = (words | {"skipped": "not tried"})[theirs.outcomes[case]]
     return ran, peer
 
 
 def _apis(results: Results, before: str, column: int) -> dict[int, str]:
-    """The ranges of this run, or those of the page."""
+    """Returns the API version ranges from this run, or from the previous page if the run has none."""
     if results.apis:
         return {key: str(versions) for key, versions in results.apis.items()}
     rows = re.findall(r"^\| (\d+) \| \w+ \| (\S+) \| (\S+) \|$", before, re.MULTILINE)

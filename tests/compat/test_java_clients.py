@@ -1,4 +1,4 @@
-"""The Java clients: the checks in `java/*.java` as tests."""
+"""Runs each Java client check in `java/*.java` as a pytest test."""
 
 import re
 from collections.abc import Iterator

@@ -1,4 +1,4 @@
-"""What Kafka has and Ottla does not have yet: that it says so, clearly and at once, instead of hanging."""
+"""Checks that Kafka features that Ottla lacks fail promptly with a clear error instead of hanging."""
 
 import re
 from collections.abc import Sequence
@@ -11,19 +11,19 @@ from compat.cases import World
 
 pytestmark = [pytest.mark.full, pytest.mark.targets("kafka"), pytest.mark.kafka_home]
 
-#: A refusal may take this long, a start of the tool's classes included.
+#: Time allowed for the error, including loading the tool's classes.
 _LIMIT_S = 15.0
-#: How a client says that a broker does not have an API.
+#: Matches the client messages that clearly report an unsupported API.
 _CLEAR = re.compile(
     r"UnsupportedVersionException|does not support|is not served|are not served|No Authorizer is configured"
-    # What the Java admin client makes of a coordinator's refusal; it drops the text.
+    # The Java admin client replaces the broker's FindCoordinator error message with this text.
     r"|FindCoordinator request for key .* failed due to an unexpected error",
 )
 
 
 @dataclass(frozen=True)
 class NotYet:
-    """A tool's work that is refused, and what has to be built first."""
+    """A tool invocation that Ottla rejects, and the missing feature that it needs."""
 
     tool: str
     what: str
@@ -87,8 +87,8 @@ def test_is_rejected_clearly(world: World, row: NotYet) -> None:
     line = (*address, *row.arguments) if row.address_first else (*row.arguments, *address)
     done = world.jvm.tool(f"kafka-{row.tool}", *line, limit_s=_LIMIT_S + 10)
     if world.is_kafka:
-        return  # There it may work, or be refused for want of a setting.
+        return  # Kafka may succeed, or fail because the feature is not configured.
     if done.exit == -1 or done.seconds > _LIMIT_S:
-        raise AssertionError(f"no answer within {_LIMIT_S:.0f} s\n{done.all}")
+        raise AssertionError(f"no response within {_LIMIT_S:.0f} s\n{done.all}")
     if not _CLEAR.search(done.all):
-        raise AssertionError(f"exit {done.exit}, and no clear refusal in\n{done.all}")
+        raise AssertionError(f"exit {done.exit}, and no clear error in\n{done.all}")

@@ -1,4 +1,4 @@
-"""Which versions of the clients this environment has."""
+"""Detects the installed client versions."""
 
 import re
 import shutil
@@ -11,7 +11,7 @@ import confluent_kafka
 
 
 def of_clients(kafka_home: Path | None) -> list[tuple[str, str]]:
-    """(client, version), for the table."""
+    """Returns (client, version) rows for the compatibility page."""
     newer = next((Path(sys.prefix) / "kafka-python-3").glob("kafka_python-*.dist-info"), None)
     found = [
         ("confluent-kafka", f"{metadata.version('confluent-kafka')} (librdkafka {confluent_kafka.libversion()[0]})"),

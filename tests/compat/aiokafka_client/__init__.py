@@ -1,4 +1,4 @@
-"""aiokafka, kafka-python's protocol under asyncio."""
+"""Helpers for aiokafka, the asyncio client derived from kafka-python."""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Sequence
@@ -19,7 +19,7 @@ async def producer(world: World, **config: Any) -> AsyncIterator[AIOKafkaProduce
 
 
 async def send(world: World, topic: str, values: Sequence[bytes | None], **config: Any) -> list[Any]:
-    """Sends to partition 0; what is acknowledged."""
+    """Produces the values to partition 0 and returns their record metadata."""
     async with producer(world, **config) as client:
         sent = [await client.send(topic, value, key=b"k", partition=0) for value in values]
         return [await future for future in sent]
@@ -27,7 +27,7 @@ async def send(world: World, topic: str, values: Sequence[bytes | None], **confi
 
 @asynccontextmanager
 async def consumer(world: World, *topics: str, **config: Any) -> AsyncIterator[AIOKafkaConsumer]:
-    """A consumer that begins at the beginning and commits by hand."""
+    """A consumer with auto.offset.reset=earliest and auto-commit disabled."""
     settings = {"auto_offset_reset": "earliest", "enable_auto_commit": False, "heartbeat_interval_ms": 500, **config}
     client = AIOKafkaConsumer(*topics, bootstrap_servers=world.bootstrap, **settings)
     async with client:
@@ -43,7 +43,7 @@ async def assigned(world: World, topic: str, partitions: int = 1, **config: Any)
 
 
 async def read(client: AIOKafkaConsumer, count: int) -> list[Any]:
-    """The next `count` records; the case's limit ends the wait."""
+    """Returns the next `count` records. Only the test's timeout bounds the wait."""
     got: list[Any] = []
     while len(got) < count:
         for records in (await client.getmany(timeout_ms=200, max_records=count - len(got))).values():
@@ -52,6 +52,6 @@ async def read(client: AIOKafkaConsumer, count: int) -> list[Any]:
 
 
 async def until(condition: Callable[[], bool]) -> None:
-    """Waits; the case's limit ends the wait."""
+    """Waits for `condition`. Only the test's timeout bounds the wait."""
     while not condition():
         await asyncio.sleep(0.02)

@@ -29,12 +29,12 @@ async def _admin(world: World) -> AsyncIterator[Any]:
 
 
 def _code(answer: Any) -> int:
-    """The error code of the one topic in an answer."""
+    """Returns the error code of the only topic in a response."""
     return int((answer.topic_errors if hasattr(answer, "topic_errors") else answer.topic_error_codes)[0][1])
 
 
 @pytest.mark.quick
-async def test_topics_are_created_described_grown_deleted(world: World) -> None:
+async def test_topics_are_created_described_expanded_and_deleted(world: World) -> None:
     topic = fresh("aioadmin")
     async with _admin(world) as admin:
         equal(_code(await admin.create_topics([NewTopic(topic, 2, 3)])), 0, "creating")
@@ -67,15 +67,15 @@ async def test_configs_are_replaced_by_the_legacy_call(world: World) -> None:
         changed = ConfigResource(ConfigResourceType.TOPIC, topic, configs={"max.message.bytes": "2000123"})
         await admin.alter_configs([changed])
         found = ""
-        for _ in range(50):  # The broker that is asked may hear of it a moment later.
+        for _ in range(50):  # The change may take a moment to reach the queried broker.
             found = str(await admin.describe_configs([ConfigResource(ConfigResourceType.TOPIC, topic)]))
             if "2000123" in found:
                 break
             await asyncio.sleep(0.1)
-        equal(("2000123" in found, "86400123" in found), (True, False), "the new value alone")
+        equal(("2000123" in found, "86400123" in found), (True, False), "only the new value is set")
 
 
-async def test_groups_are_listed_described_deleted(world: World) -> None:
+async def test_groups_are_listed_described_and_deleted(world: World) -> None:
     topic, group = fresh("aioadmin"), fresh("g")
     topics.create(world.bootstrap, topic, 1)
     await send(world, topic, [b"x"] * 5)
@@ -103,4 +103,4 @@ async def test_records_are_deleted(world: World) -> None:
     async with _admin(world) as admin:
         equal(await admin.delete_records({partition: RecordsToDelete(before_offset=4)}), {partition: 4}, "answer")
     async with assigned(world, topic) as client:
-        equal((await client.beginning_offsets([partition]))[partition], 4, "the beginning")
+        equal((await client.beginning_offsets([partition]))[partition], 4, "log start offset")

@@ -1,4 +1,4 @@
-"""What aiokafka's producer and consumer do."""
+"""Tests aiokafka's producer and consumer."""
 
 import asyncio
 from typing import Any
@@ -54,11 +54,11 @@ async def test_nulls_headers_and_timestamps(world: World) -> None:
         await client.send_and_wait(topic, b"", key=None, partition=0)
     async with assigned(world, topic) as client:
         first, second = await read(client, 2)
-    equal((first.key, first.value, list(first.headers), first.timestamp), (b"k", None, headers, _TIME), "the first")
+    equal((first.key, first.value, list(first.headers), first.timestamp), (b"k", None, headers, _TIME), "first record")
     equal((second.key, second.value), (None, b""), "the second record")
 
 
-async def test_records_large_and_too_large(world: World) -> None:
+async def test_large_and_oversized_records(world: World) -> None:
     topic, small = _topic(world, 1, {"max.message.bytes": "5000000"}), _topic(world, 1, {"max.message.bytes": "1000"})
     sizes = [900_000, 4_000_000, 1]
     await send(world, topic, [b"x" * size for size in sizes], max_request_size=5_000_000)
@@ -68,10 +68,10 @@ async def test_records_large_and_too_large(world: World) -> None:
         await send(world, small, [b"x" * 5000])
     except MessageSizeTooLargeError:
         return
-    raise AssertionError("5000 bytes were taken with max.message.bytes=1000")
+    raise AssertionError("5000 bytes were accepted with max.message.bytes=1000")
 
 
-async def test_batches_made_by_hand(world: World) -> None:
+async def test_manually_built_batches(world: World) -> None:
     topic = _topic(world, 1)
     async with producer(world) as client:
         batch = client.create_batch()
@@ -102,7 +102,7 @@ async def test_seeks_and_looks_up_offsets(world: World) -> None:
         equal(await client.position(partition), 10, "position at the end")
 
 
-async def test_an_offset_out_of_range_is_reset_or_told(world: World) -> None:
+async def test_an_out_of_range_offset_resets_or_raises(world: World) -> None:
     topic = _topic(world, 1)
     await send(world, topic, [b"0", b"1"])
     partition = TopicPartition(topic, 0)
@@ -127,7 +127,7 @@ async def test_pauses_resumes_and_reads_committed(world: World) -> None:
         client.pause(first)
         equal({r.value for r in await read(client, 10)}, {b"1"}, "while partition 0 is paused")
         client.resume(first)
-        equal({r.value for r in await read(client, 10)}, {b"0"}, "after it is resumed")
+        equal({r.value for r in await read(client, 10)}, {b"0"}, "after resuming partition 0")
 
 
 async def test_a_group_commits_and_resumes(world: World) -> None:
@@ -139,7 +139,7 @@ async def test_a_group_commits_and_resumes(world: World) -> None:
         await client.commit({partition: OffsetAndMetadata(12, "where I was")})
         equal(await client.committed(partition), 12, "committed")
     async with consumer(world, topic, group_id=group, enable_auto_commit=True) as client:
-        equal([r.value for r in await read(client, 8)], [b"%d" % n for n in range(12, 20)], "of the second member")
+        equal([r.value for r in await read(client, 8)], [b"%d" % n for n in range(12, 20)], "second member")
     async with consumer(world, group_id=group) as client:
         client.assign([partition])
         equal(await client.committed(partition), 20, "committed on close")
@@ -163,22 +163,22 @@ async def _shares(world: World, assignor: Any) -> None:
             await until(lambda: len(stays.assignment()) == len(leaves.assignment()) == 2)
         await until(lambda: len(stays.assignment()) == 4)
     wanted = ["assigned 4", "revoked 4", "assigned 2", "revoked 2", "assigned 4"]
-    equal([line for line in told if line in wanted][:5], wanted, "what the one that stays is told")
+    equal([line for line in told if line in wanted][:5], wanted, "callbacks of the remaining member")
 
 
-async def test_range_and_its_callbacks(world: World) -> None:
+async def test_range_assignor_and_rebalance_callbacks(world: World) -> None:
     await _shares(world, RangePartitionAssignor)
 
 
-async def test_roundrobin(world: World) -> None:
+async def test_roundrobin_assignor(world: World) -> None:
     await _shares(world, RoundRobinPartitionAssignor)
 
 
-async def test_sticky(world: World) -> None:
+async def test_sticky_assignor(world: World) -> None:
     await _shares(world, StickyPartitionAssignor)
 
 
-async def test_a_static_member_comes_back_without_a_rebalance(world: World) -> None:
+async def test_a_static_member_rejoins_without_a_rebalance(world: World) -> None:
     topic, group = _topic(world, 4), fresh("g")
     config = {"group_id": group, "session_timeout_ms": 20_000}
     async with consumer(world, topic, group_instance_id="one", **config) as stays:
@@ -187,11 +187,11 @@ async def test_a_static_member_comes_back_without_a_rebalance(world: World) -> N
             before = leaves.assignment()
         async with consumer(world, topic, group_instance_id="two", **config) as back:
             await until(lambda: len(back.assignment()) == 2)
-            equal(back.assignment(), before, "partitions of the one that is back")
-            equal(len(stays.assignment()), 2, "partitions of the one that stayed")
+            equal(back.assignment(), before, "partitions of the restarted member")
+            equal(len(stays.assignment()), 2, "partitions of the remaining member")
 
 
-async def test_a_pattern_finds_topics_made_later(world: World) -> None:
+async def test_a_pattern_subscription_finds_new_topics(world: World) -> None:
     prefix = fresh("pattern")
     topics.create(world.bootstrap, f"{prefix}-a", 1)
     async with consumer(world, group_id=fresh("g"), metadata_max_age_ms=300) as client:
@@ -201,4 +201,4 @@ async def test_a_pattern_finds_topics_made_later(world: World) -> None:
         await client.commit()
         topics.create(world.bootstrap, f"{prefix}-b", 1)
         await send(world, f"{prefix}-b", [b"b"])
-        equal((await read(client, 1))[0].value, b"b", "from the topic made later")
+        equal((await read(client, 1))[0].value, b"b", "from the new topic")

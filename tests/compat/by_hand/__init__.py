@@ -1,1 +1,1 @@
-"""Requests made field by field, for what no client lets its user choose."""
+"""Tests with hand-encoded requests, for fields and versions that client libraries do not expose."""

@@ -1,4 +1,4 @@
-"""One Apache Kafka node with its defaults, to compare answers with."""
+"""Runs one Apache Kafka node with default settings, as a reference for responses."""
 
 import os
 import shutil
@@ -17,7 +17,7 @@ _CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qk"
 
 
 class OneKafka:
-    """Started by entering, gone when left."""
+    """A Kafka node that runs for the duration of a `with` block."""
 
     def __init__(self, home: Path) -> None:
         self._home = home

@@ -1,4 +1,4 @@
-"""The requests about configs by hand, in their newest versions: what no tool would ask is asked too."""
+"""Hand-encoded config requests in their latest versions, which can also carry input that tools would reject."""
 
 import socket
 import struct
@@ -18,21 +18,21 @@ Resource = tuple[int, str]
 
 @dataclass(frozen=True)
 class Entry:
-    """One config as it is described."""
+    """One config entry of a DescribeConfigs response."""
 
     name: str
     value: str | None
     read_only: bool
     source: int
     sensitive: bool
-    #: Name, value, source.
+    #: The (name, value, source) of each config synonym.
     synonyms: tuple[tuple[str, str | None, int], ...]
     type: int
     documentation: str | None
 
 
 class ConfigRequests:
-    """One connection to one broker."""
+    """Sends config requests over one connection to one broker."""
 
     def __init__(self, address: tuple[str, int], limit_s: float = 20.0) -> None:
         self._socket = socket.create_connection(address, timeout=limit_s)
@@ -47,7 +47,7 @@ class ConfigRequests:
     def alter(
         self, changes: Sequence[tuple[Resource, Sequence[tuple[str, str | None]]]], validate_only: bool = False
     ) -> list[int]:
-        """AlterConfigs; the error code of each resource."""
+        """Sends AlterConfigs and returns the error code of each resource."""
         rows = [
             struct.pack(">b", kind) + _text(name)
             + _array(_text(key) + _text(value) + b"\0" for key, value in configs) + b"\0"
@@ -58,7 +58,7 @@ class ConfigRequests:
     def alter_incrementally(
         self, changes: Sequence[tuple[Resource, Sequence[tuple[str, int, str | None]]]], validate_only: bool = False
     ) -> list[int]:
-        """IncrementalAlterConfigs; the error code of each resource."""
+        """Sends IncrementalAlterConfigs and returns the error code of each resource."""
         rows = [
             struct.pack(">b", kind) + _text(name)
             + _array(_text(key) + struct.pack(">b", op) + _text(value) + b"\0" for key, op, value in configs) + b"\0"
@@ -67,7 +67,7 @@ class ConfigRequests:
         return self._altered(self._call(44, 1, _array(rows) + bytes([validate_only]) + b"\0"))
 
     def list_resources(self, version: int, kinds: Sequence[int] = ()) -> tuple[int, list[Resource]]:
-        """ListConfigResources; error code, and what was listed (version 0 tells no types: -1)."""
+        """Sends ListConfigResources and returns the error code and resources. In v0, each resource type is -1."""
         body = _array(struct.pack(">b", kind) for kind in kinds) if version else b""
         answer = self._call(74, version, body + b"\0")
         answer.number("i")
@@ -82,7 +82,7 @@ class ConfigRequests:
         return code, answer.array(row)
 
     def describe(self, resource: Resource, keys: Sequence[str] | None = None) -> tuple[int, dict[str, Entry]]:
-        """DescribeConfigs of one resource with synonyms and documentation; error code, entries by name."""
+        """Sends DescribeConfigs with synonyms and documentation. Returns the error code and the entries by name."""
         kind, name = resource
         wanted = b"\0" if keys is None else _array(_text(key) for key in keys)
         row = struct.pack(">b", kind) + _text(name) + wanted + b"\0"
@@ -100,7 +100,7 @@ class ConfigRequests:
         return code, {entry.name: entry for entry in entries}
 
     def value(self, resource: Resource, key: str) -> tuple[str | None, int]:
-        """Value and source of one config."""
+        """Returns the value and source of one config."""
         _, entries = self.describe(resource, [key])
         return entries[key].value, entries[key].source
 
@@ -127,7 +127,7 @@ class ConfigRequests:
         while len(found) < size:
             part = self._socket.recv(size - len(found))
             if not part:
-                raise ConnectionError("closed inside an answer")
+                raise ConnectionError("the connection closed in the middle of a response")
             found += part
         return found
 
@@ -148,7 +148,7 @@ def _entry(answer: "_Answer") -> Entry:
 
 
 class _Answer:
-    """Fields of a flexible version, read in order."""
+    """Reads the fields of a flexible-version response in order."""
 
     def __init__(self, body: bytes) -> None:
         self._body, self._at = body, 0
@@ -170,7 +170,7 @@ class _Answer:
 
     def tags(self) -> None:
         if self._varint():
-            raise ValueError("a tagged field that is not known")
+            raise ValueError("unexpected tagged field")
 
     def _varint(self) -> int:
         value = shift = 0

@@ -1,6 +1,6 @@
-"""Configs: described as Kafka describes them, changed and refused as Kafka does.
+"""Checks that configs are described, altered and rejected as in Apache Kafka.
 
-Every expectation here holds on `--target kafka` too, but for the comparison with a Kafka, which needs two clusters.
+All tests also pass with `--target kafka`, except the direct comparison with Kafka, which is skipped there.
 """
 
 from collections.abc import Mapping
@@ -49,12 +49,12 @@ def _requests(world: World, broker: int | None = None) -> ConfigRequests:
 
 
 def _becomes(requests: ConfigRequests, resource: Resource, key: str, expected: tuple[str | None, int]) -> None:
-    """Brokers hear of a change from the controller, in Kafka some time after the answer."""
+    """Waits for a config value. In Kafka, a broker may apply a change after the response has been sent."""
     until(f"{resource} {key} = {expected}", 10, lambda: requests.value(resource, key) == expected)
 
 
 @pytest.mark.quick
-def test_alter_configs_replaces_all_of_a_topic(world: World) -> None:
+def test_alter_configs_replaces_all_topic_configs(world: World) -> None:
     topic = (TOPIC, fresh("replace"))
     topics.create(world.bootstrap, topic[1], 1)
     with _requests(world) as requests:
@@ -63,46 +63,46 @@ def test_alter_configs_replaces_all_of_a_topic(world: World) -> None:
         _becomes(requests, topic, "retention.ms", ("5000", DYNAMIC_TOPIC))
         equal(requests.alter([(topic, [("segment.ms", "8000")])]), [0], "second")
         _becomes(requests, topic, "segment.ms", ("8000", DYNAMIC_TOPIC))
-        equal(requests.value(topic, "retention.ms"), default, "what was not named again")
+        equal(requests.value(topic, "retention.ms"), default, "an omitted key")
         equal(requests.alter([(topic, [("segment.ms", "9000")])], validate_only=True), [0], "validation")
         equal(requests.value(topic, "segment.ms"), ("8000", DYNAMIC_TOPIC), "after a validation")
-        equal(requests.alter([(topic, [])]), [0], "nothing named")
+        equal(requests.alter([(topic, [])]), [0], "empty config list")
         until("no config is left", 10, lambda: requests.value(topic, "segment.ms")[1] != DYNAMIC_TOPIC)
 
 
-def test_alter_configs_sees_what_another_broker_has_just_set(world: World) -> None:
+def test_alter_configs_replaces_a_value_just_set_through_another_broker(world: World) -> None:
     topic = (TOPIC, fresh("replace"))
     topics.create(world.bootstrap, topic[1], 1)
     one, other = world.cluster.broker_ids[:2]
     with _requests(world, one) as near, _requests(world, other) as far:
         for number in range(20):
             value = str(5000 + number)
-            equal(far.alter_incrementally([(topic, [("retention.ms", SET, value)])]), [0], "set elsewhere")
+            equal(far.alter_incrementally([(topic, [("retention.ms", SET, value)])]), [0], "set through another broker")
             equal(near.alter([(topic, [("segment.ms", value)])]), [0], "replaced here")
             _becomes(near, topic, "segment.ms", (value, DYNAMIC_TOPIC))
             equal(near.value(topic, "retention.ms")[1] == DYNAMIC_TOPIC, False, "kept by the replacement")
 
 
-def test_alter_configs_replaces_all_of_a_broker_and_of_the_default(world: World) -> None:
+def test_alter_configs_replaces_all_broker_and_default_configs(world: World) -> None:
     broker, everyone = (BROKER, str(world.cluster.broker_ids[0])), (BROKER, "")
     with _requests(world) as requests:
         equal(requests.alter([(broker, [("log.retention.ms", "5000")])]), [0], "one broker")
         _becomes(requests, broker, "log.retention.ms", ("5000", DYNAMIC_BROKER))
-        equal(requests.alter([(broker, [("log.roll.ms", "7000")])]), [0], "another key of it")
+        equal(requests.alter([(broker, [("log.roll.ms", "7000")])]), [0], "another key of the same broker")
         _becomes(requests, broker, "log.roll.ms", ("7000", DYNAMIC_BROKER))
-        equal(requests.value(broker, "log.retention.ms")[1] == DYNAMIC_BROKER, False, "what was not named again")
-        equal(requests.alter([(broker, [])]), [0], "nothing named")
-        # The number that eligible leader replicas rest on may be changed, but never removed.
+        equal(requests.value(broker, "log.retention.ms")[1] == DYNAMIC_BROKER, False, "an omitted key")
+        equal(requests.alter([(broker, [])]), [0], "empty config list")
+        # Eligible leader replicas (KIP-966) need a cluster-wide min.insync.replicas, so it cannot be removed.
         least = ("min.insync.replicas", "2")
         equal(requests.alter([(everyone, [("log.roll.ms", "9000"), least])]), [0], "all brokers")
         _becomes(requests, broker, "log.roll.ms", ("9000", DYNAMIC_DEFAULT))
         equal(requests.alter([(everyone, [])]), [_INVALID_CONFIG], "min.insync.replicas is not removed")
-        equal(requests.value(everyone, "log.roll.ms"), ("9000", DYNAMIC_DEFAULT), "after the refusal")
-        equal(requests.alter([(everyone, [least])]), [0], "only what may not be removed")
+        equal(requests.value(everyone, "log.roll.ms"), ("9000", DYNAMIC_DEFAULT), "after the rejection")
+        equal(requests.alter([(everyone, [least])]), [0], "only min.insync.replicas")
         until("no default is left", 10, lambda: requests.value(broker, "log.roll.ms")[1] != DYNAMIC_DEFAULT)
 
 
-def test_alter_configs_refuses_with_kafkas_codes(world: World) -> None:
+def test_alter_configs_returns_kafka_error_codes(world: World) -> None:
     topic = (TOPIC, fresh("replace"))
     topics.create(world.bootstrap, topic[1], 1)
     own, other = (str(broker) for broker in world.cluster.broker_ids[:2])
@@ -130,11 +130,11 @@ def test_alter_configs_refuses_with_kafkas_codes(world: World) -> None:
             equal(requests.alter([(resource, configs)]), [code], f"{resource} {configs}")
         good = (topic, [("retention.ms", "5000")])
         bad = ((TOPIC, fresh("nobody")), [("retention.ms", "5000")])
-        equal(requests.alter([bad, good]), [_UNKNOWN_TOPIC, 0], "resources succeed and fail alone")
+        equal(requests.alter([bad, good]), [_UNKNOWN_TOPIC, 0], "resources succeed and fail independently")
         _becomes(requests, topic, "retention.ms", ("5000", DYNAMIC_TOPIC))
 
 
-def test_incremental_changes_of_lists(world: World) -> None:
+def test_incremental_alter_configs_edits_lists(world: World) -> None:
     topic = (TOPIC, fresh("lists"))
     topics.create(world.bootstrap, topic[1], 1)
     key = "leader.replication.throttled.replicas"
@@ -150,7 +150,7 @@ def test_incremental_changes_of_lists(world: World) -> None:
         _becomes(requests, topic, key, ("", DEFAULT))
 
 
-def test_incremental_changes_refuse_with_kafkas_codes(world: World) -> None:
+def test_incremental_alter_configs_returns_kafka_error_codes(world: World) -> None:
     topic = (TOPIC, fresh("incremental"))
     topics.create(world.bootstrap, topic[1], 1)
     own, other = (str(broker) for broker in world.cluster.broker_ids[:2])
@@ -190,10 +190,10 @@ def test_incremental_changes_refuse_with_kafkas_codes(world: World) -> None:
         twice = (topic, [("retention.ms", SET, "7")])
         found = requests.alter_incrementally([twice, (broker, []), twice])
         equal(found, [_INVALID_REQUEST, 0, _INVALID_REQUEST], "a resource named twice")
-        equal(requests.value(topic, "retention.ms")[1] == DYNAMIC_TOPIC, False, "changed by what was refused")
+        equal(requests.value(topic, "retention.ms")[1] == DYNAMIC_TOPIC, False, "changed by a rejected request")
 
 
-def test_a_key_of_a_plugin_is_stored_and_kept_secret(world: World) -> None:
+def test_an_unknown_broker_key_is_stored_as_sensitive(world: World) -> None:
     broker = (BROKER, str(world.cluster.broker_ids[0]))
     with _requests(world) as requests:
         equal(requests.alter_incrementally([(broker, [("of.some.plugin", SET, "5")])]), [0], "set")
@@ -221,7 +221,7 @@ def test_config_resources_are_listed_by_type(world: World) -> None:
             equal(requests.list_resources(1, [TOPIC, kind]), (_UNSUPPORTED_VERSION, []), f"type {kind}")
 
 
-def test_describing_refuses_with_kafkas_codes(world: World) -> None:
+def test_describe_configs_returns_kafka_error_codes(world: World) -> None:
     topic = (TOPIC, fresh("described"))
     topics.create(world.bootstrap, topic[1], 1)
     other = str(world.cluster.broker_ids[1])
@@ -236,7 +236,7 @@ def test_describing_refuses_with_kafkas_codes(world: World) -> None:
     with _requests(world) as requests:
         for resource, code in codes:
             equal(requests.describe(resource)[0], code, str(resource))
-        until("this broker to know the topic", 10, lambda: requests.describe(topic)[0] == 0)
+        until("the broker knows the topic", 10, lambda: requests.describe(topic)[0] == 0)
         found = requests.describe(topic, ["retention.ms", "retentionx"])[1]
         equal(list(found), ["retention.ms"], "an unknown key is left out")
 
@@ -261,9 +261,9 @@ def test_log_levels_change_while_the_broker_runs(world: World) -> None:
         equal(change([(loggers, [("root", SET, "INFO")])]), [0], "back")
 
 
-def test_a_logger_at_debug_says_more(world: World) -> None:
+def test_debug_level_enables_debug_log_lines(world: World) -> None:
     if isinstance(world.cluster, KafkaNodes) or not isinstance(world.cluster, LocalCluster):
-        pytest.skip("the names of loggers, and the log files, are those of local Ottla processes")
+        pytest.skip("needs the logger names and log files of local Ottla processes")
     cluster, broker = world.cluster, world.cluster.broker_ids[-1]
     loggers = (BROKER_LOGGER, str(broker))
 
@@ -283,12 +283,12 @@ def test_a_logger_at_debug_says_more(world: World) -> None:
         closed_connections(expected=False)
         equal(requests.alter_incrementally([(loggers, [("ottla_gateway", SET, "DEBUG")])]), [0], "set")
         closed_connections(expected=True)
-        equal(requests.alter_incrementally([(loggers, [("ottla_gateway", DELETE, None)])]), [0], "taken back")
-        equal(requests.value(loggers, "ottla_gateway"), ("INFO", DYNAMIC_LOGGER), "the level of the start")
+        equal(requests.alter_incrementally([(loggers, [("ottla_gateway", DELETE, None)])]), [0], "delete")
+        equal(requests.value(loggers, "ottla_gateway"), ("INFO", DYNAMIC_LOGGER), "the initial level")
         closed_connections(expected=False)
 
 
-def test_every_key_of_kafka_is_described_as_kafka_does(world: World) -> None:
+def test_every_config_key_is_described_as_in_kafka(world: World) -> None:
     if isinstance(world.cluster, KafkaNodes):
         pytest.skip("the target is Kafka itself")
     if world.kafka_home is None:
@@ -307,19 +307,19 @@ def test_every_key_of_kafka_is_described_as_kafka_does(world: World) -> None:
 
 
 def _create_alone(bootstrap: str, topic: str) -> None:
-    """A topic of one replica that sets nothing."""
+    """Creates a topic with one replica and no config overrides."""
     client = topics.admin(bootstrap)
     client.create_topics([NewTopic(topic, 1, 1)])[topic].result(30)
 
 
 def _kafka_defaults(kind: str) -> dict[str, str]:
-    """Kafka's default where ours differs on purpose: a column of our tables; `none` for keys of our own."""
+    """Returns Kafka's default for each key where Ottla's differs on purpose, or `none` for Ottla-only keys."""
     rows = [line.split("\t") for line in (_KEYS / f"{kind}.tsv").read_text().splitlines()[1:]]
     return {row[0]: row[3] for row in rows if row[3]}
 
 
 def _differences(ours: Mapping[str, Entry], theirs: Mapping[str, Entry], defaults: Mapping[str, str]) -> list[str]:
-    problems = [f"{name}: only here" for name in ours if name not in theirs and defaults.get(name) != "none"]
+    problems = [f"{name}: only in Ottla" for name in ours if name not in theirs and defaults.get(name) != "none"]
     for name, kafka in theirs.items():
         our = ours.get(name)
         if our is None:
@@ -330,10 +330,10 @@ def _differences(ours: Mapping[str, Entry], theirs: Mapping[str, Entry], default
         if not our.documentation:
             problems.append(f"{name}: no documentation")
         if name in defaults:
-            # A topic's default is that of the broker key behind it.
+            # A topic config takes its default from its broker synonym.
             stated = [value for _, value, source in kafka.synonyms if source == DEFAULT]
             if (stated or [kafka.value]) != [defaults[name]]:
-                problems.append(f"{name}: the table says {defaults[name]} of Kafka, which says {stated}")
+                problems.append(f"{name}: Kafka's default is {defaults[name]} in the table, but really {stated}")
         elif STATIC in (our.source, kafka.source):
             if _of_default(our) != _of_default(kafka):
                 problems.append(f"{name}: default {_of_default(our)}, {_of_default(kafka)} in Kafka")

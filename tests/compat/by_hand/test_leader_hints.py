@@ -1,4 +1,4 @@
-"""Who leads, told beside the refusal (KIP-951), and topics by their ids, at every version: frames made by hand."""
+"""Tests leader hints in error responses (KIP-951) and topic ids, with hand-encoded requests in every version."""
 
 import socket
 import struct
@@ -23,7 +23,7 @@ _NOT_LEADER, _INVALID_REQUEST, _UNKNOWN_TOPIC_ID = 6, 42, 100
 
 @dataclass
 class _Out:
-    """A request, field by field."""
+    """Encodes a request field by field."""
 
     flexible: bool
     data: bytearray = field(default_factory=bytearray)
@@ -57,7 +57,7 @@ class _Out:
 
 @dataclass
 class _In:
-    """A response, field by field."""
+    """Decodes a response field by field."""
 
     data: bytes
     flexible: bool
@@ -99,7 +99,7 @@ class _In:
 
 @dataclass(frozen=True)
 class _Answer:
-    """What is looked at of one partition's answer, and of the whole."""
+    """A partition's error code and leader hint (id, epoch), and the response's node endpoints."""
 
     error: int
     leader: tuple[int, int] | None
@@ -107,7 +107,7 @@ class _Answer:
 
 
 def _call(world: World, node: int, api: int, version: int, body: Callable[[_Out], object]) -> _In:
-    """Asks one node; what follows the header of its response."""
+    """Sends a request to one node and returns the response body."""
     flexible = version >= _FLEXIBLE[api]
     out = _Out(False).put("hhi", api, version, 7).text("by-hand")
     out.flexible = flexible
@@ -133,7 +133,7 @@ def _crc32c(data: bytes) -> int:
 
 
 def _batch() -> bytes:
-    """One record without key or headers."""
+    """Encodes a batch with one record that has no key or headers."""
     record = b"\x0e\0\0\0\x01\x02v\0"
     rest = struct.pack(">hiqqqhii", 0, 0, 1_700_000_000_000, 1_700_000_000_000, -1, -1, -1, 1) + record
     return struct.pack(">qiibI", 0, len(rest) + 9, -1, 2, _crc32c(rest)) + rest
@@ -237,7 +237,7 @@ def _fetch(world: World, node: int, version: int, name: str, topic_id: uuid.UUID
 
 
 def _list_offsets(world: World, node: int, version: int, name: str, asked: list[int]) -> list[tuple[int, int, int]]:
-    """Error, offset and leader epoch for each timestamp asked of partition 0."""
+    """Returns the error code, offset and leader epoch for each timestamp looked up in partition 0."""
 
     def body(out: _Out) -> None:
         out.put("i", -1)
@@ -270,7 +270,7 @@ def _list_offsets(world: World, node: int, version: int, name: str, asked: list[
 
 
 def _metadata_by_id(world: World, node: int, version: int, topic_id: uuid.UUID) -> tuple[int, str | None]:
-    """Error and name of a topic asked for by its id."""
+    """Requests metadata by topic id, and returns the error code and topic name."""
 
     def body(out: _Out) -> None:
         out.length(1).raw(topic_id.bytes).text(None).tags().put("bb", 0, 0).tags()
@@ -286,9 +286,12 @@ def _metadata_by_id(world: World, node: int, version: int, topic_id: uuid.UUID) 
 
 
 def _led_topic(world: World) -> tuple[str, uuid.UUID, int, int]:
-    """A fresh topic of one replica (followers may serve consumers): name, id, leader, and a broker without it."""
+    """Creates a topic and returns its name, id, leader and another broker.
+
+    It has one replica, because a follower could serve fetches.
+    """
     name = fresh("hint")
-    admin = topics.admin(world.bootstrap)  # Its answers come only as long as it lives.
+    admin = topics.admin(world.bootstrap)  # Must outlive its futures.
     admin.create_topics([NewTopic(name, 1, 1)])[name].result(20)
     until(f"a leader of {name}", 20, lambda: _is_led(admin, name))
     found = admin.describe_topics(TopicCollection([name]))[name].result(20)
@@ -304,7 +307,7 @@ def _is_led(admin: AdminClient, name: str) -> bool:
 
 
 @pytest.mark.quick
-def test_a_broker_that_does_not_lead_names_the_one_that_does(world: World) -> None:
+def test_not_leader_errors_include_the_current_leader(world: World) -> None:
     name, topic_id, leader, other = _led_topic(world)
     host, port = world.bootstrap.split(",")[world.cluster.broker_ids.index(leader)].rsplit(":", 1)
     for ask, versions, first in ((_produce, range(3, 14), 10), (_fetch, range(4, 19), 16)):
@@ -313,14 +316,14 @@ def test_a_broker_that_does_not_lead_names_the_one_that_does(world: World) -> No
             what = f"{ask.__name__} {version}"
             equal(answer.error, _NOT_LEADER, f"{what}: error")
             if version < first:
-                equal(answer.endpoints, {}, f"{what}: endpoints before they exist")
+                equal(answer.endpoints, {}, f"{what}: endpoints in a version without them")
                 continue
             equal(answer.leader, (leader, 0), f"{what}: leader and epoch")
             equal(answer.endpoints, {leader: (host, int(port))}, f"{what}: endpoints")
             equal(ask(world, leader, version, name, topic_id), _Answer(0, None, {}), f"{what}: at the leader")
 
 
-def test_a_topic_id_that_means_nothing_is_unknown(world: World) -> None:
+def test_an_unknown_topic_id_is_reported(world: World) -> None:
     name, topic_id, leader, _ = _led_topic(world)
     nobody = uuid.uuid4()
     equal(_produce(world, leader, 13, name, nobody).error, _UNKNOWN_TOPIC_ID, "produce")
@@ -346,6 +349,6 @@ def test_offsets_are_listed_at_every_version(world: World) -> None:
             equal(_list_offsets(world, leader, version, name, [-4])[0][:2], (0, 0), f"{what}: local log start")
         if version >= 9:
             equal(_list_offsets(world, leader, version, name, [-5])[0][:2], (0, -1), f"{what}: end of tiered data")
-        equal(_list_offsets(world, other, version, name, [-1])[0][0], _NOT_LEADER, f"{what}: elsewhere")
+        equal(_list_offsets(world, other, version, name, [-1])[0][0], _NOT_LEADER, f"{what}: non-leader")
         twice = [row[0] for row in _list_offsets(world, leader, version, name, [-1, -2])]
         equal(set(twice), {_INVALID_REQUEST}, f"{what}: one partition twice")

@@ -55,7 +55,7 @@ import org.apache.kafka.common.errors.TopicExistsException;
 import org.apache.kafka.common.errors.UnknownTopicIdException;
 import org.apache.kafka.common.errors.UnknownTopicOrPartitionException;
 
-/** The Java admin client, call by call: topics, configs, partitions, the cluster. Groups are in GroupAdmins. */
+/** Tests the Java admin client's topic, config, partition and cluster calls. Groups are in GroupAdmins. */
 final class Admins {
     private static ConfigResource ofTopic(String topic) {
         return new ConfigResource(ConfigResource.Type.TOPIC, topic);
@@ -74,7 +74,7 @@ final class Admins {
     }
 
     @Check
-    static void createTopicsAnswersWhatWasCreated(World world) throws Exception {
+    static void createTopicsReturnsTheTopicMetadata(World world) throws Exception {
         String topic = fresh("java");
         var created = world.admin.createTopics(List.of(new NewTopic(topic, Optional.of(2), Optional.empty())
             .configs(Map.of("retention.ms", "86400123"))));
@@ -85,7 +85,7 @@ final class Admins {
     }
 
     @Check
-    static void createTopicsRefusesByName(World world) throws Exception {
+    static void createTopicsRejectsInvalidRequests(World world) throws Exception {
         String topic = world.topic(1);
         Map<NewTopic, Class<? extends Exception>> bad = Map.of(
             new NewTopic(topic, 1, (short) 1), TopicExistsException.class,
@@ -106,7 +106,7 @@ final class Admins {
     }
 
     @Check
-    static void createTopicsOnlyValidatesWhereAsked(World world) throws Exception {
+    static void createTopicsSupportsValidateOnly(World world) throws Exception {
         String topic = fresh("java");
         get(world.admin.createTopics(List.of(new NewTopic(topic, 1, (short) 3)),
             new CreateTopicsOptions().validateOnly(true)).all());
@@ -142,9 +142,9 @@ final class Admins {
     }
 
     @Check
-    static void internalTopicsAreListedWhereAsked(World world) throws Exception {
+    static void internalTopicsAreListedOnRequest(World world) throws Exception {
         var offset = new org.apache.kafka.clients.consumer.OffsetAndMetadata(0);
-        world.setOffsets(fresh("g"), Map.of(new TopicPartition(world.topic(1), 0), offset)); // Makes the topic.
+        world.setOffsets(fresh("g"), Map.of(new TopicPartition(world.topic(1), 0), offset)); // Creates the offsets topic.
         String internal = "__consumer_offsets";
         equal(get(world.admin.listTopics().names()).contains(internal), false, "listed by default");
         var all = get(world.admin.listTopics(new ListTopicsOptions().listInternal(true)).namesToListings());
@@ -153,7 +153,7 @@ final class Admins {
     }
 
     @Check
-    static void createPartitionsGrows(World world) throws Exception {
+    static void createPartitionsAddsPartitions(World world) throws Exception {
         String topic = world.topic(1);
         var validate = new CreatePartitionsOptions().validateOnly(true);
         get(world.admin.createPartitions(Map.of(topic, NewPartitions.increaseTo(2)), validate).all());
@@ -235,7 +235,7 @@ final class Admins {
         equal(found.contains(new ConfigResource(ConfigResource.Type.BROKER, "1")), true, "a broker");
         var topics = get(world.admin.listConfigResources(
             Set.of(ConfigResource.Type.TOPIC), new org.apache.kafka.clients.admin.ListConfigResourcesOptions()).all());
-        equal(topics.stream().allMatch(r -> r.type() == ConfigResource.Type.TOPIC), true, "topics alone");
+        equal(topics.stream().allMatch(r -> r.type() == ConfigResource.Type.TOPIC), true, "only topics");
     }
 
     @Check(needs = "DeleteRecords")
@@ -261,7 +261,7 @@ final class Admins {
     }
 
     @Check
-    static void offsetsAreListedAtEverySpec(World world) throws Exception {
+    static void offsetsAreListedForEveryOffsetSpec(World world) throws Exception {
         String topic = world.topic(1);
         TopicPartition partition = new TopicPartition(topic, 0);
         try (var producer = world.producer()) {
@@ -280,7 +280,7 @@ final class Admins {
     }
 
     @Check
-    static void theClusterDescribesItself(World world) throws Exception {
+    static void theClusterIsDescribed(World world) throws Exception {
         var found = world.admin.describeCluster(new DescribeClusterOptions().includeAuthorizedOperations(true));
         equal(ids(get(found.nodes())).stream().sorted().toList(), List.of(1, 2, 3), "nodes");
         equal(get(found.clusterId()).isEmpty(), false, "the cluster id");
@@ -372,10 +372,10 @@ final class Admins {
     }
 
     @Check
-    static void noReassignmentIsUnderWay(World world) throws Exception {
+    static void noReassignmentsAreListedWhenIdle(World world) throws Exception {
         var partition = new TopicPartition(world.topic(1), 0);
-        equal(get(world.admin.listPartitionReassignments(Set.of(partition)).reassignments()), Map.of(), "of one");
-        equal(get(world.admin.listPartitionReassignments().reassignments()), Map.of(), "of all");
+        equal(get(world.admin.listPartitionReassignments(Set.of(partition)).reassignments()), Map.of(), "one topic");
+        equal(get(world.admin.listPartitionReassignments().reassignments()), Map.of(), "all topics");
     }
 
     @Check(needs = "DescribeProducers")

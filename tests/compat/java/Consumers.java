@@ -19,12 +19,12 @@ import org.apache.kafka.clients.consumer.OffsetOutOfRangeException;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.TopicPartition;
 
-/** What the Java consumer does without a group's help. */
+/** Tests the Java consumer's fetching, seeking and metadata calls. */
 final class Consumers {
     private static final long TIME = 1_700_000_000_000L;
 
     @Check
-    static void assignsSeeksAndKnowsItsPosition(World world) throws Exception {
+    static void assignSeekAndPosition(World world) throws Exception {
         String topic = world.topic(1);
         TopicPartition partition = new TopicPartition(topic, 0);
         world.send(topic, 20);
@@ -62,7 +62,7 @@ final class Consumers {
     }
 
     @Check
-    static void anOffsetOutOfRangeIsResetOrTold(World world) throws Exception {
+    static void anOutOfRangeOffsetResetsOrRaises(World world) throws Exception {
         String topic = world.topic(1);
         TopicPartition partition = new TopicPartition(topic, 0);
         world.send(topic, 2);
@@ -102,14 +102,14 @@ final class Consumers {
         try (var consumer = world.assigned(topic, 2)) {
             consumer.pause(List.of(first));
             equal(Set.copyOf(values(read(consumer, 10))), Set.of("1"), "while partition 0 is paused");
-            equal(consumer.paused(), Set.of(first), "what is paused");
+            equal(consumer.paused(), Set.of(first), "paused partitions");
             consumer.resume(List.of(first));
-            equal(Set.copyOf(values(read(consumer, 10))), Set.of("0"), "after it is resumed");
+            equal(Set.copyOf(values(read(consumer, 10))), Set.of("0"), "after resuming partition 0");
         }
     }
 
     @Check
-    static void fetchSizesAndWaitsAreKept(World world) throws Exception {
+    static void customFetchSizesAndWaitTimes(World world) throws Exception {
         String topic = world.topic(1);
         try (var producer = world.producer("batch.size", "5000")) {
             for (int n = 0; n < 300; n++) {
@@ -133,14 +133,14 @@ final class Consumers {
         int count = 40;
         String topic = world.topic(count), late = world.topic(1);
         try (var consumer = world.assigned(topic, count); var producer = world.producer()) {
-            // A record now here, now there: most partitions of most fetches have nothing new.
+            // Produce to one partition at a time, so that incremental fetches omit most partitions.
             for (int n = 0; n < 12; n++) {
                 int partition = n * 7 % count;
                 producer.send(new ProducerRecord<>(topic, partition, null, bytes("" + n))).get();
                 var got = read(consumer, 1);
                 equal(List.of(values(got).get(0), got.get(0).partition()), List.of("" + n, partition), "record " + n);
             }
-            // Another topic joins the session, and most of the first leaves it.
+            // Add a topic to the fetch session and remove most partitions of the first topic.
             consumer.assign(List.of(new TopicPartition(topic, 5), new TopicPartition(late, 0)));
             consumer.seekToEnd(consumer.assignment());
             consumer.assignment().forEach(consumer::position);
@@ -151,7 +151,7 @@ final class Consumers {
     }
 
     @Check
-    static void readCommittedReadsAllThatIsAcknowledged(World world) throws Exception {
+    static void readCommittedReadsAllAcknowledgedRecords(World world) throws Exception {
         String topic = world.topic(1);
         world.send(topic, 50);
         for (String level : List.of("read_committed", "read_uncommitted")) {
@@ -164,7 +164,7 @@ final class Consumers {
     }
 
     @Check
-    static void aPatternFindsTopicsMadeLater(World world) throws Exception {
+    static void aPatternSubscriptionFindsNewTopics(World world) throws Exception {
         String prefix = World.fresh("pattern");
         world.create(prefix + "-a", 1);
         world.send(prefix + "-a", 1);
@@ -174,12 +174,12 @@ final class Consumers {
             consumer.commitSync();
             world.create(prefix + "-b", 1);
             world.send(prefix + "-b", 1);
-            equal(read(consumer, 1).get(0).topic(), prefix + "-b", "from the topic made later");
+            equal(read(consumer, 1).get(0).topic(), prefix + "-b", "from the new topic");
         }
     }
 
     @Check
-    static void topicsAreListedAndAbsentOnesNotCreated(World world) throws Exception {
+    static void topicsAreListedWithoutAutoCreation(World world) throws Exception {
         String topic = world.topic(3), absent = World.fresh("absent");
         try (var consumer = world.consumer("allow.auto.create.topics", "false")) {
             until("the listed partitions", () -> consumer.listTopics().getOrDefault(topic, List.of()).size() == 3);

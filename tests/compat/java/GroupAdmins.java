@@ -23,7 +23,7 @@ import org.apache.kafka.common.errors.GroupNotEmptyException;
 import org.apache.kafka.common.errors.GroupSubscribedToTopicException;
 import org.apache.kafka.common.errors.UnknownMemberIdException;
 
-/** The Java admin client, call by call: groups and their offsets. */
+/** Tests the Java admin client's calls for groups and their offsets. */
 final class GroupAdmins {
     private static Set<String> listed(World world, ListGroupsOptions options) throws Exception {
         return get(world.admin.listGroups(options).all()).stream()
@@ -40,13 +40,13 @@ final class GroupAdmins {
             equal(listed(world, new ListGroupsOptions()).contains(group), true, "among all");
             equal(listed(world, ListGroupsOptions.forConsumerGroups()).contains(group), true, "among consumer groups");
             var stable = new ListGroupsOptions().inGroupStates(Set.of(GroupState.STABLE));
-            equal(listed(world, stable).contains(group), true, "among the stable ones");
+            equal(listed(world, stable).contains(group), true, "in state Stable");
             var empty = new ListGroupsOptions().inGroupStates(Set.of(GroupState.EMPTY));
-            equal(listed(world, empty).contains(group), false, "among the empty ones");
+            equal(listed(world, empty).contains(group), false, "in state Empty");
             var classic = new ListGroupsOptions().withTypes(Set.of(GroupType.CLASSIC));
-            equal(listed(world, classic).contains(group), true, "among the classic ones");
+            equal(listed(world, classic).contains(group), true, "of type classic");
             var newer = new ListGroupsOptions().withTypes(Set.of(GroupType.CONSUMER));
-            equal(listed(world, newer).contains(group), false, "among those of the newer protocol");
+            equal(listed(world, newer).contains(group), false, "of type consumer");
         }
     }
 
@@ -67,7 +67,7 @@ final class GroupAdmins {
             equal(Set.of(1, 2, 3).contains(found.coordinator().id()), true, "the coordinator");
             var classic = get(world.admin.describeClassicGroups(List.of(group)).all()).get(group);
             equal(List.of(classic.protocol(), classic.protocolData()), List.of("consumer", "range"),
-                "as a classic one");
+                "classic group description");
         }
         refused(GroupIdNotFoundException.class,
             () -> get(world.admin.describeConsumerGroups(List.of(absent)).all()));
@@ -103,11 +103,11 @@ final class GroupAdmins {
         var one = new ListConsumerGroupOffsetsSpec().topicPartitions(List.of(first, second));
         var left = get(world.admin.listConsumerGroupOffsets(Map.of(group, one)).all()).get(group);
         equal(left.get(first), null, "a deleted offset");
-        equal(left.get(second).offset(), 4L, "the offset that stays");
+        equal(left.get(second).offset(), 4L, "the remaining offset");
     }
 
     @Check
-    static void offsetsOfALivingGroupAreProtected(World world) throws Exception {
+    static void offsetsOfAnActiveGroupAreProtected(World world) throws Exception {
         String topic = world.topic(1), group = fresh("g");
         TopicPartition partition = new TopicPartition(topic, 0);
         world.send(topic, 1);

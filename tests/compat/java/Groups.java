@@ -23,11 +23,11 @@ import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.errors.FencedInstanceIdException;
 
-/** Java consumers in groups, by the classic protocol. */
+/** Tests Java consumer groups with the classic rebalance protocol. */
 final class Groups {
     private static final String PACKAGE = "org.apache.kafka.clients.consumer.";
 
-    /** What a member is told, in order. */
+    /** Records a member's rebalance callbacks in order. */
     private static final class Told implements ConsumerRebalanceListener {
         final List<String> lines = new ArrayList<>();
 
@@ -85,23 +85,23 @@ final class Groups {
     private static final List<String> COOPERATIVE = List.of("assigned 6", "revoked 3", "assigned 3", "revoked 6");
 
     @Check
-    static void rangeAndItsCallbacks(World world) throws Exception {
-        equal(shares(world, "RangeAssignor"), EAGER, "what the one that stays is told");
+    static void rangeAssignorAndRebalanceCallbacks(World world) throws Exception {
+        equal(shares(world, "RangeAssignor"), EAGER, "callbacks of the remaining member");
     }
 
     @Check
-    static void roundRobinAndItsCallbacks(World world) throws Exception {
-        equal(shares(world, "RoundRobinAssignor"), EAGER, "what the one that stays is told");
+    static void roundRobinAssignorAndRebalanceCallbacks(World world) throws Exception {
+        equal(shares(world, "RoundRobinAssignor"), EAGER, "callbacks of the remaining member");
     }
 
     @Check
-    static void stickyAndItsCallbacks(World world) throws Exception {
-        equal(shares(world, "StickyAssignor"), EAGER, "what the one that stays is told");
+    static void stickyAssignorAndRebalanceCallbacks(World world) throws Exception {
+        equal(shares(world, "StickyAssignor"), EAGER, "callbacks of the remaining member");
     }
 
     @Check
-    static void cooperativeStickyAndItsCallbacks(World world) throws Exception {
-        equal(shares(world, "CooperativeStickyAssignor"), COOPERATIVE, "what the one that stays is told");
+    static void cooperativeStickyAssignorAndRebalanceCallbacks(World world) throws Exception {
+        equal(shares(world, "CooperativeStickyAssignor"), COOPERATIVE, "callbacks of the remaining member");
     }
 
     @Check
@@ -118,7 +118,7 @@ final class Groups {
     }
 
     @Check
-    static void aStaticMemberComesBackWithoutARebalance(World world) throws Exception {
+    static void aStaticMemberRejoinsWithoutARebalance(World world) throws Exception {
         String topic = world.topic(4), group = World.fresh("g");
         String[] one = {"group.id", group, "group.instance.id", "one", "session.timeout.ms", "20000"};
         String[] two = {"group.id", group, "group.instance.id", "two", "session.timeout.ms", "20000"};
@@ -137,21 +137,21 @@ final class Groups {
             var back = world.consumer(two);
             back.subscribe(List.of(topic));
             settled(List.of(stays, back), List.of(2, 2));
-            equal(back.assignment(), before, "partitions of the one that is back");
+            equal(back.assignment(), before, "partitions of the restarted member");
             equal(stays.groupMetadata().generationId(), generation, "generation");
-            equal(told.lines, List.of(), "what the one that stayed was told");
+            equal(told.lines, List.of(), "callbacks of the remaining member");
             try (var rival = world.consumer(two)) {
                 rival.subscribe(List.of(topic));
                 settled(List.of(stays, rival), List.of(2, 2));
                 refused(FencedInstanceIdException.class,
-                    () -> until("the fence", () -> !back.poll(Duration.ofMillis(50)).isEmpty()));
+                    () -> until("the member is fenced", () -> !back.poll(Duration.ofMillis(50)).isEmpty()));
             }
             back.close(CloseOptions.timeout(Duration.ofSeconds(1)));
         }
     }
 
     @Check
-    static void aStaticMemberMayLeaveForGood(World world) throws Exception {
+    static void aStaticMemberCanLeavePermanently(World world) throws Exception {
         String topic = world.topic(4), group = World.fresh("g");
         try (var stays = world.consumer("group.id", group)) {
             stays.subscribe(List.of(topic));
@@ -183,7 +183,7 @@ final class Groups {
                 consumer.poll(Duration.ofMillis(20));
                 return told.get() != null;
             });
-            equal(told.get(), Map.of(second, new OffsetAndMetadata(7)), "what the callback is told");
+            equal(told.get(), Map.of(second, new OffsetAndMetadata(7)), "callback arguments");
             equal(consumer.committed(Set.of(second)).get(second).offset(), 7L, "after commitAsync");
         }
     }
@@ -203,7 +203,7 @@ final class Groups {
     }
 
     @Check
-    static void aMemberPutOutCannotCommit(World world) throws Exception {
+    static void anEvictedMemberCannotCommit(World world) throws Exception {
         String topic = world.topic(2), group = World.fresh("g");
         String[] config = {"group.id", group, "max.poll.interval.ms", "2000", "session.timeout.ms", "6000"};
         world.send(topic, 5);
@@ -212,7 +212,7 @@ final class Groups {
             slow.subscribe(List.of(topic), told);
             quick.subscribe(List.of(topic));
             settled(List.of(slow, quick), List.of(1, 1));
-            settled(List.of(quick), List.of(2)); // Nobody polls the slow one.
+            settled(List.of(quick), List.of(2)); // The slow member exceeds max.poll.interval.ms.
             TopicPartition its = new TopicPartition(topic, 0);
             refused(CommitFailedException.class, () -> slow.commitSync(Map.of(its, new OffsetAndMetadata(1))));
             settled(List.of(slow, quick), List.of(1, 1));
@@ -262,7 +262,7 @@ final class Groups {
     }
 
     @Check
-    static void aStandaloneConsumerCommitsToo(World world) throws Exception {
+    static void aStandaloneConsumerCanCommit(World world) throws Exception {
         String topic = world.topic(1), group = World.fresh("g");
         TopicPartition partition = new TopicPartition(topic, 0);
         try (var producer = world.producer()) {

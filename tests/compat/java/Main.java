@@ -13,7 +13,7 @@ import java.nio.charset.StandardCharsets;
 import java.util.ArrayList;
 import java.util.List;
 
-/** Reads requests as JSON lines and answers each: a check by name, or a call of one of Kafka's tools. */
+/** Reads JSON requests from stdin, one per line, and runs the named check or Kafka tool for each. */
 public final class Main {
     private static final ObjectMapper JSON = new ObjectMapper();
 

@@ -19,7 +19,7 @@ import org.apache.kafka.common.errors.InvalidTopicException;
 import org.apache.kafka.common.errors.RecordTooLargeException;
 import org.apache.kafka.common.record.TimestampType;
 
-/** What the Java producer does. */
+/** Tests the Java producer. */
 final class Producers {
     private static final long TIME = 1_700_000_000_000L;
 
@@ -60,7 +60,7 @@ final class Producers {
         first.headers().add("a", bytes("1")).add("a", bytes("2")).add("none", null).add("empty", new byte[0]);
         try (var producer = world.producer()) {
             RecordMetadata sent = producer.send(first).get();
-            equal(List.of(sent.offset(), sent.timestamp()), List.of(0L, TIME), "offset and timestamp of the answer");
+            equal(List.of(sent.offset(), sent.timestamp()), List.of(0L, TIME), "acknowledged offset and timestamp");
             producer.send(new ProducerRecord<>(topic, 0, null, new byte[0])).get();
         }
         try (var consumer = world.assigned(topic, 1)) {
@@ -75,22 +75,22 @@ final class Producers {
     }
 
     @Check
-    static void logAppendTimeIsTheBrokers(World world) throws Exception {
+    static void logAppendTimeIsSetByTheBroker(World world) throws Exception {
         String topic = world.topic(1, "message.timestamp.type", "LogAppendTime");
         long now = System.currentTimeMillis();
         try (var producer = world.producer()) {
             long told = producer.send(new ProducerRecord<>(topic, 0, 1L, null, bytes("x"))).get().timestamp();
             try (var consumer = world.assigned(topic, 1)) {
                 var record = read(consumer, 1).get(0);
-                equal(record.timestamp(), told, "the timestamp stored and the one told");
+                equal(record.timestamp(), told, "stored and acknowledged timestamp");
                 equal(record.timestampType(), TimestampType.LOG_APPEND_TIME, "type of timestamp");
-                equal(Math.abs(told - now) < 60_000, true, "a time of today");
+                equal(Math.abs(told - now) < 60_000, true, "a current timestamp");
             }
         }
     }
 
     @Check
-    static void timestampsOutOfBoundsAreRefused(World world) throws Exception {
+    static void outOfRangeTimestampsAreRejected(World world) throws Exception {
         String topic = world.topic(1, "message.timestamp.after.max.ms", "60000",
             "message.timestamp.before.max.ms", "3600000");
         long now = System.currentTimeMillis();
@@ -137,12 +137,12 @@ final class Producers {
     }
 
     @Check
-    static void aRecordTooLargeIsRefusedAndALargeBatchSplit(World world) throws Exception {
+    static void anOversizedRecordIsRejectedAndAnOversizedBatchIsSplit(World world) throws Exception {
         String topic = world.topic(1, "max.message.bytes", "10000");
         try (var producer = world.producer("batch.size", "200000", "linger.ms", "200")) {
             refused(RecordTooLargeException.class,
                 () -> producer.send(new ProducerRecord<>(topic, 0, null, filled(20_000))).get());
-            // Each fits, all in one batch do not: the client splits it when the broker says so.
+            // Each record fits but the batch does not, so the client splits it on MESSAGE_TOO_LARGE.
             List<Future<RecordMetadata>> sent = new ArrayList<>();
             for (int n = 0; n < 50; n++) {
                 sent.add(producer.send(new ProducerRecord<>(topic, 0, null, filled(1000))));
@@ -185,7 +185,7 @@ final class Producers {
     }
 
     @Check
-    static void theRoundRobinPartitionerReachesAll(World world) throws Exception {
+    static void theRoundRobinPartitionerUsesAllPartitions(World world) throws Exception {
         String topic = world.topic(3);
         String type = "org.apache.kafka.clients.producer.RoundRobinPartitioner";
         try (var producer = world.producer("partitioner.class", type)) {
@@ -207,7 +207,7 @@ final class Producers {
     }
 
     @Check
-    static void aTopicThatMayNotExistIsRefused(World world) throws Exception {
+    static void anInvalidTopicNameIsRejected(World world) throws Exception {
         try (var producer = world.producer("max.block.ms", "5000")) {
             refused(InvalidTopicException.class,
                 () -> producer.send(new ProducerRecord<>("no/slashes", bytes("x"))).get());

@@ -18,7 +18,7 @@ import org.apache.kafka.streams.StreamsBuilder;
 import org.apache.kafka.streams.kstream.Consumed;
 import org.apache.kafka.streams.kstream.Produced;
 
-/** Applications of Kafka Streams. */
+/** Tests Kafka Streams applications. */
 final class StreamsApps {
     @Check
     static void aStatelessApplicationMapsAndFilters(World world) throws Exception {

@@ -14,12 +14,12 @@ import java.util.List;
 import java.util.concurrent.atomic.AtomicReference;
 import org.apache.kafka.common.utils.Exit;
 
-/** One call of a command-line tool in this machine, as if in a machine of its own. */
+/** Runs a Kafka command-line tool inside this JVM, with its own standard streams and static state. */
 final class Tool {
-    /** What a call left. Exit code -1: it did not end within its limit. */
+    /** The result of a tool invocation. Exit code -1 means that it timed out. */
     record Output(int exit, String out, String err, double seconds) {}
 
-    /** Thrown where the tool would end its process. */
+    /** Thrown instead of exiting the JVM when the tool calls Exit.exit or Exit.halt. */
     private static final class Ended extends ThreadDeath {}
 
     static Output run(String type, List<String> arguments, String stdin, long limitMs) throws Exception {
@@ -77,11 +77,11 @@ final class Tool {
                 Class.forName(type, true, fresh).getMethod("main", String[].class)
                     .invoke(null, (Object) arguments.toArray(new String[0]));
             } finally {
-                hooks.forEach(Runnable::run); // A process would run them at its end.
+                hooks.forEach(Runnable::run); // Run the shutdown hooks, as the JVM would on exit.
             }
         } catch (InvocationTargetException thrown) {
             if (!(thrown.getCause() instanceof Ended)) {
-                // As the launcher of Java does with what `main` throws.
+                // Treat an uncaught exception as the java launcher does: print it and exit with 1.
                 thrown.getCause().printStackTrace();
                 code.compareAndSet(null, 1);
             }
@@ -91,7 +91,7 @@ final class Tool {
         }
     }
 
-    /** Loads the tools' own classes anew, so that no static state survives a call; the clients stay shared. */
+    /** Reloads the tool classes so that no static state survives a call. The client classes stay shared. */
     private static final class FreshTools extends URLClassLoader {
         FreshTools() throws Exception {
             super(classPath(), Tool.class.getClassLoader());

@@ -25,7 +25,7 @@ import org.apache.kafka.common.errors.UnknownTopicOrPartitionException;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
 
-/** The cluster, and what checks do with it again and again. */
+/** The cluster under test, with client factories and assertion helpers for the checks. */
 final class World {
     interface Condition {
         boolean holds() throws Exception;
@@ -62,13 +62,13 @@ final class World {
         long deadline = System.nanoTime() + 30_000_000_000L;
         while (!condition.holds()) {
             if (System.nanoTime() > deadline) {
-                throw new AssertionError(what + ": not within 30 s");
+                throw new AssertionError(what + ": timed out after 30 s");
             }
             Thread.sleep(20);
         }
     }
 
-    /** Runs what must fail, and looks at the kind of failure. */
+    /** Asserts that `action` throws `kind`, directly or wrapped in an ExecutionException. */
     static void refused(Class<? extends Exception> kind, Action action) throws Exception {
         try {
             action.run();
@@ -86,7 +86,7 @@ final class World {
         return future.get(30, java.util.concurrent.TimeUnit.SECONDS);
     }
 
-    /** A new topic of replication factor 3, led everywhere. */
+    /** Creates a topic with replication factor 3, waits for its leaders and returns its name. */
     String topic(int partitions, String... config) throws Exception {
         String name = fresh("java");
         create(name, partitions, config);
@@ -109,7 +109,7 @@ final class World {
         });
     }
 
-    /** Sets a group's offsets, again where its coordinator does not know a topic just made yet. */
+    /** Sets a group's offsets, retrying until the coordinator knows the newly created topic. */
     void setOffsets(String group, Map<TopicPartition, OffsetAndMetadata> offsets) throws Exception {
         until("offsets of " + group, () -> {
             try {
@@ -173,7 +173,7 @@ final class World {
         }
     }
 
-    /** At least `count` records, as many as the last poll brings. */
+    /** Polls until at least `count` records have arrived, and returns all of them. */
     static List<ConsumerRecord<byte[], byte[]>> read(KafkaConsumer<byte[], byte[]> consumer, int count)
             throws Exception {
         List<ConsumerRecord<byte[], byte[]>> got = new ArrayList<>();

@@ -1,5 +1,5 @@
-"""kafka-python, written from the protocol's description alone. Two major versions that share little but the name.
+"""Tests kafka-python 2.x and 3.x, two largely different pure-Python implementations of the protocol.
 
-Each runs in a process of its own (`program.py`), since both are the package `kafka`. A test runs with both versions
-unless its `versions` marker names one.
+Both install as the package `kafka`, so each runs in its own process (`program.py`). A test runs with both versions
+unless its `versions` marker selects one.
 """

@@ -1,4 +1,4 @@
-"""What the checks share. No import of `compat.cases`: the process has only one version of `kafka`, and no cluster."""
+"""Helpers for the kafka-python tests. They run in a helper process, so they must not import `compat.cases`."""
 
 import uuid
 from collections.abc import Iterator, Mapping, Sequence
@@ -11,26 +11,26 @@ from kafka.admin import KafkaAdminClient, NewTopic
 
 from harness.waiting import until
 
-#: Of this process.
+#: The major version of kafka-python loaded in this process.
 VERSION = int(kafka.__version__.partition(".")[0])
-#: How long one poll may last. Version 3.0 loses its assignment where a poll ends between joining and syncing.
+#: Poll timeout. Version 3.0 loses its assignment if a poll times out between JoinGroup and SyncGroup.
 POLL_MS = 50 if VERSION == 2 else 30_000
 
 
 def fresh(prefix: str = "kp") -> str:
-    """A name nobody has used."""
+    """Returns a unique name with the given prefix."""
     return f"{prefix}{VERSION}-{uuid.uuid4().hex[:8]}"
 
 
 def equal(actual: object, expected: object, what: str) -> None:
-    """An assertion that shows both sides."""
+    """Asserts equality, showing both values on failure."""
     if actual != expected:
         raise AssertionError(f"{what}: expected {expected!r}, got {actual!r}")
 
 
 @contextmanager
 def admin_client(servers: str) -> Iterator[Any]:
-    """An admin client."""
+    """Yields an admin client and closes it afterwards."""
     client = KafkaAdminClient(bootstrap_servers=servers.split(","))
     try:
         yield client
@@ -39,7 +39,7 @@ def admin_client(servers: str) -> Iterator[Any]:
 
 
 def new_topic(servers: str, partitions: int, config: Mapping[str, str] | None = None) -> str:
-    """Creates a topic and waits until it can be written to; its name."""
+    """Creates a topic, waits for its leaders and returns its name."""
     topic = fresh()
     with admin_client(servers) as admin:
         admin.create_topics([NewTopic(topic, partitions, 3, topic_configs=dict(config or {}))])
@@ -64,7 +64,7 @@ def producer(servers: str, **config: Any) -> Iterator[Any]:
 
 
 def send(servers: str, topic: str, values: Sequence[bytes | None], **config: Any) -> list[Any]:
-    """Sends values to partition 0; what is acknowledged."""
+    """Produces the values to partition 0 and returns their record metadata."""
     with producer(servers, **config) as client:
         sent = [client.send(topic, value=value, key=b"k", partition=0) for value in values]
         client.flush(30)
@@ -73,7 +73,7 @@ def send(servers: str, topic: str, values: Sequence[bytes | None], **config: Any
 
 @contextmanager
 def consumer(servers: str, *topics: str, **config: Any) -> Iterator[Any]:
-    """A consumer that begins at the beginning and commits by hand."""
+    """A consumer with auto.offset.reset=earliest and auto-commit disabled."""
     settings = {"auto_offset_reset": "earliest", "enable_auto_commit": False, "heartbeat_interval_ms": 500, **config}
     client = KafkaConsumer(*topics, bootstrap_servers=servers.split(","), **settings)
     try:
@@ -91,7 +91,7 @@ def assigned(servers: str, topic: str, partitions: int = 1, **config: Any) -> It
 
 
 def read(client: Any, count: int, limit_s: float = 30) -> list[Any]:
-    """The next `count` records or a few more, as many as one poll brings."""
+    """Polls until at least `count` records have arrived, and returns all of them."""
     got: list[Any] = []
 
     def enough() -> bool:

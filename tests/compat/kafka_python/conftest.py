@@ -8,7 +8,7 @@ import pytest
 from compat.cases import World
 from compat.program import Program, python_program
 
-#: Where tests/python.sh put the newer one; the older is in the environment itself.
+#: Extra import path by major version. tests/python.sh installs 2.x in the virtual environment and 3.x beside it.
 _PACKAGES = {2: None, 3: Path(sys.prefix) / "kafka-python-3"}
 
 
@@ -28,7 +28,7 @@ def servers(world: World) -> str:
 
 @pytest.fixture(autouse=True)
 def interpreter(world: World, version: int) -> Program:
-    """The process with this version, which later tests reuse."""
+    """The helper process for this kafka-python version, reused by later tests."""
     return world.program(
         f"kafka-python {version}",
         lambda: python_program("compat.kafka_python.program", world.bootstrap, _PACKAGES[version]),

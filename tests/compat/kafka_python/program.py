@@ -1,4 +1,4 @@
-"""The process in which one version of kafka-python runs: a check by name in, its failure out."""
+"""The helper process for one kafka-python version. Reads test names from stdin and writes results to stdout."""
 
 import json
 import logging
@@ -10,13 +10,13 @@ import traceback
 
 def main() -> None:
     answers = os.fdopen(os.dup(1), "w")
-    os.dup2(2, 1)  # What a client prints must not stand among the answers.
+    os.dup2(2, 1)  # Keep the client's output out of the JSON responses.
     logging.basicConfig(level=logging.WARNING)
     for line in sys.stdin:
         error = None
         try:
             pkgutil.resolve_name(json.loads(line)["check"])(sys.argv[1])
-        except Exception:  # A check may fail in any way.
+        except Exception:  # Report any failure to the parent process.
             error = traceback.format_exc()
         answers.write(json.dumps({"error": error}) + "\n")
         answers.flush()

@@ -1,4 +1,4 @@
-"""kafka-python's admin client, the calls that both versions have (some under another name since 3)."""
+"""Tests the admin calls common to kafka-python 2 and 3. Some were renamed in version 3."""
 
 from typing import Any
 
@@ -21,7 +21,7 @@ pytestmark = [pytest.mark.full, pytest.mark.targets("kafka")]
 
 
 @pytest.mark.quick
-def test_topics_are_created_described_grown_deleted(servers: str) -> None:
+def test_topics_are_created_described_expanded_and_deleted(servers: str) -> None:
     topic = new_topic(servers, 2)
     with admin_client(servers) as admin:
         until("the topic is listed", 10, lambda: topic in admin.list_topics())
@@ -34,7 +34,7 @@ def test_topics_are_created_described_grown_deleted(servers: str) -> None:
         _refused(UnknownTopicOrPartitionError, lambda: admin.delete_topics([topic]))
 
 
-def test_bad_topics_are_refused_by_name(servers: str) -> None:
+def test_create_topics_rejects_invalid_requests(servers: str) -> None:
     with admin_client(servers) as admin:
         _refused(InvalidReplicationFactorError, lambda: admin.create_topics([NewTopic(fresh(), 1, 9)]))
         bad = NewTopic(fresh(), 1, 3, topic_configs={"retention.ms": "soon"})
@@ -52,7 +52,7 @@ def _refused(kind: type[KafkaError], call: Any) -> None:
     raise AssertionError(f"no {kind.__name__}")
 
 
-def test_the_cluster_describes_itself(servers: str) -> None:
+def test_the_cluster_is_described(servers: str) -> None:
     with admin_client(servers) as admin:
         found = admin.describe_cluster()
         ids = sorted(broker.get("node_id", broker.get("broker_id")) for broker in found["brokers"])
@@ -81,10 +81,10 @@ def test_configs_are_replaced_by_the_legacy_call(servers: str) -> None:
     with admin_client(servers) as admin:
         admin.alter_configs([changed])
         until("the new value", 10, lambda: "2000000" in str(admin.describe_configs([resource])))
-        equal("86400123" in str(admin.describe_configs([resource])), False, "what was not in the call is kept")
+        equal("86400123" in str(admin.describe_configs([resource])), False, "an omitted key is kept")
 
 
-def test_groups_are_listed_described_deleted(servers: str) -> None:
+def test_groups_are_listed_described_and_deleted(servers: str) -> None:
     topic, group = new_topic(servers, 1), fresh("g")
     send(servers, topic, [b"x"] * 5)
     old = VERSION == 2
@@ -116,7 +116,7 @@ def test_records_are_deleted(servers: str) -> None:
     with admin_client(servers) as admin:
         admin.delete_records({partition: 4})
     with consumer(servers) as client:
-        equal(client.beginning_offsets([partition])[partition], 4, "the beginning")
+        equal(client.beginning_offsets([partition])[partition], 4, "log start offset")
 
 
 @pytest.mark.needs("ElectLeaders")

@@ -1,4 +1,4 @@
-"""The admin calls that kafka-python has since version 3."""
+"""Tests the admin calls added in kafka-python 3."""
 
 from typing import Any
 
@@ -38,7 +38,7 @@ def test_configs_are_altered_incrementally(servers: str) -> None:
         admin.alter_configs([ConfigResource(ConfigResourceType.TOPIC, topic, configs=changes)], incremental=True)
         resource = ConfigResource(ConfigResourceType.TOPIC, topic)
         until("the new value", 10, lambda: "2000000" in str(admin.describe_configs([resource])))
-        equal("86400123" in str(admin.describe_configs([resource])), False, "what was deleted is kept")
+        equal("86400123" in str(admin.describe_configs([resource])), False, "the deleted key is kept")
 
 
 @pytest.mark.versions(3)
@@ -50,7 +50,7 @@ def test_config_resources_are_listed(servers: str) -> None:
 
 
 @pytest.mark.versions(3)
-def test_offsets_are_listed_at_every_spec(servers: str) -> None:
+def test_offsets_are_listed_for_every_offset_spec(servers: str) -> None:
     from kafka import OffsetSpec
 
     topic = new_topic(servers, 1)
@@ -67,7 +67,7 @@ def test_offsets_are_listed_at_every_spec(servers: str) -> None:
 
 
 @pytest.mark.versions(3)
-def test_offsets_of_groups_are_altered_reset_deleted(servers: str) -> None:
+def test_group_offsets_are_altered_reset_and_deleted(servers: str) -> None:
     from kafka import OffsetSpec
 
     topic, group = new_topic(servers, 2), fresh("g")
@@ -99,9 +99,9 @@ def test_members_are_removed_and_groups_filtered(servers: str) -> None:
     with admin_client(servers) as admin:
         with consumer(servers, topic, group_id=group, group_instance_id="one") as client:
             read(client, 1)
-            equal(group in str(admin.list_groups(states_filter=["Stable"])), True, "among the stable ones")
-            equal(group in str(admin.list_groups(types_filter=["classic"])), True, "among the classic ones")
-            equal(group in str(admin.list_groups(states_filter=["Empty"])), False, "among the empty ones")
+            equal(group in str(admin.list_groups(states_filter=["Stable"])), True, "in state Stable")
+            equal(group in str(admin.list_groups(types_filter=["classic"])), True, "of type classic")
+            equal(group in str(admin.list_groups(states_filter=["Empty"])), False, "in state Empty")
         (error,) = admin.remove_group_members(group, [MemberToRemove(group_instance_id="one")]).values()
         equal(error.__name__, "NoError", "removing a static member")
 
@@ -144,4 +144,4 @@ def test_partitions_are_reassigned(servers: str) -> None:
             return list(found["partitions"][0]["replica_nodes"]) == [2, 1]
 
         until("the new replicas", 20, moved)
-        equal(admin.list_partition_reassignments({topic: [0]}), {}, "reassignments under way")
+        equal(admin.list_partition_reassignments({topic: [0]}), {}, "ongoing reassignments")

@@ -1,4 +1,4 @@
-"""What a kafka-python consumer does without a group."""
+"""Tests the kafka-python consumer without a group."""
 
 import pytest
 from kafka import TopicPartition
@@ -35,7 +35,7 @@ def test_seeks_and_looks_up_offsets(servers: str) -> None:
         equal(client.highwater(partition), 10, "the high watermark of the fetch")
 
 
-def test_an_offset_out_of_range_is_reset_or_told(servers: str) -> None:
+def test_an_out_of_range_offset_resets_or_raises(servers: str) -> None:
     topic = new_topic(servers, 1)
     send(servers, topic, [b"0", b"1"])
     partition = TopicPartition(topic, 0)
@@ -61,12 +61,12 @@ def test_pauses_and_resumes(servers: str) -> None:
         first = TopicPartition(topic, 0)
         client.pause(first)
         equal({r.value for r in read(client, 10)}, {b"1"}, "while partition 0 is paused")
-        equal(client.paused(), {first}, "what is paused")
+        equal(client.paused(), {first}, "paused partitions")
         client.resume(first)
-        equal({r.value for r in read(client, 10)}, {b"0"}, "after it is resumed")
+        equal({r.value for r in read(client, 10)}, {b"0"}, "after resuming partition 0")
 
 
-def test_read_committed_reads_all_that_is_acknowledged(servers: str) -> None:
+def test_read_committed_reads_all_acknowledged_records(servers: str) -> None:
     topic = new_topic(servers, 1)
     send(servers, topic, [b"x"] * 50, enable_idempotence=True)
     for level in ("read_committed", "read_uncommitted"):
@@ -79,7 +79,7 @@ def test_fetch_sessions_over_many_partitions(servers: str) -> None:
     topic = new_topic(servers, count)
     for sessions in (True, False):
         with assigned(servers, topic, count, enable_incremental_fetch_sessions=sessions) as client:
-            # A record now here, now there: most partitions of most fetches have nothing new.
+            # Produce to one partition at a time, so that incremental fetches omit most partitions.
             for n in range(6):
                 with producer(servers) as sender:
                     sender.send(topic, b"%d" % n, partition=(n * 7) % count).get(30)
@@ -88,7 +88,7 @@ def test_fetch_sessions_over_many_partitions(servers: str) -> None:
         topic = new_topic(servers, count)
 
 
-def test_fetch_sizes_and_waits_are_kept(servers: str) -> None:
+def test_custom_fetch_sizes_and_wait_times(servers: str) -> None:
     topic = new_topic(servers, 1)
     send(servers, topic, [b"x" * 1000] * 200, batch_size=5000)
     small = {"fetch_max_bytes": 20_000, "max_partition_fetch_bytes": 10_000}
@@ -98,7 +98,7 @@ def test_fetch_sizes_and_waits_are_kept(servers: str) -> None:
             equal(len(read(client, 200)), 200, f"records with {config}")
 
 
-def test_topics_and_partitions_are_known(servers: str) -> None:
+def test_topics_and_partitions_are_listed(servers: str) -> None:
     topic = new_topic(servers, 3)
     with consumer(servers) as client:
         equal(topic in client.topics(), True, "the list of topics")

@@ -1,4 +1,4 @@
-"""kafka-python consumers in groups."""
+"""Tests kafka-python consumer groups."""
 
 import threading
 from collections.abc import Callable
@@ -36,7 +36,7 @@ def test_produces_and_consumes_in_a_group(servers: str) -> None:
         equal(committed, 100, "sum of committed offsets")
     with consumer(servers, topic, group_id=group) as client:
         send(servers, topic, [b"new"])
-        equal([r.value for r in read(client, 1)], [b"new"], "what the next member of the group reads")
+        equal([r.value for r in read(client, 1)], [b"new"], "records read by the next member")
 
 
 def test_commits_sync_async_and_with_metadata(servers: str) -> None:
@@ -63,7 +63,7 @@ def test_automatic_commits_on_close(servers: str) -> None:
 
 
 class _Member(threading.Thread):
-    """A member that polls in a thread of its own, as kafka-python joins only inside `poll`."""
+    """A group member with its own polling thread, because kafka-python rebalances only inside `poll`."""
 
     def __init__(self, servers: str, topic: str, **config: Any) -> None:
         super().__init__(daemon=True)
@@ -90,7 +90,7 @@ class _Member(threading.Thread):
                 self._client = client
                 while not self._leaves.is_set():
                     client.poll(timeout_ms=POLL_MS)
-        except Exception as error:  # The thread that waits raises it.
+        except Exception as error:  # Re-raised in the test thread by `raise_error`.
             self.error = error
 
     @property
@@ -99,7 +99,7 @@ class _Member(threading.Thread):
 
     def leave(self) -> None:
         self._leaves.set()
-        with producer(self._servers) as client:  # A record ends the poll.
+        with producer(self._servers) as client:  # Produce a record so that the pending poll returns.
             for partition in self.partitions:
                 client.send(self._topic, b"x", partition=partition)
         self.join(20)
@@ -137,7 +137,7 @@ def _shares(servers: str, assignors: list[Any], check_told: Callable[[list[str]]
         check_told(stays.told)
 
 
-def test_range_and_its_callbacks(servers: str) -> None:
+def test_range_assignor_and_rebalance_callbacks(servers: str) -> None:
     def in_order(told: list[str]) -> None:
         wanted = iter(told)
         expected = ("assigned 4", "revoked 4", "assigned 2", "revoked 2", "assigned 4")
@@ -146,22 +146,22 @@ def test_range_and_its_callbacks(servers: str) -> None:
     _shares(servers, [RangePartitionAssignor], in_order)
 
 
-def test_roundrobin(servers: str) -> None:
+def test_roundrobin_assignor(servers: str) -> None:
     _shares(servers, [RoundRobinPartitionAssignor])
 
 
-def test_sticky(servers: str) -> None:
+def test_sticky_assignor(servers: str) -> None:
     _shares(servers, [StickyPartitionAssignor])
 
 
 @pytest.mark.versions(3)
-def test_cooperative_sticky(servers: str) -> None:
+def test_cooperative_sticky_assignor(servers: str) -> None:
     from kafka.coordinator.assignors.cooperative_sticky import CooperativeStickyAssignor
 
     _shares(servers, [CooperativeStickyAssignor])
 
 
-def test_a_static_member_comes_back_without_a_rebalance(servers: str) -> None:
+def test_a_static_member_rejoins_without_a_rebalance(servers: str) -> None:
     topic, group = new_topic(servers, 4), fresh("g")
     config = {"group_id": group, "session_timeout_ms": 20_000}
     stays = _Member(servers, topic, group_instance_id="one", **config)
@@ -171,7 +171,7 @@ def test_a_static_member_comes_back_without_a_rebalance(servers: str) -> None:
     leaves.leave()
     back = _Member(servers, topic, group_instance_id="two", **config)
     _settled([stays, back], [2, 2])
-    equal(back.partitions, before, "partitions of the one that is back")
-    equal(stays.told[told:], [], "what the one that stayed was told")
+    equal(back.partitions, before, "partitions of the restarted member")
+    equal(stays.told[told:], [], "callbacks of the remaining member")
     for member in (stays, back):
         member.leave()

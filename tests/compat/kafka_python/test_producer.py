@@ -1,4 +1,4 @@
-"""What a kafka-python producer does."""
+"""Tests the kafka-python producer."""
 
 import pytest
 from kafka.errors import KafkaError, MessageSizeTooLargeError
@@ -7,7 +7,7 @@ from compat.kafka_python.common import assigned, equal, fresh, new_topic, produc
 
 pytestmark = [pytest.mark.full, pytest.mark.targets("kafka")]
 
-#: Where the Java client puts them among seven partitions.
+#: The partition that the Java client picks for each key in a topic with seven partitions.
 _JAVA_PARTITIONS = {b"a": 5, b"b": 6, b"kafka": 3, b"21": 3}
 
 
@@ -37,12 +37,12 @@ def test_nulls_headers_and_timestamps(servers: str) -> None:
 
 @pytest.mark.versions(3)
 def test_acks_0(servers: str) -> None:
-    """Not with 2.3: its requests without an answer never leave its buffer, whatever the cluster."""
+    """Version 2.3 is excluded: it never flushes acks=0 requests from its send buffer, with any broker."""
     topic = new_topic(servers, 1)
     with producer(servers, acks=0) as sender, assigned(servers, topic) as client:
         for _ in range(20):
             sender.send(topic, b"x", partition=0)
-        equal(len(read(client, 20)), 20, "records that nobody acknowledged")
+        equal(len(read(client, 20)), 20, "records sent with acks=0")
 
 
 def test_acks_1_and_idempotence(servers: str) -> None:
@@ -62,19 +62,19 @@ def test_keys_choose_the_partition_as_in_java(servers: str) -> None:
     equal(found, _JAVA_PARTITIONS, "partitions")
 
 
-def test_a_record_too_large_is_refused(servers: str) -> None:
+def test_an_oversized_record_is_rejected(servers: str) -> None:
     topic = new_topic(servers, 1, {"max.message.bytes": "1000"})
     try:
         send(servers, topic, [b"x" * 5000])
     except MessageSizeTooLargeError:
         pass
     else:
-        raise AssertionError("5000 bytes were taken with max.message.bytes=1000")
+        raise AssertionError("5000 bytes were accepted with max.message.bytes=1000")
     send(servers, topic, [b"x" * 100])
 
 
 def test_big_records_round_trip(servers: str) -> None:
-    # No larger: its checksums are computed in Python.
+    # Keep the records modest in size, because this client computes checksums in Python.
     topic, sizes = new_topic(servers, 1, {"max.message.bytes": "5000000"}), [1_200_000, 1, 100_000]
     send(servers, topic, [b"x" * size for size in sizes], max_request_size=5_000_000)
     with assigned(servers, topic, max_partition_fetch_bytes=1000) as client:
@@ -86,9 +86,9 @@ def test_producing_creates_a_topic(servers: str) -> None:
     equal(send(servers, topic, [b"x"])[0].offset, 0, "the first offset")
 
 
-def test_a_topic_that_may_not_exist_is_refused(servers: str) -> None:
+def test_an_invalid_topic_name_is_rejected(servers: str) -> None:
     try:
         send(servers, "no/slashes", [b"x"], max_block_ms=3000)
     except (KafkaError, ValueError, AssertionError):
         return
-    raise AssertionError("a topic with a slash was taken")
+    raise AssertionError("a topic name with a slash was accepted")

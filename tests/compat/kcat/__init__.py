@@ -1,4 +1,4 @@
-"""kcat, as Debian ships it: an older librdkafka than the one in confluent-kafka."""
+"""Helpers for Debian's kcat, which uses an older librdkafka than confluent-kafka does."""
 
 import shutil
 import subprocess
@@ -9,7 +9,7 @@ from compat.cases import World
 
 
 def _binary() -> str:
-    """Where it is."""
+    """Returns the path of kcat, or skips the test if it is not installed."""
     found = shutil.which("kcat") or shutil.which("kafkacat")
     if found is None:
         pytest.skip("kcat is not installed (apt-get install kcat)")
@@ -17,7 +17,7 @@ def _binary() -> str:
 
 
 def kcat(world: World, *arguments: str, stdin: str = "", fails: bool = False) -> str:
-    """Runs it; its output, or where it is to fail what it printed as error."""
+    """Runs kcat and returns its stdout. With `fails`, expects a non-zero exit code and returns stderr."""
     done = subprocess.run(
         [_binary(), "-b", world.bootstrap, *arguments], input=stdin, capture_output=True, text=True, timeout=60,
         check=False,

@@ -1,4 +1,4 @@
-"""What people do with kcat."""
+"""Tests common kcat commands."""
 
 import json
 
@@ -50,7 +50,7 @@ def test_nulls_are_kept(world: World) -> None:
     equal(shown.splitlines(), ["gone=NULL(-1)", "kept=value(5)"], "records")
 
 
-def test_offsets_by_time_and_from_to(world: World) -> None:
+def test_consumes_a_time_range(world: World) -> None:
     topic = fresh("kcat")
     topics.create(world.bootstrap, topic, 1)
     kcat(world, "-P", "-t", topic, "-p", "0", stdin="a\nb\n")
@@ -58,7 +58,7 @@ def test_offsets_by_time_and_from_to(world: World) -> None:
     later = stamps[-1] + 1
     until("a later time", 10, lambda: _produced_after(world, topic, later))
     read = kcat(world, "-C", "-t", topic, "-e", "-q", "-o", f"s@{later}")
-    equal(set(read.split()), {"c"}, "from a time on")
+    equal(set(read.split()), {"c"}, "from a start time")
     until_then = kcat(world, "-C", "-t", topic, "-e", "-q", "-o", "s@0", "-o", f"e@{later}")
     equal(until_then.split(), ["a", "b"], "up to a time")
 
@@ -78,10 +78,10 @@ def test_balanced_consumer_commits(world: World) -> None:
     equal(len(read.split()), 40, "records read by the group")
     kcat(world, "-P", "-t", topic, "-p", "1", stdin="new\n")
     again = kcat(world, "-G", group, "-c", "1", "-q", "-X", "auto.offset.reset=earliest", topic)
-    equal(again.split(), ["new"], "read when the group is back")
+    equal(again.split(), ["new"], "records read after rejoining")
 
 
-def test_an_unknown_partition_is_told(world: World) -> None:
+def test_an_unknown_partition_is_reported(world: World) -> None:
     topic = fresh("kcat")
     topics.create(world.bootstrap, topic, 1)
     told = kcat(world, "-C", "-t", topic, "-p", "7", "-e", fails=True)

@@ -1,4 +1,4 @@
-"""confluent-kafka, that is librdkafka."""
+"""Helpers for confluent-kafka, the Python binding of librdkafka."""
 
 from collections.abc import Sequence
 from typing import Any
@@ -12,14 +12,14 @@ CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
 
 
 def produce(world: World, topic: str, values: Sequence[bytes | None], **config: Any) -> list[Message]:
-    """Sends values to partition 0; the acknowledged messages."""
+    """Produces the values to partition 0 and returns the acknowledged messages."""
     producer = Producer({"bootstrap.servers": world.bootstrap, "acks": "all", "linger.ms": 5, **config})
     answers: list[tuple[KafkaError | None, Message]] = []
     for value in values:
         producer.produce(
             topic, value, key=b"key", partition=0, headers=[("h", b"1")], on_delivery=lambda *a: answers.append(a)
         )
-    equal(producer.flush(30), 0, "unanswered messages")
+    equal(producer.flush(30), 0, "undelivered messages")
     for error, _ in answers:
         if error is not None:
             raise KafkaException(error)
@@ -27,7 +27,7 @@ def produce(world: World, topic: str, values: Sequence[bytes | None], **config: 
 
 
 def consume(consumer: Consumer, count: int, limit_s: float = 30) -> list[Message]:
-    """Exactly the next `count` messages."""
+    """Returns exactly the next `count` messages."""
     got: list[Message] = []
 
     def more() -> bool:
@@ -42,7 +42,7 @@ def consume(consumer: Consumer, count: int, limit_s: float = 30) -> list[Message
 
 
 def group_consumer(world: World, group: str, **config: Any) -> Consumer:
-    """A consumer that starts at the beginning where its group has not committed."""
+    """Creates a group consumer with auto.offset.reset=earliest and auto-commit disabled."""
     return Consumer({
         "bootstrap.servers": world.bootstrap, "group.id": group, "auto.offset.reset": "earliest",
         "enable.auto.commit": False, "heartbeat.interval.ms": 500, **config,
@@ -50,19 +50,19 @@ def group_consumer(world: World, group: str, **config: Any) -> Consumer:
 
 
 def assigned_consumer(world: World, topic: str, offset: int = 0, **config: Any) -> Consumer:
-    """A consumer of partition 0 from an offset, without a group's help."""
+    """Creates a consumer manually assigned to partition 0 at `offset`."""
     consumer = group_consumer(world, "nobody", **config)
     consumer.assign([TopicPartition(topic, 0, offset)])
     return consumer
 
 
 def values(messages: Sequence[Message]) -> list[bytes | None]:
-    """Their values."""
+    """Returns the values of the messages."""
     return [message.value() for message in messages]
 
 
 def failure(call: Any) -> str:
-    """The name of the error that a call ends with; the call is a function or an admin call's future."""
+    """Calls a function or awaits an admin future, and returns the name of its error or NO_ERROR."""
     try:
         call() if callable(call) else call.result(30)
     except KafkaException as error:

@@ -1,4 +1,4 @@
-"""librdkafka's admin client, call by call."""
+"""Tests librdkafka's admin client."""
 
 from typing import Any
 
@@ -48,7 +48,7 @@ def test_topics_and_configs(world: World) -> None:
     ])
     admin.incremental_alter_configs([change])[change].result(30)
     until("retention.ms as altered", 10, lambda: _config(admin, resource)["retention.ms"].value == "3600000")
-    equal(_config(admin, resource)["retention.ms"].is_default, False, "an altered config is no default")
+    equal(_config(admin, resource)["retention.ms"].is_default, False, "is_default of an altered config")
     admin.delete_topics([topic])[topic].result(30)
     until("the topic is gone", 10, lambda: topic not in admin.list_topics(timeout=10).topics)
 
@@ -57,7 +57,7 @@ def _config(admin: Any, resource: ConfigResource) -> dict[str, ConfigEntry]:
     return dict(admin.describe_configs([resource])[resource].result(30))
 
 
-def test_bad_requests_are_refused_by_name(world: World) -> None:
+def test_invalid_topic_requests_are_rejected(world: World) -> None:
     admin = topics.admin(world.bootstrap)
     cases = {
         "INVALID_REPLICATION_FACTOR": NewTopic(fresh("bad"), 1, 9),
@@ -72,7 +72,7 @@ def test_bad_requests_are_refused_by_name(world: World) -> None:
     equal(failure(admin.delete_topics([unknown])[unknown]), "UNKNOWN_TOPIC_OR_PART", "deleting an unknown topic")
 
 
-def test_topics_with_an_assignment_or_only_validated(world: World) -> None:
+def test_manual_replica_assignment_and_validate_only(world: World) -> None:
     admin, topic, checked = topics.admin(world.bootstrap), fresh("assigned"), fresh("checked")
     admin.create_topics([NewTopic(topic, 2, replica_assignment=[[3, 1], [2, 3]])])[topic].result(30)
     found = until("the topic", 10, lambda: topics.describe(admin, topic))
@@ -122,10 +122,10 @@ def test_configs_are_replaced_by_the_legacy_call(world: World) -> None:
     admin.alter_configs([replaced])[replaced].result(30)
     resource = ConfigResource(ResourceType.TOPIC, topic)
     until("the new value", 10, lambda: _config(admin, resource)["max.message.bytes"].value == "2000000")
-    equal(_config(admin, resource)["retention.ms"].is_default, True, "what was not in the call is a default again")
+    equal(_config(admin, resource)["retention.ms"].is_default, True, "an omitted key reverts to its default")
 
 
-def test_groups_are_listed_described_deleted(world: World) -> None:
+def test_groups_are_listed_described_and_deleted(world: World) -> None:
     admin, topic, group = topics.admin(world.bootstrap), fresh("groups"), fresh("g")
     topics.create(world.bootstrap, topic, 1)
     produce(world, topic, [b"x"] * 5)
@@ -147,11 +147,11 @@ def test_groups_are_listed_described_deleted(world: World) -> None:
     equal(failure(admin.delete_consumer_groups([group])[group]), "GROUP_ID_NOT_FOUND", "deleting it again")
 
 
-def test_offsets_of_groups_are_listed_and_altered(world: World) -> None:
+def test_group_offsets_are_listed_and_altered(world: World) -> None:
     admin, topic, group = topics.admin(world.bootstrap), fresh("offsets"), fresh("g")
     topics.create(world.bootstrap, topic, 2)
     wanted = [TopicPartition(topic, n, 10 + n) for n in range(2)]
-    # Its coordinator may not know the new topic yet.
+    # The coordinator may not know the new topic yet.
     until("the offsets", 10, lambda: _altered(admin, group, wanted))
     found = admin.list_consumer_group_offsets([ConsumerGroupTopicPartitions(group)])[group].result(30)
     equal(sorted((p.partition, p.offset) for p in found.topic_partitions), [(0, 10), (1, 11)], "offsets")
@@ -181,7 +181,7 @@ def test_preferred_leaders_are_elected(world: World) -> None:
     admin, topic = topics.admin(world.bootstrap), fresh("elect")
     topics.create(world.bootstrap, topic, 1)
     found = admin.elect_leaders(ElectionType.PREFERRED, [TopicPartition(topic, 0)]).result(30)
-    equal([error.name() for error in found.values() if error], ["ELECTION_NOT_NEEDED"], "the answer")
+    equal([error.name() for error in found.values() if error], ["ELECTION_NOT_NEEDED"], "election result")
 
 
 @pytest.mark.quick
@@ -192,5 +192,5 @@ def test_acl_changes_report_that_there_is_no_authorizer(world: World) -> None:
     results = [*admin.create_acls(acls).values(), *admin.delete_acls(filters).values()]
     errors = [(error.code(), error.str()) for result in results for error in result.exception(30).args]
     assert errors == [(KafkaError.SECURITY_DISABLED, "No Authorizer is configured.")] * 4
-    # librdkafka drops the error of DescribeAcls. The tests of kafka-acls and of MirrorMaker see it.
+    # librdkafka drops the DescribeAcls error. The kafka-acls and MirrorMaker tests cover it.
     assert admin.describe_acls(filters[0]).result(30) == []

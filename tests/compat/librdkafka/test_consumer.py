@@ -1,4 +1,4 @@
-"""What a librdkafka consumer does without a group's help."""
+"""Tests the librdkafka consumer's fetching, seeking and metadata calls."""
 
 import pytest
 from confluent_kafka import OFFSET_BEGINNING, OFFSET_END, IsolationLevel, KafkaException, Producer, TopicPartition
@@ -30,7 +30,7 @@ def test_offsets_by_time(world: World) -> None:
     consumer.close()
 
 
-def test_assigns_seeks_and_knows_its_position(world: World) -> None:
+def test_assign_seek_and_position(world: World) -> None:
     topic, partition = fresh("seek"), 0
     topics.create(world.bootstrap, topic, 1)
     produce(world, topic, [b"%d" % n for n in range(20)])
@@ -42,7 +42,7 @@ def test_assigns_seeks_and_knows_its_position(world: World) -> None:
     consumer.seek(TopicPartition(topic, partition, OFFSET_BEGINNING))
     equal(values(consume(consumer, 1)), [b"0"], "after a seek to the beginning")
     consumer.seek(TopicPartition(topic, partition, OFFSET_END))
-    until("the end is known", 10, lambda: _at_end(world, consumer, topic))
+    until("the consumer is at the log end", 10, lambda: _at_end(world, consumer, topic))
     consumer.close()
 
 
@@ -52,7 +52,7 @@ def _at_end(world: World, consumer: object, topic: str) -> bool:
     return message is not None and message.value() == b"new"
 
 
-def test_an_offset_out_of_range_is_reset_or_told(world: World) -> None:
+def test_an_out_of_range_offset_resets_or_raises(world: World) -> None:
     topic = fresh("range")
     topics.create(world.bootstrap, topic, 1)
     produce(world, topic, [b"0", b"1"])
@@ -70,18 +70,18 @@ def test_pauses_and_resumes(world: World) -> None:
     producer = Producer({"bootstrap.servers": world.bootstrap})
     for n in range(20):
         producer.produce(topic, b"%d" % (n % 2), partition=n % 2)
-    equal(producer.flush(30), 0, "unanswered messages")
+    equal(producer.flush(30), 0, "undelivered messages")
     both = [TopicPartition(topic, n, 0) for n in range(2)]
     consumer = group_consumer(world, fresh("g"))
     consumer.assign(both)
     consumer.pause(both[:1])
     equal(set(values(consume(consumer, 10))), {b"1"}, "while partition 0 is paused")
     consumer.resume(both[:1])
-    equal(set(values(consume(consumer, 10))), {b"0"}, "after it is resumed")
+    equal(set(values(consume(consumer, 10))), {b"0"}, "after resuming partition 0")
     consumer.close()
 
 
-def test_read_committed_reads_all_that_is_acknowledged(world: World) -> None:
+def test_read_committed_reads_all_acknowledged_records(world: World) -> None:
     topic = fresh("committed")
     topics.create(world.bootstrap, topic, 1)
     produce(world, topic, [b"%d" % n for n in range(50)], **{"enable.idempotence": True})
@@ -91,7 +91,7 @@ def test_read_committed_reads_all_that_is_acknowledged(world: World) -> None:
         consumer.close()
 
 
-def test_fetch_sizes_and_waits_are_kept(world: World) -> None:
+def test_custom_fetch_sizes_and_wait_times(world: World) -> None:
     topic = fresh("sizes")
     topics.create(world.bootstrap, topic, 1)
     produce(world, topic, [b"x" * 1000] * 300, **{"batch.num.messages": 5})
@@ -103,7 +103,7 @@ def test_fetch_sizes_and_waits_are_kept(world: World) -> None:
         consumer.close()
 
 
-def test_the_end_of_a_partition_is_told(world: World) -> None:
+def test_partition_eof_is_reported(world: World) -> None:
     topic = fresh("eof")
     topics.create(world.bootstrap, topic, 1)
     produce(world, topic, [b"x"] * 3)
@@ -111,21 +111,21 @@ def test_the_end_of_a_partition_is_told(world: World) -> None:
     try:
         consume(consumer, 4)
     except KafkaException as error:
-        equal(error.args[0].name(), "_PARTITION_EOF", "what follows the last record")
+        equal(error.args[0].name(), "_PARTITION_EOF", "event after the last record")
     equal(consumer.get_watermark_offsets(TopicPartition(topic, 0), cached=True), (0, 3), "watermarks of the fetch")
     consumer.close()
 
 
-def test_unknown_topics_are_told_not_created(world: World) -> None:
+def test_an_unknown_topic_is_reported_and_not_created(world: World) -> None:
     topic = fresh("absent")
     consumer = group_consumer(world, fresh("g"), **{"topic.metadata.propagation.max.ms": 500})
     consumer.subscribe([topic])
-    equal(failure(lambda: consume(consumer, 1, 20)), "UNKNOWN_TOPIC_OR_PART", "a subscription to nothing")
+    equal(failure(lambda: consume(consumer, 1, 20)), "UNKNOWN_TOPIC_OR_PART", "subscribing to an unknown topic")
     consumer.close()
     equal(topics.describe(topics.admin(world.bootstrap), topic), None, "the topic")
 
 
-def test_a_pattern_finds_topics_made_later(world: World) -> None:
+def test_a_pattern_subscription_finds_new_topics(world: World) -> None:
     prefix = fresh("pattern")
     topics.create(world.bootstrap, f"{prefix}-a", 1)
     consumer = group_consumer(world, fresh("g"), **{"topic.metadata.refresh.interval.ms": 500})
@@ -135,11 +135,11 @@ def test_a_pattern_finds_topics_made_later(world: World) -> None:
     consumer.commit(asynchronous=False)
     topics.create(world.bootstrap, f"{prefix}-b", 1)
     produce(world, f"{prefix}-b", [b"b"])
-    equal(values(consume(consumer, 1)), [b"b"], "from the topic made later")
+    equal(values(consume(consumer, 1)), [b"b"], "from the new topic")
     consumer.close()
 
 
-def test_list_offsets_at_every_spec(world: World) -> None:
+def test_offsets_are_listed_for_every_offset_spec(world: World) -> None:
     from confluent_kafka.admin import OffsetSpec
 
     topic = fresh("specs")

@@ -1,4 +1,4 @@
-"""librdkafka consumers in groups."""
+"""Tests librdkafka consumer groups."""
 
 from typing import Any
 
@@ -60,7 +60,7 @@ def _balanced(members: list[Consumer], sizes: list[int]) -> None:
     until(f"{sizes} partitions for the members", 60, balanced)
 
 
-def test_every_assignor_with_its_callbacks(world: World) -> None:
+def test_every_assignor_and_its_rebalance_callbacks(world: World) -> None:
     topic = fresh("assignors")
     topics.create(world.bootstrap, topic, 6)
     for strategy in ("range", "roundrobin", "cooperative-sticky"):
@@ -80,13 +80,13 @@ def test_every_assignor_with_its_callbacks(world: World) -> None:
         members[0].close()
         if strategy == "cooperative-sticky":
             moved = [line for line in told if not line.endswith(" 0")]
-            equal(moved, ["assigned 6", "revoked 3", "assigned 3", "revoked 6"], "what a cooperative member is told")
+            equal(moved, ["assigned 6", "revoked 3", "assigned 3", "revoked 6"], "cooperative callbacks")
         else:
             expected = ["assigned 6", "revoked 6", "assigned 3", "revoked 3", "assigned 6", "revoked 6"]
-            equal(told, expected, f"what a member with {strategy} is told")
+            equal(told, expected, f"callbacks with {strategy}")
 
 
-def test_a_static_member_comes_back_without_a_rebalance(world: World) -> None:
+def test_a_static_member_rejoins_without_a_rebalance(world: World) -> None:
     topic, group = fresh("static"), fresh("g")
     topics.create(world.bootstrap, topic, 4)
     told: list[str] = []
@@ -100,16 +100,16 @@ def test_a_static_member_comes_back_without_a_rebalance(world: World) -> None:
     described = _describe(topics.admin(world.bootstrap), group)
     equal(sorted(m.group_instance_id for m in described.members), ["one", "two"], "instance ids")
     del told[:]
-    leaves.close()  # A static member leaves silently.
+    leaves.close()  # A static member does not send LeaveGroup.
     back = group_consumer(world, group, **{"group.instance.id": "two"}, **settings)
     back.subscribe([topic])
     _balanced([stays, back], [2, 2])
-    equal(sorted(p.partition for p in back.assignment()), before, "partitions of the one that is back")
-    equal(told, [], "what the one that stayed was told")
+    equal(sorted(p.partition for p in back.assignment()), before, "partitions of the restarted member")
+    equal(told, [], "callbacks of the remaining member")
     rival = group_consumer(world, group, **{"group.instance.id": "two"}, **settings)
     rival.subscribe([topic])
     _balanced([stays, rival], [2, 2])
-    fenced = until("the fenced member is told", 30, lambda: _polls_to_fence(back))
+    fenced = until("the fenced member gets an error", 30, lambda: _polls_to_fence(back))
     equal(fenced, "_FATAL", "its error")
     for member in (stays, rival, back):
         member.close()
@@ -143,12 +143,12 @@ def test_commits_sync_async_stored_and_with_metadata(world: World) -> None:
     consumer.store_offsets(message=got[9])
     consumer.commit(asynchronous=True)
     until("the commit's callback", 10, lambda: consumer.poll(0.1) or told)
-    equal((told[-1][0], told[-1][1][0].offset), (None, 10), "what the callback is told")
+    equal((told[-1][0], told[-1][1][0].offset), (None, 10), "callback arguments")
     equal(consumer.committed([partition], timeout=10)[0].offset, 10, "after an asynchronous commit")
     consumer.close()
 
 
-def test_automatic_commits_happen_in_time_and_on_close(world: World) -> None:
+def test_automatic_commits_happen_periodically_and_on_close(world: World) -> None:
     topic, group = fresh("auto"), fresh("g")
     topics.create(world.bootstrap, topic, 1)
     produce(world, topic, [b"x"] * 10)
@@ -160,14 +160,14 @@ def test_automatic_commits_happen_in_time_and_on_close(world: World) -> None:
     def committed() -> int:
         return int(observer.committed([TopicPartition(topic, 0)], timeout=10)[0].offset)
 
-    until("a commit in time", 10, lambda: committed() >= 6)
+    until("a periodic commit", 10, lambda: committed() >= 6)
     consume(consumer, 4)
     consumer.close()
     equal(observer.committed([TopicPartition(topic, 0)], timeout=10)[0].offset, 10, "committed on close")
     observer.close()
 
 
-def test_a_stranger_does_not_commit_into_a_living_group(world: World) -> None:
+def test_a_non_member_cannot_commit_to_an_active_group(world: World) -> None:
     topic, group = fresh("living"), fresh("g")
     topics.create(world.bootstrap, topic, 1)
     member = group_consumer(world, group)
@@ -183,7 +183,7 @@ def test_a_stranger_does_not_commit_into_a_living_group(world: World) -> None:
     stranger.close()
 
 
-def test_a_slow_member_is_put_out_and_comes_back(world: World) -> None:
+def test_a_slow_member_is_evicted_and_rejoins(world: World) -> None:
     topic, group = fresh("slow"), fresh("g")
     topics.create(world.bootstrap, topic, 2)
     settings = {"max.poll.interval.ms": 6000, "session.timeout.ms": 6000}
@@ -191,7 +191,7 @@ def test_a_slow_member_is_put_out_and_comes_back(world: World) -> None:
     for member in (slow, quick):
         member.subscribe([topic])
     _balanced([slow, quick], [1, 1])
-    _balanced([quick], [2])  # Nobody polls the slow one.
+    _balanced([quick], [2])  # The slow member exceeds max.poll.interval.ms.
     _balanced([slow, quick], [1, 1])
     for member in (slow, quick):
         member.close()

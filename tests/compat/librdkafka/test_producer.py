@@ -1,4 +1,4 @@
-"""What a librdkafka producer does."""
+"""Tests the librdkafka producer."""
 
 import pytest
 from confluent_kafka import KafkaException, Producer, TopicPartition
@@ -33,7 +33,7 @@ def test_acks_0_1_and_idempotence(world: World) -> None:
         produce(world, topic, [b"x"] * 50, **config)
     consumer = group_consumer(world, fresh("g"))
     partition = TopicPartition(topic, 0)
-    # Nobody waits for what was sent with acks=0.
+    # Records sent with acks=0 may still be in flight after the flush.
     until("150 records", 10, lambda: consumer.get_watermark_offsets(partition, timeout=10) == (0, 150))
     consumer.close()
 
@@ -46,7 +46,7 @@ def test_null_keys_null_values_headers_and_timestamps(world: World) -> None:
     producer.produce(topic, None, key=b"k", partition=0, headers=headers, timestamp=1_700_000_000_123)
     producer.produce(topic, b"", key=None, partition=0, timestamp=1)
     producer.produce(topic, "größe".encode(), key=b"", partition=0)
-    equal(producer.flush(30), 0, "unanswered messages")
+    equal(producer.flush(30), 0, "undelivered messages")
     consumer = assigned_consumer(world, topic)
     first, second, third = consume(consumer, 3)
     consumer.close()
@@ -56,19 +56,19 @@ def test_null_keys_null_values_headers_and_timestamps(world: World) -> None:
     equal((third.key(), third.value()), (b"", "größe".encode()), "the third record")
 
 
-def test_timestamps_by_the_broker(world: World) -> None:
+def test_log_append_time_is_set_by_the_broker(world: World) -> None:
     topic = fresh("appendtime")
     topics.create(world.bootstrap, topic, 1, {"message.timestamp.type": "LogAppendTime"})
     producer = Producer({"bootstrap.servers": world.bootstrap, "acks": "all"})
     producer.produce(topic, b"x", partition=0, timestamp=1)
-    equal(producer.flush(30), 0, "unanswered messages")
+    equal(producer.flush(30), 0, "undelivered messages")
     consumer = assigned_consumer(world, topic)
     kind, timestamp = consume(consumer, 1)[0].timestamp()
     consumer.close()
-    equal((kind, timestamp > 1_700_000_000_000), (2, True), "a log append time of today")
+    equal((kind, timestamp > 1_700_000_000_000), (2, True), "a current log append time")
 
 
-def test_partitioners_agree_with_each_other(world: World) -> None:
+def test_the_murmur2_partitioner_matches_java(world: World) -> None:
     topic = fresh("partitioner")
     topics.create(world.bootstrap, topic, 7)
     chosen: dict[str, list[int]] = {}
@@ -79,15 +79,15 @@ def test_partitioners_agree_with_each_other(world: World) -> None:
             producer.produce(topic, b"x", key=key, on_delivery=lambda _, m, found=found: found.append(m))
             producer.flush(30)
         chosen[partitioner] = [message.partition() for message in found]
-    # The Java client puts these keys of seven partitions there, and so does anyone with murmur2.
+    # The murmur2 partitioner must pick the same partitions as the Java client.
     equal(chosen["murmur2"], JAVA_PARTITIONS, "partitions by murmur2")
     equal(all(0 <= n < 7 for found in chosen.values() for n in found), True, "partitions in range")
 
 
-def test_a_record_too_large_is_refused(world: World) -> None:
+def test_an_oversized_record_is_rejected(world: World) -> None:
     topic = fresh("large")
     topics.create(world.bootstrap, topic, 1, {"max.message.bytes": "1000"})
-    equal(failure(lambda: produce(world, topic, [b"x" * 5000])), "MSG_SIZE_TOO_LARGE", "5000 bytes of 1000")
+    equal(failure(lambda: produce(world, topic, [b"x" * 5000])), "MSG_SIZE_TOO_LARGE", "an oversized record")
     produce(world, topic, [b"x" * 100])
 
 
@@ -95,7 +95,7 @@ def test_big_records_round_trip(world: World) -> None:
     topic, sizes = fresh("big"), (900_000, 4_000_000, 1, 4_000_000)
     topics.create(world.bootstrap, topic, 1, {"max.message.bytes": "5000000"})
     produce(world, topic, [b"x" * size for size in sizes], **{"message.max.bytes": 5_000_000})
-    # The limit per partition is smaller than a record: it must come all the same.
+    # A record larger than max.partition.fetch.bytes must still be returned (KIP-74).
     consumer = assigned_consumer(world, topic, **{"max.partition.fetch.bytes": 1000})
     equal([len(value or b"") for value in values(consume(consumer, len(sizes)))], list(sizes), "sizes")
     consumer.close()
@@ -108,13 +108,13 @@ def test_producing_creates_a_topic(world: World) -> None:
     equal(len(found[0].replicas) if found else 0, 3, "replicas of the topic created")
 
 
-def test_a_topic_that_may_not_exist_is_refused(world: World) -> None:
+def test_an_invalid_topic_name_is_rejected(world: World) -> None:
     try:
         produce(world, "no/slashes", [b"x"], **{"message.timeout.ms": 5000})
     except KafkaException as error:
         equal(error.args[0].name() in ("TOPIC_EXCEPTION", "_UNKNOWN_TOPIC", "_MSG_TIMED_OUT"), True, f"{error}")
     else:
-        raise AssertionError("a topic with a slash was taken")
+        raise AssertionError("a topic name with a slash was accepted")
 
 
 def test_many_partitions_in_one_flush(world: World) -> None:
@@ -129,12 +129,12 @@ def test_many_partitions_in_one_flush(world: World) -> None:
 
     for n in range(count):
         producer.produce(topic, b"%d" % n, partition=n % 24, on_delivery=delivered)
-    equal(producer.flush(30), 0, "unanswered messages")
+    equal(producer.flush(30), 0, "undelivered messages")
     equal(sorted(offsets), list(range(24)), "partitions")
     for partition, found in offsets.items():
         equal(found, list(range(len(found))), f"offsets in partition {partition}")
     equal(sum(map(len, offsets.values())), count, "records")
 
 
-#: Of b"a", b"b", b"kafka" and b"21" among seven partitions.
+#: The Java client's partitions for the keys b"a", b"b", b"kafka" and b"21" in a topic with seven partitions.
 JAVA_PARTITIONS = [5, 6, 3, 3]

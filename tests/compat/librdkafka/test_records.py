@@ -1,4 +1,4 @@
-"""Deleting records, who produced them, where they are by time, and what a topic's codec makes of them."""
+"""Tests DeleteRecords, DescribeProducers, offset lookups by time and broker-side recompression."""
 
 import json
 import random
@@ -19,7 +19,7 @@ from harness.local import LocalCluster
 pytestmark = [pytest.mark.full, pytest.mark.targets("kafka")]
 
 _CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
-#: What `kafka-dump-log` calls a codec that a topic names.
+#: Maps a topic's `compression.type` to the codec name that `kafka-dump-log` prints.
 _DUMPED = {"uncompressed": "none", "gzip": "gzip", "snappy": "snappy", "lz4": "lz4", "zstd": "zstd"}
 
 
@@ -34,7 +34,7 @@ def _tool(world: World, name: str, *arguments: str) -> str:
 
 
 def _produce(world: World, topic: str, values: list[bytes], **config: Any) -> list[Message]:
-    """Sends values with a timestamp each, a key and a header, to partition 0; all are acknowledged."""
+    """Produces the values to partition 0, each with a timestamp, key and header. Raises on a delivery error."""
     producer = Producer({"bootstrap.servers": world.bootstrap, "linger.ms": 50, **config})
     answers: list[tuple[Any, Message]] = []
     now = int(time.time() * 1000)
@@ -43,7 +43,7 @@ def _produce(world: World, topic: str, values: list[bytes], **config: Any) -> li
             topic, value, key=b"k%d" % n, partition=0, timestamp=now - len(values) + n, headers=[("h", b"%d" % n)],
             on_delivery=lambda *answer: answers.append(answer),
         )
-    equal(producer.flush(30), 0, "unanswered records")
+    equal(producer.flush(30), 0, "undelivered records")
     for error, _ in answers:
         if error is not None:
             raise KafkaException(error)
@@ -51,7 +51,7 @@ def _produce(world: World, topic: str, values: list[bytes], **config: Any) -> li
 
 
 def _read(world: World, topic: str, count: int, offset: int = 0) -> list[Message]:
-    """The next `count` records of partition 0 from this offset on; one that is gone is an error."""
+    """Reads `count` records of partition 0 from `offset`. Raises if the offset is out of range."""
     consumer = Consumer({
         "bootstrap.servers": world.bootstrap, "group.id": fresh("g"), "auto.offset.reset": "error",
         "enable.auto.commit": False,
@@ -72,15 +72,15 @@ def _read(world: World, topic: str, count: int, offset: int = 0) -> list[Message
 
 
 def _offset(world: World, topic: str, spec: OffsetSpec, **options: Any) -> tuple[int, int]:
-    """One answer of ListOffsets: offset and timestamp."""
+    """Sends ListOffsets for partition 0 and returns the offset and timestamp."""
     partition, admin = TopicPartition(topic, 0), _admin(world)
     found = admin.list_offsets({partition: spec}, request_timeout=20, **options)[partition].result(30)
     return found.offset, found.timestamp
 
 
 def _delete(world: World, topic: str, before: int) -> int:
-    """DeleteRecords; the low watermark."""
-    admin = _admin(world)  # Its answers come only as long as it lives.
+    """Sends DeleteRecords for partition 0 and returns the new low watermark."""
+    admin = _admin(world)  # Must outlive its futures.
     done = admin.delete_records([TopicPartition(topic, 0, before)], request_timeout=20)
     return next(iter(done.values())).result(30).low_watermark
 
@@ -94,7 +94,7 @@ def _refusal(world: World, topic: str, before: int) -> str:
 
 
 @pytest.mark.quick
-def test_deleted_records_are_gone_for_every_reader(world: World) -> None:
+def test_deleted_records_cannot_be_read(world: World) -> None:
     topic = fresh("del")
     topics.create(world.bootstrap, topic, 1)
     _produce(world, topic, [b"v%d" % n for n in range(30)])
@@ -104,41 +104,41 @@ def test_deleted_records_are_gone_for_every_reader(world: World) -> None:
     try:
         _read(world, topic, 1, 11)
     except KafkaException as error:
-        # Where a client may not reset its position it says so, in the words of its own.
-        equal(error.args[0].name(), "_AUTO_OFFSET_RESET", "reading what is gone")
+        # With auto.offset.reset=error, librdkafka reports OFFSET_OUT_OF_RANGE under its own error code.
+        equal(error.args[0].name(), "_AUTO_OFFSET_RESET", "reading a deleted record")
     else:
         raise AssertionError("a deleted record was read")
-    equal(_delete(world, topic, 5), 12, "deleting what is gone already")
+    equal(_delete(world, topic, 5), 12, "deleting below the log start")
     equal(_delete(world, topic, -1), 30, "deleting all")
     equal(_offset(world, topic, OffsetSpec.earliest())[0], 30, "earliest offset of an empty log")
     _produce(world, topic, [b"after"])
-    equal(_read(world, topic, 1, 30)[0].value(), b"after", "what came after")
+    equal(_read(world, topic, 1, 30)[0].value(), b"after", "a record produced after the deletion")
 
 
-def test_what_cannot_be_deleted_is_refused(world: World) -> None:
+def test_invalid_record_deletions_are_rejected(world: World) -> None:
     topic = fresh("del")
     topics.create(world.bootstrap, topic, 1)
     _produce(world, topic, [b"v%d" % n for n in range(3)])
     equal(_refusal(world, topic, 4), "OFFSET_OUT_OF_RANGE", "above the high watermark")
     _commit_something(world, topic)
-    equal(_refusal(world, "__consumer_offsets", 0), "TOPIC_EXCEPTION", "of an internal topic")
+    equal(_refusal(world, "__consumer_offsets", 0), "TOPIC_EXCEPTION", "an internal topic")
 
 
-def test_records_of_a_topic_that_only_compacts_are_kept(world: World) -> None:
+def test_delete_records_is_rejected_for_a_compacted_topic(world: World) -> None:
     topic = fresh("delcompact")
     topics.create(world.bootstrap, topic, 1, {"cleanup.policy": "compact"})
     _produce(world, topic, [b"v%d" % n for n in range(3)])
-    equal(_refusal(world, topic, 2), "POLICY_VIOLATION", "of a topic that only compacts")
+    equal(_refusal(world, topic, 2), "POLICY_VIOLATION", "a compacted topic")
 
 
 def _commit_something(world: World, topic: str) -> None:
-    """Has the offsets topic created, if it was not yet."""
+    """Commits an offset, which creates `__consumer_offsets` if necessary."""
     consumer = Consumer({"bootstrap.servers": world.bootstrap, "group.id": fresh("g"), "enable.auto.commit": False})
     consumer.commit(offsets=[TopicPartition(topic, 0, 1)], asynchronous=False)
     consumer.close()
 
 
-def test_kafkas_tool_deletes_records(world: World) -> None:
+def test_the_kafka_tool_deletes_records(world: World) -> None:
     topic = fresh("deltool")
     topics.create(world.bootstrap, topic, 1)
     _produce(world, topic, [b"v%d" % n for n in range(10)])
@@ -153,9 +153,9 @@ def test_kafkas_tool_deletes_records(world: World) -> None:
         equal(shown.strip(), f"{topic}:0:{expected}", f"kafka-get-offsets --time {when}")
 
 
-def test_deleted_records_stay_gone_after_a_kill(world: World) -> None:
+def test_deleted_records_stay_deleted_after_a_kill(world: World) -> None:
     if not isinstance(world.cluster, LocalCluster) or world.cluster.name == "Apache Kafka":
-        pytest.skip("Kafka writes its log starts down once a minute")
+        pytest.skip("Kafka checkpoints log start offsets only once a minute")
     topic = fresh("delkill")
     topics.create(world.bootstrap, topic, 1, {"min.insync.replicas": "2"})
     topics.wait_in_sync(world.cluster, topic)
@@ -181,17 +181,17 @@ def test_producers_are_described(world: World) -> None:
     rows = [line.split() for line in described.strip().splitlines()]
     equal(rows[0][:3], ["ProducerId", "ProducerEpoch", "LatestCoordinatorEpoch"], "columns")
     equal(rows[1][1:4] + rows[1][5:], ["0", "-1", "4", "None"], "the one producer")
-    # Its records go, what is known of it stays.
+    # The producer state must survive the deletion of the producer's records.
     _delete(world, topic, -1)
     for broker in world.cluster.broker_ids:
         again = _tool(
             world, "transactions", "describe-producers", "--topic", topic, "--partition", "0",
             "--broker-id", str(broker),
         )
-        equal(again.strip().splitlines()[1].split()[:4], rows[1][:4], f"after the deletion, as node {broker} knows it")
+        equal(again.strip().splitlines()[1].split()[:4], rows[1][:4], f"after the deletion, on node {broker}")
 
 
-def test_offsets_are_found_by_time_and_name(world: World) -> None:
+def test_offsets_are_found_by_timestamp_and_offset_spec(world: World) -> None:
     topic = fresh("when")
     topics.create(world.bootstrap, topic, 1)
     for codec in _CODECS:
@@ -212,14 +212,14 @@ def test_offsets_are_found_by_time_and_name(world: World) -> None:
         equal(_offset(world, topic, late, **options), (-1, -1), "after the last record")
 
 
-def test_a_topics_codec_is_that_of_its_batches(world: World) -> None:
+def test_batches_are_recompressed_to_the_topic_codec(world: World) -> None:
     for wanted in ("uncompressed", "gzip", "snappy", "lz4", "zstd"):
         _recompresses(world, wanted, {"compression.type": wanted})
     _recompresses(world, "gzip", {"compression.type": "gzip", "message.timestamp.type": "LogAppendTime"})
 
 
-def test_a_topics_compression_level_counts(world: World) -> None:
-    # Much of this text repeats far apart: better levels find more of it.
+def test_the_topic_compression_level_is_applied(world: World) -> None:
+    # The text has long-distance repeats, so higher levels compress it better.
     noise = random.Random(3)
     words = [noise.randbytes(24).hex() for _ in range(400)]
     values = [" ".join(noise.choice(words) for _ in range(60)).encode() for _ in range(60)]
@@ -285,7 +285,7 @@ def _dump(world: World, node: int, topic: str) -> str:
     return kafka.tool(world.kafka_home, "kafka-dump-log.sh", "--deep-iteration", "--files", files)
 
 
-def test_a_batch_that_grows_beyond_the_limit_is_refused(world: World) -> None:
+def test_a_batch_that_is_too_large_after_recompression_is_rejected(world: World) -> None:
     topic = fresh("grow")
     limit = {"compression.type": "uncompressed", "max.message.bytes": "100000"}
     topics.create(world.bootstrap, topic, 1, limit)
@@ -298,4 +298,4 @@ def test_a_batch_that_grows_beyond_the_limit_is_refused(world: World) -> None:
         else:
             raise AssertionError(f"a million zeros under {codec} were stored uncompressed")
     _produce(world, topic, [b"small enough"])
-    equal(_read(world, topic, 1)[0].value(), b"small enough", "the topic goes on")
+    equal(_read(world, topic, 1)[0].value(), b"small enough", "the topic still accepts records")

@@ -1,14 +1,14 @@
-"""Kafka's own command-line tools, each doing its job."""
+"""Helpers that run Apache Kafka's command-line tools."""
 
 from compat.cases import World
 from compat.java import Output
 
-#: They want the address before the subcommand.
+#: These tools require --bootstrap-server before the subcommand.
 _ADDRESS_FIRST = ("features", "metadata-quorum", "transactions")
 
 
 def tool(world: World, name: str, *arguments: str, stdin: str = "", limit_s: float = 60) -> str:
-    """Runs `kafka-NAME.sh` with the cluster's address; what it prints. An exit code other than 0 is an error."""
+    """Runs `kafka-NAME.sh` against the cluster and returns its stdout. Fails on a non-zero exit code."""
     done = attempt(world, name, *arguments, stdin=stdin, limit_s=limit_s)
     if done.exit != 0:
         raise AssertionError(f"kafka-{name} {' '.join(arguments)}: exit {done.exit}\n{done.out}\n{done.err}")
@@ -16,14 +16,14 @@ def tool(world: World, name: str, *arguments: str, stdin: str = "", limit_s: flo
 
 
 def attempt(world: World, name: str, *arguments: str, stdin: str = "", limit_s: float = 60) -> Output:
-    """The same, whatever its exit code."""
+    """Runs `kafka-NAME.sh` against the cluster and returns its output and exit code."""
     address = ("--bootstrap-server", world.bootstrap)
     line = (*address, *arguments) if name in _ADDRESS_FIRST else (*arguments, *address)
     return world.jvm.tool(f"kafka-{name}", *line, stdin=stdin, limit_s=limit_s)
 
 
 def refused(world: World, name: str, *arguments: str, stdin: str = "", limit_s: float = 60) -> str:
-    """The same where it must fail: what it printed on both streams."""
+    """Runs `kafka-NAME.sh`, expects a non-zero exit code, and returns stdout and stderr."""
     done = attempt(world, name, *arguments, stdin=stdin, limit_s=limit_s)
     if done.exit == 0:
         raise AssertionError(f"kafka-{name} {' '.join(arguments)}: exit 0\n{done.all}")
@@ -31,7 +31,7 @@ def refused(world: World, name: str, *arguments: str, stdin: str = "", limit_s: 
 
 
 def produce_lines(world: World, topic: str, lines: int) -> None:
-    """`keyN:line N` by the console producer."""
+    """Produces `lines` keyed records with kafka-console-producer."""
     text = "".join(f"key{n % 5}:line {n}\n" for n in range(lines))
     properties = ("--reader-property", "parse.key=true", "--reader-property", "key.separator=:")
     tool(world, "console-producer", "--topic", topic, *properties, stdin=text)

@@ -1,4 +1,4 @@
-"""Tools that ask about the cluster."""
+"""Tests the Kafka tools that describe the cluster."""
 
 import json
 import re

@@ -1,4 +1,4 @@
-"""kafka-configs."""
+"""Tests kafka-configs."""
 
 import pytest
 
@@ -25,7 +25,7 @@ def test_topic_configs_are_described_and_altered(world: World) -> None:
     contains(told, ["retention.ms"], "a bad value")
 
 
-def test_lists_are_altered_in_brackets(world: World) -> None:
+def test_list_values_are_altered_with_bracket_syntax(world: World) -> None:
     topic = fresh("jc")
     topics.create(world.bootstrap, topic, 1)
     entity = ("--entity-type", "topics", "--entity-name", topic)

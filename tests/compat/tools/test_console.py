@@ -1,4 +1,4 @@
-"""kafka-console-producer and kafka-console-consumer."""
+"""Tests kafka-console-producer and kafka-console-consumer."""
 
 import pytest
 
@@ -74,6 +74,6 @@ def test_committed_offsets_are_shown_by_their_formatter(world: World) -> None:
     contains(shown[-1], [topic, '"offset":3'], "the last line about the group")
 
 
-def test_a_bad_topic_is_told(world: World) -> None:
+def test_an_invalid_topic_name_is_reported(world: World) -> None:
     done = attempt(world, "console-consumer", "--topic", "no/slashes", "--timeout-ms", "5000")
-    contains(done.all, ["Processed a total of 0 messages"], "what it tells")
+    contains(done.all, ["Processed a total of 0 messages"], "tool output")

@@ -1,4 +1,4 @@
-"""Our files, read by Kafka's own `kafka-dump-log`."""
+"""Checks that Kafka's `kafka-dump-log` can read Ottla's files."""
 
 import random
 import re
@@ -18,11 +18,11 @@ _RECORD_BYTES = 2_000
 
 
 @pytest.mark.quick
-def test_segments_indexes_and_snapshots_are_kafkas(world: World) -> None:
+def test_segments_indexes_and_snapshots_use_the_kafka_format(world: World) -> None:
     if not isinstance(world.cluster, LocalCluster):
         pytest.skip("the data directories are inside containers")
     topic = fresh("disk")
-    # Small segments and a dense index: several files of each kind.
+    # Use small segments and a dense index to get several files of each kind.
     topics.create(world.bootstrap, topic, 1, {"segment.bytes": str(1 << 20), "index.interval.bytes": "1000"})
     _fill(world, topic)
     topics.wait_in_sync(world.cluster, topic)
@@ -31,13 +31,13 @@ def test_segments_indexes_and_snapshots_are_kafkas(world: World) -> None:
 
 
 def _fill(world: World, topic: str) -> None:
-    noise = random.Random(1)  # Codecs must not shrink it: three segments are to be filled.
+    noise = random.Random(1)  # Incompressible data, to fill three segments.
     for codec in ("none", "zstd", "lz4"):
         config = {"enable.idempotence": True, "compression.type": codec, "batch.num.messages": 10}
         producer = Producer({"bootstrap.servers": world.bootstrap, **config})
         for n in range(_RECORDS):
             producer.produce(topic, noise.randbytes(_RECORD_BYTES), key=b"%d" % n)
-        equal(producer.flush(30), 0, "unanswered records")
+        equal(producer.flush(30), 0, "undelivered records")
 
 
 def _check(world: World, partition: Path) -> None:
@@ -56,7 +56,7 @@ def _check(world: World, partition: Path) -> None:
     offsets = [int(number) for number in re.findall(r"^\| offset: (\d+)", records, re.MULTILINE)]
     equal(offsets, list(range(3 * _RECORDS)), f"offsets in {partition}")
     equal("isvalid: false" in records.lower(), False, "invalid batches")
-    # Those of the active segment are preallocated, with zeros at the end.
+    # Skip the active segment's indexes, which are preallocated and end in zeros.
     indexes = ",".join(map(str, [*named(".index")[:-1], *named(".timeindex")[:-1]]))
     sanity = dump("--index-sanity-check", "--files", indexes)
     equal("mismatch" in sanity.lower() or "corrupt" in sanity.lower(), False, f"index check: {sanity}")

@@ -1,4 +1,4 @@
-"""kafka-consumer-groups and kafka-groups."""
+"""Tests kafka-consumer-groups and kafka-groups."""
 
 import re
 import tempfile
@@ -20,7 +20,7 @@ def _groups(world: World, *arguments: str) -> str:
 
 
 def _committed(world: World, group: str, topic: str) -> list[tuple[int, int, int]]:
-    """(current offset, end offset, lag) of each partition of the topic."""
+    """Returns (current offset, end offset, lag) for each partition of the topic."""
     described = _groups(world, "--describe", "--group", group)
     found = re.findall(rf"^{group}\s+{topic}\s+\d+\s+(\d+)\s+(\d+)\s+(\d+)", described, re.MULTILINE)
     if not found:
@@ -59,16 +59,16 @@ def test_groups_are_listed_and_described(world: World) -> None:
     contains(only, [group], "kafka-groups --list --group-type classic")
     contains(_told(world, "--delete", "--group", group), ["GroupNotEmptyException"], "deleting a group with a member")
     _told(world, "--reset-offsets", "--group", group, "--topic", topic, "--to-earliest", "--execute")
-    equal(_committed(world, group, topic), [(10, 13, 3)], "a reset of a living group changed something")
+    equal(_committed(world, group, topic), [(10, 13, 3)], "offsets after trying to reset an active group")
     member.close()
 
 
 def _told(world: World, *arguments: str) -> str:
-    """All that it prints. Its exit code is 0 even where it refuses."""
+    """Returns stdout and stderr of kafka-consumer-groups, which exits with 0 even on errors."""
     return attempt(world, "consumer-groups", *arguments).all
 
 
-def test_offsets_are_reset_in_every_way(world: World) -> None:
+def test_offsets_are_reset_with_every_strategy(world: World) -> None:
     topic, group = fresh("cg"), fresh("g")
     _member(world, topic, group).close()
     reset = ("--reset-offsets", "--group", group, "--topic", topic)
@@ -81,7 +81,7 @@ def test_offsets_are_reset_in_every_way(world: World) -> None:
         _groups(world, *reset, *way, "--execute")
         equal(_committed(world, group, topic), [(expected, 10, 10 - expected)], f"after {way}")
     contains(_groups(world, *reset, "--to-offset", "2", "--dry-run"), [group, topic, " 2"], "--dry-run")
-    equal(_committed(world, group, topic)[0][0], 10, "a dry run changed something")
+    equal(_committed(world, group, topic)[0][0], 10, "offset after a dry run")
     exported = _groups(world, *reset, "--to-offset", "6", "--export", "--dry-run")
     with tempfile.TemporaryDirectory() as directory:
         plan = Path(directory) / "plan.csv"
@@ -99,5 +99,5 @@ def test_offsets_and_groups_are_deleted(world: World) -> None:
     contains(_groups(world, "--delete", "--group", group), ["successful"], "delete")
     equal(group in _groups(world, "--list").split(), False, "a deleted group is listed")
     absent = fresh("g")
-    contains(_told(world, "--describe", "--group", absent), ["GroupIdNotFoundException"], "describing nothing")
-    contains(_told(world, "--delete", "--group", absent), ["GroupIdNotFoundException"], "deleting nothing")
+    contains(_told(world, "--describe", "--group", absent), ["GroupIdNotFoundException"], "describing a missing name")
+    contains(_told(world, "--delete", "--group", absent), ["GroupIdNotFoundException"], "deleting a missing name")

@@ -1,4 +1,4 @@
-"""Moves, elections and decommissioning on request: Kafka's tools, and each error code through kafka-python."""
+"""Tests reassignment, leader election and unregistration with Kafka's tools, and their error codes."""
 
 import json
 import re
@@ -28,7 +28,7 @@ def _home(world: World) -> Path:
 
 def _tool(world: World, name: str, *arguments: str) -> str:
     address = ("--bootstrap-server", world.bootstrap)
-    # This one wants it before its subcommand.
+    # kafka-features requires --bootstrap-server before the subcommand.
     line = (*address, *arguments) if name == "features" else (*arguments, *address)
     return kafka.tool(_home(world), f"kafka-{name}.sh", *line)
 
@@ -36,7 +36,7 @@ def _tool(world: World, name: str, *arguments: str) -> str:
 def _topic(world: World, *assignment: tuple[int, ...]) -> str:
     topic = fresh("moves")
     request = NewTopic(topic, len(assignment), replica_assignment=[list(replicas) for replicas in assignment])
-    client = topics.admin(world.bootstrap)  # Its answers come only as long as it lives.
+    client = topics.admin(world.bootstrap)  # Must outlive its futures.
     client.create_topics([request])[topic].result(30)
     topics.wait_in_sync(world.cluster, topic)
     return topic
@@ -55,7 +55,7 @@ def test_a_generated_plan_is_executed_verified_and_listed(world: World) -> None:
     plan = {row["partition"]: tuple(row["replicas"]) for row in proposed["partitions"]}
     equal(sorted({broker for replicas in plan.values() for broker in replicas}), [2, 3], "brokers of the plan")
     contains(tool.execute(topic, plan), ["Successfully started partition reassignments"], "--execute")
-    until("the moves", 60, lambda: tool.verify(topic, plan)[1] == 0, poll_s=0.5)
+    until("reassignments complete", 60, lambda: tool.verify(topic, plan)[1] == 0, poll_s=0.5)
     Moves(world.bootstrap, topic).check(plan)
     contains(tool.list(), ["No partition reassignments found."], "--list")
     contains(tool.cancel(topic, plan), ["None of the specified partition moves are active."], "--cancel")
@@ -66,10 +66,10 @@ def _refused(world: World, *arguments: str) -> str:
         _tool(world, "reassign-partitions", *arguments)
     except RuntimeError as error:
         return str(error)
-    raise AssertionError(f"{arguments} was taken")
+    raise AssertionError(f"{arguments} was accepted")
 
 
-def test_each_bad_move_has_kafkas_error_code(world: World) -> None:
+def test_invalid_reassignments_return_kafka_error_codes(world: World) -> None:
     topic = _topic(world, (1, 2), (2, 3))
     moves = Moves(world.bootstrap, topic)
 
@@ -83,7 +83,7 @@ def test_each_bad_move_has_kafkas_error_code(world: World) -> None:
     equal(code((1,), 7), UNKNOWN_TOPIC_OR_PARTITION, "no such partition")
     equal(code((1,), 0, fresh("none")), UNKNOWN_TOPIC_OR_PARTITION, "no such topic")
     moves.check({0: (1, 2), 1: (2, 3)})
-    # Each partition is judged alone, and another order needs no copy.
+    # Partitions are validated independently, and reordering replicas completes without copying data.
     refused = moves.ask({0: (2, 1), 1: (9,)})
     equal(sorted(refused), [1], "refused")
     moves.check({0: (2, 1), 1: (2, 3)})
@@ -99,16 +99,16 @@ def test_leaders_are_elected_on_request(world: World) -> None:
         error = errors[TopicPartition(topic, 0)]
         return error.code() if error else None
 
-    equal(elect(ElectionType.PREFERRED), ELECTION_NOT_NEEDED, "1 leads already")
-    equal(elect(ElectionType.UNCLEAN), ELECTION_NOT_NEEDED, "somebody leads")
+    equal(elect(ElectionType.PREFERRED), ELECTION_NOT_NEEDED, "broker 1 is already the leader")
+    equal(elect(ElectionType.UNCLEAN), ELECTION_NOT_NEEDED, "the partition has a leader")
     moves = Moves(world.bootstrap, topic)
     moves.start({0: (3, 2, 1)})
     moves.check({0: (3, 2, 1)})
     equal(elect(ElectionType.PREFERRED), None, "3 is preferred now")
-    until("3 to lead", 20, lambda: (topics.describe(client, topic) or {})[0].leader == 3)
+    until("broker 3 is the leader", 20, lambda: (topics.describe(client, topic) or {})[0].leader == 3)
 
 
-def test_the_election_tool_elects_by_name_and_everywhere(world: World) -> None:
+def test_the_election_tool_handles_one_or_all_partitions(world: World) -> None:
     topic = _topic(world, (2, 1))
     moves = Moves(world.bootstrap, topic)
     moves.start({0: (1, 2)})
@@ -119,7 +119,7 @@ def test_the_election_tool_elects_by_name_and_everywhere(world: World) -> None:
     _tool(world, "leader-election", "--election-type", "preferred", "--all-topic-partitions")
 
 
-def test_features_and_unknown_brokers_answer_as_kafka_does(world: World) -> None:
+def test_feature_updates_and_unregistration_behave_as_in_kafka(world: World) -> None:
     described = _tool(world, "features", "describe")
     contains(described, ["Feature: metadata.version", "Feature: eligible.leader.replicas.version"], "describe")
     _tool(world, "features", "upgrade", "--feature", "eligible.leader.replicas.version=1")
@@ -128,7 +128,7 @@ def test_features_and_unknown_brokers_answer_as_kafka_does(world: World) -> None
             _tool(world, "features", *arguments)
         except RuntimeError:
             continue
-        raise AssertionError(f"{arguments} was taken")
+        raise AssertionError(f"{arguments} was accepted")
     try:
         said = _tool(world, "cluster", "unregister", "--id", "77")
     except RuntimeError as error:

@@ -1,4 +1,4 @@
-"""kafka-get-offsets and kafka-delete-records."""
+"""Tests kafka-get-offsets and kafka-delete-records."""
 
 import json
 import tempfile
@@ -19,7 +19,7 @@ def _at(world: World, topic: str, *arguments: str) -> list[str]:
 
 
 @pytest.mark.quick
-def test_offsets_at_every_spec(world: World) -> None:
+def test_offsets_are_listed_for_every_offset_spec(world: World) -> None:
     topic = fresh("go")
     topics.create(world.bootstrap, topic, 2)
     produce(world, topic, [b"x"] * 5)

@@ -1,4 +1,4 @@
-"""Tools that move partitions and leaders."""
+"""Tests the Kafka tools for reassignment, leader election and replica verification."""
 
 import json
 import os
@@ -54,7 +54,7 @@ def test_reassign_partitions(world: World) -> None:
         def completed() -> bool:
             return "is completed" in tool(world, "reassign-partitions", *given, "--verify")
 
-        until("the end of the move", 30, completed)
+        until("the reassignment completes", 30, completed)
         tool(world, "reassign-partitions", *given, "--cancel")
     found = topics.wait_in_sync(world.cluster, topic)
     equal(found[0].replicas, (2, 1), "replicas")
@@ -62,7 +62,7 @@ def test_reassign_partitions(world: World) -> None:
 
 
 @pytest.mark.needs("AlterPartitionReassignments")
-@pytest.mark.row(difference="replication quotas are not available yet: a throttle is refused, and nothing moves")
+@pytest.mark.row(difference="replication quotas are not available yet, so a throttled reassignment is rejected")
 def test_reassign_partitions_with_a_throttle(world: World) -> None:
     topic = fresh("rp")
     topics.create(world.bootstrap, topic, 1)
@@ -93,7 +93,7 @@ def test_replica_verification(world: World) -> None:
     produce(world, topic, [b"x"] * 100)
     topics.wait_in_sync(world.cluster, topic)
     arguments = ("--broker-list", world.bootstrap, "--topics-include", topic, "--report-interval-ms", "500")
-    # It reports until it is ended, so it is a process of its own.
+    # This tool runs until it is killed, so it cannot use the shared JVM.
     if world.kafka_home is None:
         pytest.skip("KAFKA_HOME is not set")
     command = [str(world.kafka_home / "bin/kafka-replica-verification.sh"), *arguments]

@@ -1,4 +1,4 @@
-"""kafka-topics."""
+"""Tests kafka-topics."""
 
 import re
 
@@ -17,13 +17,13 @@ def _describe(world: World, *arguments: str) -> str:
 
 
 @pytest.mark.quick
-def test_topics_are_created_described_grown_deleted(world: World) -> None:
+def test_topics_are_created_described_expanded_and_deleted(world: World) -> None:
     topic = fresh("jt")
     shape = ("--partitions", "3", "--replication-factor", "3", "--config", "retention.ms=3600000")
     contains(tool(world, "topics", "--create", "--topic", topic, *shape), [f"Created topic {topic}."], "create")
     described = _describe(world, "--topic", topic)
     contains(described, ["PartitionCount: 3", "ReplicationFactor: 3", "retention.ms=3600000"], "describe")
-    equal(len(re.findall(r"Leader: [123]\b", described)), 3, "led partitions")
+    equal(len(re.findall(r"Leader: [123]\b", described)), 3, "partitions with a leader")
     contains(tool(world, "topics", "--list"), [topic], "list")
     tool(world, "topics", "--alter", "--topic", topic, "--partitions", "6")
     until("six partitions", 10, lambda: "PartitionCount: 6" in _describe(world, "--topic", topic))
@@ -31,7 +31,7 @@ def test_topics_are_created_described_grown_deleted(world: World) -> None:
     until("the topic is gone", 10, lambda: topic not in tool(world, "topics", "--list").split())
 
 
-def test_topics_with_an_assignment_and_by_id(world: World) -> None:
+def test_manual_replica_assignment_and_describe_by_id(world: World) -> None:
     topic = fresh("jt")
     tool(world, "topics", "--create", "--topic", topic, "--replica-assignment", "3:1,2:3")
     described = _describe(world, "--topic", topic)
@@ -47,18 +47,18 @@ def test_if_exists_and_if_not_exists(world: World) -> None:
     contains(refused(world, "topics", *create), ["already exists"], "creating twice")
     tool(world, "topics", *create, "--if-not-exists")
     absent = fresh("absent")
-    contains(refused(world, "topics", "--describe", "--topic", absent), ["does not exist"], "describing nothing")
-    contains(refused(world, "topics", "--delete", "--topic", absent), ["does not exist"], "deleting nothing")
+    contains(refused(world, "topics", "--describe", "--topic", absent), ["does not exist"], "describing a missing name")
+    contains(refused(world, "topics", "--delete", "--topic", absent), ["does not exist"], "deleting a missing name")
     tool(world, "topics", "--delete", "--topic", absent, "--if-exists")
     tool(world, "topics", "--alter", "--topic", absent, "--partitions", "3", "--if-exists")
 
 
-def test_a_bad_config_value_is_refused(world: World) -> None:
+def test_an_invalid_config_value_is_rejected(world: World) -> None:
     arguments = ("--create", "--topic", fresh("jtbad"), "--config", "flush.messages=0")
-    contains(refused(world, "topics", *arguments), ["flush.messages"], "the refusal names the key")
+    contains(refused(world, "topics", *arguments), ["flush.messages"], "the error names the key")
 
 
-def test_problems_are_filtered(world: World) -> None:
+def test_describe_filters_select_unhealthy_partitions(world: World) -> None:
     topic = fresh("jt")
     topics.create(world.bootstrap, topic, 1, {"min.insync.replicas": "3", "retention.ms": "3600000"})
     topics.wait_in_sync(world.cluster, topic)
@@ -71,7 +71,7 @@ def test_problems_are_filtered(world: World) -> None:
     equal("Partition: 0" in overrides, False, "partitions among the overrides")
 
 
-def test_internal_topics_are_left_out(world: World) -> None:
+def test_internal_topics_can_be_excluded(world: World) -> None:
     everything = tool(world, "topics", "--list").split()
     without = tool(world, "topics", "--list", "--exclude-internal").split()
     equal([name for name in everything if name not in without], ["__consumer_offsets"], "internal topics")

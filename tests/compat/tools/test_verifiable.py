@@ -1,4 +1,4 @@
-"""Tools that make load, and those that check themselves."""
+"""Tests Kafka's performance tools and its verifiable producer and consumer."""
 
 import json
 from typing import Any
@@ -19,16 +19,16 @@ def test_producer_and_consumer_perf_test(world: World) -> None:
     load = ("--topic", topic, "--num-records", "20000", "--record-size", "100", "--throughput", "-1")
     for setting in ("acks=all", "compression.type=lz4"):
         told = tool(world, "producer-perf-test", *load, "--command-property", setting)
-        contains(told, ["20000 records sent", "99.9th"], f"what the producer tells with {setting}")
+        contains(told, ["20000 records sent", "99.9th"], f"producer output with {setting}")
     told = tool(world, "consumer-perf-test", "--topic", topic, "--num-records", "40000", "--timeout", "20000")
-    contains(told, ["MB.sec"], "what the consumer tells")
+    contains(told, ["MB.sec"], "consumer output")
     equal("40000" in told, True, f"40000 records in\n{told}")
 
 
 def test_e2e_latency(world: World) -> None:
     topic = fresh("e2e")
     arguments = ("--topic", topic, "--num-records", "200", "--producer-acks", "all", "--record-size", "100")
-    contains(tool(world, "e2e-latency", *arguments), ["Avg latency", "Percentiles"], "what it tells")
+    contains(tool(world, "e2e-latency", *arguments), ["Avg latency", "Percentiles"], "tool output")
 
 
 def test_verifiable_producer_and_consumer(world: World) -> None:
@@ -43,7 +43,7 @@ def test_verifiable_producer_and_consumer(world: World) -> None:
 
 
 def _process(world: World, name: str, *arguments: str) -> str:
-    """Runs a tool that reports from a hook at its process's end."""
+    """Runs a tool in its own JVM, because it prints its report from a shutdown hook."""
     if world.kafka_home is None:
         pytest.skip("KAFKA_HOME is not set")
     return kafka.tool(world.kafka_home, f"kafka-{name}.sh", *arguments, "--bootstrap-server", world.bootstrap)
@@ -69,7 +69,7 @@ def test_streams_application_reset(world: World) -> None:
         world, "streams-application-reset", "--application-id", application, "--input-topics", topic, "--to-offset",
         "3", "--internal-topics", internal, "--force",
     )
-    contains(told, [topic], "what it tells")
+    contains(told, [topic], "tool output")
     described = tool(world, "consumer-groups", "--describe", "--group", application)
     contains(described, [" 3 "], "the group's offset")
     equal(internal in tool(world, "topics", "--list").split(), False, "the internal topic stays")
