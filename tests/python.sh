@@ -1,7 +1,6 @@
 #!/usr/bin/env bash
-# Runs Python with the tests' packages: `tests/python.sh -m flights --help`.
-# The virtual environment lives outside the clone and is keyed by what it was made from, so that a change of
-# the requirements makes a new one and two clones share one.
+# Runs Python with the test dependencies: `tests/python.sh -m flights --help`.
+# The virtual environment is cached outside the repository, keyed by the requirements and the Python version.
 set -euo pipefail
 
 tests=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
@@ -14,14 +13,14 @@ venv=$cache/venv-$key
 if [ ! -f "$venv/complete" ]; then
     mkdir -p "$cache"
     exec 9>"$cache/lock"
-    flock 9 # Two first runs at once would write into the same directory.
+    flock 9 # Keep concurrent first runs from writing to the same directory.
     if [ ! -f "$venv/complete" ]; then
-        echo "python.sh: making $venv" >&2
+        echo "python.sh: creating $venv" >&2
         rm -rf "$venv"
         "$python" -m venv "$venv"
         "$venv/bin/python" -m pip install --quiet --disable-pip-version-check --no-deps \
             --requirement "$tests/requirements.txt" >&2
-        # Second versions of a package, each in a directory that only the process using it looks into.
+        # Install alternative versions of a package in separate directories, outside the default import path.
         for extra in "$tests"/requirements-*.txt; do
             name=${extra##*/requirements-}
             "$venv/bin/python" -m pip install --quiet --disable-pip-version-check --no-deps \

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs the tests, on Linux with rustup's Rust: bash tests/run.sh [--full] [STEP...]
 #
-# The quick tier has the lints, the unit tests, the known seeds, the main job and a sample of every end-to-end suite.
+# The quick tier has the lints, the unit tests, the known seeds, the demo and a sample of every end-to-end suite.
 # --full runs everything. STEP selects the steps whose name begins with it. A failed step does not stop the others.
 # Tests that need root, Docker or KAFKA_HOME are skipped without them and say so. Nothing is written into the clone.
 set -uo pipefail

@@ -1,1 +1,1 @@
-"""Generated record batches: Ottla's responses against Apache Kafka's, and what consumers read back."""
+"""Compares Ottla's and Apache Kafka's handling of generated record batches, and reads them back."""

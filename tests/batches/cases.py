@@ -1,4 +1,4 @@
-"""The batches: every codec with every variation of header and records, and each codec's framings."""
+"""Generates record batches: each codec with every variation of header, records and compression framing."""
 
 import gzip
 import struct
@@ -45,7 +45,7 @@ def records(
     times: Sequence[int] = TIMES, deltas: Sequence[int] = (0, 1, 2), keys: Sequence[bytes | None] = (b"k",) * 3,
     value: bytes = VALUE, header: bytes | None = b"h", attributes: int = 0, number: Callable[[int], bytes] = varint,
 ) -> list[bytes]:
-    """Encoded records; `number` encodes the length of the value."""
+    """Encodes the records of a batch. `number` is the varint encoder for the value length."""
     tail = number(len(value)) + value + varint(1) + sized(header) + sized(b"x")
     return [
         sized(bytes([attributes]) + varint(time - times[0]) + varint(delta) + sized(key) + tail)
@@ -60,7 +60,7 @@ def padded(value: int) -> bytes:
 
 
 def xerial(*parts: bytes, versions: tuple[int, int] = (1, 1)) -> bytes:
-    """The framing of snappy-java."""
+    """Compresses `parts` in the snappy-java (xerial) framing."""
     blocks = (struct.pack(">i", len(block)) + block for block in map(snappy.compress, parts))
     return b"\x82SNAPPY\0" + struct.pack(">ii", *versions) + b"".join(blocks)
 
@@ -70,7 +70,7 @@ def lz4_frame(data: bytes, **options: object) -> bytes:
 
 
 def zstd_stream(data: bytes, **options: object) -> bytes:
-    """A frame without its content size, as the Java producer writes."""
+    """Compresses into a zstd frame without a content size, as the Java producer does."""
     parameters = zstandard.ZstdCompressionParameters.from_level(3, **options)
     stream = zstandard.ZstdCompressor(compression_params=parameters).compressobj()
     return stream.compress(data) + stream.flush()
@@ -84,7 +84,7 @@ def batch(codec: str, body: bytes, times: Sequence[int] = TIMES) -> Batch:
 
 
 def variations(codec: str) -> Iterator[Case]:
-    """Header fields, attribute bits and records, in the usual framing."""
+    """Yields cases that vary header fields, attribute bits and records, in the codec's standard framing."""
 
     def case(name: str, topic: str = "plain", bits: int = 0, head: dict | None = None, **fields: object) -> Case:
         times = fields.get("times", TIMES)
@@ -129,7 +129,7 @@ def variations(codec: str) -> Iterator[Case]:
 
 
 def framings(value: bytes) -> Iterator[tuple[str, str, bytes]]:
-    """Codec, name and compressed bytes of ordinary records with this value."""
+    """Yields (codec, case name, compressed records) for each variation of the compression framing."""
     first, *others = records(value=value)
     rest = b"".join(others)
     data = first + rest
@@ -175,7 +175,7 @@ def framings(value: bytes) -> Iterator[tuple[str, str, bytes]]:
 
 
 def generate() -> list[Case]:
-    """All cases. Framings come in two sizes, because small and large batches are decompressed differently."""
+    """Returns all cases. Framings come in two sizes, because small and large batches are decompressed differently."""
     cases = [case for codec in CODECS for case in variations(codec)]
     for size, value in ("small", VALUE), ("large", VALUE * 1000):
         for codec, name, body in framings(value):

@@ -19,7 +19,7 @@ DECODERS = {"kafka-python": kafka.record.MemoryRecords, "aiokafka": aiokafka.rec
 
 @dataclass
 class Outcome:
-    """What a broker did with one case."""
+    """The broker's produce response for one case, and the batch that it stored."""
 
     case: Case
     error: int
@@ -35,7 +35,7 @@ class Outcome:
         return [(offset, self.case.value) for offset in range(3)]
 
     def row(self) -> dict[str, str]:
-        """Its line in kafka.tsv."""
+        """Returns this outcome as a row of kafka.tsv."""
         attributes, max_timestamp = struct.unpack_from(">H12xq", self.stored, 21) if self.stored else ("-", "-")
         return {
             "case": self.case.name,
@@ -83,12 +83,12 @@ def decode(decoder: type, stored: bytes) -> list[tuple[int, bytes]] | None:
     try:
         batch = decoder(stored).next_batch()
         return [(record.offset, record.value) for record in batch] if batch.validate_crc() else None
-    except Exception:  # Each codec library raises its own kind.
+    except Exception:  # Each codec library raises its own exception type.
         return None
 
 
 def consume(bootstrap: str, topic: str, partitions: list[int]) -> dict[int, list[tuple[int, bytes] | KafkaError]]:
-    """What librdkafka delivers of each partition, up to its end or the first error."""
+    """Reads each partition with librdkafka, up to its end or the first error."""
     found, pending = {partition: [] for partition in partitions}, set(partitions)
     settings = {"group.id": "-", "enable.auto.commit": False, "enable.partition.eof": True, "check.crcs": True}
     with Consumer({"bootstrap.servers": bootstrap, "fetch.wait.max.ms": 10, "log_level": 0, **settings}) as consumer:

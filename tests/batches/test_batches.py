@@ -26,7 +26,7 @@ REWRITTEN = ("offset deltas", "gzip: two streams", "snappy: little-endian versio
 
 
 def expected(case: Case, kafka: dict[str, str]) -> dict[str, str]:
-    """Ottla's row, given Kafka's."""
+    """Derives Ottla's expected result for a case from Kafka's row in kafka.tsv."""
     row = kafka | {"unreadable by": "-"}
     codec = str(case.batch.attributes & 7)
     if any(name in case.name for name in REWRITTEN):
@@ -42,7 +42,7 @@ def expected(case: Case, kafka: dict[str, str]) -> dict[str, str]:
 
 
 def observe_all(cluster: Cluster) -> dict[str, list[Outcome]]:
-    """By topic, in the order of its partitions."""
+    """Runs all cases and returns their outcomes by topic, in partition order."""
     cases, bootstrap = generate(), cluster.bootstrap
     return {topic: observe(bootstrap, topic, [case for case in cases if case.topic == topic]) for topic in TOPICS}
 
@@ -54,7 +54,7 @@ def outcomes(shared_cluster: Cluster) -> dict[str, list[Outcome]]:
 
 @pytest.mark.full
 @pytest.mark.kafka_home
-def test_the_table_is_what_kafka_does() -> None:
+def test_the_table_matches_kafka() -> None:
     with KafkaNodes(kafka_home()) as cluster:
         rows = [outcome.row() for found in observe_all(cluster).values() for outcome in found]
     lines = ["\t".join(fields) for fields in [rows[0].keys(), *map(dict.values, rows)]]

@@ -1,1 +1,1 @@
-"""Our own client against real clusters whose nodes die."""
+"""Tests Ottla's client library against real clusters with failing nodes."""

@@ -1,7 +1,7 @@
-"""Our own client against a real cluster: each part of it, then faults.
+"""Tests Ottla's client library against a real cluster, without and with faults.
 
-The example `steady` of crates/client writes and reads while nodes die, freeze and stop. Nothing may be lost, doubled
-or reordered, and no delivery may fail: the client retries, the caller only waits.
+The `steady` example of crates/client produces and consumes while nodes are killed, paused and stopped. No record may
+be lost, duplicated or reordered, and the client must retry so that no delivery fails.
 """
 
 import subprocess
@@ -22,7 +22,7 @@ _FROZEN_S = 6.0
 
 def _kill(cluster: Cluster, node: int) -> None:
     cluster.kill(node)
-    time.sleep(1.5)  # Dead for a while: that is the fault.
+    time.sleep(1.5)  # The duration of the outage.
     cluster.start_node(node)
     cluster.wait_ready(node)
 
@@ -61,7 +61,7 @@ def test_no_delivery_fails_while_nodes_are(
     try:
         while (line := load.stdout.readline()) and line.strip() != "begun":
             console.step(line.strip())
-        time.sleep(2)  # The load is in its steady state; there is no event that says so.
+        time.sleep(2)  # Let the load reach a steady state. There is no event to wait for.
         for node in cluster.broker_ids:
             began = time.monotonic()
             fault(cluster, node)

@@ -1,4 +1,4 @@
-"""What compaction removes, and that clients read what is left."""
+"""Checks which records compaction removes, and that clients can read the remaining ones."""
 
 import asyncio
 

@@ -64,7 +64,7 @@ def test_retention_applies_only_with_delete_in_the_policy(start_cluster: Start) 
 
 
 @pytest.mark.full
-def test_the_cleaner_keeps_to_its_limits(start_cluster: Start) -> None:
+def test_the_cleaner_respects_its_memory_and_io_limits(start_cluster: Start) -> None:
     limits = {"dedupe.buffer.size": "10000", "io.max.bytes.per.second": "1e6", "io.buffer.size": "20000"}
     cluster = start_cluster(SETTINGS | {f"log.cleaner.{key}": value for key, value in limits.items()}, brokers=1)
     topic = Topic(cluster, {**EAGER, "cleanup.policy": "delete"}, [1])
@@ -87,11 +87,11 @@ def test_the_offsets_topic_stays_bounded_over_a_million_commits(start_cluster: S
     for offset in range(1, 10_001):
         offsets = [TopicPartition("orders", partition, offset) for partition in range(100)]
         consumer.commit(offsets=offsets, asynchronous=False)
-        with contextlib.suppress(FileNotFoundError):  # A swap came between.
+        with contextlib.suppress(FileNotFoundError):  # The cleaner replaced a segment during the scan.
             files = (cluster.data_dir(offset % 3 + 1) / "__consumer_offsets-0").iterdir()
             sizes.append(sum(file.stat().st_size for file in files))
     print(f"largest replica: {max(sizes):,} bytes, at the end {sizes[-1]:,}")
-    assert max(sizes) < 12 << 20  # 55 MB were written.
+    assert max(sizes) < 12 << 20  # The commits total 55 MB before compaction.
     cluster.kill(1, 2, 3)
     for node in cluster.node_ids:
         (cluster.data_dir(node) / "__consumer_offsets-0/groups.checkpoint").unlink(missing_ok=True)

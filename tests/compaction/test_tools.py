@@ -23,7 +23,7 @@ def test_tools_accept_compacted_logs_and_find_a_lost_value(
 
     cluster = start_cluster(SETTINGS)
     topic = Topic(cluster, EAGER)
-    # Broker 3 keeps every record.
+    # Disable the cleaner on broker 3, so that its replica keeps every record.
     never = ConfigEntry("log.cleaner.backoff.ms", str(2**60), incremental_operation=AlterConfigOpType.SET)
     broker = ConfigResource(ResourceType.BROKER, "3", incremental_configs=[never])
     topic.admin.incremental_alter_configs([broker])[broker].result(LIMIT_S)
@@ -53,7 +53,7 @@ def test_tools_accept_compacted_logs_and_find_a_lost_value(
     dumped = ottla("dump-log", "--deep", *topic.directory(2).glob("*.log"), *topic.directory(2).glob("*index"))
     assert re.search(r"\b0 records.*crc ok", dumped), dumped
 
-    # Without its first batch the replica still looks like a compacted log to its broker.
+    # Remove the first batch. The broker cannot distinguish the resulting offset gap from compaction.
     data = segment.read_bytes()
     segment.write_bytes(data[12 + int.from_bytes(data[8:12]):])
     cluster.restart(2)

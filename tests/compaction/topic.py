@@ -11,7 +11,7 @@ from harness import topics
 from harness.local import LocalCluster
 from harness.waiting import until
 
-#: Server properties that make the cleaner react at once.
+#: Server properties that make the log cleaner run promptly.
 SETTINGS = {"log.cleaner.backoff.ms": "100"}
 EAGER = {"cleanup.policy": "compact", "max.compaction.lag.ms": "200", "delete.retention.ms": "500"}
 LIMIT_S = 60
@@ -20,7 +20,7 @@ Record = tuple[int, bytes | None, bytes | None]
 
 
 class Topic:
-    """Created with the given replicas; the first one leads."""
+    """Creates a single-partition topic on the given replicas, with the first as leader."""
 
     def __init__(self, cluster: LocalCluster, config: Mapping[str, str], replicas: Sequence[int] = (1, 2, 3)) -> None:
         self.cluster, self.name = cluster, f"table-{uuid.uuid4().hex[:8]}"
@@ -51,7 +51,7 @@ class Topic:
             raise KafkaException(errors[0])
 
     def read(self) -> list[Record]:
-        """Offset, key and value of every record."""
+        """Returns the offset, key and value of every record."""
         settings = {"group.id": "unused", "enable.auto.commit": False, "enable.partition.eof": True}
         consumer = Consumer({**self.client, **settings, "fetch.wait.max.ms": 10, "check.crcs": True})
         consumer.assign([TopicPartition(self.name, 0, 0)])
@@ -71,7 +71,7 @@ class Topic:
         def erased() -> bool:
             try:
                 return not any(text in path.read_bytes() for node in nodes for path in self.directory(node).iterdir())
-            except FileNotFoundError:  # A swap came between.
+            except FileNotFoundError:  # The cleaner replaced a segment during the scan.
                 return False
 
         until(f"{text!r} erased on {nodes}", LIMIT_S, erased, poll_s=0.1)

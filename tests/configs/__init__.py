@@ -1,1 +1,1 @@
-"""Each config that acts, seen acting."""
+"""Checks that each supported config has its documented effect."""

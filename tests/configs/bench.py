@@ -1,4 +1,4 @@
-"""The cluster that configs are tried on, and the ways to set them."""
+"""Helpers that set configs in three different ways and observe their effects."""
 
 import time
 from collections.abc import Iterable, Mapping, Sequence
@@ -17,55 +17,59 @@ from harness.waiting import until
 
 _KEYS = Path(__file__).parents[2] / "crates/config/src/keys"
 _FLUSHES = "kafka_log_logflushstats_logflush_total"
-#: It can be changed for all brokers, but never be removed again.
+#: Cluster-wide defaults that cannot be deleted once set, with the values to restore instead.
 _KEPT = {"min.insync.replicas": "2"}
 
 
 def rows(table: str) -> list[list[str]]:
-    """A table of keys: name, type, default, Kafka's, valid, importance, dynamic or broker keys, effect, doc."""
+    """Reads a config key table.
+
+    Its columns are name, type, default, Kafka's default, valid values, importance, dynamic mode or broker synonyms,
+    effect and documentation.
+    """
     return [line.split("\t") for line in (_KEYS / f"{table}.tsv").read_text().splitlines()[1:]]
 
 
 def check(claim: bool, what: str) -> None:
-    """The cluster broke a promise unless the claim holds."""
+    """Raises `Violation` if `claim` is false."""
     if not claim:
         raise Violation(what)
 
 
 @dataclass(frozen=True)
 class Record:
-    """What is produced: one record, one batch."""
+    """A record to produce. Each record is sent in its own batch."""
 
     size: int = 100
     timestamp_ms: int | None = None
     partition: int = 0
-    #: In place of so many times the same letter. None makes a tombstone.
+    #: The default, b"", stands for `size` filler bytes. None produces a tombstone.
     value: bytes | None = b""
     key: bytes | None = None
 
 
 @dataclass
 class Bench:
-    """A cluster of three, with small intervals where configs act after a while."""
+    """Wraps a three-node cluster with helpers to set and observe topic configs."""
 
     cluster: OttlaProcesses
-    #: `at creation`, `altered` or `by default`.
+    #: How topic configs are set: `at creation`, `altered` afterwards, or `by default` (as a cluster-wide default).
     way: str = "at creation"
     _defaults: set[str] = field(default_factory=set)
 
     def requests(self, broker: int) -> ConfigRequests:
-        """A connection to one broker."""
+        """Opens a connection for config requests to one broker."""
         node = self.cluster.nodes[broker]
         return ConfigRequests((node.host, node.kafka_port))
 
     def at_creation(self) -> "Bench":
-        """The same cluster, whose topics are created with their configs."""
+        """Returns a view of the same cluster that sets configs at topic creation."""
         return Bench(self.cluster)
 
     def topic(
         self, configs: Mapping[str, str], partitions: int = 1, replicas: int | Sequence[int] = 1
     ) -> str:
-        """A new topic for which these configs are in force; `replicas`: how many, or which."""
+        """Creates a topic with these effective configs. `replicas` is a replication factor or a list of brokers."""
         name = fresh("cfg")
         if self.way == "by default":
             self.set_default({_broker_key(key): value for key, value in configs.items()})
@@ -77,7 +81,7 @@ class Bench:
             request = NewTopic(name, partitions, replica_assignment=places, config=dict(at_once))
         client = topics.admin(self.cluster.bootstrap)
         client.create_topics([request], operation_timeout=30)[name].result(30)
-        until(f"{name} is led", 30, lambda: all(self.leader(name, p) is not None for p in range(partitions)))
+        until(f"leaders of {name}", 30, lambda: all(self.leader(name, p) is not None for p in range(partitions)))
         if self.way == "altered":
             self._change((TOPIC, name), [(key, SET, value) for key, value in configs.items()])
         for broker in self.running():
@@ -87,11 +91,11 @@ class Bench:
         return name
 
     def running(self) -> list[int]:
-        """Brokers that were not stopped."""
+        """Returns the ids of the running brokers."""
         return [broker for broker in self.cluster.broker_ids if self.cluster.is_running(broker)]
 
     def set_default(self, configs: Mapping[str, str]) -> None:
-        """Sets broker keys for all brokers, until `reset`."""
+        """Sets cluster-wide broker defaults, which last until `reset`."""
         self._defaults |= configs.keys()
         self._change((BROKER, ""), [(key, SET, value) for key, value in configs.items()])
         for broker in self.running():
@@ -100,7 +104,7 @@ class Bench:
                     until(f"{key}={value}", 10, lambda: _in_force(requests, (BROKER, str(broker)), key) == value)
 
     def reset(self) -> None:
-        """Takes back what was set for all brokers."""
+        """Reverts the changes made by `set_default`."""
         changes = [(key, SET, _KEPT[key]) if key in _KEPT else (key, DELETE, None) for key in sorted(self._defaults)]
         self._defaults.clear()
         if changes:
@@ -112,24 +116,24 @@ class Bench:
         check(codes == [0], f"{resource} {changes}: {codes}")
 
     def leader(self, topic: str, partition: int = 0) -> int | None:
-        """The broker that leads, if any does."""
+        """Returns the partition's leader, or None if it has none."""
         found = topics.describe(topics.admin(self.cluster.bootstrap), topic) or {}
         leader = found[partition].leader if partition in found else -1
         return leader if leader >= 0 else None
 
     def in_sync(self, topic: str) -> tuple[int, ...]:
-        """The in-sync replicas of partition 0."""
+        """Returns the in-sync replicas of partition 0."""
         found = topics.describe(topics.admin(self.cluster.bootstrap), topic) or {}
         return found[0].isr if found else ()
 
     def files(self, topic: str, suffix: str, partition: int = 0) -> list[Path]:
-        """Files of the leader's log, oldest first."""
+        """Returns the leader's log files with this suffix, oldest first."""
         leader = self.leader(topic, partition)
         check(leader is not None, f"{topic}-{partition} has no leader")
         return sorted((self.cluster.data_dir(leader or 0) / f"{topic}-{partition}").glob(f"*{suffix}"))
 
     def produce(self, topic: str, records: Iterable[Record]) -> list[int]:
-        """Sends records one by one, acks=all, without retries; the error codes of those refused."""
+        """Produces records one by one with acks=all and no retries. Returns the error codes of rejected ones."""
         refused: list[int] = []
 
         def delivered(error: KafkaError | None, _: Message) -> None:
@@ -145,16 +149,16 @@ class Bench:
             value = b"x" * record.size if record.value == b"" else record.value
             producer.produce(topic, value, record.key, partition=record.partition, on_delivery=delivered, **when)
             producer.poll(0)
-        check(producer.flush(30) == 0, "records without an answer")
+        check(producer.flush(30) == 0, "undelivered records")
         return refused
 
     def fill(self, topic: str, records: Iterable[Record]) -> None:
-        """Sends records that are all taken."""
+        """Produces records and checks that all are accepted."""
         refused = self.produce(topic, records)
-        check(not refused, f"{topic}: refused with {refused[:5]}")
+        check(not refused, f"{topic}: rejected with {refused[:5]}")
 
     def first(self, topic: str) -> Message:
-        """The first record of partition 0."""
+        """Returns the first record of partition 0."""
         consumer = self._consumer()
         try:
             consumer.assign([TopicPartition(topic, 0, 0)])
@@ -166,7 +170,7 @@ class Bench:
             consumer.close()
 
     def start_offset(self, topic: str) -> int:
-        """The first offset of partition 0."""
+        """Returns the log start offset of partition 0."""
         consumer = self._consumer()
         try:
             low, _ = consumer.get_watermark_offsets(TopicPartition(topic, 0), timeout=20)
@@ -179,18 +183,18 @@ class Bench:
         return Consumer({**settings, "log_level": 2})
 
     def flushes(self, topic: str) -> float:
-        """How often the leader of partition 0 has flushed a log."""
+        """Returns the total log flush count of the broker that leads partition 0."""
         leader = self.leader(topic)
         return http.metric(self.cluster.nodes[leader or 0].http, _FLUSHES) or 0.0
 
 
 def now_ms() -> int:
-    """The clock of this machine, as records carry it."""
+    """Returns the wall clock time in milliseconds, as used in record timestamps."""
     return time.time_ns() // 1_000_000
 
 
 def _in_force(requests: ConfigRequests, resource: Resource, key: str) -> str | None:
-    """What a broker says; nothing while it has not heard of a fresh topic."""
+    """Returns the config value that a broker reports, or None if it does not know the topic yet."""
     _, entries = requests.describe(resource, [key])
     return entries[key].value if key in entries else None
 

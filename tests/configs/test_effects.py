@@ -1,4 +1,4 @@
-"""What each topic config does, seen from outside: on disk, in answers, in offsets, in metrics."""
+"""Observes the effect of each topic config in files, responses, offsets and metrics."""
 
 import random
 from collections.abc import Callable, Iterator
@@ -18,7 +18,7 @@ _HOUR_MS = 3_600_000
 _MESSAGE_TOO_LARGE, _NOT_ENOUGH_REPLICAS, _INVALID_TIMESTAMP = 10, 19, 32
 _CREATE_TIME, _LOG_APPEND_TIME = 1, 2
 _MIB = 1 << 20
-#: Small enough for several segments, as large as Kafka insists on.
+#: The smallest segment size that Kafka allows, so that tests get several segments quickly.
 _SMALL = {"segment.bytes": str(_MIB)}
 _COMPACT = {"cleanup.policy": "compact"}
 
@@ -41,19 +41,19 @@ def test_every_config_with_an_effect_is_tested_and_listed() -> None:
 
 
 def never(what: str, seconds: float, condition: Callable[[], bool]) -> None:
-    """The condition does not come true."""
+    """Checks that `condition` stays false for `seconds`."""
     try:
         until(what, seconds, condition, poll_s=0.1)
     except LimitExceeded:
         return
-    check(False, f"{what}, which must not be")
+    check(False, f"unexpected: {what}")
 
 
 @pytest.mark.config("cleanup.policy")
 def test_old_segments_are_deleted(bench: Bench) -> None:
     topic = bench.topic({"cleanup.policy": "delete", "retention.bytes": str(2 * _MIB), **_SMALL})
     bench.fill(topic, [Record(100_000)] * 60)
-    until("old segments go", 20, lambda: bench.start_offset(topic) > 0)
+    until("old segments are deleted", 20, lambda: bench.start_offset(topic) > 0)
 
 
 def _update(key: bytes, hours_ago: int = 0) -> Record:
@@ -74,7 +74,7 @@ def test_compaction_waits_for_enough_new_data(bench: Bench) -> None:
     _is_compacted_up_to(bench, topic, 1)
     bench.fill(topic, [_update(b"b"), _update(b"c")])  # Two of three closed segments are dirty.
     _is_compacted_up_to(bench, topic, 1)
-    bench.fill(topic, [_update(b"d")])  # Three of four.
+    bench.fill(topic, [_update(b"d")])  # Three of four closed segments are dirty.
     _is_compacted_up_to(bench, topic, 2)
 
 
@@ -105,7 +105,7 @@ def test_tombstones_expire(bench: Bench) -> None:
 def test_batches_are_stored_in_the_topics_codec(bench: Bench) -> None:
     def stored(codec: str) -> int:
         topic = bench.topic({"compression.type": codec})
-        bench.fill(topic, [Record(100_000)])  # One letter, again and again.
+        bench.fill(topic, [Record(100_000)])  # Highly compressible filler.
         (segment,) = bench.files(topic, ".log")
         return segment.stat().st_size
 
@@ -114,7 +114,7 @@ def test_batches_are_stored_in_the_topics_codec(bench: Bench) -> None:
 
 
 def _size_at(bench: Bench, codec: str, level: str) -> int:
-    """Bytes of a log whose text repeats far apart: better levels find more of it."""
+    """Returns the log size for text with long-distance repeats, which higher levels compress better."""
     topic = bench.topic({"compression.type": codec, f"compression.{codec}.level": level})
     noise = random.Random(3)
     words = [noise.randbytes(24).hex() for _ in range(400)]
@@ -124,34 +124,34 @@ def _size_at(bench: Bench, codec: str, level: str) -> int:
 
 
 @pytest.mark.config("compression.gzip.level")
-def test_better_gzip_levels_store_less(bench: Bench) -> None:
+def test_higher_gzip_levels_store_less(bench: Bench) -> None:
     low, high = _size_at(bench, "gzip", "1"), _size_at(bench, "gzip", "9")
     check(high < low, f"{low} bytes at level 1, {high} at level 9")
 
 
 @pytest.mark.config("compression.zstd.level")
-def test_better_zstd_levels_store_less(bench: Bench) -> None:
+def test_higher_zstd_levels_store_less(bench: Bench) -> None:
     low, high = _size_at(bench, "zstd", "-50"), _size_at(bench, "zstd", "19")
     check(high < low, f"{low} bytes at level -50, {high} at level 19")
 
 
 @pytest.mark.config("file.delete.delay.ms")
-def test_files_of_deleted_segments_wait(bench: Bench) -> None:
+def test_segment_file_deletion_is_delayed(bench: Bench) -> None:
     def removed(delay_ms: int) -> str:
         topic = bench.topic({"file.delete.delay.ms": str(delay_ms), "retention.bytes": str(_MIB), **_SMALL})
         bench.fill(topic, [Record(100_000)] * 30)
-        until("segments go", 20, lambda: bench.start_offset(topic) > 0)
+        until("segments are deleted", 20, lambda: bench.start_offset(topic) > 0)
         return topic
 
     topic = removed(60_000)
     check(len(bench.files(topic, ".log.deleted")) > 0, "the files of deleted segments are kept for a while")
-    never("files go before their time", 3, lambda: not bench.files(topic, ".deleted"))
+    never("files are deleted early", 3, lambda: not bench.files(topic, ".deleted"))
     topic = removed(500)
-    until("the files of deleted segments go", 20, lambda: not bench.files(topic, ".deleted"))
+    until("the .deleted files are removed", 20, lambda: not bench.files(topic, ".deleted"))
 
 
 @pytest.mark.config("flush.messages")
-def test_every_record_is_flushed_or_none(bench: Bench) -> None:
+def test_flush_messages_controls_flush_before_ack(bench: Bench) -> None:
     topic = bench.topic({"flush.messages": "1"})
     before = bench.flushes(topic)
     for _ in range(10):
@@ -161,35 +161,35 @@ def test_every_record_is_flushed_or_none(bench: Bench) -> None:
     before = bench.flushes(topic)
     for _ in range(10):
         bench.fill(topic, [Record()])
-    check(bench.flushes(topic) < before + 5, "flushed although nobody waits for it")
+    check(bench.flushes(topic) < before + 5, "flushed before flush.messages was reached")
 
 
 @pytest.mark.config("flush.ms")
-def test_records_are_flushed_after_a_while(bench: Bench) -> None:
+def test_records_are_flushed_after_flush_ms(bench: Bench) -> None:
     topic = bench.topic({"flush.ms": str(_HOUR_MS), "flush.messages": "1000000"})
     before = bench.flushes(topic)
     bench.fill(topic, [Record()])
-    never("flushed at once", 2, lambda: bench.flushes(topic) > before)
+    never("flushed immediately", 2, lambda: bench.flushes(topic) > before)
     topic = bench.topic({"flush.ms": "300", "flush.messages": "1000000"})
     before = bench.flushes(topic)
     bench.fill(topic, [Record()])
-    until("flushed after a while", 10, lambda: bench.flushes(topic) > before)
+    until("flushed after flush.ms", 10, lambda: bench.flushes(topic) > before)
 
 
 @pytest.mark.config("index.interval.bytes")
-def test_the_index_has_an_entry_for_so_many_bytes(bench: Bench) -> None:
+def test_the_index_has_one_entry_per_interval(bench: Bench) -> None:
     def filled(interval: int) -> str:
         topic = bench.topic({"index.interval.bytes": str(interval), "segment.ms": str(_HOUR_MS)})
         old = now_ms() - 2 * _HOUR_MS
         bench.fill(topic, [Record(1000, old)] * 100)
-        bench.fill(topic, [Record(1000, now_ms())])  # The first segment is sealed; its index is written after that.
+        bench.fill(topic, [Record(1000, now_ms())])  # Rolls the segment, which writes its index.
         return topic
 
     def entries(topic: str) -> int:
         return sum(index.stat().st_size for index in bench.files(topic, ".index")) // 8
 
     def indexed(topic: str) -> int:
-        # A segment's first batch has no entry; an old segment may have been sealed in the middle.
+        # Counts index entries plus each segment's first batch, which has no entry.
         return entries(topic) + len(bench.files(topic, ".log"))
 
     dense, sparse = filled(0), filled(50_000)
@@ -199,16 +199,16 @@ def test_the_index_has_an_entry_for_so_many_bytes(bench: Bench) -> None:
 
 @pytest.mark.config("max.message.bytes")
 @pytest.mark.quick
-def test_larger_batches_are_refused(bench: Bench) -> None:
+def test_oversized_batches_are_rejected(bench: Bench) -> None:
     topic = bench.topic({"max.message.bytes": "2000"})
-    check(bench.produce(topic, [Record(1000)]) == [], "a small batch is taken")
-    check(bench.produce(topic, [Record(3000)]) == [_MESSAGE_TOO_LARGE], "a large one is refused")
+    check(bench.produce(topic, [Record(1000)]) == [], "a small batch is accepted")
+    check(bench.produce(topic, [Record(3000)]) == [_MESSAGE_TOO_LARGE], "a large batch is rejected")
     topic = bench.topic({"max.message.bytes": "4000000"})
-    check(bench.produce(topic, [Record(3_000_000)]) == [], "larger than by default, and taken")
+    check(bench.produce(topic, [Record(3_000_000)]) == [], "a batch above the default limit is accepted")
 
 
 @pytest.mark.config("message.timestamp.after.max.ms")
-def test_timestamps_of_the_future_are_refused(bench: Bench) -> None:
+def test_future_timestamps_are_rejected(bench: Bench) -> None:
     future = Record(timestamp_ms=now_ms() + 2 * _HOUR_MS)
     topic = bench.topic({"message.timestamp.after.max.ms": str(_HOUR_MS)})
     check(bench.produce(topic, [future]) == [_INVALID_TIMESTAMP], "beyond the limit")
@@ -217,7 +217,7 @@ def test_timestamps_of_the_future_are_refused(bench: Bench) -> None:
 
 
 @pytest.mark.config("message.timestamp.before.max.ms")
-def test_timestamps_of_the_past_are_refused(bench: Bench) -> None:
+def test_old_timestamps_are_rejected(bench: Bench) -> None:
     past = Record(timestamp_ms=now_ms() - 2 * _HOUR_MS)
     topic = bench.topic({"message.timestamp.before.max.ms": str(_HOUR_MS)})
     check(bench.produce(topic, [past]) == [_INVALID_TIMESTAMP], "beyond the limit")
@@ -227,7 +227,7 @@ def test_timestamps_of_the_past_are_refused(bench: Bench) -> None:
 
 @pytest.mark.config("message.timestamp.type")
 @pytest.mark.quick
-def test_records_carry_the_time_of_the_append(bench: Bench) -> None:
+def test_records_get_the_log_append_time(bench: Bench) -> None:
     past = now_ms() - 2 * _HOUR_MS
     topic = bench.topic({"message.timestamp.type": "LogAppendTime"})
     bench.fill(topic, [Record(timestamp_ms=past)])
@@ -239,13 +239,13 @@ def test_records_carry_the_time_of_the_append(bench: Bench) -> None:
 
 
 @pytest.mark.config("min.insync.replicas")
-def test_too_few_in_sync_replicas_refuse_the_produce(bench: Bench) -> None:
+def test_produce_is_rejected_below_min_isr(bench: Bench) -> None:
     strict = bench.topic({"min.insync.replicas": "3"}, replicas=3)
     bench.fill(strict, [Record()])
     stopped = next(broker for broker in bench.cluster.broker_ids if broker != bench.leader(strict))
     bench.cluster.stop(stopped)
     try:
-        check(bench.produce(strict, [Record()]) == [_NOT_ENOUGH_REPLICAS], "three are asked for, two are there")
+        check(bench.produce(strict, [Record()]) == [_NOT_ENOUGH_REPLICAS], "rejected below the minimum ISR")
         lenient = bench.topic({"min.insync.replicas": "2"}, replicas=2)
         bench.fill(lenient, [Record()])
     finally:
@@ -253,46 +253,46 @@ def test_too_few_in_sync_replicas_refuse_the_produce(bench: Bench) -> None:
 
 
 @pytest.mark.config("preallocate")
-def test_a_segment_takes_its_room_at_once(bench: Bench) -> None:
+def test_segments_are_preallocated(bench: Bench) -> None:
     size = 16 * _MIB
 
     def taken(preallocate: str) -> int:
         topic = bench.topic({"preallocate": preallocate, "segment.bytes": str(size)})
         bench.fill(topic, [Record()])
         (segment,) = bench.files(topic, ".log")
-        check(segment.stat().st_size < 1000, "the size is that of what was written")
+        check(segment.stat().st_size < 1000, "the file size excludes preallocated space")
         return segment.stat().st_blocks * 512
 
-    check(taken("true") >= size, "room for the whole segment")
-    check(taken("false") < _MIB, "room for what was written")
+    check(taken("true") >= size, "the whole segment is allocated")
+    check(taken("false") < _MIB, "only written data is allocated")
 
 
 @pytest.mark.config("retention.bytes")
-def test_the_oldest_segments_beyond_so_many_bytes_go(bench: Bench) -> None:
+def test_segments_beyond_retention_bytes_are_deleted(bench: Bench) -> None:
     topic = bench.topic({"retention.bytes": str(2 * _MIB), **_SMALL})
     bench.fill(topic, [Record(100_000)] * 60)
-    until("the oldest go", 20, lambda: bench.start_offset(topic) >= 20)
-    never("more goes than must", 2, lambda: bench.start_offset(topic) > 45)
+    until("the oldest segments are deleted", 20, lambda: bench.start_offset(topic) >= 20)
+    never("too many segments are deleted", 2, lambda: bench.start_offset(topic) > 45)
     topic = bench.topic({"retention.bytes": "-1", **_SMALL})
     bench.fill(topic, [Record(100_000)] * 30)
-    never("something goes", 3, lambda: bench.start_offset(topic) > 0)
+    never("a segment is deleted", 3, lambda: bench.start_offset(topic) > 0)
 
 
 @pytest.mark.config("retention.ms")
 @pytest.mark.quick
-def test_segments_older_than_that_go(bench: Bench) -> None:
+def test_segments_older_than_retention_ms_are_deleted(bench: Bench) -> None:
     old = [Record(100_000, now_ms() - 2 * _HOUR_MS)] * 30
     topic = bench.topic({"retention.ms": str(_HOUR_MS), **_SMALL})
     bench.fill(topic, [*old, Record()])
-    until("the old go", 20, lambda: bench.start_offset(topic) >= 20)
+    until("old segments are deleted", 20, lambda: bench.start_offset(topic) >= 20)
     topic = bench.topic({"retention.ms": str(3 * _HOUR_MS), **_SMALL})
     bench.fill(topic, [*old, Record()])
-    never("something goes", 3, lambda: bench.start_offset(topic) > 0)
+    never("a segment is deleted", 3, lambda: bench.start_offset(topic) > 0)
 
 
 @pytest.mark.config("segment.bytes")
 @pytest.mark.quick
-def test_a_segment_ends_at_that_size(bench: Bench) -> None:
+def test_a_segment_rolls_at_segment_bytes(bench: Bench) -> None:
     topic = bench.topic(_SMALL)
     bench.fill(topic, [Record(100_000)] * 35)
     sizes = [segment.stat().st_size for segment in bench.files(topic, ".log")]
@@ -300,7 +300,7 @@ def test_a_segment_ends_at_that_size(bench: Bench) -> None:
 
 
 @pytest.mark.config("segment.index.bytes")
-def test_a_full_index_ends_its_segment(bench: Bench) -> None:
+def test_a_segment_rolls_when_its_index_is_full(bench: Bench) -> None:
     dense = {"index.interval.bytes": "0"}
     topic = bench.topic({"segment.index.bytes": "120", **dense})
     bench.fill(topic, [Record()] * 40)
@@ -312,7 +312,7 @@ def test_a_full_index_ends_its_segment(bench: Bench) -> None:
 
 
 @pytest.mark.config("segment.ms")
-def test_a_segment_ends_at_that_age(bench: Bench) -> None:
+def test_a_segment_rolls_at_segment_ms(bench: Bench) -> None:
     topic = bench.topic({"segment.ms": "60000"})
     now = now_ms()
     bench.fill(topic, [Record(timestamp_ms=now), Record(timestamp_ms=now + 59_000)])
@@ -322,7 +322,7 @@ def test_a_segment_ends_at_that_age(bench: Bench) -> None:
 
 
 @pytest.mark.config("segment.jitter.ms")
-def test_segments_end_at_different_ages(bench: Bench) -> None:
+def test_jitter_spreads_segment_roll_times(bench: Bench) -> None:
     def rolled(jitter_ms: int) -> int:
         count = 16
         topic = bench.topic({"segment.ms": str(_HOUR_MS), "segment.jitter.ms": str(jitter_ms)}, partitions=count)
@@ -331,13 +331,13 @@ def test_segments_end_at_different_ages(bench: Bench) -> None:
             bench.fill(topic, [Record(timestamp_ms=when, partition=number) for number in range(count)])
         return sum(len(bench.files(topic, ".log", number)) > 1 for number in range(count))
 
-    check(rolled(0) == 0, "none at half its age")
+    check(rolled(0) == 0, "no segment rolls early without jitter")
     found = rolled(_HOUR_MS)
-    check(0 < found < 16, f"some at half their age: {found} of 16")
+    check(0 < found < 16, f"some segments roll early with jitter: {found} of 16")
 
 
 @pytest.mark.config("unclean.leader.election.enable")
-def test_a_replica_that_lags_leads_where_that_is_allowed(bench: Bench) -> None:
+def test_an_out_of_sync_replica_is_elected_only_if_enabled(bench: Bench) -> None:
     key = "unclean.leader.election.enable"
     first, second = bench.cluster.broker_ids[:2]
     least = {"min.insync.replicas": "1"}
@@ -345,11 +345,11 @@ def test_a_replica_that_lags_leads_where_that_is_allowed(bench: Bench) -> None:
     careful = bench.at_creation().topic({key: "false", **least}, replicas=(first, second))
     bench.cluster.kill(second)
     for name in (topic, careful):
-        until("the first alone is in sync", 30, lambda name=name: bench.in_sync(name) == (first,))
+        until("only the first replica is in sync", 30, lambda name=name: bench.in_sync(name) == (first,))
         bench.fill(name, [Record()])
     bench.cluster.kill(first)
     bench.cluster.restart(second)
-    until("the other one leads", 30, lambda: bench.leader(topic) == second)
-    check(bench.leader(careful) is None, "a lagging replica leads where that is not allowed")
+    until("the out-of-sync replica is elected", 30, lambda: bench.leader(topic) == second)
+    check(bench.leader(careful) is None, "an unclean election happened although it is disabled")
     bench.cluster.restart(first)
-    until("the one that has all leads", 30, lambda: bench.leader(careful) == first)
+    until("the in-sync replica is elected", 30, lambda: bench.leader(careful) == first)

@@ -1,4 +1,4 @@
-"""The limits on connections, which change while the broker runs."""
+"""Tests the dynamically configurable connection limits."""
 
 import socket
 import time
@@ -26,8 +26,8 @@ def requests(request: pytest.FixtureRequest, bench: Bench) -> Iterator[ConfigReq
     with bench.requests(broker) as requests:
         yield requests
         codes = requests.alter_incrementally([((BROKER, str(broker)), [(key, DELETE, None)])])
-        check(codes == [0], f"take {key} back: {codes}")
-        check(_admitted(bench) == _MANY, f"without {key} all come in")
+        check(codes == [0], f"deleting {key}: {codes}")
+        check(_admitted(bench) == _MANY, f"all connections are accepted without {key}")
 
 
 def _set(requests: ConfigRequests, bench: Bench, key: str, value: str) -> None:
@@ -37,7 +37,7 @@ def _set(requests: ConfigRequests, bench: Bench, key: str, value: str) -> None:
 
 
 def _admitted(bench: Bench) -> int:
-    """How many of many new connections stay open."""
+    """Opens `_MANY` connections and returns how many the broker serves."""
     node = bench.cluster.nodes[bench.cluster.broker_ids[0]]
     opened = [socket.create_connection((node.host, node.kafka_port), timeout=5) for _ in range(_MANY)]
     try:
@@ -45,11 +45,11 @@ def _admitted(bench: Bench) -> int:
     finally:
         for connection in opened:
             connection.close()
-        time.sleep(0.2)  # The broker counts them until it sees their end.
+        time.sleep(0.2)  # The broker counts the connections until it notices that they are closed.
 
 
 def _answers(connection: socket.socket) -> bool:
-    """Whether ApiVersions 0 is answered."""
+    """Returns whether the broker responds to ApiVersions v0 on this connection."""
     try:
         connection.sendall(bytes.fromhex("0000000a 0012 0000 00000001 ffff"))
         return len(connection.recv(4)) == 4
@@ -58,36 +58,36 @@ def _answers(connection: socket.socket) -> bool:
 
 
 @pytest.mark.config("max.connections")
-def test_so_many_connections_are_open(bench: Bench, requests: ConfigRequests) -> None:
+def test_total_connections_are_limited(bench: Bench, requests: ConfigRequests) -> None:
     _set(requests, bench, "max.connections", "12")
-    # Others may hold some: the one that asks, and clients of tests before that close later.
+    # The config connection and leftover clients of earlier tests also count towards the limit.
     found = _admitted(bench)
-    check(0 < found <= 11, f"{found} of {_MANY} came in beside ours")
+    check(0 < found <= 11, f"{found} of {_MANY} new connections were accepted")
 
 
 @pytest.mark.config("max.connections.per.ip")
-def test_so_many_connections_of_one_address(bench: Bench, requests: ConfigRequests) -> None:
+def test_connections_per_address_are_limited(bench: Bench, requests: ConfigRequests) -> None:
     _set(requests, bench, "max.connections.per.ip", "9")
     found = _admitted(bench)
-    check(0 < found <= 8, f"{found} of {_MANY} came in beside ours")
+    check(0 < found <= 8, f"{found} of {_MANY} new connections were accepted")
 
 
 @pytest.mark.config("max.connections.per.ip.overrides")
-def test_another_limit_for_one_address(bench: Bench, requests: ConfigRequests) -> None:
+def test_an_override_sets_the_limit_for_one_address(bench: Bench, requests: ConfigRequests) -> None:
     _set(requests, bench, "max.connections.per.ip.overrides", "127.0.0.1:5,10.0.0.1:1")
     found = _admitted(bench)
-    check(0 < found <= 4, f"{found} of {_MANY} came in beside ours")
+    check(0 < found <= 4, f"{found} of {_MANY} new connections were accepted")
 
 
 @pytest.mark.config("max.connection.creation.rate")
 @pytest.mark.full
 @pytest.mark.alone
-def test_so_many_connections_come_in_a_second(bench: Bench, requests: ConfigRequests) -> None:
+def test_the_connection_rate_is_limited(bench: Bench, requests: ConfigRequests) -> None:
     began = time.monotonic()
-    check(_admitted(bench) == _MANY, "all come in")
-    check(time.monotonic() - began < 2, "at once")
+    check(_admitted(bench) == _MANY, "all connections are accepted")
+    check(time.monotonic() - began < 2, "connections are accepted without delay")
     _set(requests, bench, "max.connection.creation.rate", "8")
     began = time.monotonic()
-    check(_admitted(bench) == _MANY, "all come in")
+    check(_admitted(bench) == _MANY, "all connections are accepted")
     took = time.monotonic() - began
-    check(took > 1, f"{_MANY} at 8 a second, a second's worth at once, came in within {took:.1f} s")
+    check(took > 1, f"{_MANY} connections took only {took:.1f} s with a limit of 8 per second")

@@ -1,1 +1,1 @@
-"""The group protocol request by request, version by version: what a broker answers, code for code."""
+"""Checks the classic group protocol's responses and error codes in every API version."""

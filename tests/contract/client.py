@@ -1,4 +1,4 @@
-"""A group's coordinator and its members, as a program sees them that sends single requests."""
+"""Drives a consumer group by sending individual requests to its coordinator."""
 
 import socket
 import struct
@@ -10,17 +10,17 @@ from harness.waiting import until
 
 
 def subscription(topic: str) -> bytes:
-    """A consumer's subscription to one topic: version 0, topics, no user data."""
+    """Encodes a v0 consumer protocol subscription to one topic, without user data."""
     return struct.pack(">hih", 0, 1, len(topic)) + topic.encode() + struct.pack(">i", -1)
 
 
-#: Loading, not available, elsewhere.
+#: COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE and NOT_COORDINATOR.
 _NOT_YET = (14, 15, 16)
 _UNKNOWN_MEMBER = 25
 
 
 class Connection:
-    """One connection to one broker."""
+    """Sends config requests over one connection to one broker."""
 
     def __init__(self, address: tuple[str, int]) -> None:
         self._socket = socket.create_connection(address, timeout=30)
@@ -32,18 +32,18 @@ class Connection:
         self._waiting.append((api, version))
 
     def receive(self) -> Record:
-        """The answer to the oldest request that has none yet."""
+        """Returns the response to the oldest pending request."""
         api, version = self._waiting.pop(0)
         (length,) = struct.unpack(">i", self._exactly(4))
         return codec.decode(api, version, self._exactly(length))
 
     def ask(self, api: Api, version: int, **values: Any) -> Record:
-        """A request and its answer."""
+        """Sends a request and returns its response."""
         self.send(api, version, **values)
         return self.receive()
 
     def close(self) -> None:
-        """Ends the connection."""
+        """Closes the connection."""
         self._socket.close()
 
     def _exactly(self, size: int) -> bytes:
@@ -57,7 +57,7 @@ class Connection:
 
 
 class Group:
-    """One group, through connections to its coordinator."""
+    """Sends requests for one group to its coordinator."""
 
     def __init__(self, bootstrap: str, name: str, topic: str) -> None:
         self.name, self.topic = name, topic
@@ -67,15 +67,15 @@ class Group:
         until(f"{name} loaded", 60, lambda: self.fetch()["error"] not in _NOT_YET, poll_s=0.1)
 
     def connect(self) -> Connection:
-        """A further connection: a join may keep one busy."""
+        """Opens another connection to the coordinator, since a pending JoinGroup blocks its connection."""
         return Connection(self._address)
 
     def ask(self, api: Api, version: int, **values: Any) -> Record:
-        """A request about this group."""
+        """Sends a request with this group's id and returns the response."""
         return self._connections[0].ask(api, version, group=self.name, **values)
 
     def join(self, version: int = 9, connection: Connection | None = None, **values: Any) -> Record:
-        """A join with the defaults of a consumer; `connection`: sent there, and not waited for."""
+        """Sends JoinGroup with consumer defaults. With `connection`, sends it there and does not wait."""
         words = {
             "group": self.name, "session_timeout": 6_000, "rebalance_timeout": 6_000, "member": "",
             "protocol_type": "consumer", "protocols": [{"name": "range", "metadata": subscription(self.topic)}],
@@ -86,14 +86,14 @@ class Group:
         return {}
 
     def new_member(self, version: int = 9, **values: Any) -> str:
-        """The id that a new dynamic member is given."""
+        """Sends a first JoinGroup and returns the member id assigned with MEMBER_ID_REQUIRED."""
         answer = self.join(version, **values)
         if answer["error"] != 79:
             raise AssertionError(f"MEMBER_ID_REQUIRED was expected, not {answer['error']}")
         return str(answer["member"])
 
     def stable(self, **values: Any) -> tuple[str, int]:
-        """A stable group of one member: its id and generation."""
+        """Joins and syncs one member, making the group Stable. Returns the member id and generation."""
         joined = self.admitted(**values)
         member, generation = str(joined["member"]), int(joined["generation"])
         synced = self.sync(member, generation)
@@ -102,16 +102,16 @@ class Group:
         return member, generation
 
     def admitted(self, version: int = 9, **values: Any) -> Record:
-        """The answer that lets a new dynamic member in."""
+        """Joins as a new dynamic member and returns the final JoinGroup response."""
         for _ in range(5):
             joined = self.join(version, member=self.new_member(version, **values), **values)
-            # Apache Kafka forgets a group without offsets, and the id it has just given out, now and then.
+            # Retry: Kafka's periodic cleanup may delete a group without offsets, including its pending member id.
             if joined["error"] != _UNKNOWN_MEMBER:
                 break
         return joined
 
     def sync(self, member: str, generation: int, version: int = 5, **values: Any) -> Record:
-        """A sync, by default of a leader that assigns a byte to itself."""
+        """Sends SyncGroup, by default as a leader that gives itself a one-byte assignment."""
         words = {
             "generation": generation, "member": member, "protocol_type": "consumer", "protocol": "range",
             "assignments": [{"member": member, "assignment": b"a"}],
@@ -119,11 +119,11 @@ class Group:
         return self.ask(codec.SYNC, version, **(words | values))
 
     def heartbeat(self, member: str, generation: int, **values: Any) -> int:
-        """The error code of a heartbeat."""
+        """Sends Heartbeat and returns the error code."""
         return int(self.ask(codec.HEARTBEAT, 4, member=member, generation=generation, **values)["error"])
 
     def commit(self, version: int = 8, topic: str | None = None, partition: int = 0, **values: Any) -> int:
-        """The error code of one partition's commit."""
+        """Commits one partition's offset and returns the error code."""
         row = {"index": partition, "offset": 5, "epoch": -1, "metadata": values.pop("metadata", "")}
         words = {
             "generation": -1, "member": "", "retention": -1,
@@ -133,7 +133,7 @@ class Group:
         return int(answer["topics"][0]["partitions"][0]["error"])
 
     def fetch(self, version: int = 7, partition: int = 0) -> Record:
-        """One partition's row of an OffsetFetch."""
+        """Sends OffsetFetch for one partition and returns its entry in the response."""
         wanted = [{"name": self.topic, "partitions": [partition]}]
         if version < 8:
             answer = self.ask(codec.FETCH, version, topics=wanted)
@@ -146,26 +146,26 @@ class Group:
         return row
 
     def describe(self, version: int = 6) -> Record:
-        """The group's row of a DescribeGroups."""
+        """Returns the group's entry in a DescribeGroups response."""
         row: Record = self._connections[0].ask(codec.DESCRIBE, version, groups=[self.name])["groups"][0]
         return row
 
     def delete(self) -> int:
-        """The error code of its deletion."""
+        """Deletes the group and returns the error code."""
         return int(self._connections[0].ask(codec.DELETE, 2, groups=[self.name])["groups"][0]["error"])
 
     def delete_offset(self, topic: str | None = None) -> Record:
-        """The answer to OffsetDelete for one partition."""
+        """Sends OffsetDelete for partition 0 and returns the response."""
         topics = [{"name": topic or self.topic, "partitions": [{"index": 0}]}]
         return self.ask(codec.DELETE_OFFSETS, 0, topics=topics)
 
     def listed(self, version: int = 5, **filters: Any) -> Record | None:
-        """Its row in ListGroups."""
+        """Returns the group's entry in a ListGroups response, or None if it is not listed."""
         groups = self._connections[0].ask(codec.LIST, version, **({"states": [], "types": []} | filters))["groups"]
         return next((row for row in groups if row["group"] == self.name), None)
 
     def leave(self, *members: Record) -> Record:
-        """A LeaveGroup of version 5."""
+        """Sends LeaveGroup v5 and returns the response."""
         return self.ask(codec.LEAVE, 5, members=list(members))
 
     def _find(self) -> tuple[str, int] | None:

@@ -1,4 +1,4 @@
-"""The group APIs' requests and answers as bytes, in every version, from one description of each."""
+"""A schema-driven codec for all versions of the group API requests and responses."""
 
 import struct
 from collections.abc import Mapping, Sequence
@@ -11,8 +11,11 @@ _NUMBERS = {"bool": ">?", "i16": ">h", "i32": ">i", "i64": ">q"}
 
 @dataclass(frozen=True)
 class Field:
-    """A field in the versions that have it. `kind`: a number's name, `str`, `bytes`, or a list of what an array holds:
-    fields, or one kind."""
+    """A message field, present in versions `since` to `until`.
+
+    `kind` is a numeric type, `str` or `bytes`. For an array, it is a list of the element's fields or of its one
+    primitive type.
+    """
 
     name: str
     kind: "str | list[Field] | list[str]"
@@ -22,7 +25,7 @@ class Field:
 
 @dataclass(frozen=True)
 class Api:
-    """One API: its key, the first version with compact lengths and tags, and its two layouts."""
+    """An API's key, first flexible version, and request and response schemas."""
 
     key: int
     flexible: int
@@ -158,7 +161,7 @@ FIND = Api(
 
 
 def encode(api: Api, version: int, correlation: int, values: Mapping[str, Any]) -> bytes:
-    """A whole frame."""
+    """Encodes a request frame, including the length prefix and header."""
     header = struct.pack(">hhi", api.key, version, correlation) + struct.pack(">h", 8) + b"contract"
     flexible = version >= api.flexible
     body = header + (b"\0" if flexible else b"") + _put(api.request, version, flexible, values)
@@ -166,12 +169,12 @@ def encode(api: Api, version: int, correlation: int, values: Mapping[str, Any]) 
 
 
 def decode(api: Api, version: int, frame: bytes) -> Record:
-    """An answer, from its correlation id on."""
+    """Decodes a response frame that starts at the correlation id."""
     flexible = version >= api.flexible
     reader = _Reader(frame, 5 if flexible else 4, flexible)
     found = reader.fields(api.answer, version)
     if reader.at != len(frame):
-        raise ValueError(f"{len(frame) - reader.at} bytes are left of an answer of API {api.key} version {version}")
+        raise ValueError(f"{len(frame) - reader.at} trailing bytes in a response of API {api.key} version {version}")
     return found
 
 
@@ -214,7 +217,7 @@ class _Reader:
         present = [field for field in fields if field.since <= version <= field.until]
         found = {field.name: self._one(field.kind, version) for field in present}
         if self._flexible and self._varint():
-            raise ValueError("a tagged field")
+            raise ValueError("unexpected tagged field")
         return found
 
     def _one(self, kind: "str | list[Field] | list[str]", version: int) -> Any:

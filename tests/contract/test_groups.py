@@ -1,4 +1,4 @@
-"""The responses to the group APIs, request by request: the same error codes as Apache Kafka's."""
+"""Checks that the group APIs return the same responses and error codes as Apache Kafka."""
 
 import time
 
@@ -18,7 +18,7 @@ ILLEGAL_GENERATION, INCONSISTENT, INVALID_GROUP, UNKNOWN_MEMBER = 22, 23, 24, 25
 INVALID_SESSION, REBALANCING, NON_EMPTY, GROUP_NOT_FOUND = 26, 27, 68, 69
 MEMBER_ID_REQUIRED, FENCED_INSTANCE, SUBSCRIBED = 79, 82, 86
 
-#: Rebalances start at once, and expired offsets are removed soon.
+#: Start rebalances without delay, and check for expired offsets every second.
 SETTINGS = {"group.initial.rebalance.delay.ms": "0", "offsets.retention.check.interval.ms": "1000"}
 
 
@@ -35,23 +35,23 @@ def group(request: pytest.FixtureRequest, shared_cluster: Cluster, topic: str) -
 
 
 def same(found: object, wanted: object) -> None:
-    """The one comparison."""
+    """Asserts equality, showing both values on failure."""
     if found != wanted:
         raise AssertionError(f"{found!r}, expected {wanted!r}")
 
 
 def second_member(group: Group, first: str, generation: int) -> tuple[str, str, int]:
-    """A second member of a stable group of one: both ids and the generation, not synced yet."""
+    """Joins a second member without syncing. Returns both member ids and the new generation."""
     member, other = group.new_member(), group.connect()
     group.join(member=member, connection=other)
-    until("the round begins", 10, lambda: group.heartbeat(first, generation) == REBALANCING)
+    until("the rebalance starts", 10, lambda: group.heartbeat(first, generation) == REBALANCING)
     joined = group.join(member=first)
     same((joined["error"], other.receive()["error"]), (NONE, NONE))
     other.close()
     return first, member, joined["generation"]
 
 
-def test_a_new_member_is_given_an_id_first_from_version_4_on(group: Group) -> None:
+def test_a_first_join_gets_member_id_required_from_version_4(group: Group) -> None:
     for version in range(4, 10):
         answer = group.join(version)
         same((answer["error"], answer["generation"]), (MEMBER_ID_REQUIRED, -1))
@@ -78,7 +78,7 @@ def test_every_version_of_join_sync_heartbeat_and_leave_serves_a_member(group: G
         same([row["error"] for row in left.get("members", [{"error": NONE}])], [NONE])
 
 
-def test_joins_that_cannot_be_are_refused(group: Group) -> None:
+def test_invalid_joins_are_rejected(group: Group) -> None:
     same(group.join(session_timeout=5_999)["error"], INVALID_SESSION)
     same(group.join(session_timeout=1_800_001)["error"], INVALID_SESSION)
     same(group.join(group="")["error"], INVALID_GROUP)
@@ -91,7 +91,7 @@ def test_joins_that_cannot_be_are_refused(group: Group) -> None:
     same(group.join(protocols=[{"name": "other", "metadata": b""}])["error"], INCONSISTENT)
 
 
-def test_an_unchanged_follower_gets_the_generation_again_and_a_leader_a_new_one(group: Group) -> None:
+def test_a_rejoining_leader_triggers_a_rebalance_but_an_unchanged_follower_does_not(group: Group) -> None:
     first, generation = group.stable()
     same(group.join(member=first)["generation"], generation + 1)
     generation += 1
@@ -104,7 +104,7 @@ def test_an_unchanged_follower_gets_the_generation_again_and_a_leader_a_new_one(
     same(joined["members"], [])
 
 
-def test_syncs_are_refused_where_generation_member_or_protocol_differ(group: Group) -> None:
+def test_syncs_with_a_wrong_generation_member_or_protocol_are_rejected(group: Group) -> None:
     same(group.sync("stranger", 1)["error"], UNKNOWN_MEMBER)
     same(group.sync("stranger", 1, protocol=None, assignments=[])["error"], INCONSISTENT)
     member, generation = group.stable()
@@ -118,19 +118,19 @@ def test_syncs_are_refused_where_generation_member_or_protocol_differ(group: Gro
     same((again["error"], again["assignment"], again["protocol"]), (NONE, b"a", "range"))
 
 
-def test_heartbeats_are_answered_by_the_state_of_the_group(group: Group) -> None:
+def test_heartbeat_errors_depend_on_the_group_state(group: Group) -> None:
     same(group.heartbeat("stranger", 1), UNKNOWN_MEMBER)
     first, generation = group.stable()
     same(group.heartbeat(first, generation), NONE)
     same(group.heartbeat(first, generation - 1), ILLEGAL_GENERATION)
     same(group.heartbeat("stranger", generation), UNKNOWN_MEMBER)
     first, second, generation = second_member(group, first, generation)
-    same(group.heartbeat(first, generation), NONE)  # CompletingRebalance.
+    same(group.heartbeat(first, generation), NONE)  # Heartbeats succeed in CompletingRebalance.
     same(group.describe()["state"], "CompletingRebalance")
     same(group.commit(generation=generation, member=first), REBALANCING)
 
 
-def test_members_leave_one_by_one_and_strangers_are_named(group: Group) -> None:
+def test_leave_group_reports_errors_per_member(group: Group) -> None:
     same(group.leave({"member": "x"})["members"][0]["error"], UNKNOWN_MEMBER)
     same(group.ask(codec.LEAVE, 2, member="x")["error"], UNKNOWN_MEMBER)
     member, _ = group.stable()
@@ -141,7 +141,7 @@ def test_members_leave_one_by_one_and_strangers_are_named(group: Group) -> None:
     same(group.join(member=member)["error"], UNKNOWN_MEMBER)
 
 
-def test_a_static_member_is_replaced_and_its_former_self_fenced(group: Group) -> None:
+def test_a_rejoining_static_member_fences_its_old_member_id(group: Group) -> None:
     joined = group.join(instance="one")
     same((joined["error"], joined["member"].startswith("one-")), (NONE, True))
     old, generation = joined["member"], joined["generation"]
@@ -161,7 +161,7 @@ def test_a_static_member_is_replaced_and_its_former_self_fenced(group: Group) ->
     same((synced["error"], synced["assignment"]), (NONE, b"a"))
 
 
-def test_a_returning_static_leader_of_an_older_version_is_told_that_its_old_self_leads(group: Group) -> None:
+def test_before_version_9_a_rejoining_static_leader_gets_its_old_id_as_leader(group: Group) -> None:
     joined = group.join(8, instance="one")
     group.sync(joined["member"], joined["generation"], instance="one")
     again = group.join(8, instance="one")
@@ -177,7 +177,7 @@ def test_an_administrator_removes_a_static_member_by_its_instance(group: Group) 
     same(group.describe()["members"], [])
 
 
-def test_a_simple_group_takes_commits_of_nobody_in_particular(group: Group) -> None:
+def test_a_simple_group_accepts_commits_without_a_member_id(group: Group) -> None:
     for version in range(2, 10):
         same(group.commit(version), NONE)
         same(group.fetch(min(version, 9))["offset"], 5)
@@ -186,7 +186,7 @@ def test_a_simple_group_takes_commits_of_nobody_in_particular(group: Group) -> N
     same(group.listed(), {"group": group.name, "protocol_type": "", "state": "Empty", "type": "classic"})
 
 
-def test_commits_are_refused_to_strangers_and_old_generations(group: Group) -> None:
+def test_commits_from_unknown_members_and_old_generations_are_rejected(group: Group) -> None:
     same(group.commit(9, generation=1, member="x"), GROUP_NOT_FOUND)
     same(group.commit(8, generation=1, member="x"), ILLEGAL_GENERATION)
     member, generation = group.stable()
@@ -200,7 +200,7 @@ def test_commits_are_refused_to_strangers_and_old_generations(group: Group) -> N
     same(group.commit(member=member, generation=generation), UNKNOWN_MEMBER)
 
 
-def test_each_partition_of_a_commit_has_its_own_fate(group: Group) -> None:
+def test_commit_errors_are_reported_per_partition(group: Group) -> None:
     same(group.commit(metadata="m" * 4096), NONE)
     same(group.commit(metadata="m" * 4097), METADATA_TOO_LARGE)
     same(group.commit(topic="nowhere"), UNKNOWN_TOPIC)
@@ -212,18 +212,18 @@ def test_each_partition_of_a_commit_has_its_own_fate(group: Group) -> None:
     same(group.fetch(partition=1)["offset"], 7)
 
 
-def test_a_member_commits_while_a_round_is_being_prepared(group: Group) -> None:
+def test_a_member_can_commit_in_preparing_rebalance(group: Group) -> None:
     first, generation = group.stable()
     member, other = group.new_member(), group.connect()
     group.join(member=member, connection=other)
-    until("the round begins", 10, lambda: group.heartbeat(first, generation) == REBALANCING)
+    until("the rebalance starts", 10, lambda: group.heartbeat(first, generation) == REBALANCING)
     same(group.describe()["state"], "PreparingRebalance")
     same(group.commit(member=first, generation=generation), NONE)
     same(group.sync(first, generation)["error"], REBALANCING)
     other.close()
 
 
-def test_what_nobody_committed_is_fetched_as_nothing(group: Group) -> None:
+def test_an_unknown_group_has_no_offsets_and_is_dead(group: Group) -> None:
     for version in range(1, 10):
         row = group.fetch(version)
         same((row["offset"], row["metadata"], row["error"], row.get("epoch", -1)), (-1, "", NONE, -1))
@@ -233,7 +233,7 @@ def test_what_nobody_committed_is_fetched_as_nothing(group: Group) -> None:
     same(group.listed(), None)
 
 
-def test_all_offsets_are_fetched_where_no_topic_is_named(group: Group) -> None:
+def test_a_null_topic_list_fetches_all_offsets(group: Group) -> None:
     group.commit()
     group.commit(partition=1)
     for version in range(2, 8):
@@ -241,14 +241,14 @@ def test_all_offsets_are_fetched_where_no_topic_is_named(group: Group) -> None:
         same([(t["name"], sorted(p["index"] for p in t["partitions"])) for t in topics], [(group.topic, [0, 1])])
 
 
-def test_a_commit_with_a_retention_of_its_own_lapses(group: Group) -> None:
+def test_an_offset_with_its_own_retention_time_expires(group: Group) -> None:
     same(group.commit(4, retention=1_000), NONE)
     same(group.commit(4, partition=1), NONE)
-    until("it lapses", 30, lambda: group.fetch()["offset"] == -1, poll_s=0.2)
+    until("the offset expires", 30, lambda: group.fetch()["offset"] == -1, poll_s=0.2)
     same(group.fetch(partition=1)["offset"], 5)
 
 
-def test_a_group_of_which_nothing_is_left_is_gone(group: Group) -> None:
+def test_an_empty_group_is_deleted_when_its_last_offset_expires(group: Group) -> None:
     same(group.commit(4, retention=1_000), NONE)
     until("the group is gone", 30, lambda: group.describe()["error"] == GROUP_NOT_FOUND, poll_s=0.2)
     same(group.listed(), None)
@@ -264,7 +264,7 @@ def test_only_empty_groups_are_deleted(group: Group) -> None:
     same((group.delete(), group.fetch()["offset"]), (GROUP_NOT_FOUND, -1))
 
 
-def test_offsets_are_deleted_of_topics_that_no_member_reads(group: Group) -> None:
+def test_only_offsets_of_unsubscribed_topics_are_deleted(group: Group) -> None:
     same(group.delete_offset()["error"], GROUP_NOT_FOUND)
     member, generation = group.stable()
     group.commit(member=member, generation=generation)
@@ -279,7 +279,7 @@ def test_offsets_are_deleted_of_topics_that_no_member_reads(group: Group) -> Non
     same(group.fetch()["offset"], -1)
 
 
-def test_offsets_of_active_groups_of_other_kinds_are_not_deleted(group: Group) -> None:
+def test_offsets_of_active_non_consumer_groups_are_not_deleted(group: Group) -> None:
     other = {"protocol_type": "connect", "protocols": [{"name": "range", "metadata": b"x"}]}
     joined = group.admitted(**other)
     group.sync(joined["member"], joined["generation"], protocol_type="connect")
@@ -301,7 +301,7 @@ def test_groups_are_listed_by_state_and_type(group: Group) -> None:
     same(group.listed(states=["Empty"]) is None, False)
 
 
-def test_a_stable_group_shows_its_members_and_what_they_have(group: Group) -> None:
+def test_describe_groups_shows_members_and_assignments(group: Group) -> None:
     member, _ = group.stable()
     for version in range(7):
         found = group.describe(version)
@@ -312,7 +312,7 @@ def test_a_stable_group_shows_its_members_and_what_they_have(group: Group) -> No
 
 
 @pytest.mark.full
-def test_a_silent_member_is_removed_when_its_session_ends(group: Group) -> None:
+def test_a_member_is_removed_when_its_session_expires(group: Group) -> None:
     member, generation = group.stable()
     began = time.monotonic()
     until("the session ends", 30, lambda: not group.describe()["members"], poll_s=0.1)

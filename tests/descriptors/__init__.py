@@ -1,1 +1,1 @@
-"""A broker with far more files than it may keep open."""
+"""Tests a broker that has far more segment files than file descriptors."""

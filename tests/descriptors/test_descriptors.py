@@ -23,7 +23,7 @@ ROLLED = 260
 
 @contextmanager
 def broker(binary: Path, limit: int, partitions: int, config: dict[str, str]) -> Iterator[OttlaProcesses]:
-    """One node that may open `limit` files, with a topic. At the end it must still accept many clients."""
+    """Starts one node with a topic and `limit` file descriptors. On exit, checks that it still accepts clients."""
     cluster = OttlaProcesses(binary, brokers=1)
     cluster.launch[1] = Launch(prefix=("prlimit", f"--nofile={limit}:{limit}"))
     with cluster, ExitStack() as clients:
@@ -49,7 +49,7 @@ def end_offset(cluster: OttlaProcesses, partition: int) -> int:
 
 
 def batch(number: int) -> bytes:
-    """One record, ten milliseconds later than the one before."""
+    """Encodes a one-record batch whose timestamp grows by 10 ms with each `number`."""
     time = FIRST_MS + 10 * number
     return wire.Batch(wire.record(0, b"%08d" % number), 1, first_timestamp=time, max_timestamp=time).encode()
 
@@ -64,7 +64,7 @@ def produce(cluster: OttlaProcesses, partitions: int, records: int) -> None:
 
 
 def write_segment(directory: Path, offset: int) -> None:
-    """A segment of one batch in leader epoch 0, with its indexes."""
+    """Writes a segment with one batch in leader epoch 0, and its indexes."""
     path, data = directory / f"{offset:020}.log", batch(offset)
     path.write_bytes(struct.pack(">qii", offset, len(data) - 12, 0) + data[16:])
     path.with_suffix(".index").touch()

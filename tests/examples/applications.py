@@ -12,7 +12,7 @@ from harness.waiting import until
 
 T = TypeVar("T")
 EXAMPLES = Path(__file__).parent
-#: The limit of each wait. It has room for the start of a JVM on a busy machine.
+#: Timeout for each wait. It allows for JVM startup on a busy machine.
 LIMIT_S = 240
 
 
@@ -51,7 +51,7 @@ class Applications:
         self.join(name)
 
     def log(self, name: str) -> str:
-        """What a program has printed."""
+        """Returns a program's output so far."""
         return (self.workspace / f"{name}.log").read_text(errors="replace")
 
     def until(self, what: str, condition: Callable[[], T | None]) -> T:

@@ -15,7 +15,7 @@ from harness import topics
 from harness.cluster import Cluster
 from harness.waiting import until
 
-#: The records have timestamps from 2013, which the default retention would delete at once.
+#: The records have timestamps from 2013, so the default retention would delete them immediately.
 KEEP = {"retention.ms": "-1"}
 COMPACT = {"cleanup.policy": "compact"}
 
@@ -29,7 +29,7 @@ class Record(NamedTuple):
 
 
 def flights(count: int) -> list[Record]:
-    """The first flights of the data set, keyed by tail number, with the scheduled hour as timestamp."""
+    """Returns the first `count` flights, keyed by tail number, with the scheduled hour as timestamp."""
     return [Record(f.key, f.value, _millis(json.loads(f.value)["time_hour"])) for f in data.load(count)]
 
 
@@ -62,7 +62,7 @@ def produce(bootstrap: str, topic: str, records: Iterable[Record]) -> None:
 
 
 def read(bootstrap: str, topic: str) -> list[Message]:
-    """All records of a topic, ordered by partition and offset."""
+    """Reads all records of a topic, ordered by partition and offset."""
     config = {"group.id": "reader", "enable.auto.commit": False, "enable.partition.eof": True, "check.crcs": True}
     with closing(Consumer(client_config(bootstrap) | config | {"fetch.wait.max.ms": 50})) as consumer:
         unfinished = set(_partitions(consumer, topic))
@@ -84,7 +84,7 @@ def read(bootstrap: str, topic: str) -> list[Message]:
 
 
 def table(messages: Iterable[Message]) -> dict[bytes, bytes]:
-    """The last value of each key that is not deleted."""
+    """Returns the last value of each key, omitting deleted keys."""
     latest = {message.key(): message.value() for message in messages}
     return {key: value for key, value in latest.items() if value is not None}
 
@@ -110,7 +110,7 @@ def caught_up(bootstrap: str, group: str, *names: str) -> bool:
 
 
 def written(bootstrap: str, topic: str) -> int:
-    """How many records were ever written to a topic: the sum of its end offsets."""
+    """Returns the number of records ever written to a topic: the sum of its end offsets."""
     return sum(end for _, end in offsets(bootstrap, "reader", topic))
 
 
@@ -135,7 +135,7 @@ def set_topic_config(bootstrap: str, topic: str, config: Mapping[str, str]) -> N
 
 
 def compact(cluster: Cluster, topic: str) -> int:
-    """Has an idle topic compacted to one record per key, checks that no value changed, and returns the record count."""
+    """Compacts an idle topic to one record per key, checks that no value changed, and returns the record count."""
     before = table(read(cluster.bootstrap, topic))
     set_topic_config(cluster.bootstrap, topic, {"max.compaction.lag.ms": "1000"})
 

@@ -128,7 +128,7 @@ def consume(apps: Applications, bootstrap: str, group: str, count: int) -> list[
 
 
 def contents(bootstrap: str, topic: str) -> list[tuple]:
-    """The records of a topic without their offsets."""
+    """Returns the records of a topic without their offsets."""
     return [(m.partition(), m.timestamp(), m.key(), m.value()) for m in clients.read(bootstrap, topic)]
 
 

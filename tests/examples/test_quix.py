@@ -31,7 +31,7 @@ def packages() -> Path:
         with tempfile.TemporaryDirectory(dir=cache_directory()) as unfinished:
             install = [sys.executable, "-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-deps"]
             subprocess.run([*install, "--target", unfinished, "--requirement", requirements], check=True)
-            if not directory.exists():  # Another run may have been faster.
+            if not directory.exists():  # A concurrent run may have installed the packages.
                 Path(unfinished).rename(directory)
     return directory
 

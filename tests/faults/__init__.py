@@ -1,1 +1,1 @@
-"""Faults on real nodes, one file each, and what must hold during and after them. See README.md."""
+"""Injects one kind of fault per file into real nodes and checks the guarantees. See README.md."""

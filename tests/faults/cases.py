@@ -1,4 +1,4 @@
-"""The `world` that these tests are given."""
+"""The `world` fixture's class, which collects a fault test's results."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -11,46 +11,46 @@ from harness.ottla import OttlaProcesses
 
 @dataclass
 class World:
-    """What a case runs with, and where it leaves what it found."""
+    """A fault test's environment, and the violations and probe results that it collects."""
 
     binary: Path
-    #: For file systems, shims and whatever else a case makes; kept if it fails.
+    #: Scratch directory for disk images and shims. Kept if the test fails.
     directory: Path
     console: Console
     violations: list[str] = field(default_factory=list)
-    #: Proofs that a fault was real. A case without any proves nothing, and fails.
+    #: Evidence that the fault took effect. A test that records none fails.
     probes: list[str] = field(default_factory=list)
 
     def cluster(
         self, extra: Mapping[str, str] | None = None, only: Mapping[int, Mapping[str, str]] | None = None,
         hosts: Mapping[int, str] | None = None, controllers: int = 0,
     ) -> OttlaProcesses:
-        """Three combined nodes, or three brokers with so many controllers beside them; not yet started."""
-        # Few partitions for groups: their files are most of what a small cluster makes, and what is made is removed.
+        """Creates, without starting it, a three-broker cluster. `controllers` adds dedicated controllers."""
+        # Use few `__consumer_offsets` partitions, which would otherwise dominate file creation and cleanup.
         properties = {"offsets.topic.num.partitions": "3", **(extra or {})}
         return OttlaProcesses(self.binary, controllers=controllers, extra=properties, only=only, hosts=hosts)
 
     def step(self, text: str) -> None:
-        """Something begins or happened."""
+        """Prints one line with the elapsed time."""
         self.console.step(text)
 
     def in_force(self, fault: str) -> None:
-        """A probe saw the fault."""
+        """Records that a probe confirmed the fault."""
         self.probes.append(fault)
-        self.step(f"IN FORCE: {fault}")
+        self.step(f"FAULT ACTIVE: {fault}")
 
     def measure(self, name: str, value: str) -> None:
         """Prints a measurement."""
         self.step(f"{name}: {value}")
 
     def check(self, holds: bool, promise: str, otherwise: str) -> bool:
-        """A promise, by its id: where it does not hold, the case goes on and fails at its end."""
+        """Records a violation of the guarantee `promise` unless `holds`. The test continues and fails at the end."""
         if not holds:
             self.violations.append(f"{promise}: {otherwise}")
             self.step(f"!! {promise}: {otherwise}")
         return holds
 
     def verdict(self) -> None:
-        """Raises what was found. Called inside the cluster's context, so that the nodes' logs are shown."""
+        """Raises any recorded violations. Call it inside the cluster's `with` block to get the node logs printed."""
         if self.violations:
             raise Violation(self.violations)

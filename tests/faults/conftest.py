@@ -1,4 +1,4 @@
-"""Every fault test ends with two checks: no promise was broken, and a probe saw the fault."""
+"""Every fault test ends with two checks: no guarantee was violated, and a probe confirmed the fault."""
 
 from collections.abc import Generator
 from pathlib import Path
@@ -19,4 +19,4 @@ def pytest_runtest_call(item: pytest.Function) -> Generator[None, None, None]:
     yield
     if world := item.funcargs.get("world"):
         world.verdict()
-        assert world.probes, "no probe saw the fault: the test proves nothing"
+        assert world.probes, "no probe confirmed that the fault took effect"

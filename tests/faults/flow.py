@@ -1,4 +1,4 @@
-"""Whether a load goes on, and how long it stood still."""
+"""Waits for produce progress and measures stalls."""
 
 import time
 from collections.abc import Collection, Iterable
@@ -9,14 +9,14 @@ from harness.waiting import LimitExceeded, until
 
 
 def warm_up(load: SteadyLoad, partitions: int, seconds: float = 1.0, limit_s: float = 30) -> None:
-    """Waits until every partition acknowledges and some load has passed."""
+    """Waits until every partition has acknowledged a record and `seconds` have passed."""
     began = time.monotonic()
     await_flow(load, range(partitions), limit_s)
     until("a second of load", limit_s, lambda: time.monotonic() > began + seconds)
 
 
 def await_flow(load: SteadyLoad, partitions: Iterable[int], limit_s: float) -> float:
-    """Seconds until each of these partitions acknowledged a record sent from now on."""
+    """Waits until each given partition acknowledges a newly sent record. Returns the seconds waited."""
     began, first_record, wanted = time.monotonic(), len(load.acks), set(partitions)
     until(
         f"acknowledgements on partitions {sorted(wanted)}", limit_s,
@@ -26,7 +26,7 @@ def await_flow(load: SteadyLoad, partitions: Iterable[int], limit_s: float) -> f
 
 
 def flows(load: SteadyLoad, partitions: Iterable[int], limit_s: float) -> float | None:
-    """As `await_flow`; None where the limit passed."""
+    """Like `await_flow`, but returns None on a timeout instead of raising."""
     try:
         return await_flow(load, partitions, limit_s)
     except LimitExceeded:
@@ -34,12 +34,12 @@ def flows(load: SteadyLoad, partitions: Iterable[int], limit_s: float) -> float 
 
 
 def run_for(load: SteadyLoad, seconds: float) -> None:
-    """Lets time pass under load."""
+    """Waits for `seconds` while the load keeps running."""
     end = time.monotonic() + seconds
     until(f"{seconds:.0f} s of load", seconds + 5, lambda: time.monotonic() >= end, poll_s=0.1)
 
 
 def slowest(load: SteadyLoad, since: float, among: Collection[int] | None = None) -> float:
-    """The longest stall of any of these partitions since a moment, in seconds."""
+    """Returns the longest produce stall in seconds after time `since`, optionally only `among` some partitions."""
     stalls = longest_stalls(load.acks, since)
     return max((stall for number, stall in stalls.items() if among is None or number in among), default=0.0)

@@ -1,4 +1,4 @@
-"""The attacker, a process of its own: `python -m faults.hostile_client ATTACK HOST:PORT...`. Says what it did."""
+"""Sends malformed or abusive traffic and prints a summary: `python -m faults.hostile_client ATTACK HOST:PORT...`."""
 
 import itertools
 import random
@@ -11,11 +11,11 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 
 Address = tuple[str, int]
-#: HTTP/2's first words, so that what follows reaches the gRPC layer.
+#: The HTTP/2 connection preface, which routes the following bytes to the gRPC layer.
 _PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 _SETTINGS = b"\0\0\0\4\0\0\0\0\0"
 _SEED = 20_240_607
-#: Linux's socket option for checkpoints: a socket closed in this state sends nothing.
+#: Linux's TCP_REPAIR option. Closing a socket in repair mode sends neither FIN nor RST.
 _TCP_REPAIR = 19
 
 
@@ -26,7 +26,7 @@ def main() -> None:
 
 
 def _random_bytes(targets: list[Address]) -> str:
-    """Noise, plain and behind beginnings that a server takes seriously."""
+    """Sends random bytes, alone and after valid HTTP/2, HTTP/1.1 and Kafka prefixes."""
     noise = random.Random(_SEED)
     sent = 0
     beginnings = (b"", _PREFACE, _PREFACE + _SETTINGS, b"GET /metrics HTTP/1.1\r\n", struct.pack(">i", 64))
@@ -36,11 +36,11 @@ def _random_bytes(targets: list[Address]) -> str:
 
 
 def _absurd_lengths(targets: list[Address]) -> str:
-    """Frames and fields that claim to be huge, negative or empty."""
+    """Sends frames and fields with huge, negative or zero lengths."""
     sent = 0
     sizes = (-1, -(2**31), 0, 1, 3, 2**31 - 1, 100 << 20, (100 << 20) + 1)
     frames = [struct.pack(">i", size) + b"\0\3\0\4\0\0\0\1\0\1x" for size in sizes]
-    # Well framed, absurd within: arrays of two thousand million, strings of 32 KiB in a frame of 30 bytes.
+    # Valid frames with invalid contents: an array of 2^31 - 1 elements, or a 32 KiB string in a 30-byte frame.
     header = struct.pack(">hhi", 3, 4, 1) + struct.pack(">h", 3) + b"raw"
     for body in (
         struct.pack(">i", 2**31 - 1), struct.pack(">i", -2), struct.pack(">ih", 1, 32767), b"\xff" * 12, b"",
@@ -56,7 +56,7 @@ def _absurd_lengths(targets: list[Address]) -> str:
 
 
 def _half_frames(targets: list[Address]) -> str:
-    """Frames of 100 MiB that were promised and begun: what was claimed must not be allocated."""
+    """Sends only the start of 99 MiB frames. The broker must not allocate the declared size up front."""
     with ExitStack() as stack:
         open_connections = 0
         for target, _ in itertools.product(targets, range(10)):
@@ -64,11 +64,11 @@ def _half_frames(targets: list[Address]) -> str:
             connection.sendall(struct.pack(">i", 99 << 20) + b"\0\0\0\t\0\0\0\1\0\1x" + b"\0" * 1000)
             open_connections += 1
         time.sleep(1.5)
-    return f"{open_connections} frames of 99 MiB begun, {open_connections * 99:,} MiB claimed"
+    return f"{open_connections} partial frames of 99 MiB, {open_connections * 99:,} MiB declared"
 
 
 def _slowloris(targets: list[Address]) -> str:
-    """One byte each tenth of a second."""
+    """Sends one byte every 100 ms on each connection."""
     text = struct.pack(">i", 1000) + b"GET / HTTP/1.1\r\nX: " * 40
     with ExitStack() as stack:
         connections = [
@@ -82,11 +82,12 @@ def _slowloris(targets: list[Address]) -> str:
 
 
 def _many_connections(targets: list[Address]) -> str:
-    """600 connections to each Kafka port and some to each other port, all open at once, silent."""
+    """Holds 600 idle connections to each Kafka port and fewer to the other ports."""
     with ExitStack() as stack:
         connecting = []
         for number, target in enumerate(targets):
-            # The last of each three is HTTP's, where what is over its places and its backlog waits for seconds.
+            # Targets repeat as Kafka, controller, HTTP. Connections beyond the small HTTP limit and backlog would block
+            # for seconds.
             for _ in range((600, 100, 40)[number % 3]):
                 connection = stack.enter_context(socket.socket())
                 connection.setblocking(False)
@@ -101,11 +102,11 @@ def _many_connections(targets: list[Address]) -> str:
                 poller.unregister(number)
                 opened += 1
         time.sleep(0.5)
-    return f"{opened} of {len(connecting)} connections at once"
+    return f"{opened} of {len(connecting)} connections open concurrently"
 
 
 def _vanish(targets: list[Address]) -> str:
-    """Clients that end without a word, as when their machine loses power: no FIN, no RST."""
+    """Abandons connections without FIN or RST, as if the client machine had lost power."""
     connections = [socket.create_connection(target, timeout=5) for target in targets[::3] for _ in range(20)]
     for connection in connections:
         connection.setsockopt(socket.IPPROTO_TCP, _TCP_REPAIR, 1)
@@ -114,7 +115,7 @@ def _vanish(targets: list[Address]) -> str:
 
 
 def _never_reads(targets: list[Address]) -> str:
-    """Requests by the hundred whose answers nobody takes."""
+    """Pipelines many requests without ever reading the responses."""
     frame = _metadata_of_everything()
     asked = 0
     with ExitStack() as stack:
@@ -147,7 +148,7 @@ def _send_and_close(target: Address, content: bytes, wait_s: float = 0.0) -> int
 
 
 def _try_send(connection: socket.socket, content: bytes) -> int:
-    """1 where it was taken; the other side may have closed, or take no more."""
+    """Returns 1 if the send succeeded, or 0 if the connection is closed or its buffer is full."""
     try:
         connection.send(content)
     except OSError:

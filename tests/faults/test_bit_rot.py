@@ -1,4 +1,4 @@
-"""Bits that flip on the disk (P-28, S-2): nothing bad is read, and the replica is filled again from a sound one."""
+"""Flips bits on disk (P-28, S-2). Corrupt data must never be served, and the replica must be repaired."""
 
 import json
 import os
@@ -21,11 +21,11 @@ from harness.waiting import LimitExceeded, until
 
 pytestmark = [pytest.mark.full, pytest.mark.isolated()]
 
-#: How the damage is met.
+#: A step that makes the cluster detect the corruption.
 Find = Callable[[World, OttlaProcesses, SteadyLoad], None]
 
 TOPIC, PARTITIONS = "bit-rot", 3
-#: Enough for a segment of the smallest size each second.
+#: A load that fills about one minimum-size segment per partition and second.
 _RATE, _SIZE, _SEGMENT_BYTES = 3000.0, 1024, 1 << 20
 _VICTIM = 2
 _FOUND = "ottla_broker_damaged_replicas_found_total"
@@ -33,17 +33,17 @@ _HEALED = "ottla_broker_damaged_replicas_healed_total"
 
 
 def test_bit_rot(world: World) -> None:
-    """bits flip in closed segments of one node, and `ottla scrub` looks for them"""
+    """`ottla scrub` detects flipped bits in one node's closed segments."""
     _rot(world, _scrub)
 
 
 def test_bit_rot_read(world: World) -> None:
-    """bits flip in closed segments of one node, and consumers meet them first"""
+    """Consumer fetches detect flipped bits in one node's closed segments."""
     _rot(world, _read)
 
 
 def test_bit_rot_check(world: World) -> None:
-    """bits flip in closed segments of one node, and `ottla cluster debug-check` says so"""
+    """`ottla cluster debug-check` reports flipped bits in one node's closed segments."""
     _rot(world, _check)
 
 
@@ -60,7 +60,7 @@ def _rot(world: World, find: Find) -> None:
                 _flip(_segments(cluster, partition)[1 + partition])
             damaged = _scrub_directory(world, cluster)
             if world.check(damaged == PARTITIONS, "P-28", f"`ottla scrub --data-dir` found {damaged} damaged batches"):
-                world.in_force(f"{damaged} batches on node {_VICTIM} are not what was written")
+                world.in_force(f"{damaged} batches on node {_VICTIM} are corrupt")
             find(world, cluster, load)
             _heals(world, cluster, began)
             flows(load, range(PARTITIONS), FAILOVER_LIMIT_S)
@@ -76,10 +76,10 @@ def _segments(cluster: OttlaProcesses, partition: int) -> list[Path]:
 
 
 def _flip(segment: Path) -> None:
-    """One bit of a record in the middle, on the disk: no page in memory has it."""
+    """Flips one bit in the middle of a segment and evicts the file from the page cache."""
     with segment.open("r+b", buffering=0) as file:
         at = segment.stat().st_size // 2
-        # Inside the filling of a value, whatever batch that is: the heads stay.
+        # Corrupt the padding of a record value, so that batch and record headers stay intact.
         content = os.pread(file.fileno(), 4 * _SIZE, at)
         at += content.index(b"." * 100) + 50
         os.pwrite(file.fileno(), bytes([ord(".") ^ 0x04]), at)
@@ -92,16 +92,16 @@ def _scrub(world: World, cluster: OttlaProcesses, _: SteadyLoad) -> None:
     ended = _ottla(world, "scrub", "--http", nodes, "-o", "json")
     found = [damaged for row in json.loads(ended.stdout or "[]") for damaged in row["found"]]
     world.check(ended.returncode == 1 and len(found) == PARTITIONS, "P-28", f"{ended}")
-    world.check(not any(damaged["lost"] for damaged in found), "P-28", f"two replicas are sound: {found}")
+    world.check(not any(damaged["lost"] for damaged in found), "P-28", f"falsely reported as lost: {found}")
 
 
 def _read(world: World, cluster: OttlaProcesses, load: SteadyLoad) -> None:
-    """A consumer that checks what it gets reads all, before and while the damage is found."""
+    """Reads and audits the whole topic, which makes the leaders detect their corrupt batches."""
     promised = load.acks.places()
     found = audit(LogReader(cluster.bootstrap, TOPIC), promised, lambda: len(load.acks), number_of)
     world.check(not found.violations, "P-28, P-3", f"{found.violations[:3]}")
     world.step(f"a consumer read {len(found.places):,} records")
-    # It read from the leaders only: what the node follows with is left to a scrub.
+    # Consumers read only from leaders, so a scrub must find the corruption in follower replicas.
     http_found = http.metric(cluster.nodes[_VICTIM].http, _FOUND)
     world.measure("found by readers", f"{http_found:.0f} of {PARTITIONS}")
     _ottla(world, "scrub", "--http", "{}:{}".format(*cluster.nodes[_VICTIM].http))
@@ -118,8 +118,8 @@ def _check(world: World, cluster: OttlaProcesses, _: SteadyLoad) -> None:
 def _heals(world: World, cluster: OttlaProcesses, began: float) -> None:
     address = cluster.nodes[_VICTIM].http
     try:
-        until("every damaged replica whole again", HEAL_LIMIT_S, lambda: http.metric(address, _HEALED) == PARTITIONS)
-        world.measure("whole again", f"{time.monotonic() - began:.1f} s after the bits flipped")
+        until("repair of every damaged replica", HEAL_LIMIT_S, lambda: http.metric(address, _HEALED) == PARTITIONS)
+        world.measure("repaired", f"{time.monotonic() - began:.1f} s after the bits flipped")
     except LimitExceeded as error:
         found, healed = http.metric(address, _FOUND), http.metric(address, _HEALED)
         world.check(False, "P-28", f"{error}: found {found}, healed {healed}")

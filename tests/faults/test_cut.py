@@ -1,4 +1,4 @@
-"""Nodes that cannot hear each other (P-16, P-18, P-19, P-20), each in a network namespace of its own."""
+"""Tests network partitions (P-16, P-18, P-19, P-20), with each node in its own network namespace."""
 
 import time
 from collections.abc import Callable
@@ -18,20 +18,20 @@ from harness.waiting import LimitExceeded, until
 pytestmark = [pytest.mark.full, pytest.mark.alone, pytest.mark.isolated("net", "mount")]
 
 TOPIC, PARTITIONS, RATE = "cut", 12, 600.0
-#: The producers of clients that are cut off with a node write here.
+#: Topic and rate of the producer that is on the isolated node's side of the partition.
 _CUT_OFF_TOPIC, _CUT_OFF_RATE = "cut-off", 100.0
 _NODES = (1, 2, 3)
 _CUT_S = 6.0
-#: What is on the way when a cut begins may still be acknowledged; nothing handed over later than this.
+#: Records sent up to this long after the partition starts may still be acknowledged, but no later ones.
 _ON_THE_WAY_S = 0.5
-#: A cut swallows what is on a connection: only the client's own patience ends its waiting there.
+#: A network partition drops packets silently, so clients need short timeouts to abandon a dead connection.
 _IMPATIENT = {"socket.timeout.ms": 1500, "request.timeout.ms": 1500, "socket.connection.setup.timeout.ms": 1000}
 _LAG_S = 4.0
 
 
 @dataclass
 class _Scene:
-    """A running cluster in a network of its own."""
+    """A running cluster with its virtual network and load."""
 
     world: World
     network: Network
@@ -39,25 +39,25 @@ class _Scene:
     load: SteadyLoad
 
     def others(self, victim: int) -> list[int]:
-        """The nodes besides one."""
+        """Returns all nodes except `victim`."""
         return [node for node in _NODES if node != victim]
 
     def addresses(self, *nodes: int) -> list[tuple[str, int]]:
-        """Where clients reach these nodes."""
+        """Returns the client addresses of the given nodes."""
         found = [self.cluster.nodes[node] for node in nodes]
         return [(node.host, node.kafka_port) for node in found]
 
     def bootstrap(self, *nodes: int) -> str:
-        """The same as clients take it."""
+        """Returns a `bootstrap.servers` value with only the given nodes."""
         return ",".join(f"{host}:{port}" for host, port in self.addresses(*nodes))
 
     def active_among(self, *nodes: int) -> int | None:
-        """Which of these is the active controller."""
+        """Returns the active controller if it is one of the given nodes."""
         asked = (self.cluster.nodes[node] for node in nodes)
         return next((node.id for node in asked if http.metric(node.http, http.ACTIVE_CONTROLLER) == 1), None)
 
     def led_by(self, victim: int, ask: list[int]) -> list[int] | None:
-        """Partitions that a node leads, as others see it; None where nobody answers."""
+        """Returns the partitions that have not failed over from `victim`, or None if no queried node responds."""
         found = raw.describe(self.addresses(*ask), TOPIC)
         return [n for n, p in found.items() if p.leader in (-1, victim)] if found else None
 
@@ -82,35 +82,35 @@ def _scene(world: World, run: Callable[[_Scene], None]) -> None:
 
 
 def test_cut(world: World) -> None:
-    """a leader is cut off from everybody, with clients that are cut off with it (P-18)"""
+    """A leader and some clients are partitioned from the rest of the cluster (P-18)."""
     _scene(world, lambda scene: _cut_off(scene, active=False))
 
 
 def test_cut_controller(world: World) -> None:
-    """the active controller is cut off from everybody (P-18, C-12)"""
+    """The active controller is partitioned from the rest of the cluster (P-18, C-12)."""
     _scene(world, lambda scene: _cut_off(scene, active=True))
 
 
 def test_cut_from_controllers(world: World) -> None:
-    """a broker is cut off from the controllers alone, and its own controller with it (P-16, P-18)"""
+    """A node loses only its controller traffic. Clients and replication still reach it (P-16, P-18)."""
     _scene(world, _cut_from_controllers)
 
 
 @pytest.mark.long
-def test_cut_deaf(world: World) -> None:
-    """a node hears nothing and is heard by all (P-19)"""
+def test_cut_inbound(world: World) -> None:
+    """All inbound packets of a node are dropped (P-19)."""
     _scene(world, lambda scene: _one_way(scene, hear=True, be_heard=False))
 
 
 @pytest.mark.long
-def test_cut_mute(world: World) -> None:
-    """a node hears all and is heard by nobody (P-19)"""
+def test_cut_outbound(world: World) -> None:
+    """All outbound packets of a node are dropped (P-19)."""
     _scene(world, lambda scene: _one_way(scene, hear=False, be_heard=True))
 
 
 @pytest.mark.long
 def test_cut_partial(world: World) -> None:
-    """two brokers cannot reach each other, both reach the active controller (P-20)"""
+    """Two brokers cannot reach each other, but both reach the active controller (P-20)."""
     _scene(world, _partial)
 
 
@@ -133,44 +133,44 @@ def _cut_off(scene: _Scene, active: bool) -> None:
         _majority_goes_on(scene, victim, began)
         if active:
             successor = until("an active controller on the other side", 20, lambda: scene.active_among(*others))
-            world.measure(f"node {successor} active", f"{(time.monotonic() - began) * 1000:,.0f} ms after the cut")
+            world.measure(f"node {successor} active", f"{(time.monotonic() - began) * 1000:,.0f} ms after isolation")
         create_topic(world, cluster, "meanwhile", "F-3", CONTROLLER_LIMIT_S, others)
-        until("the rest of the cut", 30, lambda: time.monotonic() > began + _CUT_S, poll_s=0.1)
+        until("the end of the network partition", 30, lambda: time.monotonic() > began + _CUT_S, poll_s=0.1)
         with scene.network.inside(victim):
             called = http.metric(cluster.nodes[victim].http, http.ACTIVE_CONTROLLER)
             ready = http.get(cluster.nodes[victim].http, "/readyz")
-        world.check(called == 0, "C-12, B-10", f"the cut-off node's active controller count is {called}")
+        world.check(called == 0, "C-12, B-10", f"the isolated node's active controller count is {called}")
         ready_still = ready is not None and ready[0] == 200
-        world.check(not ready_still, "readiness", f"the cut-off node calls itself ready: {ready}")
+        world.check(not ready_still, "readiness", f"the isolated node reports ready: {ready}")
         _nothing_committed(world, inner, began, time.monotonic())
         scene.network.heal(victim)
-        world.step("the cut is over")
+        world.step("the network is restored")
         healed = time.monotonic()
         if flows(inner, range(PARTITIONS), FAILOVER_LIMIT_S) is None:
-            world.check(False, "P-21", "clients that were cut off cannot produce any more")
-        world.step(f"the clients on it produce again after {time.monotonic() - healed:.1f} s")
+            world.check(False, "P-21", "the isolated clients did not recover")
+        world.step(f"the isolated clients produce again after {time.monotonic() - healed:.1f} s")
     verify(world, cluster, _CUT_OFF_TOPIC, inner, may_fail=True)
 
 
 def _nothing_committed(world: World, inner: SteadyLoad, began: float, ended: float) -> None:
     late = [ack for ack in inner.acks.acks() if began + _ON_THE_WAY_S < ack.sent_at and ack.acked_at < ended]
     refused = len(inner.acks.errors)
-    world.check(not late, "P-18", f"the cut-off side acknowledged {len(late)} records, first {late[:1]}")
-    world.step(f"the cut-off side acknowledged {len(late)} records; its client gave up on {refused}")
+    world.check(not late, "P-18", f"the isolated node acknowledged {len(late)} records, first {late[:1]}")
+    world.step(f"the isolated node acknowledged {len(late)} records; {refused} deliveries failed")
 
 
 def _probe_cut(scene: _Scene, victim: int) -> None:
     host, port = scene.addresses(victim)[0]
-    if scene.world.check(not scene.network.reaches(host, port), "probe", "the cut-off node can be reached"):
+    if scene.world.check(not scene.network.reaches(host, port), "probe", "the isolated node is reachable"):
         scene.world.in_force(f"node {victim} cannot be reached")
 
 
 def _majority_goes_on(scene: _Scene, victim: int, began: float) -> None:
     others, world = scene.others(victim), scene.world
     try:
-        until("leaders elsewhere", 20, lambda: scene.led_by(victim, others) == [])
+        until("leader failover", 20, lambda: scene.led_by(victim, others) == [])
         took = time.monotonic() - began
-        world.measure("led elsewhere", f"{took * 1000:,.0f} ms after the cut")
+        world.measure("leaders moved", f"{took * 1000:,.0f} ms after isolation")
         world.check(took <= FAILOVER_LIMIT_S, "F-1", f"leaders moved after {took:.1f} s")
     except LimitExceeded as error:
         world.check(False, "P-18, F-1", f"{error}: {scene.led_by(victim, others)}")
@@ -186,7 +186,7 @@ def _flows(scene: _Scene, partitions: range, began: float, limit_s: float, promi
         return
     stall = slowest(scene.load, began)
     world.measure("longest stall", f"{stall * 1000:,.0f} ms")
-    world.check(stall <= limit_s, promise, f"a partition stood still for {stall:.1f} s")
+    world.check(stall <= limit_s, promise, f"a partition stalled for {stall:.1f} s")
 
 
 def _cut_from_controllers(scene: _Scene) -> None:
@@ -199,13 +199,13 @@ def _cut_from_controllers(scene: _Scene) -> None:
     unreachable = not scene.network.reaches(node.host, node.controller_port, origin=active)
     alive = all(scene.network.reaches(node.host, node.kafka_port, origin=origin) for origin in (None, active))
     if scene.world.check(unreachable and alive, "probe", f"controller port cut: {unreachable}, broker alive: {alive}"):
-        scene.world.in_force(f"node {victim}: the controllers are out of reach, brokers and clients are not")
+        scene.world.in_force(f"node {victim} is reachable by brokers and clients, but not by controllers")
     _majority_goes_on(scene, victim, began)
     create_topic(scene.world, scene.cluster, "meanwhile", "F-3", CONTROLLER_LIMIT_S, others)
     run_for(scene.load, 2)
     found = raw.describe(scene.addresses(victim), TOPIC)
     claims = [n for n, p in found.items() if p.leader == victim]
-    scene.world.step(f"the cut-off broker still names itself as leader of {claims}, which is all it can know")
+    scene.world.step(f"the isolated broker's stale metadata still lists it as leader of {claims}")
     scene.network.heal(victim)
 
 
@@ -222,7 +222,7 @@ def _one_way(scene: _Scene, hear: bool, be_heard: bool) -> None:
     rises = {node: _term(scene, node) - epochs[node] for node in scene.others(victim)}
     scene.world.check(max(rises.values()) <= 3, "P-19", f"elections do not settle: terms rose by {rises}")
     stall = slowest(scene.load, began + FAILOVER_LIMIT_S / 2)
-    scene.world.check(stall < 2, "P-19", f"long after the cut a partition stands still for {stall:.1f} s")
+    scene.world.check(stall < 2, "P-19", f"a partition stalled for {stall:.1f} s long after the failover")
     scene.network.heal(victim)
 
 
@@ -236,8 +236,8 @@ def _partial(scene: _Scene) -> None:
     before = {n: p.leader for n, p in raw.describe(scene.addresses(active), TOPIC).items()}
     began = time.monotonic()
     scene.network.cut_from(one, other)
-    dropped = until("packets between them that are dropped", 10, lambda: scene.network.dropped(one))
-    scene.world.in_force(f"node {one} drops what comes from and goes to node {other}: {dropped} packets so far")
+    dropped = until("dropped packets between the two nodes", 10, lambda: scene.network.dropped(one))
+    scene.world.in_force(f"node {one} drops packets to and from node {other}: {dropped} so far")
     limit_s = max(FOLLOWER_LIMIT_S, _LAG_S + 2)
     _flows(scene, range(PARTITIONS), began, limit_s, "P-20, F-2")
     run_for(scene.load, 3)

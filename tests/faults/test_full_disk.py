@@ -1,4 +1,4 @@
-"""A disk without space (P-23, S-7)."""
+"""Tests full disks (P-23, S-7)."""
 
 import itertools
 import time
@@ -33,7 +33,7 @@ pytestmark = [pytest.mark.full, pytest.mark.alone, pytest.mark.isolated("mount")
 TOPIC, PARTITIONS, RATE, RECORD_BYTES = "full-disk", 12, 600.0, 1_000
 _VICTIM = 3
 _TOPICS = 60
-#: Of crates/server/src/exit.rs.
+#: The exit code for a fatal error, defined in crates/server/src/exit.rs.
 _FATAL = 3
 _NO_FLOORS = {"ottla.produce.free.bytes.min": "0", "ottla.replication.free.bytes.min": "0"}
 _REJECTIONS = "ottla_broker_no_space_rejections_total"
@@ -42,7 +42,7 @@ _APPLIED = "kafka_controller_kafkacontroller_lastappliedrecordoffset"
 
 @pytest.mark.quick
 def test_full_disk(world: World) -> None:
-    """a log directory falls below its floors of free space, and gets space back"""
+    """Free space in a log directory falls below the configured minimums, then is restored."""
     disk = SmallDisk(world.directory, "log", 256)
     cluster = world.cluster(only={_VICTIM: _on(disk, world.directory)})
     world.step(f"node {_VICTIM}: log.dirs on {disk.kind}, {disk.free_bytes >> 20} MiB free")
@@ -52,7 +52,7 @@ def test_full_disk(world: World) -> None:
             warm_up(load, PARTITIONS)
             disk.fill(leave_mib=48)
             until("the node to notice", 10, lambda: "produce_blocked=true" in cluster.log_tail(_VICTIM, 200))
-            world.in_force(f"node {_VICTIM} refuses produce: {disk.free_bytes >> 20} MiB are free, 64 its floor")
+            world.in_force(f"node {_VICTIM} rejects produces: {disk.free_bytes >> 20} MiB free, minimum 64")
             _goes_on(world, cluster, load, "below the produce floor")
             disk.fill()
             world.in_force(f"{disk.free_bytes} bytes are free")
@@ -64,7 +64,7 @@ def test_full_disk(world: World) -> None:
 
 
 def test_full_disk_enospc(world: World) -> None:
-    """the file system itself refuses: no floors, ENOSPC in the middle of the load"""
+    """With the free-space minimums disabled, writes fail with ENOSPC under load."""
     disk = SmallDisk(world.directory, "log", 128)
     cluster = world.cluster(only={_VICTIM: {**_on(disk, world.directory), **_NO_FLOORS}})
     with cluster:
@@ -76,18 +76,18 @@ def test_full_disk_enospc(world: World) -> None:
             _goes_on(world, cluster, load, "full")
             _leaves_the_isr(world, cluster)
             rejections = http.metric(cluster.nodes[_VICTIM].http, _REJECTIONS)
-            world.step(f"node {_VICTIM} refused {rejections or 0:.0f} produces for want of space")
+            world.step(f"node {_VICTIM} rejected {rejections or 0:.0f} produces for lack of space")
             _heals(world, cluster, disk, load)
         verify(world, cluster, TOPIC, load)
         world.verdict()
 
 
 def test_full_disk_metadata(world: World) -> None:
-    """the active controller's metadata directory is full, and gets space back"""
+    """The active controller's metadata directory fills up, then space is restored."""
     disks = {node: SmallDisk(world.directory, f"meta-{node}", 64) for node in (1, 2, 3)}
     cluster = world.cluster(only={node: {"metadata.log.dir": str(disk.path)} for node, disk in disks.items()})
     for node, disk in disks.items():
-        # Not every file system gives a write-ahead log its blocks in advance; where it has them, nothing is full.
+        # Disable fallocate, as on some file systems: a preallocated write-ahead log would never hit ENOSPC.
         shim = Shim(world.directory, disk.path)
         shim.plan("fallocate-eio")
         cluster.launch[node] = shim.launch
@@ -98,13 +98,13 @@ def test_full_disk_metadata(world: World) -> None:
             victim = until("an active controller", 30, cluster.active_controller)
             began = time.monotonic()
             disks[victim].fill()
-            world.in_force(f"{disks[victim].free_bytes} bytes are free for the metadata of node {victim}, the active")
+            world.in_force(f"{disks[victim].free_bytes} bytes are free for the metadata of active controller {victim}")
             _many_topics(world, cluster)
             active = until("an active controller", 30, cluster.active_controller)
             world.step(f"the active controller is node {active}")
             run_for(load, 1)
             flowing = flows(load, range(PARTITIONS), FAILOVER_LIMIT_S)
-            world.check(flowing is not None, "P-23", "produce stands still while a metadata directory is full")
+            world.check(flowing is not None, "P-23", "produce stalled while a metadata directory was full")
             world.measure("longest stall of a produce", f"{slowest(load, began) * 1000:,.0f} ms")
             _stopped_or_going_on(world, cluster, victim)
             disks[victim].release()
@@ -117,19 +117,19 @@ def test_full_disk_metadata(world: World) -> None:
 
 
 def _stopped_or_going_on(world: World, cluster: OttlaProcesses, victim: int) -> None:
-    """A store that cannot write stops its node with the reason (S-11), so that an orchestrator sees it."""
+    """If the node exited because its metadata store is full, checks the exit code and the logged reason (S-11)."""
     if cluster.process(victim).alive:
-        world.step(f"node {victim} goes on")
+        world.step(f"node {victim} is still running")
         return
     code = cluster.await_end(victim, 1)
     reasons = [line for line in cluster.log_tail(victim, 40).splitlines() if "ERROR" in line and "space" in line]
-    world.measure("the node with the full metadata directory", f"ended with {code}")
-    world.check(code == _FATAL, "S-11", f"it ended with {code}")
+    world.measure("the node with the full metadata directory", f"exited with code {code}")
+    world.check(code == _FATAL, "S-11", f"the node exited with code {code}")
     world.check(bool(reasons), "S-11", "its log does not name the full disk")
 
 
 def _many_topics(world: World, cluster: OttlaProcesses) -> None:
-    """Metadata goes on, asked of whichever node answers."""
+    """Checks that topics can still be created in time, trying the nodes in turn."""
     slowest_s = 0.0
     addresses = itertools.cycle([("127.0.0.1", node.kafka_port) for node in cluster.nodes.values()])
     for number in range(_TOPICS):
@@ -153,7 +153,7 @@ def _on(disk: SmallDisk, directory: Path) -> dict[str, str]:
 
 
 def _goes_on(world: World, cluster: OttlaProcesses, load: SteadyLoad, state: str) -> None:
-    """Every partition acknowledges again, elsewhere; what is there can be read; topics can be made."""
+    """Checks that produce, fetch and topic creation all keep working."""
     began = time.monotonic()
     if flows(load, range(PARTITIONS), FOLLOWER_LIMIT_S) is None:
         led = leaders(topics.admin(cluster.bootstrap), TOPIC)
@@ -184,17 +184,17 @@ def _leaves_the_isr(world: World, cluster: OttlaProcesses) -> None:
     except LimitExceeded as error:
         found = topics.describe(client, TOPIC) or {}
         inside = [number for number, p in found.items() if _VICTIM in p.isr]
-        world.check(False, "P-23", f"{error}: still in that of {inside}")
+        world.check(False, "P-23", f"{error}: still in the ISR of {inside}")
         return
     world.step(f"node {_VICTIM} is in no ISR, {time.monotonic() - began:.1f} s later")
 
 
 def _heals(world: World, cluster: OttlaProcesses, disk: SmallDisk, load: SteadyLoad) -> None:
     if not cluster.process(_VICTIM).alive:
-        raise Violation([*world.violations, f"P-23: node {_VICTIM} ended"])
+        raise Violation([*world.violations, f"P-23: node {_VICTIM} exited"])
     began = time.monotonic()
     disk.release()
-    world.step(f"space returns: {disk.free_bytes >> 20} MiB")
+    world.step(f"space restored: {disk.free_bytes >> 20} MiB")
     client = topics.admin(cluster.bootstrap)
 
     def whole() -> bool:
@@ -206,14 +206,14 @@ def _heals(world: World, cluster: OttlaProcesses, disk: SmallDisk, load: SteadyL
     except LimitExceeded as error:
         world.check(False, "P-23, F-6", f"{error}, without a restart")
         return
-    world.measure("space returned to every ISR full, under load", f"{time.monotonic() - began:.1f} s")
+    world.measure("time from freeing space to full ISRs, under load", f"{time.monotonic() - began:.1f} s")
     offline = http.metric(cluster.nodes[_VICTIM].http, "kafka_log_logmanager_offlinelogdirectorycount")
     world.check(offline == 0, "P-23", f"offline log directories: {offline}")
     flows(load, range(PARTITIONS), FAILOVER_LIMIT_S)
 
 
 def _all_applied(world: World, cluster: OttlaProcesses) -> None:
-    """All three controllers hold the same metadata."""
+    """Waits until all three controllers have applied the same metadata offset."""
 
     def level() -> bool:
         applied = [http.metric(node.http, _APPLIED) for node in cluster.nodes.values()]

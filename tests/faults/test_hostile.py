@@ -1,4 +1,4 @@
-"""Bytes that nobody sane would send, on every port, while a producer works (X-1, X-2)."""
+"""Sends malformed and abusive traffic to every port while a producer runs (X-1, X-2)."""
 
 import subprocess
 import sys
@@ -21,14 +21,14 @@ pytestmark = [pytest.mark.full, pytest.mark.alone, pytest.mark.isolated()]
 TOPIC, PARTITIONS, RATE = "hostile", 12, 600.0
 _CONNECTIONS = "kafka_server_socketservermetrics_connection_count"
 _MIB = 1 << 20
-#: What a node may grow by while it is attacked. 500 connections may each hold some tens of KiB.
+#: Allowed memory growth per node during the attacks. Each of hundreds of connections may hold tens of KiB.
 _GROWTH_MIB = 96
-#: How much a producer may notice.
+#: The longest produce stall allowed during the attacks.
 _STALL_LIMIT_S = 1.0
 
 
 def test_hostile(world: World) -> None:
-    """random bytes, absurd frames, half frames, slow writers and 500 connections on every port"""
+    """Sends random bytes, invalid and partial frames, slow writes and connection floods to every port."""
     with world.cluster() as cluster:
         topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
         with SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE) as load:
@@ -40,12 +40,12 @@ def test_hostile(world: World) -> None:
             for attack in hostile_client.ATTACKS:
                 _attack(world, cluster, attack, peak)
             flowing = flows(load, range(PARTITIONS), FAILOVER_LIMIT_S)
-            world.check(flowing is not None, "under attack", "produce stands still")
+            world.check(flowing is not None, "under attack", "produce stalled")
             stall = slowest(load, began)
             world.measure("longest stall of the producer", f"{stall * 1000:,.0f} ms")
-            world.check(stall < _STALL_LIMIT_S, "under attack", f"a partition stood still for {stall:.1f} s")
+            world.check(stall < _STALL_LIMIT_S, "under attack", f"a partition stalled for {stall:.1f} s")
             grown = {node: (peak[node] - before[node]) / _MIB for node in before}
-            world.measure("growth at most", ", ".join(f"node {n}: {mib:.0f} MiB" for n, mib in grown.items()))
+            world.measure("peak memory growth", ", ".join(f"node {n}: {mib:.0f} MiB" for n, mib in grown.items()))
             world.check(max(grown.values()) < _GROWTH_MIB, "memory", f"memory grew by {grown} MiB")
             _connections_are_gone(world, cluster, connections)
         _says_nothing_of_panics(world, cluster)
@@ -54,7 +54,7 @@ def test_hostile(world: World) -> None:
 
 
 def _attack(world: World, cluster: OttlaProcesses, attack: str, peak: dict[int, int]) -> None:
-    """One attack on every port of every node, from a process of its own."""
+    """Runs one attack on all ports of all nodes from a separate process, and tracks peak memory."""
     ports = [
         f"{node.host}:{port}" for node in cluster.nodes.values()
         for port in (node.kafka_port, node.controller_port, node.http[1])
@@ -67,14 +67,14 @@ def _attack(world: World, cluster: OttlaProcesses, attack: str, peak: dict[int, 
         while client.poll() is None:
             for node in cluster.node_ids:
                 if not cluster.is_running(node):
-                    world.check(False, "X-1", f"{attack}: node {node} ended")
+                    world.check(False, "X-1", f"{attack}: node {node} exited")
                     return
                 peak[node] = max(peak[node], cluster.rss_bytes(node))
             time.sleep(0.05)
     finally:
         client.kill()
         said = client.communicate()[0].strip()
-    world.check(client.returncode == 0, "probe", f"{attack} ended with {client.returncode}: {said}")
+    world.check(client.returncode == 0, "probe", f"{attack} exited with code {client.returncode}: {said}")
     world.in_force(f"{attack}: {said} ({time.monotonic() - began:.1f} s)")
 
 
@@ -84,7 +84,7 @@ def _open_connections(cluster: OttlaProcesses) -> float:
 
 def _connections_are_gone(world: World, cluster: OttlaProcesses, before: float) -> None:
     try:
-        # Those whose client vanished, and those that a flood left half-open, end by X-6's deadline of 60 s.
+        # The broker closes abandoned and half-open connections after at most 60 s (X-6).
         until("as many connections as before", 75, lambda: _open_connections(cluster) <= before + 3, poll_s=0.2)
     except LimitExceeded as error:
         world.check(False, "connections", f"{error}: {_open_connections(cluster):.0f}, there were {before:.0f}")
@@ -93,6 +93,6 @@ def _connections_are_gone(world: World, cluster: OttlaProcesses, before: float) 
 def _says_nothing_of_panics(world: World, cluster: OttlaProcesses) -> None:
     for node in cluster.node_ids:
         log = Path(cluster.log_path(node)).read_text(errors="replace")
-        world.check("panic" not in log, "X-2", f"the log of node {node} tells of a panic")
+        world.check("panic" not in log, "X-2", f"node {node} logged a panic")
         lines = log.count("\n")
         world.check(lines < 20_000, "X-1", f"node {node} wrote {lines:,} lines")

@@ -1,4 +1,4 @@
-"""A disk that answers EIO (P-25, S-6): the directory is failed at once and never believed again."""
+"""Tests EIO from the disk (P-25, S-6). The directory goes offline immediately and stays so until a restart."""
 
 import signal
 import time
@@ -31,17 +31,17 @@ _OFFLINE = "kafka_log_logmanager_offlinelogdirectorycount"
 
 @pytest.mark.quick
 def test_io_error(world: World) -> None:
-    """fsync of one node's log directory fails"""
+    """Every fsync in one node's log directory fails."""
     _log_directory(world, "sync-eio")
 
 
 def test_io_error_write(world: World) -> None:
-    """writes to one node's log directory fail"""
+    """Every write to one node's log directory fails."""
     _log_directory(world, "write-eio")
 
 
 def test_io_error_metadata(world: World) -> None:
-    """fsync of the active controller's metadata directory fails (S-11)"""
+    """Every fsync in the active controller's metadata directory fails (S-11)."""
     below = {node: world.directory / f"metadata-{node}" for node in (1, 2, 3)}
     cluster = world.cluster(only={node: {"metadata.log.dir": str(path)} for node, path in below.items()})
     shims = {node: Shim(world.directory, path) for node, path in below.items()}
@@ -57,15 +57,15 @@ def test_io_error_metadata(world: World) -> None:
             if until("a failed sync", 10, lambda: shims[victim].hits() > 0):
                 world.in_force(f"{shims[victim].hits()} syncs of node {victim}'s metadata failed")
             flowing = flows(load, range(PARTITIONS), FOLLOWER_LIMIT_S)
-            world.check(flowing is not None, "P-16", "produce stands still")
+            world.check(flowing is not None, "P-16", "produce stalled")
             world.measure("longest stall", f"{slowest(load, began) * 1000:,.0f} ms")
             _ends_or_is_passive(world, cluster, victim)
             shims[victim].clear()
             cluster.launch[victim] = Launch()
             if not cluster.process(victim).alive:
                 code = cluster.await_end(victim, 1)
-                world.step(f"node {victim} had ended with {code}")
-                world.check(code not in (0, None), "S-11", f"it ended with {code}, as if nothing were wrong")
+                world.step(f"node {victim} exited with code {code}")
+                world.check(code not in (0, None), "S-11", f"exit code {code} does not indicate the failure")
             else:
                 cluster.kill(victim)
             cluster.restart(victim)
@@ -76,7 +76,7 @@ def test_io_error_metadata(world: World) -> None:
 
 def _log_directory(world: World, plan: str) -> None:
     directory = world.directory / "log"
-    # The metadata lie elsewhere: what fails is the log directory alone.
+    # Keep the metadata in a separate directory, so that only the log directory fails.
     only = {"log.dirs": str(directory), "metadata.log.dir": str(world.directory / "metadata")}
     cluster = world.cluster(only={_VICTIM: only})
     shim = Shim(world.directory, directory)
@@ -93,7 +93,8 @@ def _log_directory(world: World, plan: str) -> None:
             world.in_force(f"{plan} on node {_VICTIM}, which leads {len(led)}")
             _others_go_on(world, cluster, load, began, led)
             _is_not_ready(world, cluster)
-            # The fault ends, and the directory stays failed: what it says now is not to be believed (B-18).
+            # The directory must stay offline after the errors stop: a later successful fsync proves nothing about
+            # earlier writes (B-18).
             shim.clear()
             run_for(load, 1)
             offline = http.metric(cluster.nodes[_VICTIM].http, _OFFLINE)
@@ -115,8 +116,8 @@ def _others_go_on(
         return bool(found) and all(p.leader != _VICTIM and _VICTIM not in p.isr for p in found.values())
 
     try:
-        until("every partition led elsewhere, the failed replica in no ISR", FOLLOWER_LIMIT_S, moved)
-        world.measure("led elsewhere and out of every ISR after", f"{(time.monotonic() - began) * 1000:,.0f} ms")
+        until("failover, and removal of the failed replica from every ISR", FOLLOWER_LIMIT_S, moved)
+        world.measure("failed over and out of every ISR after", f"{(time.monotonic() - began) * 1000:,.0f} ms")
     except LimitExceeded as error:
         found = topics.describe(client, TOPIC) or {}
         inside = [number for number, p in found.items() if _VICTIM in p.isr]
@@ -126,17 +127,17 @@ def _others_go_on(
         done = load.first_acks_after(began + 1, 0)
         stuck = sorted(set(range(PARTITIONS)) - done.keys())
         world.check(False, "P-25, F-1", f"no acknowledgement in {FOLLOWER_LIMIT_S:.0f} s on {stuck}")
-    world.measure("longest stall of what it led", f"{slowest(load, began, led) * 1000:,.0f} ms")
+    world.measure("longest stall, failed leader", f"{slowest(load, began, led) * 1000:,.0f} ms")
     followed = set(range(PARTITIONS)) - led
-    world.measure("longest stall of what it followed", f"{slowest(load, began, followed) * 1000:,.0f} ms")
+    world.measure("longest stall, failed follower", f"{slowest(load, began, followed) * 1000:,.0f} ms")
 
 
 def _is_not_ready(world: World, cluster: OttlaProcesses) -> None:
     alive = cluster.process(_VICTIM).alive
-    world.check(alive, "P-25", f"node {_VICTIM} ended")
+    world.check(alive, "P-25", f"node {_VICTIM} exited")
     answer = http.get(cluster.nodes[_VICTIM].http, "/readyz")
     world.step(f"/readyz of node {_VICTIM}: {answer}")
-    world.check(answer is not None and answer[0] == 503, "P-25", f"/readyz says {answer}")
+    world.check(answer is not None and answer[0] == 503, "P-25", f"/readyz returned {answer}")
 
 
 def _ends_or_is_passive(world: World, cluster: OttlaProcesses, victim: int) -> None:
@@ -153,9 +154,9 @@ def _restart_heals(world: World, cluster: OttlaProcesses, load: SteadyLoad) -> N
         cluster.process(_VICTIM).signal(signal.SIGTERM)
     try:
         code = cluster.await_end(_VICTIM, 40)
-        world.step(f"node {_VICTIM} ended with {code} after {time.monotonic() - began:.1f} s; it is started again")
+        world.step(f"node {_VICTIM} exited with code {code} after {time.monotonic() - began:.1f} s; restarting it")
     except LimitExceeded as error:
-        world.check(False, "P-25", f"with a failed directory SIGTERM does not end the node: {error}")
+        world.check(False, "P-25", f"SIGTERM did not stop the node with a failed directory: {error}")
         cluster.kill(_VICTIM)
     cluster.restart(_VICTIM)
     client = topics.admin(cluster.bootstrap)

@@ -1,4 +1,4 @@
-"""The directory of one partition vanishes under a running node: that replica is gone, and no other one (P-25)."""
+"""Deletes one partition's directory on a running node. Only that replica may go offline (P-25)."""
 
 import shutil
 import time
@@ -17,12 +17,12 @@ pytestmark = [pytest.mark.full, pytest.mark.alone, pytest.mark.isolated()]
 
 TOPIC, PARTITIONS, RATE = "lost-partition", 6, 600.0
 _OFFLINE = "kafka_log_logmanager_offlinelogdirectorycount"
-#: What a node holds open goes on to work; the next segment has nowhere to go.
+#: Roll segments often. Open files keep working after the deletion, so only the next roll detects it.
 _SEGMENT_MS = "1000"
 
 
 def test_lost_partition(world: World) -> None:
-    """somebody deletes one partition's directory under a running node"""
+    """The leader's directory of one partition is deleted while the node is running."""
     cluster = world.cluster()
     with cluster:
         topics.create(cluster.bootstrap, TOPIC, PARTITIONS, {"segment.ms": _SEGMENT_MS})
@@ -33,21 +33,21 @@ def test_lost_partition(world: World) -> None:
             directory = next(cluster.data_dir(victim).rglob(f"{TOPIC}-{lost}"))
             began = time.monotonic()
             shutil.rmtree(directory)
-            world.in_force(f"node {victim}, which leads partition {lost}, has no {directory.name} any more")
+            world.in_force(f"deleted {directory.name} on node {victim}, the leader of partition {lost}")
 
             def given_up() -> bool:
                 found = topics.describe(client, TOPIC) or {}
                 return lost in found and victim not in (found[lost].leader, *found[lost].isr)
 
             until(f"partition {lost} without node {victim}", FOLLOWER_LIMIT_S, given_up)
-            world.measure("given up after", f"{(time.monotonic() - began) * 1000:,.0f} ms")
+            world.measure("replica offline after", f"{(time.monotonic() - began) * 1000:,.0f} ms")
             flowing = flows(load, range(PARTITIONS), FAILOVER_LIMIT_S)
-            world.check(flowing is not None, "P-25, F-1", "produce stands still")
+            world.check(flowing is not None, "P-25, F-1", "produce stalled")
             world.measure("longest stall", f"{slowest(load, began) * 1000:,.0f} ms")
             run_for(load, 2)
             found = topics.describe(client, TOPIC) or {}
             dropped = [number for number, p in found.items() if number != lost and victim not in p.isr]
-            world.check(not dropped, "P-25", f"the others are given up, too: {dropped}")
+            world.check(not dropped, "P-25", f"other replicas also left the ISR: {dropped}")
             offline = http.metric(cluster.nodes[victim].http, _OFFLINE)
             world.check(offline == 0, "P-25", f"offline log directories: {offline}")
             _restart(world, cluster, victim)
@@ -59,10 +59,10 @@ def _restart(world: World, cluster: OttlaProcesses, node: int) -> None:
     cluster.stop(node)
     cluster.start_node(node)
     place = cluster.nodes[node]
-    # From its first answer on a node knows what there is (P-45).
-    first = until("an answer of the new process", 30, lambda: _first_answer((place.host, place.kafka_port)))
+    # The first Metadata response after a restart must already be complete (P-45).
+    first = until("a response after the restart", 30, lambda: _first_answer((place.host, place.kafka_port)))
     partitions = raw.described(first)
-    world.check(len(partitions) == PARTITIONS, "P-45", f"the first answer after a start has {partitions}")
+    world.check(len(partitions) == PARTITIONS, "P-45", f"the first response after the restart lists {partitions}")
 
 
 def _first_answer(address: tuple[str, int]) -> bytes | None:

@@ -1,4 +1,4 @@
-"""Thousands of partitions: how long creation, a failover and a restart take, and how much memory (F-1, F-5)."""
+"""Measures creation, failover and restart times and memory with thousands of partitions (F-1, F-5)."""
 
 import time
 from collections.abc import Mapping
@@ -19,26 +19,26 @@ pytestmark = [pytest.mark.full, pytest.mark.alone, pytest.mark.isolated()]
 _MIB = 1 << 20
 _TOPIC_PARTITIONS = 1_000
 _RATE = 1_000.0
-#: F-5: everything back.
+#: Time allowed for a restarted node to rejoin every ISR (F-5).
 _RESTART_LIMIT_S = 60.0
 
 
 def test_many_partitions(world: World) -> None:
-    """1,000 partitions of replication factor 3"""
+    """Runs with 1,000 partitions of replication factor 3."""
     _many(world, 1)
 
 
 @pytest.mark.long
 @pytest.mark.timeout(1200)
 def test_many_partitions_5000(world: World) -> None:
-    """5,000 partitions of replication factor 3, in five topics"""
+    """Runs with 5,000 partitions of replication factor 3, in five topics."""
     _many(world, 5)
 
 
 @pytest.mark.long
 @pytest.mark.timeout(1200)
 def test_many_partitions_10000(world: World) -> None:
-    """10,000 partitions of replication factor 3, in ten topics"""
+    """Runs with 10,000 partitions of replication factor 3, in ten topics."""
     _many(world, 10)
 
 
@@ -54,33 +54,33 @@ def _many(world: World, count: int) -> None:
         for name in names:
             _create(client, cluster, name)
         took = time.monotonic() - began
-        world.in_force(f"{total:,} partitions exist and are led")
-        world.measure(f"{total:,} partitions created and led", f"{took:.1f} s, {took / count:.2f} s a thousand")
-        _report_memory(world, "at rest", empty, _memory(cluster), total)
+        world.in_force(f"{total:,} partitions exist and have leaders")
+        world.measure(f"{total:,} partitions created", f"{took:.1f} s, {took / count:.2f} s per thousand")
+        _report_memory(world, "when idle", empty, _memory(cluster), total)
         with SteadyLoad(cluster.bootstrap, names[0], _TOPIC_PARTITIONS, _RATE) as load:
             until("a record acknowledged on every partition", 60, lambda: _served(load, 0.0), poll_s=0.2)
-            world.measure("each of the first topic acknowledges", f"{time.monotonic() - began:.1f} s after that began")
+            world.measure("first topic fully writable", f"{time.monotonic() - began:.1f} s after creation began")
             _fail_over(world, cluster, names, load)
             _restart(world, cluster, names)
-        _report_memory(world, "after it all", empty, _memory(cluster), total)
+        _report_memory(world, "at the end", empty, _memory(cluster), total)
         _stop(world, cluster)
         world.violations += [f"produce: {error}" for error in load.acks.errors]
         world.verdict()
 
 
 def _fail_over(world: World, cluster: OttlaProcesses, names: list[str], load: SteadyLoad) -> None:
-    """One SIGKILL: until every partition is led elsewhere, and until each of the first topic acknowledges again."""
+    """Kills one node and measures the time until all leaders have moved and the first topic accepts writes."""
     victim = cluster.node_ids[-1]
     others = [node for node in cluster.node_ids if node != victim]
     killed = cluster.kill(victim)
-    until("every partition led elsewhere", HEAL_LIMIT_S, lambda: _all_led(cluster, others, names, victim))
+    until("failover of every partition", HEAL_LIMIT_S, lambda: _all_led(cluster, others, names, victim))
     led = time.monotonic() - killed
-    world.measure("SIGKILL of one node: all led elsewhere, as metadata tells", f"{led * 1000:,.0f} ms")
-    world.check(led <= FAILOVER_LIMIT_S, "F-1", f"all led after {led:.1f} s")
+    world.measure("SIGKILL of one node: metadata shows all new leaders", f"{led * 1000:,.0f} ms")
+    world.check(led <= FAILOVER_LIMIT_S, "F-1", f"failover took {led:.1f} s")
     until("an acknowledgement on every partition", HEAL_LIMIT_S, lambda: _served(load, killed), poll_s=0.1)
     first_acks = load.first_acks_after(killed, 0)
-    # The load comes round to each partition once a second.
-    world.measure("and all of the first topic acknowledge", f"{max(first_acks.values()) * 1000:,.0f} ms")
+    # This overestimates by up to 1 s, because the load sends to each partition once per second.
+    world.measure("first topic fully writable again", f"{max(first_acks.values()) * 1000:,.0f} ms")
 
 
 def _restart(world: World, cluster: OttlaProcesses, names: list[str]) -> None:
@@ -91,11 +91,11 @@ def _restart(world: World, cluster: OttlaProcesses, names: list[str]) -> None:
     until("every ISR full", _RESTART_LIMIT_S, lambda: _all_in_sync(cluster, names), poll_s=0.1)
     whole = time.monotonic() - began
     world.measure("restart of that node under load", f"ready after {ready:.1f} s, every ISR full after {whole:.1f} s")
-    world.check(whole <= _RESTART_LIMIT_S, "F-5", f"whole after {whole:.1f} s")
+    world.check(whole <= _RESTART_LIMIT_S, "F-5", f"recovery took {whole:.1f} s")
 
 
 def _stop(world: World, cluster: OttlaProcesses) -> None:
-    """A graceful stop of one node is over within its limit."""
+    """Checks that a graceful shutdown finishes within its timeout."""
     began = time.monotonic()
     cluster.stop(cluster.node_ids[-1])
     world.measure("graceful stop of one node", f"{time.monotonic() - began:.1f} s")
@@ -108,7 +108,7 @@ def _create(client: AdminClient, cluster: OttlaProcesses, name: str) -> None:
 
 
 def _all_led(cluster: OttlaProcesses, ask: list[int], names: list[str], without: int) -> bool:
-    """Whether every one of these nodes names leaders, none of them the one that is gone."""
+    """Returns whether each queried node reports a leader other than `without` for every partition."""
     for node in ask:
         address = ("127.0.0.1", cluster.nodes[node].kafka_port)
         for name in names:
@@ -140,4 +140,4 @@ def _report_memory(
 ) -> None:
     said = ", ".join(f"node {node}: {mib:.0f} MiB" for node, mib in now.items())
     growth = max(now[node] - empty[node] for node in now) / partitions * 1024
-    world.measure(f"memory {when}", f"{said} (at most {growth:.0f} KiB a replica)")
+    world.measure(f"memory {when}", f"{said} (at most {growth:.0f} KiB per replica)")

@@ -1,4 +1,4 @@
-"""Two of three controllers are gone: what needs no decision goes on, and nothing else happens (P-17)."""
+"""Loses the controller quorum. Produce and fetch must continue, but metadata must not change (P-17)."""
 
 import time
 
@@ -16,14 +16,14 @@ from harness.waiting import until
 pytestmark = [pytest.mark.full, pytest.mark.alone, pytest.mark.isolated()]
 
 TOPIC, PARTITIONS, RATE = "undecided", 12, 600.0
-#: Sessions of brokers last 2 s.
+#: Three times the broker session timeout of 2 s.
 _SESSIONS_S = 6.0
-#: Who waits for the controllers takes a minute.
+#: Well below the minute that a read would take if it blocked on the controllers.
 _READ_LIMIT_S = 20.0
 
 
 def test_no_majority(world: World) -> None:
-    """SIGKILL of two of three dedicated controllers, and then of a follower that nobody can take out of the ISR"""
+    """Kills two of three dedicated controllers, then a broker, which can no longer be removed from the ISR."""
     with world.cluster(controllers=3) as cluster:
         topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
         with SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE) as load:
@@ -40,7 +40,7 @@ def test_no_majority(world: World) -> None:
             for node in gone:
                 cluster.start_node(node)
             waited = flows(load, range(PARTITIONS), FOLLOWER_LIMIT_S)
-            if world.check(waited is not None, "F-2", f"a partition stands still for {FOLLOWER_LIMIT_S:.0f} s"):
+            if world.check(waited is not None, "F-2", f"a partition stalled for {FOLLOWER_LIMIT_S:.0f} s"):
                 world.measure("acknowledged again after the start of the controllers", f"{waited:.1f} s")
             cluster.restart(victim)
         verify(world, cluster, TOPIC, load)
@@ -49,9 +49,9 @@ def test_no_majority(world: World) -> None:
 
 def _goes_on(world: World, cluster: OttlaProcesses, load: SteadyLoad, since: float) -> None:
     flowing = flows(load, range(PARTITIONS), FAILOVER_LIMIT_S) is not None
-    world.check(flowing, "P-17", "a partition acknowledges nothing without a majority, though its whole ISR lives")
+    world.check(flowing, "P-17", "a partition with a healthy ISR stalled without a controller quorum")
     world.measure("longest stall without a majority", f"{slowest(load, since) * 1000:,.0f} ms")
-    # The first group that anybody has heard of: nobody can create the topic of its offsets.
+    # This is the cluster's first group, so the read must work although the offsets topic cannot be created.
     began, reader = time.monotonic(), LogReader(cluster.bootstrap, TOPIC)
     read = sum(1 for _ in reader)
     took = time.monotonic() - began
@@ -59,7 +59,7 @@ def _goes_on(world: World, cluster: OttlaProcesses, load: SteadyLoad, since: flo
     world.check(whole, "P-17", f"{read} of {reader.total} records were read in {took:.1f} s")
     first = cluster.nodes[cluster.broker_ids[0]]
     refusal = raw.create((first.host, first.kafka_port), "never", 1, 2.0)
-    world.check(refusal is not None, "P-17, C-10", "a topic was created that no majority has decided")
+    world.check(refusal is not None, "P-17, C-10", "a topic was created without a controller quorum")
 
 
 def _waits_for_all(world: World, cluster: OttlaProcesses, load: SteadyLoad, victim: int) -> None:
@@ -67,4 +67,4 @@ def _waits_for_all(world: World, cluster: OttlaProcesses, load: SteadyLoad, vict
     dead_at, first_record = time.monotonic(), len(load.acks)
     run_for(load, _SESSIONS_S)
     early = load.first_acks_after(dead_at, first_record)
-    world.check(not early, "P-17, R-3", f"partitions {sorted(early)} acknowledge what broker {victim} cannot have")
+    world.check(not early, "P-17, R-3", f"partitions {sorted(early)} acknowledged without ISR member {victim}")

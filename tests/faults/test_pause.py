@@ -1,4 +1,4 @@
-"""A process that stands still for longer than its session, and then goes on as if nothing had been (P-29)."""
+"""Pauses a node for longer than the broker session timeout, then resumes it with stale state (P-29)."""
 
 import signal
 import time
@@ -22,15 +22,15 @@ pytestmark = [pytest.mark.full, pytest.mark.alone, pytest.mark.isolated()]
 
 TOPIC, PARTITIONS, RATE = "pause", 12, 600.0
 _PAUSE_S = 5.0
-#: F-1 for silence, which only the session of 2 s tells.
+#: Failover target for an unresponsive node, which is detected only by the 2 s session timeout (F-1).
 _SILENCE_TARGET_S = 4.0
 _GROUP = "paused-group"
-#: A connection to a stopped process stays open: only the client's own patience ends its waiting there.
+#: Connections to a paused process stay open, so the client needs short timeouts to fail over.
 _IMPATIENT = {"socket.timeout.ms": 1500, "request.timeout.ms": 1500}
 
 
 def test_pause(world: World) -> None:
-    """SIGSTOP of a leader that is not the active controller, 5 s"""
+    """Pauses, for 5 s, a leader that is not the active controller."""
     with world.cluster() as cluster:
         topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
         with SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE, client=_IMPATIENT) as load:
@@ -41,7 +41,7 @@ def test_pause(world: World) -> None:
             led = [n for n, p in raw.describe(others, TOPIC).items() if p.leader == victim]
             stale = raw.RawConnection(("127.0.0.1", cluster.nodes[victim].kafka_port))
             with _paused(world, cluster, victim) as began:
-                until("leaders elsewhere", 20, lambda: _is_led_without(others, victim))
+                until("leader failover", 20, lambda: _is_led_without(others, victim))
                 took = time.monotonic() - began
                 world.measure(f"{len(led)} leaderships moved after", f"{took * 1000:,.0f} ms")
                 world.check(took <= FAILOVER_LIMIT_S, "F-1", f"leaders moved after {took:.1f} s")
@@ -57,7 +57,7 @@ def test_pause(world: World) -> None:
 
 
 def test_pause_controller(world: World) -> None:
-    """SIGSTOP of the active controller, 5 s"""
+    """Pauses the active controller for 5 s."""
     with world.cluster() as cluster:
         topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
         with SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE, client=_IMPATIENT) as load:
@@ -73,7 +73,7 @@ def test_pause_controller(world: World) -> None:
             try:
                 until("one active controller", CONTROLLER_LIMIT_S, lambda: _active(cluster) == 1)
             except LimitExceeded:
-                world.check(False, "C-12, B-10", f"{_active(cluster):.0f} nodes call themselves active")
+                world.check(False, "C-12, B-10", f"{_active(cluster):.0f} nodes claim to be the active controller")
             create_topic(world, cluster, "afterwards", "F-7", CONTROLLER_LIMIT_S)
             flows(load, range(PARTITIONS), FAILOVER_LIMIT_S)
         verify(world, cluster, TOPIC, load)
@@ -81,7 +81,7 @@ def test_pause_controller(world: World) -> None:
 
 
 def test_pause_coordinator(world: World) -> None:
-    """SIGSTOP of a group's coordinator: once it goes on it gives no offset from before"""
+    """Pauses a group coordinator. After resuming, it must not return stale committed offsets."""
     with world.cluster() as cluster:
         topics.create(cluster.bootstrap, TOPIC, 1)
         committer = Consumer({
@@ -91,7 +91,7 @@ def test_pause_coordinator(world: World) -> None:
         _commit(committer, 100, 30)
         coordinator = _coordinator(cluster, 1)
         address = ("127.0.0.1", cluster.nodes[coordinator].kafka_port)
-        # Both connections are there before the pause; one request waits in the socket of the paused node.
+        # Connect before the pause, so that one request can wait in the paused node's socket buffer.
         with raw.RawConnection(address) as early, raw.RawConnection(address) as late:
             with _paused(world, cluster, coordinator):
                 began = time.monotonic()
@@ -102,13 +102,13 @@ def test_pause_coordinator(world: World) -> None:
                 world.check(successor != coordinator, "G-6", "the paused node is named as coordinator")
                 early.send(raw.OFFSET_FETCH, 5, raw.offset_fetch(_GROUP, TOPIC, 0))
             late.send(raw.OFFSET_FETCH, 5, raw.offset_fetch(_GROUP, TOPIC, 0))
-            for name, connection in (("sent during the pause", early), ("sent after it", late)):
+            for name, connection in (("sent during the pause", early), ("sent after the pause", late)):
                 answer = connection.receive(15)
                 code, offset = raw.fetched_offset(answer) if answer else (-1, -1)
                 said = "closed" if answer is None else f"error {code}, offset {offset}"
                 world.step(f"OffsetFetch {name}: {said}")
                 fresh = answer is None or code != 0 or offset == 200
-                world.check(fresh, "P-44, G-6", f"OffsetFetch {name} was answered with offset {offset}")
+                world.check(fresh, "P-44, G-6", f"OffsetFetch {name} returned stale offset {offset}")
         found = committer.committed([TopicPartition(TOPIC, 0)], timeout=30)[0].offset
         world.check(found == 200, "P-44", f"the group's offset is {found}")
         committer.close()
@@ -122,13 +122,13 @@ def _paused(world: World, cluster: OttlaProcesses, node: int) -> Iterator[float]
     try:
         until("a stopped process", 5, lambda: process.state == "T")
         silent = http.get(cluster.nodes[node].http, "/healthz", limit_s=0.3) is None
-        if world.check(silent, "probe", "the stopped process answers"):
-            world.in_force(f"node {node} is stopped")
+        if world.check(silent, "probe", "the paused process responds"):
+            world.in_force(f"node {node} is paused")
         yield began
         until(f"{_PAUSE_S:.0f} s of pause", 60, lambda: time.monotonic() > began + _PAUSE_S)
     finally:
         process.signal(signal.SIGCONT)
-    world.step(f"node {node} goes on after {time.monotonic() - began:.1f} s")
+    world.step(f"node {node} resumed after {time.monotonic() - began:.1f} s")
 
 
 def _fails_over(world: World, load: SteadyLoad, began: float) -> None:
@@ -137,11 +137,11 @@ def _fails_over(world: World, load: SteadyLoad, began: float) -> None:
         return
     stall = slowest(load, began)
     world.measure("longest stall", f"{stall * 1000:,.0f} ms (target {_SILENCE_TARGET_S:.0f} s)")
-    world.check(stall <= FAILOVER_LIMIT_S, "F-1", f"a partition stood still for {stall:.1f} s")
+    world.check(stall <= FAILOVER_LIMIT_S, "F-1", f"a partition stalled for {stall:.1f} s")
 
 
 def _end_offset(others: list[tuple[str, int]], partition: int) -> int:
-    """The end of a partition as its leader tells it, which is one of these."""
+    """Returns the partition's end offset from whichever of the given nodes is its leader."""
 
     def asked() -> int | None:
         for address in others:
@@ -159,9 +159,9 @@ def _end_offset(others: list[tuple[str, int]], partition: int) -> int:
 def _answers_nothing_old(world: World, stale: raw.RawConnection, end: int) -> None:
     answer = stale.receive(15)
     code, offset = raw.listed_offset(answer) if answer else (-1, -1)
-    world.step(f"ListOffsets sent during the pause: error {code}, offset {offset}; the new leader had said {end}")
+    world.step(f"ListOffsets sent during the pause: error {code}, offset {offset}; the new leader returned {end}")
     old = answer is not None and code == 0 and offset < end
-    world.check(not old, "P-29, P-42", f"the paused leader gives its old end offset {offset}, clients have seen {end}")
+    world.check(not old, "P-29, P-42", f"the old leader returned end offset {offset} after clients saw {end}")
 
 
 def _is_led_without(others: list[tuple[str, int]], victim: int) -> bool:
@@ -190,7 +190,7 @@ def _commit(committer: Consumer, offset: int, limit_s: float) -> None:
 
 
 def _coordinator(cluster: OttlaProcesses, witness: int) -> int:
-    """The coordinator of the group as this node names it."""
+    """Returns the group's coordinator according to node `witness`."""
 
     def found() -> int | None:
         with raw.RawConnection(("127.0.0.1", cluster.nodes[witness].kafka_port)) as connection:

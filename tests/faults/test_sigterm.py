@@ -24,7 +24,7 @@ _OVER_ITS_LIMIT, _SECOND_SIGNAL = 4, 143
 
 
 def test_sigterm(world: World) -> None:
-    """every node is stopped gracefully and started again, one by one, under load"""
+    """Gracefully restarts each node in turn, under load."""
     with world.cluster() as cluster:
         topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
         client = topics.admin(cluster.bootstrap)
@@ -36,12 +36,12 @@ def test_sigterm(world: World) -> None:
                 began = time.monotonic()
                 cluster.stop(node, _LIMIT_S)
                 took = time.monotonic() - began
-                world.in_force(f"node {node}, leader of {led}{role}, ended with 0 after {took * 1000:,.0f} ms")
+                world.in_force(f"node {node}, leader of {led}{role}, exited cleanly after {took * 1000:,.0f} ms")
                 run_for(load, 1.5)
                 flows(load, range(PARTITIONS), FAILOVER_LIMIT_S)
                 stall = slowest(load, began)
                 world.measure(f"node {node}{role}: longest stall", f"{stall * 1000:,.0f} ms (target 500)")
-                world.check(stall <= RESTART_STALL_LIMIT_S, "F-4", f"a partition stood still for {stall:.1f} s")
+                world.check(stall <= RESTART_STALL_LIMIT_S, "F-4", f"a partition stalled for {stall:.1f} s")
                 cluster.restart(node)
                 topics.wait_in_sync(cluster, TOPIC)
         verify(world, cluster, TOPIC, load)
@@ -49,7 +49,7 @@ def test_sigterm(world: World) -> None:
 
 
 def test_sigterm_stuck(world: World) -> None:
-    """a stop whose disk hangs: a second SIGTERM ends it at once, and its limit ends it without"""
+    """A shutdown blocked on a hung disk ends at the shutdown timeout, or immediately on a second SIGTERM."""
     directory = world.directory / "log"
     only = {
         "log.dirs": str(directory), "metadata.log.dir": str(world.directory / "metadata"),
@@ -80,7 +80,7 @@ def test_sigterm_stuck(world: World) -> None:
 
 
 def test_sigterm_alone(world: World) -> None:
-    """the last node left is stopped: nobody takes its partitions, and no quorum answers"""
+    """Stops the last running node, which has no controller quorum and no broker to transfer leadership to."""
     with world.cluster() as cluster:
         topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
         with SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE) as load:
@@ -90,7 +90,7 @@ def test_sigterm_alone(world: World) -> None:
             began = cluster.process(3).signal(signal.SIGTERM)
             try:
                 code = cluster.await_end(3, _LIMIT_S + 2)
-                world.measure("the last node ended after", f"{time.monotonic() - began:.1f} s with {code}")
+                world.measure("the last node exited after", f"{time.monotonic() - began:.1f} s with {code}")
                 world.check(code in (0, _OVER_ITS_LIMIT), "shutdown", f"exit code {code}")
             except LimitExceeded as error:
                 world.check(False, "shutdown", str(error))
@@ -108,17 +108,17 @@ def _stop_that_hangs(world: World, cluster: OttlaProcesses, second_signal: bool,
     process = cluster.process(3)
     began = process.signal(signal.SIGTERM)
     if second_signal:
-        # Well inside the limit, and long after a stop that does not hang is over.
+        # 1.5 s is longer than a normal shutdown and well below the shutdown timeout.
         try:
             code = process.wait(1.5)
-            world.check(False, "probe", f"the stop does not hang: it ended with {code}")
+            world.check(False, "probe", f"the shutdown did not hang: exit code {code}")
             cluster.await_end(3, 1)
             return
         except LimitExceeded:
-            world.in_force("the stop hangs")
+            world.in_force("the shutdown hangs")
         began = process.signal(signal.SIGTERM)
     limit_s = _AT_ONCE_S if second_signal else 4 + 2
-    what = "a second SIGTERM ended it" if second_signal else "a limit of 4 s ended it"
+    what = "exit on the second SIGTERM" if second_signal else "exit at the 4 s shutdown timeout"
     try:
         code = cluster.await_end(3, limit_s)
     except LimitExceeded as error:
@@ -129,4 +129,4 @@ def _stop_that_hangs(world: World, cluster: OttlaProcesses, second_signal: bool,
     world.measure(what, f"{took * 1000:,.0f} ms later, exit code {code}")
     world.check(code == expected, "shutdown", f"exit code {code}, not {expected}")
     if not second_signal:
-        world.check(took > 1.0, "probe", "the stop did not hang")
+        world.check(took > 1.0, "probe", "the shutdown did not hang")

@@ -1,4 +1,4 @@
-"""A disk whose syncs take very long (P-24)."""
+"""Tests disks with slow or hanging fsyncs (P-24)."""
 
 import time
 
@@ -16,16 +16,16 @@ pytestmark = [pytest.mark.full, pytest.mark.alone, pytest.mark.isolated()]
 
 TOPIC, PARTITIONS, RATE = "slow-disk", 12, 600.0
 _VICTIM = 3
-#: Half the default, so that the case takes half the time; every bound below is in terms of it.
+#: `replica.lag.time.max.ms` in seconds, half the default to shorten the test. The bounds below derive from it.
 _LAG_S = 5.0
 #: A stalled leader gives up its partitions within twice the lag limit.
 _GIVE_UP_LIMIT_S = 2 * _LAG_S
-#: F-2: a slow follower costs the lag limit and a second.
+#: A slow follower may stall produces for the lag limit plus about one second (F-2).
 _FOLLOWER_LIMIT_S = _LAG_S + 1.5
 
 
 def test_slow_disk(world: World) -> None:
-    """the syncs of one node's log directory hang"""
+    """Every fsync in one node's log directory hangs."""
     directory = world.directory / "log"
     only = {"log.dirs": str(directory), "metadata.log.dir": str(world.directory / "metadata")}
     cluster = world.cluster(extra={"replica.lag.time.max.ms": f"{_LAG_S * 1000:.0f}"}, only={_VICTIM: only})
@@ -42,8 +42,8 @@ def test_slow_disk(world: World) -> None:
             shim.plan("sync-delay=120000")
             until("a sync that hangs", 10, lambda: shim.hits("/log/") > 0)
             world.in_force(f"syncs of node {_VICTIM} hang; it leads {sorted(led)}")
-            _bounded(world, load, followed, "what it followed", "P-24, F-2", _FOLLOWER_LIMIT_S, began)
-            _bounded(world, load, led, "what it led", "P-24", _GIVE_UP_LIMIT_S, began)
+            _bounded(world, load, followed, "partitions with a slow follower", "P-24, F-2", _FOLLOWER_LIMIT_S, began)
+            _bounded(world, load, led, "partitions with a slow leader", "P-24", _GIVE_UP_LIMIT_S, began)
             held = [n for n, leader in leaders(client, TOPIC).items() if leader == _VICTIM]
             world.step(f"node {_VICTIM} leads {held}")
             run_for(load, 1)
@@ -61,7 +61,7 @@ def test_slow_disk(world: World) -> None:
 
 
 def test_slow_disk_steady(world: World) -> None:
-    """every sync of one node takes 300 ms: slow, but nobody leaves the ISR"""
+    """Every fsync on one node takes 300 ms, which must not shrink any ISR."""
     directory = world.directory / "log"
     only = {"log.dirs": str(directory), "metadata.log.dir": str(world.directory / "metadata")}
     cluster = world.cluster(only={_VICTIM: only})
@@ -94,10 +94,10 @@ def test_slow_disk_steady(world: World) -> None:
 def _bounded(
     world: World, load: SteadyLoad, among: set[int], what: str, promise: str, limit_s: float, began: float
 ) -> None:
-    left = max(0.0, began + limit_s - time.monotonic()) + 5  # Past the limit, to say by how much.
+    left = max(0.0, began + limit_s - time.monotonic()) + 5  # Wait beyond the limit, to report the overshoot.
     if flows(load, among, left) is None:
-        world.check(False, promise, f"{what} ({sorted(among)}) stands still for {time.monotonic() - began:.1f} s")
+        world.check(False, promise, f"{what} ({sorted(among)}) stalled for {time.monotonic() - began:.1f} s")
         return
     stall = slowest(load, began, among)
     world.measure(f"longest stall of {what}", f"{stall:.1f} s (limit {limit_s:.1f} s, lag limit {_LAG_S:.0f} s)")
-    world.check(stall <= limit_s, promise, f"{what} stood still for {stall:.1f} s")
+    world.check(stall <= limit_s, promise, f"{what} stalled for {stall:.1f} s")

@@ -1,4 +1,4 @@
-"""A node whose data are gone comes back as a new directory and a new voter (P-14, P-30, C-14, R-14)."""
+"""A node that lost its data rejoins with a new directory id and as a new voter (P-14, P-30, C-14, R-14)."""
 
 import shutil
 import time
@@ -24,12 +24,12 @@ _REPLACED_LIMIT_S = 20.0
 
 
 def test_wiped(world: World) -> None:
-    """a node is killed, its data directory removed, and it is started again, under load"""
+    """Kills a node under load, deletes its data directory and restarts it."""
     _wipe(world, active=False)
 
 
 def test_wiped_controller(world: World) -> None:
-    """the same with the node of the active controller"""
+    """Kills the active controller under load, deletes its data directory and restarts it."""
     _wipe(world, active=True)
 
 
@@ -44,11 +44,11 @@ def _wipe(world: World, active: bool) -> None:
             before, voters_before = directory_id(data), voters(("127.0.0.1", cluster.nodes[victim].kafka_port))
             began = cluster.kill(victim)
             shutil.rmtree(data)
-            world.in_force(f"node {victim}{', the active controller,' if active else ''} is killed, its data are gone")
+            world.in_force(f"node {victim}{', the active controller,' if active else ''} was killed and wiped")
             run_for(load, 1)
             cluster.restart(victim)
             world.measure("ready", f"{time.monotonic() - began:.1f} s after the kill")
-            world.check(directory_id(data) != before, "P-30", "it came back with its old directory id")
+            world.check(directory_id(data) != before, "P-30", "the node kept its old directory id")
             _is_never_elected_empty(world, cluster, victim)
             topics.wait_in_sync(cluster, TOPIC)
             world.measure("every ISR full, under load", f"{time.monotonic() - began:.1f} s after the kill")
@@ -60,7 +60,7 @@ def _wipe(world: World, active: bool) -> None:
 
 
 def _is_never_elected_empty(world: World, cluster: OttlaProcesses, victim: int) -> None:
-    """It leads only what it is in sync with: a new directory begins outside every ISR (R-14)."""
+    """Checks that the wiped node leads only partitions whose ISR it has rejoined (R-14)."""
     addresses = [("127.0.0.1", cluster.nodes[node].kafka_port) for node in cluster.node_ids if node != victim]
     found = raw.describe(addresses, TOPIC)
     led = [number for number, p in found.items() if p.leader == victim]
@@ -70,7 +70,7 @@ def _is_never_elected_empty(world: World, cluster: OttlaProcesses, victim: int) 
 
 
 def _votes(world: World, cluster: OttlaProcesses, victim: int, before: Mapping[int, uuid.UUID]) -> None:
-    """C-14: the new identity is a voter, which shows once one of the others is gone: two of three still decide."""
+    """Checks that the wiped node is a voter again, by killing another node and requiring a quorum (C-14)."""
 
     address = ("127.0.0.1", cluster.nodes[victim].kafka_port)
     active = until("an active controller", 30, cluster.active_controller)
@@ -81,19 +81,19 @@ def _votes(world: World, cluster: OttlaProcesses, victim: int, before: Mapping[i
         return now.keys() == before.keys() and {node for node in now if now[node] != before[node]} == {victim}
 
     try:
-        # The kill follows at once: what is told must hold from the first moment on.
-        until("a vote for the new directory", _REPLACED_LIMIT_S, replaced, poll_s=0.001)
-        world.step(f"the new directory votes, {time.monotonic() - began:.1f} s later")
+        # Poll tightly and kill immediately: the new voter must count as soon as DescribeQuorum lists it.
+        until("the new directory id among the voters", _REPLACED_LIMIT_S, replaced, poll_s=0.001)
+        world.step(f"the new directory is a voter after {time.monotonic() - began:.1f} s")
     except LimitExceeded as error:
         world.check(False, "C-14", f"{error}: {voters(address)}, it was {before}")
     gone = active if active != victim else next(node for node in cluster.node_ids if node != victim)
     killed = cluster.kill(gone)
     left = [node for node in cluster.node_ids if node != gone]
-    world.step(f"node {gone} is killed: nodes {left} must decide alone")
+    world.step(f"killed node {gone}; nodes {left} must form a quorum")
     try:
         until("an active controller", 2 * CONTROLLER_LIMIT_S, partial(cluster.active_controller))
         create_topic(world, cluster, "decided", "C-14, F-3", 2 * CONTROLLER_LIMIT_S, left)
-        world.step(f"decided {time.monotonic() - killed:.1f} s after the kill")
+        world.step(f"metadata change committed {time.monotonic() - killed:.1f} s after the kill")
     except LimitExceeded as error:
         world.check(False, "C-14", f"nodes {left}: {error}")
     cluster.restart(gone)

@@ -1,4 +1,4 @@
-"""The verdict after a fault: what was acknowledged is in the log once and in order, and all replicas are equal."""
+"""Final checks after a fault: acknowledged records are in the log once and in order, and replicas are identical."""
 
 import time
 from collections.abc import Iterable
@@ -16,18 +16,18 @@ from harness.statements import broken
 from harness.waiting import LimitExceeded, until
 
 #: Hard limits of docs/reference/reliability.md, in seconds.
-FAILOVER_LIMIT_S = 10.0  # F-1
-FOLLOWER_LIMIT_S = 15.0  # F-2
-CONTROLLER_LIMIT_S = 6.0  # F-3
-RESTART_STALL_LIMIT_S = 3.0  # F-4
-HEAL_LIMIT_S = 60.0  # F-6
+FAILOVER_LIMIT_S = 10.0  # Leader failover (F-1).
+FOLLOWER_LIMIT_S = 15.0  # Produce stall after a follower fails (F-2).
+CONTROLLER_LIMIT_S = 6.0  # Controller failover (F-3).
+RESTART_STALL_LIMIT_S = 3.0  # Produce stall during a graceful restart (F-4).
+HEAL_LIMIT_S = 60.0  # Full recovery after the faults end (F-6).
 
 
 def verify(
     world: World, cluster: OttlaProcesses, topic: str, load: SteadyLoad, may_fail: bool = False,
     heal_limit_s: float = HEAL_LIMIT_S,
 ) -> None:
-    """After the faults and the load have ended. `may_fail`: the client may have given up on records."""
+    """Waits for recovery and audits the log once the load has stopped. `may_fail` tolerates delivery failures."""
     heal = wait_whole(world, cluster, topic, heal_limit_s)
     promised = load.acks.places()
     reader = LogReader(cluster.bootstrap, topic)
@@ -37,12 +37,12 @@ def verify(
         world.violations += [f"produce: {error}" for error in load.acks.errors]
     world.step(
         f"checked {topic}: {len(promised):,} acknowledged, {len(found.places):,} in the log, "
-        f"{len(load.acks.errors):,} refused or unanswered; {heal}"
+        f"{len(load.acks.errors):,} failed; {heal}"
     )
 
 
 def wait_whole(world: World, cluster: OttlaProcesses, topic: str, limit_s: float = HEAL_LIMIT_S) -> str:
-    """R-19: every partition led, every ISR full, every replica equal, byte for byte."""
+    """Waits until every partition has a leader, a full ISR and identical replicas (R-19). Returns a summary."""
     client = topics.admin(cluster.bootstrap)
 
     def in_sync() -> bool:
@@ -55,7 +55,7 @@ def wait_whole(world: World, cluster: OttlaProcesses, topic: str, limit_s: float
         until(f"equal replicas of {topic}", limit_s, lambda: not unequal(cluster, topic), poll_s=0.2)
     except LimitExceeded as error:
         world.check(False, "R-19, F-6", f"{error}; unequal: {unequal(cluster, topic)}; {_isrs(client, topic)}")
-        return "NOT whole again"
+        return "NOT recovered"
     for found in broken(world.binary, cluster.bootstrap, topic):
         world.check(False, topic, found)
     return f"all replicas equal after {world.console.elapsed_s - began:.1f} s"
@@ -65,7 +65,7 @@ def create_topic(
     world: World, cluster: OttlaProcesses, name: str, promise: str, limit_s: float,
     through: Iterable[int] | None = None, partitions: int = 3,
 ) -> None:
-    """A topic is made and led within a limit, asked of nodes that answer: a client's own patience plays no part."""
+    """Checks that a new topic has leaders within `limit_s`. Raw requests keep client backoffs out of the timing."""
     nodes = [cluster.nodes[node] for node in through or cluster.broker_ids]
     addresses = [(node.host, node.kafka_port) for node in nodes]
     said: list[str | None] = []
@@ -84,16 +84,16 @@ def create_topic(
         until(f"topic {name}", limit_s * 2, created)
         until(f"leaders of {name}", limit_s * 2, led)
     except LimitExceeded as error:
-        world.check(False, promise, f"{error}; the last answer: {said[-1] if said else None}")
+        world.check(False, promise, f"{error}; last response: {said[-1] if said else None}")
         return
     took = time.monotonic() - began
-    world.measure(f"topic {name} created and led after", f"{took * 1000:,.0f} ms")
+    world.measure(f"topic {name} ready after", f"{took * 1000:,.0f} ms")
     world.check(took <= limit_s, promise, f"creating {name} took {took:.1f} s")
 
 
 def leaders(client: AdminClient, topic: str) -> dict[int, int]:
-    """The leader of each partition."""
-    # A client asks any node it knows, also one that does not answer now; then it asks another.
+    """Returns the leader of each partition."""
+    # Retry, because the client may first query a node that is down.
     found = until(f"a description of {topic}", 20, lambda: topics.describe(client, topic))
     return {number: partition.leader for number, partition in found.items()}
 

@@ -1,1 +1,1 @@
-"""Consumer groups under test: members in processes of their own, what each of them saw, and the verdict on it."""
+"""Runs consumer group members in separate processes, records their events and checks the result."""

@@ -1,7 +1,7 @@
-"""What a member of a group did and was told, one fixed-size entry each, in a file of its own.
+"""A per-member file of consumer group events, with fixed-size entries.
 
-An entry is written before its consequences can reach the cluster: what was received before it may be committed, what
-is given up before the client is told so. A killed member therefore has written all that counted.
+Each event is written before the cluster can observe its effect: records before their offsets are committed, and
+revocations before the callback returns. The file of a killed member is therefore complete.
 """
 
 import enum
@@ -11,36 +11,36 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-#: Monotonic time (one clock for all processes of a machine), kind, partition, offset, record number.
+#: Entry layout: monotonic time (shared by all processes on a machine), kind, partition, offset, record number.
 _ENTRY = struct.Struct("<dbiqq")
 
 
 class Kind(enum.IntEnum):
-    """What happened."""
+    """The type of a group member event."""
 
-    #: A partition is the member's, from `offset` on where that is known.
+    #: The partition was assigned to the member.
     ASSIGNED = 0
-    #: It has given a partition up.
+    #: The partition was revoked in a rebalance.
     REVOKED = 1
-    #: A partition was taken from it: it had been out of the group for too long.
+    #: The member lost the partition because it was evicted from the group.
     LOST = 2
-    #: It got a record.
+    #: The member received a record.
     RECORD = 3
-    #: The cluster confirmed that its position was stored.
+    #: An offset commit succeeded.
     COMMITTED = 4
-    #: The cluster refused to, with the error code `offset`.
+    #: An offset commit failed. The event's `offset` holds the error code.
     REFUSED = 5
-    #: It asked to be let in.
+    #: The member subscribed and started to join the group.
     BEGAN = 6
-    #: It has left, or stopped without leaving if it is static.
+    #: The consumer was closed. A static member stays in the group until its session expires.
     CLOSED = 7
-    #: It asks the cluster to store its position.
+    #: The member sent an offset commit.
     COMMITTING = 8
 
 
 @dataclass(frozen=True, slots=True)
 class Event:
-    """One entry."""
+    """One entry in a member's event file."""
 
     at: float
     kind: Kind
@@ -50,13 +50,13 @@ class Event:
 
 
 class Writer:
-    """Appends to a member's file; each batch is with the kernel when `write` returns."""
+    """Appends to a member's event file without buffering, so the events survive SIGKILL."""
 
     def __init__(self, path: Path) -> None:
         self._file = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o644)
 
     def write(self, *events: Event) -> None:
-        """Writes them all at once."""
+        """Appends the events with a single system call."""
         packed = (_ENTRY.pack(e.at, e.kind, e.partition, e.offset, e.number) for e in events)
         os.write(self._file, b"".join(packed))
 
@@ -69,7 +69,7 @@ class Follower:
         self._read = 0
 
     def new(self) -> Iterator[Event]:
-        """What was written since the last call."""
+        """Yields the events appended since the last call."""
         if not self.path.exists():
             return
         with self.path.open("rb") as file:

@@ -1,4 +1,4 @@
-"""One group: its members, the processes that host them, and who owns what as far as the members know."""
+"""Manages a consumer group's members and host processes, and tracks the assignments that they report."""
 
 import itertools
 import json
@@ -14,7 +14,7 @@ from groups.events import Event, Follower, Kind
 from harness.waiting import LimitExceeded, until
 
 _MOVES = (Kind.ASSIGNED, Kind.REVOKED, Kind.LOST, Kind.CLOSED)
-#: What each client calls the same things.
+#: Each client library's names for the same four settings.
 _WORDS = {
     "librdkafka": ("group.id", "bootstrap.servers", "session.timeout.ms", "heartbeat.interval.ms"),
     "kafka-python": ("group_id", "bootstrap_servers", "session_timeout_ms", "heartbeat_interval_ms"),
@@ -22,7 +22,7 @@ _WORDS = {
 
 
 class Host:
-    """A process with members in it. Their clients log to `log`."""
+    """A process that runs group members. Their clients log to `log`."""
 
     def __init__(self, log: Path) -> None:
         self.log = log
@@ -31,47 +31,47 @@ class Host:
             self._process = subprocess.Popen(command, stdin=subprocess.PIPE, stderr=output, text=True)
 
     def command(self, **words: object) -> None:
-        """Tells it to start or close a member."""
+        """Sends the host process a command to start or close a member."""
         assert self._process.stdin is not None
         self._process.stdin.write(json.dumps(words) + "\n")
         self._process.stdin.flush()
 
     def kill(self) -> None:
-        """SIGKILL: its members are gone without a word."""
+        """Kills the process, so its members disappear without leaving the group."""
         self._process.kill()
         self._process.wait()
 
     def end(self) -> None:
-        """Asks it to close its members and end."""
+        """Signals the process to close its members and exit."""
         if self._process.stdin is not None and not self._process.stdin.closed:
             self._process.stdin.close()
 
     def wait(self, limit_s: float) -> int:
-        """Its exit code, once it has ended."""
+        """Waits for the process to exit and returns its exit code."""
         return self._process.wait(limit_s)
 
 
 @dataclass
 class Member:
-    """One member, past or present."""
+    """The observed state of a current or former group member."""
 
     name: str
     host: Host
     follower: Follower
     events: list[Event] = field(default_factory=list)
     owned: set[int] = field(default_factory=set)
-    #: It takes part, as far as this side has asked it to.
+    #: False once the test has closed or killed the member.
     wanted: bool = True
     began_at: float | None = None
     closed_at: float | None = None
     killed_at: float | None = None
-    #: When its ownership changed last.
+    #: Time of the member's last assignment change.
     moved_at: float = 0.0
-    #: The numbers of the records it got.
+    #: The record numbers that the member has received.
     numbers: set[int] = field(default_factory=set)
 
     def update(self) -> None:
-        """Takes in what it wrote."""
+        """Applies the new events from the member's file."""
         for event in self.follower.new():
             self.events.append(event)
             if event.kind in _MOVES:
@@ -91,7 +91,7 @@ class Member:
 
 
 class Group:
-    """A context manager: leaving it kills the members that are left."""
+    """A consumer group under test. As a context manager, kills the remaining members on exit."""
 
     def __init__(
         self, name: str, bootstrap: str, topic: str, partitions: int, directory: Path,
@@ -112,14 +112,14 @@ class Group:
             host.kill()
 
     def new_host(self) -> Host:
-        """One more process for members."""
+        """Starts another process to host members."""
         self._hosts.append(Host(self._directory / f"{self.name}-host-{next(self._host_numbers)}.log"))
         return self._hosts[-1]
 
     def start(
         self, name: str, host: Host, client: str = "librdkafka", config: Mapping[str, Any] | None = None
     ) -> Member:
-        """Starts a member. A name may come again once its former bearer is gone."""
+        """Starts a member. The name of a closed or killed member may be reused."""
         file = self._directory / f"{self.name}-{len(self.members)}-{name}.events"
         member = Member(name, host, Follower(file))
         self.members.append(member)
@@ -132,12 +132,12 @@ class Group:
         return member
 
     def close(self, member: Member) -> None:
-        """Asks a member to close; a static one does not leave by that."""
+        """Closes a member's consumer. A static member does not send LeaveGroup."""
         member.wanted = False
         member.host.command(close=member.follower.path.stem)
 
     def kill(self, host: Host) -> list[Member]:
-        """SIGKILL to a host; who died of it."""
+        """Kills a host process and returns the members that were running in it."""
         self.update()
         dead = [member for member in self.members if member.host is host and member.wanted]
         at = time.monotonic()
@@ -150,7 +150,7 @@ class Group:
         return dead
 
     def update(self) -> None:
-        """Takes in what all members wrote."""
+        """Applies the new events of all members."""
         for member in self.members:
             member.update()
 
@@ -160,7 +160,7 @@ class Group:
         return [member for member in self.members if member.wanted]
 
     def is_settled(self) -> bool:
-        """Whether every partition is owned, and by the present members evenly."""
+        """Returns whether all partitions are evenly assigned to the current members."""
         self.update()
         shares = sorted(len(member.owned) for member in self.present)
         owned = set().union(*(member.owned for member in self.present))
@@ -168,7 +168,7 @@ class Group:
         return gone and len(owned) == sum(shares) == self.partitions and shares[-1] - shares[0] <= 1
 
     def settle(self, limit_s: float, quiet_s: float = 1.0) -> float:
-        """Waits until the group is settled and stays so; when it was."""
+        """Waits until the assignment is balanced and unchanged for `quiet_s`. Returns the time of the last change."""
         def quiet() -> bool:
             return self.is_settled() and time.monotonic() - self._moved_at() > quiet_s
 
@@ -180,7 +180,7 @@ class Group:
         return self._moved_at()
 
     def drain(self, records: int, limit_s: float = 60) -> list[str]:
-        """Waits until the group has read so many records; what went wrong."""
+        """Waits until the group has read `records` distinct records. Returns a violation on a timeout."""
         def done() -> bool:
             self.update()
             return len(set().union(*(member.numbers for member in self.members))) >= records
@@ -192,7 +192,7 @@ class Group:
         return []
 
     def leave(self, limit_s: float = 60) -> list[str]:
-        """Closes all members and ends their processes; what went wrong."""
+        """Closes all members, waits for their processes to exit, and returns any failures."""
         for host in self._hosts:
             host.end()
         violations = []
@@ -203,7 +203,7 @@ class Group:
                 violations.append(f"{self.name}: a member did not close within {limit_s:.0f} s: see {host.log}")
                 continue
             if code != 0:
-                violations.append(f"{self.name}: a member's process ended with {code}: see {host.log}")
+                violations.append(f"{self.name}: a member's process exited with code {code}: see {host.log}")
         self.update()
         return violations
 

@@ -1,7 +1,7 @@
-"""A process that hosts members of groups, each a consumer in a thread: started and closed by lines of JSON on stdin.
+"""A process that runs group members, one consumer per thread, controlled by JSON lines on stdin.
 
-`{"start": NAME, "client": "librdkafka", "file": FILE, "topic": T, "config": {...}}`, `{"close": NAME}`. The end of
-stdin closes all and ends the process; SIGKILL is how its members die.
+The commands are `{"start": NAME, "client": "librdkafka", "file": FILE, "topic": T, "config": {...}}` and `{"close":
+NAME}`. At EOF, the process closes all members and exits. Tests kill it to simulate member crashes.
 """
 
 import faulthandler
@@ -29,7 +29,7 @@ def main() -> None:
         thread = threading.Thread(target=consume, args=arguments, name=command["start"])
         members[command["start"]] = (thread, stop)
         thread.start()
-    faulthandler.dump_traceback_later(30)  # Shows where a member that does not close is stuck.
+    faulthandler.dump_traceback_later(30)  # Print stack traces if a member hangs while closing.
     for _, stop in members.values():
         stop.set()
     for thread, _ in members.values():

@@ -1,4 +1,4 @@
-"""A member of kafka-python's, which does the same as librdkafka's."""
+"""A kafka-python group member that commits periodically and on revocation."""
 
 import threading
 import time
@@ -13,7 +13,7 @@ from groups.librdkafka import COMMIT_S
 
 
 def consume(topic: str, config: Mapping[str, Any], writer: Writer, stop: threading.Event) -> None:
-    """Runs one member until `stop`. `config` is in kafka-python's words."""
+    """Runs one member until `stop` is set. `config` uses kafka-python's setting names."""
     _Member(topic, config, writer).run(stop)
 
 
@@ -21,7 +21,7 @@ class _Member(ConsumerRebalanceListener):  # type: ignore[misc]
     def __init__(self, topic: str, config: Mapping[str, Any], writer: Writer) -> None:
         self._topic, self._writer = topic, writer
         self._unstored: dict[int, int] = {}
-        #: One commit at a time, so that none is overtaken.
+        #: Allow only one commit in flight, so that commits cannot be reordered.
         self._committing = False
         self._consumer = KafkaConsumer(
             auto_offset_reset="earliest", enable_auto_commit=False, reconnect_backoff_ms=20,
@@ -51,13 +51,13 @@ class _Member(ConsumerRebalanceListener):  # type: ignore[misc]
         self._write(Kind.CLOSED)
 
     def on_partitions_assigned(self, assigned: Iterable[TopicPartition]) -> None:
-        """A new assignment."""
+        """Records the new assignment."""
         self._write(Kind.ASSIGNED)
         for place in assigned:
             self._write(Kind.ASSIGNED, place.partition)
 
     def on_partitions_revoked(self, revoked: Iterable[TopicPartition]) -> None:
-        """All is given up before each rebalance: this client's protocol is eager."""
+        """Commits and records the revocation. The eager protocol revokes all partitions in every rebalance."""
         places = self._places()
         try:
             if places:
@@ -69,7 +69,7 @@ class _Member(ConsumerRebalanceListener):  # type: ignore[misc]
             self._write(Kind.REVOKED, place.partition)
 
     def _places(self) -> dict[TopicPartition, OffsetAndMetadata]:
-        """What is to be stored now."""
+        """Takes the uncommitted offsets and records that they are about to be committed."""
         unstored, self._unstored = self._unstored, {}
         for number, offset in unstored.items():
             self._write(Kind.COMMITTING, number, offset)

@@ -1,4 +1,4 @@
-"""A member of librdkafka's: commits now and then while it polls, and all it has when partitions are taken from it."""
+"""A librdkafka group member that commits periodically and on revocation."""
 
 import threading
 import time
@@ -10,21 +10,21 @@ from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Topic
 from groups.events import Event, Kind, Writer
 from harness.topics import CLIENT
 
-#: How often a member stores its positions.
+#: Interval between a member's offset commits.
 COMMIT_S = 0.3
 
 
 def consume(topic: str, config: Mapping[str, Any], writer: Writer, stop: threading.Event) -> None:
-    """Runs one member until `stop`."""
+    """Runs one member until `stop` is set."""
     _Member(topic, config, writer).run(stop)
 
 
 class _Member:
     def __init__(self, topic: str, config: Mapping[str, Any], writer: Writer) -> None:
         self._topic, self._writer = topic, writer
-        #: The next offset to store, of what was received and not stored yet.
+        #: The next offset to commit for each partition that has uncommitted records.
         self._unstored: dict[int, int] = {}
-        #: One commit at a time: the client lets a newer one overtake one that it tries again.
+        #: Allow only one commit in flight, because librdkafka can send a newer commit before retrying an older one.
         self._committing = False
         self._consumer = Consumer({
             "enable.auto.commit": False, "enable.auto.offset.store": False, "auto.offset.reset": "earliest",
@@ -42,7 +42,7 @@ class _Member:
             if time.monotonic() >= commit_at:
                 self._commit(wait=False)
                 commit_at = time.monotonic() + COMMIT_S
-        self._consumer.close()  # Revokes, which commits.
+        self._consumer.close()  # Calls the revoke callback, which commits.
         self._write(Kind.CLOSED)
 
     def _take(self, messages: list[Message]) -> None:

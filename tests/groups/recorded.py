@@ -1,4 +1,4 @@
-"""What the members of a group wrote down, as part of the history of the run."""
+"""Converts the event files of group members into verifier history entries."""
 
 from collections.abc import Sequence
 from itertools import groupby
@@ -13,13 +13,13 @@ _CHANGES = {Kind.ASSIGNED: "assigned", Kind.REVOKED: "revoked", Kind.LOST: "lost
 
 
 class _Clock:
-    """Gives the times of events that are over."""
+    """A clock that replays the timestamps of recorded events."""
 
     def __init__(self) -> None:
         self.ns = 0
 
     def reach(self, at: float) -> None:
-        """Moves on, never back."""
+        """Advances the clock to `at`, unless it is already later."""
         self.ns = max(self.ns, int(at * 1e9))
 
     def __call__(self) -> int:
@@ -27,7 +27,7 @@ class _Clock:
 
 
 def write(path: Path, group: Group) -> None:
-    """Appends all members, once they have ended."""
+    """Appends the events of all members to the history. Call it after the members have exited."""
     for member in group.members:
         clock = _Clock()
         with History(path, clock) as history:
@@ -38,7 +38,7 @@ def _write_member(history: History, clock: _Clock, group: Group, member: Member)
     process = member.follower.path.stem
     moved: set[int] = set()
     commits = _Commits(history, clock, process, group)
-    # What one poll delivered has one time.
+    # The records of one poll share a timestamp.
     for (at, kind), found in groupby(member.events, key=lambda event: (event.at, event.kind)):
         events = list(found)
         clock.reach(at)
@@ -66,22 +66,22 @@ def _write_member(history: History, clock: _Clock, group: Group, member: Member)
 
 
 class _Commits:
-    """The commits of one member. One that is refused is not ended: it may have been tried more than once."""
+    """Records a member's commits. A failed commit stays pending, because an earlier attempt may have succeeded."""
 
     def __init__(self, history: History, clock: _Clock, process: str, group: Group) -> None:
         self._history, self._clock, self._process, self._group = history, clock, process, group
-        #: Those under way by partition and offset: the operation, and when it began.
+        #: Operation id and start time of each pending commit, by (partition, offset).
         self._open: dict[tuple[int, int], tuple[int, int]] = {}
 
     def ask(self, events: Sequence[Event]) -> None:
-        """One operation a partition: each may fare differently."""
+        """Starts one commit operation per partition, because partitions succeed or fail independently."""
         for event in events:
             places = [place(self._group.topic, event.partition, event.offset)]
             number = self._history.invoke(self._process, "commit-offset", group=self._group.name, partitions=places)
             self._open[event.partition, event.offset] = number, self._clock.ns
 
     def confirm(self, events: Sequence[Event]) -> None:
-        """They are stored."""
+        """Completes the pending commits that these events acknowledge."""
         for event in events:
             begun = self._open.pop((event.partition, event.offset), None)
             if begun is not None:
@@ -91,7 +91,11 @@ class _Commits:
                 stored(self._history, number, self._process, self._group.name, places, seconds)
 
     def forget(self, partitions: Sequence[int]) -> None:
-        """Whoever lost a partition may try a commit again as a new member, which proves no ownership of the old one."""
+        """Leaves the pending commits of reassigned partitions unresolved.
+
+        The client may retry them under a new member id, so a success would not prove that the old member still owned
+        the partition.
+        """
         for key in [key for key in self._open if key[0] in partitions]:
             del self._open[key]
 

@@ -1,8 +1,8 @@
-"""What the members of a group saw, put together: was everything read, by one owner at a time, and how often again?
+"""Checks a group's events: every record is delivered, and each partition has at most one owner at a time.
 
-A new owner of a partition begins at the last position that was stored. What its predecessor had read beyond that is
-read again, and nothing else: what was confirmed as stored never is (P-44), and nothing in between is skipped. A member
-learns of a confirmation after it happened, so whatever is confirmed here before a first record was in fact.
+A new owner must resume at the last committed offset. It may reread uncommitted records, but must not reread
+committed ones (P-44) or skip any. A commit is recorded only after it succeeded, so a commit recorded before the new
+owner's first record really preceded it.
 """
 
 from collections import defaultdict
@@ -16,19 +16,19 @@ from harness.acks import Place
 
 @dataclass
 class Reading:
-    """The findings on one group."""
+    """The violations and statistics of one group."""
 
     violations: list[str] = field(default_factory=list)
-    #: Where the group saw each record number.
+    #: The (partition, offset) at which each record number was delivered.
     places: dict[int, Place] = field(default_factory=dict)
-    #: When it saw each first.
+    #: Time of first delivery by record number.
     seen_at: dict[int, float] = field(default_factory=dict)
-    #: Records delivered more than once, and how often a position could not be stored, by error code.
+    #: Number of redelivered records. `refused` counts failed commits by error code.
     again: int = 0
     refused: dict[int, int] = field(default_factory=lambda: defaultdict(int))
-    #: Times at which partitions had no owner, between two that had.
+    #: Durations for which a partition had no owner during a handover.
     unowned_s: list[float] = field(default_factory=list)
-    #: Partitions taken from members that had been out of the group for too long.
+    #: Number of partitions that members lost by being evicted from the group.
     lost: int = 0
 
 
@@ -36,16 +36,16 @@ class Reading:
 class _Partition:
     owner: Member | None = None
     released_at: float | None = None
-    #: The owner has not read anything yet.
+    #: Whether the current owner has yet to receive a record from this partition.
     fresh: bool = True
-    #: One after the last offset that anybody read, or that the owner did.
+    #: One past the highest offset delivered to any member. `position` is the next offset for the current owner.
     reached: int = 0
     position: int = 0
     stored: int = 0
 
 
 def read(group: Group) -> Reading:
-    """Goes through all events in the order of their times."""
+    """Replays all members' events in time order and checks them."""
     found = Reading()
     partitions: dict[int, _Partition] = defaultdict(_Partition)
     for member, event in _in_order(group):
@@ -72,7 +72,7 @@ def read(group: Group) -> Reading:
 
 
 def unread(found: Reading, places: Mapping[int, Place]) -> list[str]:
-    """What the log has, by record number, and the group did not see as it is."""
+    """Returns violations for records in the log that were not delivered, or were delivered at another offset."""
     missing = [number for number in places if number not in found.places]
     violations = [f"record {number} at {places[number]} was never delivered" for number in missing]
     for number, place in found.places.items():
@@ -82,7 +82,7 @@ def unread(found: Reading, places: Mapping[int, Place]) -> list[str]:
 
 
 def _in_order(group: Group) -> Iterator[tuple[Member, Event | None]]:
-    """Each event with its member; None stands for the member's death."""
+    """Yields (member, event) in time order. An event of None means that the member was killed."""
     entries: list[tuple[float, int, Member, Event | None]] = []
     for member in group.members:
         entries += [(event.at, place, member, event) for place, event in enumerate(member.events)]
@@ -114,7 +114,7 @@ def _record(found: Reading, partition: _Partition, member: Member, event: Event)
         owner = partition.owner.name if partition.owner else "nobody"
         found.violations.append(f"{member.name} got {place}, which was {owner}'s")
     if partition.fresh and event.offset < partition.stored:
-        found.violations.append(f"{member.name} began at {place}, {partition.stored} was stored (P-44)")
+        found.violations.append(f"{member.name} began at {place}, but {partition.stored} was committed (P-44)")
     if partition.fresh and event.offset > partition.reached:
         found.violations.append(f"{member.name} began at {place}, only {partition.reached} was reached")
     if not partition.fresh and event.offset != partition.position:

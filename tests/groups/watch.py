@@ -1,4 +1,4 @@
-"""Asks for a group's committed offsets again and again, from outside: they never move back (P-44)."""
+"""Polls a group's committed offsets as a non-member and checks that they never decrease (P-44)."""
 
 import os
 import threading
@@ -11,23 +11,23 @@ from harness.history import History
 from harness.topics import CLIENT
 
 _EVERY_S = 0.2
-#: Nothing was committed.
+#: The offset value for a partition without a committed offset.
 _NONE = -1
 
 
 class CommitWatch:
-    """A thread. A context manager: leaving it asks a last time."""
+    """A thread that polls committed offsets during a `with` block, and once more on exit."""
 
     def __init__(
         self, bootstrap: str, group: str, topic: str, partitions: int, history: History | None = None
     ) -> None:
         self.violations: list[str] = []
         self.answers = 0
-        #: The latest known of each partition, -1 where there is none.
+        #: The last committed offset seen for each partition, or -1 if there is none.
         self.offsets: dict[int, int] = {}
         self._group, self._asked = group, [TopicPartition(topic, number) for number in range(partitions)]
         self._consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": group, "log_level": 2, **CLIENT})
-        # A run without a history has nobody who reads it.
+        # Discard the operations if the run has no history.
         told = history or History(Path(os.devnull))
         self._stored = Offsets(self._consumer, told, f"watch-{group}", group)
         self._stop = threading.Event()
@@ -49,7 +49,7 @@ class CommitWatch:
 
     def _ask(self, limit_s: float) -> None:
         answer = self._stored.committed(self._asked, limit_s)
-        self.answers += bool(answer)  # While the coordinator moves nobody answers; the next answer counts.
+        self.answers += bool(answer)  # The result is empty while the coordinator is moving.
         for partition, offset in answer.items():
             before, now = self.offsets.get(partition, _NONE), _NONE if offset is None else offset
             if now < before:

@@ -1,1 +1,1 @@
-"""Hostile input against real nodes: what each kind is answered with, and what a good client notices meanwhile."""
+"""Sends hostile input to real nodes, and checks the responses and the effect on a well-behaved client."""

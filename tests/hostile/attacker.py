@@ -1,6 +1,6 @@
-"""One attack until its time is over: `python -m hostile.attacker ATTACK SECONDS HOST:PORT...`. Says what it did.
+"""Repeats one attack and prints a summary: `python -m hostile.attacker ATTACK SECONDS HOST:PORT...`.
 
-Each runs from a loopback address of its own, so that limits by address meet the attacker and not its victims.
+Attacks use a separate loopback source address, so that per-IP limits do not affect the well-behaved client.
 """
 
 import os
@@ -36,7 +36,7 @@ def main() -> None:
             done = {**CONTROLS, **ATTACKS}[name](targets, end)
         except OSError:
             done = 0
-            time.sleep(0.05)  # Closed, refused, or no port left: that is the answer.
+            time.sleep(0.05)  # Expected: the connection was closed or refused, or local ports ran out.
         counts["rounds"] = counts.get("rounds", 0) + 1
         counts["done"] = counts.get("done", 0) + done
     print(f"{counts.get('done', 0):,} in {counts.get('rounds', 0):,} rounds")
@@ -52,14 +52,14 @@ def _come_from(address: str) -> None:
 
 
 def _frames(targets: list[Address], _: float) -> int:
-    """X-1 and X-2: noise and absurd lengths."""
+    """Sends random bytes and invalid lengths (X-1, X-2)."""
     for attack in ("random-bytes", "absurd-lengths"):
         hostile_client.ATTACKS[attack](targets)
     return 1
 
 
 def _unknown(targets: list[Address], _: float) -> int:
-    """X-3: requests that are not served."""
+    """Sends requests with unsupported API keys and versions (X-3)."""
     numbers = random.Random(1)
     for target in targets:
         for _ in range(50):
@@ -69,7 +69,7 @@ def _unknown(targets: list[Address], _: float) -> int:
 
 
 def _batches(targets: list[Address], _: float) -> int:
-    """X-4: batches that are refused."""
+    """Sends invalid record batches (X-4)."""
     bad = [
         wire.sound(crc=1), wire.sound(magic=1), wire.sound(base_offset=7), wire.sound(last_delta=9),
         wire.sound(length=-5), wire.sound(attributes=0x20), wire.sound(attributes=7),
@@ -82,7 +82,7 @@ def _batches(targets: list[Address], _: float) -> int:
 
 
 def _bombs(targets: list[Address], _: float) -> int:
-    """X-5: 100 MiB of zeros in some hundred KB."""
+    """Sends compressed batches that expand to 100 MiB (X-5)."""
     batch = _bomb()
     for target in targets:
         with suppress(OSError):
@@ -100,7 +100,7 @@ def _bomb() -> bytes:
 
 
 def _slow(targets: list[Address], end: float) -> int:
-    """X-6: large frames that trickle, and answers that nobody reads."""
+    """Sends large frames very slowly (X-6)."""
     with ExitStack() as stack:
         trickling = []
         for target in targets:
@@ -120,7 +120,7 @@ def _slow(targets: list[Address], end: float) -> int:
 
 
 def _unread(targets: list[Address], _: float) -> int:
-    """X-6: requests whose answers nobody reads."""
+    """Sends requests without reading the responses (X-6)."""
     with ExitStack() as stack:
         body = struct.pack(">hhi", 3, 4, 1) + text("raw") + struct.pack(">ib", -1, 0)
         frame = struct.pack(">i", len(body)) + body
@@ -140,7 +140,7 @@ def _unread(targets: list[Address], _: float) -> int:
 
 
 def _flood(targets: list[Address], _: float) -> int:
-    """X-7: connections as fast as they come."""
+    """Opens connections in rapid bursts (X-7)."""
     with ExitStack() as stack:
         for _ in range(100):
             for target in targets:
@@ -153,14 +153,14 @@ def _flood(targets: list[Address], _: float) -> int:
 
 
 def _busy(_: list[Address], end: float) -> int:
-    """No attack: takes a processor, as an attacker on the same machine does."""
+    """Baseline: only uses a CPU core, as any attacker on the same machine would."""
     while time.monotonic() < end:
         pass
     return 0
 
 
 def _unserved(targets: list[Address], end: float) -> int:
-    """No attack: as many connections as in a flood, to listeners that nobody serves. Measures the kernel's cost."""
+    """Baseline: floods dummy listeners instead of the brokers, to measure the kernel's share of the cost."""
     with ExitStack() as stack:
         servers = [stack.enter_context(socket.create_server(("127.0.0.1", 0), backlog=200)) for _ in targets]
         return _flood([server.getsockname() for server in servers], end)
@@ -170,9 +170,9 @@ ATTACKS: dict[str, Callable[[list[Address], float], int]] = {
     "frames": _frames, "unknown": _unknown, "batches": _batches, "bombs": _bombs, "slow": _slow, "unread": _unread,
     "flood": _flood,
 }
-#: What the others are compared with.
+#: Baseline loads that do not contact the cluster, for comparison with the attacks.
 CONTROLS: dict[str, Callable[[list[Address], float], int]] = {"busy": _busy, "unserved": _unserved}
-#: Those that are meant for every port, not only Kafka's.
+#: Attacks that also target the controller and HTTP ports.
 EVERY_PORT = ("frames", "flood", "unserved")
 
 

@@ -1,4 +1,4 @@
-"""The `world` that these tests are given."""
+"""The `world` fixture's class and assertion helpers for the hostile input tests."""
 
 from dataclasses import dataclass
 from pathlib import Path
@@ -9,52 +9,52 @@ from hostile import wire
 
 
 class Broken(Exception):
-    """A rule does not hold."""
+    """The broker handled hostile input incorrectly."""
 
 
 def expect(holds: bool, otherwise: str) -> None:
-    """Fails where something does not hold."""
+    """Raises `Broken` with the given message unless `holds`."""
     if not holds:
         raise Broken(otherwise)
 
 
 @dataclass(frozen=True)
 class World:
-    """Three nodes, and a topic of three partitions."""
+    """A three-node cluster and a topic with three partitions."""
 
     cluster: OttlaProcesses
     topic: str
 
     def leader(self, partition: int = 0, topic: str | None = None) -> tuple[str, int]:
-        """Where the leader of a partition listens."""
+        """Returns the address of the partition's leader."""
         found = raw.describe(self.addresses(), topic or self.topic)
         return self.address(found[partition].leader)
 
     def address(self, node: int) -> tuple[str, int]:
-        """Where a node's clients connect."""
+        """Returns the address of the node's client listener."""
         at = self.cluster.nodes[node]
         return at.host, at.kafka_port
 
     def addresses(self) -> list[tuple[str, int]]:
-        """Where clients connect."""
+        """Returns the client addresses of all brokers."""
         return [self.address(node) for node in self.cluster.broker_ids]
 
     def end(self, partition: int, topic: str | None = None) -> int:
-        """The end offset of a partition, as its leader says."""
+        """Queries the partition's end offset from its leader."""
         name = topic or self.topic
         answer = wire.ask(self.leader(partition, name), raw.LIST_OFFSETS, 2, raw.list_offsets(name, partition))
         if answer is None:
             raise Broken("ListOffsets closed the connection")
         code, offset = raw.listed_offset(answer)
-        expect(code == 0, f"ListOffsets answers {code}")
+        expect(code == 0, f"ListOffsets returned error {code}")
         return offset
 
     def peak_bytes(self, node: int) -> int:
-        """The most that a node ever had resident."""
+        """Returns the node's peak resident memory."""
         status = Path(f"/proc/{self.cluster.process(node).pid}/status").read_text()
         return next(int(line.split()[1]) * 1024 for line in status.splitlines() if line.startswith("VmHWM:"))
 
     def log(self) -> str:
-        """What all nodes have printed so far."""
+        """Returns the concatenated logs of all nodes."""
         paths = [self.cluster.log_path(node) for node in self.cluster.node_ids]
         return "".join(path.read_text(errors="replace") for path in paths)

@@ -1,8 +1,8 @@
-"""The well-behaved client, a process of its own: `python -m hostile.good_client BOOTSTRAP TOPIC PARTITIONS RATE`.
+"""A well-behaved client process: `python -m hostile.good_client BOOTSTRAP TOPIC PARTITIONS RATE`.
 
-Produces and consumes at a fixed rate until its standard input ends, and prints one JSON line for each record that came
-back: when it was sent (monotonic), how long its acknowledgement took, and how long until it was read. A record that
-failed, came twice or out of order is a line too.
+Produces and consumes at a fixed rate until stdin is closed. Prints one JSON line per consumed record, with its
+monotonic send time, acknowledgement latency and end-to-end latency, and one line per failed, duplicated or reordered
+record.
 """
 
 import json
@@ -64,7 +64,7 @@ def _write(session: _Session, bootstrap: str, topic: str, partitions: int, rate:
         producer.poll(max(0.0005, min(0.005, due - time.monotonic())))
     left = producer.flush(60)
     if left:
-        session.say(failed=f"{left} records unanswered", sent=time.monotonic())
+        session.say(failed=f"{left} records unacknowledged", sent=time.monotonic())
 
 
 def _read(session: _Session, bootstrap: str, topic: str) -> None:

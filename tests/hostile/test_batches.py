@@ -1,4 +1,4 @@
-"""Record batches that are wrong in one place, bombs, and producers that cheat (X-4, X-5, X-17)."""
+"""Tests invalid record batches, decompression bombs and invalid producer sequences (X-4, X-5, X-17)."""
 
 import time
 import zlib
@@ -12,12 +12,12 @@ from hostile import wire
 from hostile.cases import World, expect
 
 _MIB = 1 << 20
-#: What a bomb may cost: what it is allowed to be decompressed to, on each of two turns, and its buffers' growth.
+#: Allowed memory growth from decompression bombs: two batches at the decompression limit, plus buffer growth.
 _BOMB_LIMIT_MIB = 700
 
 
 def test_bad_batches(world: World) -> None:
-    """X-4: each kind of bad batch gets its error, nothing of its entry is appended, and the entry beside it is"""
+    """Each kind of invalid batch gets its error code and appends nothing. A valid batch then succeeds (X-4)."""
     leader = world.leader(0)
     good = wire.sound()
     cut = good.encode()[:-3]
@@ -26,7 +26,7 @@ def test_bad_batches(world: World) -> None:
         "bad crc": (wire.sound(crc=1).encode(), {wire.CORRUPT_MESSAGE}),
         "magic 1": (wire.sound(magic=1).encode(), {wire.INVALID_RECORD}),
         "magic 9": (wire.sound(magic=9).encode(), {wire.CORRUPT_MESSAGE}),
-        "cut off": (cut, {wire.CORRUPT_MESSAGE, wire.INVALID_RECORD}),
+        "truncated": (cut, {wire.CORRUPT_MESSAGE, wire.INVALID_RECORD}),
         "length beyond": (wire.sound(length=1_000_000).encode(), {wire.CORRUPT_MESSAGE, wire.INVALID_RECORD}),
         "length negative": (wire.sound(length=-5).encode(), {wire.CORRUPT_MESSAGE, wire.INVALID_RECORD}),
         "base offset": (wire.sound(base_offset=7).encode(), {wire.INVALID_RECORD}),
@@ -50,12 +50,12 @@ def test_bad_batches(world: World) -> None:
         expect(offset == -1, f"{what}: a base offset of {offset}")
         expect(world.end(0) == before, f"{what}: something was appended")
         code, _ = wire.try_produce(leader, world.topic, {0: good.encode()})[0]
-        expect(code == 0, f"a sound batch after {what}: error {code}")
+        expect(code == 0, f"a valid batch after {what}: error {code}")
 
 
 @pytest.mark.full
-def test_bombs(world: World) -> None:
-    """X-5: batches that decompress to gigabytes are refused where they are opened, and cost a bounded memory"""
+def test_decompression_bombs(world: World) -> None:
+    """Batches that exceed the decompression limit are rejected with bounded memory use (X-5)."""
     topic = "opened"
     topics.create(world.cluster.bootstrap, topic, 1)
     leader = world.leader(0, topic)
@@ -82,8 +82,8 @@ def test_bombs(world: World) -> None:
     expect(world.end(0, topic) == before, "a bomb was appended")
 
 
-def test_producers_that_cheat(world: World) -> None:
-    """X-17: sequence jumps and old epochs are refused with their error, and append nothing"""
+def test_invalid_sequences_and_epochs_are_rejected(world: World) -> None:
+    """Sequence gaps and stale producer epochs get their error codes and append nothing (X-17)."""
     leader = world.leader(1)
 
     def attempt(producer: int, epoch: int, sequence: int) -> int:
@@ -93,26 +93,26 @@ def test_producers_that_cheat(world: World) -> None:
     code, producer, epoch = until(
         "a producer id", 20, lambda: next((found for found in [wire.init_producer_id(leader)] if found[0] != 14), None)
     )
-    expect(code == 0, f"InitProducerId answers {code}")
-    expect(attempt(producer, epoch, 0) == 0, "the first batch is refused")
+    expect(code == 0, f"InitProducerId returned error {code}")
+    expect(attempt(producer, epoch, 0) == 0, "the first batch was rejected")
     end = world.end(1)
-    expect(attempt(producer, epoch, 0) == 0, "a repeated batch is refused")
+    expect(attempt(producer, epoch, 0) == 0, "a retried batch was rejected")
     expect(world.end(1) == end, "a repeated batch was appended")
     for what, arguments, expected in (
-        ("a sequence that jumps", (producer, epoch, 7), wire.OUT_OF_ORDER_SEQUENCE),
+        ("a sequence gap", (producer, epoch, 7), wire.OUT_OF_ORDER_SEQUENCE),
         ("the largest sequence", (producer, epoch, 2**31 - 1), wire.OUT_OF_ORDER_SEQUENCE),
-        ("a new epoch that begins in the middle", (producer, epoch + 1, 5), wire.OUT_OF_ORDER_SEQUENCE),
+        ("a new epoch with a non-zero sequence", (producer, epoch + 1, 5), wire.OUT_OF_ORDER_SEQUENCE),
     ):
         found = attempt(*arguments)
         expect(found == expected, f"{what}: error {found} instead of {expected}")
         expect(world.end(1) == end, f"{what}: something was appended")
-    expect(attempt(producer, epoch + 1, 0) == 0, "a new epoch from its beginning is refused")
+    expect(attempt(producer, epoch + 1, 0) == 0, "a new epoch at sequence 0 was rejected")
     found = attempt(producer, epoch, 1)
     expect(found == wire.INVALID_PRODUCER_EPOCH, f"an old epoch: error {found}")
 
 
-def test_what_follows_a_refused_beginning(world: World) -> None:
-    """P-8: a producer's first batch is too large: one that was in flight behind it waits until it has come in pieces"""
+def test_later_batches_cannot_overtake_a_rejected_first_batch(world: World) -> None:
+    """If a producer's first batch is too large, the next gets a retriable error until the first is resent (P-8)."""
     topic = "small-batches"
     topics.create(world.cluster.bootstrap, topic, 1, {"max.message.bytes": "150"})
     leader = world.leader(0, topic)
@@ -123,12 +123,12 @@ def test_what_follows_a_refused_beginning(world: World) -> None:
         batch = wire.sound(count, producer_id=10**13, producer_epoch=0, base_sequence=first).encode()
         code, _ = wire.try_produce(leader, topic, {0: batch})[0]
         expect(code == expected, f"records {first} to {first + count - 1}: error {code} instead of {expected}")
-    expect(world.end(0, topic) == 15, "not every record is there once")
+    expect(world.end(0, topic) == 15, "records are missing or duplicated")
 
 
 @pytest.mark.full
 def test_many_producers(world: World) -> None:
-    """X-17: producer ids by the thousand: each is taken, and what is remembered of them stays small"""
+    """Thousands of producer ids are accepted, and their state uses little memory (X-17)."""
     leader = world.leader(2)
     node = next(n for n in world.cluster.broker_ids if world.address(n) == leader)
     rss = world.cluster.rss_bytes(node)

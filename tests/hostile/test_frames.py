@@ -1,4 +1,4 @@
-"""Frames, versions, floods, slowness, and numbers at their edges (X-1, X-3, X-6, X-7, X-16)."""
+"""Tests invalid frames and versions, floods, slow clients and boundary values (X-1, X-3, X-6, X-7, X-16)."""
 
 import socket
 import struct
@@ -16,7 +16,7 @@ _LARGEST = 2**63 - 1
 
 
 def closes(address: tuple[str, int], sent: bytes, limit_s: float = 3.0) -> bool:
-    """Whether these bytes are answered by the end of the connection, and nothing else."""
+    """Returns whether the broker closes the connection without a response after receiving `sent`."""
     with socket.create_connection(address, timeout=limit_s) as connection:
         connection.sendall(sent)
         try:
@@ -28,7 +28,7 @@ def closes(address: tuple[str, int], sent: bytes, limit_s: float = 3.0) -> bool:
 
 
 def test_frame_lengths(world: World) -> None:
-    """X-1: a length that is negative, over the limit or short of the header closes the connection at once"""
+    """A frame length that is negative, too large or shorter than a header closes the connection (X-1)."""
     for length in (-1, -(2**31), (100 << 20) + 1, 2**31 - 1):
         expect(closes(world.address(1), struct.pack(">i", length)), f"a length of {length} does not close")
     for length in (0, 1, 7):
@@ -37,15 +37,15 @@ def test_frame_lengths(world: World) -> None:
 
 
 def test_unknown_apis(world: World) -> None:
-    """X-3: an api or version that is not served closes; ApiVersions of the future is answered in version 0"""
+    """An unsupported API or version closes the connection, except that ApiVersions responds in v0 (X-3)."""
     for api, version in ((1000, 0), (-1, 0), (4, 0), (3, 99), (3, -1), (0, 2)):
-        expect(wire.ask(world.address(1), api, version, b"") is None, f"api {api} version {version} is answered")
+        expect(wire.ask(world.address(1), api, version, b"") is None, f"API {api} v{version} got a response")
     answer = wire.ask(world.address(1), 18, 99, b"\0\2x\2x\0")
-    expect(answer is not None and struct.unpack_from(">h", answer)[0] == 35, "ApiVersions 99 is not answered with 35")
+    expect(answer is not None and struct.unpack_from(">h", answer)[0] == 35, "ApiVersions v99: expected 35")
 
 
-def test_edge_numbers(world: World) -> None:
-    """X-16: offsets, timeouts, partitions and counts at their edges are answered, and by an error of a kind"""
+def test_boundary_values(world: World) -> None:
+    """Extreme offsets, timeouts, partition indexes and counts get a response with a suitable error code (X-16)."""
     leader, edges = world.leader(0), (-(2**63), -1, _LARGEST - 1, _LARGEST)
     for offset in edges:
         body = struct.pack(">iiiibi", -1, 0, 1, 1 << 20, 0, 1) + text(world.topic)
@@ -75,23 +75,23 @@ def test_edge_numbers(world: World) -> None:
 
 
 def test_a_hundred_thousand_partitions(world: World) -> None:
-    """X-16: one request that names 100 000 partitions is answered, each with an error of its own"""
+    """A request for 100,000 unknown partitions gets a response with an error for each (X-16)."""
     count = 100_000
     body = struct.pack(">ibi", -1, 0, 1) + text(world.topic) + struct.pack(">i", count)
     body += b"".join(struct.pack(">iq", number, -1) for number in range(1000, 1000 + count))
     answer = wire.ask(world.leader(0), raw.LIST_OFFSETS, 2, body, 30)
-    expect(answer is not None and len(answer) > count * 20, "ListOffsets of 100 000 partitions is not answered")
+    expect(answer is not None and len(answer) > count * 20, "no full ListOffsets response")
     entries = {number: None for number in range(1000, 1000 + count)}
     answer = wire.ask(world.leader(0), wire.PRODUCE, 7, wire.produce(world.topic, entries), 30)
-    expect(answer is not None, "Produce to 100 000 partitions is not answered")
+    expect(answer is not None, "no response to a Produce with 100,000 partitions")
     codes = {code for code, _ in wire.produced(answer or b"").values()}
     expect(codes == {wire.UNKNOWN_TOPIC}, f"Produce to 100 000 partitions: {codes}")
 
 
 @pytest.mark.full
 @pytest.mark.alone
-def test_slow_ones_do_not_hold_others(world: World) -> None:
-    """X-6: frames of 99 MiB that trickle on many connections leave room for small requests and large ones"""
+def test_slow_senders_do_not_block_other_requests(world: World) -> None:
+    """Unfinished 99 MiB frames on many connections do not block other clients' requests (X-6)."""
     with ExitStack() as stack:
         address = world.leader(0)
         for _ in range(12):
@@ -117,7 +117,7 @@ def test_slow_ones_do_not_hold_others(world: World) -> None:
 @pytest.mark.full
 @pytest.mark.alone
 def test_connection_flood(world: World) -> None:
-    """X-7: beyond the limits connections are closed or wait, those that are open go on, and /healthz answers"""
+    """Excess connections are closed or delayed, while existing connections and /healthz keep working (X-7)."""
     node = world.cluster.nodes[1]
     with ExitStack() as stack, RawConnection(world.leader(0)) as good:
         flood = []
@@ -128,7 +128,7 @@ def test_connection_flood(world: World) -> None:
             connection.connect_ex(world.address(1))
             flood.append(connection)
             if number % 20 == 19:
-                # More at once than the accept queue holds are dropped by the kernel, and come again seconds later.
+                # Pace the connections. If the accept queue overflows, the kernel retries them only seconds later.
                 time.sleep(0.06)
         for _ in range(200):
             silent = stack.enter_context(socket.socket())
@@ -143,7 +143,7 @@ def test_connection_flood(world: World) -> None:
             slowest = max(slowest, time.monotonic() - began)
         began = time.monotonic()
         answered = http.get(node.http, "/healthz", 3.0)
-        expect(answered is not None and answered[0] == 200, "/healthz does not answer in the flood")
+        expect(answered is not None and answered[0] == 200, "/healthz failed during the flood")
         print(
             f"    slowest produce in the flood {slowest * 1000:.0f} ms, "
             f"/healthz {1000 * (time.monotonic() - began):.0f} ms",
@@ -168,8 +168,8 @@ def _is_closed(connection: socket.socket) -> bool:
         return True
 
 
-def test_path_tricks(world: World) -> None:
-    """X-14: names that are no topic's are refused by every request that could make one, and make no file"""
+def test_invalid_topic_names_create_no_files(world: World) -> None:
+    """CreateTopics, Metadata and Produce reject invalid topic names without creating files (X-14)."""
     names = [
         b"../evil", b"..", b".", b"a/b", b"/etc/evil", b"a\0b", b"a\nb", b"evil\\b", b"", b"e" * 250,
         "topic-\u00e9".encode(), b"\xff\xfe", b"a b", b"\x1b[31mred",
@@ -180,15 +180,15 @@ def test_path_tricks(world: World) -> None:
         expect(code in (wire.INVALID_TOPIC, None), f"CreateTopics of {name!r}: {code}")
         if code is None:
             expect(name == b"\xff\xfe", f"CreateTopics of {name!r} closes the connection")
-        body = struct.pack(">ih", 1, len(name)) + name + b"\1"  # Metadata 4, with automatic creation.
+        body = struct.pack(">ih", 1, len(name)) + name + b"\1"  # Metadata v4 with auto-creation enabled.
         wire.ask(world.address(1), raw.METADATA, 4, body)
         body = struct.pack(">hhiih", -1, -1, 1000, 1, len(name)) + name
         batch = wire.sound().encode()
         wire.ask(world.address(1), wire.PRODUCE, 7, body + struct.pack(">iii", 1, 0, len(batch)) + batch)
     made = {path for path in _files(world) - before if "evil" in path or "red" in path or "a b" in path}
-    expect(not made, f"files were made: {made}")
+    expect(not made, f"files were created: {made}")
     if "\x1b" in world.log():
-        raise Broken("an escape of a client's name is in a log")
+        raise Broken("a client-supplied escape sequence was logged")
 
 
 def _files(world: World) -> set[str]:
@@ -196,7 +196,7 @@ def _files(world: World) -> set[str]:
 
 
 def test_log_injection(world: World) -> None:
-    """X-11: what clients call themselves cannot begin a line of the log, nor colour it, nor fill it"""
+    """Client-supplied names cannot inject lines or escape sequences into the log, or flood it (X-11)."""
     marker = "INJECTED"
     evil = f"x\n2026-01-01T00:00:00Z ERROR {marker}\r\x1b[31m\0" + "y" * 20_000
     name = evil.encode()
@@ -208,15 +208,15 @@ def test_log_injection(world: World) -> None:
     for api, version in ((wire.CREATE_TOPICS, 4), (raw.FIND_COORDINATOR, 1), (raw.OFFSET_FETCH, 5)):
         body = struct.pack(">h", len(name)) + name + b"\0" * 40
         wire.ask(world.address(1), api, version, body)
-    # JoinGroup 4: group, timeouts, member, protocol type, one protocol.
+    # JoinGroup v4 body: group id, timeouts, member id, protocol type and one protocol.
     body = struct.pack(">h", len(name)) + name + struct.pack(">ii", 10_000, 10_000) + text("") + text("consumer")
     wire.ask(world.address(1), 11, 4, body + struct.pack(">i", 1) + text("range") + struct.pack(">i", 0), 15)
-    # ApiVersions 3 names the client's software.
+    # ApiVersions v3 carries the client software name and version.
     software = (
         bytes([0x80 | (len(name) + 1) & 0x7F, 0x80 | ((len(name) + 1) >> 7) & 0x7F, (len(name) + 1) >> 14]) + name
     )
     wire.ask(world.address(1), 18, 3, b"\0" + software + software + b"\0")
     for line in world.log().splitlines():
-        expect(not line.startswith("2026-01-01T00:00:00Z"), "a line of the log is the client's")
-        expect("\x1b[31m" not in line and "\0" not in line, "a client's escape is in the log")
+        expect(not line.startswith("2026-01-01T00:00:00Z"), "the client injected a log line")
+        expect("\x1b[31m" not in line and "\0" not in line, "a client-supplied control character was logged")
         expect(len(line) < 8_000, f"a line of the log has {len(line)} characters")

@@ -1,4 +1,4 @@
-"""The image and the compose file as an attacker would like them not to be (X-19)."""
+"""Checks the hardening of the container image and the compose file (X-19)."""
 
 from pathlib import Path
 
@@ -6,7 +6,7 @@ import pytest
 
 from harness import containers
 
-#: Published ports by node, as README and compose file say.
+#: The ports that each node publishes, as documented in the README.
 PORTS = {1: {9092, 8080}, 2: {19092, 18080}, 3: {29092, 28080}}
 
 
@@ -28,13 +28,13 @@ def _wrong(found: dict, ports: set[int]) -> list[str]:
     rules = {
         f"the user is {config['User']!r}": config["User"] not in ("", "root", "0"),
         f"the process runs as {status['Uid']}": "0" not in status["Uid"].split(),
-        f"it has capabilities {status['CapEff']}": int(status["CapEff"], 16) == 0,
-        "it may gain privileges": status["NoNewPrivs"] == "1",
-        "its root is writable": host["ReadonlyRootfs"],
-        "it is privileged": not host["Privileged"],
+        f"the process has capabilities {status['CapEff']}": int(status["CapEff"], 16) == 0,
+        "the process may gain privileges": status["NoNewPrivs"] == "1",
+        "the root file system is writable": host["ReadonlyRootfs"],
+        "the container is privileged": not host["Privileged"],
         f"published ports are {published}": published == ports,
         f"secrets in the environment: {secrets}": not secrets,
-        f"it is started by a shell: {config['Entrypoint']}": config["Entrypoint"] == ["/usr/local/bin/ottla"],
+        f"unexpected entrypoint: {config['Entrypoint']}": config["Entrypoint"] == ["/usr/local/bin/ottla"],
     }
     return [wrong for wrong, holds in rules.items() if not holds]
 

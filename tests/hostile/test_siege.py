@@ -1,4 +1,4 @@
-"""Attacks, each from a process of its own, while a good client works at a fixed rate: all at once, or one by one."""
+"""Runs attacker processes, together or one by one, while measuring a well-behaved client."""
 
 import json
 import subprocess
@@ -20,16 +20,15 @@ pytestmark = [pytest.mark.full, pytest.mark.alone, pytest.mark.timeout(900)]
 
 TOPIC, PARTITIONS, RATE = "good", 6, 100.0
 _MIB = 1 << 20
-#: Rest before and after, and what the attack may need to be cleared away.
+#: Length of the baseline phases before and after an attack, and of the settling time around them.
 REST_S, SETTLE_S = 10.0, 5.0
-#: What a node may hold at most beyond what it held before: its budget of request bytes, and two batches that are being
-#: decompressed with the growth of their buffers.
+#: Allowed memory growth per node: the request memory budget, plus two concurrent decompressions with buffer growth.
 GROWTH_LIMIT_MIB = 256 + 2 * 3 * 256
 
 
 @dataclass(frozen=True)
 class Phase:
-    """A part of the run."""
+    """A named time interval of the test, such as before, during or after an attack."""
 
     name: str
     began: float
@@ -42,7 +41,7 @@ def cluster(start_cluster: Callable[..., OttlaProcesses], limits: dict[str, str]
 
 
 @pytest.mark.parametrize("attack_s", [30, pytest.param(600, marks=pytest.mark.long)])
-def test_all_attacks_at_once(cluster: OttlaProcesses, attack_s: float) -> None:
+def test_all_attacks_concurrently(cluster: OttlaProcesses, attack_s: float) -> None:
     """No request of the good client fails, and no node exits, panics or exceeds its memory bound."""
     attackers: list[tuple[str, subprocess.Popen[str]]] = []
     broken: list[str] = []
@@ -62,7 +61,7 @@ def test_all_attacks_at_once(cluster: OttlaProcesses, attack_s: float) -> None:
     for name, code, text in done:
         print(f"  attack {name:<10} {text}", flush=True)
         if code != 0:
-            broken.append(f"attacker {name} ended with {code}")
+            broken.append(f"attacker {name} exited with code {code}")
     memory.print()
     broken += _latencies(said, (before, during, after))
     broken += memory.broken(before, during)
@@ -72,7 +71,7 @@ def test_all_attacks_at_once(cluster: OttlaProcesses, attack_s: float) -> None:
 
 @pytest.mark.long
 def test_attacks_one_by_one(cluster: OttlaProcesses, attack_s: float = 30) -> None:
-    """Each attack alone: what one hostile client costs others, and what one costs that only takes a processor."""
+    """Measures the latency impact of each attack separately, and of the baseline loads for comparison."""
     broken: list[str] = []
     phases = []
     with _good_client(cluster, broken) as said:
@@ -92,7 +91,7 @@ def test_attacks_one_by_one(cluster: OttlaProcesses, attack_s: float = 30) -> No
 
 @contextmanager
 def _good_client(cluster: OttlaProcesses, broken: list[str]) -> Iterator[Path]:
-    """At work meanwhile; gives the file with what it says."""
+    """Runs the well-behaved client during the `with` block, and yields the path of its output."""
     topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
     topics.create(cluster.bootstrap, attacker.TOPIC, 1)
     topics.create(cluster.bootstrap, f"{attacker.TOPIC}-opened", 1)
@@ -110,7 +109,7 @@ def _good_client(cluster: OttlaProcesses, broken: list[str]) -> Iterator[Path]:
         try:
             good.wait(120)
         except subprocess.TimeoutExpired:
-            broken.append("the good client does not end")
+            broken.append("the good client did not exit")
             good.kill()
 
 
@@ -129,20 +128,20 @@ def _result(process: subprocess.Popen[str]) -> tuple[int, str]:
         text = process.communicate(timeout=60)[0].strip()
     except subprocess.TimeoutExpired:
         process.kill()
-        text = f"{process.communicate()[0].strip()} (ended by force)"
+        text = f"{process.communicate()[0].strip()} (killed)"
         return 0, text
     return process.returncode, text
 
 
 class _Memory:
-    """Resident memory of each node, once a second."""
+    """Samples each node's resident memory once per second."""
 
     def __init__(self, cluster: OttlaProcesses) -> None:
         self._cluster = cluster
         self._samples: list[tuple[float, str, dict[int, int]]] = []
 
     def watch(self, seconds: float, name: str) -> Phase:
-        """Samples for so long."""
+        """Takes samples for `seconds` and returns the interval as a phase."""
         began = time.monotonic()
         while time.monotonic() < began + seconds:
             alive = [node for node in self._cluster.node_ids if self._cluster.is_running(node)]
@@ -152,7 +151,7 @@ class _Memory:
         return Phase(name, began, time.monotonic())
 
     def print(self) -> None:
-        """Some twenty lines."""
+        """Prints about twenty evenly spaced samples."""
         print("  seconds  phase     " + "".join(f"node {node:>3} MiB  " for node in self._cluster.node_ids))
         start = self._samples[0][0]
         for at, name, sample in self._samples[:: max(1, len(self._samples) // 20)]:
@@ -160,7 +159,7 @@ class _Memory:
             print(f"  {at - start:>7.0f}  {name:<9} {row}", flush=True)
 
     def broken(self, before: Phase, during: Phase) -> Iterable[str]:
-        """Where a node held too much."""
+        """Prints each node's memory growth and yields a violation for each node over the limit."""
         for node in self._cluster.node_ids:
             rest = [s.get(node, 0) for _, name, s in self._samples if name == before.name]
             peak = max(s.get(node, 0) for _, name, s in self._samples if name != "warm-up")
@@ -179,7 +178,7 @@ def _latencies(said: Path, phases: Iterable[Phase]) -> Iterable[str]:
     for phase in phases:
         within = [row for row in rows if "number" in row and phase.began <= row["sent"] < phase.ended]
         if not within:
-            yield f"{phase.name}: no record of the good client came back"
+            yield f"{phase.name}: the good client consumed no records"
             continue
         acked = sorted(row["acked_s"] * 1000 for row in within)
         read = sorted(row["read_s"] * 1000 for row in within)
@@ -198,15 +197,15 @@ def _alive(cluster: OttlaProcesses) -> Iterable[str]:
     for number in cluster.node_ids:
         node = cluster.nodes[number]
         if not cluster.is_running(number):
-            yield f"node {number} ended"
+            yield f"node {number} exited"
             continue
         if not http.is_ready(node.http):
             yield f"node {number} is not ready"
         if wire.ask((node.host, node.kafka_port), METADATA, 4, b"\xff\xff\xff\xff\0") is None:
-            yield f"node {number} does not answer"
+            yield f"node {number} does not respond"
         log = cluster.log_path(number).read_text(errors="replace")
         if "panic" in log:
-            yield f"the log of node {number} tells of a panic"
+            yield f"node {number} logged a panic"
         lines = log.count("\n")
         if lines > 20_000:
             yield f"node {number} wrote {lines:,} lines"

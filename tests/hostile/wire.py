@@ -1,4 +1,4 @@
-"""Requests and record batches by hand, so that each can be wrong in one place."""
+"""Hand-encoded requests and record batches, in which a test can make any single field invalid."""
 
 import struct
 from dataclasses import dataclass, replace
@@ -8,13 +8,13 @@ from kafka.record.util import calc_crc32c
 from harness.raw import RawConnection, text
 
 PRODUCE, FETCH, LIST_OFFSETS, METADATA, OFFSET_COMMIT, CREATE_TOPICS, INIT_PRODUCER_ID = 0, 1, 2, 3, 8, 19, 22
-#: Codes of Kafka that are expected here.
+#: The Kafka error codes that the tests expect.
 NONE, CORRUPT_MESSAGE, UNKNOWN_TOPIC, MESSAGE_TOO_LARGE, INVALID_TOPIC, NOT_ENOUGH_REPLICAS = 0, 2, 3, 10, 17, 19
 OUT_OF_ORDER_SEQUENCE, INVALID_PRODUCER_EPOCH, UNSUPPORTED_COMPRESSION, INVALID_RECORD = 45, 47, 76, 87
 
 
 def varint(value: int) -> bytes:
-    """A zigzag varint."""
+    """Encodes a zigzag varint."""
     value = (value << 1) ^ (value >> 63)
     out = bytearray()
     while value >= 0x80:
@@ -24,14 +24,14 @@ def varint(value: int) -> bytes:
 
 
 def record(delta: int, value: bytes) -> bytes:
-    """One record without key and headers."""
+    """Encodes a record without key or headers."""
     body = b"\0" + varint(0) + varint(delta) + varint(-1) + varint(len(value)) + value + varint(0)
     return varint(len(body)) + body
 
 
 @dataclass(frozen=True)
 class Batch:
-    """The fields of a batch v2; what is None is what a sound batch has."""
+    """The fields of a v2 record batch. Fields left as None are computed correctly."""
 
     records: bytes
     count: int
@@ -48,7 +48,7 @@ class Batch:
     base_sequence: int = -1
 
     def encode(self) -> bytes:
-        """Its bytes."""
+        """Serializes the batch."""
         last = self.count - 1 if self.last_delta is None else self.last_delta
         covered = struct.pack(
             ">hiqqqhii", self.attributes, last, self.first_timestamp, self.max_timestamp, self.producer_id,
@@ -60,13 +60,13 @@ class Batch:
 
 
 def sound(values: int = 2, **changes: object) -> Batch:
-    """A batch that nobody can object to, but for `changes`."""
+    """Returns a valid batch of `values` records, with the fields in `changes` overridden."""
     records = b"".join(record(number, b"value") for number in range(values))
     return replace(Batch(records, values), **changes)
 
 
 def produce(topic: str, entries: dict[int, bytes | None], acks: int = -1, timeout_ms: int = 5000) -> bytes:
-    """Body of Produce versions 3 to 8."""
+    """Encodes a Produce request body for versions 3 to 8."""
     body = struct.pack(">hhii", -1, acks, timeout_ms, 1) + text(topic) + struct.pack(">i", len(entries))
     for partition, batch in entries.items():
         size = -1 if batch is None else len(batch)
@@ -75,7 +75,7 @@ def produce(topic: str, entries: dict[int, bytes | None], acks: int = -1, timeou
 
 
 def produced(answer: bytes) -> dict[int, tuple[int, int]]:
-    """Error code and base offset by partition, in a Produce answer of version 7 about one topic."""
+    """Parses (error code, base offset) by partition from a Produce v7 response with one topic."""
     at = 4
     (length,) = struct.unpack_from(">h", answer, at)
     at += 2 + length
@@ -90,31 +90,31 @@ def produced(answer: bytes) -> dict[int, tuple[int, int]]:
 
 
 def ask(address: tuple[str, int], api: int, version: int, body: bytes, limit_s: float = 10) -> bytes | None:
-    """One request on a connection of its own; None where the answer is a closed connection."""
+    """Sends one request on a new connection. Returns the response, or None if the broker closed the connection."""
     with RawConnection(address, limit_s) as connection:
         connection.send(api, version, body)
         return connection.receive(limit_s)
 
 
 def try_produce(address: tuple[str, int], topic: str, entries: dict[int, bytes | None]) -> dict[int, tuple[int, int]]:
-    """Produces with acks=all."""
+    """Produces with acks=all and returns (error code, base offset) by partition."""
     answer = ask(address, PRODUCE, 7, produce(topic, entries))
     if answer is None:
-        raise ConnectionError("closed without an answer")
+        raise ConnectionError("the connection was closed without a response")
     return produced(answer)
 
 
 def init_producer_id(address: tuple[str, int]) -> tuple[int, int, int]:
-    """Error code, producer id and epoch."""
+    """Sends InitProducerId and returns the error code, producer id and epoch."""
     answer = ask(address, INIT_PRODUCER_ID, 1, struct.pack(">hi", -1, 60_000))
     if answer is None:
-        raise ConnectionError("closed without an answer")
+        raise ConnectionError("the connection was closed without a response")
     _, code, producer, epoch = struct.unpack_from(">ihqh", answer)
     return code, producer, epoch
 
 
 def create_topic(address: tuple[str, int], name: bytes, partitions: int, replication: int) -> int | None:
-    """Error code of CreateTopics version 4 for a name that may be any bytes; None for a closed connection."""
+    """Sends CreateTopics v4 with a raw name. Returns the error code, or None if the connection was closed."""
     body = struct.pack(">ih", 1, len(name)) + name + struct.pack(">ihiiib", partitions, replication, 0, 0, 5000, 0)
     answer = ask(address, CREATE_TOPICS, 4, body)
     if answer is None:

@@ -1,1 +1,1 @@
-"""What is left when every node is killed at once."""
+"""Checks durability when all nodes are killed simultaneously."""

@@ -1,4 +1,4 @@
-"""Consumers of librdkafka that read on while all nodes die: each must come back by itself, every time."""
+"""librdkafka consumers that keep running through full cluster outages and must recover without a restart."""
 
 import threading
 from types import TracebackType
@@ -7,12 +7,12 @@ from confluent_kafka import OFFSET_BEGINNING, Consumer, TopicPartition
 
 from harness.topics import CLIENT
 
-#: A cut-off request is given up soon, as in a client that is set up for failover.
+#: Short timeouts, as in a client that is tuned for fast failover.
 _IMPATIENT = {"socket.timeout.ms": 3000, "socket.connection.setup.timeout.ms": 1500}
 
 
 class Readers:
-    """So many consumers, each with every partition assigned by hand. A context manager."""
+    """Runs `count` consumers during a `with` block, each manually assigned to all partitions."""
 
     def __init__(self, bootstrap: str, topic: str, partitions: int, count: int) -> None:
         self._partitions = [TopicPartition(topic, number, OFFSET_BEGINNING) for number in range(partitions)]
@@ -34,7 +34,7 @@ class Readers:
             thread.join(10)
 
     def behind(self, records: int) -> list[int]:
-        """Who has not read so many yet."""
+        """Returns the indexes of the consumers that have read fewer than `records` records."""
         return [number for number, read in enumerate(self._read) if read < records]
 
     def _run(self, bootstrap: str, number: int) -> None:
@@ -46,5 +46,5 @@ class Readers:
         while not self._over.is_set():
             for message in consumer.consume(1000, 0.1):
                 self._read[number] += message.error() is None
-        # One that hangs does not come back from its end.
+        # Close in the background, because `close` never returns on a stuck consumer.
         threading.Thread(target=consumer.close, daemon=True).start()

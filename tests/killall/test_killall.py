@@ -1,7 +1,7 @@
-"""All nodes killed with SIGKILL at once under load and restarted, again and again.
+"""Repeatedly kills all nodes simultaneously under load and restarts them.
 
-After each round a fresh client reads the whole log: nothing acknowledged may be missing, doubled or out of order.
-Consumers that were there before read on by themselves, and no node that answers leaves itself out of the metadata.
+After each round, a new consumer checks that no acknowledged record is lost, duplicated or reordered. Existing
+consumers must resume by themselves, and every Metadata response must list the broker that sent it.
 """
 
 import itertools
@@ -25,7 +25,7 @@ pytestmark = [pytest.mark.isolated(), pytest.mark.targets()]
 
 TOPIC = "killall"
 PARTITIONS = 12
-#: Records a second.
+#: Produce rate in records per second.
 RATE = 4_000
 
 
@@ -36,12 +36,12 @@ def test_killing_all_nodes_loses_nothing(cluster: Cluster, console: Console, rou
     with Witness(cluster.bootstrap, TOPIC) as witness, Readers(cluster.bootstrap, TOPIC, PARTITIONS, 4) as readers:
         acked = _rounds(cluster, rounds, console)
         until("every reader at the end", 60, lambda: not readers.behind(acked))
-    assert witness.answers, "no node ever answered a metadata request"
+    assert witness.answers, "no node responded to a Metadata request"
     assert not witness.missing
 
 
 def _rounds(cluster: Cluster, rounds: int, console: Console) -> int:
-    """How many records were acknowledged."""
+    """Runs the kill and restart rounds, and returns the number of acknowledged records."""
     orders = itertools.cycle(itertools.permutations(cluster.node_ids))
     ends: dict[int, int] = {}
     with SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE, client={"linger.ms": 2}) as load:
@@ -90,14 +90,14 @@ def _acked_since(load: SteadyLoad, record: int) -> bool:
 
 
 def _check(cluster: Cluster, load: SteadyLoad, ends_before: dict[int, int], console: Console) -> dict[int, int]:
-    """Reads everything; the end offsets seen."""
+    """Audits the whole log, checks that no end offset decreased, and returns the end offsets."""
     promised = load.acks.places()
     reader = LogReader(cluster.bootstrap, TOPIC)
     found = audit(reader, promised, lambda: len(load.acks), number_of)
     violations = found.violations
     for partition, (_, end) in reader.bounds.items():
         if end < ends_before.get(partition, 0):
-            violations.append(f"partition {partition} ends at {end}, it had ended at {ends_before[partition]}")  # P-42
+            violations.append(f"partition {partition}: end offset {end} is below {ends_before[partition]}")  # P-42
     if violations:
         raise Violation(violations)
     console.step(f"checked: {len(found.places):,} records in the log, {len(promised):,} acknowledged among them")

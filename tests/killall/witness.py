@@ -1,4 +1,4 @@
-"""Asks every node who is there while they die and return."""
+"""Polls every node's broker list while the nodes are killed and restarted."""
 
 import threading
 from types import TracebackType
@@ -7,14 +7,14 @@ from harness import raw
 
 
 class Witness:
-    """Notes each answer in which a node does not name itself: clients drop the broker that they are talking to.
+    """Records Metadata responses in which a broker omits itself, for the duration of a `with` block.
 
-    Some of librdkafka's consumers never read again after that. A context manager.
+    Such a response makes clients drop that broker, and some librdkafka consumers never recover.
     """
 
     def __init__(self, bootstrap: str, topic: str) -> None:
         self._over = threading.Event()
-        #: Who left itself out, and whom it named.
+        #: One message for each response in which a broker omitted itself.
         self.missing: list[str] = []
         self.answers = 0
         nodes = [(host, int(port)) for host, _, port in (each.rpartition(":") for each in bootstrap.split(","))]
@@ -41,9 +41,9 @@ class Witness:
                             break
                         self._look(node, raw.brokers(answer))
             except OSError:
-                pass  # It is down.
+                pass  # The node is down.
 
     def _look(self, node: tuple[str, int], named: dict[int, tuple[str | None, int]]) -> None:
         self.answers += 1
         if node[1] not in (port for _, port in named.values()):
-            self.missing.append(f"{node[0]}:{node[1]} names {sorted(named)}, and not itself")
+            self.missing.append(f"{node[0]}:{node[1]} lists brokers {sorted(named)} but not itself")

@@ -28,7 +28,7 @@ def test_client_limits_do_not_stop_replication(start_cluster: StartCluster, limi
         for _ in range(60):
             stack.enter_context(raw.RawConnection(address(cluster, 1))).send(raw.API_VERSIONS, 0, b"")
             stack.enter_context(socket.create_connection(address(cluster, 1)))
-        # Followers connect only now, with the first topic.
+        # Followers connect to broker 1 only now, when the first topic is created.
         assert raw.create(address(cluster, 2), "t", 3, 10) is None
         (led,) = (number for number, one in raw.describe([address(cluster, 2)], "t").items() if one.leader == 1)
 

@@ -22,7 +22,7 @@ STOCK = f"""{COMBINED} controller.quorum.bootstrap.servers=localhost:9093
     share.coordinator.state.topic.replication.factor=1 share.coordinator.state.topic.min.isr=1
     transaction.state.log.replication.factor=1 transaction.state.log.min.isr=1 log.retention.hours=168"""
 
-#: Name: client addresses, number of brokers, and the settings of each node.
+#: By layout name: the client addresses, the number of brokers and the settings of each node.
 LAYOUTS = {
     "no-configuration": ("localhost:9092", 1, [""]),
     "stock-with-a-second-broker": ("localhost:9092", 2, [
@@ -81,7 +81,7 @@ QUICK = ("stock-with-a-second-broker", "testcontainers", "bitnami", "migrated-fr
 
 @pytest.fixture
 def host_names(workspace: Path) -> None:
-    """The machine is `box` and `kafka`, and `localhost` has an IPv6 address too."""
+    """Makes `box` and `kafka` resolve to this machine, and gives `localhost` an IPv6 address as well."""
     hosts = workspace / "hosts"
     hosts.write_text("::1 localhost\n127.0.0.1 localhost box kafka\n")
     subprocess.run(["mount", "--bind", hosts, "/etc/hosts"], check=True)

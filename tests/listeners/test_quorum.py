@@ -102,10 +102,10 @@ def test_a_single_node_restarts_until_its_cluster_has_grown(server: Start, setti
 @pytest.mark.full
 @pytest.mark.kafka_home
 @pytest.mark.parametrize("mode", ["standalone", "no-initial-controllers", "initial-controllers"])
-def test_kafkas_format_decides_about_a_sole_voter(
+def test_kafka_storage_format_options_decide_whether_a_sole_voter_starts(
     server: Start, settings: Settings, workspace: Path, mode: str
 ) -> None:
-    node = 2 if mode == "standalone" else 1  # Without the format, each would have the opposite outcome.
+    node = 2 if mode == "standalone" else 1  # Pick the id that has the opposite outcome on an unformatted directory.
     text, file, data = settings.combined(node, [node]), workspace / "server.properties", workspace / "node"
     file.write_text("\n".join([*text.split(), f"log.dirs={data}"]))
     arguments = ["format", "-t", "b3R0bGEtbGF5b3V0cy0wMQ==", "-c", file, f"--{mode}"]

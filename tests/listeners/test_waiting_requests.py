@@ -1,4 +1,4 @@
-"""Requests that are waiting when their replica goes away get the error that a new request would get."""
+"""Requests that are waiting when their replica is removed get the same error as a new request would."""
 
 import struct
 from collections.abc import Callable

@@ -1,1 +1,1 @@
-"""Bugs planted on purpose: the simulator and the history checker must notice each."""
+"""Mutation tests: the simulator or the history verifier must detect each deliberately injected bug."""

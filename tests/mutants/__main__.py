@@ -1,6 +1,6 @@
-"""Plants one bug after the other in the product and says who notices: `tests/python.sh -m mutants --help`.
+"""Enable each deliberately injected bug (mutant) in turn and report which check detects it.
 
-Fails where one survives, and where the code without any is accused of something.
+Fails if a mutant survives, or if a check fails on the unmodified code.
 """
 
 import argparse
@@ -15,11 +15,11 @@ from mutants.catalogue import Mutant, chosen
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="mutants", description=__doc__)
-    parser.add_argument("mutants", nargs="*", help="only these, as MU-4")
-    parser.add_argument("--seeds", type=int, default=400, help="a mutant that survives so many has escaped (400)")
-    parser.add_argument("--only", choices=("simulation", "live"), help="one of the two parts")
-    parser.add_argument("--binary", type=Path, help="a server that was built with the planted bugs, not to build one")
-    parser.add_argument("--page", type=Path, help="bring the table of this page up to date: docs/internals/mutants.md")
+    parser.add_argument("mutants", nargs="*", help="mutants to run, such as MU-4 (default: all)")
+    parser.add_argument("--seeds", type=int, default=400, help="maximum simulator seeds per mutant (default: 400)")
+    parser.add_argument("--only", choices=("simulation", "live"), help="run only the simulator or only real processes")
+    parser.add_argument("--binary", type=Path, help="a server already built with the mutants feature")
+    parser.add_argument("--page", type=Path, help="update the results table in this file (docs/internals/mutants.md)")
     arguments = parser.parse_args()
     console = Console()
     wanted = chosen(arguments.mutants)
@@ -31,20 +31,20 @@ def main() -> int:
     if arguments.only != "simulation":
         lived = _live(console, [mutant for mutant in wanted if mutant.live], arguments.binary, violations)
     console.table(
-        ("mutant", "simulation", "processes", "what it does wrong"),
+        ("mutant", "simulation", "processes", "bug"),
         [(m.name, simulated.get(m.name, ""), lived.get(m.name, ""), m.what) for m in wanted],
     )
     if not arguments.only:
         unseen = [m.name for m in wanted if m.name not in simulated and m.name not in lived]
-        violations += [f"{name} is planted and nobody looks for it" for name in unseen]
+        violations += [f"no test covers {name}" for name in unseen]
     if arguments.page:
         page.update(arguments.page, simulated, lived)
-    console.verdict(violations, "every mutant is noticed, and nothing without one")
+    console.verdict(violations, "every mutant is detected, with no false positives")
     return 1 if violations else 0
 
 
 def _simulate(console: Console, names: list[str], seeds: int, violations: list[str]) -> dict[str, str]:
-    console.step("building the simulator with the planted bugs")
+    console.step("building the simulator with the mutants feature")
     simulation.build()
     cells = {}
     try:
@@ -64,7 +64,7 @@ def _live(console: Console, mutants: list[Mutant], binary: Path | None, violatio
         return {}
     require_verifier()
     if binary is None:
-        console.step("building the server with the planted bugs")
+        console.step("building the server with the mutants feature")
         binary = live.build()
     for scenario in dict.fromkeys(name for mutant in mutants for name in mutant.live):
         sound = live.run(binary, None, scenario)

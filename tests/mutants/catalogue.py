@@ -1,17 +1,17 @@
-"""Every mutant: what it takes away, and which rules of the verifier may name it. `crates/mutants` has the same list."""
+"""Lists each mutant and the verifier rules expected to detect it. `crates/mutants` has the same list."""
 
 from dataclasses import dataclass
 
 
 @dataclass(frozen=True)
 class Mutant:
-    """One planted bug."""
+    """A deliberately injected bug."""
 
     name: str
     what: str
-    #: Runs against real processes, in their order, until one of them shows it: names in `live`.
+    #: Names of scenarios in `live.py` to run on real processes, in order, until one detects the bug.
     live: tuple[str, ...] = ()
-    #: What the verifier may call it, or the brokers themselves.
+    #: Ids of the verifier rules or broker checks that count as detecting this bug.
     rules: tuple[str, ...] = ()
 
 
@@ -44,5 +44,5 @@ MUTANTS = (
 
 
 def chosen(names: list[str]) -> list[Mutant]:
-    """Those of these names; all for none."""
+    """Returns the named mutants, or all of them if `names` is empty."""
     return [mutant for mutant in MUTANTS if not names or mutant.name in names]

@@ -1,4 +1,4 @@
-"""Offsets are committed while the coordinator dies, its followers die before it, or everything is killed."""
+"""Scenario: commits offsets, then kills either the coordinator after its followers, or all nodes."""
 
 from harness import topics
 from harness.commits import Committer
@@ -12,7 +12,7 @@ _ROUNDS = 4
 
 
 def play(cluster: OttlaProcesses, history: History) -> None:
-    """Every round commits, breaks something, and asks what is committed."""
+    """In each round, commits an offset, kills nodes and fetches the committed offset."""
     topics.create(cluster.bootstrap, _TOPIC, 1)
     client = Committer(cluster.bootstrap, history, _GROUP, _TOPIC)
     until("a first commit", 60, lambda: client.commit(1))

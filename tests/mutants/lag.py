@@ -1,4 +1,4 @@
-"""Followers die, and after them their leader, before they return: whatever it promised alone is gone."""
+"""Scenario: kills the followers and later their leader, so any unreplicated acknowledged record is lost."""
 
 import threading
 import time
@@ -16,12 +16,12 @@ from harness.ottla import OttlaProcesses
 from harness.recorded import FinalRead
 
 _TOPIC, _PARTITIONS, _RATE = "lag", 6, 1_500.0
-#: Longer than the time after which a leader asks for an ISR without them.
+#: Longer than `replica.lag.time.max.ms`, so that the leader tries to shrink the ISR.
 _ALONE_S = 2.5
 
 
 def play(cluster: OttlaProcesses, history: History) -> None:
-    """Each node once as the one that dies."""
+    """Runs three rounds under load, each against the node that leads the most partitions."""
     topics.create(cluster.bootstrap, _TOPIC, _PARTITIONS)
     load = SteadyLoad(cluster.bootstrap, _TOPIC, _PARTITIONS, _RATE, history=history)
     try:
@@ -29,7 +29,7 @@ def play(cluster: OttlaProcesses, history: History) -> None:
             for _ in cluster.node_ids:
                 _round(cluster)
     finally:
-        # Also of a cluster that does not heal: what it has lost shows in what is left.
+        # Read the log even if the cluster did not recover, so that the verifier can detect lost records.
         for _ in LogReader(cluster.bootstrap, _TOPIC, 30, FinalRead(history, _TOPIC, number_in)):
             pass
 
@@ -46,9 +46,9 @@ def _round(cluster: OttlaProcesses) -> None:
 
 @contextmanager
 def left_alone(cluster: OttlaProcesses, node: int) -> Iterator[None]:
-    """Kills the others, and at the end this one, before they return: what it has alone is gone.
+    """Keeps only `node` running during the `with` block, then kills it and restarts the others.
 
-    Nothing can be decided meanwhile, so all three stay in the ISR.
+    There is no controller quorum in the meantime, so all three nodes stay in the ISR.
     """
     others = [other for other in cluster.node_ids if other != node]
     cluster.kill(*others)
@@ -68,7 +68,7 @@ def _leads_most(cluster: OttlaProcesses) -> int:
 
 
 class Reader:
-    """A consumer that reads all the time, so that something is seen before it is gone."""
+    """A consumer that tails the topic, to observe records that are later lost."""
 
     def __init__(self, bootstrap: str, history: History) -> None:
         self._history = history

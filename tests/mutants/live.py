@@ -1,4 +1,4 @@
-"""The live part: three processes with a planted bug, a scenario that triggers it, and the verifier's verdict."""
+"""Runs a mutant on three real processes with a scenario that triggers it, and verifies the history."""
 
 import re
 import shutil
@@ -16,48 +16,48 @@ from mutants import commits, lag, owners, power
 from mutants.catalogue import Mutant
 from mutants.simulation import target_directory
 
-#: The variable that chooses a mutant; a binary that has none does not contain its name.
+#: The environment variable that selects a mutant. Binaries built without mutants do not contain this string.
 VARIABLE = "OTTLA_MUTANT"
-#: Exit codes of the verifier where it could read the history: valid, anomalies, unproven. A scenario plans no faults
-#: and stands still while nodes are down, so that it may well prove less than a run of its own has to.
+#: Verifier exit codes for a readable history: valid, anomalies and unproven. Unproven is acceptable here, because these
+#: scenarios declare no faults and make no progress while nodes are down.
 _JUDGED = (0, 1, 3)
 
 Scenario = Callable[[OttlaProcesses, History], None]
-#: Those that play on three plain processes; `power` brings machines of its own.
+#: Scenarios that run on plain processes. `power` sets up its own namespaces and disks.
 _ON_PROCESSES: dict[str, Scenario] = {"lag": lag.play, "commits": commits.play, "owners": owners.play}
 
 
 @dataclass(frozen=True)
 class Judged:
-    """What came of one run."""
+    """The result of running one scenario with one mutant, or with none."""
 
     name: str
     scenario: str
-    #: The anomalies it found, by rule.
+    #: Ids of the violated rules.
     rules: tuple[str, ...]
     expected: tuple[str, ...]
-    #: What else was wrong: the history cannot be read, or the cluster did not heal.
+    #: Other failures, such as an unreadable history or a cluster that did not recover.
     trouble: tuple[str, ...]
     seconds: float
 
     @property
     def good(self) -> bool:
-        """A mutant must be called by a name that fits; the binary as it is must be called nothing, and heal."""
+        """Whether an expected rule detected the mutant or, without a mutant, nothing failed."""
         return bool(set(self.rules) & set(self.expected)) if self.expected else not self.rules + self.trouble
 
     @property
     def found(self) -> str:
-        """In one line."""
+        """A one-line summary of the violated rules and other failures."""
         return ", ".join(self.rules + self.trouble) or "nothing"
 
     def cell(self) -> str:
-        """For the page."""
+        """Formats the result as a table cell for docs/internals/mutants.md."""
         fitting = [rule for rule in self.rules if rule in self.expected]
         return f"{', '.join(fitting)}: `{self.scenario}`, {self.seconds:.0f} s" if fitting else "**survives**"
 
 
 def build() -> Path:
-    """The server with the planted bugs, under another name than the one without, which is there again afterwards."""
+    """Builds the server with mutants as `ottla-with-mutants`, then rebuilds the normal binary."""
     plain = target_directory() / "release/ottla"
     mutated = plain.with_name("ottla-with-mutants")
     command = ["deploy/cargo.sh", "build", "--locked", "--release", "--workspace", "--bin", "ottla"]
@@ -70,9 +70,9 @@ def build() -> Path:
 
 
 def run(binary: Path, mutant: Mutant | None, scenario: str) -> Judged:
-    """Plays one scenario with this bug planted, or with none."""
+    """Runs one scenario with `mutant` enabled, or with no mutant if it is None."""
     if VARIABLE.encode() not in binary.read_bytes():
-        raise RuntimeError(f"{binary} was built without the planted bugs")
+        raise RuntimeError(f"{binary} was built without the mutants feature")
     name = mutant.name if mutant else "none"
     began = time.monotonic()
     env = {VARIABLE: name} if mutant else {}
@@ -86,13 +86,13 @@ def run(binary: Path, mutant: Mutant | None, scenario: str) -> Judged:
             trouble += _on_processes(binary, env, f"{name}, {scenario}", _ON_PROCESSES[scenario], path)
         code, said = judge(path)
     if code not in _JUDGED:
-        trouble.append(f"ottla-verifier ends with {code}: {said.strip()[:300]}")
+        trouble.append(f"ottla-verifier exited with code {code}: {said.strip()[:300]}")
     rules = refused + tuple(dict.fromkeys(re.findall(r"^ANOMALY (K-\d+)", said, re.MULTILINE)))
     return Judged(name, scenario, rules, mutant.rules if mutant else (), tuple(trouble), time.monotonic() - began)
 
 
 def _on_processes(binary: Path, env: dict[str, str], title: str, scenario: Scenario, path: Path) -> list[str]:
-    """What was waited for in vain."""
+    """Runs a scenario on a new cluster and returns its timeout message, if any."""
     extra = {"offsets.topic.num.partitions": "1", "replica.lag.time.max.ms": "1000"}
     cluster = OttlaProcesses(binary, extra=extra)
     cluster.launch = {node: Launch(env=env) for node in cluster.node_ids}
@@ -102,6 +102,6 @@ def _on_processes(binary: Path, env: dict[str, str], title: str, scenario: Scena
             try:
                 scenario(cluster, history)
             except LimitExceeded as error:
-                # A planted bug may keep the cluster from healing; what was read until then is judged.
+                # A mutant may prevent recovery. The partial history is still verified.
                 return [str(error)]
     return []

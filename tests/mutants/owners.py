@@ -1,4 +1,4 @@
-"""A second member joins a group whose first one owns everything."""
+"""Scenario: a second member joins a group in which the first member owns all partitions."""
 
 import threading
 import time
@@ -11,13 +11,13 @@ from harness.history import History, place
 from harness.ottla import OttlaProcesses
 
 _TOPIC, _GROUP, _PARTITIONS = "owners", "owners", 4
-#: How long the coordinator waits for a member that does not join again.
+#: The rebalance timeout: how long the coordinator waits for a member to rejoin.
 _REBALANCE_MS = 6_000
 _ALONE_S, _TOGETHER_S = 6.0, 14.0
 
 
 def play(cluster: OttlaProcesses, history: History) -> None:
-    """Both read and commit for longer than a rebalance may take."""
+    """Runs both members, polling and committing, for longer than the rebalance timeout."""
     topics.create(cluster.bootstrap, _TOPIC, _PARTITIONS)
     stop = threading.Event()
     members = [

@@ -1,4 +1,4 @@
-"""The table in docs/internals/mutants.md: a run brings the cells of its mutants up to date and leaves the others."""
+"""Updates the results table in docs/internals/mutants.md, keeping the cells of mutants that did not run."""
 
 from collections.abc import Mapping
 from pathlib import Path
@@ -9,7 +9,7 @@ _HEADER = "| mutant | what it does wrong | caught in simulation | caught on real
 
 
 def update(path: Path, simulated: Mapping[str, str], live: Mapping[str, str]) -> None:
-    """Writes the table anew, between its header and the next empty line."""
+    """Rewrites the table, which extends from its header to the next blank line."""
     text = path.read_text()
     before, found, rest = text.partition(_HEADER)
     if not found:

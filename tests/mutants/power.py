@@ -1,6 +1,6 @@
-"""Topics are created, all machines lose power, and each name is asked for once more: it must be taken.
+"""Scenario: creates topics, cuts power to all nodes, and expects TOPIC_ALREADY_EXISTS when creating them again.
 
-A program of its own, in network and mount namespaces that its caller made: the data are on small file systems.
+Runs as a separate program, because its disk images need private network and mount namespaces.
 """
 
 import argparse
@@ -17,16 +17,16 @@ from harness.history import History
 from harness.waiting import LimitExceeded
 
 _TOPICS, _LIMIT_S = 8, 10.0
-#: Exit code where brokers do not join controllers that have forgotten what they had assigned.
+#: This program's exit code when brokers detect that the controllers lost committed metadata.
 _REFUSED = 10
 
 
 def play(binary: Path, env: Mapping[str, str], history: Path) -> tuple[str, ...]:
-    """Runs the program below, which leaves the history. What the brokers themselves found broken."""
+    """Runs the scenario in new namespaces, writing `history`. Returns the violations that brokers detected."""
     command = ["unshare", "--net", "--mount", "--", sys.executable, "-m", "mutants.power", str(binary), str(history)]
     code = subprocess.run(command, env={**os.environ, **env}, check=False).returncode
     if code not in (0, _REFUSED):
-        raise RuntimeError(f"mutants.power ended with {code}")
+        raise RuntimeError(f"mutants.power exited with code {code}")
     return ("S-10",) if code == _REFUSED else ()
 
 
@@ -41,7 +41,7 @@ def main() -> int:
         _create(rig, history)
         cluster.kill(*cluster.node_ids)
         if not cut_power(rig, cluster.node_ids):
-            raise RuntimeError("a file system can still be written: no power was lost")
+            raise RuntimeError("the power loss had no effect: a file system is still writable")
         restore_disks(rig, cluster.node_ids)
         for node in cluster.node_ids:
             cluster.start_node(node)
@@ -57,7 +57,7 @@ def main() -> int:
 
 
 def _create(rig: Namespaces, history: History) -> None:
-    """Each topic, in one request to one node."""
+    """Sends one CreateTopics request per topic, without retries, and records the results."""
     for number in range(_TOPICS):
         name = f"power-{number}"
         operation = history.invoke("creator", "admin", action="create", name=name)

@@ -1,4 +1,4 @@
-"""The simulated part: `ottla-sim-mutants` plants one bug after the other and prints a JSON object for each."""
+"""Runs `ottla-sim-mutants`, which simulates each mutant in turn and prints one JSON result per line."""
 
 import json
 import os
@@ -8,16 +8,16 @@ from dataclasses import dataclass
 from pathlib import Path
 
 _PROGRAM = "ottla-sim-mutants"
-#: Its name for the run in which every guard stands.
+#: The simulator's name for the baseline run without a mutant.
 SOUND = "none"
 
 
 @dataclass(frozen=True)
 class Simulated:
-    """What became of one mutant, or of the code as it is."""
+    """The simulation result for one mutant or for the baseline."""
 
     name: str
-    #: The statement of docs/reference/reliability.md that did not hold.
+    #: Id of the violated guarantee in docs/reference/reliability.md, or None if nothing was detected.
     caught_by: str | None
     says: str
     seeds: int
@@ -26,38 +26,38 @@ class Simulated:
 
     @property
     def good(self) -> bool:
-        """A mutant must be caught, the code as it is must not."""
+        """Whether the mutant was detected or, for the baseline, nothing was."""
         return (self.caught_by is None) == (self.name == SOUND)
 
     def cell(self) -> str:
-        """For the page."""
+        """Formats the result as a table cell for docs/internals/mutants.md."""
         seeds = f"{self.seeds} seed{'s' if self.seeds > 1 else ''}, {self.events:,} events"
         return f"{self.caught_by}: {seeds}" if self.caught_by else f"**survives** {seeds}"
 
 
 def target_directory() -> Path:
-    """Where cargo builds."""
+    """Returns cargo's target directory."""
     return Path(os.environ.get("CARGO_TARGET_DIR", Path.home() / ".cache/ottla-target"))
 
 
 def build() -> None:
-    """Builds the simulator with the planted bugs, beside the one without."""
-    # For the whole workspace, so that what others made is built as for everything else, once.
+    """Builds `ottla-sim-mutants`, the simulator with the mutants feature."""
+    # --workspace resolves the same dependency features as the main build, so its artifacts are reused.
     command = ["deploy/cargo.sh", "build", "--locked", "--release", "--workspace", "--bin", _PROGRAM]
     subprocess.run([*command, "--features", "ottla-sim/mutants"], check=True)
 
 
 class BrokenOff(Exception):
-    """The simulator ended before it had tried everything, or says another thing than its results."""
+    """The simulator exited early, or its exit code contradicts its results."""
 
 
 def run(names: Sequence[str], seeds: int) -> Iterator[Simulated]:
-    """Results as they come, the code as it is last; mutants that the simulator does not reach are left out."""
+    """Yields results as they arrive, the baseline last. Mutants that cannot be simulated are omitted."""
     yield from results([target_directory() / "release" / _PROGRAM, "--seeds", str(seeds), *names])
 
 
 def results(command: Sequence[str | Path]) -> Iterator[Simulated]:
-    """What the simulator prints. It ends with 0 where all is as it should be, and with 1 where something is not."""
+    """Parses the simulator's output, and checks that it exits with 0 if all results are good and 1 otherwise."""
     good, last = True, None
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
         assert process.stdout is not None
@@ -70,6 +70,6 @@ def results(command: Sequence[str | Path]) -> Iterator[Simulated]:
             good &= last.good
             yield last
     if last is None or last.name != SOUND:
-        raise BrokenOff(f"it ended with {process.returncode} and never ran the code as it is")
+        raise BrokenOff(f"exited with code {process.returncode} before the baseline run")
     if process.returncode != (0 if good else 1):
-        raise BrokenOff(f"it ended with {process.returncode}, and its results say otherwise")
+        raise BrokenOff(f"exit code {process.returncode} contradicts the results")

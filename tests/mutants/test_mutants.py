@@ -1,4 +1,4 @@
-"""Runs the mutants program, which builds the binaries with the planted bugs itself."""
+"""Runs the mutation tests, which build their own binaries."""
 
 from collections.abc import Callable
 

@@ -1,1 +1,1 @@
-"""The procedures of docs/operations/procedures.md."""
+"""Tests the procedures in docs/operations/procedures.md."""

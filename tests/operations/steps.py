@@ -1,4 +1,4 @@
-"""Steps that the procedures share: the command line, and records whose offsets are checked afterwards."""
+"""Shared steps of the operations tests: running the CLI, and writing and reading back records."""
 
 import json
 import subprocess
@@ -29,7 +29,7 @@ class Operator:
         return done.stderr if code else done.stdout
 
     def json(self, line: str) -> Any:
-        """The JSON output of a command."""
+        """Runs a command with `-o json` and returns the parsed output."""
         return json.loads(self.run(f"{line} -o json"))
 
     def write(self, topic: str, tag: str, count: int = 20) -> Records:
@@ -47,7 +47,7 @@ class Operator:
         return {(message.partition(), message.offset()): message.value() for _, message in results}
 
     def read(self, topic: str) -> Records:
-        """Everything in a topic, once its replicas are in sync."""
+        """Waits for the topic's replicas to be in sync and returns all its records."""
         topics.wait_in_sync(self.cluster, topic)
         return {(record.partition, record.offset): record.value for record in LogReader(self.cluster.bootstrap, topic)}
 

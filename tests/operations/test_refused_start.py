@@ -1,4 +1,4 @@
-"""A refused start changes nothing on disk (S-21), and a directory that Kafka only formatted starts."""
+"""A node that refuses to start changes nothing on disk (S-21). A directory only formatted by Kafka is accepted."""
 
 import os
 import shutil

@@ -33,7 +33,7 @@ class Scenario:
 
     @property
     def bootstrap(self) -> str:
-        """The brokers that are running."""
+        """A `bootstrap.servers` value with only the running brokers."""
         nodes = [self.cluster.nodes[node] for node in self.cluster.broker_ids if self.cluster.is_running(node)]
         return ",".join(f"{node.host}:{node.kafka_port}" for node in nodes)
 
@@ -101,11 +101,11 @@ class Scenario:
         return self.cluster.directory / f"backup-{node}"
 
     def metric(self, node: int, name: str) -> float | None:
-        """A metric of one node."""
+        """Returns the value of a metric on one node."""
         return http.metric(self.cluster.nodes[node].http, name)
 
     def logged(self, node: int, text: str) -> bool:
-        """Whether a node has ever logged this."""
+        """Returns whether the node's log contains `text`."""
         return text in self.cluster.log_path(node).read_text()
 
     def await_leader(self, leader: int) -> None:
@@ -114,7 +114,7 @@ class Scenario:
         until(f"leader {leader}", LIMIT_S, lambda: (it := topics.describe(client, TOPIC)) and it[0].leader == leader)
 
     def elect_longest_log(self) -> None:
-        """Runs the documented command on a partition that waits for it."""
+        """Waits until the partition is leaderless and all logs are reported, then requests an unclean election."""
         running = [node for node in self.cluster.broker_ids if self.cluster.is_running(node)]
         until("log reports", LIMIT_S, lambda: all(self.logged(node, "reported logs") for node in running))
         self.await_leader(NO_LEADER)
@@ -122,7 +122,7 @@ class Scenario:
         subprocess.run(command, check=True, timeout=LIMIT_S)
 
     def assert_healed(self) -> None:
-        """The partition accepts a write, and all replicas hold exactly the acknowledged records."""
+        """Checks that the partition accepts a write and that all replicas hold exactly the acknowledged records."""
         topics.wait_in_sync(self.cluster, TOPIC)
         self.produce([b"last"])
         assert [record.value for record in LogReader(self.bootstrap, TOPIC)] == [*self.acknowledged, b"last"]
@@ -238,7 +238,7 @@ def test_restore_one_node_of_a_running_cluster(begin: Begin, controllers: int, n
     if before:
         until("a new voter", LIMIT_S, lambda: quorum.voters(address).get(node, before) != before)
     topics.wait_in_sync(run.cluster, "created-later")
-    # The next node's absence makes the restored one necessary for the quorum or the ISR.
+    # Stop another node, so that the quorum or the minimum ISR depends on the restored one.
     topics.wait_in_sync(run.cluster, TOPIC)
     run.stop(node + 1)
     run.produce([b"without one"])

@@ -21,7 +21,7 @@ def quorum(request: pytest.FixtureRequest, start_cluster: Callable[..., OttlaPro
 
 
 def _voters(cluster: OttlaProcesses) -> list[int]:
-    """The active controller first."""
+    """Returns the ids of the voters, the active controller first."""
     active = until("an active controller", LIMIT_S, cluster.active_controller)
     return [active, *(node.id for node in cluster.nodes.values() if node.is_controller and node.id != active)]
 

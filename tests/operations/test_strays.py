@@ -16,7 +16,7 @@ CONTROLLER = 101
 
 
 class Site(Operator):
-    """Two brokers and one controller that can be taken back in time."""
+    """Two brokers and one controller, with helpers to restore the controller from an older backup."""
 
     def back_up_controller(self) -> None:
         self.cluster.stop(CONTROLLER)
@@ -109,7 +109,7 @@ def test_forgotten_partitions_moves_and_epochs(site: Site) -> None:
     site.back_up_controller()
     site.move("moved:0=2 returned:0=1")
     site.run("topic alter grown --partitions 2")
-    for _ in range(3):  # Raises the leader epoch beyond what the backup knows.
+    for _ in range(3):  # Raise the leader epoch above the one in the backup.
         site.cluster.stop(1)
         site.cluster.restart(1)
     grown = site.write("grown", "before")

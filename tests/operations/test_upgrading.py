@@ -60,7 +60,7 @@ def _headers(stream: int, flags: int, fields: dict[str, str]) -> bytes:
 
 @pytest.fixture
 def old_controller() -> Iterator[Callable[[int, int], None]]:
-    """Stands in for a version 1 controller on a port: each call gets one gRPC status, and with 0 an empty message."""
+    """Fakes a version 1 controller that responds to every call with one gRPC status, and an empty message if OK."""
 
     def serve(port: int, status: int) -> None:
         def response(stream: int) -> bytes:
@@ -90,7 +90,7 @@ def old_controller() -> Iterator[Callable[[int, int], None]]:
         yield serve
 
 
-# A version 1 controller identifies itself without a version, and does not implement (12) the brokers' service.
+# A version 1 controller reports no version to its peers, and returns UNIMPLEMENTED (12) to new brokers.
 @pytest.mark.parametrize(("node", "status"), [(102, 0), (1, 12)], ids=["controller", "broker"])
 def test_a_new_node_exits_beside_an_old_controller(
     binary: Path, old_controller: Callable[[int, int], None], node: int, status: int

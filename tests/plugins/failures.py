@@ -1,4 +1,4 @@
-"""What a failed test leaves: the logs of its nodes, its output with the clients' logs, and a command to repeat it."""
+"""On a test failure, keeps the node and client logs and prints a command that repeats the test."""
 
 import os
 import shlex

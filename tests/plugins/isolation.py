@@ -25,7 +25,7 @@ def _is_delegated(item: pytest.Item) -> bool:
 
 def pytest_itemcollected(item: pytest.Item) -> None:
     if _is_delegated(item):
-        item.fixturenames = []  # The inner process sets them up.
+        item.fixturenames = []  # The inner pytest process sets up the fixtures.
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:

@@ -1,7 +1,7 @@
-"""Which tests run at the same time under pytest-xdist.
+"""Controls which tests run concurrently under pytest-xdist.
 
-Tests that share a cluster go to one worker, in order. Tests marked `alone` go last, to one worker, which waits until
-the other workers have finished: they hold a shared file lock while they have tests, and it takes the exclusive lock.
+Tests that share a cluster run on one worker, in order. Tests marked `alone` run last, on one worker. That worker
+takes an exclusive file lock, which the others hold in shared mode until they have finished.
 """
 
 import fcntl
@@ -22,7 +22,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> Generator[None, N
             item.add_marker(pytest.mark.xdist_group(group))
     position = {item: index for index, item in enumerate(items)}
     yield
-    # Groups take longest, so they start first.
+    # Start the xdist groups first, because they take longest.
     items.sort(key=lambda item: (_is_alone(item), not groups[item], target_of(item), position[item]))
 
 
@@ -55,5 +55,5 @@ def pytest_runtest_protocol(item: pytest.Item, nextitem: pytest.Item | None) -> 
 
 @functools.cache
 def _lock_file(worker_temp: str) -> int:
-    """The temporary directories of one run's workers have a common parent."""
+    """Opens the lock file in the parent directory that all workers of one run share."""
     return os.open(os.path.join(os.path.dirname(worker_temp), "alone.lock"), os.O_RDWR | os.O_CREAT, 0o644)

@@ -1,4 +1,4 @@
-"""Which tests run: the tier, the targets, and skips for what this machine lacks."""
+"""Selects tests by tier and target, and skips those whose requirements this machine lacks."""
 
 import functools
 import os
@@ -31,7 +31,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 def pytest_configure(config: pytest.Config) -> None:
     config.option.full |= config.option.long
-    # For the programs that tests start, and to find the verifier and the other binaries beside it.
+    # Child programs read this variable, and the verifier and other binaries are looked up next to it.
     os.environ["OTTLA_BINARY"] = str(config.option.binary.absolute())
 
 
@@ -70,7 +70,7 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_call() -> Generator[None, None, None]:
-    # The harness also serves programs, so it has an exception of its own for this.
+    # Converts the harness's `Skipped` exception, which standalone programs also use, into a pytest skip.
     try:
         return (yield)
     except Skipped as reason:

@@ -1,1 +1,1 @@
-"""Partitions that move to other brokers under load."""
+"""Tests partition reassignment under load."""

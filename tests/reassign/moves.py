@@ -1,4 +1,4 @@
-"""Asks for moves, cancels them and waits for their end: through kafka-python, or with Kafka's own tool."""
+"""Starts, cancels and awaits partition reassignments, through kafka-python or kafka-reassign-partitions."""
 
 import json
 import re
@@ -15,24 +15,24 @@ from harness import kafka, topics
 from harness.cluster import Violation
 from harness.waiting import LimitExceeded, until
 
-#: Replicas by partition.
+#: Target replicas by partition.
 Plan = Mapping[int, tuple[int, ...]]
 _TIMEOUT_MS = 20_000
 
 
 class Moves:
-    """The moves of one topic's partitions."""
+    """Manages the partition reassignments of one topic."""
 
     def __init__(self, bootstrap: str, topic: str) -> None:
         self._bootstrap, self.topic = bootstrap, topic
 
     def ask(self, plan: Mapping[int, tuple[int, ...] | None]) -> dict[int, str]:
-        """Starts moves, or cancels those whose replicas are None; what was refused, by partition."""
+        """Starts reassignments, or cancels those whose replicas are None. Returns the errors by partition."""
         rows = [(partition, replicas and list(replicas), {}) for partition, replicas in plan.items()]
         request = AlterPartitionReassignmentsRequest_v0(_TIMEOUT_MS, [(self.topic, rows, {})], {})
         response = self._send(request)
         if response.error_code:
-            raise Violation([f"moves of {self.topic} were refused: error {response.error_code}"])
+            raise Violation([f"reassigning {self.topic} failed with error {response.error_code}"])
         refused = {}
         for _, partitions, *_ in response.responses:
             for partition, error, message, *_ in partitions:
@@ -41,15 +41,15 @@ class Moves:
         return refused
 
     def start(self, plan: Plan) -> float:
-        """Starts moves, all of which must be taken; the monotonic time before."""
+        """Starts reassignments, raising if any is rejected. Returns the monotonic start time."""
         began = time.monotonic()
         refused = self.ask(plan)
         if refused:
-            raise Violation([f"the move of {self.topic}-{number}: {why}" for number, why in refused.items()])
+            raise Violation([f"reassigning {self.topic}-{number}: {why}" for number, why in refused.items()])
         return began
 
     def under_way(self) -> dict[int, tuple[list[int], list[int]]]:
-        """Added and removed replicas of the partitions that move."""
+        """Returns the (adding, removing) replicas of each ongoing reassignment."""
         response = self._send(ListPartitionReassignmentsRequest_v0(_TIMEOUT_MS, None, {}))
         return {
             partition: (list(adding), list(removing))
@@ -58,17 +58,17 @@ class Moves:
         }
 
     def wait(self, limit_s: float, but: frozenset[int] = frozenset()) -> None:
-        """Waits until nothing moves, except these partitions."""
-        until(f"the moves of {self.topic}", limit_s, lambda: not self.under_way().keys() - but, poll_s=0.1)
+        """Waits until all reassignments are complete, except those of the given partitions."""
+        until(f"reassignment of {self.topic}", limit_s, lambda: not self.under_way().keys() - but, poll_s=0.1)
 
     def replicas(self) -> dict[int, tuple[int, ...]]:
-        """The replicas of each partition."""
+        """Returns the current replicas of each partition."""
         client = topics.admin(self._bootstrap)
         found = until(f"metadata of {self.topic}", 20, lambda: topics.describe(client, self.topic))
         return {number: partition.replicas for number, partition in sorted(found.items())}
 
     def check(self, plan: Plan, limit_s: float = 20) -> None:
-        """Every partition has exactly the replicas of the plan, in its order, as every broker soon knows."""
+        """Waits until the metadata shows exactly the planned replicas, in order."""
         def wrong() -> list[str]:
             now = self.replicas()
             return [
@@ -77,7 +77,7 @@ class Moves:
             ]
 
         try:
-            until("the replicas asked for", limit_s, lambda: not wrong(), poll_s=0.2)
+            until("the planned replicas", limit_s, lambda: not wrong(), poll_s=0.2)
         except LimitExceeded as error:
             raise Violation([str(error), *wrong()]) from error
 
@@ -86,7 +86,7 @@ class Moves:
             try:
                 client = KafkaAdminClient(bootstrap_servers=self._bootstrap.split(","), request_timeout_ms=30_000)
             except KafkaError:
-                return None  # A node that is down was asked first.
+                return None  # The client tried a node that is down. Retry.
             try:
                 return client.send_request(request)
             except KafkaError:
@@ -94,31 +94,31 @@ class Moves:
             finally:
                 client.close()
 
-        return until("an answer", 30, answer)
+        return until("a response", 30, answer)
 
 
 class Tool:
-    """`kafka-reassign-partitions.sh`."""
+    """Wraps `kafka-reassign-partitions.sh`."""
 
     def __init__(self, home: Path, bootstrap: str) -> None:
         self._home, self._bootstrap = home, bootstrap
 
     def execute(self, topic: str, plan: Plan) -> str:
-        """Starts the moves of a plan."""
+        """Starts the plan's reassignments."""
         return self._with_plan(topic, plan, "--execute")
 
     def verify(self, topic: str, plan: Plan) -> tuple[int, int]:
-        """How many partitions of the plan are there, and how many are not."""
+        """Returns the numbers of completed and incomplete reassignments in the plan."""
         said = self._with_plan(topic, plan, "--verify")
         complete = len(re.findall(r"Reassignment of partition \S+ is completed", said))
         return complete, len(plan) - complete
 
     def cancel(self, topic: str, plan: Plan) -> str:
-        """Cancels what is under way of a plan."""
+        """Cancels the plan's ongoing reassignments."""
         return self._with_plan(topic, plan, "--cancel")
 
     def list(self) -> str:
-        """What moves."""
+        """Returns the tool's listing of ongoing reassignments."""
         return self._run("--list")
 
     def _with_plan(self, topic: str, plan: Plan, *arguments: str) -> str:

@@ -1,8 +1,8 @@
-"""Every partition moves to other brokers under load, and back: a topic grows and shrinks, a broker dies while
-partitions move to it, moves are cancelled, a group's offsets move.
+"""Reassigns partitions under load.
 
-No produce fails; nothing acknowledged is missing, doubled or out of order; no partition stands still; every partition
-ends on exactly the replicas it was moved to, and brokers that are no replica any more keep nothing of it.
+Covers moving every partition, changing the replication factor, cancelling, killing a target broker and moving
+`__consumer_offsets`. No produce may fail or stall, and no acknowledged record may be lost, duplicated or reordered.
+Each partition must end on exactly its target replicas, and former replicas must delete their logs.
 """
 
 import time
@@ -35,15 +35,15 @@ TOPIC, SMALL, GROUP, OFFSETS = "reassign", "reassign-small", "reassign-group", "
 REASSIGNING = "kafka_server_replicamanager_reassigningpartitions"
 SMALL_PARTITIONS = 4
 LIMIT_S = 120.0
-#: How long a partition may take no record at a change of leaders that was asked for, and at one that a death brought.
+#: The longest produce stall allowed for a planned leader change, and for a failover after SIGKILL.
 PLANNED_S, KILLED_S = 3.0, 10.0
-#: Records a second, and bytes of each.
+#: Records per second, and bytes per record.
 RATE, RECORD_BYTES = 1_000, 1_000
 
 
 @dataclass(frozen=True)
 class Size:
-    """How many partitions move, how often all of them do, and the seconds of load before the first move."""
+    """The number of partitions, the rounds of full reassignment, and the seconds of load before the first round."""
 
     partitions: int
     rounds: int
@@ -64,14 +64,14 @@ def test_partitions_move_under_load(
     if target == "compose":
         pytest.skip("the three compose nodes all hold every partition")
     require_verifier()
-    # One broker more than replicas: each partition has a broker to move to.
+    # Use one more broker than replicas, so that each partition has a broker to move to.
     cluster = start_cluster(brokers=4)
     with History(workspace / "reassign.jsonl") as history:
         Scenario(cluster, size, console, history).run()
 
 
 class Scenario:
-    """The story, on one running cluster."""
+    """The sequence of reassignment steps, run on one cluster."""
 
     def __init__(
         self, cluster: LocalCluster, size: Size, console: Console, history: History
@@ -85,7 +85,7 @@ class Scenario:
         self.tool = Tool(home, cluster.bootstrap) if home and size.with_tool else None
 
     def run(self) -> None:
-        """Tells the story and audits what it leaves."""
+        """Runs all steps under load, then audits the logs and verifies the history."""
         self._create(TOPIC, self.size.partitions, self.factor)
         self._create(SMALL, SMALL_PARTITIONS, 1)
         bootstrap, size = self.cluster.bootstrap, self.size
@@ -101,7 +101,7 @@ class Scenario:
             ):
                 began = time.monotonic()
                 chapter()
-                time.sleep(1)  # What stands still now, did not when it was last acknowledged.
+                time.sleep(1)  # Give a stall caused by this step time to show.
                 what = f"{chapter.__name__[1:].replace('_', ' ')}, {time.monotonic() - began:.1f} s"
                 self._stalls(what, load, began, limit_s)
         for topic, sent in ((TOPIC, load), (SMALL, small)):
@@ -111,9 +111,9 @@ class Scenario:
             raise Violation(against)
 
     def _everything_moves(self) -> None:
-        """Each partition leaves the broker that leads it for the one that has none of it."""
+        """Moves each partition from its preferred leader to the broker that has no replica of it."""
         plan, tool = self._next_plan(), self.tool
-        self.tool = None  # Once is enough: each call of it starts a JVM.
+        self.tool = None  # Use the tool only in the first round, because each call starts a JVM.
         if tool is None:
             began = self.moves.start(plan)
         else:
@@ -135,7 +135,7 @@ class Scenario:
             number: (*replicas, *(b for b in self.brokers if b not in replicas))[: self.factor]
             for number, replicas in alone.items()
         }
-        # Back to one replica, and not the first: the leader has to go too.
+        # Shrink to the last replica, which also forces a leader change.
         shrunk = {number: replicas[-1:] for number, replicas in grown.items()}
         for plan in (grown, shrunk):
             moves.start(plan)
@@ -143,13 +143,13 @@ class Scenario:
             self._settled(moves, plan)
 
     def _moves_are_cancelled(self) -> None:
-        """Cancelled in flight: each partition is where it was, or where it went, and nowhere else."""
+        """Cancels ongoing reassignments. Each partition must end on either its original or its target replicas."""
         before, plan = self.moves.replicas(), self._next_plan()
         self.moves.start(plan)
         refused = self.moves.ask(dict.fromkeys(plan))
         if self.moves.under_way():
-            raise Violation([f"moves are under way after they were cancelled: {self.moves.under_way()}"])
-        time.sleep(1)  # Whoever is asked for metadata may be a little behind.
+            raise Violation([f"reassignments continue after cancellation: {self.moves.under_way()}"])
+        time.sleep(1)  # The queried broker's metadata may lag slightly.
         now = self.moves.replicas()
         strays = [
             f"{TOPIC}-{number} was on {before[number]}, a move to {plan[number]} was cancelled, it is on {replicas}"
@@ -158,11 +158,11 @@ class Scenario:
         ]
         if strays:
             raise Violation(strays)
-        self.console.step(f"{len(plan) - len(refused)} of {len(plan)} moves cancelled in flight, the others were over")
+        self.console.step(f"{len(plan) - len(refused)} of {len(plan)} reassignments cancelled; the rest had completed")
         self._settled(self.moves, now)
 
     def _a_broker_dies(self) -> None:
-        """While half of the partitions move to it; what it was to get waits for it, or is cancelled."""
+        """Kills a target broker. Half of its reassignments are cancelled, and the rest finish after it restarts."""
         before, victim = self.moves.replicas(), self.brokers[-1]
         plan = self._next_plan()
         self.moves.start(plan)
@@ -178,7 +178,8 @@ class Scenario:
         self.cluster.restart(victim)
         self.moves.wait(LIMIT_S)
         self.console.step(
-            f"broker {victim} killed: {len(cancelled)} moves to it cancelled, {len(waiting)} ended after its return"
+            f"killed broker {victim}: {len(cancelled)} reassignments cancelled, {len(waiting)} completed after its "
+            "restart"
         )
         now = self.moves.replicas()
         for number, replicas in cancelled.items():
@@ -188,16 +189,16 @@ class Scenario:
         self._settled(self.moves, now)
 
     def _counted(self, moving: int) -> None:
-        """The leaders' metric says how many partitions are still on their way."""
+        """Waits until the ReassigningPartitions metric, summed over all nodes, equals `moving`."""
         if isinstance(self.cluster, OttlaProcesses):
             nodes = self.cluster.nodes.values()
             until(
-                f"{REASSIGNING} says {moving}", 10,
+                f"{REASSIGNING} = {moving}", 10,
                 lambda: sum(http.metric(node.http, REASSIGNING) or 0 for node in nodes) == moving, poll_s=0.1,
             )
 
     def _a_groups_offsets_move(self) -> None:
-        """What a group has committed is served by the coordinators' new brokers."""
+        """Reassigns `__consumer_offsets` and checks that the new coordinator returns the committed offsets."""
         consumer = Consumer({
             "bootstrap.servers": self.cluster.bootstrap, "group.id": GROUP, "enable.auto.commit": False, "log_level": 2,
         })
@@ -217,7 +218,7 @@ class Scenario:
 
     @staticmethod
     def _committed(consumer: Consumer, wanted: list[TopicPartition]) -> list[TopicPartition]:
-        """What the group has committed; librdkafka leaves it to its user to ask again where a coordinator moved."""
+        """Fetches committed offsets, retrying on NOT_COORDINATOR because librdkafka does not."""
         found: list[TopicPartition] = []
 
         def told() -> bool:
@@ -228,21 +229,21 @@ class Scenario:
                     raise
             return bool(found)
 
-        until("the moved coordinator answers", 10, told, poll_s=0.1)
+        until("a response from the new coordinator", 10, told, poll_s=0.1)
         return found
 
     def _next_plan(self) -> Plan:
         return self._plan(self.moves)
 
     def _plan(self, moves: Moves) -> Plan:
-        """The first replica goes, and the missing broker comes last."""
+        """Returns a plan that removes each partition's first replica and appends the unused broker."""
         return {
             number: (*replicas[1:], *(b for b in self.brokers if b not in replicas))
             for number, replicas in moves.replicas().items()
         }
 
     def _settled(self, moves: Moves, plan: Plan) -> None:
-        """The replicas are those of the plan, all in sync; no other broker has a directory of the partition."""
+        """Checks that the planned replicas are in sync and that no other broker has the partition's directory."""
         moves.check(plan)
         topics.wait_in_sync(self.cluster, moves.topic)
 
@@ -268,12 +269,12 @@ class Scenario:
         longest = max(longest_stalls(load.acks, since).values(), default=0.0)
         waited = load.acks.oldest_wait(time.monotonic())
         self.console.step(
-            f"{what}: {load.acks.acked:,} acknowledged, longest stall of a partition {longest:.2f} s, "
-            f"the oldest record waits since {waited:.2f} s"
+            f"{what}: {load.acks.acked:,} acknowledged, longest partition stall {longest:.2f} s, oldest pending "
+            f"record {waited:.2f} s"
         )
         problems = [f"produce: {error}" for error in load.acks.errors]
         if max(longest, waited) > limit_s:
-            problems.append(f"{what}: a partition stood still for more than {limit_s} s")
+            problems.append(f"{what}: a partition stalled for more than {limit_s} s")
         if problems:
             raise Violation(problems)
 

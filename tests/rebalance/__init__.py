@@ -1,1 +1,1 @@
-"""Groups of twenty under load while members join, leave, die and come back."""
+"""Tests consumer group rebalances under load while members join, leave, crash and restart."""

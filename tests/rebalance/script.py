@@ -1,4 +1,4 @@
-"""What happens to one group: who joins, leaves, dies and returns, and how long the group needs for each."""
+"""Runs a sequence of membership changes on one group and times each rebalance."""
 
 import math
 import time
@@ -8,25 +8,25 @@ from groups.group import Group, Host, Member
 from harness.console import Console
 from harness.waiting import LimitExceeded, until
 
-#: Kafka's shortest, so that a death is noticed soon.
+#: The minimum session timeout that Kafka allows by default, so that crashes are detected quickly.
 SESSION_MS = 6_000
 _SETTLE_LIMIT_S = 60.0
-#: Members of one process.
+#: Number of members per host process.
 _PER_HOST = 5
-#: One member in so many is static.
+#: One in this many members is static.
 _STATIC_SHARE = 4
 
 
 @dataclass(frozen=True)
 class Change:
-    """A cause and the time until the group was whole again."""
+    """A membership change and the time until the group was balanced again."""
 
     kind: str
     seconds: float
 
 
 class Script:
-    """The life of one group."""
+    """The sequence of membership changes for one group."""
 
     def __init__(self, group: Group, members: int, rounds: int, console: Console) -> None:
         self.group = group
@@ -38,7 +38,7 @@ class Script:
         self._next = 1
 
     def play(self) -> list[str]:
-        """Runs it; what went wrong."""
+        """Runs all membership changes and returns any failures."""
         self._hosts = [self.group.new_host() for _ in range(math.ceil(self._members / _PER_HOST))]
         try:
             self._gather()
@@ -53,7 +53,7 @@ class Script:
         return []
 
     def _gather(self) -> None:
-        """Half of the members at once, then some one by one, then the rest at once."""
+        """Starts half of the members together, then a few one by one, then the rest together."""
         statics = self._members // _STATIC_SHARE
         began = time.monotonic()
         for number in range(statics):
@@ -86,7 +86,7 @@ class Script:
         self._settled("one leaves" if count == 1 else "several leave", began)
 
     def _restart_static(self) -> None:
-        """It goes without leaving and comes back with the same instance id: the others keep what they have."""
+        """Restarts a static member with the same instance id, which should not affect the other members."""
         member = self._static.pop(0)
         began = time.monotonic()
         self.group.close(member)
@@ -95,7 +95,7 @@ class Script:
         self._settled("static returns", began)
 
     def _kill(self) -> None:
-        """A process dies with its members; their session runs out, and the others take over."""
+        """Kills a host process. Its members' sessions expire and their partitions are reassigned."""
         if not self._mortal:
             self._mortal.append(self.group.new_host())
             self._join(1, self._mortal)

@@ -1,9 +1,8 @@
-"""Members of consumer groups join, leave, die and come back while records flow.
+"""Members of consumer groups join, leave, crash and restart under load.
 
-One group rebalances eagerly (range), one eagerly with round robin, one cooperatively; a fourth part of each group's
-members is static. No record is missed; none is read again but those whose position was not stored when its partition
-changed hands; no partition has two owners. Prints how long each kind of rebalance took, from its cause until every
-partition had an owner again and the members even shares.
+The groups use the range, round-robin and cooperative-sticky assignors, and a quarter of the members are static. No
+record may be missed, only uncommitted records may be redelivered, and no partition may have two owners. Prints the
+time from each kind of membership change until the assignment is balanced again.
 """
 
 import statistics
@@ -31,9 +30,9 @@ from rebalance.script import SESSION_MS, Script
 pytestmark = [pytest.mark.isolated(), pytest.mark.targets()]
 
 TOPIC = "rebalance"
-#: A group's name and what its members prefer.
+#: The assignment strategy of each group, by group name.
 PROTOCOLS = {"range": "range", "roundrobin": "roundrobin", "cooperative": "cooperative-sticky"}
-#: Records a second.
+#: Produce rate in records per second.
 RATE = 1_000
 
 
@@ -71,7 +70,7 @@ def test_rebalances_under_load(
 
 
 def _play(scripts: Sequence[Script], together: bool) -> list[str]:
-    """Runs the scripts; each group stays while the others have their turn."""
+    """Runs the scripts concurrently or in turn. A group keeps consuming after its script has finished."""
     play: Callable[[Script], list[str]] = Script.play
     if not together:
         return [violation for script in scripts for violation in play(script)]
@@ -95,9 +94,9 @@ def _report_group(console: Console, group: Group, reading: Reading) -> None:
     refused = ", ".join(f"{count} with error {code}" for code, count in sorted(reading.refused.items())) or "none"
     unowned = reading.unowned_s or [0.0]
     console.step(
-        f"{group.name}: {len(group.members)} members in all; {len(reading.places):,} records, {reading.again:,} of "
-        f"them again; commits refused: {refused}; {reading.lost} partitions lost; {len(unowned)} changes of owner, "
-        f"without one for {statistics.median(unowned) * 1000:,.0f} ms in the median, {max(unowned) * 1000:,.0f} at most"
+        f"{group.name}: {len(group.members)} members in total; {len(reading.places):,} records, {reading.again:,} "
+        f"redelivered; failed commits: {refused}; {reading.lost} partitions lost; {len(unowned)} handovers, median "
+        f"gap {statistics.median(unowned) * 1000:,.0f} ms, maximum {max(unowned) * 1000:,.0f} ms"
     )
 
 
@@ -109,4 +108,4 @@ def _report(console: Console, scripts: Sequence[Script]) -> None:
             took[change.kind].append(change.seconds * 1000)
         for kind, times in took.items():
             rows.append((script.group.name, kind, len(times), statistics.median(times), max(times)))
-    console.table(("group", "rebalance", "times", "median, ms", "maximum, ms"), rows)
+    console.table(("group", "rebalance", "times", "median (ms)", "maximum (ms)"), rows)

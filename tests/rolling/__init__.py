@@ -1,1 +1,1 @@
-"""Rolling restarts under load: nobody but the clock may notice."""
+"""Tests that rolling restarts under load cause only brief stalls and no client errors."""

@@ -1,7 +1,7 @@
-"""The nodes restarted one after the other with SIGTERM, again and again, under a producer and two consumer groups.
+"""Restarts the nodes in turn with SIGTERM while a producer and two consumer groups run.
 
-Each node ends in order, starts again, and every replica is in sync before the next one. No produce fails; in the log
-nothing is lost, doubled or out of order; each group sees every record and its committed offsets never move back.
+Each restart waits until all replicas are in sync. No produce may fail, and no record may be lost, duplicated or
+reordered. Each group must receive every record, and its committed offsets must never decrease.
 """
 
 import itertools
@@ -32,25 +32,25 @@ pytestmark = [pytest.mark.alone, pytest.mark.isolated(), pytest.mark.targets(), 
 
 TOPIC = "rolling"
 PARTITIONS = 12
-#: Records a second.
+#: Produce rate in records per second.
 RATE = 1_200
 #: The longest stall of a partition that is allowed (F-4).
 _STALL_MS = 3_000
 _CLIENT_CONFIG = {"librdkafka": {
-    # A member that gets stuck does so rarely, so every run writes the logs that would explain it.
+    # Always write debug logs, because a stuck member is rare and hard to reproduce.
     "debug": "cgrp,protocol,broker", "log_level": 7,
     # Avoids a deadlock inside librdkafka: see "Known client bugs" in docs/reference/reliability.md.
     "metadata.recovery.strategy": "none",
 }}
-#: Load between two restarts.
+#: Seconds of undisturbed load between restarts.
 _CALM_S = 1.0
-#: What the history calls a restart.
+#: The fault name of a restart in the verifier history.
 _FAULT = "graceful restart"
 
 
 @dataclass(frozen=True)
 class Restart:
-    """One restart, in seconds."""
+    """The timings of one restart, in seconds."""
 
     node: int
     led: int
@@ -69,7 +69,7 @@ def test_rolling_restarts(cluster: Cluster, console: Console, workspace: Path, c
         "rolling-cooperative", cluster.bootstrap, TOPIC, PARTITIONS, workspace,
         {"partition.assignment.strategy": "cooperative-sticky"},
     )
-    # Members of a group must know one protocol in common, and kafka-python knows eager ones only.
+    # This group rebalances eagerly: members need a common protocol, and kafka-python 2 has no cooperative one.
     mixed = Group("rolling-mixed", cluster.bootstrap, TOPIC, PARTITIONS, workspace)
     history = History(workspace / "rolling.jsonl")
     history.begin("rolling", [_FAULT], WANTED)
@@ -125,7 +125,7 @@ def _restart(cluster: Cluster, node: int, history: History) -> Restart:
 
 
 def _report_restart(console: Console, number: str, restart: Restart, acks: AckLog) -> None:
-    # Restarts do not overlap, and a stall is over soon after its cause: what was acknowledged since belongs here.
+    # Restarts do not overlap, so every stall since this restart began is attributed to it.
     stall = _longest(stalls(acks, since=restart.began), restart.began)
     calm = _longest(stalls(acks, since=restart.began - _CALM_S, until=restart.began), restart.began)
     role = ", the active controller" if restart.was_controller else ""
@@ -174,16 +174,16 @@ def _report_group(
     refused = ", ".join(f"{count} with error {code}" for code, count in sorted(reading.refused.items())) or "none"
     owners = sum(event.partition < 0 for m in group.members for event in m.events if event.kind == event.kind.ASSIGNED)
     console.step(
-        f"{group.name}: {len(reading.places):,} records, {reading.again:,} of them again; {owners} assignments; "
-        f"commits refused: {refused}; offsets asked for {watch.answers:,} times; from send to delivery "
-        f"{statistics.median(delays) * 1000:,.0f} ms in the median, {max(delays) * 1000:,.0f} ms at most"
+        f"{group.name}: {len(reading.places):,} records, {reading.again:,} redelivered; {owners} assignments; failed "
+        f"commits: {refused}; {watch.answers:,} offset fetches; end-to-end latency: median "
+        f"{statistics.median(delays) * 1000:,.0f} ms, maximum {max(delays) * 1000:,.0f} ms"
     )
 
 
 def _report(console: Console, restarts: list[Restart], acks: AckLog) -> None:
     worst = longest_stalls(acks, since=restarts[0].began)
     console.table(
-        ("partition", "longest stall, ms"), [(partition, stall * 1000) for partition, stall in worst.items()]
+        ("partition", "longest stall (ms)"), [(partition, stall * 1000) for partition, stall in worst.items()]
     )
     rows = []
     for name, values in (
@@ -191,4 +191,4 @@ def _report(console: Console, restarts: list[Restart], acks: AckLog) -> None:
         ("ready to in sync", [r.in_sync for r in restarts]),
     ):
         rows.append((name, statistics.median(values) * 1000, max(values) * 1000))
-    console.table(("of a restart", "median, ms", "maximum, ms"), rows)
+    console.table(("restart phase", "median (ms)", "maximum (ms)"), rows)

@@ -1,1 +1,1 @@
-"""The checkers checked: each must find the fault it is there for."""
+"""Tests the checkers themselves: each must detect the violations that it exists for."""

@@ -1,4 +1,4 @@
-"""`harness.audit` and `harness.acks` on histories made by hand."""
+"""Tests `harness.audit` and `harness.acks` with hand-written logs."""
 
 from collections.abc import Iterator
 
@@ -9,7 +9,7 @@ from harness.logread import Record
 
 
 class _Log:
-    """A reader of a log with one partition that holds these record numbers at offsets 0, 1, 2, …"""
+    """A fake `LogReader` with one partition that holds the given record numbers from offset 0."""
 
     def __init__(self, *numbers: int, skipping: int | None = None) -> None:
         self._numbers, self._skipping = numbers, skipping
@@ -22,34 +22,34 @@ class _Log:
 
 
 def _found(log: _Log, promised: dict[int, tuple[int, int]], sent: int) -> list[str]:
-    """The kinds of violation found."""
+    """Audits the log and returns the kind of each violation."""
     audited = audit(log, promised, lambda: sent, number_of)  # type: ignore[arg-type]
     return [violation.partition(":")[0] for violation in audited.violations]
 
 
 class TestAuditFinds:
-    def test_nothing_where_nothing_is_wrong(self) -> None:
+    def test_nothing_in_a_correct_log(self) -> None:
         assert _found(_Log(0, 1, 2), {0: (0, 0), 1: (0, 1), 2: (0, 2)}, 3) == []
 
-    def test_nothing_wrong_with_an_unacknowledged_record_in_the_log_or_not(self) -> None:
+    def test_nothing_when_unacknowledged_records_are_present_or_absent(self) -> None:
         assert _found(_Log(0, 2), {0: (0, 0)}, 4) == []
 
-    def test_an_acknowledged_record_that_is_not_there(self) -> None:
+    def test_a_lost_record(self) -> None:
         assert _found(_Log(0, 1), {0: (0, 0), 1: (0, 1), 2: (0, 2)}, 3) == ["LOST"]
 
-    def test_a_record_twice(self) -> None:
+    def test_a_duplicate(self) -> None:
         assert _found(_Log(0, 1, 1), {0: (0, 0), 1: (0, 1)}, 2) == ["duplicate"]
 
-    def test_an_unacknowledged_record_twice(self) -> None:
+    def test_an_unacknowledged_duplicate(self) -> None:
         assert _found(_Log(0, 1, 1), {0: (0, 0)}, 2) == ["duplicate"]
 
     def test_records_out_of_order(self) -> None:
         assert _found(_Log(0, 2, 1), {0: (0, 0), 1: (0, 2), 2: (0, 1)}, 3) == ["order"]
 
-    def test_a_record_elsewhere_than_acknowledged(self) -> None:
+    def test_a_record_at_the_wrong_offset(self) -> None:
         assert _found(_Log(0, 1), {0: (0, 0), 1: (0, 5)}, 2) == ["moved"]
 
-    def test_a_record_acknowledged_without_an_offset_only_where_it_is_missing_or_in_another_partition(self) -> None:
+    def test_a_lost_or_moved_record_that_was_acknowledged_without_an_offset(self) -> None:
         assert _found(_Log(0, 1), {0: (0, 0), 1: (0, ANYWHERE)}, 2) == []
         assert _found(_Log(0), {0: (0, 0), 1: (0, ANYWHERE)}, 2) == ["LOST"]
         assert _found(_Log(0, 1), {0: (0, 0), 1: (1, ANYWHERE)}, 2) == ["moved"]
@@ -57,18 +57,18 @@ class TestAuditFinds:
     def test_a_record_that_was_never_sent(self) -> None:
         assert _found(_Log(0, 7), {0: (0, 0)}, 2) == ["phantom"]
 
-    def test_an_offset_that_is_missing(self) -> None:
+    def test_an_offset_gap(self) -> None:
         assert _found(_Log(0, 1, 2, skipping=1), {0: (0, 0), 2: (0, 2)}, 3) == ["gap"]
 
 
 class TestStalls:
-    def test_the_wait_begins_with_the_sending_or_the_acknowledgement_before(self) -> None:
+    def test_a_stall_starts_at_the_send_or_the_previous_acknowledgement(self) -> None:
         acks = AckLog()
         for sent, acked in ((0.0, 0.5), (0.1, 2.0), (9.0, 9.2)):
             acks.acknowledged(acks.sent(sent), 3, len(acks) - 1, acked)
         assert longest_stalls(acks) == {3: 1.5}
 
-    def test_acknowledgements_before_the_moment_do_not_count(self) -> None:
+    def test_acknowledgements_before_since_are_ignored(self) -> None:
         acks = AckLog()
         for sent, acked in ((0.0, 5.0), (6.0, 6.25)):
             acks.acknowledged(acks.sent(sent), 0, len(acks) - 1, acked)

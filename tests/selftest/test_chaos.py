@@ -1,4 +1,4 @@
-"""The parts of `chaos` that decide: who gets which fault, and what a history says of stalls."""
+"""Tests the fault scheduling, stall statistics and event detection of `chaos`."""
 
 import tempfile
 from pathlib import Path
@@ -23,18 +23,18 @@ def _nemesis(seed: int) -> Nemesis:
 
 class TestDealing:
     def setup_method(self) -> None:
-        # Roles are asked of a cluster, which there is none of here.
+        # There is no real cluster, so stub the role lookup.
         kinds.processes  # noqa: B018 - registers the faults.
         self.nemesis = _nemesis(7)
         self.nemesis.role_of = lambda role, free: min(free)  # type: ignore[method-assign]
 
-    def test_every_fault_comes_before_any_comes_again(self) -> None:
+    def test_every_fault_is_drawn_before_any_repeats(self) -> None:
         dealt: list[str] = []
         while len(dealt) < len(FAULTS):
             dealt += [of.name for of, _ in self.nemesis.acts(self.nemesis.deal())]
         assert set(dealt[:len(FAULTS)]) == set(FAULTS)
 
-    def test_no_two_faults_take_hold_of_the_same(self) -> None:
+    def test_concurrent_faults_never_share_a_resource(self) -> None:
         for _ in range(300):
             taken: set[tuple[Harm, int]] = set()
             acts = self.nemesis.acts(self.nemesis.deal())
@@ -68,17 +68,17 @@ class TestStalls:
 
 class TestWatching:
     def _events(self, *leaders: int) -> dict[str, int]:
-        """What is noted where these lead a partition one after the other, -1 for nobody."""
+        """Returns the events recorded for a sequence of partition leaders, where -1 means no leader."""
         with tempfile.TemporaryDirectory() as directory, History(Path(directory) / "h") as history:
             watch = Watch(None, ("t",), history)  # type: ignore[arg-type]
             for leader in leaders:
                 watch.take({"t": {0: Partition(leader, (1, 2, 3), (1, 2, 3))}})
             return watch.events
 
-    def test_a_leader_that_comes_back_is_no_change(self) -> None:
+    def test_a_returning_leader_is_not_a_change(self) -> None:
         assert self._events(1, -1, 1) == {}
 
-    def test_another_one_is_also_after_a_moment_without_any(self) -> None:
+    def test_a_new_leader_after_a_leaderless_period_is_a_change(self) -> None:
         assert self._events(1, -1, -1, 2) == {"leader-change": 1}
 
 

@@ -1,4 +1,4 @@
-"""`groups.verdict` and the verifier on what members saw, made by hand."""
+"""Tests `groups.verdict` and the verifier with hand-written member events."""
 
 import tempfile
 from pathlib import Path
@@ -14,14 +14,14 @@ from harness.history import History, judge, place, verifier
 
 
 class _History:
-    """Events of some members, a second apart in the order of the calls."""
+    """Builds member events, timestamped one second apart in call order."""
 
     def __init__(self) -> None:
         self._now = 0.0
         self.members: dict[str, SimpleNamespace] = {}
 
     def tell(self, name: str, kind: Kind, *offsets: int) -> "_History":
-        """Events of partition 0; the number of a record is its offset."""
+        """Adds events for partition 0. Each record's number equals its offset."""
         for offset in offsets or (-1,):
             self._now += 1
             number = offset if kind == Kind.RECORD else -1
@@ -52,17 +52,17 @@ def _owner(name: str, *records: int, stored: int | None = None, history: _Histor
 
 
 class TestVerdictFinds:
-    def test_nothing_where_what_was_not_stored_is_read_again(self) -> None:
+    def test_nothing_when_uncommitted_records_are_redelivered(self) -> None:
         history = _owner("a", 0, 1, 2, stored=1).tell("a", Kind.REVOKED)
         found = _owner("b", 1, 2, 3, history=history).read()
         assert (found.violations, found.again) == ([], 2)
         assert unread(found, {number: (0, number) for number in range(4)}) == []
 
-    def test_stored_records_that_are_read_again(self) -> None:
+    def test_redelivered_committed_records(self) -> None:
         history = _owner("a", 0, 1, 2, stored=3).tell("a", Kind.REVOKED)
-        assert "3 was stored" in _owner("b", 2, 3, history=history).read().violations[0]
+        assert "3 was committed" in _owner("b", 2, 3, history=history).read().violations[0]
 
-    def test_records_that_nobody_read(self) -> None:
+    def test_skipped_records(self) -> None:
         history = _owner("a", 0, 1).tell("a", Kind.REVOKED)
         found = _owner("b", 3, history=history).read()
         assert "only 2 was reached" in found.violations[0]
@@ -72,24 +72,24 @@ class TestVerdictFinds:
         assert "instead of 1" in _owner("a", 0, 2).read().violations[0]
         assert "instead of 1" in _owner("a", 0, 0).read().violations[0]
 
-    def test_two_owners_at_once(self) -> None:
+    def test_two_concurrent_owners(self) -> None:
         assert "G-3" in _owner("b", 1, history=_owner("a", 0)).read().violations[0]
 
-    def test_no_second_owner_where_the_first_died_or_was_told_that_it_lost_its_place(self) -> None:
+    def test_nothing_when_the_previous_owner_was_killed_or_evicted(self) -> None:
         assert _owner("b", 0, history=_owner("a", 0).kill("a")).read().violations == []
         assert _owner("b", 0, history=_owner("a", 0).tell("a", Kind.LOST)).read().violations == []
 
-    def test_a_record_for_somebody_who_does_not_own_the_partition(self) -> None:
+    def test_a_record_delivered_to_a_non_owner(self) -> None:
         found = _owner("a", 0).tell("a", Kind.REVOKED).tell("a", Kind.RECORD, 1).read()
         assert "nobody's" in found.violations[0]
 
 
 @pytest.mark.skipif(not verifier().exists(), reason="ottla-verifier is not built")
 class TestJudged:
-    """The history that members leave, as the verifier takes it."""
+    """Runs the verifier on histories converted from member events."""
 
     def _judge(self, history: _History, committed: int) -> str:
-        """In the end this offset is read from outside."""
+        """Appends an offset fetch that returns `committed`, and returns the verifier's output."""
         with tempfile.TemporaryDirectory() as directory:
             path = Path(directory) / "run.jsonl"
             with History(path) as run:
@@ -102,17 +102,17 @@ class TestJudged:
     def _committed(self) -> _History:
         return _owner("a", 0, 1, 2).tell("a", Kind.COMMITTING, 3).tell("a", Kind.COMMITTED, 3)
 
-    def test_an_offset_that_was_confirmed_must_not_go_back(self) -> None:
+    def test_a_committed_offset_must_not_decrease(self) -> None:
         assert "K-20" not in self._judge(self._committed(), 3)
         assert "K-20" in self._judge(self._committed(), 2)
 
-    def test_whoever_commits_still_owns_the_partition(self) -> None:
+    def test_a_successful_commit_implies_ownership(self) -> None:
         history = _owner("b", 1, history=_owner("a", 0)).tell("a", Kind.COMMITTING, 1)
         history.tell("b", Kind.COMMITTING, 2).tell("b", Kind.COMMITTED, 2)
         assert "K-21" not in self._judge(history, 2)
         assert "K-21" in self._judge(history.tell("a", Kind.COMMITTED, 1), 2)
 
-    def test_a_commit_of_one_who_has_lost_its_place_proves_nothing(self) -> None:
+    def test_a_commit_after_eviction_does_not_imply_ownership(self) -> None:
         history = _owner("b", 1, history=_owner("a", 0)).tell("a", Kind.COMMITTING, 1).tell("a", Kind.LOST)
         history.tell("b", Kind.COMMITTING, 2).tell("b", Kind.COMMITTED, 2)
         assert "K-21" not in self._judge(history.tell("a", Kind.COMMITTED, 1), 2)

@@ -1,4 +1,4 @@
-"""`harness.history` writes the lines that the Rust recorder writes: both are compared with one golden file."""
+"""Checks `harness.history` against the golden file that the Rust recorder is also tested with."""
 
 import itertools
 import json
@@ -11,7 +11,7 @@ GOLDEN = Path(__file__).parents[2] / "tests/crates/verifier/golden/format/every-
 
 
 def write(path: Path) -> None:
-    """A line of every kind."""
+    """Writes a history with every kind of line."""
     ticks = itertools.count(10, 10)
     with History(path, clock=lambda: next(ticks)) as history:
         history.begin("every op", ["cut"], ["leader-change"], {"t": {"trimmed": True}}, heal_limit_ms=1000)

@@ -1,4 +1,4 @@
-"""Every module can be imported: what CI does not run must not rot either."""
+"""Imports every module, to catch broken imports in programs that CI does not run."""
 
 import importlib
 import pkgutil

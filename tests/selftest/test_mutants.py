@@ -1,4 +1,4 @@
-"""The catalogue of mutants, the crate that plants them and the page about them name the same ones."""
+"""Checks that the catalogue, the mutants crate and the documentation list the same mutants."""
 
 import json
 import re
@@ -24,7 +24,7 @@ class TestLists:
         lines = re.findall(r"^\| (MU-\d+) \|.*$", PAGE.read_text(), re.MULTILINE)
         assert [mutant.name for mutant in MUTANTS] == lines
 
-    def test_an_update_changes_what_ran_and_nothing_else(self) -> None:
+    def test_an_update_changes_only_the_given_cells(self) -> None:
         with tempfile.TemporaryDirectory() as directory:
             path = Path(directory) / "page.md"
             path.write_text(PAGE.read_text())
@@ -36,7 +36,7 @@ class TestLists:
 
 
 def _simulator(code: int, *results: tuple[str, str | None]) -> list[str]:
-    """A program that prints these results (a name and what noticed it) and ends with `code`."""
+    """Returns a fake simulator command that prints (mutant, detected by) results and exits with `code`."""
     lines = [
         json.dumps({"mutant": name, "caught_by": by, "says": by, "seeds": 1, "events": 1, "seconds": 1.0})
         for name, by in results
@@ -45,13 +45,13 @@ def _simulator(code: int, *results: tuple[str, str | None]) -> list[str]:
 
 
 class TestSimulation:
-    def test_results_count_once_the_code_as_it_is_was_tried_too(self) -> None:
+    def test_results_with_a_baseline_run_are_accepted(self) -> None:
         found = list(simulation.results(_simulator(0, ("MU-1", "P-2"), ("none", None))))
         assert [result.good for result in found] == [True, True]
         found = list(simulation.results(_simulator(1, ("MU-1", None), ("none", None))))
         assert [result.good for result in found] == [False, True]
 
-    def test_a_simulator_that_breaks_off_or_contradicts_itself_is_told(self) -> None:
+    def test_an_early_exit_or_a_contradictory_exit_code_raises(self) -> None:
         for command in (
             _simulator(0, ("MU-1", "P-2")), _simulator(101, ("MU-1", "P-2"), ("none", None)),
             _simulator(0, ("MU-1", None), ("none", None)), ["false"],

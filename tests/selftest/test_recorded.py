@@ -1,4 +1,4 @@
-"""What the suites write into their histories, and that the verifier finds it when the log is wrong."""
+"""Checks that the verifier accepts or rejects the histories that `harness.recorded` writes."""
 
 import tempfile
 from dataclasses import dataclass
@@ -14,43 +14,40 @@ from harness.recorded import FinalRead, Sends
 
 @dataclass(frozen=True)
 class _Message:
-    """As much of a client's message as is asked for."""
+    """A minimal fake of `confluent_kafka.Message`."""
 
     number: int
     place: int
 
     def error(self) -> None:
-        """None."""
+        """Returns None, meaning no error."""
 
     def topic(self) -> str:
-        """The only one."""
         return "t"
 
     def partition(self) -> int:
-        """The only one."""
         return 0
 
     def offset(self) -> int:
-        """Where it is."""
         return self.place
 
     def value(self) -> bytes:
-        """As `SteadyLoad` writes it."""
+        """Returns a value in the format of `SteadyLoad`."""
         return b"%012d....." % self.number
 
     def leader_epoch(self) -> int:
-        """Unknown, as librdkafka says it."""
+        """Returns -1, librdkafka's value for an unknown epoch."""
         return -1
 
 
 def _run(path: Path, *log: int) -> tuple[int, str]:
-    """Three records are sent, the last one is not acknowledged; the log holds these."""
+    """Verifies a history with three sends, the last unacknowledged, and a final read of the records in `log`."""
     with History(path) as history:
         history.begin("recorded")
         acks = AckLog(Sends(history, "load", "t"))
         for number in range(3):
             acks.sent(0.0, partition=0)
-            acks.withdraw()  # The client had no room for it the first time.
+            acks.withdraw()  # Simulate a full client queue on the first attempt.
             acks.sent(0.0, partition=0)
             if number < 2:
                 acks.answered(number, None, _Message(number, number))  # type: ignore[arg-type]
@@ -70,15 +67,15 @@ class TestJudged:
         assert found == code, said
         return said
 
-    def test_a_log_with_all_that_was_acknowledged_is_valid(self) -> None:
+    def test_a_log_with_all_acknowledged_records_is_valid(self) -> None:
         self._expect(0, 0, 1)
         self._expect(0, 0, 1, 2)
 
-    def test_a_log_that_lacks_a_record_is_not(self) -> None:
+    def test_a_lost_record_is_detected(self) -> None:
         assert "K-4" in self._expect(1, 0)
 
-    def test_nor_is_one_in_another_order(self) -> None:
+    def test_reordered_records_are_detected(self) -> None:
         assert "K-22" in self._expect(1, 1, 0)
 
-    def test_nor_is_one_with_a_record_twice(self) -> None:
+    def test_a_duplicate_is_detected(self) -> None:
         assert "K-2" in self._expect(1, 0, 1, 1)
