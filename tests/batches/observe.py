@@ -64,9 +64,9 @@ def observe(bootstrap: str, topic: str, cases: Sequence[Case]) -> list[Outcome]:
 
 def send(address: tuple[str, int], partition: int, case: Case) -> Outcome:
     query = raw.list_offsets(case.topic, partition)
-    until("a leader", 60, lambda: raw.listed_offset(wire.ask(address, raw.LIST_OFFSETS, 2, query)) == (0, 0))
+    until("a leader", 60, lambda: raw.parse_list_offsets(wire.call(address, raw.LIST_OFFSETS, 2, query)) == (0, 0))
     request = wire.produce(case.topic, {partition: case.batch.encode()}, timeout_ms=30_000)
-    response = wire.ask(address, wire.PRODUCE, 8, request, 30)[14 + len(case.topic) :]
+    response = wire.call(address, wire.PRODUCE, 8, request, 30)[14 + len(case.topic) :]
     error, _, log_append_time, _, count = struct.unpack_from(">hqqqi", response)
     indexes, at = [], 30
     for _ in range(count):
@@ -75,7 +75,7 @@ def send(address: tuple[str, int], partition: int, case: Case) -> Outcome:
         at += 6 + max(length, 0)
     request = struct.pack(">iiiibiii", -1, 0, 0, 1 << 24, 0, 0, -1, 1) + raw.text(case.topic)
     request += struct.pack(">iiiqqii", 1, partition, -1, 0, -1, 1 << 24, 0)
-    stored = wire.ask(address, wire.FETCH, 10, request, 30)[58 + len(case.topic) :]
+    stored = wire.call(address, wire.FETCH, 10, request, 30)[58 + len(case.topic) :]
     return Outcome(case, error, indexes, log_append_time, stored)
 
 

@@ -28,8 +28,8 @@ _RESULT = "outcome.json"
 def main() -> int:
     arguments = _parse()
     if arguments.list:
-        for of in FAULTS.values():
-            print(f"{of.name:20} {of.ids:12} {of.what}")
+        for fault in FAULTS.values():
+            print(f"{fault.name:20} {fault.ids:12} {fault.description}")
         return 0
     target.require_binary(arguments.binary)
     require_verifier()

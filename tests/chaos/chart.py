@@ -5,11 +5,11 @@ from html import escape
 from itertools import pairwise
 from typing import Any
 
-from chaos.fault import FAULTS, Harm
+from chaos.fault import FAULTS, Resource
 
 _WIDTH, _LEFT, _RIGHT = 1130, 74, 20
 _FLOW, _LANE, _GAP = 130, 17, 10
-_COLOURS = {Harm.PROCESS: "process", Harm.NETWORK: "network", Harm.DISK: "disk"}
+_COLOURS = {Resource.PROCESS: "process", Resource.NETWORK: "network", Resource.DISK: "disk"}
 _LEGEND = (
     ("ours", "acknowledged (Ottla client)"), ("theirs", "acknowledged (librdkafka)"), ("process", "processes"),
     ("network", "network"), ("disk", "disks and clock"), ("other", "moves"), ("stall", "stalled partitions"),
@@ -25,7 +25,7 @@ def draw(figures: Mapping[str, Any]) -> str:
         *_grid(seconds, bottom), *_flow(figures["series"], seconds), *_bars(lanes, seconds),
         *_stalls(figures["stalls"], seconds, bottom - _LANE),
     ]
-    keys = "".join(f'<li><i style="background:var(--{colour})"></i>{what}</li>' for colour, what in _LEGEND)
+    keys = "".join(f'<li><i style="background:var(--{colour})"></i>{label}</li>' for colour, label in _LEGEND)
     return (
         f'<svg viewBox="0 0 {_WIDTH} {bottom + 20}" role="img" aria-label="Throughput, faults and stalls over time">'
         f'{"".join(parts)}</svg><ul class="legend">{keys}</ul>'
@@ -88,8 +88,8 @@ def _bars(lanes: Sequence[Sequence[Mapping[str, Any]]], seconds: int) -> Iterato
     for number, lane in enumerate(lanes):
         y = _FLOW + _GAP + number * _LANE
         for fault in lane:
-            harms = FAULTS[fault["fault"]].harms
-            colour = next((_COLOURS[harm] for harm in _COLOURS if harm in harms), "other")
+            resources = FAULTS[fault["fault"]].resources
+            colour = next((_COLOURS[resource] for resource in _COLOURS if resource in resources), "other")
             left, right = _x(fault["at"], seconds), _x(fault["end"], seconds)
             probes = "; ".join(probe["seen"] for probe in fault["probes"]) or "no probe"
             title = escape(f"{fault['fault']} on {fault['target']}, stall {fault['stall_s']:.1f} s: {probes}")

@@ -13,7 +13,7 @@ from typing import Any
 from chaos import figures, keyed
 from chaos.fault import FAULTS, Fault
 from chaos.load import GROUP, OURS, PARTITIONS, THEIRS, Load
-from chaos.names import Names
+from chaos.names import TopicChurn
 from chaos.nemesis import Nemesis
 from chaos.offsets import Offsets
 from chaos.rig import Rig
@@ -23,9 +23,9 @@ from harness.cluster import Violation
 from harness.history import History
 from harness.load import number_in
 from harness.logread import LogReader
-from harness.recorded import WANTED, FinalRead
+from harness.recorded import OUTAGE_EVENTS, FinalRead
 from harness.replicas import unequal
-from harness.statements import broken
+from harness.statements import violated_invariants
 from harness.waiting import LimitExceeded, until
 
 TOPICS = (THEIRS, OURS)
@@ -58,7 +58,7 @@ class Outcome:
     seconds: float = 0.0
     #: The verifier's exit code, or None if the episode failed before verification.
     verdict: int | None = None
-    said: str = ""
+    output: str = ""
     findings: list[str] = field(default_factory=list)
     events: dict[str, int] = field(default_factory=dict)
     figures: dict[str, Any] = field(default_factory=dict)
@@ -80,7 +80,7 @@ class Outcome:
         path.write_text(json.dumps(asdict(self)))
 
 
-def play(rig: Rig, settings: Settings, directory: Path, say: Callable[[str], None]) -> Outcome:
+def play(rig: Rig, settings: Settings, directory: Path, log: Callable[[str], None]) -> Outcome:
     """Runs an episode. Failures are returned in the outcome, and the node logs are then kept."""
     outcome, began = Outcome(settings, rig.name), time.monotonic()
     random, body = Random(settings.seed), History(directory / "body.jsonl")
@@ -91,27 +91,27 @@ def play(rig: Rig, settings: Settings, directory: Path, say: Callable[[str], Non
                 config["flush.messages"] = str(2**63 - 1)
             with Load(rig.cluster.bootstrap, directory, body, settings.rate, config) as load:
                 names = (*TOPICS, keyed.KEYED)
-                nemesis = Nemesis(rig, body, _chosen(rig, settings), random, names, GROUP, say, settings.hold_s)
+                nemesis = Nemesis(rig, body, _chosen(rig, settings), random, names, GROUP, log, settings.hold_s)
                 offsets = Offsets(rig.cluster.bootstrap, GROUP, THEIRS, PARTITIONS, body)
-                with Watch(rig, TOPICS, body) as watch, Names(rig, body, settings.seed), offsets:
+                with Watch(rig, TOPICS, body) as watch, TopicChurn(rig, body, settings.seed), offsets:
                     try:
                         nemesis.run(time.monotonic() + settings.minutes * 60)
                     finally:
                         outcome.findings += nemesis.findings
                         outcome.events = watch.events
                 outcome.findings += offsets.findings
-                say("faults finished; waiting for consumers to catch up")
+                log("faults finished; waiting for consumers to catch up")
                 outcome.findings += load.finish()
             _read_all(rig, body)
             removed = keyed.final_read(rig.cluster.bootstrap, body)
-            say(f"compaction has removed {removed} records of {keyed.KEYED}")
+            log(f"compaction has removed {removed} records of {keyed.KEYED}")
             # In the containers, the log cleaner runs only every 15 seconds.
             if not removed and (rig.name != "compose" or settings.minutes >= 1):
                 outcome.findings.append(f"L-6: {keyed.KEYED} was never compacted")
             outcome.findings += _replicas(rig)
-            outcome.findings += broken(rig.binary, rig.cluster.bootstrap)
+            outcome.findings += violated_invariants(rig.binary, rig.cluster.bootstrap)
             outcome.findings += _panics(rig)
-            _judge(directory, body, nemesis, outcome, say)
+            _run_verifier(directory, body, nemesis, outcome, log)
             if not outcome.is_good:
                 raise Violation(outcome.findings)
     except Violation:
@@ -126,7 +126,7 @@ def play(rig: Rig, settings: Settings, directory: Path, say: Callable[[str], Non
 
 def _chosen(rig: Rig, settings: Settings) -> list[Fault]:
     chosen = [FAULTS[name] for name in settings.faults if rig.disks or not FAULTS[name].local]
-    return [of for of in chosen if not (settings.flush_page and of.name == "power-all")]
+    return [fault for fault in chosen if not (settings.flush_page and fault.name == "power-all")]
 
 
 def _read_all(rig: Rig, body: History) -> None:
@@ -158,22 +158,22 @@ def _panics(rig: Rig) -> list[str]:
     return found
 
 
-def _judge(
-    directory: Path, body: History, nemesis: Nemesis, outcome: Outcome, say: Callable[[str], None]
+def _run_verifier(
+    directory: Path, body: History, nemesis: Nemesis, outcome: Outcome, log: Callable[[str], None]
 ) -> None:
     """Prepends the history header and runs the verifier.
 
     The header lists the injected faults and their expected events, which are known only at the end.
     """
     whole = directory / "history.jsonl"
-    planned = sorted({name for this in nemesis.rounds for name in this.faults})
-    wanted = (*WANTED, "coordinator-move") if any(this.replaces for this in nemesis.rounds) else ()
+    planned = sorted({name for round_ in nemesis.rounds for name in round_.faults})
+    wanted = (*OUTAGE_EVENTS, "coordinator-move") if any(round_.replaces for round_ in nemesis.rounds) else ()
     with History(whole) as history:
         topics = {keyed.KEYED: {"compacted": True}}
         history.begin(f"chaos {outcome.settings.seed}", planned, wanted, topics, heal_limit_ms=_HEAL_LIMIT_MS)
     with whole.open("ab") as to, body.path.open("rb") as rest:
         shutil.copyfileobj(rest, to)
-    say("verifying the history")
-    outcome.verdict, outcome.said = histories.judge(whole)
+    log("verifying the history")
+    outcome.verdict, outcome.output = histories.run_verifier(whole)
     if outcome.verdict != 0:
         outcome.findings.append(f"ottla-verifier exited with code {outcome.verdict}")

@@ -10,7 +10,7 @@ from chaos.rig import Rig
 from harness.history import History
 
 
-class Harm(enum.Enum):
+class Resource(enum.Enum):
     """The resource that a fault affects. Concurrent faults never affect the same resource of the same node."""
 
     PROCESS = "process"
@@ -21,7 +21,7 @@ class Harm(enum.Enum):
 
 
 @dataclass
-class Act:
+class Injection:
     """One injection of a fault: its target nodes, duration and probe results."""
 
     rig: Rig
@@ -35,24 +35,24 @@ class Act:
     topics: tuple[str, ...]
     #: The fault's duration, unless the fault has its own schedule.
     seconds: float
-    say: Callable[[str], None]
+    log: Callable[[str], None]
     probes: list[str] = field(default_factory=list)
     #: Nodes that are allowed to exit because of this fault.
-    may_end: set[int] = field(default_factory=set)
+    may_exit: set[int] = field(default_factory=set)
 
     @property
     def node(self) -> int:
         """The target of a single-node fault."""
         return self.nodes[0]
 
-    def seen(self, in_force: bool, what: str) -> None:
+    def seen(self, in_force: bool, description: str) -> None:
         """Records the result of a probe, an independent check that the fault took effect."""
         self.history.note(
-            "nemesis", "fault", phase="probe", fault=self.fault, target=self.target, in_force=in_force, seen=what
+            "nemesis", "fault", phase="probe", fault=self.fault, target=self.target, in_force=in_force, seen=description
         )
         if in_force:
-            self.probes.append(what)
-        self.say(f"{self.fault} on {self.target}: {'' if in_force else 'NO EFFECT: '}{what}")
+            self.probes.append(description)
+        self.log(f"{self.fault} on {self.target}: {'' if in_force else 'NO EFFECT: '}{description}")
 
     def hold(self, seconds: float | None = None) -> None:
         """Sleeps while the fault stays active."""
@@ -72,7 +72,7 @@ class Act:
         return True
 
 
-Course = Callable[[Act], None]
+Injector = Callable[[Injection], None]
 
 
 @dataclass(frozen=True)
@@ -82,10 +82,10 @@ class Fault:
     name: str
     #: The fault's ids in docs/reference/reliability.md.
     ids: str
-    course: Course
-    harms: frozenset[Harm]
+    inject: Injector
+    resources: frozenset[Resource]
     #: Whether the fault targets all nodes instead of one.
-    everyone: bool
+    all_nodes: bool
     #: The range from which the fault's duration is drawn.
     seconds: tuple[float, float]
     #: Whether the fault requires the `namespaces` rig and cannot run in containers.
@@ -96,24 +96,24 @@ class Fault:
     replaced_after_s: float | None
 
     @property
-    def what(self) -> str:
+    def description(self) -> str:
         """The first line of the fault function's docstring, shown in `--list` and in reports."""
-        return (self.course.__doc__ or "").strip().partition("\n")[0]
+        return (self.inject.__doc__ or "").strip().partition("\n")[0]
 
 
 FAULTS: dict[str, Fault] = {}
 
 
 def fault(
-    name: str, ids: str, *harms: Harm, everyone: bool = False, seconds: tuple[float, float] = (1.0, 8.0),
+    name: str, ids: str, *resources: Resource, all_nodes: bool = False, seconds: tuple[float, float] = (1.0, 8.0),
     local: bool = False, stall_s: float = 15.0, replaced_after_s: float | None = None,
-) -> Callable[[Course], Course]:
+) -> Callable[[Injector], Injector]:
     """Registers a function that injects a fault, probes it, waits and then removes it."""
 
-    def register(course: Course) -> Course:
+    def register(inject: Injector) -> Injector:
         FAULTS[name] = Fault(
-            name, ids, course, frozenset(harms), everyone, seconds, local, stall_s, replaced_after_s
+            name, ids, inject, frozenset(resources), all_nodes, seconds, local, stall_s, replaced_after_s
         )
-        return course
+        return inject
 
     return register

@@ -22,7 +22,7 @@ def read(path: Path) -> dict[str, Any]:
     open_faults: dict[tuple[str, str], dict[str, Any]] = {}
     events = []
     sent: dict[tuple[str, int], float] = {}
-    answers: dict[tuple[str, int], list[tuple[float, float]]] = defaultdict(list)
+    acks: dict[tuple[str, int], list[tuple[float, float]]] = defaultdict(list)
     operations: dict[str, int] = defaultdict(int)
     for line in _lines(path):
         now = line["time"] / 1e9
@@ -35,10 +35,10 @@ def read(path: Path) -> dict[str, Any]:
             if kind == "invoke":
                 sent[key] = now
                 continue
-            asked = sent.pop(key, now)
+            sent_at = sent.pop(key, now)
             series[f"{'acknowledged' if kind == 'ok' else 'failed'} {line['process']}"][int(now)] += 1
             for record in line.get("sends", ()) if kind == "ok" else ():
-                answers[record["topic"], record.get("partition", -1)].append((asked, now))
+                acks[record["topic"], record.get("partition", -1)].append((sent_at, now))
         elif op == _POLLS and kind == "ok":
             series[f"read {line['process']}"][int(now)] += sum(len(of["records"]) for of in line.get("polls", ()))
         elif op == "fault":
@@ -46,7 +46,7 @@ def read(path: Path) -> dict[str, Any]:
         elif op == "event":
             events.append({"at": now, "event": line["event"], "seen": line.get("seen", "")})
     start = first or 0.0
-    stalls = sorted((stall for of, pairs in answers.items() for stall in _stalls(of, pairs)), key=lambda s: s["at"])
+    stalls = sorted((stall for of, pairs in acks.items() for stall in _stalls(of, pairs)), key=lambda s: s["at"])
     for fault in faults:
         fault["stall_s"] = _blame(fault, stalls)
     for item in (*faults, *events, *stalls):
@@ -85,11 +85,11 @@ def _fault(
 def _stalls(of: tuple[str, int], pairs: list[tuple[float, float]]) -> Iterator[dict[str, Any]]:
     """Yields the intervals in which a partition had pending records but acknowledged none."""
     previous = -math.inf
-    for asked, answered in sorted(pairs, key=lambda pair: pair[1]):
-        began = max(previous, asked)
-        if answered - began >= _STALL_S:
-            yield {"topic": of[0], "partition": of[1], "at": began, "end": answered, "s": round(answered - began, 2)}
-        previous = answered
+    for sent_at, acked_at in sorted(pairs, key=lambda pair: pair[1]):
+        began = max(previous, sent_at)
+        if acked_at - began >= _STALL_S:
+            yield {"topic": of[0], "partition": of[1], "at": began, "end": acked_at, "s": round(acked_at - began, 2)}
+        previous = acked_at
 
 
 def _blame(fault: dict[str, Any], stalls: list[dict[str, Any]]) -> float:

@@ -40,9 +40,9 @@ def final_read(bootstrap: str, history: History) -> int:
         while len(bounds) < PARTITIONS:
             if time.monotonic() > deadline:
                 raise LimitExceeded(f"reading {KEYED}: only {bounds} after {_READ_LIMIT_S} s")
-            recorded.ask()
+            recorded.begin_poll()
             messages = consumer.consume(2000, timeout=0.2)
-            recorded.answer(messages)
+            recorded.end_poll(messages)
             for message in messages:
                 error = message.error()
                 if error is None:

@@ -12,7 +12,7 @@ from chaos.episode import Outcome
 def append(path: Path, outcomes: Sequence[Outcome]) -> None:
     """Appends a row to the table at the end of the file."""
     seeds = [outcome.settings.seed for outcome in outcomes]
-    kinds = report.tallies(outcomes)
+    kinds = report.fault_stats(outcomes)
     bad = [f"{outcome.settings.seed} {outcome.word}" for outcome in outcomes if not outcome.is_good]
     cells = (
         time.strftime("%Y-%m-%d", time.gmtime()), _commit(), outcomes[0].rig.partition(",")[0],

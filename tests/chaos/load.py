@@ -30,9 +30,9 @@ THEIRS, OURS, GROUP = "chaos-librdkafka", "chaos-ottla", "chaos-group"
 PARTITIONS = 6
 _RECORD_BYTES = 1_000
 #: A network partition drops packets silently, so clients need short timeouts to abandon a dead connection.
-IMPATIENT = {"socket.timeout.ms": 3000, "request.timeout.ms": 3000, "socket.connection.setup.timeout.ms": 1500}
+SHORT_TIMEOUTS = {"socket.timeout.ms": 3000, "request.timeout.ms": 3000, "socket.connection.setup.timeout.ms": 1500}
 #: The delivery timeout exceeds every fault's duration, so any delivery failure is a finding.
-_GIVE_UP_MS = 180_000
+_DELIVERY_TIMEOUT_MS = 180_000
 _FINISH_LIMIT_S = 200.0
 _CLOSE_LIMIT_S = 30.0
 
@@ -52,13 +52,13 @@ def require_program() -> None:
 _ANY_TIME = {"message.timestamp.after.max.ms": str(2**63 - 1)}
 
 
-def _said(about: str, path: Path) -> dict[str, Any]:
+def _debug_config(contexts: str, path: Path) -> dict[str, Any]:
     """Returns librdkafka settings that log the given debug contexts to `path`."""
     log = logging.getLogger(path.stem)
     log.addHandler(logging.FileHandler(path))
     log.setLevel(logging.DEBUG)
     log.handlers[0].setFormatter(logging.Formatter("%(asctime)s %(message)s"))
-    return {"logger": log, "debug": about, "log_level": 7}
+    return {"logger": log, "debug": contexts, "log_level": 7}
 
 
 class Load:
@@ -71,12 +71,12 @@ class Load:
         for topic in (THEIRS, OURS):
             topics.create(bootstrap, topic, PARTITIONS, {**_ANY_TIME, **config})
         # The `eos` log shows sequence numbers and epoch bumps, which explain most idempotence failures.
-        said = _said("eos", directory / "librdkafka.log")
-        client = {**IMPATIENT, "message.timeout.ms": _GIVE_UP_MS, **said}
+        debug = _debug_config("eos", directory / "librdkafka.log")
+        client = {**SHORT_TIMEOUTS, "message.timeout.ms": _DELIVERY_TIMEOUT_MS, **debug}
         self._steady = SteadyLoad(bootstrap, THEIRS, PARTITIONS, rate, _RECORD_BYTES, client=client, history=history)
         # These debug contexts help to diagnose a stuck consumer.
-        self._tail = Tail(bootstrap, THEIRS, history, _said("cgrp,topic,metadata", directory / "reader.log"))
-        self.group = Group(GROUP, bootstrap, THEIRS, PARTITIONS, directory, config=IMPATIENT)
+        self._tail = Tail(bootstrap, THEIRS, history, _debug_config("cgrp,topic,metadata", directory / "reader.log"))
+        self.group = Group(GROUP, bootstrap, THEIRS, PARTITIONS, directory, config=SHORT_TIMEOUTS)
         topics.create(bootstrap, keyed.KEYED, keyed.PARTITIONS, {**_ANY_TIME, **config, **keyed.CONFIG})
         #: The `ottla-chaos` processes, by log file.
         self._ours: dict[Path, subprocess.Popen[bytes]] = {}
@@ -118,30 +118,30 @@ class Load:
             try:
                 code = process.wait(_FINISH_LIMIT_S)
             except subprocess.TimeoutExpired:
-                return [*found, f"ottla-chaos did not finish: {_last_words(log)}"]
+                return [*found, f"ottla-chaos did not finish: {_last_errors(log)}"]
             if code != 0:
-                found.append(f"ottla-chaos exited with code {code}: {_last_words(log)}")
+                found.append(f"ottla-chaos exited with code {code}: {_last_errors(log)}")
         reading = verdict.read(self.group)
         recorded.write(self._history.path, self.group)
         return found + reading.violations[:20]
 
 
-def _last_words(log: Path) -> str:
+def _last_errors(log: Path) -> str:
     return f"{log.stem}: " + " | ".join(log.read_text(errors="replace").splitlines()[-4:])
 
 
 class Tail:
     """A librdkafka consumer that tails a topic and records its polls."""
 
-    def __init__(self, bootstrap: str, topic: str, history: History, said: Mapping[str, Any]) -> None:
+    def __init__(self, bootstrap: str, topic: str, history: History, debug: Mapping[str, Any]) -> None:
         self._topic, self._polls = topic, Polls(history, f"reader-{topic}", topic, number_in)
         settings: dict[str, Any] = {
             "bootstrap.servers": bootstrap, "group.id": f"reader-{topic}", "enable.auto.commit": False,
             "auto.offset.reset": "error", "check.crcs": True, "fetch.wait.max.ms": 200,
-            "isolation.level": "read_committed", **CLIENT, **IMPATIENT, **said,
+            "isolation.level": "read_committed", **CLIENT, **SHORT_TIMEOUTS, **debug,
         }
         self._consumer = Consumer(settings)
-        self._over = threading.Event()
+        self._stopping = threading.Event()
         self._thread = threading.Thread(target=self._run, name="tail", daemon=True)
 
     def start(self) -> None:
@@ -150,14 +150,14 @@ class Tail:
 
     def stop(self) -> None:
         """Stops the consumer. Its polls are already in the history, so the wait for `close` can time out safely."""
-        self._over.set()
+        self._stopping.set()
         if self._thread.is_alive():
             self._thread.join(_CLOSE_LIMIT_S)
 
     def _run(self) -> None:
         self._consumer.assign([TopicPartition(self._topic, number, 0) for number in range(PARTITIONS)])
         self._polls.assign(dict.fromkeys(range(PARTITIONS), 0))
-        while not self._over.is_set():
-            self._polls.ask()
-            self._polls.answer(self._consumer.consume(500, timeout=0.3))
+        while not self._stopping.is_set():
+            self._polls.begin_poll()
+            self._polls.end_poll(self._consumer.consume(500, timeout=0.3))
         self._consumer.close()

@@ -53,8 +53,8 @@ class Namespaces(Rig):
     def data_dir(self, node: int) -> Path:
         return self.cluster.data_dir(node)
 
-    def start_wrongly(self, node: int, changes: Mapping[str, str], limit_s: float) -> tuple[int | None, str]:
-        process, log = self.cluster.start_wrongly(node, changes)
+    def start_with_changes(self, node: int, changes: Mapping[str, str], limit_s: float) -> tuple[int | None, str]:
+        process, log = self.cluster.start_with_changes(node, changes)
         try:
             code = process.wait(limit_s)
         except LimitExceeded:

@@ -10,7 +10,7 @@ from harness.waiting import LimitExceeded, until
 #: One group per `__consumer_offsets` partition. Consecutive group names hash to consecutive partitions.
 _COMMITTERS = 3
 _PAUSE_S = 0.3
-_LAST_ANSWER_S = 30.0
+_FINAL_FETCH_S = 30.0
 
 
 class Offsets:
@@ -21,7 +21,7 @@ class Offsets:
         self._watch = CommitWatch(bootstrap, group, topic, partitions, history)
         self._clients = [Committer(bootstrap, history, f"committer-{number}", topic) for number in range(_COMMITTERS)]
         self.findings: list[str] = []
-        self._over = threading.Event()
+        self._stopping = threading.Event()
         self._threads = [
             threading.Thread(target=self._run, args=(client,), name="committer") for client in self._clients
         ]
@@ -33,17 +33,17 @@ class Offsets:
         return self
 
     def __exit__(self, *_: object) -> None:
-        self._over.set()
+        self._stopping.set()
         for thread in self._threads:
             thread.join()
         self._watch.__exit__()
 
     def _run(self, client: Committer) -> None:
-        while not self._over.wait(_PAUSE_S):
+        while not self._stopping.wait(_PAUSE_S):
             client.commit()
-            client.ask()
+            client.fetch()
         try:
-            until("committed offsets after the last fault", _LAST_ANSWER_S, client.ask, poll_s=0.2)
+            until("committed offsets after the last fault", _FINAL_FETCH_S, client.fetch, poll_s=0.2)
         except LimitExceeded as error:
             self.findings.append(str(error))
         client.close()

@@ -9,7 +9,7 @@ from chaos.fault import FAULTS
 
 if TYPE_CHECKING:
     from chaos.episode import Outcome
-    from chaos.report import Tally
+    from chaos.report import FaultStats
 
 _STYLE = """
 :root { color-scheme: light dark; --ground: #f6f7f9; --card: #fff; --ink: #1b2430; --faint: #66717f; --line: #dfe3e8;
@@ -53,7 +53,7 @@ pre { white-space: pre-wrap; font-size: 12.5px; color: var(--faint); margin: 8px
 _TITLES = {"valid": "all guarantees held", "unproven": "not enough evidence", "FAILED": "guarantees violated"}
 
 
-def render(outcomes: Sequence["Outcome"], tallies: Sequence["Tally"], operations: int) -> str:
+def render(outcomes: Sequence["Outcome"], fault_stats: Sequence["FaultStats"], operations: int) -> str:
     """Returns the HTML of the report."""
     words = {outcome.word for outcome in outcomes}
     good = words == {"valid"}
@@ -63,7 +63,7 @@ def render(outcomes: Sequence["Outcome"], tallies: Sequence["Tally"], operations
     worst = max((stall["s"] for outcome in outcomes for stall in outcome.figures.get("stalls", [])), default=0.0)
     tiles = (
         ("verdict", verdict), ("minutes", f"{minutes:.0f}"),
-        ("faults", f"{sum(tally.times for tally in tallies):,}"), ("kinds of fault", f"{len(tallies)}"),
+        ("faults", f"{sum(stats.times for stats in fault_stats):,}"), ("kinds of fault", f"{len(fault_stats)}"),
         ("operations", f"{operations:,}"), ("longest stall", f"{worst:.1f} s"),
     )
     body = "".join(f'<div class="tile"><b>{escape(value)}</b><span>{name}</span></div>' for name, value in tiles)
@@ -72,19 +72,19 @@ def render(outcomes: Sequence["Outcome"], tallies: Sequence["Tally"], operations
         f'<!doctype html><html lang="en"><meta charset="utf-8"><title>{title}</title>'
         f'<meta name="viewport" content="width=device-width"><style>{_STYLE}</style><main><h1>{title}</h1>'
         f'<p class="lead">{escape(outcomes[0].rig)}. Two clients produce and consume during the faults.</p>'
-        f'<div class="tiles">{body}</div>{"".join(map(_episode, outcomes))}{_faults(tallies)}</main></html>\n'
+        f'<div class="tiles">{body}</div>{"".join(map(_episode, outcomes))}{_faults(fault_stats)}</main></html>\n'
     )
 
 
-def _faults(tallies: Sequence["Tally"]) -> str:
+def _faults(fault_stats: Sequence["FaultStats"]) -> str:
     """Renders the table of the longest stalls by fault."""
     rows = []
-    for tally in tallies:
-        slow = ' class="slow"' if tally.is_slow else ""
+    for stats in fault_stats:
+        slow = ' class="slow"' if stats.is_slow else ""
         rows.append(
-            f'<tr><td>{escape(tally.name)}</td><td class="text faint">{escape(FAULTS[tally.name].what)}</td>'
-            f"<td>{tally.times}</td><td>{tally.seen}</td><td{slow}>{_longest(tally.alone_s)}</td>"
-            f"<td>{_longest(tally.mixed_s)}</td><td>{tally.limit_s:.0f}</td></tr>"
+            f'<tr><td>{escape(stats.name)}</td><td class="text faint">{escape(FAULTS[stats.name].description)}</td>'
+            f"<td>{stats.times}</td><td>{stats.seen}</td><td{slow}>{_longest(stats.alone_s)}</td>"
+            f"<td>{_longest(stats.mixed_s)}</td><td>{stats.limit_s:.0f}</td></tr>"
         )
     return (
         '<section><h2>Unavailability by fault</h2><p class="faint">The longest time in which a partition acknowledged '
@@ -107,6 +107,6 @@ def _episode(outcome: "Outcome") -> str:
         f'<span class="faint">{outcome.seconds:.0f} s; {escape(events) or "no events"}</span></div>'
         f'{chart.draw(outcome.figures) if outcome.figures.get("series") else ""}'
         f'{f"<ul class=findings>{findings}</ul>" if findings else ""}'
-        f"<details><summary>Verifier output</summary><pre>{escape(outcome.said[:20_000])}</pre></details>"
+        f"<details><summary>Verifier output</summary><pre>{escape(outcome.output[:20_000])}</pre></details>"
         "</section>"
     )

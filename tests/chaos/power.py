@@ -18,7 +18,7 @@ from pathlib import Path
 from random import Random
 
 from chaos.kinds.disks import cut_power, restore_disks
-from chaos.load import IMPATIENT
+from chaos.load import SHORT_TIMEOUTS
 from chaos.namespaces import Namespaces
 from harness import http, target, topics
 from harness.audit import audit
@@ -62,8 +62,8 @@ def main() -> int:
         print(f"!! SKIPPED chaos.power: {reason}", flush=True)
         return SKIPPED
     run = _ack if arguments.flush == "ack" else _page
-    what = f"{arguments.rounds} power losses of all nodes, flush mode {arguments.flush}"
-    code = play(console, rig.cluster, what, lambda: run(rig, arguments, console))
+    label = f"{arguments.rounds} power losses of all nodes, flush mode {arguments.flush}"
+    code = play(console, rig.cluster, label, lambda: run(rig, arguments, console))
     sys.stdout.flush()
     if code == 0:
         shutil.rmtree(arguments.inside, ignore_errors=True)
@@ -78,7 +78,7 @@ def _ack(rig: Namespaces, arguments: argparse.Namespace, console: Console) -> No
     with History(arguments.inside / "history.jsonl") as history:
         history.begin("power", [_FAULT])
         load = SteadyLoad(
-            bootstrap, _TOPIC, PARTITIONS, arguments.rate, client={"linger.ms": 2, **IMPATIENT}, history=history
+            bootstrap, _TOPIC, PARTITIONS, arguments.rate, client={"linger.ms": 2, **SHORT_TIMEOUTS}, history=history
         )
         with load:
             for number in range(1, arguments.rounds + 1):
@@ -94,7 +94,7 @@ def _ack(rig: Namespaces, arguments: argparse.Namespace, console: Console) -> No
                 )
                 if found.violations or load.acks.errors:
                     raise Violation([*found.violations, *load.acks.errors])
-        _agree(rig, _TOPIC)
+        _wait_equal_replicas(rig, _TOPIC)
         for _ in LogReader(bootstrap, _TOPIC, recorded=FinalRead(history, _TOPIC, number_in)):
             pass
         against = violations(history)
@@ -109,14 +109,14 @@ def _page(rig: Namespaces, arguments: argparse.Namespace, console: Console) -> N
     for number in range(1, arguments.rounds + 1):
         topic = f"{_TOPIC}-{number}"
         topics.create(bootstrap, topic, PARTITIONS, {"flush.messages": str(2**63 - 1)})
-        client = {"linger.ms": 2, "enable.idempotence": False, **IMPATIENT}
+        client = {"linger.ms": 2, "enable.idempotence": False, **SHORT_TIMEOUTS}
         with SteadyLoad(bootstrap, topic, PARTITIONS, arguments.rate, client=client) as load:
             wanted = int(arguments.rate * random.uniform(0.5, 3.0))
             until("acknowledged load", 60, partial(lambda wanted: load.acks.acked >= wanted, wanted))
             cut_at = time.monotonic()
             took = _lose_power(rig, random, None)
             _await_flow(rig, load)
-        _agree(rig, topic)
+        _wait_equal_replicas(rig, topic)
         there = {number_of(record) for record in LogReader(bootstrap, topic)}
         lost = [ack for ack in load.acks.acks() if ack.record not in there]
         lost_in_all += len(lost)
@@ -166,7 +166,7 @@ def _await_flow(rig: Namespaces, load: SteadyLoad) -> None:
     topics.wait_in_sync(rig.cluster, load.topic)
 
 
-def _agree(rig: Namespaces, topic: str) -> None:
+def _wait_equal_replicas(rig: Namespaces, topic: str) -> None:
     topics.wait_in_sync(rig.cluster, topic)
     until(f"equal replicas of {topic}", 60, lambda: not unequal(rig, topic), poll_s=0.3)
 

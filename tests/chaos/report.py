@@ -13,7 +13,7 @@ from harness.console import Console
 
 
 @dataclass
-class Tally:
+class FaultStats:
     """Statistics for one kind of fault over a whole run."""
 
     name: str
@@ -45,18 +45,18 @@ def lost(seed: int, rig: str, code: int) -> Outcome:
     return Outcome(Settings(seed, 0, [], 0), rig, findings=[f"the episode's process exited with code {code}"])
 
 
-def tallies(outcomes: Sequence[Outcome]) -> list[Tally]:
+def fault_stats(outcomes: Sequence[Outcome]) -> list[FaultStats]:
     """Returns statistics by kind of fault, longest stall first."""
-    found: dict[str, Tally] = {}
+    found: dict[str, FaultStats] = {}
     for outcome in outcomes:
         faults = outcome.figures.get("faults", [])
         for fault in faults:
-            tally = found.setdefault(fault["fault"], Tally(fault["fault"]))
-            tally.times += 1
-            tally.seen += any(probe["in_force"] for probe in fault["probes"])
-            alone = not any(other is not fault and _meet(other, fault) for other in faults)
-            (tally.alone_s if alone else tally.mixed_s).append(fault["stall_s"])
-    return sorted(found.values(), key=lambda tally: -max(tally.alone_s + tally.mixed_s))
+            stats = found.setdefault(fault["fault"], FaultStats(fault["fault"]))
+            stats.times += 1
+            stats.seen += any(probe["in_force"] for probe in fault["probes"])
+            alone = not any(other is not fault and _overlap(other, fault) for other in faults)
+            (stats.alone_s if alone else stats.mixed_s).append(fault["stall_s"])
+    return sorted(found.values(), key=lambda stats: -max(stats.alone_s + stats.mixed_s))
 
 
 def operations(outcomes: Sequence[Outcome]) -> int:
@@ -73,11 +73,11 @@ def print_summary(outcomes: Sequence[Outcome]) -> None:
     console = Console()
     console.table(("fault", "times", "seen", "alone s", "mixed s", "limit s"), [
         (t.name, t.times, t.seen, max(t.alone_s, default=0.0), max(t.mixed_s, default=0.0), t.limit_s)
-        for t in tallies(outcomes)
+        for t in fault_stats(outcomes)
     ])
-    for tally in tallies(outcomes):
-        if tally.is_slow:
-            print(f"!! SLOW: {tally.name}: a partition stalled for {max(tally.alone_s):.1f} s")
+    for stats in fault_stats(outcomes):
+        if stats.is_slow:
+            print(f"!! SLOW: {stats.name}: a partition stalled for {max(stats.alone_s):.1f} s")
     for outcome in outcomes:
         _print_timeline(console, outcome)
         done = f"{operations([outcome]):,} operations, {outcome.seconds:.0f} s"
@@ -86,7 +86,7 @@ def print_summary(outcomes: Sequence[Outcome]) -> None:
         for finding in outcome.findings[:20]:
             print(f"!! VIOLATION: {finding}")
         if not outcome.is_good:
-            print(outcome.said[:6000])
+            print(outcome.output[:6000])
     good = sum(outcome.is_good for outcome in outcomes)
     print(f"{good} passed, {len(outcomes) - good} failed", flush=True)
 
@@ -95,9 +95,13 @@ def _print_timeline(console: Console, outcome: Outcome) -> None:
     faults = outcome.figures.get("faults", [])
     if faults:
         print(f"\nseed {outcome.settings.seed}, fault timeline in seconds:")
-        console.table(("from", "to", "fault", "at", "longest stall s"), [
-            (f"{of['at']:.0f}", f"{of['end']:.0f}", of["fault"], of["target"], of["stall_s"]) for of in faults
-        ])
+        console.table(
+            ("from", "to", "fault", "at", "longest stall s"),
+            [
+                (f"{fault['at']:.0f}", f"{fault['end']:.0f}", fault["fault"], fault["target"], fault["stall_s"])
+                for fault in faults
+            ],
+        )
 
 
 def _rates(outcome: Outcome) -> str:
@@ -106,16 +110,16 @@ def _rates(outcome: Outcome) -> str:
     sums: dict[str, int] = defaultdict(int)
     for name, counts in outcome.figures.get("series", {}).items():
         sums[name.split()[0]] += sum(counts)
-    written, failed, read = (sums[what] for what in ("acknowledged", "failed", "read"))
+    written, failed, read = (sums[label] for label in ("acknowledged", "failed", "read"))
     return f"{written / seconds:,.0f} records/s written, {read / seconds:,.0f} read, {failed:,} writes failed"
 
 
 def write_page(path: Path, outcomes: Sequence[Outcome]) -> None:
     """Writes the HTML report."""
-    path.write_text(page.render(outcomes, tallies(outcomes), operations(outcomes)))
+    path.write_text(page.render(outcomes, fault_stats(outcomes), operations(outcomes)))
     print(f"report: {path.absolute()}", flush=True)
 
 
-def _meet(one: dict[str, float], other: dict[str, float]) -> bool:
+def _overlap(one: dict[str, float], other: dict[str, float]) -> bool:
     """Returns whether two faults overlapped or were so close that either could have caused a stall."""
     return one["at"] < other["end"] + 5 and other["at"] < one["end"] + 5

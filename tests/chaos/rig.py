@@ -65,24 +65,24 @@ class Rig(abc.ABC):
     def log_text(self, node: int) -> str:
         """Returns the node's complete log output."""
 
-    def start_wrongly(self, node: int, changes: Mapping[str, str], limit_s: float) -> tuple[int | None, str]:
+    def start_with_changes(self, node: int, changes: Mapping[str, str], limit_s: float) -> tuple[int | None, str]:
         """Starts a stopped node with wrong properties, and returns its exit code and output.
 
         If the node is still running after `limit_s`, it is killed and the exit code is None.
         """
         raise NotImplementedError(self.name)
 
-    def heal(self, say: Callable[[str], None]) -> None:
-        """Removes any remaining faults and starts stopped nodes. Reports paused or stopped nodes through `say`."""
+    def heal(self, log: Callable[[str], None]) -> None:
+        """Removes any remaining faults and starts stopped nodes. Reports paused or stopped nodes through `log`."""
         for node in self.cluster.node_ids:
             if self.cluster.is_running(node) and self.cluster.is_paused(node):
-                say(f"node {node} was still paused")
+                log(f"node {node} was still paused")
                 self.cluster.resume(node)
             if node in self.disks:
                 self.disks[node].shim.clear()
                 self.disks[node].log.release()
                 self.disks[node].metadata.release()
             if not self.cluster.is_running(node):
-                say(f"node {node} was still down")
+                log(f"node {node} was still down")
                 self.cluster.start_node(node)
             self.links.heal(node)

@@ -11,11 +11,11 @@ ROLES = ("leader", "follower", "controller", "coordinator", "any")
 
 def choose(rig: Rig, topic: str, group: str, random: Random, role: str, free: set[int]) -> int:
     """Returns the node with `role` if it is in `free`, otherwise a random node from `free`."""
-    found = _of(rig, topic, group, role)
+    found = _node_with_role(rig, topic, group, role)
     return found if found in free else random.choice(sorted(free))
 
 
-def _of(rig: Rig, topic: str, group: str, role: str) -> int | None:
+def _node_with_role(rig: Rig, topic: str, group: str, role: str) -> int | None:
     match role:
         case "controller":
             return rig.cluster.active_controller()
@@ -36,10 +36,10 @@ def _coordinator(rig: Rig, group: str) -> int | None:
         try:
             with raw.RawConnection(rig.kafka(node), 1.0) as connection:
                 connection.send(raw.FIND_COORDINATOR, 1, raw.find_coordinator(group))
-                answer = connection.receive(2)
+                response = connection.receive(2)
         except OSError:
             continue
-        code, found = raw.found_coordinator(answer) if answer else (-1, -1)
+        code, found = raw.parse_coordinator(response) if response else (-1, -1)
         if code == 0:
             return found
     return None

@@ -22,7 +22,7 @@ class Watch:
     def __init__(self, rig: Rig, names: tuple[str, ...], history: History) -> None:
         self._rig, self._names, self._history = rig, names, history
         self._known: dict[tuple[str, int], Partition] = {}
-        self._over = threading.Event()
+        self._stopping = threading.Event()
         self._thread = threading.Thread(target=self._run, name="watch")
         #: Number of occurrences by event type.
         self.events: dict[str, int] = {}
@@ -32,13 +32,13 @@ class Watch:
         return self
 
     def __exit__(self, *_: object) -> None:
-        self._over.set()
+        self._stopping.set()
         self._thread.join()
         self._count_truncations()
 
     def _run(self) -> None:
         client = topics.admin(self._rig.cluster.bootstrap)
-        while not self._over.wait(_EVERY_S):
+        while not self._stopping.wait(_EVERY_S):
             self.take(topics.describe_all(client) or {})
 
     def take(self, found: Mapping[str, Mapping[int, Partition]]) -> None:

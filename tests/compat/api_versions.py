@@ -43,7 +43,7 @@ class Range:
         return str(self.low) if self.low == self.high else f"{self.low}-{self.high}"
 
 
-def ask(address: str) -> dict[int, Range]:
+def fetch(address: str) -> dict[int, Range]:
     """Returns the version ranges that the broker at `host:port` advertises, by API key."""
     host, _, port = address.rpartition(":")
     client = b"compat"
@@ -51,11 +51,11 @@ def ask(address: str) -> dict[int, Range]:
     with socket.create_connection((host, int(port)), timeout=_LIMIT_S) as connection:
         connection.sendall(struct.pack(">i", len(request)) + request)
         (length,) = struct.unpack(">i", _exactly(connection, 4))
-        answer = _exactly(connection, length)
-    _, error, count = struct.unpack_from(">ihi", answer)
+        response = _exactly(connection, length)
+    _, error, count = struct.unpack_from(">ihi", response)
     if error != 0:
         raise AssertionError(f"ApiVersions v0 failed with error {error}")
-    rows = struct.iter_unpack(">hhh", answer[10:10 + 6 * count])
+    rows = struct.iter_unpack(">hhh", response[10:10 + 6 * count])
     return {key: Range(low, high) for key, low, high in rows}
 
 

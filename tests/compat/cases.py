@@ -39,7 +39,7 @@ class World:
     @cached_property
     def apis(self) -> dict[int, api_versions.Range]:
         """The API version ranges that the first broker advertises."""
-        return api_versions.ask(self.bootstrap.partition(",")[0])
+        return api_versions.fetch(self.bootstrap.partition(",")[0])
 
     @property
     def jvm(self) -> Jvm:
@@ -81,14 +81,14 @@ def fresh(prefix: str) -> str:
     return f"{prefix}-{uuid.uuid4().hex[:8]}"
 
 
-def equal(actual: object, expected: object, what: str) -> None:
+def equal(actual: object, expected: object, label: str) -> None:
     """Asserts equality, showing both values on failure."""
     if actual != expected:
-        raise AssertionError(f"{what}: expected {expected!r}, got {actual!r}")
+        raise AssertionError(f"{label}: expected {expected!r}, got {actual!r}")
 
 
-def contains(text: str, parts: Iterable[str], what: str) -> None:
+def contains(text: str, parts: Iterable[str], label: str) -> None:
     """Asserts that `text` contains each of `parts`."""
     for part in parts:
         if part not in text:
-            raise AssertionError(f"{what}: {part!r} is not in\n{text}")
+            raise AssertionError(f"{label}: {part!r} is not in\n{text}")

@@ -52,8 +52,8 @@ class Jvm(Program):
         if found is None:
             raise AssertionError(f"no main class found in {name}.sh")
         request = {"tool": found[1], "arguments": arguments, "stdin": stdin, "limit_s": limit_s}
-        answer = self.ask(request, limit_s + 20)
-        return Output(**answer)
+        response = self.call(request, limit_s + 20)
+        return Output(**response)
 
 
 def checks(source: str) -> list[tuple[str, str]]:
@@ -67,8 +67,8 @@ def _classes(home: Path) -> Path:
     clients = sorted(path.name for path in (home / "libs").glob("kafka-clients-*"))
     key = hashlib.sha256(b"".join(path.read_bytes() for path in files) + repr(clients).encode()).hexdigest()[:16]
     cache = Path(os.environ.get("OTTLA_TESTS_CACHE", Path.home() / ".cache/ottla-tests"))
-    made = cache / f"java-{key}"
-    if not made.is_dir():
+    classes = cache / f"java-{key}"
+    if not classes.is_dir():
         unfinished = cache / f"java-{key}-{os.getpid()}"
         command = ["javac", "-J-XX:TieredStopAtLevel=1", "-J-XX:+UseSerialGC", "-proc:none", "-nowarn"]
         command += ["-cp", f"{home}/libs/*", "-d", str(unfinished), *map(str, files)]
@@ -77,7 +77,7 @@ def _classes(home: Path) -> Path:
         except subprocess.CalledProcessError as error:
             raise AssertionError(f"javac:\n{error.stderr}") from error
         try:
-            unfinished.rename(made)
+            unfinished.rename(classes)
         except OSError:  # A concurrent run already created the directory.
             shutil.rmtree(unfinished, ignore_errors=True)
-    return made
+    return classes

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 
-class TookTooLong(AssertionError):
+class HelperTimeout(AssertionError):
     """The helper process did not respond in time."""
 
 
@@ -26,21 +26,21 @@ class Program:
         self._process: subprocess.Popen[bytes] | None = None
         self._received = b""
 
-    def ask(self, request: Mapping[str, object], limit_s: float) -> dict[str, Any]:
+    def call(self, request: Mapping[str, object], limit_s: float) -> dict[str, Any]:
         """Sends a request and returns the response. Kills the process on a timeout."""
         process = self._running()
         assert process.stdin is not None
         process.stdin.write(json.dumps(request).encode() + b"\n")
         process.stdin.flush()
         line = self._line(process, limit_s)
-        answer: dict[str, Any] = json.loads(line)
-        return answer
+        response: dict[str, Any] = json.loads(line)
+        return response
 
     def check(self, name: str, limit_s: float = 90) -> None:
         """Runs the named check in the helper process. Raises AssertionError with its stack trace on failure."""
-        answer = self.ask({"check": name}, limit_s)
-        if answer["error"] is not None:
-            raise AssertionError(answer["error"])
+        response = self.call({"check": name}, limit_s)
+        if response["error"] is not None:
+            raise AssertionError(response["error"])
 
     def close(self) -> None:
         """Kills the helper process."""
@@ -63,7 +63,7 @@ class Program:
             readable, _, _ = select.select([process.stdout], [], [], limit_s)
             if not readable:
                 self.close()
-                raise TookTooLong(f"no response within {limit_s:.0f} s")
+                raise HelperTimeout(f"no response within {limit_s:.0f} s")
             part = os.read(process.stdout.fileno(), 1 << 20)
             if not part:
                 self.close()

@@ -64,8 +64,8 @@ def render(
         ]
         parts += [f"## {client}\n", _table(("component", "test", "Ottla", "Apache Kafka"), rows)]
     parts += ["## Not yet\n", "These features are not implemented. Tests check for a prompt, clear error.\n"]
-    refused = [(case.part, case.claim, case.difference) for case in cases if case.client == NOT_YET]
-    parts.append(_table(("tool", "test", "reason"), refused))
+    rejected = [(case.part, case.claim, case.difference) for case in cases if case.client == NOT_YET]
+    parts.append(_table(("tool", "test", "reason"), rejected))
     parts += ["## APIs\n", "The API versions that brokers advertise to clients.\n"]
     columns = [_apis(results, before, n) for n, results in enumerate((ours, theirs))]
     keys = sorted({key for column in columns for key in column})

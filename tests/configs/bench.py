@@ -30,10 +30,10 @@ def rows(table: str) -> list[list[str]]:
     return [line.split("\t") for line in (_KEYS / f"{table}.tsv").read_text().splitlines()[1:]]
 
 
-def check(claim: bool, what: str) -> None:
+def check(claim: bool, label: str) -> None:
     """Raises `Violation` if `claim` is false."""
     if not claim:
-        raise Violation(what)
+        raise Violation(label)
 
 
 @dataclass(frozen=True)
@@ -73,12 +73,12 @@ class Bench:
         name = fresh("cfg")
         if self.way == "by default":
             self.set_default({_broker_key(key): value for key, value in configs.items()})
-        at_once = configs if self.way == "at creation" else {}
+        initial = configs if self.way == "at creation" else {}
         if isinstance(replicas, int):
-            request = NewTopic(name, partitions, replicas, config=dict(at_once))
+            request = NewTopic(name, partitions, replicas, config=dict(initial))
         else:
             places = [list(replicas)] * partitions
-            request = NewTopic(name, partitions, replica_assignment=places, config=dict(at_once))
+            request = NewTopic(name, partitions, replica_assignment=places, config=dict(initial))
         client = topics.admin(self.cluster.bootstrap)
         client.create_topics([request], operation_timeout=30)[name].result(30)
         until(f"leaders of {name}", 30, lambda: all(self.leader(name, p) is not None for p in range(partitions)))
@@ -87,7 +87,7 @@ class Bench:
         for broker in self.running():
             with self.requests(broker) as requests:
                 for key, value in configs.items():
-                    until(f"{key}={value}", 10, lambda: _in_force(requests, (TOPIC, name), key) == value)
+                    until(f"{key}={value}", 10, lambda: _effective_value(requests, (TOPIC, name), key) == value)
         return name
 
     def running(self) -> list[int]:
@@ -101,7 +101,7 @@ class Bench:
         for broker in self.running():
             with self.requests(broker) as requests:
                 for key, value in configs.items():
-                    until(f"{key}={value}", 10, lambda: _in_force(requests, (BROKER, str(broker)), key) == value)
+                    until(f"{key}={value}", 10, lambda: _effective_value(requests, (BROKER, str(broker)), key) == value)
 
     def reset(self) -> None:
         """Reverts the changes made by `set_default`."""
@@ -134,11 +134,11 @@ class Bench:
 
     def produce(self, topic: str, records: Iterable[Record]) -> list[int]:
         """Produces records one by one with acks=all and no retries. Returns the error codes of rejected ones."""
-        refused: list[int] = []
+        rejected: list[int] = []
 
         def delivered(error: KafkaError | None, _: Message) -> None:
             if error is not None:
-                refused.append(error.code())
+                rejected.append(error.code())
 
         producer = Producer({
             "bootstrap.servers": self.cluster.bootstrap, "acks": "all", "retries": 0, "linger.ms": 0,
@@ -150,12 +150,12 @@ class Bench:
             producer.produce(topic, value, record.key, partition=record.partition, on_delivery=delivered, **when)
             producer.poll(0)
         check(producer.flush(30) == 0, "undelivered records")
-        return refused
+        return rejected
 
     def fill(self, topic: str, records: Iterable[Record]) -> None:
         """Produces records and checks that all are accepted."""
-        refused = self.produce(topic, records)
-        check(not refused, f"{topic}: rejected with {refused[:5]}")
+        rejected = self.produce(topic, records)
+        check(not rejected, f"{topic}: rejected with {rejected[:5]}")
 
     def first(self, topic: str) -> Message:
         """Returns the first record of partition 0."""
@@ -193,7 +193,7 @@ def now_ms() -> int:
     return time.time_ns() // 1_000_000
 
 
-def _in_force(requests: ConfigRequests, resource: Resource, key: str) -> str | None:
+def _effective_value(requests: ConfigRequests, resource: Resource, key: str) -> str | None:
     """Returns the config value that a broker reports, or None if it does not know the topic yet."""
     _, entries = requests.describe(resource, [key])
     return entries[key].value if key in entries else None

@@ -40,13 +40,13 @@ def test_every_config_with_an_effect_is_tested_and_listed() -> None:
     assert [key for key in used if f"| `{key}` |" not in readme] == []
 
 
-def never(what: str, seconds: float, condition: Callable[[], bool]) -> None:
+def never(label: str, seconds: float, condition: Callable[[], bool]) -> None:
     """Checks that `condition` stays false for `seconds`."""
     try:
-        until(what, seconds, condition, poll_s=0.1)
+        until(label, seconds, condition, poll_s=0.1)
     except LimitExceeded:
         return
-    check(False, f"unexpected: {what}")
+    check(False, f"unexpected: {label}")
 
 
 @pytest.mark.config("cleanup.policy")

@@ -41,14 +41,14 @@ def _admitted(bench: Bench) -> int:
     node = bench.cluster.nodes[bench.cluster.broker_ids[0]]
     opened = [socket.create_connection((node.host, node.kafka_port), timeout=5) for _ in range(_MANY)]
     try:
-        return sum(_answers(connection) for connection in opened)
+        return sum(_responds(connection) for connection in opened)
     finally:
         for connection in opened:
             connection.close()
         time.sleep(0.2)  # The broker counts the connections until it notices that they are closed.
 
 
-def _answers(connection: socket.socket) -> bool:
+def _responds(connection: socket.socket) -> bool:
     """Returns whether the broker responds to ApiVersions v0 on this connection."""
     try:
         connection.sendall(bytes.fromhex("0000000a 0012 0000 00000001 ffff"))

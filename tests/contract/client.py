@@ -15,7 +15,7 @@ def subscription(topic: str) -> bytes:
 
 
 #: COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE and NOT_COORDINATOR.
-_NOT_YET = (14, 15, 16)
+_COORDINATOR_NOT_READY = (14, 15, 16)
 _UNKNOWN_MEMBER = 25
 
 
@@ -37,7 +37,7 @@ class Connection:
         (length,) = struct.unpack(">i", self._exactly(4))
         return codec.decode(api, version, self._exactly(length))
 
-    def ask(self, api: Api, version: int, **values: Any) -> Record:
+    def call(self, api: Api, version: int, **values: Any) -> Record:
         """Sends a request and returns its response."""
         self.send(api, version, **values)
         return self.receive()
@@ -64,33 +64,33 @@ class Group:
         self._bootstrap = bootstrap.split(",")[0].rsplit(":", 1)
         self._address = until(f"a coordinator of {name}", 60, self._find, poll_s=0.1)
         self._connections = [self.connect()]
-        until(f"{name} loaded", 60, lambda: self.fetch()["error"] not in _NOT_YET, poll_s=0.1)
+        until(f"{name} loaded", 60, lambda: self.fetch()["error"] not in _COORDINATOR_NOT_READY, poll_s=0.1)
 
     def connect(self) -> Connection:
         """Opens another connection to the coordinator, since a pending JoinGroup blocks its connection."""
         return Connection(self._address)
 
-    def ask(self, api: Api, version: int, **values: Any) -> Record:
+    def call(self, api: Api, version: int, **values: Any) -> Record:
         """Sends a request with this group's id and returns the response."""
-        return self._connections[0].ask(api, version, group=self.name, **values)
+        return self._connections[0].call(api, version, group=self.name, **values)
 
     def join(self, version: int = 9, connection: Connection | None = None, **values: Any) -> Record:
         """Sends JoinGroup with consumer defaults. With `connection`, sends it there and does not wait."""
-        words = {
+        defaults = {
             "group": self.name, "session_timeout": 6_000, "rebalance_timeout": 6_000, "member": "",
             "protocol_type": "consumer", "protocols": [{"name": "range", "metadata": subscription(self.topic)}],
         }
         if connection is None:
-            return self._connections[0].ask(codec.JOIN, version, **(words | values))
-        connection.send(codec.JOIN, version, **(words | values))
+            return self._connections[0].call(codec.JOIN, version, **(defaults | values))
+        connection.send(codec.JOIN, version, **(defaults | values))
         return {}
 
     def new_member(self, version: int = 9, **values: Any) -> str:
         """Sends a first JoinGroup and returns the member id assigned with MEMBER_ID_REQUIRED."""
-        answer = self.join(version, **values)
-        if answer["error"] != 79:
-            raise AssertionError(f"MEMBER_ID_REQUIRED was expected, not {answer['error']}")
-        return str(answer["member"])
+        response = self.join(version, **values)
+        if response["error"] != 79:
+            raise AssertionError(f"MEMBER_ID_REQUIRED was expected, not {response['error']}")
+        return str(response["member"])
 
     def stable(self, **values: Any) -> tuple[str, int]:
         """Joins and syncs one member, making the group Stable. Returns the member id and generation."""
@@ -112,66 +112,66 @@ class Group:
 
     def sync(self, member: str, generation: int, version: int = 5, **values: Any) -> Record:
         """Sends SyncGroup, by default as a leader that gives itself a one-byte assignment."""
-        words = {
+        defaults = {
             "generation": generation, "member": member, "protocol_type": "consumer", "protocol": "range",
             "assignments": [{"member": member, "assignment": b"a"}],
         }
-        return self.ask(codec.SYNC, version, **(words | values))
+        return self.call(codec.SYNC, version, **(defaults | values))
 
     def heartbeat(self, member: str, generation: int, **values: Any) -> int:
         """Sends Heartbeat and returns the error code."""
-        return int(self.ask(codec.HEARTBEAT, 4, member=member, generation=generation, **values)["error"])
+        return int(self.call(codec.HEARTBEAT, 4, member=member, generation=generation, **values)["error"])
 
     def commit(self, version: int = 8, topic: str | None = None, partition: int = 0, **values: Any) -> int:
         """Commits one partition's offset and returns the error code."""
         row = {"index": partition, "offset": 5, "epoch": -1, "metadata": values.pop("metadata", "")}
-        words = {
+        defaults = {
             "generation": -1, "member": "", "retention": -1,
             "topics": [{"name": topic or self.topic, "partitions": [row]}],
         }
-        answer = self.ask(codec.COMMIT, version, **(words | values))
-        return int(answer["topics"][0]["partitions"][0]["error"])
+        response = self.call(codec.COMMIT, version, **(defaults | values))
+        return int(response["topics"][0]["partitions"][0]["error"])
 
     def fetch(self, version: int = 7, partition: int = 0) -> Record:
         """Sends OffsetFetch for one partition and returns its entry in the response."""
         wanted = [{"name": self.topic, "partitions": [partition]}]
         if version < 8:
-            answer = self.ask(codec.FETCH, version, topics=wanted)
+            response = self.call(codec.FETCH, version, topics=wanted)
         else:
             group = {"group": self.name, "member": None, "member_epoch": -1, "topics": wanted}
-            answer = self._connections[0].ask(codec.FETCH, version, groups=[group])["groups"][0]
-        if answer.get("error"):
-            return {"error": answer["error"]}
-        row: Record = answer["topics"][0]["partitions"][0]
+            response = self._connections[0].call(codec.FETCH, version, groups=[group])["groups"][0]
+        if response.get("error"):
+            return {"error": response["error"]}
+        row: Record = response["topics"][0]["partitions"][0]
         return row
 
     def describe(self, version: int = 6) -> Record:
         """Returns the group's entry in a DescribeGroups response."""
-        row: Record = self._connections[0].ask(codec.DESCRIBE, version, groups=[self.name])["groups"][0]
+        row: Record = self._connections[0].call(codec.DESCRIBE, version, groups=[self.name])["groups"][0]
         return row
 
     def delete(self) -> int:
         """Deletes the group and returns the error code."""
-        return int(self._connections[0].ask(codec.DELETE, 2, groups=[self.name])["groups"][0]["error"])
+        return int(self._connections[0].call(codec.DELETE, 2, groups=[self.name])["groups"][0]["error"])
 
     def delete_offset(self, topic: str | None = None) -> Record:
         """Sends OffsetDelete for partition 0 and returns the response."""
         topics = [{"name": topic or self.topic, "partitions": [{"index": 0}]}]
-        return self.ask(codec.DELETE_OFFSETS, 0, topics=topics)
+        return self.call(codec.DELETE_OFFSETS, 0, topics=topics)
 
     def listed(self, version: int = 5, **filters: Any) -> Record | None:
         """Returns the group's entry in a ListGroups response, or None if it is not listed."""
-        groups = self._connections[0].ask(codec.LIST, version, **({"states": [], "types": []} | filters))["groups"]
+        groups = self._connections[0].call(codec.LIST, version, **({"states": [], "types": []} | filters))["groups"]
         return next((row for row in groups if row["group"] == self.name), None)
 
     def leave(self, *members: Record) -> Record:
         """Sends LeaveGroup v5 and returns the response."""
-        return self.ask(codec.LEAVE, 5, members=list(members))
+        return self.call(codec.LEAVE, 5, members=list(members))
 
     def _find(self) -> tuple[str, int] | None:
         connection = Connection((self._bootstrap[0], int(self._bootstrap[1])))
         try:
-            found = connection.ask(codec.FIND, 1, key=self.name, type=0)
+            found = connection.call(codec.FIND, 1, key=self.name, type=0)
         finally:
             connection.close()
         return (found["host"], found["port"]) if found["error"] == 0 else None

@@ -30,7 +30,7 @@ class Api:
     key: int
     flexible: int
     request: Sequence[Field]
-    answer: Sequence[Field]
+    response: Sequence[Field]
 
 
 def _f(name: str, kind: "str | list[Field] | list[str]", since: int = 0, until: int = 99) -> Field:
@@ -172,7 +172,7 @@ def decode(api: Api, version: int, frame: bytes) -> Record:
     """Decodes a response frame that starts at the correlation id."""
     flexible = version >= api.flexible
     reader = _Reader(frame, 5 if flexible else 4, flexible)
-    found = reader.fields(api.answer, version)
+    found = reader.fields(api.response, version)
     if reader.at != len(frame):
         raise ValueError(f"{len(frame) - reader.at} trailing bytes in a response of API {api.key} version {version}")
     return found

@@ -45,7 +45,9 @@ def address(cluster: OttlaProcesses) -> tuple[str, int]:
 
 
 def end_offset(cluster: OttlaProcesses, partition: int) -> int:
-    return raw.listed_offset(wire.ask(address(cluster), raw.LIST_OFFSETS, 2, raw.list_offsets(TOPIC, partition)))[1]
+    return raw.parse_list_offsets(wire.call(address(cluster), raw.LIST_OFFSETS, 2, raw.list_offsets(TOPIC, partition)))[
+        1
+    ]
 
 
 def batch(number: int) -> bytes:

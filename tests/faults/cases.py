@@ -34,7 +34,7 @@ class World:
         """Prints one line with the elapsed time."""
         self.console.step(text)
 
-    def in_force(self, fault: str) -> None:
+    def confirm_fault(self, fault: str) -> None:
         """Records that a probe confirmed the fault."""
         self.probes.append(fault)
         self.step(f"FAULT ACTIVE: {fault}")
@@ -43,11 +43,11 @@ class World:
         """Prints a measurement."""
         self.step(f"{name}: {value}")
 
-    def check(self, holds: bool, promise: str, otherwise: str) -> bool:
-        """Records a violation of the guarantee `promise` unless `holds`. The test continues and fails at the end."""
+    def check(self, holds: bool, guarantee: str, message: str) -> bool:
+        """Records a violation of the guarantee `guarantee` unless `holds`. The test continues and fails at the end."""
         if not holds:
-            self.violations.append(f"{promise}: {otherwise}")
-            self.step(f"!! {promise}: {otherwise}")
+            self.violations.append(f"{guarantee}: {message}")
+            self.step(f"!! {guarantee}: {message}")
         return holds
 
     def verdict(self) -> None:

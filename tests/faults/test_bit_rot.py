@@ -60,9 +60,9 @@ def _rot(world: World, find: Find) -> None:
                 _flip(_segments(cluster, partition)[1 + partition])
             damaged = _scrub_directory(world, cluster)
             if world.check(damaged == PARTITIONS, "P-28", f"`ottla scrub --data-dir` found {damaged} damaged batches"):
-                world.in_force(f"{damaged} batches on node {_VICTIM} are corrupt")
+                world.confirm_fault(f"{damaged} batches on node {_VICTIM} are corrupt")
             find(world, cluster, load)
-            _heals(world, cluster, began)
+            _check_recovery(world, cluster, began)
             flows(load, range(PARTITIONS), FAILOVER_LIMIT_S)
             world.measure("longest stall", f"{slowest(load, began) * 1000:,.0f} ms")
         verify(world, cluster, TOPIC, load)
@@ -89,9 +89,9 @@ def _flip(segment: Path) -> None:
 
 def _scrub(world: World, cluster: OttlaProcesses, _: SteadyLoad) -> None:
     nodes = ",".join("{}:{}".format(*node.http) for node in cluster.nodes.values())
-    ended = _ottla(world, "scrub", "--http", nodes, "-o", "json")
-    found = [damaged for row in json.loads(ended.stdout or "[]") for damaged in row["found"]]
-    world.check(ended.returncode == 1 and len(found) == PARTITIONS, "P-28", f"{ended}")
+    result = _ottla(world, "scrub", "--http", nodes, "-o", "json")
+    found = [damaged for row in json.loads(result.stdout or "[]") for damaged in row["found"]]
+    world.check(result.returncode == 1 and len(found) == PARTITIONS, "P-28", f"{result}")
     world.check(not any(damaged["lost"] for damaged in found), "P-28", f"falsely reported as lost: {found}")
 
 
@@ -109,13 +109,13 @@ def _read(world: World, cluster: OttlaProcesses, load: SteadyLoad) -> None:
 
 def _check(world: World, cluster: OttlaProcesses, _: SteadyLoad) -> None:
     command = ("cluster", "debug-check", "-b", cluster.bootstrap, "--topic", TOPIC, "--patience", "0s", "-o", "json")
-    ended = _ottla(world, *command)
-    violations = json.loads(ended.stdout or '{"violations": []}')["violations"]
+    result = _ottla(world, *command)
+    violations = json.loads(result.stdout or '{"violations": []}')["violations"]
     named = {row["partition"] for row in violations if row["id"] == "P-28"}
-    world.check(ended.returncode == 1 and len(named) == PARTITIONS, "debug-check", f"{ended}")
+    world.check(result.returncode == 1 and len(named) == PARTITIONS, "debug-check", f"{result}")
 
 
-def _heals(world: World, cluster: OttlaProcesses, began: float) -> None:
+def _check_recovery(world: World, cluster: OttlaProcesses, began: float) -> None:
     address = cluster.nodes[_VICTIM].http
     try:
         until("repair of every damaged replica", HEAL_LIMIT_S, lambda: http.metric(address, _HEALED) == PARTITIONS)
@@ -126,8 +126,8 @@ def _heals(world: World, cluster: OttlaProcesses, began: float) -> None:
 
 
 def _scrub_directory(world: World, cluster: OttlaProcesses) -> int:
-    ended = _ottla(world, "scrub", "--data-dir", str(cluster.data_dir(_VICTIM)), "-o", "json")
-    return len(json.loads(ended.stdout)["damaged"])
+    result = _ottla(world, "scrub", "--data-dir", str(cluster.data_dir(_VICTIM)), "-o", "json")
+    return len(json.loads(result.stdout)["damaged"])
 
 
 def _ottla(world: World, *arguments: str) -> subprocess.CompletedProcess[str]:

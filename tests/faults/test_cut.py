@@ -23,9 +23,9 @@ _CUT_OFF_TOPIC, _CUT_OFF_RATE = "cut-off", 100.0
 _NODES = (1, 2, 3)
 _CUT_S = 6.0
 #: Records sent up to this long after the partition starts may still be acknowledged, but no later ones.
-_ON_THE_WAY_S = 0.5
+_IN_FLIGHT_S = 0.5
 #: A network partition drops packets silently, so clients need short timeouts to abandon a dead connection.
-_IMPATIENT = {"socket.timeout.ms": 1500, "request.timeout.ms": 1500, "socket.connection.setup.timeout.ms": 1000}
+_SHORT_TIMEOUTS = {"socket.timeout.ms": 1500, "request.timeout.ms": 1500, "socket.connection.setup.timeout.ms": 1000}
 _LAG_S = 4.0
 
 
@@ -56,9 +56,9 @@ class _Scene:
         asked = (self.cluster.nodes[node] for node in nodes)
         return next((node.id for node in asked if http.metric(node.http, http.ACTIVE_CONTROLLER) == 1), None)
 
-    def led_by(self, victim: int, ask: list[int]) -> list[int] | None:
+    def led_by(self, victim: int, via: list[int]) -> list[int] | None:
         """Returns the partitions that have not failed over from `victim`, or None if no queried node responds."""
-        found = raw.describe(self.addresses(*ask), TOPIC)
+        found = raw.describe(self.addresses(*via), TOPIC)
         return [n for n, p in found.items() if p.leader in (-1, victim)] if found else None
 
 
@@ -68,7 +68,7 @@ def _scene(world: World, run: Callable[[_Scene], None]) -> None:
     cluster.launch = {node: network.launch(node) for node in _NODES}
     with cluster:
         topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
-        with SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE, client=_IMPATIENT) as load:
+        with SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE, client=_SHORT_TIMEOUTS) as load:
             warm_up(load, PARTITIONS)
             try:
                 run(_Scene(world, network, cluster, load))
@@ -99,13 +99,13 @@ def test_cut_from_controllers(world: World) -> None:
 @pytest.mark.long
 def test_cut_inbound(world: World) -> None:
     """All inbound packets of a node are dropped (P-19)."""
-    _scene(world, lambda scene: _one_way(scene, hear=True, be_heard=False))
+    _scene(world, lambda scene: _one_way(scene, inbound=True, outbound=False))
 
 
 @pytest.mark.long
 def test_cut_outbound(world: World) -> None:
     """All outbound packets of a node are dropped (P-19)."""
-    _scene(world, lambda scene: _one_way(scene, hear=False, be_heard=True))
+    _scene(world, lambda scene: _one_way(scene, inbound=False, outbound=True))
 
 
 @pytest.mark.long
@@ -123,14 +123,14 @@ def _cut_off(scene: _Scene, active: bool) -> None:
     with scene.network.inside(victim):
         inner = SteadyLoad(
             scene.bootstrap(victim), _CUT_OFF_TOPIC, PARTITIONS, _CUT_OFF_RATE,
-            client={**_IMPATIENT, "message.timeout.ms": 4000},
+            client={**_SHORT_TIMEOUTS, "message.timeout.ms": 4000},
         )
     with inner:
         warm_up(inner, PARTITIONS)
         began = time.monotonic()
         scene.network.cut(victim)
         _probe_cut(scene, victim)
-        _majority_goes_on(scene, victim, began)
+        _check_failover(scene, victim, began)
         if active:
             successor = until("an active controller on the other side", 20, lambda: scene.active_among(*others))
             world.measure(f"node {successor} active", f"{(time.monotonic() - began) * 1000:,.0f} ms after isolation")
@@ -153,19 +153,19 @@ def _cut_off(scene: _Scene, active: bool) -> None:
 
 
 def _nothing_committed(world: World, inner: SteadyLoad, began: float, ended: float) -> None:
-    late = [ack for ack in inner.acks.acks() if began + _ON_THE_WAY_S < ack.sent_at and ack.acked_at < ended]
-    refused = len(inner.acks.errors)
+    late = [ack for ack in inner.acks.acks() if began + _IN_FLIGHT_S < ack.sent_at and ack.acked_at < ended]
+    rejected = len(inner.acks.errors)
     world.check(not late, "P-18", f"the isolated node acknowledged {len(late)} records, first {late[:1]}")
-    world.step(f"the isolated node acknowledged {len(late)} records; {refused} deliveries failed")
+    world.step(f"the isolated node acknowledged {len(late)} records; {rejected} deliveries failed")
 
 
 def _probe_cut(scene: _Scene, victim: int) -> None:
     host, port = scene.addresses(victim)[0]
     if scene.world.check(not scene.network.reaches(host, port), "probe", "the isolated node is reachable"):
-        scene.world.in_force(f"node {victim} cannot be reached")
+        scene.world.confirm_fault(f"node {victim} cannot be reached")
 
 
-def _majority_goes_on(scene: _Scene, victim: int, began: float) -> None:
+def _check_failover(scene: _Scene, victim: int, began: float) -> None:
     others, world = scene.others(victim), scene.world
     try:
         until("leader failover", 20, lambda: scene.led_by(victim, others) == [])
@@ -177,16 +177,16 @@ def _majority_goes_on(scene: _Scene, victim: int, began: float) -> None:
     _flows(scene, range(PARTITIONS), began, FAILOVER_LIMIT_S, "F-1")
 
 
-def _flows(scene: _Scene, partitions: range, began: float, limit_s: float, promise: str) -> None:
+def _flows(scene: _Scene, partitions: range, began: float, limit_s: float, guarantee: str) -> None:
     world = scene.world
     if flows(scene.load, partitions, limit_s) is None:
         done = scene.load.first_acks_after(began + limit_s, 0)
         stuck = {n: p for n, p in raw.describe(scene.addresses(*_NODES), TOPIC).items() if n not in done}
-        world.check(False, promise, f"no acknowledgement in {limit_s:.0f} s on {stuck}")
+        world.check(False, guarantee, f"no acknowledgement in {limit_s:.0f} s on {stuck}")
         return
     stall = slowest(scene.load, began)
     world.measure("longest stall", f"{stall * 1000:,.0f} ms")
-    world.check(stall <= limit_s, promise, f"a partition stalled for {stall:.1f} s")
+    world.check(stall <= limit_s, guarantee, f"a partition stalled for {stall:.1f} s")
 
 
 def _cut_from_controllers(scene: _Scene) -> None:
@@ -199,8 +199,8 @@ def _cut_from_controllers(scene: _Scene) -> None:
     unreachable = not scene.network.reaches(node.host, node.controller_port, origin=active)
     alive = all(scene.network.reaches(node.host, node.kafka_port, origin=origin) for origin in (None, active))
     if scene.world.check(unreachable and alive, "probe", f"controller port cut: {unreachable}, broker alive: {alive}"):
-        scene.world.in_force(f"node {victim} is reachable by brokers and clients, but not by controllers")
-    _majority_goes_on(scene, victim, began)
+        scene.world.confirm_fault(f"node {victim} is reachable by brokers and clients, but not by controllers")
+    _check_failover(scene, victim, began)
     create_topic(scene.world, scene.cluster, "meanwhile", "F-3", CONTROLLER_LIMIT_S, others)
     run_for(scene.load, 2)
     found = raw.describe(scene.addresses(victim), TOPIC)
@@ -209,14 +209,14 @@ def _cut_from_controllers(scene: _Scene) -> None:
     scene.network.heal(victim)
 
 
-def _one_way(scene: _Scene, hear: bool, be_heard: bool) -> None:
+def _one_way(scene: _Scene, inbound: bool, outbound: bool) -> None:
     active = until("an active controller", 30, lambda: scene.active_among(*_NODES))
     victim = scene.others(active)[0]
     epochs = {node: _term(scene, node) for node in _NODES}
     began = time.monotonic()
-    scene.network.cut(victim, hear=hear, be_heard=be_heard)
+    scene.network.cut(victim, inbound=inbound, outbound=outbound)
     _probe_cut(scene, victim)
-    _majority_goes_on(scene, victim, began)
+    _check_failover(scene, victim, began)
     create_topic(scene.world, scene.cluster, "meanwhile", "F-3", CONTROLLER_LIMIT_S, scene.others(victim))
     run_for(scene.load, 5)
     rises = {node: _term(scene, node) - epochs[node] for node in scene.others(victim)}
@@ -237,7 +237,7 @@ def _partial(scene: _Scene) -> None:
     began = time.monotonic()
     scene.network.cut_from(one, other)
     dropped = until("dropped packets between the two nodes", 10, lambda: scene.network.dropped(one))
-    scene.world.in_force(f"node {one} drops packets to and from node {other}: {dropped} so far")
+    scene.world.confirm_fault(f"node {one} drops packets to and from node {other}: {dropped} so far")
     limit_s = max(FOLLOWER_LIMIT_S, _LAG_S + 2)
     _flows(scene, range(PARTITIONS), began, limit_s, "P-20, F-2")
     run_for(scene.load, 3)

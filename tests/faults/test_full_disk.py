@@ -52,13 +52,13 @@ def test_full_disk(world: World) -> None:
             warm_up(load, PARTITIONS)
             disk.fill(leave_mib=48)
             until("the node to notice", 10, lambda: "produce_blocked=true" in cluster.log_tail(_VICTIM, 200))
-            world.in_force(f"node {_VICTIM} rejects produces: {disk.free_bytes >> 20} MiB free, minimum 64")
-            _goes_on(world, cluster, load, "below the produce floor")
+            world.confirm_fault(f"node {_VICTIM} rejects produces: {disk.free_bytes >> 20} MiB free, minimum 64")
+            _check_available(world, cluster, load, "below the produce floor")
             disk.fill()
-            world.in_force(f"{disk.free_bytes} bytes are free")
-            _goes_on(world, cluster, load, "full")
+            world.confirm_fault(f"{disk.free_bytes} bytes are free")
+            _check_available(world, cluster, load, "full")
             _leaves_the_isr(world, cluster)
-            _heals(world, cluster, disk, load)
+            _check_recovery(world, cluster, disk, load)
         verify(world, cluster, TOPIC, load)
         world.verdict()
 
@@ -72,12 +72,12 @@ def test_full_disk_enospc(world: World) -> None:
         with SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE, RECORD_BYTES) as load:
             warm_up(load, PARTITIONS)
             disk.fill()
-            world.in_force(f"{disk.free_bytes} bytes are free on {disk.kind}")
-            _goes_on(world, cluster, load, "full")
+            world.confirm_fault(f"{disk.free_bytes} bytes are free on {disk.kind}")
+            _check_available(world, cluster, load, "full")
             _leaves_the_isr(world, cluster)
             rejections = http.metric(cluster.nodes[_VICTIM].http, _REJECTIONS)
             world.step(f"node {_VICTIM} rejected {rejections or 0:.0f} produces for lack of space")
-            _heals(world, cluster, disk, load)
+            _check_recovery(world, cluster, disk, load)
         verify(world, cluster, TOPIC, load)
         world.verdict()
 
@@ -98,7 +98,9 @@ def test_full_disk_metadata(world: World) -> None:
             victim = until("an active controller", 30, cluster.active_controller)
             began = time.monotonic()
             disks[victim].fill()
-            world.in_force(f"{disks[victim].free_bytes} bytes are free for the metadata of active controller {victim}")
+            world.confirm_fault(
+                f"{disks[victim].free_bytes} bytes are free for the metadata of active controller {victim}"
+            )
             _many_topics(world, cluster)
             active = until("an active controller", 30, cluster.active_controller)
             world.step(f"the active controller is node {active}")
@@ -106,7 +108,7 @@ def test_full_disk_metadata(world: World) -> None:
             flowing = flows(load, range(PARTITIONS), FAILOVER_LIMIT_S)
             world.check(flowing is not None, "P-23", "produce stalled while a metadata directory was full")
             world.measure("longest stall of a produce", f"{slowest(load, began) * 1000:,.0f} ms")
-            _stopped_or_going_on(world, cluster, victim)
+            _check_exit_reason(world, cluster, victim)
             disks[victim].release()
             if not cluster.is_running(victim):
                 cluster.restart(victim)
@@ -116,12 +118,12 @@ def test_full_disk_metadata(world: World) -> None:
         world.verdict()
 
 
-def _stopped_or_going_on(world: World, cluster: OttlaProcesses, victim: int) -> None:
+def _check_exit_reason(world: World, cluster: OttlaProcesses, victim: int) -> None:
     """If the node exited because its metadata store is full, checks the exit code and the logged reason (S-11)."""
     if cluster.process(victim).alive:
         world.step(f"node {victim} is still running")
         return
-    code = cluster.await_end(victim, 1)
+    code = cluster.wait_for_exit(victim, 1)
     reasons = [line for line in cluster.log_tail(victim, 40).splitlines() if "ERROR" in line and "space" in line]
     world.measure("the node with the full metadata directory", f"exited with code {code}")
     world.check(code == _FATAL, "S-11", f"the node exited with code {code}")
@@ -152,7 +154,7 @@ def _on(disk: SmallDisk, directory: Path) -> dict[str, str]:
     return {"log.dirs": str(disk.path), "metadata.log.dir": str(directory / "metadata")}
 
 
-def _goes_on(world: World, cluster: OttlaProcesses, load: SteadyLoad, state: str) -> None:
+def _check_available(world: World, cluster: OttlaProcesses, load: SteadyLoad, state: str) -> None:
     """Checks that produce, fetch and topic creation all keep working."""
     began = time.monotonic()
     if flows(load, range(PARTITIONS), FOLLOWER_LIMIT_S) is None:
@@ -189,7 +191,7 @@ def _leaves_the_isr(world: World, cluster: OttlaProcesses) -> None:
     world.step(f"node {_VICTIM} is in no ISR, {time.monotonic() - began:.1f} s later")
 
 
-def _heals(world: World, cluster: OttlaProcesses, disk: SmallDisk, load: SteadyLoad) -> None:
+def _check_recovery(world: World, cluster: OttlaProcesses, disk: SmallDisk, load: SteadyLoad) -> None:
     if not cluster.process(_VICTIM).alive:
         raise Violation([*world.violations, f"P-23: node {_VICTIM} exited"])
     began = time.monotonic()
@@ -197,12 +199,12 @@ def _heals(world: World, cluster: OttlaProcesses, disk: SmallDisk, load: SteadyL
     world.step(f"space restored: {disk.free_bytes >> 20} MiB")
     client = topics.admin(cluster.bootstrap)
 
-    def whole() -> bool:
+    def in_sync() -> bool:
         found = topics.describe(client, TOPIC)
         return bool(found) and all(len(p.isr) == 3 for p in found.values())
 
     try:
-        until("every ISR full", HEAL_LIMIT_S, whole, poll_s=0.1)
+        until("every ISR full", HEAL_LIMIT_S, in_sync, poll_s=0.1)
     except LimitExceeded as error:
         world.check(False, "P-23, F-6", f"{error}, without a restart")
         return

@@ -48,7 +48,7 @@ def test_hostile(world: World) -> None:
             world.measure("peak memory growth", ", ".join(f"node {n}: {mib:.0f} MiB" for n, mib in grown.items()))
             world.check(max(grown.values()) < _GROWTH_MIB, "memory", f"memory grew by {grown} MiB")
             _connections_are_gone(world, cluster, connections)
-        _says_nothing_of_panics(world, cluster)
+        _check_logs(world, cluster)
         verify(world, cluster, TOPIC, load)
         world.verdict()
 
@@ -73,9 +73,9 @@ def _attack(world: World, cluster: OttlaProcesses, attack: str, peak: dict[int, 
             time.sleep(0.05)
     finally:
         client.kill()
-        said = client.communicate()[0].strip()
-    world.check(client.returncode == 0, "probe", f"{attack} exited with code {client.returncode}: {said}")
-    world.in_force(f"{attack}: {said} ({time.monotonic() - began:.1f} s)")
+        output = client.communicate()[0].strip()
+    world.check(client.returncode == 0, "probe", f"{attack} exited with code {client.returncode}: {output}")
+    world.confirm_fault(f"{attack}: {output} ({time.monotonic() - began:.1f} s)")
 
 
 def _open_connections(cluster: OttlaProcesses) -> float:
@@ -90,7 +90,7 @@ def _connections_are_gone(world: World, cluster: OttlaProcesses, before: float) 
         world.check(False, "connections", f"{error}: {_open_connections(cluster):.0f}, there were {before:.0f}")
 
 
-def _says_nothing_of_panics(world: World, cluster: OttlaProcesses) -> None:
+def _check_logs(world: World, cluster: OttlaProcesses) -> None:
     for node in cluster.node_ids:
         log = Path(cluster.log_path(node)).read_text(errors="replace")
         world.check("panic" not in log, "X-2", f"node {node} logged a panic")

@@ -55,15 +55,15 @@ def test_io_error_metadata(world: World) -> None:
             shims[victim].plan("sync-eio")
             create_topic(world, cluster, "meanwhile", "F-3", CONTROLLER_LIMIT_S)
             if until("a failed sync", 10, lambda: shims[victim].hits() > 0):
-                world.in_force(f"{shims[victim].hits()} syncs of node {victim}'s metadata failed")
+                world.confirm_fault(f"{shims[victim].hits()} syncs of node {victim}'s metadata failed")
             flowing = flows(load, range(PARTITIONS), FOLLOWER_LIMIT_S)
             world.check(flowing is not None, "P-16", "produce stalled")
             world.measure("longest stall", f"{slowest(load, began) * 1000:,.0f} ms")
-            _ends_or_is_passive(world, cluster, victim)
+            _check_not_active(world, cluster, victim)
             shims[victim].clear()
             cluster.launch[victim] = Launch()
             if not cluster.process(victim).alive:
-                code = cluster.await_end(victim, 1)
+                code = cluster.wait_for_exit(victim, 1)
                 world.step(f"node {victim} exited with code {code}")
                 world.check(code not in (0, None), "S-11", f"exit code {code} does not indicate the failure")
             else:
@@ -90,8 +90,8 @@ def _log_directory(world: World, plan: str) -> None:
             began = time.monotonic()
             shim.plan(plan)
             until("a call that failed", 10, lambda: shim.hits("/log/") > 0)
-            world.in_force(f"{plan} on node {_VICTIM}, which leads {len(led)}")
-            _others_go_on(world, cluster, load, began, led)
+            world.confirm_fault(f"{plan} on node {_VICTIM}, which leads {len(led)}")
+            _check_failover(world, cluster, load, began, led)
             _is_not_ready(world, cluster)
             # The directory must stay offline after the errors stop: a later successful fsync proves nothing about
             # earlier writes (B-18).
@@ -106,7 +106,7 @@ def _log_directory(world: World, plan: str) -> None:
         world.verdict()
 
 
-def _others_go_on(
+def _check_failover(
     world: World, cluster: OttlaProcesses, load: SteadyLoad, began: float, led: set[int]
 ) -> None:
     client = topics.admin(cluster.bootstrap)
@@ -135,12 +135,12 @@ def _others_go_on(
 def _is_not_ready(world: World, cluster: OttlaProcesses) -> None:
     alive = cluster.process(_VICTIM).alive
     world.check(alive, "P-25", f"node {_VICTIM} exited")
-    answer = http.get(cluster.nodes[_VICTIM].http, "/readyz")
-    world.step(f"/readyz of node {_VICTIM}: {answer}")
-    world.check(answer is not None and answer[0] == 503, "P-25", f"/readyz returned {answer}")
+    response = http.get(cluster.nodes[_VICTIM].http, "/readyz")
+    world.step(f"/readyz of node {_VICTIM}: {response}")
+    world.check(response is not None and response[0] == 503, "P-25", f"/readyz returned {response}")
 
 
-def _ends_or_is_passive(world: World, cluster: OttlaProcesses, victim: int) -> None:
+def _check_not_active(world: World, cluster: OttlaProcesses, victim: int) -> None:
     active = until("an active controller", 30, cluster.active_controller)
     alive = cluster.process(victim).alive
     world.step(f"node {victim} is {'alive' if alive else 'gone'}; the active controller is node {active}")
@@ -153,7 +153,7 @@ def _restart_heals(world: World, cluster: OttlaProcesses, load: SteadyLoad) -> N
     if cluster.process(_VICTIM).alive:
         cluster.process(_VICTIM).signal(signal.SIGTERM)
     try:
-        code = cluster.await_end(_VICTIM, 40)
+        code = cluster.wait_for_exit(_VICTIM, 40)
         world.step(f"node {_VICTIM} exited with code {code} after {time.monotonic() - began:.1f} s; restarting it")
     except LimitExceeded as error:
         world.check(False, "P-25", f"SIGTERM did not stop the node with a failed directory: {error}")
@@ -161,12 +161,12 @@ def _restart_heals(world: World, cluster: OttlaProcesses, load: SteadyLoad) -> N
     cluster.restart(_VICTIM)
     client = topics.admin(cluster.bootstrap)
 
-    def whole() -> bool:
+    def in_sync() -> bool:
         found = topics.describe(client, TOPIC)
         return bool(found) and all(len(p.isr) == 3 for p in found.values())
 
     try:
-        until("every ISR full after the restart", HEAL_LIMIT_S, whole, poll_s=0.1)
+        until("every ISR full after the restart", HEAL_LIMIT_S, in_sync, poll_s=0.1)
     except LimitExceeded as error:
         world.check(False, "P-25, F-6", str(error))
     flows(load, range(PARTITIONS), FAILOVER_LIMIT_S)

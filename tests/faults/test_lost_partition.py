@@ -33,7 +33,7 @@ def test_lost_partition(world: World) -> None:
             directory = next(cluster.data_dir(victim).rglob(f"{TOPIC}-{lost}"))
             began = time.monotonic()
             shutil.rmtree(directory)
-            world.in_force(f"deleted {directory.name} on node {victim}, the leader of partition {lost}")
+            world.confirm_fault(f"deleted {directory.name} on node {victim}, the leader of partition {lost}")
 
             def given_up() -> bool:
                 found = topics.describe(client, TOPIC) or {}
@@ -60,12 +60,12 @@ def _restart(world: World, cluster: OttlaProcesses, node: int) -> None:
     cluster.start_node(node)
     place = cluster.nodes[node]
     # The first Metadata response after a restart must already be complete (P-45).
-    first = until("a response after the restart", 30, lambda: _first_answer((place.host, place.kafka_port)))
+    first = until("a response after the restart", 30, lambda: _first_response((place.host, place.kafka_port)))
     partitions = raw.described(first)
     world.check(len(partitions) == PARTITIONS, "P-45", f"the first response after the restart lists {partitions}")
 
 
-def _first_answer(address: tuple[str, int]) -> bytes | None:
+def _first_response(address: tuple[str, int]) -> bytes | None:
     try:
         with raw.RawConnection(address, 1.0) as connection:
             connection.send(raw.METADATA, 4, raw.metadata(TOPIC))

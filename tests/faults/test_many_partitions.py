@@ -54,7 +54,7 @@ def _many(world: World, count: int) -> None:
         for name in names:
             _create(client, cluster, name)
         took = time.monotonic() - began
-        world.in_force(f"{total:,} partitions exist and have leaders")
+        world.confirm_fault(f"{total:,} partitions exist and have leaders")
         world.measure(f"{total:,} partitions created", f"{took:.1f} s, {took / count:.2f} s per thousand")
         _report_memory(world, "when idle", empty, _memory(cluster), total)
         with SteadyLoad(cluster.bootstrap, names[0], _TOPIC_PARTITIONS, _RATE) as load:
@@ -107,9 +107,9 @@ def _create(client: AdminClient, cluster: OttlaProcesses, name: str) -> None:
     until(f"leaders of {name}", 60, lambda: _all_led(cluster, list(cluster.node_ids), [name], -1), poll_s=0.05)
 
 
-def _all_led(cluster: OttlaProcesses, ask: list[int], names: list[str], without: int) -> bool:
+def _all_led(cluster: OttlaProcesses, via: list[int], names: list[str], without: int) -> bool:
     """Returns whether each queried node reports a leader other than `without` for every partition."""
-    for node in ask:
+    for node in via:
         address = ("127.0.0.1", cluster.nodes[node].kafka_port)
         for name in names:
             found = raw.describe([address], name)
@@ -138,6 +138,6 @@ def _memory(cluster: OttlaProcesses) -> dict[int, float]:
 def _report_memory(
     world: World, when: str, empty: Mapping[int, float], now: Mapping[int, float], partitions: int
 ) -> None:
-    said = ", ".join(f"node {node}: {mib:.0f} MiB" for node, mib in now.items())
+    summary = ", ".join(f"node {node}: {mib:.0f} MiB" for node, mib in now.items())
     growth = max(now[node] - empty[node] for node in now) / partitions * 1024
-    world.measure(f"memory {when}", f"{said} (at most {growth:.0f} KiB per replica)")
+    world.measure(f"memory {when}", f"{summary} (at most {growth:.0f} KiB per replica)")

@@ -32,11 +32,11 @@ def test_no_majority(world: World) -> None:
             gone = [active, next(n for n in cluster.node_ids if n not in (active, *cluster.broker_ids))]
             lost_at = cluster.kill(*gone)
             until("no active controller", 10, lambda: cluster.active_controller() is None)
-            world.in_force(f"controllers {gone} are dead, and the last one is not active")
+            world.confirm_fault(f"controllers {gone} are dead, and the last one is not active")
             run_for(load, _SESSIONS_S)
-            _goes_on(world, cluster, load, lost_at)
+            _check_available(world, cluster, load, lost_at)
             victim = cluster.broker_ids[-1]
-            _waits_for_all(world, cluster, load, victim)
+            _check_no_acks(world, cluster, load, victim)
             for node in gone:
                 cluster.start_node(node)
             waited = flows(load, range(PARTITIONS), FOLLOWER_LIMIT_S)
@@ -47,7 +47,7 @@ def test_no_majority(world: World) -> None:
         world.verdict()
 
 
-def _goes_on(world: World, cluster: OttlaProcesses, load: SteadyLoad, since: float) -> None:
+def _check_available(world: World, cluster: OttlaProcesses, load: SteadyLoad, since: float) -> None:
     flowing = flows(load, range(PARTITIONS), FAILOVER_LIMIT_S) is not None
     world.check(flowing, "P-17", "a partition with a healthy ISR stalled without a controller quorum")
     world.measure("longest stall without a majority", f"{slowest(load, since) * 1000:,.0f} ms")
@@ -62,7 +62,7 @@ def _goes_on(world: World, cluster: OttlaProcesses, load: SteadyLoad, since: flo
     world.check(refusal is not None, "P-17, C-10", "a topic was created without a controller quorum")
 
 
-def _waits_for_all(world: World, cluster: OttlaProcesses, load: SteadyLoad, victim: int) -> None:
+def _check_no_acks(world: World, cluster: OttlaProcesses, load: SteadyLoad, victim: int) -> None:
     cluster.kill(victim)
     dead_at, first_record = time.monotonic(), len(load.acks)
     run_for(load, _SESSIONS_S)

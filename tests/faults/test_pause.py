@@ -26,14 +26,14 @@ _PAUSE_S = 5.0
 _SILENCE_TARGET_S = 4.0
 _GROUP = "paused-group"
 #: Connections to a paused process stay open, so the client needs short timeouts to fail over.
-_IMPATIENT = {"socket.timeout.ms": 1500, "request.timeout.ms": 1500}
+_SHORT_TIMEOUTS = {"socket.timeout.ms": 1500, "request.timeout.ms": 1500}
 
 
 def test_pause(world: World) -> None:
     """Pauses, for 5 s, a leader that is not the active controller."""
     with world.cluster() as cluster:
         topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
-        with SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE, client=_IMPATIENT) as load:
+        with SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE, client=_SHORT_TIMEOUTS) as load:
             warm_up(load, PARTITIONS)
             active = until("an active controller", 30, cluster.active_controller)
             victim = next(node for node in cluster.node_ids if node != active)
@@ -48,7 +48,7 @@ def test_pause(world: World) -> None:
                 _fails_over(world, load, began)
                 end = _end_offset(others, led[0])
                 stale.send(raw.LIST_OFFSETS, 2, raw.list_offsets(TOPIC, led[0]))
-            _answers_nothing_old(world, stale, end)
+            _check_not_stale(world, stale, end)
             stale.close()
             run_for(load, 2)
             flows(load, range(PARTITIONS), FAILOVER_LIMIT_S)
@@ -60,7 +60,7 @@ def test_pause_controller(world: World) -> None:
     """Pauses the active controller for 5 s."""
     with world.cluster() as cluster:
         topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
-        with SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE, client=_IMPATIENT) as load:
+        with SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE, client=_SHORT_TIMEOUTS) as load:
             warm_up(load, PARTITIONS)
             victim = until("an active controller", 30, cluster.active_controller)
             others = [node for node in cluster.node_ids if node != victim]
@@ -103,11 +103,11 @@ def test_pause_coordinator(world: World) -> None:
                 early.send(raw.OFFSET_FETCH, 5, raw.offset_fetch(_GROUP, TOPIC, 0))
             late.send(raw.OFFSET_FETCH, 5, raw.offset_fetch(_GROUP, TOPIC, 0))
             for name, connection in (("sent during the pause", early), ("sent after the pause", late)):
-                answer = connection.receive(15)
-                code, offset = raw.fetched_offset(answer) if answer else (-1, -1)
-                said = "closed" if answer is None else f"error {code}, offset {offset}"
-                world.step(f"OffsetFetch {name}: {said}")
-                fresh = answer is None or code != 0 or offset == 200
+                response = connection.receive(15)
+                code, offset = raw.parse_offset_fetch(response) if response else (-1, -1)
+                summary = "closed" if response is None else f"error {code}, offset {offset}"
+                world.step(f"OffsetFetch {name}: {summary}")
+                fresh = response is None or code != 0 or offset == 200
                 world.check(fresh, "P-44, G-6", f"OffsetFetch {name} returned stale offset {offset}")
         found = committer.committed([TopicPartition(TOPIC, 0)], timeout=30)[0].offset
         world.check(found == 200, "P-44", f"the group's offset is {found}")
@@ -123,7 +123,7 @@ def _paused(world: World, cluster: OttlaProcesses, node: int) -> Iterator[float]
         until("a stopped process", 5, lambda: process.state == "T")
         silent = http.get(cluster.nodes[node].http, "/healthz", limit_s=0.3) is None
         if world.check(silent, "probe", "the paused process responds"):
-            world.in_force(f"node {node} is paused")
+            world.confirm_fault(f"node {node} is paused")
         yield began
         until(f"{_PAUSE_S:.0f} s of pause", 60, lambda: time.monotonic() > began + _PAUSE_S)
     finally:
@@ -147,8 +147,8 @@ def _end_offset(others: list[tuple[str, int]], partition: int) -> int:
         for address in others:
             with raw.RawConnection(address) as connection:
                 connection.send(raw.LIST_OFFSETS, 2, raw.list_offsets(TOPIC, partition))
-                answer = connection.receive(5)
-            code, offset = raw.listed_offset(answer) if answer else (-1, -1)
+                response = connection.receive(5)
+            code, offset = raw.parse_list_offsets(response) if response else (-1, -1)
             if code == 0:
                 return offset
         return None
@@ -156,11 +156,11 @@ def _end_offset(others: list[tuple[str, int]], partition: int) -> int:
     return until("the end offset", 10, asked)
 
 
-def _answers_nothing_old(world: World, stale: raw.RawConnection, end: int) -> None:
-    answer = stale.receive(15)
-    code, offset = raw.listed_offset(answer) if answer else (-1, -1)
+def _check_not_stale(world: World, stale: raw.RawConnection, end: int) -> None:
+    response = stale.receive(15)
+    code, offset = raw.parse_list_offsets(response) if response else (-1, -1)
     world.step(f"ListOffsets sent during the pause: error {code}, offset {offset}; the new leader returned {end}")
-    old = answer is not None and code == 0 and offset < end
+    old = response is not None and code == 0 and offset < end
     world.check(not old, "P-29, P-42", f"the old leader returned end offset {offset} after clients saw {end}")
 
 
@@ -195,8 +195,8 @@ def _coordinator(cluster: OttlaProcesses, witness: int) -> int:
     def found() -> int | None:
         with raw.RawConnection(("127.0.0.1", cluster.nodes[witness].kafka_port)) as connection:
             connection.send(raw.FIND_COORDINATOR, 1, raw.find_coordinator(_GROUP))
-            answer = connection.receive(5)
-        code, node = raw.found_coordinator(answer) if answer else (-1, -1)
+            response = connection.receive(5)
+        code, node = raw.parse_coordinator(response) if response else (-1, -1)
         return node if code == 0 else None
 
     return until("the group's coordinator", 20, found)

@@ -18,9 +18,9 @@ pytestmark = [pytest.mark.full, pytest.mark.alone, pytest.mark.isolated()]
 
 TOPIC, PARTITIONS, RATE = "sigterm", 12, 1_200.0
 _LIMIT_S = 30.0
-_AT_ONCE_S = 1.0
+_FORCED_EXIT_S = 1.0
 #: Exit codes of crates/server/src/exit.rs.
-_OVER_ITS_LIMIT, _SECOND_SIGNAL = 4, 143
+_SHUTDOWN_TIMEOUT, _SECOND_SIGNAL = 4, 143
 
 
 def test_sigterm(world: World) -> None:
@@ -36,7 +36,7 @@ def test_sigterm(world: World) -> None:
                 began = time.monotonic()
                 cluster.stop(node, _LIMIT_S)
                 took = time.monotonic() - began
-                world.in_force(f"node {node}, leader of {led}{role}, exited cleanly after {took * 1000:,.0f} ms")
+                world.confirm_fault(f"node {node}, leader of {led}{role}, exited cleanly after {took * 1000:,.0f} ms")
                 run_for(load, 1.5)
                 flows(load, range(PARTITIONS), FAILOVER_LIMIT_S)
                 stall = slowest(load, began)
@@ -61,7 +61,7 @@ def test_sigterm_stuck(world: World) -> None:
         topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
         with SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE) as load:
             warm_up(load, PARTITIONS)
-            for second_signal, expected in ((False, _OVER_ITS_LIMIT), (True, _SECOND_SIGNAL)):
+            for second_signal, expected in ((False, _SHUTDOWN_TIMEOUT), (True, _SECOND_SIGNAL)):
                 cluster.kill(3)
                 cluster.launch[3] = shim.launch
                 cluster.restart(3)
@@ -86,12 +86,12 @@ def test_sigterm_alone(world: World) -> None:
         with SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE) as load:
             warm_up(load, PARTITIONS)
             cluster.kill(1, 2)
-            world.in_force("two of three nodes are killed")
+            world.confirm_fault("two of three nodes are killed")
             began = cluster.process(3).signal(signal.SIGTERM)
             try:
-                code = cluster.await_end(3, _LIMIT_S + 2)
+                code = cluster.wait_for_exit(3, _LIMIT_S + 2)
                 world.measure("the last node exited after", f"{time.monotonic() - began:.1f} s with {code}")
-                world.check(code in (0, _OVER_ITS_LIMIT), "shutdown", f"exit code {code}")
+                world.check(code in (0, _SHUTDOWN_TIMEOUT), "shutdown", f"exit code {code}")
             except LimitExceeded as error:
                 world.check(False, "shutdown", str(error))
                 cluster.kill(3)
@@ -112,21 +112,21 @@ def _stop_that_hangs(world: World, cluster: OttlaProcesses, second_signal: bool,
         try:
             code = process.wait(1.5)
             world.check(False, "probe", f"the shutdown did not hang: exit code {code}")
-            cluster.await_end(3, 1)
+            cluster.wait_for_exit(3, 1)
             return
         except LimitExceeded:
-            world.in_force("the shutdown hangs")
+            world.confirm_fault("the shutdown hangs")
         began = process.signal(signal.SIGTERM)
-    limit_s = _AT_ONCE_S if second_signal else 4 + 2
-    what = "exit on the second SIGTERM" if second_signal else "exit at the 4 s shutdown timeout"
+    limit_s = _FORCED_EXIT_S if second_signal else 4 + 2
+    label = "exit on the second SIGTERM" if second_signal else "exit at the 4 s shutdown timeout"
     try:
-        code = cluster.await_end(3, limit_s)
+        code = cluster.wait_for_exit(3, limit_s)
     except LimitExceeded as error:
-        world.check(False, "shutdown", f"{what}: {error}")
+        world.check(False, "shutdown", f"{label}: {error}")
         cluster.kill(3)
         return
     took = time.monotonic() - began
-    world.measure(what, f"{took * 1000:,.0f} ms later, exit code {code}")
+    world.measure(label, f"{took * 1000:,.0f} ms later, exit code {code}")
     world.check(code == expected, "shutdown", f"exit code {code}, not {expected}")
     if not second_signal:
         world.check(took > 1.0, "probe", "the shutdown did not hang")

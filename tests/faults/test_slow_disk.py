@@ -41,7 +41,7 @@ def test_slow_disk(world: World) -> None:
             began = time.monotonic()
             shim.plan("sync-delay=120000")
             until("a sync that hangs", 10, lambda: shim.hits("/log/") > 0)
-            world.in_force(f"syncs of node {_VICTIM} hang; it leads {sorted(led)}")
+            world.confirm_fault(f"syncs of node {_VICTIM} hang; it leads {sorted(led)}")
             _bounded(world, load, followed, "partitions with a slow follower", "P-24, F-2", _FOLLOWER_LIMIT_S, began)
             _bounded(world, load, led, "partitions with a slow leader", "P-24", _GIVE_UP_LIMIT_S, began)
             held = [n for n, leader in leaders(client, TOPIC).items() if leader == _VICTIM]
@@ -77,7 +77,7 @@ def test_slow_disk_steady(world: World) -> None:
             shim.plan("sync-delay=300")
             until("delayed syncs", 10, lambda: shim.hits("/log/") > 20)
             run_for(load, 4)
-            world.in_force(f"{shim.hits()} syncs of node {_VICTIM} took 300 ms longer")
+            world.confirm_fault(f"{shim.hits()} syncs of node {_VICTIM} took 300 ms longer")
             stall = slowest(load, began)
             world.measure("longest stall", f"{stall * 1000:,.0f} ms")
             world.check(stall < 3, "P-24", f"a delay of 300 ms became a stall of {stall:.1f} s")
@@ -92,12 +92,12 @@ def test_slow_disk_steady(world: World) -> None:
 
 
 def _bounded(
-    world: World, load: SteadyLoad, among: set[int], what: str, promise: str, limit_s: float, began: float
+    world: World, load: SteadyLoad, among: set[int], label: str, guarantee: str, limit_s: float, began: float
 ) -> None:
     left = max(0.0, began + limit_s - time.monotonic()) + 5  # Wait beyond the limit, to report the overshoot.
     if flows(load, among, left) is None:
-        world.check(False, promise, f"{what} ({sorted(among)}) stalled for {time.monotonic() - began:.1f} s")
+        world.check(False, guarantee, f"{label} ({sorted(among)}) stalled for {time.monotonic() - began:.1f} s")
         return
     stall = slowest(load, began, among)
-    world.measure(f"longest stall of {what}", f"{stall:.1f} s (limit {limit_s:.1f} s, lag limit {_LAG_S:.0f} s)")
-    world.check(stall <= limit_s, promise, f"{what} stalled for {stall:.1f} s")
+    world.measure(f"longest stall of {label}", f"{stall:.1f} s (limit {limit_s:.1f} s, lag limit {_LAG_S:.0f} s)")
+    world.check(stall <= limit_s, guarantee, f"{label} stalled for {stall:.1f} s")

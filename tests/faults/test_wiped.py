@@ -44,7 +44,7 @@ def _wipe(world: World, active: bool) -> None:
             before, voters_before = directory_id(data), voters(("127.0.0.1", cluster.nodes[victim].kafka_port))
             began = cluster.kill(victim)
             shutil.rmtree(data)
-            world.in_force(f"node {victim}{', the active controller,' if active else ''} was killed and wiped")
+            world.confirm_fault(f"node {victim}{', the active controller,' if active else ''} was killed and wiped")
             run_for(load, 1)
             cluster.restart(victim)
             world.measure("ready", f"{time.monotonic() - began:.1f} s after the kill")

@@ -12,7 +12,7 @@ from harness.load import SteadyLoad, number_of
 from harness.logread import LogReader
 from harness.ottla import OttlaProcesses
 from harness.replicas import unequal
-from harness.statements import broken
+from harness.statements import violated_invariants
 from harness.waiting import LimitExceeded, until
 
 #: Hard limits of docs/reference/reliability.md, in seconds.
@@ -28,7 +28,7 @@ def verify(
     heal_limit_s: float = HEAL_LIMIT_S,
 ) -> None:
     """Waits for recovery and audits the log once the load has stopped. `may_fail` tolerates delivery failures."""
-    heal = wait_whole(world, cluster, topic, heal_limit_s)
+    heal = wait_recovered(world, cluster, topic, heal_limit_s)
     promised = load.acks.places()
     reader = LogReader(cluster.bootstrap, topic)
     found = audit(reader, promised, lambda: len(load.acks), number_of, gave_up=may_fail)
@@ -41,7 +41,7 @@ def verify(
     )
 
 
-def wait_whole(world: World, cluster: OttlaProcesses, topic: str, limit_s: float = HEAL_LIMIT_S) -> str:
+def wait_recovered(world: World, cluster: OttlaProcesses, topic: str, limit_s: float = HEAL_LIMIT_S) -> str:
     """Waits until every partition has a leader, a full ISR and identical replicas (R-19). Returns a summary."""
     client = topics.admin(cluster.bootstrap)
 
@@ -56,24 +56,24 @@ def wait_whole(world: World, cluster: OttlaProcesses, topic: str, limit_s: float
     except LimitExceeded as error:
         world.check(False, "R-19, F-6", f"{error}; unequal: {unequal(cluster, topic)}; {_isrs(client, topic)}")
         return "NOT recovered"
-    for found in broken(world.binary, cluster.bootstrap, topic):
+    for found in violated_invariants(world.binary, cluster.bootstrap, topic):
         world.check(False, topic, found)
     return f"all replicas equal after {world.console.elapsed_s - began:.1f} s"
 
 
 def create_topic(
-    world: World, cluster: OttlaProcesses, name: str, promise: str, limit_s: float,
+    world: World, cluster: OttlaProcesses, name: str, guarantee: str, limit_s: float,
     through: Iterable[int] | None = None, partitions: int = 3,
 ) -> None:
     """Checks that a new topic has leaders within `limit_s`. Raw requests keep client backoffs out of the timing."""
     nodes = [cluster.nodes[node] for node in through or cluster.broker_ids]
     addresses = [(node.host, node.kafka_port) for node in nodes]
-    said: list[str | None] = []
+    errors: list[str | None] = []
 
     def created() -> bool:
-        address = addresses[len(said) % len(addresses)]
-        said.append(raw.create(address, name, partitions, 2.0))
-        return said[-1] is None
+        address = addresses[len(errors) % len(addresses)]
+        errors.append(raw.create(address, name, partitions, 2.0))
+        return errors[-1] is None
 
     def led() -> bool:
         found = raw.describe(addresses, name)
@@ -84,11 +84,11 @@ def create_topic(
         until(f"topic {name}", limit_s * 2, created)
         until(f"leaders of {name}", limit_s * 2, led)
     except LimitExceeded as error:
-        world.check(False, promise, f"{error}; last response: {said[-1] if said else None}")
+        world.check(False, guarantee, f"{error}; last response: {errors[-1] if errors else None}")
         return
     took = time.monotonic() - began
     world.measure(f"topic {name} ready after", f"{took * 1000:,.0f} ms")
-    world.check(took <= limit_s, promise, f"creating {name} took {took:.1f} s")
+    world.check(took <= limit_s, guarantee, f"creating {name} took {took:.1f} s")
 
 
 def leaders(client: AdminClient, topic: str) -> dict[int, int]:

@@ -20,8 +20,8 @@ from harness.console import Console
 from harness.history import History, require_verifier
 from harness.local import run_directory
 from harness.logread import LogReader
-from harness.recorded import WANTED, FinalRead
-from harness.recorded import violations as of_history
+from harness.recorded import OUTAGE_EVENTS, FinalRead
+from harness.recorded import violations as history_violations
 
 TOPIC = "flights"
 PARTITIONS = 12
@@ -63,8 +63,8 @@ def job(
     topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
     console.step(f"created topic {TOPIC}: {PARTITIONS} partitions, replication factor 3, min.insync.replicas=2")
     history = History(directory / "flights.jsonl")
-    planned = [] if arguments.calm else [fault.what for fault in faults.SCHEDULE]
-    history.begin("flights", planned, [] if arguments.calm else WANTED)
+    planned = [] if arguments.calm else [fault.description for fault in faults.SCHEDULE]
+    history.begin("flights", planned, [] if arguments.calm else OUTAGE_EVENTS)
     producer = PacedProducer(cluster.bootstrap, TOPIC, flights, arguments.duration, history)
     with history, Group(cluster.bootstrap, TOPIC, len(flights), directory, history.path) as group:
         console.step(f"started a group of {len(group.received)} consumers; producing for {arguments.duration:.0f} s")
@@ -87,7 +87,7 @@ def job(
         found, violations = verify(reader, producer.acks, group, flights)
         _report(console, reader, found, producer, group)
         console.step("verifying the history")
-        violations += of_history(history)
+        violations += history_violations(history)
     if violations:
         raise Violation(violations)
 
@@ -135,8 +135,10 @@ def _report(console: Console, reader: LogReader, found: Audit, producer: PacedPr
     )
     console.step(f"stored: {sum(found.counts.values()):,} records, {len(found.places):,} distinct flights")
     seen = ", ".join(f"{count:,}" for count in group.received)
-    again = sum(group.received) - len(group.places)
-    console.step(f"consumed: {len(group.places):,} distinct flights (per consumer: {seen}; redelivered: {again:,})")
+    redelivered = sum(group.received) - len(group.places)
+    console.step(
+        f"consumed: {len(group.places):,} distinct flights (per consumer: {seen}; redelivered: {redelivered:,})"
+    )
     console.step(f"longest produce stall on any partition: {max(stalls.values(), default=0.0) * 1000:,.0f} ms")
 
 

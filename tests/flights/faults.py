@@ -6,7 +6,7 @@ from typing import Protocol
 from harness.cluster import Cluster
 from harness.console import Console
 from harness.history import History
-from harness.recorded import Down
+from harness.recorded import Outage
 from harness.topics import wait_in_sync
 from harness.waiting import until
 
@@ -15,7 +15,7 @@ from harness.waiting import until
 class Fault:
     """An outage that starts when the fraction `down_at` of flights is sent and lasts `down_for` of the run time."""
 
-    what: str
+    description: str
     down_at: float
     down_for: float
     graceful: bool
@@ -53,23 +53,23 @@ def run(cluster: Cluster, topic: str, console: Console, progress: Progress, hist
         progress.reach(fault.down_at)
         wait_in_sync(cluster, topic)
         active = controller(cluster)
-        victim = active if "controller" in fault.what else _other(cluster, active, killed)
+        victim = active if "controller" in fault.description else _other(cluster, active, killed)
         killed.add(victim)
         role = "the active controller" if victim == active else "not the active controller"
-        console.step(f"FAULT: {fault.what} (node {victim}, {role})")
-        down = Down(history, cluster, topic, fault.what, victim)
+        console.step(f"FAULT: {fault.description} (node {victim}, {role})")
+        down = Outage(history, cluster, topic, fault.description, victim)
         if fault.graceful:
             cluster.stop(victim)
             console.step(f"node {victim} has stopped")
         else:
             cluster.kill(victim)
-        down.is_down()
+        down.record_down()
         progress.spend(fault.down_for)
         console.step(f"restarting node {victim}")
         cluster.restart(victim)
         console.step(f"node {victim} is ready; waiting until every replica is in sync")
         partitions = wait_in_sync(cluster, topic)
-        down.is_whole()
+        down.record_recovered()
         led = sum(p.leader == victim for p in partitions.values())
         console.step(f"every replica is in sync; node {victim} leads {led} of {len(partitions)} partitions")
 

@@ -93,8 +93,8 @@ class PacedProducer:
         self.acks.sent(time.monotonic())
 
         try:
-            answered = partial(self.acks.answered, row)
-            self._producer.produce(self._topic, flight.value, flight.key, on_delivery=answered)
+            on_delivery = partial(self.acks.on_delivery, row)
+            self._producer.produce(self._topic, flight.value, flight.key, on_delivery=on_delivery)
         except BufferError:
             self.acks.withdraw()
             return False

@@ -29,7 +29,7 @@ class Kind(enum.IntEnum):
     #: An offset commit succeeded.
     COMMITTED = 4
     #: An offset commit failed. The event's `offset` holds the error code.
-    REFUSED = 5
+    COMMIT_FAILED = 5
     #: The member subscribed and started to join the group.
     BEGAN = 6
     #: The consumer was closed. A static member stays in the group until its session expires.
@@ -61,7 +61,7 @@ class Writer:
         os.write(self._file, b"".join(packed))
 
 
-class Follower:
+class EventReader:
     """Reads a member's file as it grows."""
 
     def __init__(self, path: Path) -> None:

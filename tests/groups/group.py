@@ -10,12 +10,12 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from groups.events import Event, Follower, Kind
+from groups.events import Event, EventReader, Kind
 from harness.waiting import LimitExceeded, until
 
 _MOVES = (Kind.ASSIGNED, Kind.REVOKED, Kind.LOST, Kind.CLOSED)
 #: Each client library's names for the same four settings.
-_WORDS = {
+_SETTING_NAMES = {
     "librdkafka": ("group.id", "bootstrap.servers", "session.timeout.ms", "heartbeat.interval.ms"),
     "kafka-python": ("group_id", "bootstrap_servers", "session_timeout_ms", "heartbeat_interval_ms"),
 }
@@ -30,10 +30,10 @@ class Host:
             command = [sys.executable, "-m", "groups.host"]
             self._process = subprocess.Popen(command, stdin=subprocess.PIPE, stderr=output, text=True)
 
-    def command(self, **words: object) -> None:
+    def command(self, **fields: object) -> None:
         """Sends the host process a command to start or close a member."""
         assert self._process.stdin is not None
-        self._process.stdin.write(json.dumps(words) + "\n")
+        self._process.stdin.write(json.dumps(fields) + "\n")
         self._process.stdin.flush()
 
     def kill(self) -> None:
@@ -57,7 +57,7 @@ class Member:
 
     name: str
     host: Host
-    follower: Follower
+    reader: EventReader
     events: list[Event] = field(default_factory=list)
     owned: set[int] = field(default_factory=set)
     #: False once the test has closed or killed the member.
@@ -72,7 +72,7 @@ class Member:
 
     def update(self) -> None:
         """Applies the new events from the member's file."""
-        for event in self.follower.new():
+        for event in self.reader.new():
             self.events.append(event)
             if event.kind in _MOVES:
                 self.moved_at = event.at
@@ -121,9 +121,9 @@ class Group:
     ) -> Member:
         """Starts a member. The name of a closed or killed member may be reused."""
         file = self._directory / f"{self.name}-{len(self.members)}-{name}.events"
-        member = Member(name, host, Follower(file))
+        member = Member(name, host, EventReader(file))
         self.members.append(member)
-        group, bootstrap, session, heartbeat = _WORDS[client]
+        group, bootstrap, session, heartbeat = _SETTING_NAMES[client]
         settings = {
             group: self.name, bootstrap: self._bootstrap, session: self._session_ms, heartbeat: self._heartbeat_ms,
             **self._config, **(config or {}),
@@ -134,7 +134,7 @@ class Group:
     def close(self, member: Member) -> None:
         """Closes a member's consumer. A static member does not send LeaveGroup."""
         member.wanted = False
-        member.host.command(close=member.follower.path.stem)
+        member.host.command(close=member.reader.path.stem)
 
     def kill(self, host: Host) -> list[Member]:
         """Kills a host process and returns the members that were running in it."""

@@ -20,7 +20,7 @@ def consume(topic: str, config: Mapping[str, Any], writer: Writer, stop: threadi
 class _Member(ConsumerRebalanceListener):  # type: ignore[misc]
     def __init__(self, topic: str, config: Mapping[str, Any], writer: Writer) -> None:
         self._topic, self._writer = topic, writer
-        self._unstored: dict[int, int] = {}
+        self._uncommitted: dict[int, int] = {}
         #: Allow only one commit in flight, so that commits cannot be reordered.
         self._committing = False
         self._consumer = KafkaConsumer(
@@ -39,7 +39,7 @@ class _Member(ConsumerRebalanceListener):  # type: ignore[misc]
                 for record in records:
                     number = int(record.value[:12])
                     events.append(Event(now, Kind.RECORD, partition.partition, record.offset, number))
-                    self._unstored[partition.partition] = record.offset + 1
+                    self._uncommitted[partition.partition] = record.offset + 1
             if events:
                 self._writer.write(*events)
             if now >= commit_at and not self._committing:
@@ -70,19 +70,19 @@ class _Member(ConsumerRebalanceListener):  # type: ignore[misc]
 
     def _places(self) -> dict[TopicPartition, OffsetAndMetadata]:
         """Takes the uncommitted offsets and records that they are about to be committed."""
-        unstored, self._unstored = self._unstored, {}
-        for number, offset in unstored.items():
+        uncommitted, self._uncommitted = self._uncommitted, {}
+        for number, offset in uncommitted.items():
             self._write(Kind.COMMITTING, number, offset)
         return {
             TopicPartition(self._topic, number): OffsetAndMetadata(offset, "", -1)
-            for number, offset in unstored.items()
+            for number, offset in uncommitted.items()
         }
 
-    def _on_commit(self, places: Mapping[TopicPartition, OffsetAndMetadata], answer: object) -> None:
+    def _on_commit(self, places: Mapping[TopicPartition, OffsetAndMetadata], response: object) -> None:
         self._committing = False
         for place, stored in places.items():
-            if isinstance(answer, Exception):
-                self._write(Kind.REFUSED, place.partition, getattr(answer, "errno", -1))
+            if isinstance(response, Exception):
+                self._write(Kind.COMMIT_FAILED, place.partition, getattr(response, "errno", -1))
             else:
                 self._write(Kind.COMMITTED, place.partition, stored.offset)
 

@@ -23,7 +23,7 @@ class _Member:
     def __init__(self, topic: str, config: Mapping[str, Any], writer: Writer) -> None:
         self._topic, self._writer = topic, writer
         #: The next offset to commit for each partition that has uncommitted records.
-        self._unstored: dict[int, int] = {}
+        self._uncommitted: dict[int, int] = {}
         #: Allow only one commit in flight, because librdkafka can send a newer commit before retrying an older one.
         self._committing = False
         self._consumer = Consumer({
@@ -52,15 +52,15 @@ class _Member:
             if message.error() is not None or partition is None or offset is None or value is None:
                 continue
             events.append(Event(now, Kind.RECORD, partition, offset, int(value[:12])))
-            self._unstored[partition] = offset + 1
+            self._uncommitted[partition] = offset + 1
         if events:
             self._writer.write(*events)
 
     def _commit(self, wait: bool) -> None:
-        places = [TopicPartition(self._topic, p, offset) for p, offset in self._unstored.items()]
+        places = [TopicPartition(self._topic, p, offset) for p, offset in self._uncommitted.items()]
         if not places or (self._committing and not wait):
             return
-        self._unstored.clear()
+        self._uncommitted.clear()
         for place in places:
             self._write(Kind.COMMITTING, place.partition, place.offset)
         if not wait:
@@ -80,7 +80,7 @@ class _Member:
             if failed is None:
                 self._write(Kind.COMMITTED, place.partition, place.offset)
             elif failed.code() != KafkaError._NO_OFFSET:
-                self._write(Kind.REFUSED, place.partition, failed.code())
+                self._write(Kind.COMMIT_FAILED, place.partition, failed.code())
 
     def _on_assign(self, _: Consumer, places: list[TopicPartition]) -> None:
         self._write(Kind.ASSIGNED)
@@ -94,7 +94,7 @@ class _Member:
 
     def _on_lost(self, _: Consumer, places: list[TopicPartition]) -> None:
         for place in places:
-            self._unstored.pop(place.partition, None)
+            self._uncommitted.pop(place.partition, None)
             self._write(Kind.LOST, place.partition)
 
     def _write(self, kind: Kind, partition: int = -1, offset: int = -1) -> None:

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from groups.events import Event, Kind
 from groups.group import Group, Member
-from harness.commits import stored
+from harness.commits import record_commit
 from harness.history import History, place, polled
 
 _CHANGES = {Kind.ASSIGNED: "assigned", Kind.REVOKED: "revoked", Kind.LOST: "lost"}
@@ -35,7 +35,7 @@ def write(path: Path, group: Group) -> None:
 
 
 def _write_member(history: History, clock: _Clock, group: Group, member: Member) -> None:
-    process = member.follower.path.stem
+    process = member.reader.path.stem
     moved: set[int] = set()
     commits = _Commits(history, clock, process, group)
     # The records of one poll share a timestamp.
@@ -55,7 +55,7 @@ def _write_member(history: History, clock: _Clock, group: Group, member: Member)
                 _write_poll(history, process, group.topic, events, moved)
                 moved.clear()
             case Kind.COMMITTING:
-                commits.ask(events)
+                commits.begin(events)
             case Kind.COMMITTED:
                 commits.confirm(events)
             case Kind.CLOSED:
@@ -73,7 +73,7 @@ class _Commits:
         #: Operation id and start time of each pending commit, by (partition, offset).
         self._open: dict[tuple[int, int], tuple[int, int]] = {}
 
-    def ask(self, events: Sequence[Event]) -> None:
+    def begin(self, events: Sequence[Event]) -> None:
         """Starts one commit operation per partition, because partitions succeed or fail independently."""
         for event in events:
             places = [place(self._group.topic, event.partition, event.offset)]
@@ -88,7 +88,7 @@ class _Commits:
                 number, began_ns = begun
                 places = [place(self._group.topic, event.partition, event.offset)]
                 seconds = (self._clock.ns - began_ns) / 1e9
-                stored(self._history, number, self._process, self._group.name, places, seconds)
+                record_commit(self._history, number, self._process, self._group.name, places, seconds)
 
     def forget(self, partitions: Sequence[int]) -> None:
         """Leaves the pending commits of reassigned partitions unresolved.

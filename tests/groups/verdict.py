@@ -15,7 +15,7 @@ from harness.acks import Place
 
 
 @dataclass
-class Reading:
+class GroupReport:
     """The violations and statistics of one group."""
 
     violations: list[str] = field(default_factory=list)
@@ -23,9 +23,9 @@ class Reading:
     places: dict[int, Place] = field(default_factory=dict)
     #: Time of first delivery by record number.
     seen_at: dict[int, float] = field(default_factory=dict)
-    #: Number of redelivered records. `refused` counts failed commits by error code.
-    again: int = 0
-    refused: dict[int, int] = field(default_factory=lambda: defaultdict(int))
+    #: Number of redelivered records. `rejected` counts failed commits by error code.
+    redelivered: int = 0
+    rejected: dict[int, int] = field(default_factory=lambda: defaultdict(int))
     #: Durations for which a partition had no owner during a handover.
     unowned_s: list[float] = field(default_factory=list)
     #: Number of partitions that members lost by being evicted from the group.
@@ -44,9 +44,9 @@ class _Partition:
     stored: int = 0
 
 
-def read(group: Group) -> Reading:
+def read(group: Group) -> GroupReport:
     """Replays all members' events in time order and checks them."""
-    found = Reading()
+    found = GroupReport()
     partitions: dict[int, _Partition] = defaultdict(_Partition)
     for member, event in _in_order(group):
         if event is None:
@@ -66,12 +66,12 @@ def read(group: Group) -> Reading:
                 _record(found, partition, member, event)
             case Kind.COMMITTED:
                 partition.stored = max(partition.stored, event.offset)
-            case Kind.REFUSED:
-                found.refused[event.offset] += 1
+            case Kind.COMMIT_FAILED:
+                found.rejected[event.offset] += 1
     return found
 
 
-def unread(found: Reading, places: Mapping[int, Place]) -> list[str]:
+def unread(found: GroupReport, places: Mapping[int, Place]) -> list[str]:
     """Returns violations for records in the log that were not delivered, or were delivered at another offset."""
     missing = [number for number in places if number not in found.places]
     violations = [f"record {number} at {places[number]} was never delivered" for number in missing]
@@ -98,7 +98,7 @@ def _release(partition: _Partition, at: float) -> None:
     partition.owner, partition.released_at = None, at
 
 
-def _assigned(found: Reading, partition: _Partition, member: Member, event: Event) -> None:
+def _assigned(found: GroupReport, partition: _Partition, member: Member, event: Event) -> None:
     if partition.owner is not None and partition.owner is not member:
         found.violations.append(
             f"partition {event.partition} is {member.name}'s and still {partition.owner.name}'s (G-3)"
@@ -108,7 +108,7 @@ def _assigned(found: Reading, partition: _Partition, member: Member, event: Even
     partition.owner, partition.released_at, partition.fresh = member, None, True
 
 
-def _record(found: Reading, partition: _Partition, member: Member, event: Event) -> None:
+def _record(found: GroupReport, partition: _Partition, member: Member, event: Event) -> None:
     place = f"{event.partition}@{event.offset}"
     if partition.owner is not member:
         owner = partition.owner.name if partition.owner else "nobody"
@@ -120,7 +120,7 @@ def _record(found: Reading, partition: _Partition, member: Member, event: Event)
     if not partition.fresh and event.offset != partition.position:
         found.violations.append(f"{member.name} got {place} instead of {partition.position}")
     partition.fresh, partition.position = False, event.offset + 1
-    found.again += event.offset < partition.reached
+    found.redelivered += event.offset < partition.reached
     partition.reached = max(partition.reached, event.offset + 1)
     known = found.places.setdefault(event.number, (event.partition, event.offset))
     if known != (event.partition, event.offset):

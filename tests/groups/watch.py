@@ -22,14 +22,14 @@ class CommitWatch:
         self, bootstrap: str, group: str, topic: str, partitions: int, history: History | None = None
     ) -> None:
         self.violations: list[str] = []
-        self.answers = 0
+        self.responses = 0
         #: The last committed offset seen for each partition, or -1 if there is none.
         self.offsets: dict[int, int] = {}
-        self._group, self._asked = group, [TopicPartition(topic, number) for number in range(partitions)]
+        self._group, self._partitions = group, [TopicPartition(topic, number) for number in range(partitions)]
         self._consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": group, "log_level": 2, **CLIENT})
         # Discard the operations if the run has no history.
-        told = history or History(Path(os.devnull))
-        self._stored = Offsets(self._consumer, told, f"watch-{group}", group)
+        sink = history or History(Path(os.devnull))
+        self._stored = Offsets(self._consumer, sink, f"watch-{group}", group)
         self._stop = threading.Event()
         self._thread = threading.Thread(target=self._run, name=f"watch {group}")
 
@@ -40,17 +40,17 @@ class CommitWatch:
     def __exit__(self, *_: object) -> None:
         self._stop.set()
         self._thread.join()
-        self._ask(30)
+        self._fetch(30)
         self._consumer.close()
 
     def _run(self) -> None:
         while not self._stop.wait(_EVERY_S):
-            self._ask(5)
+            self._fetch(5)
 
-    def _ask(self, limit_s: float) -> None:
-        answer = self._stored.committed(self._asked, limit_s)
-        self.answers += bool(answer)  # The result is empty while the coordinator is moving.
-        for partition, offset in answer.items():
+    def _fetch(self, limit_s: float) -> None:
+        response = self._stored.committed(self._partitions, limit_s)
+        self.responses += bool(response)  # The result is empty while the coordinator is moving.
+        for partition, offset in response.items():
             before, now = self.offsets.get(partition, _NONE), _NONE if offset is None else offset
             if now < before:
                 self.violations.append(

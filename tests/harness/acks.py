@@ -16,7 +16,7 @@ NEVER = math.inf
 #: A record's position: (partition, offset).
 Place = tuple[int, int]
 #: Placeholder offset for a record whose delivery report had no offset.
-ANYWHERE = -1
+UNKNOWN_OFFSET = -1
 
 
 @dataclass(frozen=True)
@@ -63,7 +63,7 @@ class AckLog:
         for column in (self.sent_at, self.acked_at, self.partition, self.offset):
             column.pop()
 
-    def answered(self, record: int, error: KafkaError | None, message: Message) -> None:
+    def on_delivery(self, record: int, error: KafkaError | None, message: Message) -> None:
         """Records a delivery report with the current time."""
         partition, offset = message.partition(), message.offset()
         if error is not None or partition is None:
@@ -103,7 +103,7 @@ class AckLog:
 
     def places(self) -> dict[int, Place]:
         """Returns the partition and offset of each acknowledged record, by record number."""
-        implied = {record: (partition, ANYWHERE) for record, partition in self.implied.copy().items()}
+        implied = {record: (partition, UNKNOWN_OFFSET) for record, partition in self.implied.copy().items()}
         return implied | {ack.record: (ack.partition, ack.offset) for ack in self.acks()}
 
     def acks(self) -> Iterator[Ack]:

@@ -9,7 +9,7 @@ from collections import defaultdict
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
-from harness.acks import ANYWHERE, Place
+from harness.acks import UNKNOWN_OFFSET, Place
 from harness.logread import LogReader, Record
 
 
@@ -38,32 +38,32 @@ def audit(
     - `gave_up`: allows duplicates. After a delivery failure, librdkafka resends in-flight batches in a new producer
       epoch, and idempotence (P-8, P-50) only holds within one epoch.
     """
-    found = Audit()
+    result = Audit()
     next_offset = {partition: start for partition, (start, _) in reader.bounds.items()}
     latest: dict[int, int] = {}
-    again: dict[int, set[Place]] = defaultdict(set)
+    duplicates: dict[int, set[Place]] = defaultdict(set)
     for record in reader:
         number, place = number_of(record), (record.partition, record.offset)
         if record.offset != next_offset[record.partition]:
-            found.violations.append(f"gap: {place} follows offset {next_offset[record.partition] - 1}")
+            result.violations.append(f"gap: {place} follows offset {next_offset[record.partition] - 1}")
         next_offset[record.partition] = record.offset + 1
         if not 0 <= number < sent():
-            found.violations.append(f"phantom: record {number} at {place} was never sent")
+            result.violations.append(f"phantom: record {number} at {place} was never sent")
             continue
-        if number in found.places and gave_up:
-            again[number].add(place)
-        elif number in found.places:
-            found.violations.append(f"duplicate: record {number} at {found.places[number]} and {place}")
+        if number in result.places and gave_up:
+            duplicates[number].add(place)
+        elif number in result.places:
+            result.violations.append(f"duplicate: record {number} at {result.places[number]} and {place}")
         elif number < latest.get(record.partition, -1):
-            found.violations.append(f"order: record {number} at {place} after record {latest[record.partition]}")
+            result.violations.append(f"order: record {number} at {place} after record {latest[record.partition]}")
         latest[record.partition] = max(number, latest.get(record.partition, -1))
-        found.places.setdefault(number, place)
-        found.counts[record.partition] += 1
+        result.places.setdefault(number, place)
+        result.counts[record.partition] += 1
     for number, place in promised.items():
-        where = found.places.get(number)
-        if where is None:
-            found.violations.append(f"LOST: record {number}, acknowledged at {place}, is not in the log")
-        elif place not in (where, (where[0], ANYWHERE)) and place not in again[number]:
-            found.violations.append(f"moved: record {number}, acknowledged at {place}, is at {where}")
-    found.unacknowledged = len(found.places) - sum(1 for number in found.places if number in promised)
-    return found
+        actual = result.places.get(number)
+        if actual is None:
+            result.violations.append(f"LOST: record {number}, acknowledged at {place}, is not in the log")
+        elif place not in (actual, (actual[0], UNKNOWN_OFFSET)) and place not in duplicates[number]:
+            result.violations.append(f"moved: record {number}, acknowledged at {place}, is at {actual}")
+    result.unacknowledged = len(result.places) - sum(1 for number in result.places if number in promised)
+    return result

@@ -12,7 +12,9 @@ from harness.topics import CLIENT
 _FIRST_ATTEMPT_S = 1.0
 
 
-def stored(history: History, number: int, process: str, group: str, places: Sequence[object], seconds: float) -> None:
+def record_commit(
+    history: History, number: int, process: str, group: str, places: Sequence[object], seconds: float
+) -> None:
     """Records the success of an offset commit that took `seconds`.
 
     A slow response may belong to a retry. The first attempt can still reach the broker later over the abandoned
@@ -32,35 +34,35 @@ class Offsets:
 
     def commit(self, offsets: Sequence[TopicPartition]) -> bool:
         """Commits the offsets and returns whether all were accepted."""
-        places = [place(of.topic, of.partition, of.offset) for of in offsets]
+        places = [place(tp.topic, tp.partition, tp.offset) for tp in offsets]
         number = self._history.invoke(self._process, "commit-offset", group=self._group, partitions=places)
         began = time.monotonic()
         try:
-            answer = self._consumer.commit(offsets=list(offsets), asynchronous=False) or []
-            errors = [str(of.error) for of in answer if of.error is not None]
+            response = self._consumer.commit(offsets=list(offsets), asynchronous=False) or []
+            errors = [str(tp.error) for tp in response if tp.error is not None]
         except KafkaException as error:
             errors = [str(error)]
         if errors:
             self._history.info(number, error=errors[0])
             return False
-        stored(self._history, number, self._process, self._group, places, time.monotonic() - began)
+        record_commit(self._history, number, self._process, self._group, places, time.monotonic() - began)
         return True
 
     def committed(self, partitions: Sequence[TopicPartition], limit_s: float) -> dict[int, int | None]:
         """Returns the committed offset (or None) by partition for one topic, or an empty dict on an error."""
-        places = [place(of.topic, of.partition) for of in partitions]
+        places = [place(tp.topic, tp.partition) for tp in partitions]
         number = self._history.invoke(self._process, "committed-offset", group=self._group, partitions=places)
         try:
-            answer = self._consumer.committed(list(partitions), timeout=limit_s)
-            errors = [str(of.error) for of in answer if of.error is not None]
+            response = self._consumer.committed(list(partitions), timeout=limit_s)
+            errors = [str(tp.error) for tp in response if tp.error is not None]
         except KafkaException as error:
-            answer, errors = [], [str(error)]
+            response, errors = [], [str(error)]
         if errors:
             self._history.info(number, error=errors[0])
             return {}
         # librdkafka returns -1001 for a partition without a committed offset.
-        found = {of.partition: of.offset if of.offset >= 0 else None for of in answer}
-        self._history.ok(number, partitions=[place(of.topic, of.partition, found[of.partition]) for of in answer])
+        found = {tp.partition: tp.offset if tp.offset >= 0 else None for tp in response}
+        self._history.ok(number, partitions=[place(tp.topic, tp.partition, found[tp.partition]) for tp in response])
         return found
 
 
@@ -80,7 +82,7 @@ class Committer:
         self._offset += step
         return self._offsets.commit([TopicPartition(self._topic, 0, self._offset)])
 
-    def ask(self) -> bool:
+    def fetch(self) -> bool:
         """Fetches the committed offset and returns whether the request succeeded."""
         return bool(self._offsets.committed([TopicPartition(self._topic, 0)], 1))
 

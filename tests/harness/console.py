@@ -45,17 +45,17 @@ class Console:
         for row in cells:
             self._line("  " + "  ".join(f"{value:>{width}}" for value, width in zip(row, widths, strict=True)))
 
-    def verdict(self, violations: Sequence[str], what: str) -> None:
+    def verdict(self, violations: Sequence[str], label: str) -> None:
         """Prints the final result: OK, or a highlighted list of violations."""
         if not violations:
-            self._line(f"OK: {what}")
+            self._line(f"OK: {label}")
             return
         self._line("!" * 78)
         for violation in violations[:40]:
             self._line(f"!! VIOLATION: {violation}")
         if len(violations) > 40:
             self._line(f"!! and {len(violations) - 40:,} more")
-        self._line(f"!! FAILED: {what}")
+        self._line(f"!! FAILED: {label}")
         self._line("!" * 78)
 
     def _line(self, text: str) -> None:

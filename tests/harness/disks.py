@@ -27,13 +27,13 @@ class SmallDisk:
         self._image = workspace / f"{name}.img"
         with self._image.open("wb") as file:
             file.truncate(mib * _MIB)
-        made = _run("mkfs.ext4", "-q", "-m", "0", str(self._image)) or self._mount()
+        ext4_error = _run("mkfs.ext4", "-q", "-m", "0", str(self._image)) or self._mount()
         self.kind = "ext4 on a loop device"
-        if made is not None:
+        if ext4_error is not None:
             self.kind = "tmpfs"
-            refused = _run("mount", "-t", "tmpfs", "-o", f"size={mib}m", "none", str(self.path))
-            if refused is not None:
-                raise Skipped(f"cannot mount a file system: {made}; {refused}")
+            tmpfs_error = _run("mount", "-t", "tmpfs", "-o", f"size={mib}m", "none", str(self.path))
+            if tmpfs_error is not None:
+                raise Skipped(f"cannot mount a file system: {ext4_error}; {tmpfs_error}")
         self._filler = self.path / "filler"
 
     @property

@@ -135,7 +135,7 @@ def require_verifier() -> None:
         sys.exit(f"{verifier()} is missing: cargo build --release -p ottla-verifier")
 
 
-def judge(path: Path) -> tuple[int, str]:
+def run_verifier(path: Path) -> tuple[int, str]:
     """Runs the verifier and returns its exit code (0 valid, 1 anomalies, 2 bad input, 3 unproven) and output."""
     done = subprocess.run([verifier(), path], capture_output=True, text=True, check=False)
     return done.returncode, done.stdout + done.stderr

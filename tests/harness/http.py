@@ -18,18 +18,18 @@ def get(address: tuple[str, int], path: str, limit_s: float = 1.0) -> tuple[int,
 
 def is_ready(address: tuple[str, int]) -> bool:
     """Returns whether `/readyz` responds with HTTP 200."""
-    answer = get(address, "/readyz")
-    return answer is not None and answer[0] == 200
+    response = get(address, "/readyz")
+    return response is not None and response[0] == 200
 
 
 def metric(address: tuple[str, int], name: str) -> float | None:
     """Returns the sum of a metric over all label values, or None if it is unavailable."""
-    answer = get(address, "/metrics")
-    if answer is None or answer[0] != 200:
+    response = get(address, "/metrics")
+    if response is None or response[0] != 200:
         return None
     values = [
         float(line.rsplit(" ", 1)[1])
-        for line in answer[1].splitlines()
+        for line in response[1].splitlines()
         if line.startswith(name) and line[len(name) : len(name) + 1] in (" ", "{")
     ]
     return sum(values) if values else None

@@ -93,9 +93,9 @@ class SteadyLoad:
         record = self.acks.sent(time.monotonic(), partition)
 
         try:
-            answered = partial(self.acks.answered, record)
+            on_delivery = partial(self.acks.on_delivery, record)
             value = b"%012d" % record + self._padding
-            self._producer.produce(self.topic, value, partition=partition, on_delivery=answered)
+            self._producer.produce(self.topic, value, partition=partition, on_delivery=on_delivery)
         except BufferError:
             self.acks.withdraw()
             return False

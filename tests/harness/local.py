@@ -70,7 +70,7 @@ class LocalCluster(Cluster):
     def is_paused(self, node: int) -> bool:
         return self._processes[node].state == "T"
 
-    def await_end(self, node: int, limit_s: float) -> int | None:
+    def wait_for_exit(self, node: int, limit_s: float) -> int | None:
         """Waits for the node to exit and returns its exit code."""
         code = self._processes[node].wait(limit_s)
         del self._processes[node]
@@ -84,7 +84,7 @@ class LocalCluster(Cluster):
 
     def stop(self, node: int, limit_s: float = STOP_LIMIT_S) -> None:
         self._processes[node].signal(signal.SIGTERM)
-        code = self.await_end(node, limit_s)
+        code = self.wait_for_exit(node, limit_s)
         if code is not None and code not in self.clean_exits:
             raise RuntimeError(f"node {node} exited with code {code} after SIGTERM")
 

@@ -11,7 +11,7 @@ from harness.topics import CLIENT
 from harness.waiting import LimitExceeded
 
 #: Connection errors from which librdkafka recovers by itself.
-_PASSING = (KafkaError._TRANSPORT, KafkaError._ALL_BROKERS_DOWN, KafkaError._TIMED_OUT)
+_TRANSIENT_ERRORS = (KafkaError._TRANSPORT, KafkaError._ALL_BROKERS_DOWN, KafkaError._TIMED_OUT)
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,14 +57,14 @@ class LogReader:
         try:
             while open_partitions:
                 if self._recorded:
-                    self._recorded.ask()
+                    self._recorded.begin_poll()
                 messages = self._consumer.consume(2000, timeout=1.0)
                 if self._recorded:
-                    self._recorded.answer(messages)
+                    self._recorded.end_poll(messages)
                 for message in messages:
                     error = message.error()
                     if error is not None:
-                        if error.code() in _PASSING or error.retriable():
+                        if error.code() in _TRANSIENT_ERRORS or error.retriable():
                             continue
                         raise KafkaException(error)
                     partition, offset, value = message.partition(), message.offset(), message.value()

@@ -36,11 +36,11 @@ class Links(abc.ABC):
     def run_in(self, node: int, *command: str) -> str:
         """Runs a host command in the node's network namespace and returns its stdout. Raises if it fails."""
 
-    def cut(self, node: int, hear: bool = True, be_heard: bool = True) -> None:
+    def cut(self, node: int, inbound: bool = True, outbound: bool = True) -> None:
         """Silently drops the node's inbound packets, outbound packets, or both."""
-        if hear:
+        if inbound:
             self.run_in(node, "iptables", "-w", "-A", "INPUT", "-i", "eth0", "-j", "DROP")
-        if be_heard:
+        if outbound:
             self.run_in(node, "iptables", "-w", "-A", "OUTPUT", "-o", "eth0", "-j", "DROP")
 
     def cut_from(self, node: int, other: int) -> None:
@@ -64,7 +64,7 @@ class Links(abc.ABC):
         rule = ("-i", "eth0", "-p", "tcp", "-j", "REJECT", "--reject-with", "tcp-reset")
         self.run_in(node, "iptables", "-w", "-A", "INPUT", *rule)
 
-    def lose(self, node: int, share: float) -> None:
+    def drop_randomly(self, node: int, share: float) -> None:
         """Randomly drops the fraction `share` of the node's packets, in both directions."""
         chance = ("-m", "statistic", "--mode", "random", "--probability", f"{share:.3f}", "-j", "DROP")
         self.run_in(node, "iptables", "-w", "-A", "INPUT", "-i", "eth0", *chance)
@@ -103,8 +103,8 @@ class Links(abc.ABC):
         command = ["timeout", str(limit_s), "bash", "-c", f"exec 3<>/dev/tcp/{host}/{port}"]
         if origin is None:
             return subprocess.run(command, capture_output=True, check=False).returncode == 0
-        answer = self.run_in(origin, "sh", "-c", f"{shlex.join(command)} 2>/dev/null && echo yes || true")
-        return answer.strip() == "yes"
+        response = self.run_in(origin, "sh", "-c", f"{shlex.join(command)} 2>/dev/null && echo yes || true")
+        return response.strip() == "yes"
 
     def heal(self, node: int) -> None:
         """Removes the node's packet filters and bandwidth limit."""
@@ -151,9 +151,9 @@ class Network(Links):
         """Delays, reorders and duplicates the node's packets for the duration of the `with` block."""
         port, near, far = f"port{node}", f"near{node}", f"far{node}"
         run("ip", "link", "add", near, "type", "veth", "peer", "name", far)
-        wire.without_offloads(far)
+        wire.disable_offloads(far)
         with self.inside(node):
-            wire.without_offloads("eth0")
+            wire.disable_offloads("eth0")
         command = [sys.executable, "-m", "harness.wire", port, near, str(delay_s), str(jitter_s), str(twice)]
         for link in (near, far):
             run("ip", "link", "set", link, "up")

@@ -67,7 +67,7 @@ class OttlaProcesses(LocalCluster):
         command = [*launch.prefix, str(self._binary), "server", "--config", str(self._config(node))]
         self._processes[node] = Process.spawn(command, self.log_path(node), {**os.environ, **launch.env})
 
-    def start_wrongly(self, node: int, changes: Mapping[str, str]) -> tuple[Process, Path]:
+    def start_with_changes(self, node: int, changes: Mapping[str, str]) -> tuple[Process, Path]:
         """Starts a stopped node with changed properties.
 
         Returns the process, which the caller must stop, and its log file.

@@ -19,10 +19,10 @@ def voters(address: tuple[str, int]) -> dict[int, uuid.UUID]:
     try:
         with RawConnection(address, 1.0) as connection:
             connection.send(_DESCRIBE_QUORUM, _VERSION, _NO_TAGS + b"\2" + topic + _NO_TAGS)
-            answer = connection.receive(5)
+            response = connection.receive(5)
     except OSError:
         return {}
-    return _voters(answer) if answer else {}
+    return _voters(response) if response else {}
 
 
 def directory_id(data: Path) -> uuid.UUID:
@@ -34,22 +34,22 @@ def directory_id(data: Path) -> uuid.UUID:
     raise ValueError(f"no directory.id in {data}")
 
 
-def _voters(answer: bytes) -> dict[int, uuid.UUID]:
-    at = 1  # Skip the response header's tagged fields.
-    (code,) = struct.unpack_from(">h", answer, at)
-    at = _skip_text(answer, at + 2)
+def _voters(response: bytes) -> dict[int, uuid.UUID]:
+    cursor = 1  # Skip the response header's tagged fields.
+    (code,) = struct.unpack_from(">h", response, cursor)
+    cursor = _skip_text(response, cursor + 2)
     if code != 0:
         return {}
-    at = _skip_text(answer, at + 1) + 1  # Skip the topic count, topic name and partition count.
-    (code,) = struct.unpack_from(">4xh", answer, at)
-    at = _skip_text(answer, at + 6) + 16  # Also skip the leader id, leader epoch and high watermark.
+    cursor = _skip_text(response, cursor + 1) + 1  # Skip the topic count, topic name and partition count.
+    (code,) = struct.unpack_from(">4xh", response, cursor)
+    cursor = _skip_text(response, cursor + 6) + 16  # Also skip the leader id, leader epoch and high watermark.
     found = {}
-    for _ in range(answer[at] - 1 if code == 0 else 0):
-        node, directory = struct.unpack_from(">i16s", answer, at + 1)
+    for _ in range(response[cursor] - 1 if code == 0 else 0):
+        node, directory = struct.unpack_from(">i16s", response, cursor + 1)
         found[node] = uuid.UUID(bytes=directory)
-        at += 4 + 16 + 3 * 8 + 1
+        cursor += 4 + 16 + 3 * 8 + 1
     return found
 
 
-def _skip_text(answer: bytes, at: int) -> int:
-    return at + max(1, answer[at])
+def _skip_text(response: bytes, cursor: int) -> int:
+    return cursor + max(1, response[cursor])

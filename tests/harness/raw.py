@@ -38,8 +38,8 @@ class RawConnection:
         """Returns the next response without its header, or None if the broker closed the connection."""
         self._socket.settimeout(limit_s)
         head = self._exactly(4)
-        answer = self._exactly(struct.unpack(">i", head)[0]) if head else None
-        return answer[4:] if answer else None
+        response = self._exactly(struct.unpack(">i", head)[0]) if head else None
+        return response[4:] if response else None
 
     def _exactly(self, size: int) -> bytes | None:
         found = b""
@@ -64,10 +64,10 @@ def find_coordinator(group: str) -> bytes:
     return text(group) + struct.pack(">b", 0)
 
 
-def found_coordinator(answer: bytes) -> tuple[int, int]:
+def parse_coordinator(response: bytes) -> tuple[int, int]:
     """Parses the error code and node id from a FindCoordinator v1 response."""
-    code, length = struct.unpack_from(">hh", answer, 4)
-    (node,) = struct.unpack_from(">i", answer, 8 + max(0, length))
+    code, length = struct.unpack_from(">hh", response, 4)
+    (node,) = struct.unpack_from(">i", response, 8 + max(0, length))
     return code, node
 
 
@@ -89,8 +89,8 @@ def create_topics(topic: str, partitions: int, limit_ms: int) -> bytes:
 class _Cursor:
     """Reads the fields of a response in order."""
 
-    def __init__(self, answer: bytes) -> None:
-        self._answer, self._at = answer, 0
+    def __init__(self, response: bytes) -> None:
+        self._answer, self._at = response, 0
 
     def take(self, layout: str) -> tuple[int, ...]:
         found = struct.unpack_from(f">{layout}", self._answer, self._at)
@@ -107,25 +107,25 @@ class _Cursor:
         return self.take(f"{count}i")
 
 
-def fetched_offset(answer: bytes) -> tuple[int, int]:
+def parse_offset_fetch(response: bytes) -> tuple[int, int]:
     """Parses the error code and committed offset from an OffsetFetch v5 response with at most one partition."""
-    at = _Cursor(answer)
-    _, topics = at.take("ii")
+    cursor = _Cursor(response)
+    _, topics = cursor.take("ii")
     code, offset = 0, -1
     for _ in range(topics):
-        at.text(), at.take("ii")
-        offset, _ = at.take("qi")
-        at.text()
-        (code,) = at.take("h")
-    (whole,) = at.take("h")
+        cursor.text(), cursor.take("ii")
+        offset, _ = cursor.take("qi")
+        cursor.text()
+        (code,) = cursor.take("h")
+    (whole,) = cursor.take("h")
     return whole or code, offset
 
 
-def listed_offset(answer: bytes) -> tuple[int, int]:
+def parse_list_offsets(response: bytes) -> tuple[int, int]:
     """Parses the error code and offset from a ListOffsets v2 response with one partition."""
-    at = _Cursor(answer)
-    at.take("ii"), at.text(), at.take("i")
-    _, code, _, offset = at.take("ihqq")
+    cursor = _Cursor(response)
+    cursor.take("ii"), cursor.text(), cursor.take("i")
+    _, code, _, offset = cursor.take("ihqq")
     return code, offset
 
 
@@ -134,31 +134,31 @@ def metadata(topic: str) -> bytes:
     return struct.pack(">i", 1) + text(topic) + b"\0"
 
 
-def brokers(answer: bytes) -> dict[int, tuple[str | None, int]]:
+def brokers(response: bytes) -> dict[int, tuple[str | None, int]]:
     """Parses each broker's host and port from a Metadata v4 response."""
-    return _brokers(_Cursor(answer))
+    return _brokers(_Cursor(response))
 
 
-def _brokers(at: _Cursor) -> dict[int, tuple[str | None, int]]:
-    _, count = at.take("ii")
+def _brokers(cursor: _Cursor) -> dict[int, tuple[str | None, int]]:
+    _, count = cursor.take("ii")
     found = {}
     for _ in range(count):
-        (number,), host, (port,), _ = at.take("i"), at.text(), at.take("i"), at.text()
+        (number,), host, (port,), _ = cursor.take("i"), cursor.text(), cursor.take("i"), cursor.text()
         found[number] = host, port
     return found
 
 
-def described(answer: bytes) -> dict[int, Partition]:
+def described(response: bytes) -> dict[int, Partition]:
     """Parses the partitions from a Metadata v4 response with one topic."""
-    at = _Cursor(answer)
-    _brokers(at)
-    at.text(), at.take("i")
-    at.take("i"), at.take("h"), at.text(), at.take("b")
-    (partitions,) = at.take("i")
+    cursor = _Cursor(response)
+    _brokers(cursor)
+    cursor.text(), cursor.take("i")
+    cursor.take("i"), cursor.take("h"), cursor.text(), cursor.take("b")
+    (partitions,) = cursor.take("i")
     found = {}
     for _ in range(partitions):
-        _, number, leader = at.take("hii")
-        found[number] = Partition(leader, at.integers(), tuple(sorted(at.integers())))
+        _, number, leader = cursor.take("hii")
+        found[number] = Partition(leader, cursor.integers(), tuple(sorted(cursor.integers())))
     return found
 
 
@@ -168,18 +168,18 @@ def describe(addresses: Iterable[tuple[str, int]], topic: str) -> dict[int, Part
         try:
             with RawConnection(address, 1.0) as connection:
                 connection.send(METADATA, 4, metadata(topic))
-                answer = connection.receive(2.0)
+                response = connection.receive(2.0)
         except OSError:
             continue
-        if answer is not None:
-            return described(answer)
+        if response is not None:
+            return described(response)
     return {}
 
 
 def create(address: tuple[str, int], topic: str, partitions: int, limit_s: float) -> str | None:
     """Creates a topic through one node. Returns None if the topic now exists, otherwise the error message."""
-    code, said = change_topic(address, topic, limit_s, create_partitions=partitions)
-    return None if code in (0, TOPIC_ALREADY_EXISTS) else said
+    code, message = change_topic(address, topic, limit_s, create_partitions=partitions)
+    return None if code in (0, TOPIC_ALREADY_EXISTS) else message
 
 
 def change_topic(
@@ -196,12 +196,12 @@ def change_topic(
                 connection.send(DELETE_TOPICS, 1, struct.pack(">i", 1) + text(topic) + struct.pack(">i", limit_ms))
             else:
                 connection.send(CREATE_TOPICS, 4, create_topics(topic, create_partitions, limit_ms))
-            answer = connection.receive(limit_s + 1)
+            response = connection.receive(limit_s + 1)
     except OSError as error:
         return None, str(error)
-    if answer is None:
+    if response is None:
         return None, "the connection was closed"
-    at = _Cursor(answer)
-    at.take("ii"), at.text()
-    (code,) = at.take("h")
-    return code, f"error {code}: {at.text() if create_partitions is not None else ''}"
+    cursor = _Cursor(response)
+    cursor.take("ii"), cursor.text()
+    (code,) = cursor.take("h")
+    return code, f"error {code}: {cursor.text() if create_partitions is not None else ''}"

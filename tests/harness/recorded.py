@@ -10,12 +10,12 @@ from confluent_kafka import Message
 
 from harness import topics
 from harness.cluster import Cluster
-from harness.history import Fields, History, bounds, judge, place, polled, sent
+from harness.history import Fields, History, bounds, place, polled, run_verifier, sent
 from harness.local import run_directory
 from harness.topics import Partition
 
 #: Events that must appear in the history of a run with node outages, to prove that the faults had an effect.
-WANTED = ("leader-change", "isr-shrink", "isr-growth")
+OUTAGE_EVENTS = ("leader-change", "isr-shrink", "isr-growth")
 
 
 class Sends:
@@ -36,8 +36,8 @@ class Sends:
     def acknowledged(self, record: int, partition: int, offset: int | None) -> None:
         """Records that the broker acknowledged `record`."""
         number, _ = self._open.pop(record)
-        told = sent(self._topic, partition, str(record), offset)
-        self._history.ok(number, sends=[told], **self._idempotence())
+        entry = sent(self._topic, partition, str(record), offset)
+        self._history.ok(number, sends=[entry], **self._idempotence())
 
     def unknown(self, record: int, error: str) -> None:
         """Records a delivery failure. The record may or may not be in the log."""
@@ -62,7 +62,7 @@ class Polls:
         places = [place(self._topic, partition, start) for partition, start in starts.items()]
         self._history.note(self._process, "assign", partitions=places)
 
-    def ask(self) -> None:
+    def begin_poll(self) -> None:
         """Records the start of a poll."""
         self._poll = self._history.invoke(self._process, "poll")
 
@@ -71,7 +71,7 @@ class Polls:
         value = message.value()
         return None if value is None else str(self._number_of(value))
 
-    def answer(self, messages: Iterable[Message]) -> None:
+    def end_poll(self, messages: Iterable[Message]) -> None:
         """Records the messages that the poll returned."""
         found: dict[int, list[tuple[Fields, ...]]] = defaultdict(list)
         for message in messages:
@@ -97,7 +97,7 @@ class FinalRead(Polls):
         self._history.ok(self._read, partitions=places)
 
 
-class Down:
+class Outage:
     """Records one node's outage and recovery in the history."""
 
     def __init__(self, history: History, cluster: Cluster, topic: str, fault: str, node: int) -> None:
@@ -107,7 +107,7 @@ class Down:
         self._before = topics.wait_in_sync(cluster, topic)
         history.note("nemesis", "fault", phase="start", **self._fields)
 
-    def is_down(self) -> None:
+    def record_down(self) -> None:
         """Probes that the node is unreachable, then records leader and ISR changes for up to 5 s."""
         address = self._cluster.bootstrap.split(",")[self._cluster.broker_ids.index(self._node)]
         host, _, port = address.rpartition(":")
@@ -128,7 +128,7 @@ class Down:
             missing -= happened.keys()
             time.sleep(0.1)
 
-    def is_whole(self) -> None:
+    def record_recovered(self) -> None:
         """Records that the node has restarted and all replicas are in sync."""
         self._history.note("nemesis", "event", event="isr-growth", seen=f"node {self._node} is in every ISR")
         self._history.note("nemesis", "fault", phase="stop", **self._fields)
@@ -146,10 +146,10 @@ class Down:
 
 def violations(history: History) -> list[str]:
     """Runs the verifier and returns its findings. Keeps a copy of the history if there are any."""
-    code, said = judge(history.path)
+    code, output = run_verifier(history.path)
     if code == 0:
         return []
     kept = run_directory("history") / history.path.name
     kept.parent.mkdir(parents=True, exist_ok=True)
     shutil.copy(history.path, kept)
-    return [f"ottla-verifier exited with code {code} on {kept}", *(f"verifier: {line}" for line in said.splitlines())]
+    return [f"ottla-verifier exited with code {code} on {kept}", *(f"verifier: {line}" for line in output.splitlines())]

@@ -57,12 +57,12 @@ def wait_in_sync(cluster: Cluster, topic: str) -> dict[int, Partition]:
     """Waits until every replica of every partition is in its ISR."""
     client = admin(cluster.bootstrap)
 
-    def whole() -> dict[int, Partition] | None:
+    def in_sync() -> dict[int, Partition] | None:
         found = describe(client, topic)
         good = found and all(p.leader >= 0 and len(p.isr) == len(p.replicas) for p in found.values())
         return found if good else None
 
-    return until(f"every replica of {topic} in sync", cluster.heal_limit_s, whole, poll_s=0.1)
+    return until(f"every replica of {topic} in sync", cluster.heal_limit_s, in_sync, poll_s=0.1)
 
 
 def _all_led(client: AdminClient, topic: str, partitions: int) -> bool:

@@ -64,20 +64,21 @@ def _unknown(targets: list[Address], _: float) -> int:
     for target in targets:
         for _ in range(50):
             with suppress(OSError):
-                wire.ask(target, numbers.randrange(-5, 2000), numbers.randrange(-5, 100), numbers.randbytes(60), 0.5)
+                wire.call(target, numbers.randrange(-5, 2000), numbers.randrange(-5, 100), numbers.randbytes(60), 0.5)
     return 50 * len(targets)
 
 
 def _batches(targets: list[Address], _: float) -> int:
     """Sends invalid record batches (X-4)."""
     bad = [
-        wire.sound(crc=1), wire.sound(magic=1), wire.sound(base_offset=7), wire.sound(last_delta=9),
-        wire.sound(length=-5), wire.sound(attributes=0x20), wire.sound(attributes=7),
+        wire.valid_batch(crc=1), wire.valid_batch(magic=1), wire.valid_batch(base_offset=7),
+        wire.valid_batch(last_delta=9), wire.valid_batch(length=-5), wire.valid_batch(attributes=0x20),
+        wire.valid_batch(attributes=7),
     ]
     for target in targets:
         for batch in bad:
             with suppress(OSError):
-                wire.ask(target, wire.PRODUCE, 7, wire.produce(TOPIC, {0: batch.encode()}), 2)
+                wire.call(target, wire.PRODUCE, 7, wire.produce(TOPIC, {0: batch.encode()}), 2)
     return len(bad) * len(targets)
 
 
@@ -86,7 +87,7 @@ def _bombs(targets: list[Address], _: float) -> int:
     batch = _bomb()
     for target in targets:
         with suppress(OSError):
-            wire.ask(target, wire.PRODUCE, 7, wire.produce(f"{TOPIC}-opened", {0: batch}), 10)
+            wire.call(target, wire.PRODUCE, 7, wire.produce(f"{TOPIC}-opened", {0: batch}), 10)
     time.sleep(0.5)
     return len(targets)
 

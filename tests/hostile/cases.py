@@ -8,14 +8,14 @@ from harness.ottla import OttlaProcesses
 from hostile import wire
 
 
-class Broken(Exception):
+class ExpectationFailed(Exception):
     """The broker handled hostile input incorrectly."""
 
 
-def expect(holds: bool, otherwise: str) -> None:
-    """Raises `Broken` with the given message unless `holds`."""
+def expect(holds: bool, message: str) -> None:
+    """Raises `ExpectationFailed` with the given message unless `holds`."""
     if not holds:
-        raise Broken(otherwise)
+        raise ExpectationFailed(message)
 
 
 @dataclass(frozen=True)
@@ -42,10 +42,10 @@ class World:
     def end(self, partition: int, topic: str | None = None) -> int:
         """Queries the partition's end offset from its leader."""
         name = topic or self.topic
-        answer = wire.ask(self.leader(partition, name), raw.LIST_OFFSETS, 2, raw.list_offsets(name, partition))
-        if answer is None:
-            raise Broken("ListOffsets closed the connection")
-        code, offset = raw.listed_offset(answer)
+        response = wire.call(self.leader(partition, name), raw.LIST_OFFSETS, 2, raw.list_offsets(name, partition))
+        if response is None:
+            raise ExpectationFailed("ListOffsets closed the connection")
+        code, offset = raw.parse_list_offsets(response)
         expect(code == 0, f"ListOffsets returned error {code}")
         return offset
 

@@ -23,7 +23,7 @@ class _Session:
         self.lock = threading.Lock()
         self.stop = threading.Event()
 
-    def say(self, **fields: Any) -> None:
+    def emit(self, **fields: Any) -> None:
         with self.lock:
             sys.stdout.write(json.dumps(fields) + "\n")
 
@@ -46,9 +46,9 @@ def _write(session: _Session, bootstrap: str, topic: str, partitions: int, rate:
         "message.timeout.ms": 60_000, **CLIENT,
     })
 
-    def answered(number: int, error: Any, _: Any) -> None:
+    def on_delivery(number: int, error: Any, _: Any) -> None:
         if error is not None:
-            session.say(failed=str(error), sent=session.sent[number])
+            session.emit(failed=str(error), sent=session.sent[number])
         session.acked[number] = time.monotonic()
 
     number, due = 0, time.monotonic()
@@ -58,13 +58,13 @@ def _write(session: _Session, bootstrap: str, topic: str, partitions: int, rate:
             session.sent[number] = time.monotonic()
             producer.produce(
                 topic, b"%012d" % number, partition=number % partitions,
-                on_delivery=lambda error, message, number=number: answered(number, error, message),
+                on_delivery=lambda error, message, number=number: on_delivery(number, error, message),
             )
             number, due = number + 1, due + 1 / rate
         producer.poll(max(0.0005, min(0.005, due - time.monotonic())))
     left = producer.flush(60)
     if left:
-        session.say(failed=f"{left} records unacknowledged", sent=time.monotonic())
+        session.emit(failed=f"{left} records unacknowledged", sent=time.monotonic())
 
 
 def _read(session: _Session, bootstrap: str, topic: str) -> None:
@@ -83,18 +83,18 @@ def _read(session: _Session, bootstrap: str, topic: str) -> None:
                 break
             continue
         if message.error():
-            session.say(noted=str(message.error()), sent=now)
+            session.emit(noted=str(message.error()), sent=now)
             continue
         quiet_since = now
         partition, offset, number = message.partition(), message.offset(), int(message.value())
         if offset != next_offset.get(partition, 0):
-            session.say(failed=f"offset {offset} after {next_offset.get(partition, 0) - 1} of {partition}", sent=now)
+            session.emit(failed=f"offset {offset} after {next_offset.get(partition, 0) - 1} of {partition}", sent=now)
         next_offset[partition] = offset + 1
         count += 1
         sent = session.sent[number]
-        session.say(sent=sent, read_s=now - sent, number=number, acked_s=session.acked.get(number, now) - sent)
+        session.emit(sent=sent, read_s=now - sent, number=number, acked_s=session.acked.get(number, now) - sent)
     if count != len(session.sent):
-        session.say(failed=f"{len(session.sent)} records sent, {count} read", sent=time.monotonic())
+        session.emit(failed=f"{len(session.sent)} records sent, {count} read", sent=time.monotonic())
     consumer.close()
 
 

@@ -10,7 +10,7 @@ import pytest
 from harness import http, raw
 from harness.raw import RawConnection, text
 from hostile import wire
-from hostile.cases import Broken, World, expect
+from hostile.cases import ExpectationFailed, World, expect
 
 _LARGEST = 2**63 - 1
 
@@ -39,9 +39,9 @@ def test_frame_lengths(world: World) -> None:
 def test_unknown_apis(world: World) -> None:
     """An unsupported API or version closes the connection, except that ApiVersions responds in v0 (X-3)."""
     for api, version in ((1000, 0), (-1, 0), (4, 0), (3, 99), (3, -1), (0, 2)):
-        expect(wire.ask(world.address(1), api, version, b"") is None, f"API {api} v{version} got a response")
-    answer = wire.ask(world.address(1), 18, 99, b"\0\2x\2x\0")
-    expect(answer is not None and struct.unpack_from(">h", answer)[0] == 35, "ApiVersions v99: expected 35")
+        expect(wire.call(world.address(1), api, version, b"") is None, f"API {api} v{version} got a response")
+    response = wire.call(world.address(1), 18, 99, b"\0\2x\2x\0")
+    expect(response is not None and struct.unpack_from(">h", response)[0] == 35, "ApiVersions v99: expected 35")
 
 
 def test_boundary_values(world: World) -> None:
@@ -50,25 +50,29 @@ def test_boundary_values(world: World) -> None:
     for offset in edges:
         body = struct.pack(">iiiibi", -1, 0, 1, 1 << 20, 0, 1) + text(world.topic)
         body += struct.pack(">iiqi", 1, 0, offset, 1 << 20)
-        answer = wire.ask(leader, wire.FETCH, 4, body)
-        expect(answer is not None, f"a fetch at {offset} closes the connection")
+        response = wire.call(leader, wire.FETCH, 4, body)
+        expect(response is not None, f"a fetch at {offset} closes the connection")
         at = 4 + 4 + 2 + len(world.topic) + 4
-        _, code = struct.unpack_from(">ih", answer or b"", at)
+        _, code = struct.unpack_from(">ih", response or b"", at)
         expect(code == 1, f"a fetch at {offset}: error {code}, not OFFSET_OUT_OF_RANGE")
     for timestamp in (*edges, -2, -3, -100):
         body = struct.pack(">ibi", -1, 0, 1) + text(world.topic) + struct.pack(">iiq", 1, 0, timestamp)
-        expect(wire.ask(leader, raw.LIST_OFFSETS, 2, body) is not None, f"ListOffsets at {timestamp} closes")
+        expect(wire.call(leader, raw.LIST_OFFSETS, 2, body) is not None, f"ListOffsets at {timestamp} closes")
     for partition in (-1, -(2**31), 2**31 - 1):
-        code, _ = wire.try_produce(leader, world.topic, {partition: wire.sound().encode()})[partition]
+        code, _ = wire.try_produce(leader, world.topic, {partition: wire.valid_batch().encode()})[partition]
         expect(code == wire.UNKNOWN_TOPIC, f"produce to partition {partition}: error {code}")
     for timeout in (-1, 0, -(2**31), 2**31 - 1):
-        answer = wire.ask(leader, wire.PRODUCE, 7, wire.produce(world.topic, {0: wire.sound().encode()}, -1, timeout))
-        expect(answer is not None, f"produce with a timeout of {timeout} closes")
-        code = wire.produced(answer or b"")[0][0]
+        response = wire.call(
+            leader, wire.PRODUCE, 7, wire.produce(world.topic, {0: wire.valid_batch().encode()}, -1, timeout)
+        )
+        expect(response is not None, f"produce with a timeout of {timeout} closes")
+        code = wire.produced(response or b"")[0][0]
         expect(code in (0, 7), f"produce with a timeout of {timeout}: error {code}")
     for acks in (2, -2, 32767, -32768):
-        answer = wire.ask(leader, wire.PRODUCE, 7, wire.produce(world.topic, {0: wire.sound().encode()}, acks))
-        expect(answer is not None and wire.produced(answer)[0][0] == 21, f"acks={acks} is not INVALID_REQUIRED_ACKS")
+        response = wire.call(leader, wire.PRODUCE, 7, wire.produce(world.topic, {0: wire.valid_batch().encode()}, acks))
+        expect(
+            response is not None and wire.produced(response)[0][0] == 21, f"acks={acks} is not INVALID_REQUIRED_ACKS"
+        )
     for partitions, replication in ((-5, 1), (0, 1), (2**31 - 1, 3), (100_000, 3), (1, 0), (1, 99), (1, -7)):
         code = wire.create_topic(world.address(1), b"edges", partitions, replication)
         expect(code not in (0, None), f"{partitions} partitions with {replication} replicas: {code}")
@@ -79,12 +83,12 @@ def test_a_hundred_thousand_partitions(world: World) -> None:
     count = 100_000
     body = struct.pack(">ibi", -1, 0, 1) + text(world.topic) + struct.pack(">i", count)
     body += b"".join(struct.pack(">iq", number, -1) for number in range(1000, 1000 + count))
-    answer = wire.ask(world.leader(0), raw.LIST_OFFSETS, 2, body, 30)
-    expect(answer is not None and len(answer) > count * 20, "no full ListOffsets response")
+    response = wire.call(world.leader(0), raw.LIST_OFFSETS, 2, body, 30)
+    expect(response is not None and len(response) > count * 20, "no full ListOffsets response")
     entries = {number: None for number in range(1000, 1000 + count)}
-    answer = wire.ask(world.leader(0), wire.PRODUCE, 7, wire.produce(world.topic, entries), 30)
-    expect(answer is not None, "no response to a Produce with 100,000 partitions")
-    codes = {code for code, _ in wire.produced(answer or b"").values()}
+    response = wire.call(world.leader(0), wire.PRODUCE, 7, wire.produce(world.topic, entries), 30)
+    expect(response is not None, "no response to a Produce with 100,000 partitions")
+    codes = {code for code, _ in wire.produced(response or b"").values()}
     expect(codes == {wire.UNKNOWN_TOPIC}, f"Produce to 100 000 partitions: {codes}")
 
 
@@ -107,7 +111,7 @@ def test_slow_senders_do_not_block_other_requests(world: World) -> None:
                     time.sleep(0.01)
         began = time.monotonic()
         for _ in range(20):
-            code, _ = wire.try_produce(address, world.topic, {0: wire.sound().encode()})[0]
+            code, _ = wire.try_produce(address, world.topic, {0: wire.valid_batch().encode()})[0]
             expect(code == 0, f"a small produce beside slow frames: error {code}")
         took = time.monotonic() - began
         print(f"    20 produces beside 12 slow frames: {took:.2f} s", flush=True)
@@ -137,9 +141,9 @@ def test_connection_flood(world: World) -> None:
         slowest = 0.0
         for _ in range(20):
             began = time.monotonic()
-            good.send(wire.PRODUCE, 7, wire.produce(world.topic, {0: wire.sound().encode()}))
-            answer = good.receive(5)
-            expect(answer is not None and wire.produced(answer)[0][0] == 0, "an open connection is not served")
+            good.send(wire.PRODUCE, 7, wire.produce(world.topic, {0: wire.valid_batch().encode()}))
+            response = good.receive(5)
+            expect(response is not None and wire.produced(response)[0][0] == 0, "an open connection is not served")
             slowest = max(slowest, time.monotonic() - began)
         began = time.monotonic()
         answered = http.get(node.http, "/healthz", 3.0)
@@ -181,14 +185,14 @@ def test_invalid_topic_names_create_no_files(world: World) -> None:
         if code is None:
             expect(name == b"\xff\xfe", f"CreateTopics of {name!r} closes the connection")
         body = struct.pack(">ih", 1, len(name)) + name + b"\1"  # Metadata v4 with auto-creation enabled.
-        wire.ask(world.address(1), raw.METADATA, 4, body)
+        wire.call(world.address(1), raw.METADATA, 4, body)
         body = struct.pack(">hhiih", -1, -1, 1000, 1, len(name)) + name
-        batch = wire.sound().encode()
-        wire.ask(world.address(1), wire.PRODUCE, 7, body + struct.pack(">iii", 1, 0, len(batch)) + batch)
+        batch = wire.valid_batch().encode()
+        wire.call(world.address(1), wire.PRODUCE, 7, body + struct.pack(">iii", 1, 0, len(batch)) + batch)
     made = {path for path in _files(world) - before if "evil" in path or "red" in path or "a b" in path}
     expect(not made, f"files were created: {made}")
     if "\x1b" in world.log():
-        raise Broken("a client-supplied escape sequence was logged")
+        raise ExpectationFailed("a client-supplied escape sequence was logged")
 
 
 def _files(world: World) -> set[str]:
@@ -207,15 +211,15 @@ def test_log_injection(world: World) -> None:
         expect(len(connection.recv(4)) == 4, "a long client id is not served")
     for api, version in ((wire.CREATE_TOPICS, 4), (raw.FIND_COORDINATOR, 1), (raw.OFFSET_FETCH, 5)):
         body = struct.pack(">h", len(name)) + name + b"\0" * 40
-        wire.ask(world.address(1), api, version, body)
+        wire.call(world.address(1), api, version, body)
     # JoinGroup v4 body: group id, timeouts, member id, protocol type and one protocol.
     body = struct.pack(">h", len(name)) + name + struct.pack(">ii", 10_000, 10_000) + text("") + text("consumer")
-    wire.ask(world.address(1), 11, 4, body + struct.pack(">i", 1) + text("range") + struct.pack(">i", 0), 15)
+    wire.call(world.address(1), 11, 4, body + struct.pack(">i", 1) + text("range") + struct.pack(">i", 0), 15)
     # ApiVersions v3 carries the client software name and version.
     software = (
         bytes([0x80 | (len(name) + 1) & 0x7F, 0x80 | ((len(name) + 1) >> 7) & 0x7F, (len(name) + 1) >> 14]) + name
     )
-    wire.ask(world.address(1), 18, 3, b"\0" + software + software + b"\0")
+    wire.call(world.address(1), 18, 3, b"\0" + software + software + b"\0")
     for line in world.log().splitlines():
         expect(not line.startswith("2026-01-01T00:00:00Z"), "the client injected a log line")
         expect("\x1b[31m" not in line and "\0" not in line, "a client-supplied control character was logged")

@@ -44,9 +44,9 @@ def cluster(start_cluster: Callable[..., OttlaProcesses], limits: dict[str, str]
 def test_all_attacks_concurrently(cluster: OttlaProcesses, attack_s: float) -> None:
     """No request of the good client fails, and no node exits, panics or exceeds its memory bound."""
     attackers: list[tuple[str, subprocess.Popen[str]]] = []
-    broken: list[str] = []
+    violations: list[str] = []
     memory = _Memory(cluster)
-    with _good_client(cluster, broken) as said:
+    with _good_client(cluster, violations) as results:
         try:
             memory.watch(SETTLE_S, "warm-up")
             before = memory.watch(REST_S, "before")
@@ -61,20 +61,20 @@ def test_all_attacks_concurrently(cluster: OttlaProcesses, attack_s: float) -> N
     for name, code, text in done:
         print(f"  attack {name:<10} {text}", flush=True)
         if code != 0:
-            broken.append(f"attacker {name} exited with code {code}")
+            violations.append(f"attacker {name} exited with code {code}")
     memory.print()
-    broken += _latencies(said, (before, during, after))
-    broken += memory.broken(before, during)
-    broken += _alive(cluster)
-    assert broken == []
+    violations += _latencies(results, (before, during, after))
+    violations += memory.violations(before, during)
+    violations += _alive(cluster)
+    assert violations == []
 
 
 @pytest.mark.long
 def test_attacks_one_by_one(cluster: OttlaProcesses, attack_s: float = 30) -> None:
     """Measures the latency impact of each attack separately, and of the baseline loads for comparison."""
-    broken: list[str] = []
+    violations: list[str] = []
     phases = []
-    with _good_client(cluster, broken) as said:
+    with _good_client(cluster, violations) as results:
         time.sleep(REST_S)
         for name in ("nobody", *attacker.CONTROLS, *attacker.ATTACKS):
             began = time.monotonic()
@@ -84,32 +84,32 @@ def test_attacks_one_by_one(cluster: OttlaProcesses, attack_s: float = 30) -> No
                 _result(_attack(cluster, name, attack_s))
             phases.append(Phase(name, began, began + attack_s))
             time.sleep(SETTLE_S)
-    broken += _latencies(said, phases)
-    broken += _alive(cluster)
-    assert broken == []
+    violations += _latencies(results, phases)
+    violations += _alive(cluster)
+    assert violations == []
 
 
 @contextmanager
-def _good_client(cluster: OttlaProcesses, broken: list[str]) -> Iterator[Path]:
+def _good_client(cluster: OttlaProcesses, violations: list[str]) -> Iterator[Path]:
     """Runs the well-behaved client during the `with` block, and yields the path of its output."""
     topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
     topics.create(cluster.bootstrap, attacker.TOPIC, 1)
     topics.create(cluster.bootstrap, f"{attacker.TOPIC}-opened", 1)
-    said = cluster.directory / "good-client.jsonl"
-    with said.open("wb") as output:
+    results = cluster.directory / "good-client.jsonl"
+    with results.open("wb") as output:
         good = subprocess.Popen(
             [sys.executable, "-m", "hostile.good_client", cluster.bootstrap, TOPIC, str(PARTITIONS), str(RATE)],
             stdin=subprocess.PIPE, stdout=output,
         )
     try:
-        yield said
+        yield results
     finally:
         if good.stdin:
             good.stdin.close()
         try:
             good.wait(120)
         except subprocess.TimeoutExpired:
-            broken.append("the good client did not exit")
+            violations.append("the good client did not exit")
             good.kill()
 
 
@@ -158,7 +158,7 @@ class _Memory:
             row = "".join(f"{sample.get(node, 0) / _MIB:>12.0f}  " for node in self._cluster.node_ids)
             print(f"  {at - start:>7.0f}  {name:<9} {row}", flush=True)
 
-    def broken(self, before: Phase, during: Phase) -> Iterable[str]:
+    def violations(self, before: Phase, during: Phase) -> Iterable[str]:
         """Prints each node's memory growth and yields a violation for each node over the limit."""
         for node in self._cluster.node_ids:
             rest = [s.get(node, 0) for _, name, s in self._samples if name == before.name]
@@ -172,8 +172,8 @@ class _Memory:
                 yield f"node {node} grew by {grown:.0f} MiB, {GROWTH_LIMIT_MIB} are allowed"
 
 
-def _latencies(said: Path, phases: Iterable[Phase]) -> Iterable[str]:
-    rows = [json.loads(line) for line in said.read_text().splitlines()]
+def _latencies(results: Path, phases: Iterable[Phase]) -> Iterable[str]:
+    rows = [json.loads(line) for line in results.read_text().splitlines()]
     print("  phase      records   ack p50   ack p99   ack max  read p50  read p99  ms")
     for phase in phases:
         within = [row for row in rows if "number" in row and phase.began <= row["sent"] < phase.ended]
@@ -201,7 +201,7 @@ def _alive(cluster: OttlaProcesses) -> Iterable[str]:
             continue
         if not http.is_ready(node.http):
             yield f"node {number} is not ready"
-        if wire.ask((node.host, node.kafka_port), METADATA, 4, b"\xff\xff\xff\xff\0") is None:
+        if wire.call((node.host, node.kafka_port), METADATA, 4, b"\xff\xff\xff\xff\0") is None:
             yield f"node {number} does not respond"
         log = cluster.log_path(number).read_text(errors="replace")
         if "panic" in log:

@@ -59,7 +59,7 @@ class Batch:
         return struct.pack(">qiibI", self.base_offset, length, -1, self.magic, crc) + covered
 
 
-def sound(values: int = 2, **changes: object) -> Batch:
+def valid_batch(values: int = 2, **changes: object) -> Batch:
     """Returns a valid batch of `values` records, with the fields in `changes` overridden."""
     records = b"".join(record(number, b"value") for number in range(values))
     return replace(Batch(records, values), **changes)
@@ -74,22 +74,22 @@ def produce(topic: str, entries: dict[int, bytes | None], acks: int = -1, timeou
     return body
 
 
-def produced(answer: bytes) -> dict[int, tuple[int, int]]:
+def produced(response: bytes) -> dict[int, tuple[int, int]]:
     """Parses (error code, base offset) by partition from a Produce v7 response with one topic."""
     at = 4
-    (length,) = struct.unpack_from(">h", answer, at)
+    (length,) = struct.unpack_from(">h", response, at)
     at += 2 + length
-    (count,) = struct.unpack_from(">i", answer, at)
+    (count,) = struct.unpack_from(">i", response, at)
     at += 4
     found = {}
     for _ in range(count):
-        partition, code, offset = struct.unpack_from(">ihq", answer, at)
+        partition, code, offset = struct.unpack_from(">ihq", response, at)
         found[partition] = code, offset
         at += 30
     return found
 
 
-def ask(address: tuple[str, int], api: int, version: int, body: bytes, limit_s: float = 10) -> bytes | None:
+def call(address: tuple[str, int], api: int, version: int, body: bytes, limit_s: float = 10) -> bytes | None:
     """Sends one request on a new connection. Returns the response, or None if the broker closed the connection."""
     with RawConnection(address, limit_s) as connection:
         connection.send(api, version, body)
@@ -98,26 +98,26 @@ def ask(address: tuple[str, int], api: int, version: int, body: bytes, limit_s: 
 
 def try_produce(address: tuple[str, int], topic: str, entries: dict[int, bytes | None]) -> dict[int, tuple[int, int]]:
     """Produces with acks=all and returns (error code, base offset) by partition."""
-    answer = ask(address, PRODUCE, 7, produce(topic, entries))
-    if answer is None:
+    response = call(address, PRODUCE, 7, produce(topic, entries))
+    if response is None:
         raise ConnectionError("the connection was closed without a response")
-    return produced(answer)
+    return produced(response)
 
 
 def init_producer_id(address: tuple[str, int]) -> tuple[int, int, int]:
     """Sends InitProducerId and returns the error code, producer id and epoch."""
-    answer = ask(address, INIT_PRODUCER_ID, 1, struct.pack(">hi", -1, 60_000))
-    if answer is None:
+    response = call(address, INIT_PRODUCER_ID, 1, struct.pack(">hi", -1, 60_000))
+    if response is None:
         raise ConnectionError("the connection was closed without a response")
-    _, code, producer, epoch = struct.unpack_from(">ihqh", answer)
+    _, code, producer, epoch = struct.unpack_from(">ihqh", response)
     return code, producer, epoch
 
 
 def create_topic(address: tuple[str, int], name: bytes, partitions: int, replication: int) -> int | None:
     """Sends CreateTopics v4 with a raw name. Returns the error code, or None if the connection was closed."""
     body = struct.pack(">ih", 1, len(name)) + name + struct.pack(">ihiiib", partitions, replication, 0, 0, 5000, 0)
-    answer = ask(address, CREATE_TOPICS, 4, body)
-    if answer is None:
+    response = call(address, CREATE_TOPICS, 4, body)
+    if response is None:
         return None
-    (length,) = struct.unpack_from(">h", answer, 8)
-    return struct.unpack_from(">h", answer, 10 + length)[0]
+    (length,) = struct.unpack_from(">h", response, 8)
+    return struct.unpack_from(">h", response, 10 + length)[0]

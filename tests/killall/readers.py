@@ -8,7 +8,7 @@ from confluent_kafka import OFFSET_BEGINNING, Consumer, TopicPartition
 from harness.topics import CLIENT
 
 #: Short timeouts, as in a client that is tuned for fast failover.
-_IMPATIENT = {"socket.timeout.ms": 3000, "socket.connection.setup.timeout.ms": 1500}
+_SHORT_TIMEOUTS = {"socket.timeout.ms": 3000, "socket.connection.setup.timeout.ms": 1500}
 
 
 class Readers:
@@ -16,7 +16,7 @@ class Readers:
 
     def __init__(self, bootstrap: str, topic: str, partitions: int, count: int) -> None:
         self._partitions = [TopicPartition(topic, number, OFFSET_BEGINNING) for number in range(partitions)]
-        self._over = threading.Event()
+        self._stopping = threading.Event()
         self._read = [0] * count
         self._threads = [
             threading.Thread(target=self._run, args=(bootstrap, number), name=f"reader-{number}", daemon=True)
@@ -29,21 +29,21 @@ class Readers:
         return self
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, _: TracebackType | None) -> None:
-        self._over.set()
+        self._stopping.set()
         for thread in self._threads:
             thread.join(10)
 
-    def behind(self, records: int) -> list[int]:
+    def lagging(self, records: int) -> list[int]:
         """Returns the indexes of the consumers that have read fewer than `records` records."""
         return [number for number, read in enumerate(self._read) if read < records]
 
     def _run(self, bootstrap: str, number: int) -> None:
         consumer = Consumer({
             "bootstrap.servers": bootstrap, "group.id": f"reader-{number}", "enable.auto.commit": False,
-            "auto.offset.reset": "error", "fetch.wait.max.ms": 200, "log_level": 2, **CLIENT, **_IMPATIENT,
+            "auto.offset.reset": "error", "fetch.wait.max.ms": 200, "log_level": 2, **CLIENT, **_SHORT_TIMEOUTS,
         })
         consumer.assign(self._partitions)
-        while not self._over.is_set():
+        while not self._stopping.is_set():
             for message in consumer.consume(1000, 0.1):
                 self._read[number] += message.error() is None
         # Close in the background, because `close` never returns on a stuck consumer.

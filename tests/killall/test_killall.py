@@ -35,8 +35,8 @@ def test_killing_all_nodes_loses_nothing(cluster: Cluster, console: Console, rou
     topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
     with Witness(cluster.bootstrap, TOPIC) as witness, Readers(cluster.bootstrap, TOPIC, PARTITIONS, 4) as readers:
         acked = _rounds(cluster, rounds, console)
-        until("every reader at the end", 60, lambda: not readers.behind(acked))
-    assert witness.answers, "no node responded to a Metadata request"
+        until("every reader at the end", 60, lambda: not readers.lagging(acked))
+    assert witness.responses, "no node responded to a Metadata request"
     assert not witness.missing
 
 

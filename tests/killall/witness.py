@@ -13,10 +13,10 @@ class Witness:
     """
 
     def __init__(self, bootstrap: str, topic: str) -> None:
-        self._over = threading.Event()
+        self._stopping = threading.Event()
         #: One message for each response in which a broker omitted itself.
         self.missing: list[str] = []
-        self.answers = 0
+        self.responses = 0
         nodes = [(host, int(port)) for host, _, port in (each.rpartition(":") for each in bootstrap.split(","))]
         self._threads = [threading.Thread(target=self._run, args=(node, topic), daemon=True) for node in nodes]
 
@@ -26,24 +26,24 @@ class Witness:
         return self
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, _: TracebackType | None) -> None:
-        self._over.set()
+        self._stopping.set()
         for thread in self._threads:
             thread.join(10)
 
     def _run(self, node: tuple[str, int], topic: str) -> None:
-        while not self._over.wait(0.005):
+        while not self._stopping.wait(0.005):
             try:
                 with raw.RawConnection(node, 1.0) as connection:
-                    while not self._over.wait(0.005):
+                    while not self._stopping.wait(0.005):
                         connection.send(raw.METADATA, 4, raw.metadata(topic))
-                        answer = connection.receive(2.0)
-                        if answer is None:
+                        response = connection.receive(2.0)
+                        if response is None:
                             break
-                        self._look(node, raw.brokers(answer))
+                        self._check(node, raw.brokers(response))
             except OSError:
                 pass  # The node is down.
 
-    def _look(self, node: tuple[str, int], named: dict[int, tuple[str | None, int]]) -> None:
-        self.answers += 1
+    def _check(self, node: tuple[str, int], named: dict[int, tuple[str | None, int]]) -> None:
+        self.responses += 1
         if node[1] not in (port for _, port in named.values()):
             self.missing.append(f"{node[0]}:{node[1]} lists brokers {sorted(named)} but not itself")

@@ -33,7 +33,7 @@ def test_client_limits_do_not_stop_replication(start_cluster: StartCluster, limi
         (led,) = (number for number, one in raw.describe([address(cluster, 2)], "t").items() if one.leader == 1)
 
         def replicated() -> bool:
-            client.send(wire.PRODUCE, 7, wire.produce("t", {led: wire.sound().encode()}))
+            client.send(wire.PRODUCE, 7, wire.produce("t", {led: wire.valid_batch().encode()}))
             return wire.produced(client.receive(10))[led][0] == wire.NONE
 
         until("an acks=all write on the limited broker", 8, replicated)
@@ -56,7 +56,7 @@ def test_a_rejected_request_is_logged_once_with_api_version_and_client(start_clu
     cluster = start_cluster(brokers=1)
     requests = {"Fetch": (wire.FETCH, 0), "Metadata": (wire.METADATA, 4), "999": (999, 1)}
     for api, version in [*requests.values()] * 20:
-        assert wire.ask(address(cluster, 1), api, version, b"\1") is None
+        assert wire.call(address(cluster, 1), api, version, b"\1") is None
     assert http.get(address(cluster, 1), "/") is None
     log = cluster.log_path(1)
     until("a warning about the HTTP request", 10, lambda: "is over the limit" in log.read_text())

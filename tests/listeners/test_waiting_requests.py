@@ -21,7 +21,7 @@ FETCH = struct.pack(">iiiib", -1, WAIT_MS, 1, 1 << 20, 0) + PARTITION + struct.p
 #: API, version, body, and the offset of the error code in the partition's entry of the response.
 REQUESTS = {
     "Fetch": (wire.FETCH, 6, FETCH, 0),
-    "Produce": (wire.PRODUCE, 7, wire.produce("t", {0: wire.sound().encode()}, timeout_ms=WAIT_MS), 0),
+    "Produce": (wire.PRODUCE, 7, wire.produce("t", {0: wire.valid_batch().encode()}, timeout_ms=WAIT_MS), 0),
     "DeleteRecords": (DELETE_RECORDS, 1, PARTITION + struct.pack(">qi", 1, WAIT_MS), 8),
 }
 
@@ -33,7 +33,9 @@ def pair(start_cluster: Callable[..., OttlaProcesses]) -> OttlaProcesses:
     cluster = start_cluster(patient, brokers=2, controllers=1)
     admin = topics.admin(cluster.bootstrap)
     admin.create_topics([NewTopic("t", 1, replica_assignment=[[1, 2]])])["t"].result(30)
-    until("two records", 30, lambda: wire.try_produce(leader(cluster), "t", {0: wire.sound().encode()})[0] == (0, 0))
+    until(
+        "two records", 30, lambda: wire.try_produce(leader(cluster), "t", {0: wire.valid_batch().encode()})[0] == (0, 0)
+    )
     return cluster
 
 
@@ -64,5 +66,5 @@ def test_a_deleted_topic_is_unknown(pair: OttlaProcesses) -> None:
 def test_a_reassigned_partition_has_another_leader(pair: OttlaProcesses) -> None:
     # A flexible version: the header's tagged fields, the timeout, then t-0 with replicas [2].
     move = b"\0" + struct.pack(">i", WAIT_MS) + b"\2\2t\2" + struct.pack(">ibi", 0, 2, 2) + b"\0\0\0"
-    errors = errors_after(pair, ["Fetch"], lambda: wire.ask(leader(pair), ALTER_REASSIGNMENTS, 0, move))
+    errors = errors_after(pair, ["Fetch"], lambda: wire.call(leader(pair), ALTER_REASSIGNMENTS, 0, move))
     assert errors == {"Fetch": NOT_LEADER}

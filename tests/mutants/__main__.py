@@ -25,20 +25,20 @@ def main() -> int:
     wanted = chosen(arguments.mutants)
     violations: list[str] = []
     simulated: dict[str, str] = {}
-    lived: dict[str, str] = {}
+    on_processes: dict[str, str] = {}
     if arguments.only != "live":
         simulated = _simulate(console, arguments.mutants, arguments.seeds, violations)
     if arguments.only != "simulation":
-        lived = _live(console, [mutant for mutant in wanted if mutant.live], arguments.binary, violations)
+        on_processes = _live(console, [mutant for mutant in wanted if mutant.live], arguments.binary, violations)
     console.table(
         ("mutant", "simulation", "processes", "bug"),
-        [(m.name, simulated.get(m.name, ""), lived.get(m.name, ""), m.what) for m in wanted],
+        [(m.name, simulated.get(m.name, ""), on_processes.get(m.name, ""), m.what) for m in wanted],
     )
     if not arguments.only:
-        unseen = [m.name for m in wanted if m.name not in simulated and m.name not in lived]
+        unseen = [m.name for m in wanted if m.name not in simulated and m.name not in on_processes]
         violations += [f"no test covers {name}" for name in unseen]
     if arguments.page:
-        page.update(arguments.page, simulated, lived)
+        page.update(arguments.page, simulated, on_processes)
     console.verdict(violations, "every mutant is detected, with no false positives")
     return 1 if violations else 0
 
@@ -54,7 +54,7 @@ def _simulate(console: Console, names: list[str], seeds: int, violations: list[s
             if not result.good:
                 violations.append(f"simulation: {result.name}: {result.caught_by or 'survives'} {result.says}")
             cells[result.name] = result.cell()
-    except simulation.BrokenOff as error:
+    except simulation.SimulatorError as error:
         violations.append(f"simulation: {error}")
     return cells
 
@@ -67,10 +67,10 @@ def _live(console: Console, mutants: list[Mutant], binary: Path | None, violatio
         console.step("building the server with the mutants feature")
         binary = live.build()
     for scenario in dict.fromkeys(name for mutant in mutants for name in mutant.live):
-        sound = live.run(binary, None, scenario)
-        console.step(f"no mutant, {scenario}: {sound.found}, {sound.seconds:.0f} s")
-        if not sound.good:
-            violations.append(f"processes: {scenario} without a mutant: {sound.found}")
+        baseline = live.run(binary, None, scenario)
+        console.step(f"no mutant, {scenario}: {baseline.found}, {baseline.seconds:.0f} s")
+        if not baseline.good:
+            violations.append(f"processes: {scenario} without a mutant: {baseline.found}")
     cells = {}
     for mutant in mutants:
         for scenario in mutant.live:

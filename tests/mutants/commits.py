@@ -22,18 +22,18 @@ def play(cluster: OttlaProcesses, history: History) -> None:
         if number % 2:
             with left_alone(cluster, coordinator):
                 client.commit()
-            _ask(client)
+            _fetch(client)
             cluster.restart(coordinator)
         else:
             cluster.kill(*cluster.node_ids)
             for node in cluster.node_ids:
                 cluster.start_node(node)
-            _ask(client)
+            _fetch(client)
             for node in cluster.node_ids:
                 cluster.wait_ready(node)
-        _ask(client)
+        _fetch(client)
     client.close()
 
 
-def _ask(client: Committer) -> None:
-    until("the committed offset", 60, client.ask, poll_s=0.2)
+def _fetch(client: Committer) -> None:
+    until("the committed offset", 60, client.fetch, poll_s=0.2)

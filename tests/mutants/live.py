@@ -9,7 +9,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from harness.history import History, judge
+from harness.history import History, run_verifier
 from harness.ottla import Launch, OttlaProcesses
 from harness.waiting import LimitExceeded
 from mutants import commits, lag, owners, power
@@ -20,7 +20,7 @@ from mutants.simulation import target_directory
 VARIABLE = "OTTLA_MUTANT"
 #: Verifier exit codes for a readable history: valid, anomalies and unproven. Unproven is acceptable here, because these
 #: scenarios declare no faults and make no progress while nodes are down.
-_JUDGED = (0, 1, 3)
+_READABLE = (0, 1, 3)
 
 Scenario = Callable[[OttlaProcesses, History], None]
 #: Scenarios that run on plain processes. `power` sets up its own namespaces and disks.
@@ -28,7 +28,7 @@ _ON_PROCESSES: dict[str, Scenario] = {"lag": lag.play, "commits": commits.play, 
 
 
 @dataclass(frozen=True)
-class Judged:
+class LiveResult:
     """The result of running one scenario with one mutant, or with none."""
 
     name: str
@@ -37,18 +37,18 @@ class Judged:
     rules: tuple[str, ...]
     expected: tuple[str, ...]
     #: Other failures, such as an unreadable history or a cluster that did not recover.
-    trouble: tuple[str, ...]
+    errors: tuple[str, ...]
     seconds: float
 
     @property
     def good(self) -> bool:
         """Whether an expected rule detected the mutant or, without a mutant, nothing failed."""
-        return bool(set(self.rules) & set(self.expected)) if self.expected else not self.rules + self.trouble
+        return bool(set(self.rules) & set(self.expected)) if self.expected else not self.rules + self.errors
 
     @property
     def found(self) -> str:
         """A one-line summary of the violated rules and other failures."""
-        return ", ".join(self.rules + self.trouble) or "nothing"
+        return ", ".join(self.rules + self.errors) or "nothing"
 
     def cell(self) -> str:
         """Formats the result as a table cell for docs/internals/mutants.md."""
@@ -69,26 +69,26 @@ def build() -> Path:
     return mutated
 
 
-def run(binary: Path, mutant: Mutant | None, scenario: str) -> Judged:
+def run(binary: Path, mutant: Mutant | None, scenario: str) -> LiveResult:
     """Runs one scenario with `mutant` enabled, or with no mutant if it is None."""
     if VARIABLE.encode() not in binary.read_bytes():
         raise RuntimeError(f"{binary} was built without the mutants feature")
     name = mutant.name if mutant else "none"
     began = time.monotonic()
     env = {VARIABLE: name} if mutant else {}
-    trouble = []
+    errors = []
     with tempfile.TemporaryDirectory() as directory:
         path = Path(directory) / "history.jsonl"
         refused: tuple[str, ...] = ()
         if scenario == "power":
             refused = power.play(binary, env, path)
         else:
-            trouble += _on_processes(binary, env, f"{name}, {scenario}", _ON_PROCESSES[scenario], path)
-        code, said = judge(path)
-    if code not in _JUDGED:
-        trouble.append(f"ottla-verifier exited with code {code}: {said.strip()[:300]}")
-    rules = refused + tuple(dict.fromkeys(re.findall(r"^ANOMALY (K-\d+)", said, re.MULTILINE)))
-    return Judged(name, scenario, rules, mutant.rules if mutant else (), tuple(trouble), time.monotonic() - began)
+            errors += _on_processes(binary, env, f"{name}, {scenario}", _ON_PROCESSES[scenario], path)
+        code, output = run_verifier(path)
+    if code not in _READABLE:
+        errors.append(f"ottla-verifier exited with code {code}: {output.strip()[:300]}")
+    rules = refused + tuple(dict.fromkeys(re.findall(r"^ANOMALY (K-\d+)", output, re.MULTILINE)))
+    return LiveResult(name, scenario, rules, mutant.rules if mutant else (), tuple(errors), time.monotonic() - began)
 
 
 def _on_processes(binary: Path, env: dict[str, str], title: str, scenario: Scenario, path: Path) -> list[str]:

@@ -34,7 +34,7 @@ def play(cluster: OttlaProcesses, history: History) -> None:
 
 
 def _member(bootstrap: str, history: History, name: str, stop: threading.Event) -> None:
-    def tell(change: str, partitions: list[TopicPartition]) -> None:
+    def record(change: str, partitions: list[TopicPartition]) -> None:
         places = [place(_TOPIC, partition.partition) for partition in partitions]
         history.note(name, "ownership", group=_GROUP, change=change, partitions=places)
 
@@ -45,8 +45,10 @@ def _member(bootstrap: str, history: History, name: str, stop: threading.Event) 
     })
     history.note(name, "subscribe", topics=[_TOPIC], group=_GROUP)
     consumer.subscribe(
-        [_TOPIC], on_assign=lambda _, found: tell("assigned", found), on_revoke=lambda _, found: tell("revoked", found),
-        on_lost=lambda _, found: tell("lost", found),
+        [_TOPIC],
+        on_assign=lambda _, found: record("assigned", found),
+        on_revoke=lambda _, found: record("revoked", found),
+        on_lost=lambda _, found: record("lost", found),
     )
     offset, offsets = 0, Offsets(consumer, history, name, _GROUP)
     while not stop.is_set():

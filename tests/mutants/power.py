@@ -61,13 +61,13 @@ def _create(rig: Namespaces, history: History) -> None:
     for number in range(_TOPICS):
         name = f"power-{number}"
         operation = history.invoke("creator", "admin", action="create", name=name)
-        code, said = raw.change_topic(rig.kafka(rig.cluster.node_ids[0]), name, _LIMIT_S, 1)
+        code, message = raw.change_topic(rig.kafka(rig.cluster.node_ids[0]), name, _LIMIT_S, 1)
         if code == 0:
             history.ok(operation)
         elif code == raw.TOPIC_ALREADY_EXISTS:
-            history.fail(operation, error=said)
+            history.fail(operation, error=message)
         else:
-            history.info(operation, error=said)
+            history.info(operation, error=message)
 
 
 if __name__ == "__main__":

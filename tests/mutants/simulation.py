@@ -9,11 +9,11 @@ from pathlib import Path
 
 _PROGRAM = "ottla-sim-mutants"
 #: The simulator's name for the baseline run without a mutant.
-SOUND = "none"
+BASELINE = "none"
 
 
 @dataclass(frozen=True)
-class Simulated:
+class SimResult:
     """The simulation result for one mutant or for the baseline."""
 
     name: str
@@ -27,7 +27,7 @@ class Simulated:
     @property
     def good(self) -> bool:
         """Whether the mutant was detected or, for the baseline, nothing was."""
-        return (self.caught_by is None) == (self.name == SOUND)
+        return (self.caught_by is None) == (self.name == BASELINE)
 
     def cell(self) -> str:
         """Formats the result as a table cell for docs/internals/mutants.md."""
@@ -47,29 +47,29 @@ def build() -> None:
     subprocess.run([*command, "--features", "ottla-sim/mutants"], check=True)
 
 
-class BrokenOff(Exception):
+class SimulatorError(Exception):
     """The simulator exited early, or its exit code contradicts its results."""
 
 
-def run(names: Sequence[str], seeds: int) -> Iterator[Simulated]:
+def run(names: Sequence[str], seeds: int) -> Iterator[SimResult]:
     """Yields results as they arrive, the baseline last. Mutants that cannot be simulated are omitted."""
     yield from results([target_directory() / "release" / _PROGRAM, "--seeds", str(seeds), *names])
 
 
-def results(command: Sequence[str | Path]) -> Iterator[Simulated]:
+def results(command: Sequence[str | Path]) -> Iterator[SimResult]:
     """Parses the simulator's output, and checks that it exits with 0 if all results are good and 1 otherwise."""
     good, last = True, None
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
         assert process.stdout is not None
         for line in process.stdout:
             found = json.loads(line)
-            last = Simulated(
+            last = SimResult(
                 found["mutant"], found["caught_by"], found["says"] or "", found["seeds"], found["events"],
                 found["seconds"],
             )
             good &= last.good
             yield last
-    if last is None or last.name != SOUND:
-        raise BrokenOff(f"exited with code {process.returncode} before the baseline run")
+    if last is None or last.name != BASELINE:
+        raise SimulatorError(f"exited with code {process.returncode} before the baseline run")
     if process.returncode != (0 if good else 1):
-        raise BrokenOff(f"exit code {process.returncode} contradicts the results")
+        raise SimulatorError(f"exit code {process.returncode} contradicts the results")

@@ -24,7 +24,7 @@ def snapshot(directory: Path) -> dict[Path, tuple[int, bytes | None]]:
 
 def assert_refused(cluster: OttlaProcesses, node: int, reason: str, changes: dict[str, str] | None = None) -> None:
     before = snapshot(cluster.data_dir(node))
-    process, log = cluster.start_wrongly(node, changes or {})
+    process, log = cluster.start_with_changes(node, changes or {})
     try:
         assert process.wait(30) in (1, 3), log.read_text()
     finally:

@@ -99,7 +99,7 @@ def test_a_new_node_exits_beside_an_old_controller(
     old_controller(cluster.nodes[101].controller_port, status)
     try:
         cluster.start_node(node)
-        assert cluster.await_end(node, LIMIT_S) > 0
+        assert cluster.wait_for_exit(node, LIMIT_S) > 0
         assert MISMATCH in cluster.log_path(node).read_text()
     finally:
         cluster.close(failed=False)
@@ -112,7 +112,7 @@ def test_a_broker_refused_by_an_old_controller_writes_nothing(
     old_controller(cluster.nodes[101].controller_port, 12)
     try:
         cluster.start_node(1)
-        assert cluster.await_end(1, LIMIT_S) > 0
+        assert cluster.wait_for_exit(1, LIMIT_S) > 0
         assert MISMATCH in cluster.log_path(1).read_text()
         assert not cluster.data_dir(1).exists()
     finally:

@@ -26,29 +26,29 @@ class Moves:
     def __init__(self, bootstrap: str, topic: str) -> None:
         self._bootstrap, self.topic = bootstrap, topic
 
-    def ask(self, plan: Mapping[int, tuple[int, ...] | None]) -> dict[int, str]:
+    def alter(self, plan: Mapping[int, tuple[int, ...] | None]) -> dict[int, str]:
         """Starts reassignments, or cancels those whose replicas are None. Returns the errors by partition."""
         rows = [(partition, replicas and list(replicas), {}) for partition, replicas in plan.items()]
         request = AlterPartitionReassignmentsRequest_v0(_TIMEOUT_MS, [(self.topic, rows, {})], {})
         response = self._send(request)
         if response.error_code:
             raise Violation([f"reassigning {self.topic} failed with error {response.error_code}"])
-        refused = {}
+        rejected = {}
         for _, partitions, *_ in response.responses:
             for partition, error, message, *_ in partitions:
                 if error:
-                    refused[partition] = f"error {error}: {message}"
-        return refused
+                    rejected[partition] = f"error {error}: {message}"
+        return rejected
 
     def start(self, plan: Plan) -> float:
         """Starts reassignments, raising if any is rejected. Returns the monotonic start time."""
         began = time.monotonic()
-        refused = self.ask(plan)
-        if refused:
-            raise Violation([f"reassigning {self.topic}-{number}: {why}" for number, why in refused.items()])
+        rejected = self.alter(plan)
+        if rejected:
+            raise Violation([f"reassigning {self.topic}-{number}: {why}" for number, why in rejected.items()])
         return began
 
-    def under_way(self) -> dict[int, tuple[list[int], list[int]]]:
+    def in_progress(self) -> dict[int, tuple[list[int], list[int]]]:
         """Returns the (adding, removing) replicas of each ongoing reassignment."""
         response = self._send(ListPartitionReassignmentsRequest_v0(_TIMEOUT_MS, None, {}))
         return {
@@ -57,9 +57,9 @@ class Moves:
             for partition, _, adding, removing, *_ in partitions
         }
 
-    def wait(self, limit_s: float, but: frozenset[int] = frozenset()) -> None:
+    def wait(self, limit_s: float, excluding: frozenset[int] = frozenset()) -> None:
         """Waits until all reassignments are complete, except those of the given partitions."""
-        until(f"reassignment of {self.topic}", limit_s, lambda: not self.under_way().keys() - but, poll_s=0.1)
+        until(f"reassignment of {self.topic}", limit_s, lambda: not self.in_progress().keys() - excluding, poll_s=0.1)
 
     def replicas(self) -> dict[int, tuple[int, ...]]:
         """Returns the current replicas of each partition."""
@@ -82,7 +82,7 @@ class Moves:
             raise Violation([str(error), *wrong()]) from error
 
     def _send(self, request: object) -> object:
-        def answer() -> object | None:
+        def response() -> object | None:
             try:
                 client = KafkaAdminClient(bootstrap_servers=self._bootstrap.split(","), request_timeout_ms=30_000)
             except KafkaError:
@@ -94,7 +94,7 @@ class Moves:
             finally:
                 client.close()
 
-        return until("a response", 30, answer)
+        return until("a response", 30, response)
 
 
 class Tool:
@@ -109,8 +109,8 @@ class Tool:
 
     def verify(self, topic: str, plan: Plan) -> tuple[int, int]:
         """Returns the numbers of completed and incomplete reassignments in the plan."""
-        said = self._with_plan(topic, plan, "--verify")
-        complete = len(re.findall(r"Reassignment of partition \S+ is completed", said))
+        output = self._with_plan(topic, plan, "--verify")
+        complete = len(re.findall(r"Reassignment of partition \S+ is completed", output))
         return complete, len(plan) - complete
 
     def cancel(self, topic: str, plan: Plan) -> str:

@@ -25,7 +25,7 @@ from harness.local import LocalCluster
 from harness.logread import LogReader
 from harness.ottla import OttlaProcesses
 from harness.recorded import FinalRead
-from harness.recorded import violations as of_history
+from harness.recorded import violations as history_violations
 from harness.waiting import LimitExceeded, until
 from reassign.moves import Moves, Plan, Tool
 
@@ -94,19 +94,19 @@ class Scenario:
         with load, small:
             time.sleep(size.before)
             self._stalls("before anything moves", load, 0.0, PLANNED_S)
-            for chapter, limit_s in (
+            for step, limit_s in (
                 *[(self._everything_moves, PLANNED_S)] * size.rounds,
                 (self._a_topic_grows_and_shrinks, PLANNED_S), (self._moves_are_cancelled, PLANNED_S),
                 (self._a_broker_dies, KILLED_S), (self._a_groups_offsets_move, PLANNED_S),
             ):
                 began = time.monotonic()
-                chapter()
+                step()
                 time.sleep(1)  # Give a stall caused by this step time to show.
-                what = f"{chapter.__name__[1:].replace('_', ' ')}, {time.monotonic() - began:.1f} s"
-                self._stalls(what, load, began, limit_s)
+                label = f"{step.__name__[1:].replace('_', ' ')}, {time.monotonic() - began:.1f} s"
+                self._stalls(label, load, began, limit_s)
         for topic, sent in ((TOPIC, load), (SMALL, small)):
             self._audit(topic, sent)
-        against = of_history(self.history)
+        against = history_violations(self.history)
         if against:
             raise Violation(against)
 
@@ -146,19 +146,19 @@ class Scenario:
         """Cancels ongoing reassignments. Each partition must end on either its original or its target replicas."""
         before, plan = self.moves.replicas(), self._next_plan()
         self.moves.start(plan)
-        refused = self.moves.ask(dict.fromkeys(plan))
-        if self.moves.under_way():
-            raise Violation([f"reassignments continue after cancellation: {self.moves.under_way()}"])
+        rejected = self.moves.alter(dict.fromkeys(plan))
+        if self.moves.in_progress():
+            raise Violation([f"reassignments continue after cancellation: {self.moves.in_progress()}"])
         time.sleep(1)  # The queried broker's metadata may lag slightly.
         now = self.moves.replicas()
         strays = [
             f"{TOPIC}-{number} was on {before[number]}, a move to {plan[number]} was cancelled, it is on {replicas}"
             for number, replicas in now.items()
-            if replicas != plan[number] and (number in refused or set(replicas) != set(before[number]))
+            if replicas != plan[number] and (number in rejected or set(replicas) != set(before[number]))
         ]
         if strays:
             raise Violation(strays)
-        self.console.step(f"{len(plan) - len(refused)} of {len(plan)} reassignments cancelled; the rest had completed")
+        self.console.step(f"{len(plan) - len(rejected)} of {len(plan)} reassignments cancelled; the rest had completed")
         self._settled(self.moves, now)
 
     def _a_broker_dies(self) -> None:
@@ -167,13 +167,13 @@ class Scenario:
         plan = self._next_plan()
         self.moves.start(plan)
         self.cluster.kill(victim)
-        arriving = {number for number, (adding, _) in self.moves.under_way().items() if victim in adding}
+        arriving = {number for number, (adding, _) in self.moves.in_progress().items() if victim in adding}
         cancelled = dict(list((number, before[number]) for number in sorted(arriving))[::2])
-        refused = self.moves.ask(dict.fromkeys(cancelled))
-        if refused:
-            raise Violation([f"cancelling {TOPIC}-{number}: {why}" for number, why in refused.items()])
+        rejected = self.moves.alter(dict.fromkeys(cancelled))
+        if rejected:
+            raise Violation([f"cancelling {TOPIC}-{number}: {why}" for number, why in rejected.items()])
         waiting = frozenset(arriving - cancelled.keys())
-        self.moves.wait(LIMIT_S, but=waiting)
+        self.moves.wait(LIMIT_S, excluding=waiting)
         self._counted(len(waiting))
         self.cluster.restart(victim)
         self.moves.wait(LIMIT_S)
@@ -221,7 +221,7 @@ class Scenario:
         """Fetches committed offsets, retrying on NOT_COORDINATOR because librdkafka does not."""
         found: list[TopicPartition] = []
 
-        def told() -> bool:
+        def fetched() -> bool:
             try:
                 found[:] = consumer.committed(wanted, timeout=30)
             except KafkaException as error:
@@ -229,7 +229,7 @@ class Scenario:
                     raise
             return bool(found)
 
-        until("a response from the new coordinator", 10, told, poll_s=0.1)
+        until("a response from the new coordinator", 10, fetched, poll_s=0.1)
         return found
 
     def _next_plan(self) -> Plan:
@@ -265,16 +265,16 @@ class Scenario:
         client.create_topics([NewTopic(topic, partitions, factor, config=config)])[topic].result(30)
         topics.wait_in_sync(self.cluster, topic)
 
-    def _stalls(self, what: str, load: SteadyLoad, since: float, limit_s: float) -> None:
+    def _stalls(self, label: str, load: SteadyLoad, since: float, limit_s: float) -> None:
         longest = max(longest_stalls(load.acks, since).values(), default=0.0)
         waited = load.acks.oldest_wait(time.monotonic())
         self.console.step(
-            f"{what}: {load.acks.acked:,} acknowledged, longest partition stall {longest:.2f} s, oldest pending "
+            f"{label}: {load.acks.acked:,} acknowledged, longest partition stall {longest:.2f} s, oldest pending "
             f"record {waited:.2f} s"
         )
         problems = [f"produce: {error}" for error in load.acks.errors]
         if max(longest, waited) > limit_s:
-            problems.append(f"{what}: a partition stalled for more than {limit_s} s")
+            problems.append(f"{label}: a partition stalled for more than {limit_s} s")
         if problems:
             raise Violation(problems)
 

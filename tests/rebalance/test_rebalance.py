@@ -16,7 +16,7 @@ import pytest
 
 from groups import verdict
 from groups.group import Group
-from groups.verdict import Reading
+from groups.verdict import GroupReport
 from groups.watch import CommitWatch
 from harness import topics
 from harness.acks import AckLog
@@ -90,12 +90,12 @@ def _verify(cluster: Cluster, acks: AckLog, scripts: Sequence[Script], console: 
     return violations
 
 
-def _report_group(console: Console, group: Group, reading: Reading) -> None:
-    refused = ", ".join(f"{count} with error {code}" for code, count in sorted(reading.refused.items())) or "none"
+def _report_group(console: Console, group: Group, reading: GroupReport) -> None:
+    rejected = ", ".join(f"{count} with error {code}" for code, count in sorted(reading.rejected.items())) or "none"
     unowned = reading.unowned_s or [0.0]
     console.step(
-        f"{group.name}: {len(group.members)} members in total; {len(reading.places):,} records, {reading.again:,} "
-        f"redelivered; failed commits: {refused}; {reading.lost} partitions lost; {len(unowned)} handovers, median "
+        f"{group.name}: {len(group.members)} members; {len(reading.places):,} records, {reading.redelivered:,} "
+        f"redelivered; failed commits: {rejected}; {reading.lost} partitions lost; {len(unowned)} handovers, median "
         f"gap {statistics.median(unowned) * 1000:,.0f} ms, maximum {max(unowned) * 1000:,.0f} ms"
     )
 

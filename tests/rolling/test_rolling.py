@@ -15,7 +15,7 @@ import pytest
 
 from groups import recorded, verdict
 from groups.group import Group
-from groups.verdict import Reading
+from groups.verdict import GroupReport
 from groups.watch import CommitWatch
 from harness import topics
 from harness.acks import AckLog, Stall, longest_stalls, stalls
@@ -25,8 +25,8 @@ from harness.console import Console
 from harness.history import History, require_verifier
 from harness.load import SteadyLoad, number_in, number_of
 from harness.logread import LogReader
-from harness.recorded import WANTED, Down, FinalRead
-from harness.recorded import violations as of_history
+from harness.recorded import OUTAGE_EVENTS, FinalRead, Outage
+from harness.recorded import violations as history_violations
 
 pytestmark = [pytest.mark.alone, pytest.mark.isolated(), pytest.mark.targets(), pytest.mark.timeout(600)]
 
@@ -72,7 +72,7 @@ def test_rolling_restarts(cluster: Cluster, console: Console, workspace: Path, c
     # This group rebalances eagerly: members need a common protocol, and kafka-python 2 has no cooperative one.
     mixed = Group("rolling-mixed", cluster.bootstrap, TOPIC, PARTITIONS, workspace)
     history = History(workspace / "rolling.jsonl")
-    history.begin("rolling", [_FAULT], WANTED)
+    history.begin("rolling", [_FAULT], OUTAGE_EVENTS)
     watches = [
         CommitWatch(cluster.bootstrap, group.name, TOPIC, PARTITIONS, history) for group in (cooperative, mixed)
     ]
@@ -99,7 +99,7 @@ def test_rolling_restarts(cluster: Cluster, console: Console, workspace: Path, c
                 violations += group.leave()
                 recorded.write(history.path, group)
         violations += _verify(cluster, load.acks, (cooperative, mixed), watches, settled_at, console, history)
-        violations += of_history(history)
+        violations += history_violations(history)
     _report(console, restarts, load.acks)
     assert not violations, "\n".join(violations)
 
@@ -108,18 +108,18 @@ def _restart(cluster: Cluster, node: int, history: History) -> Restart:
     partitions = topics.wait_in_sync(cluster, TOPIC)
     was_controller = cluster.active_controller() == node
     time.sleep(_CALM_S)
-    down = Down(history, cluster, TOPIC, _FAULT, node)
+    down = Outage(history, cluster, TOPIC, _FAULT, node)
     began = time.monotonic()
     cluster.stop(node)
     stopped = time.monotonic()
-    down.is_down()
+    down.record_down()
     started = time.monotonic()
     cluster.start_node(node)
     cluster.wait_ready(node)
     ready = time.monotonic()
     topics.wait_in_sync(cluster, TOPIC)
     in_sync = time.monotonic()
-    down.is_whole()
+    down.record_recovered()
     led = sum(partition.leader == node for partition in partitions.values())
     return Restart(node, led, was_controller, began, stopped - began, ready - started, in_sync - ready)
 
@@ -167,15 +167,15 @@ def _verify(
 
 
 def _report_group(
-    console: Console, group: Group, reading: Reading, watch: CommitWatch, acks: AckLog, settled_at: float
+    console: Console, group: Group, reading: GroupReport, watch: CommitWatch, acks: AckLog, settled_at: float
 ) -> None:
     sent = ((at, acks.sent_at[number]) for number, at in reading.seen_at.items() if number < len(acks))
     delays = [seen_at - sent_at for seen_at, sent_at in sent if sent_at > settled_at] or [0.0]
-    refused = ", ".join(f"{count} with error {code}" for code, count in sorted(reading.refused.items())) or "none"
+    rejected = ", ".join(f"{count} with error {code}" for code, count in sorted(reading.rejected.items())) or "none"
     owners = sum(event.partition < 0 for m in group.members for event in m.events if event.kind == event.kind.ASSIGNED)
     console.step(
-        f"{group.name}: {len(reading.places):,} records, {reading.again:,} redelivered; {owners} assignments; failed "
-        f"commits: {refused}; {watch.answers:,} offset fetches; end-to-end latency: median "
+        f"{group.name}: {len(reading.places):,} records, {reading.redelivered:,} redelivered; {owners} assignments; "
+        f"failed commits: {rejected}; {watch.responses:,} offset fetches; end-to-end latency: median "
         f"{statistics.median(delays) * 1000:,.0f} ms, maximum {max(delays) * 1000:,.0f} ms"
     )
 

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from harness.acks import ANYWHERE, AckLog, longest_stalls
+from harness.acks import UNKNOWN_OFFSET, AckLog, longest_stalls
 from harness.audit import audit
 from harness.load import number_of
 from harness.logread import Record
@@ -50,9 +50,9 @@ class TestAuditFinds:
         assert _found(_Log(0, 1), {0: (0, 0), 1: (0, 5)}, 2) == ["moved"]
 
     def test_a_lost_or_moved_record_that_was_acknowledged_without_an_offset(self) -> None:
-        assert _found(_Log(0, 1), {0: (0, 0), 1: (0, ANYWHERE)}, 2) == []
-        assert _found(_Log(0), {0: (0, 0), 1: (0, ANYWHERE)}, 2) == ["LOST"]
-        assert _found(_Log(0, 1), {0: (0, 0), 1: (1, ANYWHERE)}, 2) == ["moved"]
+        assert _found(_Log(0, 1), {0: (0, 0), 1: (0, UNKNOWN_OFFSET)}, 2) == []
+        assert _found(_Log(0), {0: (0, 0), 1: (0, UNKNOWN_OFFSET)}, 2) == ["LOST"]
+        assert _found(_Log(0, 1), {0: (0, 0), 1: (1, UNKNOWN_OFFSET)}, 2) == ["moved"]
 
     def test_a_record_that_was_never_sent(self) -> None:
         assert _found(_Log(0, 7), {0: (0, 0)}, 2) == ["phantom"]

@@ -6,7 +6,7 @@ from random import Random
 from types import SimpleNamespace
 
 from chaos import figures, kinds
-from chaos.fault import FAULTS, Harm
+from chaos.fault import FAULTS, Resource
 from chaos.nemesis import Nemesis
 from chaos.watch import Watch
 from harness.history import History, sent
@@ -21,7 +21,7 @@ def _nemesis(seed: int) -> Nemesis:
     return Nemesis(rig, None, list(FAULTS.values()), Random(seed), ("t",), "g", print)  # type: ignore[arg-type]
 
 
-class TestDealing:
+class TestScheduling:
     def setup_method(self) -> None:
         # There is no real cluster, so stub the role lookup.
         kinds.processes  # noqa: B018 - registers the faults.
@@ -31,19 +31,19 @@ class TestDealing:
     def test_every_fault_is_drawn_before_any_repeats(self) -> None:
         dealt: list[str] = []
         while len(dealt) < len(FAULTS):
-            dealt += [of.name for of, _ in self.nemesis.acts(self.nemesis.deal())]
+            dealt += [fault.name for fault, _ in self.nemesis.acts(self.nemesis.deal())]
         assert set(dealt[:len(FAULTS)]) == set(FAULTS)
 
     def test_concurrent_faults_never_share_a_resource(self) -> None:
         for _ in range(300):
-            taken: set[tuple[Harm, int]] = set()
+            taken: set[tuple[Resource, int]] = set()
             acts = self.nemesis.acts(self.nemesis.deal())
             assert acts
-            for of, act in acts:
-                held = {(harm, node) for harm in of.harms for node in act.nodes}
-                assert not held & taken, [of.name for of, _ in acts]
+            for fault, act in acts:
+                held = {(resource, node) for resource in fault.resources for node in act.nodes}
+                assert not held & taken, [fault.name for fault, _ in acts]
                 taken |= held
-            assert sum(harm is Harm.DATA for harm, _ in taken) <= 1
+            assert sum(resource is Resource.DATA for resource, _ in taken) <= 1
 
 
 class TestStalls:
@@ -85,5 +85,9 @@ class TestWatching:
 class TestDocumented:
     def test_the_page_has_every_fault(self) -> None:
         page = _DOCS.read_text()
-        missing = [of.name for of in FAULTS.values() if f"| `{of.name}` | {of.ids} | {of.what} |" not in page]
+        missing = [
+            fault.name
+            for fault in FAULTS.values()
+            if f"| `{fault.name}` | {fault.ids} | {fault.description} |" not in page
+        ]
         assert missing == []

@@ -56,5 +56,5 @@ class TestSimulation:
             _simulator(0, ("MU-1", "P-2")), _simulator(101, ("MU-1", "P-2"), ("none", None)),
             _simulator(0, ("MU-1", None), ("none", None)), ["false"],
         ):
-            with pytest.raises(simulation.BrokenOff):
+            with pytest.raises(simulation.SimulatorError):
                 list(simulation.results(command))

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from harness.acks import AckLog
-from harness.history import History, judge, verifier
+from harness.history import History, run_verifier, verifier
 from harness.load import number_in
 from harness.recorded import FinalRead, Sends
 
@@ -50,22 +50,22 @@ def _run(path: Path, *log: int) -> tuple[int, str]:
             acks.withdraw()  # Simulate a full client queue on the first attempt.
             acks.sent(0.0, partition=0)
             if number < 2:
-                acks.answered(number, None, _Message(number, number))  # type: ignore[arg-type]
+                acks.on_delivery(number, None, _Message(number, number))  # type: ignore[arg-type]
         reading = FinalRead(history, "t", number_in)
         reading.assign({0: 0})
-        reading.ask()
-        reading.answer([_Message(number, offset) for offset, number in enumerate(log)])  # type: ignore[misc]
+        reading.begin_poll()
+        reading.end_poll([_Message(number, offset) for offset, number in enumerate(log)])  # type: ignore[misc]
         reading.reached({0: (0, len(log))})
-    return judge(path)
+    return run_verifier(path)
 
 
 @pytest.mark.skipif(not verifier().exists(), reason="ottla-verifier is not built")
-class TestJudged:
+class TestVerifier:
     def _expect(self, code: int, *log: int) -> str:
         with tempfile.TemporaryDirectory() as directory:
-            found, said = _run(Path(directory) / "run.jsonl", *log)
-        assert found == code, said
-        return said
+            found, output = _run(Path(directory) / "run.jsonl", *log)
+        assert found == code, output
+        return output
 
     def test_a_log_with_all_acknowledged_records_is_valid(self) -> None:
         self._expect(0, 0, 1)

@@ -5,20 +5,20 @@ import shutil
 from collections.abc import Callable
 from pathlib import Path
 
-from chaos.fault import Act, Harm, fault
+from chaos.fault import Injection, Resource, fault
 from chaos.rig import Rig
 
 _CLOCK_JUMPS_S = (-86_400 * 30, -3_600, -5, 5, 700, 3_600, 86_400 * 30)
 
 
-def restart(act: Act, node: int) -> None:
+def restart(act: Injection, node: int) -> None:
     """Kills the node if it is still running, and restarts it."""
     act.rig.cluster.kill(node)
     act.rig.cluster.restart(node)
 
 
-@fault("power", "N-4", Harm.PROCESS, Harm.DISK, seconds=(0.0, 6.0), local=True, replaced_after_s=4.0)
-def power(act: Act) -> None:
+@fault("power", "N-4", Resource.PROCESS, Resource.DISK, seconds=(0.0, 6.0), local=True, replaced_after_s=4.0)
+def power(act: Injection) -> None:
     """one node loses power, and with it all unsynced data"""
     lose_power(act)
 
@@ -40,7 +40,7 @@ def restore_disks(rig: Rig, nodes: tuple[int, ...]) -> None:
         rig.disks[node].metadata.restore_power()
 
 
-def lose_power(act: Act) -> None:
+def lose_power(act: Injection) -> None:
     """Kills the nodes, discards their unsynced data and later restarts them in random order."""
     act.rig.cluster.kill(*act.nodes)
     act.seen(cut_power(act.rig, act.nodes), "writes to the file systems fail")
@@ -52,7 +52,7 @@ def lose_power(act: Act) -> None:
         act.rig.cluster.wait_ready(node)
 
 
-def _shimmed(act: Act, plan: str, containing: str) -> None:
+def _shimmed(act: Injection, plan: str, containing: str) -> None:
     """Applies a shim fault plan to the node for the fault's duration. A stopped node is affected once it restarts."""
     shim = act.rig.disks[act.node].shim
     before = shim.hits(containing)
@@ -64,37 +64,37 @@ def _shimmed(act: Act, plan: str, containing: str) -> None:
         shim.clear()
 
 
-@fault("slow-disk", "N-14", Harm.DISK, seconds=(3.0, 15.0), local=True, stall_s=25.0)
-def slow_disk(act: Act) -> None:
+@fault("slow-disk", "N-14", Resource.DISK, seconds=(3.0, 15.0), local=True, stall_s=25.0)
+def slow_disk(act: Injection) -> None:
     """each sync in the log directory takes between 50 ms and the whole duration of the fault"""
     _shimmed(act, f"at=/log/ sync-delay={act.random.choice((50, 300, 1000, 60_000))}", "/log/")
 
 
-@fault("slow-metadata", "N-14", Harm.DISK, seconds=(3.0, 10.0), local=True, stall_s=25.0)
-def slow_metadata(act: Act) -> None:
+@fault("slow-metadata", "N-14", Resource.DISK, seconds=(3.0, 10.0), local=True, stall_s=25.0)
+def slow_metadata(act: Injection) -> None:
     """each sync in the metadata directory takes between 50 ms and 1 s"""
     _shimmed(act, f"at=/metadata/ sync-delay={act.random.choice((50, 300, 1000))}", "/metadata/")
 
 
-@fault("io-error", "N-15", Harm.DISK, Harm.PROCESS, seconds=(1.0, 6.0), local=True)
-def io_error(act: Act) -> None:
+@fault("io-error", "N-15", Resource.DISK, Resource.PROCESS, seconds=(1.0, 6.0), local=True)
+def io_error(act: Injection) -> None:
     """syncs or writes in the log directory fail; the directory stays offline until the node restarts"""
-    act.may_end.add(act.node)
+    act.may_exit.add(act.node)
     _shimmed(act, f"at=/log/ {act.random.choice(('sync-eio', 'write-eio'))}", "/log/")
     restart(act, act.node)
 
 
-@fault("io-error-metadata", "N-15", Harm.DISK, Harm.PROCESS, seconds=(1.0, 6.0), local=True)
-def io_error_metadata(act: Act) -> None:
+@fault("io-error-metadata", "N-15", Resource.DISK, Resource.PROCESS, seconds=(1.0, 6.0), local=True)
+def io_error_metadata(act: Injection) -> None:
     """syncs in the metadata directory fail, which makes the node exit"""
-    act.may_end.add(act.node)
+    act.may_exit.add(act.node)
     _shimmed(act, "at=/metadata/ sync-eio", "/metadata/")
     restart(act, act.node)
 
 
 # A node cannot start on a full disk, so claim its process to keep other faults from restarting it.
-@fault("full-disk", "N-13", Harm.DISK, Harm.PROCESS, seconds=(2.0, 10.0), local=True)
-def full_disk(act: Act) -> None:
+@fault("full-disk", "N-13", Resource.DISK, Resource.PROCESS, seconds=(2.0, 10.0), local=True)
+def full_disk(act: Injection) -> None:
     """the log directory's disk fills up completely, then space is freed"""
     disk = act.rig.disks[act.node].log
     disk.fill()
@@ -105,10 +105,10 @@ def full_disk(act: Act) -> None:
         disk.release()
 
 
-@fault("full-metadata", "N-13", Harm.DISK, Harm.PROCESS, seconds=(2.0, 10.0), local=True)
-def full_metadata(act: Act) -> None:
+@fault("full-metadata", "N-13", Resource.DISK, Resource.PROCESS, seconds=(2.0, 10.0), local=True)
+def full_metadata(act: Injection) -> None:
     """the metadata directory's disk fills up completely; the node exits with an error if a write fails"""
-    act.may_end.add(act.node)
+    act.may_exit.add(act.node)
     disk = act.rig.disks[act.node].metadata
     disk.fill()
     try:
@@ -117,18 +117,18 @@ def full_metadata(act: Act) -> None:
     finally:
         disk.release()
     if not act.rig.cluster.is_running(act.node):
-        act.say(f"node {act.node} exited")
+        act.log(f"node {act.node} exited")
         restart(act, act.node)
 
 
-@fault("clock", "N-16", Harm.DISK, seconds=(2.0, 12.0), local=True)
-def clock(act: Act) -> None:
+@fault("clock", "N-16", Resource.DISK, seconds=(2.0, 12.0), local=True)
+def clock(act: Injection) -> None:
     """a node's wall clock jumps forward or backward by seconds, hours or a month, then returns"""
     _shimmed(act, f"clock={act.random.choice(_CLOCK_JUMPS_S)}", "")
 
 
-@fault("wipe", "N-17", Harm.PROCESS, Harm.DISK, Harm.DATA, seconds=(0.0, 5.0), local=True)
-def wipe(act: Act) -> None:
+@fault("wipe", "N-17", Resource.PROCESS, Resource.DISK, Resource.DATA, seconds=(0.0, 5.0), local=True)
+def wipe(act: Injection) -> None:
     """a node restarts with an empty log directory, an empty metadata directory, or both"""
     act.rig.cluster.kill(act.node)
     disks = act.rig.disks[act.node]
@@ -150,23 +150,23 @@ def empty(directory: Path) -> None:
             path.unlink()
 
 
-@fault("derived-files", "N-18", Harm.PROCESS, Harm.DISK, seconds=(0.0, 2.0), local=True)
-def derived_files(act: Act) -> None:
+@fault("derived-files", "N-18", Resource.PROCESS, Resource.DISK, seconds=(0.0, 2.0), local=True)
+def derived_files(act: Injection) -> None:
     """a stopped node's indexes, checkpoints and producer snapshots are deleted, truncated or corrupted (S-3)"""
     # A new cluster has no index or checkpoint files yet.
     act.until(lambda: len(_derived(act)) > 1, 30)
     act.rig.cluster.kill(act.node)
-    harms: tuple[Callable[[Path], None], ...] = (_delete, _halve, _scramble)
+    corruptions: tuple[Callable[[Path], None], ...] = (_delete, _halve, _scramble)
     found = _derived(act)
     chosen = act.random.sample(found, len(found) // 2)
     for path in chosen:
-        act.random.choice(harms)(path)
+        act.random.choice(corruptions)(path)
     act.seen(bool(chosen), f"{len(chosen)} of {len(found)} derived files are damaged")
     act.hold()
     act.rig.cluster.restart(act.node)
 
 
-def _derived(act: Act) -> list[Path]:
+def _derived(act: Injection) -> list[Path]:
     kinds = (".index", ".timeindex", ".txnindex", ".snapshot", "checkpoint")
     # os.walk tolerates partition directories that are deleted during the scan.
     everything = os.walk(act.rig.data_dir(act.node))

@@ -3,14 +3,14 @@
 import resource
 import time
 
-from chaos.fault import Act, Harm, fault
+from chaos.fault import Injection, Resource, fault
 
 #: Pause durations below and above the broker session timeout of 2 s.
 _SHORT_S, _LONG_S = (0.2, 1.5), (3.0, 10.0)
 
 
-@fault("kill", "N-1, N-21", Harm.PROCESS, seconds=(0.0, 8.0), replaced_after_s=4.0)
-def kill(act: Act) -> None:
+@fault("kill", "N-1, N-21", Resource.PROCESS, seconds=(0.0, 8.0), replaced_after_s=4.0)
+def kill(act: Injection) -> None:
     """one node is killed with SIGKILL and restarted"""
     act.rig.cluster.kill(act.node)
     act.seen(act.unreachable(act.node), "the node accepts no connections")
@@ -18,8 +18,8 @@ def kill(act: Act) -> None:
     act.rig.cluster.restart(act.node)
 
 
-@fault("stop", "N-2", Harm.PROCESS, seconds=(0.0, 3.0), stall_s=3.0, replaced_after_s=1.0)
-def stop(act: Act) -> None:
+@fault("stop", "N-2", Resource.PROCESS, seconds=(0.0, 3.0), stall_s=3.0, replaced_after_s=1.0)
+def stop(act: Injection) -> None:
     """one node is shut down gracefully with SIGTERM and restarted"""
     act.rig.cluster.stop(act.node)
     act.seen(act.unreachable(act.node), "the node shut down gracefully")
@@ -27,19 +27,19 @@ def stop(act: Act) -> None:
     act.rig.cluster.restart(act.node)
 
 
-@fault("hiccup", "N-3", Harm.PROCESS, seconds=_SHORT_S)
-def hiccup(act: Act) -> None:
+@fault("hiccup", "N-3", Resource.PROCESS, seconds=_SHORT_S)
+def hiccup(act: Injection) -> None:
     """a node is paused for less than the broker session timeout"""
     _pause(act)
 
 
-@fault("pause", "N-3, N-21", Harm.PROCESS, seconds=_LONG_S, replaced_after_s=6.0)
-def pause(act: Act) -> None:
+@fault("pause", "N-3, N-21", Resource.PROCESS, seconds=_LONG_S, replaced_after_s=6.0)
+def pause(act: Injection) -> None:
     """a node is paused for longer than the broker session timeout, then resumed"""
     _pause(act)
 
 
-def _pause(act: Act) -> None:
+def _pause(act: Injection) -> None:
     cluster = act.rig.cluster
     cluster.pause(act.node)
     try:
@@ -49,8 +49,8 @@ def _pause(act: Act) -> None:
         cluster.resume(act.node)
 
 
-@fault("starve", "N-26", Harm.PROCESS, seconds=(5.0, 12.0), stall_s=25.0)
-def starve(act: Act) -> None:
+@fault("starve", "N-26", Resource.PROCESS, seconds=(5.0, 12.0), stall_s=25.0)
+def starve(act: Injection) -> None:
     """a node is paused 95% of the time"""
     cluster, end = act.rig.cluster, time.monotonic() + act.seconds
     stops = 0
@@ -64,22 +64,22 @@ def starve(act: Act) -> None:
     act.seen(stops > 20, f"paused {stops} times for 95 of every 100 ms")
 
 
-@fault("few-files", "N-26", Harm.PROCESS, seconds=(3.0, 10.0), local=True)
-def few_files(act: Act) -> None:
+@fault("few-files", "N-26", Resource.PROCESS, seconds=(3.0, 10.0), local=True)
+def few_files(act: Injection) -> None:
     """a node runs out of file descriptors and cannot open files or accept connections"""
-    pid, refusals = act.rig.pid(act.node), _without_files(act)
+    pid, refusals = act.rig.pid(act.node), _count_emfile(act)
     before = resource.prlimit(pid, resource.RLIMIT_NOFILE)
     # RLIMIT_NOFILE bounds the descriptor number, so a limit of 3 prevents every new descriptor.
     resource.prlimit(pid, resource.RLIMIT_NOFILE, (3, before[1]))
     try:
-        act.seen(act.until(lambda: _without_files(act) > refusals, 10), "the node logs EMFILE errors")
+        act.seen(act.until(lambda: _count_emfile(act) > refusals, 10), "the node logs EMFILE errors")
         act.hold()
     finally:
         if act.rig.cluster.is_running(act.node):
             resource.prlimit(pid, resource.RLIMIT_NOFILE, before)
 
 
-def _without_files(act: Act) -> int:
+def _count_emfile(act: Injection) -> int:
     """Opens a connection to provoke EMFILE, and returns how many such errors the node has logged."""
     act.unreachable(act.node)
     return act.rig.log_text(act.node).count("Too many open files")

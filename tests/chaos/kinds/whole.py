@@ -8,7 +8,7 @@ from functools import partial
 from confluent_kafka import KafkaException
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, ResourceType
 
-from chaos.fault import Act, Harm, fault
+from chaos.fault import Injection, Resource, fault
 from chaos.kinds.disks import empty, lose_power
 from harness import http, topics
 from reassign.moves import Moves
@@ -20,8 +20,8 @@ _STALE = "ottla_broker_stale_directories_total"
 _APPLIED = "kafka_controller_kafkacontroller_lastappliedrecordoffset"
 
 
-@fault("kill-all", "N-22", Harm.PROCESS, everyone=True, seconds=(0.0, 3.0), stall_s=60.0)
-def kill_all(act: Act) -> None:
+@fault("kill-all", "N-22", Resource.PROCESS, all_nodes=True, seconds=(0.0, 3.0), stall_s=60.0)
+def kill_all(act: Injection) -> None:
     """all nodes are killed simultaneously, then restarted in random order with random delays"""
     act.rig.cluster.kill(*act.nodes)
     act.seen(all(act.unreachable(node) for node in act.nodes), "no node accepts connections")
@@ -33,15 +33,17 @@ def kill_all(act: Act) -> None:
         act.rig.cluster.wait_ready(node)
 
 
-@fault("power-all", "N-4", Harm.PROCESS, Harm.DISK, everyone=True, seconds=(0.0, 2.0), local=True, stall_s=60.0)
-def power_all(act: Act) -> None:
+@fault(
+    "power-all", "N-4", Resource.PROCESS, Resource.DISK, all_nodes=True, seconds=(0.0, 2.0), local=True, stall_s=60.0
+)
+def power_all(act: Injection) -> None:
     """all nodes lose power simultaneously"""
     lose_power(act)
 
 
 # Only one node loses data. Claiming every node's process already excludes the other data-loss faults.
-@fault("restore", "R-22", Harm.PROCESS, Harm.DISK, everyone=True, local=True, stall_s=60.0)
-def restore(act: Act) -> None:
+@fault("restore", "R-22", Resource.PROCESS, Resource.DISK, all_nodes=True, local=True, stall_s=60.0)
+def restore(act: Injection) -> None:
     """all nodes are killed in turn; the last one returns first, on an older copy of its log directory"""
     cluster = act.rig.cluster
     lagging, healthy, stale = act.random.sample(act.nodes, 3)
@@ -66,8 +68,8 @@ def restore(act: Act) -> None:
     act.seen(detected, f"node {stale} reports a stale directory")
 
 
-@fault("majority", "N-21", Harm.PROCESS, everyone=True, seconds=(1.0, 8.0), stall_s=60.0)
-def majority(act: Act) -> None:
+@fault("majority", "N-21", Resource.PROCESS, all_nodes=True, seconds=(1.0, 8.0), stall_s=60.0)
+def majority(act: Injection) -> None:
     """two of the three nodes are killed, so the controller quorum is lost"""
     gone = tuple(act.random.sample(act.nodes, 2))
     act.rig.cluster.kill(*gone)
@@ -79,8 +81,8 @@ def majority(act: Act) -> None:
         act.rig.cluster.wait_ready(node)
 
 
-@fault("storm", "N-19", Harm.PROCESS, everyone=True, seconds=(15.0, 40.0), stall_s=60.0, replaced_after_s=0.0)
-def storm(act: Act) -> None:
+@fault("storm", "N-19", Resource.PROCESS, all_nodes=True, seconds=(15.0, 40.0), stall_s=60.0, replaced_after_s=0.0)
+def storm(act: Injection) -> None:
     """every node is killed repeatedly, at random intervals of 2 to 10 s"""
     end, kills = time.monotonic() + act.seconds, 0
     due = {node: time.monotonic() + act.random.uniform(0, 5) for node in act.nodes}
@@ -96,8 +98,8 @@ def storm(act: Act) -> None:
         act.rig.cluster.wait_ready(node)
 
 
-@fault("rolling", "N-20", Harm.PROCESS, everyone=True, stall_s=3.0, replaced_after_s=0.0)
-def rolling(act: Act) -> None:
+@fault("rolling", "N-20", Resource.PROCESS, all_nodes=True, stall_s=3.0, replaced_after_s=0.0)
+def rolling(act: Injection) -> None:
     """a rolling restart with SIGTERM, waiting for each node to rejoin every ISR"""
     for node in act.nodes:
         act.rig.cluster.stop(node)
@@ -107,31 +109,31 @@ def rolling(act: Act) -> None:
             topics.wait_in_sync(act.rig.cluster, topic)
 
 
-@fault("moves", "N-23", everyone=True, seconds=(5.0, 15.0), stall_s=15.0)
-def moves(act: Act) -> None:
+@fault("moves", "N-23", all_nodes=True, seconds=(5.0, 15.0), stall_s=15.0)
+def moves(act: Injection) -> None:
     """partition reassignments remove and re-add replicas, including leaders"""
-    asked = Moves(act.rig.cluster.bootstrap, act.random.choice(act.topics))
-    before = asked.replicas()
-    end, taken = time.monotonic() + act.seconds, 0
+    mover = Moves(act.rig.cluster.bootstrap, act.random.choice(act.topics))
+    before = mover.replicas()
+    end, accepted = time.monotonic() + act.seconds, 0
     try:
         while time.monotonic() < end:
             plan = {number: _others(act, replicas) for number, replicas in before.items()}
-            taken += len(plan) - len(asked.ask(plan))
+            accepted += len(plan) - len(mover.alter(plan))
             act.hold(act.random.uniform(0.5, 4.0))
-        act.seen(taken > 0, f"{taken} reassignments of {asked.topic} were accepted")
+        act.seen(accepted > 0, f"{accepted} reassignments of {mover.topic} were accepted")
     finally:
-        act.until(lambda: not asked.ask(before), 60)
-        asked.wait(60)
+        act.until(lambda: not mover.alter(before), 60)
+        mover.wait(60)
 
 
-def _others(act: Act, replicas: tuple[int, ...]) -> tuple[int, ...]:
+def _others(act: Injection, replicas: tuple[int, ...]) -> tuple[int, ...]:
     return tuple(act.random.sample(replicas, act.random.choice((2, len(replicas)))))
 
 
 # Claims DATA so that no concurrent fault wipes a voter: the other two nodes must keep a quorum. Only the `namespaces`
 # rig takes snapshots often enough for this fault.
-@fault("absent", "N-24", Harm.PROCESS, Harm.DATA, seconds=(0.0, 1.0), local=True)
-def absent(act: Act) -> None:
+@fault("absent", "N-24", Resource.PROCESS, Resource.DATA, seconds=(0.0, 1.0), local=True)
+def absent(act: Injection) -> None:
     """a node is down while the controllers take snapshots and purge the log entries that it missed"""
     act.rig.cluster.kill(act.node)
     witnesses = [act.rig.http(node) for node in act.rig.cluster.node_ids if node != act.node]
@@ -140,14 +142,14 @@ def absent(act: Act) -> None:
     for number in range(_CHANGES):
         change = ConfigEntry("retention.ms", str(10**10 + number), incremental_operation=AlterConfigOpType.SET)
         resource.incremental_configs = [change]
-        act.until(partial(_is_taken, client, resource), 20)
+        act.until(partial(_try_alter, client, resource), 20)
     entries = max(http.metric(witness, _APPLIED) or 0 for witness in witnesses) - before
     act.seen(entries >= 2 * SNAPSHOT_ENTRIES, f"{entries:.0f} entries were applied while the node was down")
     act.hold()
     act.rig.cluster.restart(act.node)
 
 
-def _is_taken(client: AdminClient, resource: ConfigResource) -> bool:
+def _try_alter(client: AdminClient, resource: ConfigResource) -> bool:
     try:
         client.incremental_alter_configs([resource], request_timeout=5)[resource].result(10)
     except KafkaException:

@@ -28,9 +28,9 @@ async def _admin(world: World) -> AsyncIterator[Any]:
         await client.close()
 
 
-def _code(answer: Any) -> int:
+def _code(response: Any) -> int:
     """Returns the error code of the only topic in a response."""
-    return int((answer.topic_errors if hasattr(answer, "topic_errors") else answer.topic_error_codes)[0][1])
+    return int((response.topic_errors if hasattr(response, "topic_errors") else response.topic_error_codes)[0][1])
 
 
 @pytest.mark.quick

@@ -145,16 +145,16 @@ async def test_a_group_commits_and_resumes(world: World) -> None:
         equal(await client.committed(partition), 20, "committed on close")
 
 
-async def _shares(world: World, assignor: Any) -> None:
-    topic, group, told = _topic(world, 4), fresh("g"), []
+async def _check_rebalance(world: World, assignor: Any) -> None:
+    topic, group, events = _topic(world, 4), fresh("g"), []
     config = {"group_id": group, "partition_assignment_strategy": [assignor]}
 
     class Listener(ConsumerRebalanceListener):  # type: ignore[misc]
         def on_partitions_revoked(self, revoked: Any) -> None:
-            told.append(f"revoked {len(revoked)}")
+            events.append(f"revoked {len(revoked)}")
 
         def on_partitions_assigned(self, assigned: Any) -> None:
-            told.append(f"assigned {len(assigned)}")
+            events.append(f"assigned {len(assigned)}")
 
     async with consumer(world, **config) as stays:
         stays.subscribe([topic], listener=Listener())
@@ -163,19 +163,19 @@ async def _shares(world: World, assignor: Any) -> None:
             await until(lambda: len(stays.assignment()) == len(leaves.assignment()) == 2)
         await until(lambda: len(stays.assignment()) == 4)
     wanted = ["assigned 4", "revoked 4", "assigned 2", "revoked 2", "assigned 4"]
-    equal([line for line in told if line in wanted][:5], wanted, "callbacks of the remaining member")
+    equal([line for line in events if line in wanted][:5], wanted, "callbacks of the remaining member")
 
 
 async def test_range_assignor_and_rebalance_callbacks(world: World) -> None:
-    await _shares(world, RangePartitionAssignor)
+    await _check_rebalance(world, RangePartitionAssignor)
 
 
 async def test_roundrobin_assignor(world: World) -> None:
-    await _shares(world, RoundRobinPartitionAssignor)
+    await _check_rebalance(world, RoundRobinPartitionAssignor)
 
 
 async def test_sticky_assignor(world: World) -> None:
-    await _shares(world, StickyPartitionAssignor)
+    await _check_rebalance(world, StickyPartitionAssignor)
 
 
 async def test_a_static_member_rejoins_without_a_rebalance(world: World) -> None:

@@ -69,34 +69,34 @@ class ConfigRequests:
     def list_resources(self, version: int, kinds: Sequence[int] = ()) -> tuple[int, list[Resource]]:
         """Sends ListConfigResources and returns the error code and resources. In v0, each resource type is -1."""
         body = _array(struct.pack(">b", kind) for kind in kinds) if version else b""
-        answer = self._call(74, version, body + b"\0")
-        answer.number("i")
-        code = answer.number("h")
+        response = self._call(74, version, body + b"\0")
+        response.number("i")
+        code = response.number("h")
 
-        def row(answer: "_Answer") -> Resource:
-            name = answer.text() or ""
-            kind = answer.number("b") if version else -1
-            answer.tags()
+        def row(response: "_Response") -> Resource:
+            name = response.text() or ""
+            kind = response.number("b") if version else -1
+            response.tags()
             return kind, name
 
-        return code, answer.array(row)
+        return code, response.array(row)
 
     def describe(self, resource: Resource, keys: Sequence[str] | None = None) -> tuple[int, dict[str, Entry]]:
         """Sends DescribeConfigs with synonyms and documentation. Returns the error code and the entries by name."""
         kind, name = resource
         wanted = b"\0" if keys is None else _array(_text(key) for key in keys)
         row = struct.pack(">b", kind) + _text(name) + wanted + b"\0"
-        answer = self._call(32, 4, _array([row]) + b"\1\1\0")
-        answer.number("i")
+        response = self._call(32, 4, _array([row]) + b"\1\1\0")
+        response.number("i")
 
-        def result(answer: "_Answer") -> tuple[int, list[Entry]]:
-            code = answer.number("h")
-            answer.text(), answer.number("b"), answer.text()
-            entries = answer.array(_entry)
-            answer.tags()
+        def result(response: "_Response") -> tuple[int, list[Entry]]:
+            code = response.number("h")
+            response.text(), response.number("b"), response.text()
+            entries = response.array(_entry)
+            response.tags()
             return code, entries
 
-        ((code, entries),) = answer.array(result)
+        ((code, entries),) = response.array(result)
         return code, {entry.name: entry for entry in entries}
 
     def value(self, resource: Resource, key: str) -> tuple[str | None, int]:
@@ -104,23 +104,23 @@ class ConfigRequests:
         _, entries = self.describe(resource, [key])
         return entries[key].value, entries[key].source
 
-    def _altered(self, answer: "_Answer") -> list[int]:
-        answer.number("i")
+    def _altered(self, response: "_Response") -> list[int]:
+        response.number("i")
 
-        def row(answer: "_Answer") -> int:
-            code = answer.number("h")
-            answer.text(), answer.number("b"), answer.text()
-            answer.tags()
+        def row(response: "_Response") -> int:
+            code = response.number("h")
+            response.text(), response.number("b"), response.text()
+            response.tags()
             return code
 
-        return answer.array(row)
+        return response.array(row)
 
-    def _call(self, api: int, version: int, body: bytes) -> "_Answer":
+    def _call(self, api: int, version: int, body: bytes) -> "_Response":
         self._correlation += 1
         head = struct.pack(">hhih", api, version, self._correlation, -1) + b"\0"
         self._socket.sendall(struct.pack(">i", len(head) + len(body)) + head + body)
         (size,) = struct.unpack(">i", self._exactly(4))
-        return _Answer(self._exactly(size)[5:])
+        return _Response(self._exactly(size)[5:])
 
     def _exactly(self, size: int) -> bytes:
         found = b""
@@ -132,22 +132,22 @@ class ConfigRequests:
         return found
 
 
-def _entry(answer: "_Answer") -> Entry:
-    name, value = answer.text() or "", answer.text()
-    read_only, source, sensitive = answer.number("?"), answer.number("b"), answer.number("?")
+def _entry(response: "_Response") -> Entry:
+    name, value = response.text() or "", response.text()
+    read_only, source, sensitive = response.number("?"), response.number("b"), response.number("?")
 
-    def synonym(answer: "_Answer") -> tuple[str, str | None, int]:
-        found = answer.text() or "", answer.text(), answer.number("b")
-        answer.tags()
+    def synonym(response: "_Response") -> tuple[str, str | None, int]:
+        found = response.text() or "", response.text(), response.number("b")
+        response.tags()
         return found
 
-    synonyms = answer.array(synonym)
-    kind, documentation = answer.number("b"), answer.text()
-    answer.tags()
+    synonyms = response.array(synonym)
+    kind, documentation = response.number("b"), response.text()
+    response.tags()
     return Entry(name, value, bool(read_only), source, bool(sensitive), tuple(synonyms), kind, documentation)
 
 
-class _Answer:
+class _Response:
     """Reads the fields of a flexible-version response in order."""
 
     def __init__(self, body: bytes) -> None:
@@ -165,7 +165,7 @@ class _Answer:
         self._at += length
         return self._body[self._at - length : self._at].decode()
 
-    def array(self, element: Callable[["_Answer"], _T]) -> list[_T]:
+    def array(self, element: Callable[["_Response"], _T]) -> list[_T]:
         return [element(self) for _ in range(self._varint() - 1)]
 
     def tags(self) -> None:

@@ -30,14 +30,14 @@ def test_list_offsets_succeeds_after_a_long_poll(world: World) -> None:
         waited_ms = (time.monotonic() - began) * 1000
         if polled is None or waited_ms < _POLL_MS * 0.9:
             raise AssertionError(f"the fetch returned after {waited_ms:.0f} ms: {polled!r}")
-        told = connection.receive(10)
-    equal(raw.listed_offset(told or b""), (0, 0), "error code and end offset")
+        result = connection.receive(10)
+    equal(raw.parse_list_offsets(result or b""), (0, 0), "error code and end offset")
 
 
 def _end(connection: raw.RawConnection, topic: str) -> tuple[int, int]:
     """Returns the ListOffsets error code and the end offset."""
     connection.send(raw.LIST_OFFSETS, 2, raw.list_offsets(topic, 0))
-    return raw.listed_offset(connection.receive(10) or b"")
+    return raw.parse_list_offsets(connection.receive(10) or b"")
 
 
 def _leader(world: World, topic: str) -> int:

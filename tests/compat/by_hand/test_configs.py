@@ -48,7 +48,7 @@ def _requests(world: World, broker: int | None = None) -> ConfigRequests:
     return ConfigRequests((host, int(port)))
 
 
-def _becomes(requests: ConfigRequests, resource: Resource, key: str, expected: tuple[str | None, int]) -> None:
+def _wait_for_value(requests: ConfigRequests, resource: Resource, key: str, expected: tuple[str | None, int]) -> None:
     """Waits for a config value. In Kafka, a broker may apply a change after the response has been sent."""
     until(f"{resource} {key} = {expected}", 10, lambda: requests.value(resource, key) == expected)
 
@@ -60,9 +60,9 @@ def test_alter_configs_replaces_all_topic_configs(world: World) -> None:
     with _requests(world) as requests:
         default = requests.value(topic, "retention.ms")
         equal(requests.alter([(topic, [("retention.ms", "5000"), ("segment.ms", "7000")])]), [0], "first")
-        _becomes(requests, topic, "retention.ms", ("5000", DYNAMIC_TOPIC))
+        _wait_for_value(requests, topic, "retention.ms", ("5000", DYNAMIC_TOPIC))
         equal(requests.alter([(topic, [("segment.ms", "8000")])]), [0], "second")
-        _becomes(requests, topic, "segment.ms", ("8000", DYNAMIC_TOPIC))
+        _wait_for_value(requests, topic, "segment.ms", ("8000", DYNAMIC_TOPIC))
         equal(requests.value(topic, "retention.ms"), default, "an omitted key")
         equal(requests.alter([(topic, [("segment.ms", "9000")])], validate_only=True), [0], "validation")
         equal(requests.value(topic, "segment.ms"), ("8000", DYNAMIC_TOPIC), "after a validation")
@@ -79,7 +79,7 @@ def test_alter_configs_replaces_a_value_just_set_through_another_broker(world: W
             value = str(5000 + number)
             equal(far.alter_incrementally([(topic, [("retention.ms", SET, value)])]), [0], "set through another broker")
             equal(near.alter([(topic, [("segment.ms", value)])]), [0], "replaced here")
-            _becomes(near, topic, "segment.ms", (value, DYNAMIC_TOPIC))
+            _wait_for_value(near, topic, "segment.ms", (value, DYNAMIC_TOPIC))
             equal(near.value(topic, "retention.ms")[1] == DYNAMIC_TOPIC, False, "kept by the replacement")
 
 
@@ -87,15 +87,15 @@ def test_alter_configs_replaces_all_broker_and_default_configs(world: World) -> 
     broker, everyone = (BROKER, str(world.cluster.broker_ids[0])), (BROKER, "")
     with _requests(world) as requests:
         equal(requests.alter([(broker, [("log.retention.ms", "5000")])]), [0], "one broker")
-        _becomes(requests, broker, "log.retention.ms", ("5000", DYNAMIC_BROKER))
+        _wait_for_value(requests, broker, "log.retention.ms", ("5000", DYNAMIC_BROKER))
         equal(requests.alter([(broker, [("log.roll.ms", "7000")])]), [0], "another key of the same broker")
-        _becomes(requests, broker, "log.roll.ms", ("7000", DYNAMIC_BROKER))
+        _wait_for_value(requests, broker, "log.roll.ms", ("7000", DYNAMIC_BROKER))
         equal(requests.value(broker, "log.retention.ms")[1] == DYNAMIC_BROKER, False, "an omitted key")
         equal(requests.alter([(broker, [])]), [0], "empty config list")
         # Eligible leader replicas (KIP-966) need a cluster-wide min.insync.replicas, so it cannot be removed.
         least = ("min.insync.replicas", "2")
         equal(requests.alter([(everyone, [("log.roll.ms", "9000"), least])]), [0], "all brokers")
-        _becomes(requests, broker, "log.roll.ms", ("9000", DYNAMIC_DEFAULT))
+        _wait_for_value(requests, broker, "log.roll.ms", ("9000", DYNAMIC_DEFAULT))
         equal(requests.alter([(everyone, [])]), [_INVALID_CONFIG], "min.insync.replicas is not removed")
         equal(requests.value(everyone, "log.roll.ms"), ("9000", DYNAMIC_DEFAULT), "after the rejection")
         equal(requests.alter([(everyone, [least])]), [0], "only min.insync.replicas")
@@ -106,7 +106,7 @@ def test_alter_configs_returns_kafka_error_codes(world: World) -> None:
     topic = (TOPIC, fresh("replace"))
     topics.create(world.bootstrap, topic[1], 1)
     own, other = (str(broker) for broker in world.cluster.broker_ids[:2])
-    refused: list[tuple[Resource, list[tuple[str, str | None]], int]] = [
+    cases: list[tuple[Resource, list[tuple[str, str | None]], int]] = [
         (topic, [("segment.ms", None)], _INVALID_REQUEST),
         (topic, [("segment.ms", "1"), ("segment.ms", "2")], _INVALID_REQUEST),
         (topic, [("segmentx", "1")], _INVALID_CONFIG),
@@ -126,12 +126,12 @@ def test_alter_configs_returns_kafka_error_codes(world: World) -> None:
         ((0, "x"), [("a", "1")], _INVALID_REQUEST),
     ]
     with _requests(world) as requests:
-        for resource, configs, code in refused:
+        for resource, configs, code in cases:
             equal(requests.alter([(resource, configs)]), [code], f"{resource} {configs}")
         good = (topic, [("retention.ms", "5000")])
         bad = ((TOPIC, fresh("nobody")), [("retention.ms", "5000")])
         equal(requests.alter([bad, good]), [_UNKNOWN_TOPIC, 0], "resources succeed and fail independently")
-        _becomes(requests, topic, "retention.ms", ("5000", DYNAMIC_TOPIC))
+        _wait_for_value(requests, topic, "retention.ms", ("5000", DYNAMIC_TOPIC))
 
 
 def test_incremental_alter_configs_edits_lists(world: World) -> None:
@@ -145,9 +145,9 @@ def test_incremental_alter_configs_edits_lists(world: World) -> None:
     with _requests(world) as requests:
         for op, value, expected in steps:
             equal(requests.alter_incrementally([(topic, [(key, op, value)])]), [0], f"{op} {value}")
-            _becomes(requests, topic, key, (expected, DYNAMIC_TOPIC))
+            _wait_for_value(requests, topic, key, (expected, DYNAMIC_TOPIC))
         equal(requests.alter_incrementally([(topic, [(key, DELETE, "ignored")])]), [0], "delete")
-        _becomes(requests, topic, key, ("", DEFAULT))
+        _wait_for_value(requests, topic, key, ("", DEFAULT))
 
 
 def test_incremental_alter_configs_returns_kafka_error_codes(world: World) -> None:
@@ -155,7 +155,7 @@ def test_incremental_alter_configs_returns_kafka_error_codes(world: World) -> No
     topics.create(world.bootstrap, topic[1], 1)
     own, other = (str(broker) for broker in world.cluster.broker_ids[:2])
     broker = (BROKER, own)
-    answered: list[tuple[Resource, list[tuple[str, int, str | None]], int]] = [
+    cases: list[tuple[Resource, list[tuple[str, int, str | None]], int]] = [
         (topic, [("retention.ms", SET, None)], _INVALID_REQUEST),
         (topic, [("cleanup.policy", APPEND, None)], _INVALID_REQUEST),
         (topic, [("cleanup.policy", SUBTRACT, None)], _INVALID_REQUEST),
@@ -185,7 +185,7 @@ def test_incremental_alter_configs_returns_kafka_error_codes(world: World) -> No
         ((99, "x"), [("a", SET, "1")], _INVALID_REQUEST),
     ]
     with _requests(world) as requests:
-        for resource, configs, code in answered:
+        for resource, configs, code in cases:
             equal(requests.alter_incrementally([(resource, configs)]), [code], f"{resource} {configs}")
         twice = (topic, [("retention.ms", SET, "7")])
         found = requests.alter_incrementally([twice, (broker, []), twice])

@@ -22,17 +22,17 @@ _NOT_LEADER, _INVALID_REQUEST, _UNKNOWN_TOPIC_ID = 6, 42, 100
 
 
 @dataclass
-class _Out:
+class _Encoder:
     """Encodes a request field by field."""
 
     flexible: bool
     data: bytearray = field(default_factory=bytearray)
 
-    def put(self, form: str, *values: int) -> "_Out":
+    def put(self, form: str, *values: int) -> "_Encoder":
         self.data += struct.pack(">" + form, *values)
         return self
 
-    def length(self, count: int, form: str = "i") -> "_Out":
+    def length(self, count: int, form: str = "i") -> "_Encoder":
         if not self.flexible:
             return self.put(form, count)
         rest = count + 1
@@ -42,21 +42,21 @@ class _Out:
         self.data.append(rest)
         return self
 
-    def text(self, value: str | None) -> "_Out":
+    def text(self, value: str | None) -> "_Encoder":
         self.length(-1 if value is None else len(value), "h")
         self.data += (value or "").encode()
         return self
 
-    def raw(self, value: bytes) -> "_Out":
+    def raw(self, value: bytes) -> "_Encoder":
         self.data += value
         return self
 
-    def tags(self) -> "_Out":
+    def tags(self) -> "_Encoder":
         return self.raw(b"\0") if self.flexible else self
 
 
 @dataclass
-class _In:
+class _Decoder:
     """Decodes a response field by field."""
 
     data: bytes
@@ -91,14 +91,14 @@ class _In:
     def items(self) -> Iterator[int]:
         return iter(range(max(0, self.length())))
 
-    def tags(self) -> dict[int, "_In"]:
+    def tags(self) -> dict[int, "_Decoder"]:
         if not self.flexible:
             return {}
-        return {self.varint(): _In(self.raw(self.varint()), True) for _ in range(self.varint())}
+        return {self.varint(): _Decoder(self.raw(self.varint()), True) for _ in range(self.varint())}
 
 
 @dataclass(frozen=True)
-class _Answer:
+class _Response:
     """A partition's error code and leader hint (id, epoch), and the response's node endpoints."""
 
     error: int
@@ -106,10 +106,10 @@ class _Answer:
     endpoints: dict[int, tuple[str | None, int]]
 
 
-def _call(world: World, node: int, api: int, version: int, body: Callable[[_Out], object]) -> _In:
+def _call(world: World, node: int, api: int, version: int, body: Callable[[_Encoder], object]) -> _Decoder:
     """Sends a request to one node and returns the response body."""
     flexible = version >= _FLEXIBLE[api]
-    out = _Out(False).put("hhi", api, version, 7).text("by-hand")
+    out = _Encoder(False).put("hhi", api, version, 7).text("by-hand")
     out.flexible = flexible
     body(out.tags())
     host, port = world.bootstrap.split(",")[world.cluster.broker_ids.index(node)].rsplit(":", 1)
@@ -117,10 +117,10 @@ def _call(world: World, node: int, api: int, version: int, body: Callable[[_Out]
         connection.sendall(struct.pack(">i", len(out.data)) + out.data)
         with connection.makefile("rb") as stream:
             (size,) = struct.unpack(">i", stream.read(4))
-            answer = _In(stream.read(size), flexible)
-    equal(answer.get("i"), 7, "correlation id")
-    answer.tags()
-    return answer
+            response = _Decoder(stream.read(size), flexible)
+    equal(response.get("i"), 7, "correlation id")
+    response.tags()
+    return response
 
 
 def _crc32c(data: bytes) -> int:
@@ -139,25 +139,25 @@ def _batch() -> bytes:
     return struct.pack(">qiibI", 0, len(rest) + 9, -1, 2, _crc32c(rest)) + rest
 
 
-def _topic(out: _Out, by_id: bool, name: str, topic_id: uuid.UUID) -> None:
+def _topic(out: _Encoder, by_id: bool, name: str, topic_id: uuid.UUID) -> None:
     if by_id:
         out.raw(topic_id.bytes)
     else:
         out.text(name)
 
 
-def _skip_topic(answer: _In, by_id: bool) -> None:
+def _skip_topic(response: _Decoder, by_id: bool) -> None:
     if by_id:
-        answer.raw(16)
+        response.raw(16)
     else:
-        answer.text()
+        response.text()
 
 
-def _leader(tag: _In | None) -> tuple[int, int] | None:
+def _leader(tag: _Decoder | None) -> tuple[int, int] | None:
     return None if tag is None else (tag.get("i"), tag.get("i"))
 
 
-def _endpoints(tag: _In | None) -> dict[int, tuple[str | None, int]]:
+def _endpoints(tag: _Decoder | None) -> dict[int, tuple[str | None, int]]:
     found = {}
     for _ in tag.items() if tag is not None else ():
         node, host, port = tag.get("i"), tag.text(), tag.get("i")
@@ -167,33 +167,33 @@ def _endpoints(tag: _In | None) -> dict[int, tuple[str | None, int]]:
     return found
 
 
-def _produce(world: World, node: int, version: int, name: str, topic_id: uuid.UUID) -> _Answer:
+def _produce(world: World, node: int, version: int, name: str, topic_id: uuid.UUID) -> _Response:
     by_id, batch = version >= 13, _batch()
 
-    def body(out: _Out) -> None:
+    def body(out: _Encoder) -> None:
         out.text(None).put("hi", -1, 5_000).length(1)
         _topic(out, by_id, name, topic_id)
         out.length(1).put("i", 0).length(len(batch)).raw(batch).tags().tags().tags()
 
-    answer = _call(world, node, _PRODUCE, version, body)
-    equal(answer.length(), 1, "topics")
-    _skip_topic(answer, by_id)
-    equal((answer.length(), answer.get("i")), (1, 0), "partitions")
-    error = answer.get("h")
-    answer.raw(24 if version >= 5 else 16)
+    response = _call(world, node, _PRODUCE, version, body)
+    equal(response.length(), 1, "topics")
+    _skip_topic(response, by_id)
+    equal((response.length(), response.get("i")), (1, 0), "partitions")
+    error = response.get("h")
+    response.raw(24 if version >= 5 else 16)
     if version >= 8:
-        equal(list(answer.items()), [], "record errors")
-        answer.text()
-    leader = _leader(answer.tags().get(0))
-    answer.tags()
-    answer.get("i")
-    return _Answer(error, leader, _endpoints(answer.tags().get(0)))
+        equal(list(response.items()), [], "record errors")
+        response.text()
+    leader = _leader(response.tags().get(0))
+    response.tags()
+    response.get("i")
+    return _Response(error, leader, _endpoints(response.tags().get(0)))
 
 
-def _fetch(world: World, node: int, version: int, name: str, topic_id: uuid.UUID) -> _Answer:
+def _fetch(world: World, node: int, version: int, name: str, topic_id: uuid.UUID) -> _Response:
     by_id = version >= 13
 
-    def body(out: _Out) -> None:
+    def body(out: _Encoder) -> None:
         if version <= 14:
             out.put("i", -1)
         out.put("iiib", 0, 1, 1 << 20, 0)
@@ -216,35 +216,37 @@ def _fetch(world: World, node: int, version: int, name: str, topic_id: uuid.UUID
             out.text("")
         out.tags()
 
-    answer = _call(world, node, _FETCH, version, body)
-    answer.get("i")
+    response = _call(world, node, _FETCH, version, body)
+    response.get("i")
     if version >= 7:
-        equal((answer.get("h"), answer.get("i")), (0, 0), "session")
-    equal(answer.length(), 1, "topics")
-    _skip_topic(answer, by_id)
-    equal((answer.length(), answer.get("i")), (1, 0), "partitions")
-    error = answer.get("h")
-    answer.raw(24 if version >= 5 else 16)
-    for _ in answer.items():
-        answer.raw(16)
-        answer.tags()
+        equal((response.get("h"), response.get("i")), (0, 0), "session")
+    equal(response.length(), 1, "topics")
+    _skip_topic(response, by_id)
+    equal((response.length(), response.get("i")), (1, 0), "partitions")
+    error = response.get("h")
+    response.raw(24 if version >= 5 else 16)
+    for _ in response.items():
+        response.raw(16)
+        response.tags()
     if version >= 11:
-        answer.get("i")
-    answer.raw(max(0, answer.length()))
-    leader = _leader(answer.tags().get(1))
-    answer.tags()
-    return _Answer(error, leader, _endpoints(answer.tags().get(0)))
+        response.get("i")
+    response.raw(max(0, response.length()))
+    leader = _leader(response.tags().get(1))
+    response.tags()
+    return _Response(error, leader, _endpoints(response.tags().get(0)))
 
 
-def _list_offsets(world: World, node: int, version: int, name: str, asked: list[int]) -> list[tuple[int, int, int]]:
+def _list_offsets(
+    world: World, node: int, version: int, name: str, timestamps: list[int]
+) -> list[tuple[int, int, int]]:
     """Returns the error code, offset and leader epoch for each timestamp looked up in partition 0."""
 
-    def body(out: _Out) -> None:
+    def body(out: _Encoder) -> None:
         out.put("i", -1)
         if version >= 2:
             out.put("b", 0)
-        out.length(1).text(name).length(len(asked))
-        for timestamp in asked:
+        out.length(1).text(name).length(len(timestamps))
+        for timestamp in timestamps:
             out.put("i", 0)
             if version >= 4:
                 out.put("i", -1)
@@ -254,17 +256,17 @@ def _list_offsets(world: World, node: int, version: int, name: str, asked: list[
             out.put("i", 5_000)
         out.tags()
 
-    answer = _call(world, node, _LIST_OFFSETS, version, body)
+    response = _call(world, node, _LIST_OFFSETS, version, body)
     if version >= 2:
-        answer.get("i")
-    equal(answer.length(), 1, "topics")
-    answer.text()
+        response.get("i")
+    equal(response.length(), 1, "topics")
+    response.text()
     rows = []
-    for _ in answer.items():
-        answer.get("i")
-        error, _timestamp, offset = answer.get("h"), answer.get("q"), answer.get("q")
-        epoch = answer.get("i") if version >= 4 else -1
-        answer.tags()
+    for _ in response.items():
+        response.get("i")
+        error, _timestamp, offset = response.get("h"), response.get("q"), response.get("q")
+        epoch = response.get("i") if version >= 4 else -1
+        response.tags()
         rows.append((error, offset, epoch))
     return rows
 
@@ -272,17 +274,17 @@ def _list_offsets(world: World, node: int, version: int, name: str, asked: list[
 def _metadata_by_id(world: World, node: int, version: int, topic_id: uuid.UUID) -> tuple[int, str | None]:
     """Requests metadata by topic id, and returns the error code and topic name."""
 
-    def body(out: _Out) -> None:
+    def body(out: _Encoder) -> None:
         out.length(1).raw(topic_id.bytes).text(None).tags().put("bb", 0, 0).tags()
 
-    answer = _call(world, node, _METADATA, version, body)
-    answer.get("i")
-    for _ in answer.items():
-        answer.get("i"), answer.text(), answer.get("i"), answer.text(), answer.tags()
-    answer.text()
-    answer.get("i")
-    equal(answer.length(), 1, "topics")
-    return answer.get("h"), answer.text()
+    response = _call(world, node, _METADATA, version, body)
+    response.get("i")
+    for _ in response.items():
+        response.get("i"), response.text(), response.get("i"), response.text(), response.tags()
+    response.text()
+    response.get("i")
+    equal(response.length(), 1, "topics")
+    return response.get("h"), response.text()
 
 
 def _led_topic(world: World) -> tuple[str, uuid.UUID, int, int]:
@@ -310,17 +312,17 @@ def _is_led(admin: AdminClient, name: str) -> bool:
 def test_not_leader_errors_include_the_current_leader(world: World) -> None:
     name, topic_id, leader, other = _led_topic(world)
     host, port = world.bootstrap.split(",")[world.cluster.broker_ids.index(leader)].rsplit(":", 1)
-    for ask, versions, first in ((_produce, range(3, 14), 10), (_fetch, range(4, 19), 16)):
+    for send, versions, first in ((_produce, range(3, 14), 10), (_fetch, range(4, 19), 16)):
         for version in versions:
-            answer = ask(world, other, version, name, topic_id)
-            what = f"{ask.__name__} {version}"
-            equal(answer.error, _NOT_LEADER, f"{what}: error")
+            response = send(world, other, version, name, topic_id)
+            label = f"{send.__name__} {version}"
+            equal(response.error, _NOT_LEADER, f"{label}: error")
             if version < first:
-                equal(answer.endpoints, {}, f"{what}: endpoints in a version without them")
+                equal(response.endpoints, {}, f"{label}: endpoints in a version without them")
                 continue
-            equal(answer.leader, (leader, 0), f"{what}: leader and epoch")
-            equal(answer.endpoints, {leader: (host, int(port))}, f"{what}: endpoints")
-            equal(ask(world, leader, version, name, topic_id), _Answer(0, None, {}), f"{what}: at the leader")
+            equal(response.leader, (leader, 0), f"{label}: leader and epoch")
+            equal(response.endpoints, {leader: (host, int(port))}, f"{label}: endpoints")
+            equal(send(world, leader, version, name, topic_id), _Response(0, None, {}), f"{label}: at the leader")
 
 
 def test_an_unknown_topic_id_is_reported(world: World) -> None:
@@ -339,16 +341,16 @@ def test_offsets_are_listed_at_every_version(world: World) -> None:
     equal(_produce(world, leader, 13, name, topic_id).error, 0, "produce")
     for version in range(1, 11):
         epoch = 0 if version >= 4 else -1
-        what = f"list offsets {version}"
-        equal(_list_offsets(world, leader, version, name, [-1]), [(0, 1, epoch)], f"{what}: latest")
-        equal(_list_offsets(world, leader, version, name, [-2])[0][:2], (0, 0), f"{what}: earliest")
-        equal(_list_offsets(world, leader, version, name, [0]), [(0, 0, epoch)], f"{what}: by time")
+        label = f"list offsets {version}"
+        equal(_list_offsets(world, leader, version, name, [-1]), [(0, 1, epoch)], f"{label}: latest")
+        equal(_list_offsets(world, leader, version, name, [-2])[0][:2], (0, 0), f"{label}: earliest")
+        equal(_list_offsets(world, leader, version, name, [0]), [(0, 0, epoch)], f"{label}: by time")
         if version >= 7:
-            equal(_list_offsets(world, leader, version, name, [-3])[0][:2], (0, 0), f"{what}: greatest timestamp")
+            equal(_list_offsets(world, leader, version, name, [-3])[0][:2], (0, 0), f"{label}: greatest timestamp")
         if version >= 8:
-            equal(_list_offsets(world, leader, version, name, [-4])[0][:2], (0, 0), f"{what}: local log start")
+            equal(_list_offsets(world, leader, version, name, [-4])[0][:2], (0, 0), f"{label}: local log start")
         if version >= 9:
-            equal(_list_offsets(world, leader, version, name, [-5])[0][:2], (0, -1), f"{what}: end of tiered data")
-        equal(_list_offsets(world, other, version, name, [-1])[0][0], _NOT_LEADER, f"{what}: non-leader")
+            equal(_list_offsets(world, leader, version, name, [-5])[0][:2], (0, -1), f"{label}: end of tiered data")
+        equal(_list_offsets(world, other, version, name, [-1])[0][0], _NOT_LEADER, f"{label}: non-leader")
         twice = [row[0] for row in _list_offsets(world, leader, version, name, [-1, -2])]
-        equal(set(twice), {_INVALID_REQUEST}, f"{what}: one partition twice")
+        equal(set(twice), {_INVALID_REQUEST}, f"{label}: one partition twice")

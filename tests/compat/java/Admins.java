@@ -1,10 +1,10 @@
 package compat;
 
 import static compat.World.equal;
+import static compat.World.fails;
 import static compat.World.fresh;
 import static compat.World.get;
 import static compat.World.read;
-import static compat.World.refused;
 import static compat.World.until;
 
 import java.util.ArrayList;
@@ -99,8 +99,8 @@ final class Admins {
             new NewTopic(fresh("bad"), 1, (short) 1).configs(Map.of("no.such.key", "1")),
             InvalidConfigurationException.class);
         for (var entry : bad.entrySet()) {
-            refused(entry.getValue(), () -> get(world.admin.createTopics(List.of(entry.getKey())).all()));
-            refused(entry.getValue(), () -> get(world.admin.createTopics(
+            fails(entry.getValue(), () -> get(world.admin.createTopics(List.of(entry.getKey())).all()));
+            fails(entry.getValue(), () -> get(world.admin.createTopics(
                 List.of(entry.getKey()), new CreateTopicsOptions().validateOnly(true)).all()));
         }
     }
@@ -110,7 +110,7 @@ final class Admins {
         String topic = fresh("java");
         get(world.admin.createTopics(List.of(new NewTopic(topic, 1, (short) 3)),
             new CreateTopicsOptions().validateOnly(true)).all());
-        refused(UnknownTopicOrPartitionException.class, () -> describe(world, topic));
+        fails(UnknownTopicOrPartitionException.class, () -> describe(world, topic));
     }
 
     @Check
@@ -124,7 +124,7 @@ final class Admins {
         Uuid id = byName.topicId();
         var byId = get(world.admin.describeTopics(TopicCollection.ofTopicIds(List.of(id))).allTopicIds());
         equal(byId.get(id).name(), topic, "the name by id");
-        refused(UnknownTopicIdException.class, () -> get(world.admin.describeTopics(
+        fails(UnknownTopicIdException.class, () -> get(world.admin.describeTopics(
             TopicCollection.ofTopicIds(List.of(Uuid.randomUuid()))).allTopicIds()));
         var options = new DescribeTopicsOptions().includeAuthorizedOperations(true).partitionSizeLimitPerResponse(2);
         var paged = get(world.admin.describeTopics(List.of(topic, other), options).allTopicNames());
@@ -136,8 +136,8 @@ final class Admins {
         until("the topic is gone", () -> !get(world.admin.listTopics().names()).contains(topic));
         get(world.admin.deleteTopics(List.of(other)).all());
         until("the other is gone", () -> !get(world.admin.listTopics().names()).contains(other));
-        refused(UnknownTopicOrPartitionException.class, () -> get(world.admin.deleteTopics(List.of(topic)).all()));
-        refused(UnknownTopicIdException.class,
+        fails(UnknownTopicOrPartitionException.class, () -> get(world.admin.deleteTopics(List.of(topic)).all()));
+        fails(UnknownTopicIdException.class,
             () -> get(world.admin.deleteTopics(TopicCollection.ofTopicIds(List.of(id))).all()));
     }
 
@@ -162,11 +162,11 @@ final class Admins {
         get(world.admin.createPartitions(Map.of(topic, NewPartitions.increaseTo(3, List.of(List.of(3, 1, 2))))).all());
         until("three partitions", () -> describe(world, topic).partitions().size() == 3);
         equal(ids(describe(world, topic).partitions().get(2).replicas()), List.of(3, 1, 2), "replicas as assigned");
-        refused(InvalidPartitionsException.class,
+        fails(InvalidPartitionsException.class,
             () -> get(world.admin.createPartitions(Map.of(topic, NewPartitions.increaseTo(3))).all()));
-        refused(InvalidReplicaAssignmentException.class, () -> get(world.admin.createPartitions(
+        fails(InvalidReplicaAssignmentException.class, () -> get(world.admin.createPartitions(
             Map.of(topic, NewPartitions.increaseTo(4, List.of(List.of(1))))).all()));
-        refused(UnknownTopicOrPartitionException.class,
+        fails(UnknownTopicOrPartitionException.class,
             () -> get(world.admin.createPartitions(Map.of(fresh("no"), NewPartitions.increaseTo(3))).all()));
     }
 
@@ -183,7 +183,7 @@ final class Admins {
         ConfigEntry unset = all.get("segment.bytes");
         equal(List.of(unset.source(), unset.isDefault()), List.of(ConfigSource.DEFAULT_CONFIG, true), "segment.bytes");
         equal(all.get("cleanup.policy").type(), ConfigEntry.ConfigType.LIST, "type of cleanup.policy");
-        refused(UnknownTopicOrPartitionException.class,
+        fails(UnknownTopicOrPartitionException.class,
             () -> get(world.admin.describeConfigs(List.of(ofTopic(fresh("no")))).all()));
     }
 
@@ -199,11 +199,11 @@ final class Admins {
         alter(world, ofTopic(topic), "follower.replication.throttled.replicas", "0:1", OpType.SUBTRACT);
         until("the list", () -> config(world, ofTopic(topic), "follower.replication.throttled.replicas")
             .value().equals("0:2"));
-        refused(InvalidConfigurationException.class,
+        fails(InvalidConfigurationException.class,
             () -> alter(world, ofTopic(topic), "retention.ms", "soon", OpType.SET));
-        refused(InvalidConfigurationException.class,
+        fails(InvalidConfigurationException.class,
             () -> alter(world, ofTopic(topic), "retention.ms", "1", OpType.APPEND));
-        refused(UnknownTopicOrPartitionException.class,
+        fails(UnknownTopicOrPartitionException.class,
             () -> alter(world, ofTopic(fresh("no")), "retention.ms", "1", OpType.SET));
         var validated = world.admin.incrementalAlterConfigs(
             Map.of(ofTopic(topic), List.of(new AlterConfigOp(new ConfigEntry("retention.ms", "5"), OpType.SET))),
@@ -246,7 +246,7 @@ final class Admins {
         var deleted = world.admin.deleteRecords(Map.of(partition, RecordsToDelete.beforeOffset(4)));
         equal(get(deleted.lowWatermarks().get(partition)).lowWatermark(), 4L, "the low watermark");
         equal(offset(world, partition, OffsetSpec.earliest()), 4L, "the earliest offset");
-        refused(OffsetOutOfRangeException.class,
+        fails(OffsetOutOfRangeException.class,
             () -> get(world.admin.deleteRecords(Map.of(partition, RecordsToDelete.beforeOffset(99))).all()));
         get(world.admin.deleteRecords(Map.of(partition, RecordsToDelete.beforeOffset(-1))).all());
         equal(offset(world, partition, OffsetSpec.earliest()), 10L, "the earliest offset after all are deleted");
@@ -327,13 +327,13 @@ final class Admins {
         var same = Map.of("metadata.version", new FeatureUpdate(level, FeatureUpdate.UpgradeType.UPGRADE));
         get(world.admin.updateFeatures(same, new UpdateFeaturesOptions().validateOnly(true)).all());
         var tooHigh = Map.of("metadata.version", new FeatureUpdate((short) 9999, FeatureUpdate.UpgradeType.UPGRADE));
-        refused(org.apache.kafka.common.errors.InvalidUpdateVersionException.class,
+        fails(org.apache.kafka.common.errors.InvalidUpdateVersionException.class,
             () -> get(world.admin.updateFeatures(tooHigh, new UpdateFeaturesOptions()).all()));
     }
 
     @Check(needs = "UnregisterBroker")
     static void anUnknownBrokerIsNotUnregistered(World world) throws Exception {
-        refused(BrokerIdNotRegisteredException.class, () -> get(world.admin.unregisterBroker(77).all()));
+        fails(BrokerIdNotRegisteredException.class, () -> get(world.admin.unregisterBroker(77).all()));
     }
 
     @Check(needs = "ElectLeaders")
@@ -362,9 +362,9 @@ final class Admins {
                     && get(world.admin.listPartitionReassignments().reassignments()).isEmpty();
             });
         }
-        refused(org.apache.kafka.common.errors.NoReassignmentInProgressException.class,
+        fails(org.apache.kafka.common.errors.NoReassignmentInProgressException.class,
             () -> get(world.admin.alterPartitionReassignments(Map.of(partition, Optional.empty())).all()));
-        refused(InvalidReplicaAssignmentException.class, () -> get(world.admin.alterPartitionReassignments(
+        fails(InvalidReplicaAssignmentException.class, () -> get(world.admin.alterPartitionReassignments(
             Map.of(partition, Optional.of(new NewPartitionReassignment(List.of(1, 77))))).all()));
         try (var consumer = world.assigned(topic, 1)) {
             equal(read(consumer, 50).size(), 50, "records after the moves");

@@ -2,9 +2,9 @@ package compat;
 
 import static compat.World.bytes;
 import static compat.World.equal;
+import static compat.World.fails;
 import static compat.World.filled;
 import static compat.World.read;
-import static compat.World.refused;
 import static compat.World.until;
 import static compat.World.values;
 
@@ -72,7 +72,7 @@ final class Consumers {
         }
         try (var consumer = world.assigned(topic, 1, "auto.offset.reset", "none")) {
             consumer.seek(partition, 99);
-            refused(OffsetOutOfRangeException.class, () -> read(consumer, 1));
+            fails(OffsetOutOfRangeException.class, () -> read(consumer, 1));
         }
     }
 

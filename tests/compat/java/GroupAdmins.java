@@ -1,10 +1,10 @@
 package compat;
 
 import static compat.World.equal;
+import static compat.World.fails;
 import static compat.World.fresh;
 import static compat.World.get;
 import static compat.World.read;
-import static compat.World.refused;
 import static compat.World.until;
 
 import java.util.List;
@@ -69,7 +69,7 @@ final class GroupAdmins {
             equal(List.of(classic.protocol(), classic.protocolData()), List.of("consumer", "range"),
                 "classic group description");
         }
-        refused(GroupIdNotFoundException.class,
+        fails(GroupIdNotFoundException.class,
             () -> get(world.admin.describeConsumerGroups(List.of(absent)).all()));
     }
 
@@ -80,12 +80,12 @@ final class GroupAdmins {
         try (var consumer = world.consumer("group.id", group)) {
             consumer.subscribe(List.of(topic));
             read(consumer, 1);
-            refused(GroupNotEmptyException.class,
+            fails(GroupNotEmptyException.class,
                 () -> get(world.admin.deleteConsumerGroups(List.of(group)).all()));
         }
         get(world.admin.deleteConsumerGroups(List.of(group)).all());
         until("the group is gone", () -> !listed(world, new ListGroupsOptions()).contains(group));
-        refused(GroupIdNotFoundException.class, () -> get(world.admin.deleteConsumerGroups(List.of(group)).all()));
+        fails(GroupIdNotFoundException.class, () -> get(world.admin.deleteConsumerGroups(List.of(group)).all()));
     }
 
     @Check
@@ -115,9 +115,9 @@ final class GroupAdmins {
             consumer.subscribe(List.of(topic));
             read(consumer, 1);
             consumer.commitSync();
-            refused(UnknownMemberIdException.class, () -> get(world.admin.alterConsumerGroupOffsets(
+            fails(UnknownMemberIdException.class, () -> get(world.admin.alterConsumerGroupOffsets(
                 group, Map.of(partition, new OffsetAndMetadata(0))).all()));
-            refused(GroupSubscribedToTopicException.class,
+            fails(GroupSubscribedToTopicException.class,
                 () -> get(world.admin.deleteConsumerGroupOffsets(group, Set.of(partition)).partitionResult(partition)));
         }
     }
@@ -130,7 +130,7 @@ final class GroupAdmins {
         consumer.subscribe(List.of(topic));
         read(consumer, 1);
         var unknown = new RemoveMembersFromConsumerGroupOptions(List.of(new MemberToRemove("nobody")));
-        refused(UnknownMemberIdException.class, () -> get(world.admin.removeMembersFromConsumerGroup(group, unknown)
+        fails(UnknownMemberIdException.class, () -> get(world.admin.removeMembersFromConsumerGroup(group, unknown)
             .memberResult(new MemberToRemove("nobody"))));
         var known = new RemoveMembersFromConsumerGroupOptions(List.of(new MemberToRemove("one")));
         get(world.admin.removeMembersFromConsumerGroup(group, known).all());

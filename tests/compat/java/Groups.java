@@ -2,8 +2,8 @@ package compat;
 
 import static compat.World.bytes;
 import static compat.World.equal;
+import static compat.World.fails;
 import static compat.World.read;
-import static compat.World.refused;
 import static compat.World.until;
 import static compat.World.values;
 
@@ -28,7 +28,7 @@ final class Groups {
     private static final String PACKAGE = "org.apache.kafka.clients.consumer.";
 
     /** Records a member's rebalance callbacks in order. */
-    private static final class Told implements ConsumerRebalanceListener {
+    private static final class Callbacks implements ConsumerRebalanceListener {
         final List<String> lines = new ArrayList<>();
 
         @Override
@@ -65,9 +65,9 @@ final class Groups {
     private static List<String> shares(World world, String assignor) throws Exception {
         String topic = world.topic(6), group = World.fresh("g");
         String[] config = {"group.id", group, "partition.assignment.strategy", PACKAGE + assignor};
-        Told told = new Told();
+        Callbacks events = new Callbacks();
         try (var stays = world.consumer(config)) {
-            stays.subscribe(List.of(topic), told);
+            stays.subscribe(List.of(topic), events);
             settled(List.of(stays), List.of(6));
             try (var leaves = world.consumer(config)) {
                 leaves.subscribe(List.of(topic));
@@ -77,7 +77,7 @@ final class Groups {
             }
             settled(List.of(stays), List.of(6));
         }
-        return told.lines;
+        return events.lines;
     }
 
     private static final List<String> EAGER =
@@ -122,9 +122,9 @@ final class Groups {
         String topic = world.topic(4), group = World.fresh("g");
         String[] one = {"group.id", group, "group.instance.id", "one", "session.timeout.ms", "20000"};
         String[] two = {"group.id", group, "group.instance.id", "two", "session.timeout.ms", "20000"};
-        Told told = new Told();
+        Callbacks events = new Callbacks();
         try (var stays = world.consumer(one)) {
-            stays.subscribe(List.of(topic), told);
+            stays.subscribe(List.of(topic), events);
             Set<TopicPartition> before;
             int generation;
             try (var leaves = world.consumer(two)) {
@@ -133,17 +133,17 @@ final class Groups {
                 before = leaves.assignment();
                 generation = stays.groupMetadata().generationId();
             }
-            told.lines.clear();
+            events.lines.clear();
             var back = world.consumer(two);
             back.subscribe(List.of(topic));
             settled(List.of(stays, back), List.of(2, 2));
             equal(back.assignment(), before, "partitions of the restarted member");
             equal(stays.groupMetadata().generationId(), generation, "generation");
-            equal(told.lines, List.of(), "callbacks of the remaining member");
+            equal(events.lines, List.of(), "callbacks of the remaining member");
             try (var rival = world.consumer(two)) {
                 rival.subscribe(List.of(topic));
                 settled(List.of(stays, rival), List.of(2, 2));
-                refused(FencedInstanceIdException.class,
+                fails(FencedInstanceIdException.class,
                     () -> until("the member is fenced", () -> !back.poll(Duration.ofMillis(50)).isEmpty()));
             }
             back.close(CloseOptions.timeout(Duration.ofSeconds(1)));
@@ -176,14 +176,14 @@ final class Groups {
             equal(consumer.committed(Set.of(first)).get(first).leaderEpoch().isPresent(), true, "a leader epoch");
             consumer.commitSync(Map.of(first, new OffsetAndMetadata(4, "where I was")));
             equal(consumer.committed(Set.of(first)).get(first).metadata(), "where I was", "metadata");
-            AtomicReference<Object> told = new AtomicReference<>();
+            AtomicReference<Object> events = new AtomicReference<>();
             consumer.commitAsync(Map.of(second, new OffsetAndMetadata(7)),
-                (offsets, error) -> told.set(error == null ? offsets : error));
+                (offsets, error) -> events.set(error == null ? offsets : error));
             until("the callback", () -> {
                 consumer.poll(Duration.ofMillis(20));
-                return told.get() != null;
+                return events.get() != null;
             });
-            equal(told.get(), Map.of(second, new OffsetAndMetadata(7)), "callback arguments");
+            equal(events.get(), Map.of(second, new OffsetAndMetadata(7)), "callback arguments");
             equal(consumer.committed(Set.of(second)).get(second).offset(), 7L, "after commitAsync");
         }
     }
@@ -207,16 +207,16 @@ final class Groups {
         String topic = world.topic(2), group = World.fresh("g");
         String[] config = {"group.id", group, "max.poll.interval.ms", "2000", "session.timeout.ms", "6000"};
         world.send(topic, 5);
-        Told told = new Told();
+        Callbacks events = new Callbacks();
         try (var slow = world.consumer(config); var quick = world.consumer(config)) {
-            slow.subscribe(List.of(topic), told);
+            slow.subscribe(List.of(topic), events);
             quick.subscribe(List.of(topic));
             settled(List.of(slow, quick), List.of(1, 1));
             settled(List.of(quick), List.of(2)); // The slow member exceeds max.poll.interval.ms.
             TopicPartition its = new TopicPartition(topic, 0);
-            refused(CommitFailedException.class, () -> slow.commitSync(Map.of(its, new OffsetAndMetadata(1))));
+            fails(CommitFailedException.class, () -> slow.commitSync(Map.of(its, new OffsetAndMetadata(1))));
             settled(List.of(slow, quick), List.of(1, 1));
-            equal(told.lines.contains("lost 1"), true, "lost partitions in " + told.lines);
+            equal(events.lines.contains("lost 1"), true, "lost partitions in " + events.lines);
         }
     }
 

@@ -18,22 +18,22 @@ public final class Main {
     private static final ObjectMapper JSON = new ObjectMapper();
 
     public static void main(String[] args) throws Exception {
-        PrintStream answers = System.out;
+        PrintStream responses = System.out;
         System.setOut(System.err);
         World world = new World(args[0]);
         BufferedReader requests = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
         for (String line = requests.readLine(); line != null; line = requests.readLine()) {
             JsonNode request = JSON.readTree(line);
-            ObjectNode answer = request.has("tool") ? tool(request) : check(world, request.get("check").asText());
-            answers.println(JSON.writeValueAsString(answer));
-            answers.flush();
+            ObjectNode response = request.has("tool") ? tool(request) : check(world, request.get("check").asText());
+            responses.println(JSON.writeValueAsString(response));
+            responses.flush();
         }
         Runtime.getRuntime().halt(0);
     }
 
     private static ObjectNode check(World world, String name) {
-        ObjectNode answer = JSON.createObjectNode();
-        answer.putNull("error");
+        ObjectNode response = JSON.createObjectNode();
+        response.putNull("error");
         try {
             String[] parts = name.split("\\.");
             Class.forName("compat." + parts[0]).getDeclaredMethod(parts[1], World.class).invoke(null, world);
@@ -41,9 +41,9 @@ public final class Main {
             Throwable cause = thrown instanceof InvocationTargetException ? thrown.getCause() : thrown;
             StringWriter trace = new StringWriter();
             cause.printStackTrace(new PrintWriter(trace));
-            answer.put("error", trace.toString());
+            response.put("error", trace.toString());
         }
-        return answer;
+        return response;
     }
 
     private static ObjectNode tool(JsonNode request) throws Exception {
@@ -52,9 +52,9 @@ public final class Main {
         long limitMs = (long) (request.get("limit_s").asDouble() * 1000);
         Tool.Output output =
             Tool.run(request.get("tool").asText(), arguments, request.get("stdin").asText(), limitMs);
-        ObjectNode answer = JSON.createObjectNode();
-        answer.put("exit", output.exit()).put("out", output.out()).put("err", output.err());
-        answer.put("seconds", output.seconds());
-        return answer;
+        ObjectNode response = JSON.createObjectNode();
+        response.put("exit", output.exit()).put("out", output.out()).put("err", output.err());
+        response.put("seconds", output.seconds());
+        return response;
     }
 }

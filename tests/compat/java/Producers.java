@@ -2,9 +2,9 @@ package compat;
 
 import static compat.World.bytes;
 import static compat.World.equal;
+import static compat.World.fails;
 import static compat.World.filled;
 import static compat.World.read;
-import static compat.World.refused;
 import static compat.World.text;
 import static compat.World.values;
 
@@ -79,12 +79,12 @@ final class Producers {
         String topic = world.topic(1, "message.timestamp.type", "LogAppendTime");
         long now = System.currentTimeMillis();
         try (var producer = world.producer()) {
-            long told = producer.send(new ProducerRecord<>(topic, 0, 1L, null, bytes("x"))).get().timestamp();
+            long acked = producer.send(new ProducerRecord<>(topic, 0, 1L, null, bytes("x"))).get().timestamp();
             try (var consumer = world.assigned(topic, 1)) {
                 var record = read(consumer, 1).get(0);
-                equal(record.timestamp(), told, "stored and acknowledged timestamp");
+                equal(record.timestamp(), acked, "stored and acknowledged timestamp");
                 equal(record.timestampType(), TimestampType.LOG_APPEND_TIME, "type of timestamp");
-                equal(Math.abs(told - now) < 60_000, true, "a current timestamp");
+                equal(Math.abs(acked - now) < 60_000, true, "a current timestamp");
             }
         }
     }
@@ -96,7 +96,7 @@ final class Producers {
         long now = System.currentTimeMillis();
         try (var producer = world.producer()) {
             for (long bad : new long[] {now + 3_600_000, now - 2 * 3_600_000}) {
-                refused(InvalidTimestampException.class,
+                fails(InvalidTimestampException.class,
                     () -> producer.send(new ProducerRecord<>(topic, 0, bad, null, bytes("x"))).get());
             }
             producer.send(new ProducerRecord<>(topic, 0, now, null, bytes("x"))).get();
@@ -140,7 +140,7 @@ final class Producers {
     static void anOversizedRecordIsRejectedAndAnOversizedBatchIsSplit(World world) throws Exception {
         String topic = world.topic(1, "max.message.bytes", "10000");
         try (var producer = world.producer("batch.size", "200000", "linger.ms", "200")) {
-            refused(RecordTooLargeException.class,
+            fails(RecordTooLargeException.class,
                 () -> producer.send(new ProducerRecord<>(topic, 0, null, filled(20_000))).get());
             // Each record fits but the batch does not, so the client splits it on MESSAGE_TOO_LARGE.
             List<Future<RecordMetadata>> sent = new ArrayList<>();
@@ -209,7 +209,7 @@ final class Producers {
     @Check
     static void anInvalidTopicNameIsRejected(World world) throws Exception {
         try (var producer = world.producer("max.block.ms", "5000")) {
-            refused(InvalidTopicException.class,
+            fails(InvalidTopicException.class,
                 () -> producer.send(new ProducerRecord<>("no/slashes", bytes("x"))).get());
         }
     }

@@ -20,28 +20,28 @@ final class Tool {
     record Output(int exit, String out, String err, double seconds) {}
 
     /** Thrown instead of exiting the JVM when the tool calls Exit.exit or Exit.halt. */
-    private static final class Ended extends ThreadDeath {}
+    private static final class ExitCalled extends ThreadDeath {}
 
     static Output run(String type, List<String> arguments, String stdin, long limitMs) throws Exception {
         InputStream in = System.in;
         PrintStream out = System.out, err = System.err;
         long began = System.nanoTime();
-        ByteArrayOutputStream printed = new ByteArrayOutputStream(), complained = new ByteArrayOutputStream();
+        ByteArrayOutputStream stdout = new ByteArrayOutputStream(), stderr = new ByteArrayOutputStream();
         AtomicReference<Integer> code = new AtomicReference<>();
         Exit.Procedure ends = (status, message) -> {
             if (message != null) {
                 System.err.println(message);
             }
             code.compareAndSet(null, status);
-            throw new Ended();
+            throw new ExitCalled();
         };
         Exit.setExitProcedure(ends);
         Exit.setHaltProcedure(ends);
         List<Runnable> hooks = new ArrayList<>();
         Exit.setShutdownHookAdder((name, hook) -> hooks.add(hook));
         System.setIn(new ByteArrayInputStream(stdin.getBytes(StandardCharsets.UTF_8)));
-        System.setOut(new PrintStream(printed, true, StandardCharsets.UTF_8));
-        System.setErr(new PrintStream(complained, true, StandardCharsets.UTF_8));
+        System.setOut(new PrintStream(stdout, true, StandardCharsets.UTF_8));
+        System.setErr(new PrintStream(stderr, true, StandardCharsets.UTF_8));
         try {
             Thread thread = new Thread(() -> call(type, arguments, code, hooks), "tool");
             thread.setDaemon(true);
@@ -62,7 +62,7 @@ final class Tool {
         }
         int exit = code.get() == null ? 0 : code.get();
         double seconds = (System.nanoTime() - began) / 1e9;
-        return new Output(exit, text(printed), text(complained), seconds);
+        return new Output(exit, text(stdout), text(stderr), seconds);
     }
 
     private static String text(ByteArrayOutputStream stream) {
@@ -80,7 +80,7 @@ final class Tool {
                 hooks.forEach(Runnable::run); // Run the shutdown hooks, as the JVM would on exit.
             }
         } catch (InvocationTargetException thrown) {
-            if (!(thrown.getCause() instanceof Ended)) {
+            if (!(thrown.getCause() instanceof ExitCalled)) {
                 // Treat an uncaught exception as the java launcher does: print it and exit with 1.
                 thrown.getCause().printStackTrace();
                 code.compareAndSet(null, 1);

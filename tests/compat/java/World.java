@@ -69,7 +69,7 @@ final class World {
     }
 
     /** Asserts that `action` throws `kind`, directly or wrapped in an ExecutionException. */
-    static void refused(Class<? extends Exception> kind, Action action) throws Exception {
+    static void fails(Class<? extends Exception> kind, Action action) throws Exception {
         try {
             action.run();
         } catch (Exception thrown) {

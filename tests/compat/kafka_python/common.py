@@ -22,10 +22,10 @@ def fresh(prefix: str = "kp") -> str:
     return f"{prefix}{VERSION}-{uuid.uuid4().hex[:8]}"
 
 
-def equal(actual: object, expected: object, what: str) -> None:
+def equal(actual: object, expected: object, label: str) -> None:
     """Asserts equality, showing both values on failure."""
     if actual != expected:
-        raise AssertionError(f"{what}: expected {expected!r}, got {actual!r}")
+        raise AssertionError(f"{label}: expected {expected!r}, got {actual!r}")
 
 
 @contextmanager

@@ -9,7 +9,7 @@ import traceback
 
 
 def main() -> None:
-    answers = os.fdopen(os.dup(1), "w")
+    responses = os.fdopen(os.dup(1), "w")
     os.dup2(2, 1)  # Keep the client's output out of the JSON responses.
     logging.basicConfig(level=logging.WARNING)
     for line in sys.stdin:
@@ -18,8 +18,8 @@ def main() -> None:
             pkgutil.resolve_name(json.loads(line)["check"])(sys.argv[1])
         except Exception:  # Report any failure to the parent process.
             error = traceback.format_exc()
-        answers.write(json.dumps({"error": error}) + "\n")
-        answers.flush()
+        responses.write(json.dumps({"error": error}) + "\n")
+        responses.flush()
 
 
 if __name__ == "__main__":

@@ -25,26 +25,26 @@ def test_topics_are_created_described_expanded_and_deleted(servers: str) -> None
     topic = new_topic(servers, 2)
     with admin_client(servers) as admin:
         until("the topic is listed", 10, lambda: topic in admin.list_topics())
-        _refused(TopicAlreadyExistsError, lambda: admin.create_topics([NewTopic(topic, 2, 3)]))
+        _rejected(TopicAlreadyExistsError, lambda: admin.create_topics([NewTopic(topic, 2, 3)]))
         admin.create_partitions({topic: NewPartitions(5)})
         until("5 partitions", 10, lambda: len(admin.describe_topics([topic])[0]["partitions"]) == 5)
-        _refused(InvalidPartitionsError, lambda: admin.create_partitions({topic: NewPartitions(3)}))
+        _rejected(InvalidPartitionsError, lambda: admin.create_partitions({topic: NewPartitions(3)}))
         admin.delete_topics([topic])
         until("the topic is gone", 10, lambda: topic not in admin.list_topics())
-        _refused(UnknownTopicOrPartitionError, lambda: admin.delete_topics([topic]))
+        _rejected(UnknownTopicOrPartitionError, lambda: admin.delete_topics([topic]))
 
 
 def test_create_topics_rejects_invalid_requests(servers: str) -> None:
     with admin_client(servers) as admin:
-        _refused(InvalidReplicationFactorError, lambda: admin.create_topics([NewTopic(fresh(), 1, 9)]))
+        _rejected(InvalidReplicationFactorError, lambda: admin.create_topics([NewTopic(fresh(), 1, 9)]))
         bad = NewTopic(fresh(), 1, 3, topic_configs={"retention.ms": "soon"})
-        _refused(InvalidConfigurationError, lambda: admin.create_topics([bad]))
+        _rejected(InvalidConfigurationError, lambda: admin.create_topics([bad]))
         checked = fresh()
         admin.create_topics([NewTopic(checked, 1, 3)], validate_only=True)
         equal(checked in admin.list_topics(), False, "a topic that was only validated is listed")
 
 
-def _refused(kind: type[KafkaError], call: Any) -> None:
+def _rejected(kind: type[KafkaError], call: Any) -> None:
     try:
         call()
     except kind:

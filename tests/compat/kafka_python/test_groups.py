@@ -41,15 +41,15 @@ def test_produces_and_consumes_in_a_group(servers: str) -> None:
 
 def test_commits_sync_async_and_with_metadata(servers: str) -> None:
     topic, group = new_topic(servers, 1), fresh("g")
-    partition, told = TopicPartition(topic, 0), []
+    partition, events = TopicPartition(topic, 0), []
     send(servers, topic, [b"x"] * 10)
     with consumer(servers, topic, group_id=group) as client:
         read(client, 10)
         client.commit({partition: _offset(4, "where I was")})
         found = client.committed(partition, metadata=True)
         equal((found.offset, found.metadata), (4, "where I was"), "after a commit with metadata")
-        client.commit_async({partition: _offset(7)}, callback=lambda *answer: told.append(answer))
-        until("the commit's callback", 10, lambda: client.poll(timeout_ms=50) or told)
+        client.commit_async({partition: _offset(7)}, callback=lambda *response: events.append(response))
+        until("the commit's callback", 10, lambda: client.poll(timeout_ms=50) or events)
         equal(client.committed(partition), 7, "after an asynchronous commit")
 
 
@@ -70,7 +70,7 @@ class _Member(threading.Thread):
         self._servers, self._topic, self._config = servers, topic, config
         self._leaves = threading.Event()
         self._client: Any = None
-        self.told: list[str] = []
+        self.events: list[str] = []
         self.error: Exception | None = None
         self.start()
 
@@ -79,10 +79,10 @@ class _Member(threading.Thread):
 
         class Listener(ConsumerRebalanceListener):  # type: ignore[misc]
             def on_partitions_revoked(self, revoked: Any) -> None:
-                member.told.append(f"revoked {len(revoked)}")
+                member.events.append(f"revoked {len(revoked)}")
 
             def on_partitions_assigned(self, assigned: Any) -> None:
-                member.told.append(f"assigned {len(assigned)}")
+                member.events.append(f"assigned {len(assigned)}")
 
         try:
             with consumer(self._servers, **self._config) as client:
@@ -123,7 +123,9 @@ def _settled(members: list[_Member], sizes: list[int]) -> None:
     until(f"{sizes} partitions for the members", 40, settled)
 
 
-def _shares(servers: str, assignors: list[Any], check_told: Callable[[list[str]], None] | None = None) -> None:
+def _check_rebalance(
+    servers: str, assignors: list[Any], check_events: Callable[[list[str]], None] | None = None
+) -> None:
     topic, group = new_topic(servers, 4), fresh("g")
     config = {"group_id": group, "partition_assignment_strategy": assignors}
     stays = _Member(servers, topic, **config)
@@ -133,32 +135,32 @@ def _shares(servers: str, assignors: list[Any], check_told: Callable[[list[str]]
     leaves.leave()
     _settled([stays], [4])
     stays.leave()
-    if check_told:
-        check_told(stays.told)
+    if check_events:
+        check_events(stays.events)
 
 
 def test_range_assignor_and_rebalance_callbacks(servers: str) -> None:
-    def in_order(told: list[str]) -> None:
-        wanted = iter(told)
+    def in_order(events: list[str]) -> None:
+        wanted = iter(events)
         expected = ("assigned 4", "revoked 4", "assigned 2", "revoked 2", "assigned 4")
-        equal(all(line in wanted for line in expected), True, f"{expected} in {told}")
+        equal(all(line in wanted for line in expected), True, f"{expected} in {events}")
 
-    _shares(servers, [RangePartitionAssignor], in_order)
+    _check_rebalance(servers, [RangePartitionAssignor], in_order)
 
 
 def test_roundrobin_assignor(servers: str) -> None:
-    _shares(servers, [RoundRobinPartitionAssignor])
+    _check_rebalance(servers, [RoundRobinPartitionAssignor])
 
 
 def test_sticky_assignor(servers: str) -> None:
-    _shares(servers, [StickyPartitionAssignor])
+    _check_rebalance(servers, [StickyPartitionAssignor])
 
 
 @pytest.mark.versions(3)
 def test_cooperative_sticky_assignor(servers: str) -> None:
     from kafka.coordinator.assignors.cooperative_sticky import CooperativeStickyAssignor
 
-    _shares(servers, [CooperativeStickyAssignor])
+    _check_rebalance(servers, [CooperativeStickyAssignor])
 
 
 def test_a_static_member_rejoins_without_a_rebalance(servers: str) -> None:
@@ -167,11 +169,11 @@ def test_a_static_member_rejoins_without_a_rebalance(servers: str) -> None:
     stays = _Member(servers, topic, group_instance_id="one", **config)
     leaves = _Member(servers, topic, group_instance_id="two", **config)
     _settled([stays, leaves], [2, 2])
-    before, told = leaves.partitions, len(stays.told)
+    before, events = leaves.partitions, len(stays.events)
     leaves.leave()
     back = _Member(servers, topic, group_instance_id="two", **config)
     _settled([stays, back], [2, 2])
     equal(back.partitions, before, "partitions of the restarted member")
-    equal(stays.told[told:], [], "callbacks of the remaining member")
+    equal(stays.events[events:], [], "callbacks of the remaining member")
     for member in (stays, back):
         member.leave()

@@ -84,5 +84,5 @@ def test_balanced_consumer_commits(world: World) -> None:
 def test_an_unknown_partition_is_reported(world: World) -> None:
     topic = fresh("kcat")
     topics.create(world.bootstrap, topic, 1)
-    told = kcat(world, "-C", "-t", topic, "-p", "7", "-e", fails=True)
-    contains(told, ["partition 7 does not exist"], "the error")
+    result = kcat(world, "-C", "-t", topic, "-p", "7", "-e", fails=True)
+    contains(result, ["partition 7 does not exist"], "the error")

@@ -14,16 +14,16 @@ CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
 def produce(world: World, topic: str, values: Sequence[bytes | None], **config: Any) -> list[Message]:
     """Produces the values to partition 0 and returns the acknowledged messages."""
     producer = Producer({"bootstrap.servers": world.bootstrap, "acks": "all", "linger.ms": 5, **config})
-    answers: list[tuple[KafkaError | None, Message]] = []
+    responses: list[tuple[KafkaError | None, Message]] = []
     for value in values:
         producer.produce(
-            topic, value, key=b"key", partition=0, headers=[("h", b"1")], on_delivery=lambda *a: answers.append(a)
+            topic, value, key=b"key", partition=0, headers=[("h", b"1")], on_delivery=lambda *a: responses.append(a)
         )
     equal(producer.flush(30), 0, "undelivered messages")
-    for error, _ in answers:
+    for error, _ in responses:
         if error is not None:
             raise KafkaException(error)
-    return [message for _, message in answers]
+    return [message for _, message in responses]
 
 
 def consume(consumer: Consumer, count: int, limit_s: float = 30) -> list[Message]:

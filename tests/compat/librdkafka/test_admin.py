@@ -158,8 +158,8 @@ def test_group_offsets_are_listed_and_altered(world: World) -> None:
 
 
 def _altered(admin: Any, group: str, wanted: list[TopicPartition]) -> bool:
-    answer = admin.alter_consumer_group_offsets([ConsumerGroupTopicPartitions(group, wanted)])[group].result(30)
-    return all(partition.error is None for partition in answer.topic_partitions)
+    response = admin.alter_consumer_group_offsets([ConsumerGroupTopicPartitions(group, wanted)])[group].result(30)
+    return all(partition.error is None for partition in response.topic_partitions)
 
 
 @pytest.mark.needs("DeleteRecords")

@@ -155,5 +155,5 @@ def test_offsets_are_listed_for_every_offset_spec(world: World) -> None:
     }
     for spec, expected in specs.items():
         for level in (IsolationLevel.READ_UNCOMMITTED, IsolationLevel.READ_COMMITTED):
-            answer = admin.list_offsets({partition: spec}, isolation_level=level)[partition].result(10)
-            equal(answer.offset, expected, f"offset at {spec}")
+            response = admin.list_offsets({partition: spec}, isolation_level=level)[partition].result(10)
+            equal(response.offset, expected, f"offset at {spec}")

@@ -64,14 +64,14 @@ def test_every_assignor_and_its_rebalance_callbacks(world: World) -> None:
     topic = fresh("assignors")
     topics.create(world.bootstrap, topic, 6)
     for strategy in ("range", "roundrobin", "cooperative-sticky"):
-        told: list[str] = []
+        events: list[str] = []
 
-        def hears(word: str, told: list[str] = told) -> Any:
-            return lambda _, partitions: told.append(f"{word} {len(partitions)}")
+        def record_as(word: str, events: list[str] = events) -> Any:
+            return lambda _, partitions: events.append(f"{word} {len(partitions)}")
 
         group = fresh("g")
         members = [group_consumer(world, group, **{"partition.assignment.strategy": strategy}) for _ in range(2)]
-        members[0].subscribe([topic], on_assign=hears("assigned"), on_revoke=hears("revoked"))
+        members[0].subscribe([topic], on_assign=record_as("assigned"), on_revoke=record_as("revoked"))
         _balanced(members[:1], [6])
         members[1].subscribe([topic])
         _balanced(members, [3, 3])
@@ -79,33 +79,35 @@ def test_every_assignor_and_its_rebalance_callbacks(world: World) -> None:
         _balanced(members[:1], [6])
         members[0].close()
         if strategy == "cooperative-sticky":
-            moved = [line for line in told if not line.endswith(" 0")]
+            moved = [line for line in events if not line.endswith(" 0")]
             equal(moved, ["assigned 6", "revoked 3", "assigned 3", "revoked 6"], "cooperative callbacks")
         else:
             expected = ["assigned 6", "revoked 6", "assigned 3", "revoked 3", "assigned 6", "revoked 6"]
-            equal(told, expected, f"callbacks with {strategy}")
+            equal(events, expected, f"callbacks with {strategy}")
 
 
 def test_a_static_member_rejoins_without_a_rebalance(world: World) -> None:
     topic, group = fresh("static"), fresh("g")
     topics.create(world.bootstrap, topic, 4)
-    told: list[str] = []
+    events: list[str] = []
     settings = {"session.timeout.ms": 20_000}
     stays = group_consumer(world, group, **{"group.instance.id": "one"}, **settings)
-    stays.subscribe([topic], on_assign=lambda _, p: told.append("assigned"), on_revoke=lambda _, p: told.append("gone"))
+    stays.subscribe(
+        [topic], on_assign=lambda _, p: events.append("assigned"), on_revoke=lambda _, p: events.append("gone")
+    )
     leaves = group_consumer(world, group, **{"group.instance.id": "two"}, **settings)
     leaves.subscribe([topic])
     _balanced([stays, leaves], [2, 2])
     before = sorted(p.partition for p in leaves.assignment())
     described = _describe(topics.admin(world.bootstrap), group)
     equal(sorted(m.group_instance_id for m in described.members), ["one", "two"], "instance ids")
-    del told[:]
+    del events[:]
     leaves.close()  # A static member does not send LeaveGroup.
     back = group_consumer(world, group, **{"group.instance.id": "two"}, **settings)
     back.subscribe([topic])
     _balanced([stays, back], [2, 2])
     equal(sorted(p.partition for p in back.assignment()), before, "partitions of the restarted member")
-    equal(told, [], "callbacks of the remaining member")
+    equal(events, [], "callbacks of the remaining member")
     rival = group_consumer(world, group, **{"group.instance.id": "two"}, **settings)
     rival.subscribe([topic])
     _balanced([stays, rival], [2, 2])
@@ -128,9 +130,9 @@ def test_commits_sync_async_stored_and_with_metadata(world: World) -> None:
     topic, group = fresh("commits"), fresh("g")
     topics.create(world.bootstrap, topic, 1)
     produce(world, topic, [b"x"] * 20)
-    told: list[Any] = []
+    events: list[Any] = []
     consumer = group_consumer(world, group, **{
-        "enable.auto.offset.store": False, "on_commit": lambda error, partitions: told.append((error, partitions)),
+        "enable.auto.offset.store": False, "on_commit": lambda error, partitions: events.append((error, partitions)),
     })
     consumer.subscribe([topic])
     got = consume(consumer, 20)
@@ -142,8 +144,8 @@ def test_commits_sync_async_stored_and_with_metadata(world: World) -> None:
     equal((committed.offset, committed.metadata), (7, "where I was"), "after a commit with metadata")
     consumer.store_offsets(message=got[9])
     consumer.commit(asynchronous=True)
-    until("the commit's callback", 10, lambda: consumer.poll(0.1) or told)
-    equal((told[-1][0], told[-1][1][0].offset), (None, 10), "callback arguments")
+    until("the commit's callback", 10, lambda: consumer.poll(0.1) or events)
+    equal((events[-1][0], events[-1][1][0].offset), (None, 10), "callback arguments")
     equal(consumer.committed([partition], timeout=10)[0].offset, 10, "after an asynchronous commit")
     consumer.close()
 

@@ -36,18 +36,18 @@ def _tool(world: World, name: str, *arguments: str) -> str:
 def _produce(world: World, topic: str, values: list[bytes], **config: Any) -> list[Message]:
     """Produces the values to partition 0, each with a timestamp, key and header. Raises on a delivery error."""
     producer = Producer({"bootstrap.servers": world.bootstrap, "linger.ms": 50, **config})
-    answers: list[tuple[Any, Message]] = []
+    responses: list[tuple[Any, Message]] = []
     now = int(time.time() * 1000)
     for n, value in enumerate(values):
         producer.produce(
             topic, value, key=b"k%d" % n, partition=0, timestamp=now - len(values) + n, headers=[("h", b"%d" % n)],
-            on_delivery=lambda *answer: answers.append(answer),
+            on_delivery=lambda *response: responses.append(response),
         )
     equal(producer.flush(30), 0, "undelivered records")
-    for error, _ in answers:
+    for error, _ in responses:
         if error is not None:
             raise KafkaException(error)
-    return [message for _, message in answers]
+    return [message for _, message in responses]
 
 
 def _read(world: World, topic: str, count: int, offset: int = 0) -> list[Message]:
@@ -85,7 +85,7 @@ def _delete(world: World, topic: str, before: int) -> int:
     return next(iter(done.values())).result(30).low_watermark
 
 
-def _refusal(world: World, topic: str, before: int) -> str:
+def _delete_error(world: World, topic: str, before: int) -> str:
     try:
         low_watermark = _delete(world, topic, before)
     except KafkaException as error:
@@ -119,16 +119,16 @@ def test_invalid_record_deletions_are_rejected(world: World) -> None:
     topic = fresh("del")
     topics.create(world.bootstrap, topic, 1)
     _produce(world, topic, [b"v%d" % n for n in range(3)])
-    equal(_refusal(world, topic, 4), "OFFSET_OUT_OF_RANGE", "above the high watermark")
+    equal(_delete_error(world, topic, 4), "OFFSET_OUT_OF_RANGE", "above the high watermark")
     _commit_something(world, topic)
-    equal(_refusal(world, "__consumer_offsets", 0), "TOPIC_EXCEPTION", "an internal topic")
+    equal(_delete_error(world, "__consumer_offsets", 0), "TOPIC_EXCEPTION", "an internal topic")
 
 
 def test_delete_records_is_rejected_for_a_compacted_topic(world: World) -> None:
     topic = fresh("delcompact")
     topics.create(world.bootstrap, topic, 1, {"cleanup.policy": "compact"})
     _produce(world, topic, [b"v%d" % n for n in range(3)])
-    equal(_refusal(world, topic, 2), "POLICY_VIOLATION", "a compacted topic")
+    equal(_delete_error(world, topic, 2), "POLICY_VIOLATION", "a compacted topic")
 
 
 def _commit_something(world: World, topic: str) -> None:

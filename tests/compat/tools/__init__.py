@@ -22,7 +22,7 @@ def attempt(world: World, name: str, *arguments: str, stdin: str = "", limit_s: 
     return world.jvm.tool(f"kafka-{name}", *line, stdin=stdin, limit_s=limit_s)
 
 
-def refused(world: World, name: str, *arguments: str, stdin: str = "", limit_s: float = 60) -> str:
+def rejected(world: World, name: str, *arguments: str, stdin: str = "", limit_s: float = 60) -> str:
     """Runs `kafka-NAME.sh`, expects a non-zero exit code, and returns stdout and stderr."""
     done = attempt(world, name, *arguments, stdin=stdin, limit_s=limit_s)
     if done.exit == 0:

@@ -7,7 +7,7 @@ import pytest
 
 from compat.cases import World, contains, equal, fresh
 from compat.librdkafka import produce
-from compat.tools import refused, tool
+from compat.tools import rejected, tool
 from harness import topics
 
 pytestmark = [pytest.mark.full, pytest.mark.targets("kafka")]
@@ -30,7 +30,7 @@ def test_cluster_id_and_endpoints(world: World) -> None:
 
 @pytest.mark.needs("UnregisterBroker")
 def test_cluster_unregister_of_an_unknown_broker(world: World) -> None:
-    contains(refused(world, "cluster", "unregister", "--id", "77"), ["77"], "the error")
+    contains(rejected(world, "cluster", "unregister", "--id", "77"), ["77"], "the error")
 
 
 def test_features_describe(world: World) -> None:

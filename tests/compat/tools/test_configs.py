@@ -3,7 +3,7 @@
 import pytest
 
 from compat.cases import World, contains, equal, fresh
-from compat.tools import refused, tool
+from compat.tools import rejected, tool
 from harness import topics
 
 pytestmark = [pytest.mark.full, pytest.mark.targets("kafka")]
@@ -21,8 +21,8 @@ def test_topic_configs_are_described_and_altered(world: World) -> None:
     equal("retention.ms=1234567" in tool(world, "configs", *entity, "--describe"), False, "after delete")
     every = tool(world, "configs", *entity, "--describe", "--all")
     contains(every, ["cleanup.policy=delete", "segment.bytes=", "flush.messages="], "describe --all")
-    told = refused(world, "configs", *entity, "--alter", "--add-config", "retention.ms=soon")
-    contains(told, ["retention.ms"], "a bad value")
+    output = rejected(world, "configs", *entity, "--alter", "--add-config", "retention.ms=soon")
+    contains(output, ["retention.ms"], "a bad value")
 
 
 def test_list_values_are_altered_with_bracket_syntax(world: World) -> None:
@@ -49,5 +49,5 @@ def test_dynamic_broker_configs_are_altered(world: World) -> None:
         contains(tool(world, "configs", *entity, "--describe"), ["log.retention.ms=86400123"], "describe")
         tool(world, "configs", *entity, "--alter", "--delete-config", "log.retention.ms")
         equal("86400123" in tool(world, "configs", *entity, "--describe"), False, "after delete")
-    told = refused(world, "configs", "--entity-type", "brokers", *one, "--alter", "--add-config", "node.id=7")
-    contains(told, ["node.id"], "a config that is read only")
+    output = rejected(world, "configs", "--entity-type", "brokers", *one, "--alter", "--add-config", "node.id=7")
+    contains(output, ["node.id"], "a config that is read only")

@@ -57,13 +57,15 @@ def test_groups_are_listed_and_described(world: World) -> None:
     contains(tool(world, "groups", "--list"), [group], "kafka-groups --list")
     only = tool(world, "groups", "--list", "--group-type", "classic", "--protocol", "consumer")
     contains(only, [group], "kafka-groups --list --group-type classic")
-    contains(_told(world, "--delete", "--group", group), ["GroupNotEmptyException"], "deleting a group with a member")
-    _told(world, "--reset-offsets", "--group", group, "--topic", topic, "--to-earliest", "--execute")
+    contains(
+        _all_output(world, "--delete", "--group", group), ["GroupNotEmptyException"], "deleting a group with a member"
+    )
+    _all_output(world, "--reset-offsets", "--group", group, "--topic", topic, "--to-earliest", "--execute")
     equal(_committed(world, group, topic), [(10, 13, 3)], "offsets after trying to reset an active group")
     member.close()
 
 
-def _told(world: World, *arguments: str) -> str:
+def _all_output(world: World, *arguments: str) -> str:
     """Returns stdout and stderr of kafka-consumer-groups, which exits with 0 even on errors."""
     return attempt(world, "consumer-groups", *arguments).all
 
@@ -99,5 +101,7 @@ def test_offsets_and_groups_are_deleted(world: World) -> None:
     contains(_groups(world, "--delete", "--group", group), ["successful"], "delete")
     equal(group in _groups(world, "--list").split(), False, "a deleted group is listed")
     absent = fresh("g")
-    contains(_told(world, "--describe", "--group", absent), ["GroupIdNotFoundException"], "describing a missing name")
-    contains(_told(world, "--delete", "--group", absent), ["GroupIdNotFoundException"], "deleting a missing name")
+    contains(
+        _all_output(world, "--describe", "--group", absent), ["GroupIdNotFoundException"], "describing a missing name"
+    )
+    contains(_all_output(world, "--delete", "--group", absent), ["GroupIdNotFoundException"], "deleting a missing name")

@@ -49,7 +49,7 @@ def test_a_generated_plan_is_executed_verified_and_listed(world: World) -> None:
         names = Path(directory) / "topics.json"
         names.write_text(json.dumps({"version": 1, "topics": [{"topic": topic}]}))
         shape = ("--topics-to-move-json-file", str(names), "--broker-list", "3", "--generate")
-        equal("replication factor" in _refused(world, *shape), True, "one broker cannot hold two replicas")
+        equal("replication factor" in _rejected(world, *shape), True, "one broker cannot hold two replicas")
         shape = ("--topics-to-move-json-file", str(names), "--broker-list", "2,3", "--generate")
         proposed = json.loads(_tool(world, "reassign-partitions", *shape).strip().splitlines()[-1])
     plan = {row["partition"]: tuple(row["replicas"]) for row in proposed["partitions"]}
@@ -61,7 +61,7 @@ def test_a_generated_plan_is_executed_verified_and_listed(world: World) -> None:
     contains(tool.cancel(topic, plan), ["None of the specified partition moves are active."], "--cancel")
 
 
-def _refused(world: World, *arguments: str) -> str:
+def _rejected(world: World, *arguments: str) -> str:
     try:
         _tool(world, "reassign-partitions", *arguments)
     except RuntimeError as error:
@@ -74,8 +74,8 @@ def test_invalid_reassignments_return_kafka_error_codes(world: World) -> None:
     moves = Moves(world.bootstrap, topic)
 
     def code(replicas: tuple[int, ...] | None, partition: int = 0, name: str = topic) -> int:
-        refused = Moves(world.bootstrap, name).ask({partition: replicas})
-        return int(re.findall(r"\d+", refused.get(partition, "0"))[0])
+        rejected = Moves(world.bootstrap, name).alter({partition: replicas})
+        return int(re.findall(r"\d+", rejected.get(partition, "0"))[0])
 
     equal(code(None), NO_REASSIGNMENT_IN_PROGRESS, "nothing to cancel")
     for bad in ((), (1, 1), (1, 99), (1, -1)):
@@ -84,8 +84,8 @@ def test_invalid_reassignments_return_kafka_error_codes(world: World) -> None:
     equal(code((1,), 0, fresh("none")), UNKNOWN_TOPIC_OR_PARTITION, "no such topic")
     moves.check({0: (1, 2), 1: (2, 3)})
     # Partitions are validated independently, and reordering replicas completes without copying data.
-    refused = moves.ask({0: (2, 1), 1: (9,)})
-    equal(sorted(refused), [1], "refused")
+    rejected = moves.alter({0: (2, 1), 1: (9,)})
+    equal(sorted(rejected), [1], "refused")
     moves.check({0: (2, 1), 1: (2, 3)})
 
 
@@ -130,7 +130,7 @@ def test_feature_updates_and_unregistration_behave_as_in_kafka(world: World) -> 
             continue
         raise AssertionError(f"{arguments} was accepted")
     try:
-        said = _tool(world, "cluster", "unregister", "--id", "77")
+        output = _tool(world, "cluster", "unregister", "--id", "77")
     except RuntimeError as error:
-        said = str(error)
-    contains(said, ["77"], "unregister")
+        output = str(error)
+    contains(output, ["77"], "unregister")

@@ -8,7 +8,7 @@ import pytest
 
 from compat.cases import World, equal, fresh
 from compat.librdkafka import produce
-from compat.tools import refused, tool
+from compat.tools import rejected, tool
 from harness import topics
 
 pytestmark = [pytest.mark.full, pytest.mark.targets("kafka")]
@@ -33,7 +33,7 @@ def test_offsets_are_listed_for_every_offset_spec(world: World) -> None:
     equal(_at(world, topic, "--partitions", "0"), [f"{topic}:0:5"], "--partitions")
     found = tool(world, "get-offsets", "--topic-partitions", f"{topic}:1").split()
     equal(found, [f"{topic}:1:0"], "--topic-partitions")
-    refused(world, "get-offsets", "--topic", fresh("absent"))
+    rejected(world, "get-offsets", "--topic", fresh("absent"))
 
 
 @pytest.mark.needs("DeleteRecords")

@@ -13,7 +13,7 @@ import pytest
 
 from compat.cases import World, contains, equal, fresh
 from compat.librdkafka import produce
-from compat.tools import refused, tool
+from compat.tools import rejected, tool
 from harness import kafka, topics
 from harness.waiting import until
 
@@ -34,8 +34,8 @@ def test_leader_election(world: World) -> None:
     topic = fresh("le")
     topics.create(world.bootstrap, topic, 2)
     election = ("--election-type", "preferred")
-    told = tool(world, "leader-election", *election, "--topic", topic, "--partition", "0")
-    contains(told, [f"{topic}-0"], "one partition")
+    output = tool(world, "leader-election", *election, "--topic", topic, "--partition", "0")
+    contains(output, [f"{topic}-0"], "one partition")
     with _file({"partitions": [{"topic": topic, "partition": 1}]}) as plan:
         contains(tool(world, "leader-election", *election, "--path-to-json-file", plan), [f"{topic}-1"], "a file")
     tool(world, "leader-election", *election, "--all-topic-partitions")
@@ -73,7 +73,7 @@ def test_reassign_partitions_with_a_throttle(world: World) -> None:
         if world.is_kafka:
             contains(tool(world, "reassign-partitions", *given), ["throttle"], "--execute --throttle")
             return
-        contains(refused(world, "reassign-partitions", *given), ["quotas are not available yet"], "--throttle")
+        contains(rejected(world, "reassign-partitions", *given), ["quotas are not available yet"], "--throttle")
     equal(topics.wait_in_sync(world.cluster, topic)[0].replicas, before, "replicas")
 
 

@@ -5,7 +5,7 @@ import re
 import pytest
 
 from compat.cases import World, contains, equal, fresh
-from compat.tools import refused, tool
+from compat.tools import rejected, tool
 from harness import topics
 from harness.waiting import until
 
@@ -44,18 +44,20 @@ def test_if_exists_and_if_not_exists(world: World) -> None:
     topic = fresh("jt")
     create = ("--create", "--topic", topic, "--partitions", "1", "--replication-factor", "3")
     tool(world, "topics", *create)
-    contains(refused(world, "topics", *create), ["already exists"], "creating twice")
+    contains(rejected(world, "topics", *create), ["already exists"], "creating twice")
     tool(world, "topics", *create, "--if-not-exists")
     absent = fresh("absent")
-    contains(refused(world, "topics", "--describe", "--topic", absent), ["does not exist"], "describing a missing name")
-    contains(refused(world, "topics", "--delete", "--topic", absent), ["does not exist"], "deleting a missing name")
+    contains(
+        rejected(world, "topics", "--describe", "--topic", absent), ["does not exist"], "describing a missing name"
+    )
+    contains(rejected(world, "topics", "--delete", "--topic", absent), ["does not exist"], "deleting a missing name")
     tool(world, "topics", "--delete", "--topic", absent, "--if-exists")
     tool(world, "topics", "--alter", "--topic", absent, "--partitions", "3", "--if-exists")
 
 
 def test_an_invalid_config_value_is_rejected(world: World) -> None:
     arguments = ("--create", "--topic", fresh("jtbad"), "--config", "flush.messages=0")
-    contains(refused(world, "topics", *arguments), ["flush.messages"], "the error names the key")
+    contains(rejected(world, "topics", *arguments), ["flush.messages"], "the error names the key")
 
 
 def test_describe_filters_select_unhealthy_partitions(world: World) -> None:

@@ -18,11 +18,11 @@ def test_producer_and_consumer_perf_test(world: World) -> None:
     topics.create(world.bootstrap, topic, 3)
     load = ("--topic", topic, "--num-records", "20000", "--record-size", "100", "--throughput", "-1")
     for setting in ("acks=all", "compression.type=lz4"):
-        told = tool(world, "producer-perf-test", *load, "--command-property", setting)
-        contains(told, ["20000 records sent", "99.9th"], f"producer output with {setting}")
-    told = tool(world, "consumer-perf-test", "--topic", topic, "--num-records", "40000", "--timeout", "20000")
-    contains(told, ["MB.sec"], "consumer output")
-    equal("40000" in told, True, f"40000 records in\n{told}")
+        output = tool(world, "producer-perf-test", *load, "--command-property", setting)
+        contains(output, ["20000 records sent", "99.9th"], f"producer output with {setting}")
+    output = tool(world, "consumer-perf-test", "--topic", topic, "--num-records", "40000", "--timeout", "20000")
+    contains(output, ["MB.sec"], "consumer output")
+    equal("40000" in output, True, f"40000 records in\n{output}")
 
 
 def test_e2e_latency(world: World) -> None:
@@ -65,11 +65,11 @@ def test_streams_application_reset(world: World) -> None:
     consumer.consume(10, timeout=10)
     consumer.commit(asynchronous=False)
     consumer.close()
-    told = tool(
+    output = tool(
         world, "streams-application-reset", "--application-id", application, "--input-topics", topic, "--to-offset",
         "3", "--internal-topics", internal, "--force",
     )
-    contains(told, [topic], "tool output")
+    contains(output, [topic], "tool output")
     described = tool(world, "consumer-groups", "--describe", "--group", application)
     contains(described, [" 3 "], "the group's offset")
     equal(internal in tool(world, "topics", "--list").split(), False, "the internal topic stays")
