@@ -21,11 +21,11 @@ from chaos.watch import Watch
 from harness import history as histories
 from harness.cluster import Violation
 from harness.history import History
+from harness.invariants import violated_invariants
 from harness.load import number_in
 from harness.logread import LogReader
 from harness.recorded import OUTAGE_EVENTS, FinalRead
 from harness.replicas import unequal
-from harness.statements import violated_invariants
 from harness.waiting import LimitExceeded, until
 
 TOPICS = (THEIRS, OURS)

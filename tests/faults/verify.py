@@ -8,11 +8,11 @@ from confluent_kafka.admin import AdminClient
 from faults.cases import World
 from harness import raw, topics
 from harness.audit import audit
+from harness.invariants import violated_invariants
 from harness.load import SteadyLoad, number_of
 from harness.logread import LogReader
 from harness.ottla import OttlaProcesses
 from harness.replicas import unequal
-from harness.statements import violated_invariants
 from harness.waiting import LimitExceeded, until
 
 #: Hard limits of docs/reference/reliability.md, in seconds.
