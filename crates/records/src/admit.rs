@@ -1,8 +1,8 @@
-//! From a client's batch to the bytes that will be stored: validated, and rewritten only where
-//! that is needed (ADR 10).
+//! Validates a produced batch and rewrites it for storage only when necessary (ADR 10).
 //!
-//! The common batch comes back as the very same memory. A wrong greatest timestamp or attribute bit
-//! costs a CRC; sparse offset deltas, an unusual framing or another `compression.type` cost a rebuild.
+//! A typical batch is stored without a copy. A wrong max timestamp or attribute bit is fixed in
+//! place, with a new CRC. Sparse offset deltas, non-portable codec framing or a different
+//! `compression.type` require re-encoding the batch.
 
 use bytes::{BufMut, BytesMut};
 
@@ -11,34 +11,36 @@ use crate::header::{BATCH_OVERHEAD, BatchHeader, CRC_FROM, Codec};
 use crate::recode::stream;
 use crate::stamp::{put, stamp_max_timestamp};
 use crate::unpacked::Unpacked;
-use crate::validate::{InvalidBatch, ProduceRules, Walked, validate_and_walk};
+use crate::validate::{BatchSummary, InvalidBatch, ProduceRules, validate_and_summarize};
 
 /// With its default `receive.message.max.bytes`, librdkafka decompresses zstd to at most this size.
 const ZSTD_BYTES_MAX: usize = 100_000_000;
 
-/// The same for a frame without a content size, where it triples its buffer until the limit is passed.
+/// librdkafka's limit for a zstd frame without a content size. It is lower because librdkafka
+/// triples its buffer on each attempt and gives up once the buffer exceeds the maximum.
 const ZSTD_UNSIZED_BYTES_MAX: usize = ZSTD_BYTES_MAX / 3;
 
 /// A topic's `compression.type`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Compression {
-    /// Whatever the producer chose.
+    /// Keep the codec that the producer chose.
     #[default]
     Producer,
-    /// This codec ([`Codec::None`] is `uncompressed`).
+    /// Store every batch with a fixed codec ([`Codec::None`] is `uncompressed`).
     Topic {
-        /// The codec.
+        /// The codec to store batches with.
         codec: Codec,
-        /// `compression.gzip.level` or `compression.zstd.level`; `None` is the codec's own.
+        /// `compression.gzip.level` or `compression.zstd.level`; `None` selects the codec's
+        /// default.
         level: Option<i32>,
     },
 }
 
-/// Validates `batch` as [`crate::validate_client_batch`] does and returns what is to be stored,
-/// with its head.
+/// Validates `batch` like [`crate::validate_client_batch`] and returns the bytes to store, with
+/// their parsed header.
 ///
 /// # Errors
-/// The first rule that the batch breaks, or its size after recompression.
+/// The batch is invalid, or too large after recompression.
 pub fn admit_client_batch(
     mut batch: BytesMut,
     rules: &ProduceRules,
@@ -49,11 +51,11 @@ pub fn admit_client_batch(
     Ok((batch, header))
 }
 
-/// As [`admit_client_batch`], for one of several batches that came together: makes `batch` what is to
-/// be stored. One that is refused stays as it was sent.
+/// Like [`admit_client_batch`], but updates `batch` in place and shares a decompression budget with
+/// the other batches of the request. A rejected batch is left unchanged.
 ///
 /// # Errors
-/// As there, or it decompresses to more than those before it have left.
+/// The batch is invalid, too large after recompression, or exceeds the remaining budget.
 pub fn admit_client_batch_of_many(
     batch: &mut BytesMut,
     rules: &ProduceRules,
@@ -61,50 +63,59 @@ pub fn admit_client_batch_of_many(
     unpacked: &mut Unpacked,
 ) -> Result<BatchHeader, InvalidBatch> {
     unpacked.begin_batch();
-    let (header, mut walked) = validate_and_walk(batch, rules, unpacked)?;
+    let (header, mut batch_summary) = validate_and_summarize(batch, rules, unpacked)?;
     let stored = header.attributes.codec().map_err(InvalidBatch::Corrupt)?;
     let (wanted, level) = match compression {
         Compression::Topic { codec, level } if !header.attributes.is_control() => (codec, level),
         Compression::Topic { .. } | Compression::Producer => (stored, None),
     };
-    if wanted == Codec::Zstd && walked.size_bytes > ZSTD_UNSIZED_BYTES_MAX {
-        // A rebuild writes the content size only if the offset deltas stay as they are.
-        if walked.size_bytes > ZSTD_BYTES_MAX || !walked.dense {
+    if wanted == Codec::Zstd && batch_summary.size_bytes > ZSTD_UNSIZED_BYTES_MAX {
+        // Re-encoding can write the zstd content size only if the offset deltas do not change.
+        if batch_summary.size_bytes > ZSTD_BYTES_MAX || !batch_summary.dense {
             return Err(InvalidBatch::Invalid(
                 "records are too large for consumers to decompress with zstd",
             ));
         }
         let body = batch.get(BATCH_OVERHEAD..).unwrap_or_default();
-        walked.portable &= matches!(zstd::zstd_safe::get_frame_content_size(body), Ok(Some(_)));
+        batch_summary.portable &=
+            matches!(zstd::zstd_safe::get_frame_content_size(body), Ok(Some(_)));
     }
     let attributes = header.attributes.without_broker_bits().with_codec(wanted);
-    if wanted != stored || !walked.dense || !walked.portable {
+    if wanted != stored || !batch_summary.dense || !batch_summary.portable {
         if unpacked.is_inline() {
             return Err(InvalidBatch::Crowded);
         }
-        *batch = rebuild(batch, &header, rules, (wanted, level), walked, unpacked)?;
-    } else if attributes == header.attributes && walked.max_timestamp == header.max_timestamp {
+        *batch = rebuild(
+            batch,
+            &header,
+            rules,
+            (wanted, level),
+            batch_summary,
+            unpacked,
+        )?;
+    } else if attributes == header.attributes && batch_summary.max_timestamp == header.max_timestamp
+    {
         return Ok(header);
     }
     put(batch, CRC_FROM, attributes.0.to_be_bytes());
-    stamp_max_timestamp(batch, walked.max_timestamp);
+    stamp_max_timestamp(batch, batch_summary.max_timestamp);
     BatchHeader::parse(batch).map_err(InvalidBatch::Corrupt)
 }
 
-/// The same records under another codec, with dense offset deltas; no larger than is allowed.
-/// The caller sets the attributes and the CRC.
+/// Re-encodes the records with the target codec and consecutive offset deltas, within
+/// `max.message.bytes`. The caller sets the attributes and the CRC.
 fn rebuild(
     batch: &[u8],
     header: &BatchHeader,
     rules: &ProduceRules,
     (wanted, level): (Codec, Option<i32>),
-    walked: Walked,
+    batch_summary: BatchSummary,
     unpacked: &mut Unpacked,
 ) -> Result<BytesMut, InvalidBatch> {
     let codec = header.attributes.codec().map_err(InvalidBatch::Corrupt)?;
     let body = batch.get(BATCH_OVERHEAD..).unwrap_or_default();
-    // Other offset deltas may take more bytes, or fewer.
-    let size_bytes = walked.dense.then_some(walked.size_bytes);
+    // Renumbering offset deltas changes their varint lengths, so the size is then unknown.
+    let size_bytes = batch_summary.dense.then_some(batch_summary.size_bytes);
     let encoder = Encoder::new(wanted, level, size_bytes)
         .map_err(|error| InvalidBatch::undecodable(wanted, &error))?;
     let streamed = stream(codec, body, header, rules, Some(encoder), unpacked)?;

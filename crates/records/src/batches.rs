@@ -1,17 +1,17 @@
-//! Walking the batches of a byte range and checking that each is what was written.
+//! Iterates over the batches in a buffer and verifies batch CRCs.
 
 use crate::header::{BatchError, BatchHeader, CRC_AT, CRC_FROM};
 
-/// Whole batches one after another, as they stand in a log segment or a fetch answer.
+/// Iterates over consecutive batches, as stored in a log segment or a fetch response.
 ///
-/// Ends after the last whole batch; a short tail or a head that cannot be is one error, and then
-/// the end. CRCs are not checked: see [`check_crc`].
+/// A truncated batch or an invalid header yields one error and ends the iteration. CRCs are not
+/// checked: see [`check_crc`].
 #[must_use]
 pub fn batches(bytes: &[u8]) -> Batches<'_> {
     Batches { rest: bytes }
 }
 
-/// The iterator of [`batches`].
+/// The iterator returned by [`batches`].
 #[derive(Clone, Debug)]
 pub struct Batches<'a> {
     rest: &'a [u8],
@@ -42,7 +42,7 @@ impl<'a> Iterator for Batches<'a> {
     }
 }
 
-/// Whether the CRC in the head of `batch` (one whole batch) matches its bytes.
+/// Returns whether the CRC in the header of `batch` (one complete batch) matches its contents.
 #[must_use]
 pub fn check_crc(batch: &[u8]) -> bool {
     stored_crc(batch).is_some_and(|crc| compute_crc(batch) == crc)
@@ -55,7 +55,7 @@ fn stored_crc(batch: &[u8]) -> Option<u32> {
         .map(|bytes| u32::from_be_bytes(*bytes))
 }
 
-/// CRC-32C of the bytes that it covers.
+/// Computes the CRC-32C of a batch, from the attributes field to the end.
 pub(crate) fn compute_crc(batch: &[u8]) -> u32 {
     crc32c::crc32c(batch.get(CRC_FROM..).unwrap_or_default())
 }
@@ -66,7 +66,7 @@ mod tests {
     use crate::BatchBuilder;
 
     #[test]
-    fn a_short_tail_is_an_error_and_then_the_end() {
+    fn truncated_batch_yields_an_error_and_ends_iteration() {
         let mut bytes = Vec::new();
         for value in [&b"one"[..], b"two"] {
             let mut builder = BatchBuilder::new(5);
@@ -75,14 +75,17 @@ mod tests {
         }
         let whole: Vec<_> = batches(&bytes).collect::<Result<_, _>>().unwrap();
         assert_eq!(whole.len(), 2);
-        let mut cut = batches(&bytes[..bytes.len() - 1]);
-        assert!(cut.next().unwrap().is_ok());
-        assert!(matches!(cut.next(), Some(Err(BatchError::Short { .. }))));
-        assert!(cut.next().is_none());
+        let mut truncated = batches(&bytes[..bytes.len() - 1]);
+        assert!(truncated.next().unwrap().is_ok());
+        assert!(matches!(
+            truncated.next(),
+            Some(Err(BatchError::Short { .. }))
+        ));
+        assert!(truncated.next().is_none());
     }
 
     #[test]
-    fn every_flipped_bit_behind_the_crc_is_found() {
+    fn crc_detects_every_flipped_bit() {
         let mut builder = BatchBuilder::new(5);
         builder.push(5, Some(b"k"), Some(b"value"), &[]);
         let batch = builder.build();

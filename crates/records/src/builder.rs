@@ -1,4 +1,4 @@
-//! Building a batch: for coordinators, for our own client, for tests.
+//! Builds record batches for the coordinators, the client and tests.
 
 use bytes::{BufMut, BytesMut};
 
@@ -9,10 +9,10 @@ use crate::header::{Attributes, BATCH_OVERHEAD, Codec, LENGTH_PREFIX, TimestampT
 use crate::stamp::stamp_max_timestamp;
 use crate::varint;
 
-/// Records beyond this size are not taken: the length field is an `i32`.
+/// Maximum total size of a batch's records, so that the batch length fits its `i32` field.
 const RECORDS_BYTES_MAX: usize = 1 << 30;
 
-/// Collects records and builds one batch with base offset 0, no leader epoch and a right CRC.
+/// Collects records and builds one batch with base offset 0, no leader epoch and a valid CRC.
 #[derive(Clone, Debug)]
 pub struct BatchBuilder {
     attributes: Attributes,
@@ -27,7 +27,7 @@ pub struct BatchBuilder {
 }
 
 impl BatchBuilder {
-    /// Starts an empty batch; `base_timestamp` is the first record's, in milliseconds.
+    /// Creates an empty batch. `base_timestamp` is the first record's timestamp in milliseconds.
     #[must_use]
     pub fn new(base_timestamp: i64) -> BatchBuilder {
         BatchBuilder {
@@ -50,7 +50,7 @@ impl BatchBuilder {
         self
     }
 
-    /// Names the idempotent producer and the sequence of the first record.
+    /// Sets the producer id, producer epoch and base sequence of an idempotent batch.
     #[must_use]
     pub fn producer(
         mut self,
@@ -64,29 +64,29 @@ impl BatchBuilder {
         self
     }
 
-    /// Makes the batch part of a transaction.
+    /// Marks the batch as transactional.
     #[must_use]
     pub fn transactional(mut self) -> BatchBuilder {
         self.attributes = self.attributes.transactional();
         self
     }
 
-    /// Makes the batch a control batch.
+    /// Marks the batch as a control batch.
     #[must_use]
     pub fn control(mut self) -> BatchBuilder {
         self.attributes = self.attributes.control();
         self
     }
 
-    /// Sets whose clock the timestamps are.
+    /// Sets the timestamp type.
     #[must_use]
     pub fn timestamp_type(mut self, timestamp_type: TimestampType) -> BatchBuilder {
         self.attributes = self.attributes.with_timestamp_type(timestamp_type);
         self
     }
 
-    /// Adds one record; returns false, and adds nothing, if the batch would become larger than its
-    /// length field can tell.
+    /// Appends a record. Returns `false` without appending if the batch would exceed the maximum
+    /// size or record count.
     pub fn push(
         &mut self,
         timestamp: i64,
@@ -126,22 +126,23 @@ impl BatchBuilder {
         true
     }
 
-    /// Number of records so far.
+    /// Returns the number of records appended so far.
     #[must_use]
     pub fn record_count(&self) -> i32 {
         self.record_count
     }
 
-    /// Size of the batch so far, before compression.
+    /// Returns the current size of the batch before compression.
     #[must_use]
     pub fn size_bytes(&self) -> usize {
         BATCH_OVERHEAD + self.records.len()
     }
 
-    /// The batch. Without records it is a head alone, as compaction leaves behind.
+    /// Encodes the batch. Without records, the result is an empty batch like those left by
+    /// compaction.
     #[must_use]
     pub fn build(self) -> BytesMut {
-        // Compression in memory does not fail; if it ever did, the plain records are as good.
+        // In-memory compression should never fail. If it does, store the records uncompressed.
         let (codec, body) = match compress(self.codec, &self.records) {
             Ok(body) => (self.codec, body),
             Err(_) => (Codec::None, self.records),

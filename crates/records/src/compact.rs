@@ -8,9 +8,9 @@ use std::borrow::Cow;
 use bytes::BufMut;
 
 use crate::compression::{compress, decompress};
-use crate::decode::body_of;
+use crate::decode::batch_body;
 use crate::header::{BATCH_OVERHEAD, BatchError, BatchHeader, Codec, LENGTH_PREFIX, TimestampType};
-use crate::record::{RecordIter, place_of};
+use crate::record::{RecordIter, offset_and_timestamp};
 use crate::stamp::stamp_max_timestamp;
 use crate::validate::DECOMPRESSED_BYTES_MAX;
 use crate::varint;
@@ -22,7 +22,7 @@ pub struct OpenBatch<'a> {
     records: Cow<'a, [u8]>,
 }
 
-/// What compaction needs to know of a record.
+/// The fields of a record that compaction uses.
 #[derive(Clone, Copy, Debug)]
 pub struct KeyedRecord<'a> {
     /// Offset in the log.
@@ -32,7 +32,7 @@ pub struct KeyedRecord<'a> {
     /// Whether the value is null.
     pub is_tombstone: bool,
     create_time: i64,
-    /// The encoded record, from its length on.
+    /// The encoded record, including its length prefix.
     encoded: &'a [u8],
 }
 
@@ -42,7 +42,7 @@ impl<'a> OpenBatch<'a> {
     /// # Errors
     /// The records cannot be decompressed, or exceed what a producer may send.
     pub fn new(header: &BatchHeader, batch: &'a [u8]) -> Result<OpenBatch<'a>, BatchError> {
-        let body = body_of(batch, header)?;
+        let body = batch_body(batch, header)?;
         let records = match header.attributes.codec()? {
             Codec::None => Cow::Borrowed(body),
             codec => Cow::Owned(decompress(codec, body, DECOMPRESSED_BYTES_MAX)?),
@@ -53,14 +53,15 @@ impl<'a> OpenBatch<'a> {
         })
     }
 
-    /// The records in order. A malformed record yields an error.
+    /// Iterates over the records in order. A malformed record yields an error.
     pub fn records(&self) -> impl Iterator<Item = Result<KeyedRecord<'_>, BatchError>> {
         let mut records = RecordIter::new(&self.header, &self.records);
         std::iter::from_fn(move || {
             let before = records.remaining();
             Some(records.next_raw()?.and_then(|(index, raw)| {
-                let (offset, _) = place_of(&self.header, raw.offset_delta, raw.timestamp_delta)
-                    .map_err(|reason| BatchError::Record { index, reason })?;
+                let (offset, _) =
+                    offset_and_timestamp(&self.header, raw.offset_delta, raw.timestamp_delta)
+                        .map_err(|reason| BatchError::Record { index, reason })?;
                 Ok(KeyedRecord {
                     offset,
                     key: raw.key,
@@ -129,7 +130,7 @@ impl KeyedRecord<'_> {
     }
 }
 
-/// The batch without any record, as Kafka's cleaner leaves it: no codec and base timestamp -1.
+/// Encodes the batch without its records, as Kafka's cleaner does: no codec and base timestamp -1.
 #[must_use]
 pub fn emptied_batch(header: &BatchHeader) -> Vec<u8> {
     let header = BatchHeader {
@@ -173,9 +174,9 @@ mod tests {
     use super::*;
     use crate::{BatchBuilder, check_crc, decode_records};
 
-    /// The header values are those that Apache Kafka 4.3.1 leaves.
+    /// The expected header values match those of Apache Kafka 4.3.1 after compaction.
     #[test]
-    fn a_thinned_batch_keeps_its_range_producer_and_codec() {
+    fn compacted_batch_keeps_its_offset_range_producer_and_codec() {
         for codec in [
             Codec::None,
             Codec::Gzip,
@@ -196,10 +197,10 @@ mod tests {
             let records = decode_records(&batch, 1000).unwrap();
             let open = OpenBatch::new(&before, &batch).unwrap();
             for horizon in [None, Some(9_000_000), Some(i64::MAX)] {
-                let thinned = open.retain(&[false, true, false], horizon).unwrap();
-                assert!(check_crc(&thinned));
-                assert_eq!(decode_records(&thinned, 1000).unwrap(), records[1..2]);
-                let after = BatchHeader::parse(&thinned).unwrap();
+                let compacted = open.retain(&[false, true, false], horizon).unwrap();
+                assert!(check_crc(&compacted));
+                assert_eq!(decode_records(&compacted, 1000).unwrap(), records[1..2]);
+                let after = BatchHeader::parse(&compacted).unwrap();
                 assert_eq!(after.attributes.codec(), Ok(codec));
                 assert_eq!(after.attributes.has_delete_horizon(), horizon.is_some());
                 assert_eq!(

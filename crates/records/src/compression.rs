@@ -1,5 +1,4 @@
-//! The four codecs, decoded as a stream, into a bounded buffer where all is wanted at once,
-//! and encoded in memory.
+//! Compression and size-limited decompression for gzip, Snappy, LZ4 and zstd.
 
 use std::cell::RefCell;
 use std::io::{self, Read, Write};
@@ -15,34 +14,35 @@ pub(crate) use source::{Decoded, with_source};
 /// The framing of the Java Snappy library: a magic, two version numbers, then length-prefixed
 /// blocks. Other clients send one raw block.
 const XERIAL_MAGIC: &[u8] = &[0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
-const XERIAL_HEAD: &[u8] = b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01";
+const XERIAL_HEADER: &[u8] = b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01";
 const XERIAL_BLOCK: usize = 32 * 1024;
 
-/// Largest window a zstd frame may ask for: 2^27 bytes, what the reference decoder allows.
+/// Maximum zstd window: 2^27 bytes, the default limit of the reference decoder.
 const ZSTD_WINDOW_LOG_MAX: u32 = 27;
 
-/// The most that so many compressed bytes can hold, by the format of the codec.
-pub(crate) fn unpacked_max(codec: Codec, size_bytes: usize) -> usize {
+/// Returns an upper bound on the decompressed size of `size_bytes` of input, from the codec's
+/// maximum compression ratio.
+pub(crate) fn max_decompressed_bytes(codec: Codec, size_bytes: usize) -> usize {
     let ratio = match codec {
         Codec::None => 1,
-        // A match of 258 bytes takes two bits at least.
+        // Deflate encodes its longest match, 258 bytes, in at least two bits.
         Codec::Gzip => 1032,
-        // A copy takes two bytes at least and yields 64 at most.
+        // A Snappy copy takes at least two bytes and yields at most 64.
         Codec::Snappy => 64,
-        // Each further byte of a match's length adds 255.
+        // Each extra byte of an LZ4 match length adds 255 bytes of output.
         Codec::Lz4 => 255,
-        // A block takes four bytes at least and yields 128 KiB at most.
+        // A zstd block takes at least four bytes and yields at most 128 KiB.
         Codec::Zstd => 32 * 1024,
     };
     size_bytes.saturating_mul(ratio)
 }
 
-/// Decompresses the records of a batch, to at most `max_bytes`.
+/// Decompresses the records of a batch.
 ///
 /// # Errors
-/// The bytes are not what the codec writes, or are larger than allowed when decompressed.
+/// The input is malformed or decompresses to more than `max_bytes`.
 pub fn decompress(codec: Codec, bytes: &[u8], max_bytes: usize) -> Result<Vec<u8>, BatchError> {
-    // Memory grows with what came out, not with what was announced.
+    // Grow the buffer with the actual output instead of trusting a size declared in the input.
     let mut out = Vec::with_capacity(bytes.len().min(max_bytes));
     let limit = (max_bytes as u64).saturating_add(1);
     let read = with_source(codec, bytes, max_bytes, |source| {
@@ -58,7 +58,8 @@ pub fn decompress(codec: Codec, bytes: &[u8], max_bytes: usize) -> Result<Vec<u8
     }
 }
 
-/// The next block of the Java framing, and what follows it.
+/// Splits off the next length-prefixed snappy-java block. Returns the block and the remaining
+/// bytes.
 fn xerial_block(bytes: &[u8]) -> io::Result<(&[u8], &[u8])> {
     bytes
         .split_first_chunk()
@@ -90,7 +91,7 @@ pub fn compress(codec: Codec, bytes: &[u8]) -> Result<Vec<u8>, BatchError> {
     })
 }
 
-/// Writes records under a codec.
+/// A streaming compressor for any of the codecs.
 pub(crate) enum Encoder {
     None(Vec<u8>),
     Gzip(flate2::write::GzEncoder<Vec<u8>>),
@@ -100,8 +101,8 @@ pub(crate) enum Encoder {
 }
 
 impl Encoder {
-    /// With the codec's own level where none is asked for, or where it has but one. Of a known
-    /// size, zstd reserves no more than that needs.
+    /// Creates an encoder. `level` applies to gzip and zstd; `None` selects the default.
+    /// `size_bytes`, the uncompressed size if known, lets zstd allocate less memory.
     pub(crate) fn new(
         codec: Codec,
         level: Option<i32>,
@@ -135,7 +136,7 @@ impl Encoder {
         })
     }
 
-    /// Bytes that have come out so far.
+    /// Returns the number of compressed bytes produced so far.
     pub(crate) fn written(&self) -> usize {
         match self {
             Encoder::None(out) => out.len(),
@@ -176,17 +177,17 @@ impl Write for Encoder {
     }
 }
 
-/// Snappy in the framing of the Java library.
+/// A Snappy encoder that writes the snappy-java (xerial) framing.
 pub(crate) struct XerialEncoder {
     out: Vec<u8>,
-    /// What the next block holds.
+    /// Uncompressed input buffered for the next block.
     block: Vec<u8>,
 }
 
 impl XerialEncoder {
     fn new() -> XerialEncoder {
         XerialEncoder {
-            out: XERIAL_HEAD.to_vec(),
+            out: XERIAL_HEADER.to_vec(),
             block: Vec::with_capacity(XERIAL_BLOCK),
         }
     }
@@ -195,8 +196,8 @@ impl XerialEncoder {
         if self.block.len() >= XERIAL_BLOCK {
             self.end_block()?;
         }
-        let room = XERIAL_BLOCK - self.block.len();
-        let taken = bytes.get(..room).unwrap_or(bytes);
+        let available = XERIAL_BLOCK - self.block.len();
+        let taken = bytes.get(..available).unwrap_or(bytes);
         self.block.extend_from_slice(taken);
         Ok(taken.len())
     }
@@ -238,10 +239,10 @@ mod tests {
         #[test]
         fn every_codec_round_trips(bytes in proptest::collection::vec(0u8..8, 0..100_000)) {
             for codec in ALL {
-                let packed = compress(codec, &bytes).unwrap();
-                prop_assert_eq!(&decompress(codec, &packed, bytes.len()).unwrap(), &bytes);
+                let compressed = compress(codec, &bytes).unwrap();
+                prop_assert_eq!(&decompress(codec, &compressed, bytes.len()).unwrap(), &bytes);
                 if !bytes.is_empty() {
-                    let error = decompress(codec, &packed, bytes.len() - 1).unwrap_err();
+                    let error = decompress(codec, &compressed, bytes.len() - 1).unwrap_err();
                     let too_large = matches!(error, BatchError::DecompressedTooLarge { .. });
                     prop_assert!(too_large, "{codec}: {error}");
                 }
@@ -249,7 +250,7 @@ mod tests {
         }
 
         #[test]
-        fn noise_never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..2000)) {
+        fn random_input_never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..2000)) {
             for codec in ALL {
                 let _ = decompress(codec, &bytes, 1 << 20);
             }
@@ -258,22 +259,25 @@ mod tests {
 
     #[test]
     fn raw_snappy_blocks_are_read_too() {
-        let packed = snap::raw::Encoder::new()
+        let compressed = snap::raw::Encoder::new()
             .compress_vec(b"hello hello hello")
             .unwrap();
         assert_eq!(
-            decompress(Codec::Snappy, &packed, 100).unwrap(),
+            decompress(Codec::Snappy, &compressed, 100).unwrap(),
             b"hello hello hello"
         );
     }
 
     #[test]
-    fn x5_a_bomb_is_cut_off_at_the_limit() {
+    fn x5_decompression_stops_at_the_size_limit() {
         let zeros = vec![0u8; 64 << 20];
         for codec in [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
             let bomb = compress(codec, &zeros).unwrap();
             assert!(bomb.len() < zeros.len() / 15, "{codec}");
-            assert!(unpacked_max(codec, bomb.len()) >= zeros.len(), "{codec}");
+            assert!(
+                max_decompressed_bytes(codec, bomb.len()) >= zeros.len(),
+                "{codec}"
+            );
             assert_eq!(
                 decompress(codec, &bomb, 1 << 20),
                 Err(BatchError::DecompressedTooLarge { max_bytes: 1 << 20 })
@@ -282,11 +286,11 @@ mod tests {
     }
 
     #[test]
-    fn x5_a_lying_snappy_size_allocates_nothing() {
-        // A block that announces 4 GiB - 1 and holds nothing.
-        let lie = [0xff, 0xff, 0xff, 0xff, 0x0f, 0x00];
+    fn x5_overstated_snappy_size_is_not_allocated() {
+        // A block that declares 4 GiB - 1 bytes but contains no data.
+        let block = [0xff, 0xff, 0xff, 0xff, 0x0f, 0x00];
         assert!(matches!(
-            decompress(Codec::Snappy, &lie, usize::MAX),
+            decompress(Codec::Snappy, &block, usize::MAX),
             Err(BatchError::Decompress { .. })
         ));
     }

@@ -1,4 +1,4 @@
-//! Control batches: one marker that ends a transaction, skipped by consumers.
+//! Control batches, which hold one transaction marker and are skipped by consumers.
 
 use bytes::BytesMut;
 
@@ -8,21 +8,21 @@ use crate::builder::BatchBuilder;
 use crate::decode::decode_records;
 use crate::header::{BatchError, BatchHeader};
 
-/// A control record is a handful of bytes.
+/// Size limit for decoding a control batch. A real control record takes only a few bytes.
 const CONTROL_BYTES_MAX: usize = 64 * 1024;
 
-/// What a control batch says.
+/// The type of a control record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ControlType {
     /// The producer's transaction was aborted.
     Abort,
     /// The producer's transaction was committed.
     Commit,
-    /// A type that has no meaning in a data partition, by number; skipped.
+    /// Any other control type id. It has no meaning in a data partition and is skipped.
     Other(i16),
 }
 
-/// Reads the type of a control batch; `None` if the batch is not one.
+/// Returns the control type, or `None` if `batch` is not a control batch.
 ///
 /// # Errors
 /// The batch is malformed.
@@ -50,16 +50,16 @@ pub fn control_type(batch: &[u8]) -> Result<Option<ControlType>, BatchError> {
     }))
 }
 
-/// The end of a transaction, as its marker says it.
+/// The contents of a transaction's commit or abort marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EndTransaction {
-    /// Committed, or aborted.
+    /// `true` for a commit, `false` for an abort.
     pub commit: bool,
-    /// Epoch of the coordinator that decided.
+    /// Epoch of the transaction coordinator that wrote the marker.
     pub coordinator_epoch: i32,
 }
 
-/// Reads a marker; `None` if the batch is not one, or not one that ends a transaction.
+/// Parses a commit or abort marker. Returns `None` for any other batch.
 ///
 /// # Errors
 /// The batch is malformed.
@@ -75,7 +75,7 @@ pub fn end_transaction(batch: &[u8]) -> Result<Option<EndTransaction>, BatchErro
         .and_then(|record| record.value.as_ref()?.get(2..6)?.first_chunk().copied())
         .ok_or(BatchError::Record {
             index: 0,
-            reason: "not an end of a transaction",
+            reason: "malformed transaction marker",
         })?;
     Ok(Some(EndTransaction {
         commit,
@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn markers_say_how_the_transaction_ended() {
+    fn transaction_markers_round_trip() {
         for (commit, expected) in [(false, ControlType::Abort), (true, ControlType::Commit)] {
             let marker = end_transaction_marker(9, ProducerId(5), ProducerEpoch::ZERO, commit, 3);
             assert_eq!(control_type(&marker), Ok(Some(expected)));

@@ -1,5 +1,5 @@
-//! Decoding a whole batch into owned records, for readers that look inside: group state, the
-//! offset of a timestamp, tools.
+//! Decodes a batch into owned records, for code that needs record contents, such as coordinators
+//! and tools.
 
 use bytes::Bytes;
 
@@ -7,37 +7,37 @@ use crate::compression::decompress;
 use crate::header::{BATCH_OVERHEAD, BatchError, BatchHeader};
 use crate::record::RecordIter;
 
-/// One header of a record, owned.
+/// An owned record header.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OwnedHeader {
-    /// Its key, UTF-8 by convention.
+    /// The header key, UTF-8 by convention.
     pub key: Bytes,
-    /// Its value.
+    /// The value, or `None` if null.
     pub value: Option<Bytes>,
 }
 
 /// One record, sharing the memory of the decompressed batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OwnedRecord {
-    /// Its offset in the log.
+    /// The record's offset in the log.
     pub offset: i64,
-    /// Its timestamp.
+    /// The record's timestamp in milliseconds since the Unix epoch.
     pub timestamp: i64,
-    /// Its key.
+    /// The record key, or `None` if null.
     pub key: Option<Bytes>,
-    /// Its value.
+    /// The value, or `None` if null.
     pub value: Option<Bytes>,
-    /// Its headers, in order.
+    /// The record headers, in order.
     pub headers: Vec<OwnedHeader>,
 }
 
-/// Decodes all records of one whole batch; decompressed they may take `max_bytes`.
+/// Decodes all records of one complete batch. The CRC is not checked.
 ///
 /// # Errors
-/// The batch or one of its records is malformed, or too large. The CRC is not checked.
+/// The batch or a record is malformed, or the records decompress to more than `max_bytes`.
 pub fn decode_records(batch: &[u8], max_bytes: usize) -> Result<Vec<OwnedRecord>, BatchError> {
     let header = BatchHeader::parse(batch)?;
-    let body = body_of(batch, &header)?;
+    let body = batch_body(batch, &header)?;
     let records = Bytes::from(decompress(header.attributes.codec()?, body, max_bytes)?);
     let owned = |field: &[u8]| records.slice_ref(field);
     RecordIter::new(&header, &records)
@@ -61,8 +61,11 @@ pub fn decode_records(batch: &[u8], max_bytes: usize) -> Result<Vec<OwnedRecord>
         .collect()
 }
 
-/// What follows the head of a whole batch.
-pub(crate) fn body_of<'a>(batch: &'a [u8], header: &BatchHeader) -> Result<&'a [u8], BatchError> {
+/// Returns the bytes after the batch header: the possibly compressed records.
+pub(crate) fn batch_body<'a>(
+    batch: &'a [u8],
+    header: &BatchHeader,
+) -> Result<&'a [u8], BatchError> {
     let size_bytes = header.size_bytes();
     batch
         .get(BATCH_OVERHEAD..size_bytes)
@@ -102,22 +105,22 @@ mod tests {
         builder.push(7, None, Some(b"first"), &[]);
         builder.push(7, None, Some(b"second"), &[]);
         let batch = builder.build();
-        // Behind the head: length, attributes, timestamp delta, and the first record's offset delta.
+        // The first record's offset delta follows its length, attributes and timestamp delta.
         let delta_at = BATCH_OVERHEAD + 3;
         assert_eq!(batch[delta_at], 0);
-        // As they are encoded: -1, 2 and -64 are outside 0..=1, and 1 is within.
+        // Zigzag encodings of the offset deltas -1, 2, -64 and 1. Only 0 and 1 are valid here.
         for (encoded, fits) in [(1, false), (4, false), (127, false), (2, true)] {
             let mut batch = batch.clone();
             batch[delta_at] = encoded;
             let decoded = decode_records(&batch, 1 << 20);
-            let refused = matches!(decoded, Err(BatchError::Record { index: 0, .. }));
-            assert_eq!(refused, !fits, "{encoded}: {decoded:?}");
+            let rejected = matches!(decoded, Err(BatchError::Record { index: 0, .. }));
+            assert_eq!(rejected, !fits, "{encoded}: {decoded:?}");
         }
     }
 
     proptest! {
         #[test]
-        fn what_is_built_is_decoded(
+        fn built_batches_round_trip(
             base in 0i64..4_000_000_000_000,
             records in proptest::collection::vec(fields(), 0..30),
             codec in prop_oneof![
@@ -154,7 +157,7 @@ mod tests {
 
         #[test]
         fn x2_damaged_batches_never_panic(
-            at in 0usize..400, byte: u8, cut in 0usize..400,
+            at in 0usize..400, byte: u8, removed_bytes in 0usize..400,
         ) {
             let mut builder = BatchBuilder::new(7);
             for n in 0..5u8 {
@@ -164,7 +167,7 @@ mod tests {
             if let Some(slot) = batch.get_mut(at) {
                 *slot = byte;
             }
-            let end = batch.len().saturating_sub(cut);
+            let end = batch.len().saturating_sub(removed_bytes);
             let _ = decode_records(&batch[..end], 1 << 16);
         }
     }

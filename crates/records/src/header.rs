@@ -1,85 +1,85 @@
-//! The fixed head of a batch: 61 bytes, parsed without looking at the records.
+//! The fixed 61-byte batch header, parsed without reading the records.
 //!
-//! A header that parses describes offsets that exist: not negative and not past the largest.
+//! The offsets of a successfully parsed header are non-negative and do not overflow.
 
 use bytes::Buf;
 
 use ottla_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 
-/// Size of the head of a batch, and so of a batch without records.
+/// Size of the batch header in bytes, which is also the size of an empty batch.
 pub const BATCH_OVERHEAD: usize = 61;
 
-/// Bytes before and including the length field, which the length does not count.
+/// Size of the base offset and length fields, which the batch length does not include.
 pub(crate) const LENGTH_PREFIX: usize = 12;
-/// Where the magic byte stands, in this format and in the older ones.
+/// Byte position of the magic field, the same in all message formats.
 pub(crate) const MAGIC_AT: usize = 16;
-/// Where the CRC stands.
+/// Byte position of the CRC field.
 pub(crate) const CRC_AT: usize = 17;
-/// Where the bytes begin that the CRC covers.
+/// Position of the first byte covered by the CRC.
 pub(crate) const CRC_FROM: usize = 21;
 
-/// The only format stored or accepted.
+/// The only message format version that is stored or accepted.
 const MAGIC: i8 = 2;
 
-/// Why bytes are not a batch of this format.
+/// An error from parsing or decoding a v2 record batch.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
-    /// The bytes end inside a batch.
-    #[error("a batch of {needed} bytes ends after {have}")]
+    /// The input ends in the middle of a batch.
+    #[error("truncated batch: expected {needed} bytes, found {have}")]
     Short {
-        /// Bytes the batch says it has (or the size of the head, if that is not whole).
+        /// The declared batch size, or the header size if the header itself is incomplete.
         needed: usize,
-        /// Bytes there are.
+        /// The number of bytes available.
         have: usize,
     },
-    /// Another format.
+    /// The message format version is not 2.
     #[error("magic {0} instead of 2")]
     Magic(i8),
-    /// The length field cannot be right.
+    /// The batch length is negative or too small for a header.
     #[error("batch length {0} is out of bounds")]
     Length(i32),
-    /// Offsets that cannot be.
-    #[error("base offset {base_offset} with last offset delta {last_offset_delta}")]
+    /// The batch's offsets are negative, overflow, or are out of order in the log.
+    #[error("invalid base offset {base_offset} or last offset delta {last_offset_delta}")]
     Offsets {
         /// The batch's base offset.
         base_offset: i64,
         /// The batch's last offset delta.
         last_offset_delta: i32,
     },
-    /// The bytes are not those that were written.
+    /// The stored CRC does not match the batch contents.
     #[error("crc does not match")]
     Crc,
-    /// A codec that does not exist.
+    /// The attributes contain an unknown codec id.
     #[error("unknown compression codec {0}")]
     Codec(u8),
     /// The records cannot be decompressed.
     #[error("decompress {codec}: {reason}")]
     Decompress {
-        /// The codec.
+        /// The batch's compression codec.
         codec: Codec,
-        /// What its decoder said.
+        /// The decoder's error message.
         reason: String,
     },
-    /// Decompressed, the records would be larger than allowed.
+    /// The decompressed records exceed the size limit.
     #[error("records decompress to more than {max_bytes} bytes")]
     DecompressedTooLarge {
-        /// The limit.
+        /// The limit on the decompressed size.
         max_bytes: usize,
     },
     /// A record is malformed.
     #[error("record {index}: {reason}")]
     Record {
-        /// The record's place in the batch.
+        /// The record's index in the batch.
         index: usize,
-        /// What is wrong with it.
+        /// Description of the malformed field.
         reason: &'static str,
     },
 }
 
-/// A compression codec, by its number in the attributes.
+/// The compression codec of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Codec {
-    /// Records as they are.
+    /// No compression.
     None,
     /// gzip.
     Gzip,
@@ -92,7 +92,7 @@ pub enum Codec {
 }
 
 impl Codec {
-    /// The codec's number on the wire.
+    /// Returns the codec id used in the batch attributes.
     #[must_use]
     pub const fn id(self) -> u16 {
         match self {
@@ -104,7 +104,7 @@ impl Codec {
         }
     }
 
-    /// The codec's name in `compression.type`.
+    /// Returns the codec's name in `compression.type`.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -123,13 +123,13 @@ impl std::fmt::Display for Codec {
     }
 }
 
-/// Whose clock a batch's timestamps are.
+/// The source of a batch's timestamps (KIP-32).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum TimestampType {
-    /// The producer's, one for each record.
+    /// The producer sets a timestamp on each record.
     #[default]
     CreateTime,
-    /// The leader's at the append: every record reads as the batch's `max_timestamp`.
+    /// The leader sets the time of the append. Every record takes the batch's `max_timestamp`.
     LogAppendTime,
 }
 
@@ -144,10 +144,10 @@ impl Attributes {
     const CONTROL: u16 = 1 << 5;
     const DELETE_HORIZON: u16 = 1 << 6;
 
-    /// The codec of the records.
+    /// Returns the compression codec.
     ///
     /// # Errors
-    /// The three bits name no codec.
+    /// The codec id is unknown.
     pub const fn codec(self) -> Result<Codec, BatchError> {
         match self.0 & Self::CODEC {
             0 => Ok(Codec::None),
@@ -161,7 +161,7 @@ impl Attributes {
         }
     }
 
-    /// Whose clock the timestamps are.
+    /// Returns the timestamp type.
     #[must_use]
     pub const fn timestamp_type(self) -> TimestampType {
         if self.0 & Self::LOG_APPEND_TIME == 0 {
@@ -171,37 +171,37 @@ impl Attributes {
         }
     }
 
-    /// Part of a transaction (KIP-98).
+    /// Returns whether the batch is part of a transaction (KIP-98).
     #[must_use]
     pub const fn is_transactional(self) -> bool {
         self.0 & Self::TRANSACTIONAL != 0
     }
 
-    /// A control batch: one marker, which consumers skip.
+    /// Returns whether this is a control batch, such as a transaction marker.
     #[must_use]
     pub const fn is_control(self) -> bool {
         self.0 & Self::CONTROL != 0
     }
 
-    /// `base_timestamp` is a delete horizon, set by compaction.
+    /// Returns whether `base_timestamp` holds a delete horizon set by compaction (KIP-534).
     #[must_use]
     pub const fn has_delete_horizon(self) -> bool {
         self.0 & Self::DELETE_HORIZON != 0
     }
 
-    /// The same attributes without the bits that a producer does not control: the timestamp type,
-    /// the delete horizon and those without a meaning.
+    /// Clears the bits that a producer may not set: the timestamp type, the delete horizon flag and
+    /// all unused bits.
     pub(crate) const fn without_broker_bits(self) -> Attributes {
         Attributes(self.0 & (Self::CODEC | Self::TRANSACTIONAL | Self::CONTROL))
     }
 
-    /// The same attributes with another codec.
+    /// Returns the attributes with the codec replaced.
     #[must_use]
     pub const fn with_codec(self, codec: Codec) -> Attributes {
         Attributes(self.0 & !Self::CODEC | codec.id())
     }
 
-    /// The same attributes with another timestamp type.
+    /// Returns the attributes with the timestamp type replaced.
     #[must_use]
     pub const fn with_timestamp_type(self, timestamp_type: TimestampType) -> Attributes {
         match timestamp_type {
@@ -210,44 +210,44 @@ impl Attributes {
         }
     }
 
-    /// The same attributes with the delete horizon flag set or cleared.
+    /// Returns the attributes with the delete horizon flag set or cleared.
     pub(crate) const fn with_delete_horizon(self, is_set: bool) -> Attributes {
         Attributes(self.0 & !Self::DELETE_HORIZON | if is_set { Self::DELETE_HORIZON } else { 0 })
     }
 
-    /// The same attributes, transactional.
+    /// Returns the attributes with the transactional flag set.
     #[must_use]
     pub const fn transactional(self) -> Attributes {
         Attributes(self.0 | Self::TRANSACTIONAL)
     }
 
-    /// The same attributes, control.
+    /// Returns the attributes with the control flag set.
     #[must_use]
     pub const fn control(self) -> Attributes {
         Attributes(self.0 | Self::CONTROL)
     }
 }
 
-/// The head of a batch, as it stands in the log.
+/// The header of a v2 record batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchHeader {
     /// Offset of the first record (as produced; compaction may have removed it).
     pub base_offset: i64,
-    /// Bytes after the length field.
+    /// Number of bytes in the batch after this field.
     pub batch_length: i32,
     /// Leader epoch of the append; -1 from producers.
     pub partition_leader_epoch: i32,
-    /// Format, 2.
+    /// Message format version, always 2.
     pub magic: i8,
     /// CRC-32C of everything after this field.
     pub crc: u32,
     /// The attribute bits.
     pub attributes: Attributes,
-    /// Last offset less the base offset.
+    /// The last offset minus the base offset.
     pub last_offset_delta: i32,
-    /// Timestamp that the records' deltas count from, or the delete horizon.
+    /// Base for the records' timestamp deltas. It is also the delete horizon if that flag is set.
     pub base_timestamp: i64,
-    /// Greatest timestamp of the batch.
+    /// Largest record timestamp in the batch.
     pub max_timestamp: i64,
     /// Producer id; -1 if none.
     pub producer_id: i64,
@@ -260,17 +260,17 @@ pub struct BatchHeader {
 }
 
 impl BatchHeader {
-    /// Reads the head of the batch that begins `bytes`, which may hold more than the batch or
-    /// only its head.
+    /// Parses the batch header at the start of `bytes`. Bytes after the header are ignored and may
+    /// be absent.
     ///
     /// # Errors
-    /// Less than a head, another format, or a length or offsets that cannot be.
+    /// The header is truncated, or its magic, length or offsets are invalid.
     pub fn parse(bytes: &[u8]) -> Result<BatchHeader, BatchError> {
         let header = BatchHeader::parse_unchecked_offsets(bytes)?;
         let last_offset = header
             .base_offset
             .checked_add(i64::from(header.last_offset_delta));
-        // The next offset must exist too.
+        // The offset after the batch must also fit in an `i64`.
         if header.base_offset < 0
             || header.last_offset_delta < 0
             || last_offset.is_none_or(|last| last == i64::MAX)
@@ -283,31 +283,31 @@ impl BatchHeader {
         Ok(header)
     }
 
-    /// As [`BatchHeader::parse`], leaving the offsets to the caller.
+    /// Like [`BatchHeader::parse`], but does not validate the offsets.
     pub(crate) fn parse_unchecked_offsets(bytes: &[u8]) -> Result<BatchHeader, BatchError> {
         if let Some(magic) = bytes.get(MAGIC_AT)
             && *magic != MAGIC.to_be_bytes()[0]
         {
             return Err(BatchError::Magic(i8::from_be_bytes([*magic])));
         }
-        let mut head = bytes.get(..BATCH_OVERHEAD).ok_or(BatchError::Short {
+        let mut fields = bytes.get(..BATCH_OVERHEAD).ok_or(BatchError::Short {
             needed: BATCH_OVERHEAD,
             have: bytes.len(),
         })?;
         let header = BatchHeader {
-            base_offset: head.get_i64(),
-            batch_length: head.get_i32(),
-            partition_leader_epoch: head.get_i32(),
-            magic: head.get_i8(),
-            crc: head.get_u32(),
-            attributes: Attributes(head.get_u16()),
-            last_offset_delta: head.get_i32(),
-            base_timestamp: head.get_i64(),
-            max_timestamp: head.get_i64(),
-            producer_id: head.get_i64(),
-            producer_epoch: head.get_i16(),
-            base_sequence: head.get_i32(),
-            record_count: head.get_i32(),
+            base_offset: fields.get_i64(),
+            batch_length: fields.get_i32(),
+            partition_leader_epoch: fields.get_i32(),
+            magic: fields.get_i8(),
+            crc: fields.get_u32(),
+            attributes: Attributes(fields.get_u16()),
+            last_offset_delta: fields.get_i32(),
+            base_timestamp: fields.get_i64(),
+            max_timestamp: fields.get_i64(),
+            producer_id: fields.get_i64(),
+            producer_epoch: fields.get_i16(),
+            base_sequence: fields.get_i32(),
+            record_count: fields.get_i32(),
         };
         match usize::try_from(header.batch_length) {
             Ok(length) if length >= BATCH_OVERHEAD - LENGTH_PREFIX => Ok(header),
@@ -315,19 +315,19 @@ impl BatchHeader {
         }
     }
 
-    /// Size of the whole batch.
+    /// Returns the size of the batch including its header.
     #[must_use]
     pub fn size_bytes(&self) -> usize {
         usize::try_from(self.batch_length).unwrap_or(0) + LENGTH_PREFIX
     }
 
-    /// Offset of the first record.
+    /// Returns the offset of the first record.
     #[must_use]
     pub const fn first_offset(&self) -> Offset {
         Offset::saturating(self.base_offset)
     }
 
-    /// Offset of the last record.
+    /// Returns the offset of the last record.
     #[must_use]
     pub const fn last_offset(&self) -> Offset {
         Offset::saturating(
@@ -336,19 +336,19 @@ impl BatchHeader {
         )
     }
 
-    /// Offset after the last record.
+    /// Returns the offset after the last record.
     #[must_use]
     pub const fn next_offset(&self) -> Offset {
         self.last_offset().next()
     }
 
-    /// Leader epoch of the append, if the batch carries one.
+    /// Returns the partition leader epoch, or `None` if it is not set.
     #[must_use]
     pub const fn leader_epoch(&self) -> Option<LeaderEpoch> {
         LeaderEpoch::new(self.partition_leader_epoch)
     }
 
-    /// The idempotent producer, if there is one.
+    /// Returns the producer id and epoch, or `None` for a non-idempotent batch.
     #[must_use]
     pub const fn producer(&self) -> Option<(ProducerId, ProducerEpoch)> {
         match (
@@ -360,7 +360,7 @@ impl BatchHeader {
         }
     }
 
-    /// Sequence of the last record; the number after 2147483647 is 0.
+    /// Returns the sequence number of the last record, wrapping from `i32::MAX` to 0.
     #[must_use]
     pub const fn last_sequence(&self) -> i32 {
         if self.base_sequence < 0 {
@@ -377,7 +377,7 @@ impl BatchHeader {
     }
 }
 
-/// The sequence after `sequence`; the number after 2147483647 is 0.
+/// Returns the next sequence number, wrapping from `i32::MAX` to 0.
 #[must_use]
 pub const fn next_sequence(sequence: i32) -> i32 {
     if sequence == i32::MAX {
@@ -400,13 +400,13 @@ mod tests {
             builder.push(0, None, Some(b"v"), &[]);
         }
         let header = BatchHeader::parse(&builder.build()).unwrap();
-        // MAX-1, MAX, 0, 1.
+        // The four records have the sequence numbers MAX-1, MAX, 0 and 1.
         assert_eq!(header.last_sequence(), 1);
         assert_eq!(next_sequence(i32::MAX), 0);
     }
 
     #[test]
-    fn offsets_beyond_the_largest_are_refused() {
+    fn overflowing_offsets_are_rejected() {
         let mut builder = BatchBuilder::new(0);
         builder.push(0, None, None, &[]);
         builder.push(0, None, None, &[]);
@@ -429,7 +429,7 @@ mod tests {
     }
 
     #[test]
-    fn odd_heads_are_refused() {
+    fn invalid_headers_are_rejected() {
         let batch = BatchBuilder::new(0).build();
         assert!(matches!(
             BatchHeader::parse(&batch[..60]),
@@ -439,9 +439,12 @@ mod tests {
         old[MAGIC_AT] = 1;
         assert_eq!(BatchHeader::parse(&old), Err(BatchError::Magic(1)));
         for length in [i32::MIN, -1, 0, 48] {
-            let mut odd = batch.clone();
-            odd[8..12].copy_from_slice(&length.to_be_bytes());
-            assert_eq!(BatchHeader::parse(&odd), Err(BatchError::Length(length)));
+            let mut invalid = batch.clone();
+            invalid[8..12].copy_from_slice(&length.to_be_bytes());
+            assert_eq!(
+                BatchHeader::parse(&invalid),
+                Err(BatchError::Length(length))
+            );
         }
     }
 }

@@ -1,12 +1,12 @@
-//! The record batch v2: parsed, checked, stamped in place, built and decoded.
+//! Kafka's v2 record batch: parsing, validation, offset assignment, building and decoding.
 //!
-//! A batch is the unit of everything below the gateway: it is validated once, stamped in place
-//! with its offset and leader epoch (which the CRC does not cover), and from then on the same
-//! bytes go to the file, to the followers and to the consumers.
+//! Everything below the gateway works on whole batches. A batch is validated once, and the leader
+//! writes its base offset and leader epoch in place (the CRC covers neither). The same bytes then
+//! go to the segment file, the followers and the consumers.
 //!
 //! # Invariants
-//! * Nothing here trusts a length, a count or a codec found in a batch: every read is bounded by
-//!   the bytes at hand, every decompression by a limit, and no input panics.
+//! * Lengths, counts and codecs in a batch are untrusted. Every read is bounds-checked, every
+//!   decompression has a size limit, and no input causes a panic.
 //! * [`stamp`] never changes a byte that the CRC covers.
 //!
 //! Start with [`BatchHeader`], then [`validate_client_batch`].

@@ -1,36 +1,36 @@
-//! The records of a compressed batch, walked as a stream: judged by the topic's rules, written anew
-//! where the topic wants them otherwise, or searched for a timestamp.
+//! Streams the records of a batch to validate them, re-encode them with another codec, or search
+//! them for a timestamp.
 //!
 //! # Invariants
-//! * What is held in memory is what the codec needs, one buffer, and the output, which stops
-//!   growing at the largest batch that would be stored.
-//! * Whatever the walk passes holds exactly the records that its head says, as
-//!   [`crate::RecordIter`] finds them in plain bytes.
+//! * Memory use is limited to the codec's state, one buffer, and the output, which stops growing at
+//!   the maximum batch size.
+//! * An accepted batch holds exactly the records that its header declares, and
+//!   [`crate::RecordIter`] parses the same records from the decompressed bytes.
 
 use std::io::{self, Write};
 
 use crate::compression::{Decoded, Encoder, with_source};
-use crate::decode::body_of;
+use crate::decode::batch_body;
 use crate::header::{BATCH_OVERHEAD, BatchError, BatchHeader, Codec};
-use crate::record::{RawRecord, Summary, check_attributes, place_of};
+use crate::record::{RawRecord, RecordSummary, check_attributes, offset_and_timestamp};
 use crate::unpacked::Unpacked;
-use crate::validate::{InvalidBatch, Judge, ProduceRules, Walked};
+use crate::validate::{BatchSummary, InvalidBatch, ProduceRules, RecordValidator};
 use crate::varint;
 
 const VARINT_BYTES_MAX: usize = 10;
 
-/// Most bytes that are copied at a time: a Snappy block may be hundreds of megabytes.
-const PIECE_BYTES: usize = 64 << 10;
+/// Maximum number of bytes copied at a time. A Snappy block may be hundreds of megabytes.
+const CHUNK_BYTES: usize = 64 << 10;
 
-/// What a walk found.
-pub(crate) struct Streamed {
-    pub(crate) walked: Walked,
-    /// What was written, if that was asked for.
+/// The result of streaming through a batch's records.
+pub(crate) struct StreamOutcome {
+    pub(crate) batch_summary: BatchSummary,
+    /// The re-encoded records, if an encoder was given.
     pub(crate) output: Option<Vec<u8>>,
 }
 
-/// Walks the records of `body` and judges them; with an `encoder` they are written to it, with
-/// dense offset deltas.
+/// Validates the records in `body`. If an `encoder` is given, also writes the records to it with
+/// consecutive offset deltas.
 pub(crate) fn stream(
     codec: Codec,
     body: &[u8],
@@ -38,44 +38,51 @@ pub(crate) fn stream(
     rules: &ProduceRules,
     encoder: Option<Encoder>,
     unpacked: &mut Unpacked,
-) -> Result<Streamed, InvalidBatch> {
+) -> Result<StreamOutcome, InvalidBatch> {
     let undecodable = |error: io::Error| InvalidBatch::undecodable(codec, &error);
     let is_shared = unpacked.is_shared();
-    let refuse = |fault: Fault| match fault {
-        Fault::Bad(reason) => InvalidBatch::Invalid(reason),
-        Fault::TooLarge if is_shared => InvalidBatch::Crowded,
-        Fault::TooLarge => InvalidBatch::Invalid("records decompress to more than is allowed"),
-        Fault::Codec(error) => undecodable(error),
+    let to_error = |fault: StreamError| match fault {
+        StreamError::Malformed(reason) => InvalidBatch::Invalid(reason),
+        StreamError::TooLarge if is_shared => InvalidBatch::Crowded,
+        StreamError::TooLarge => {
+            InvalidBatch::Invalid("records decompress to more than is allowed")
+        }
+        StreamError::Codec(error) => undecodable(error),
     };
     let output = Output {
         encoder,
         bytes_max: rules.max_message_bytes.saturating_sub(BATCH_OVERHEAD),
         overflow: None,
     };
-    let max_bytes = unpacked.left_bytes();
+    let max_bytes = unpacked.remaining_bytes();
     with_source(codec, body, max_bytes, |source| {
-        let mut walk = Walk::new(source, max_bytes, output);
-        let mut judge = Judge::new(header, rules);
-        let end = walk.judge_all(&mut judge, header.record_count);
-        unpacked.note(walk.taken);
-        end.map_err(refuse)?;
-        let mut walked = judge.finish(walk.taken)?;
-        walked.portable = walk.source.is_single_stream();
-        let output = walk.output.finish(rules).map_err(|error| match error {
-            Unwritten::TooLarge(error) => error,
-            Unwritten::Codec(error) => undecodable(error),
+        let mut records = RecordStream::new(source, max_bytes, output);
+        let mut validator = RecordValidator::new(header, rules);
+        let end = records.validate_all(&mut validator, header.record_count);
+        unpacked.charge(records.bytes_read);
+        end.map_err(to_error)?;
+        let mut batch_summary = validator.finish(records.bytes_read)?;
+        batch_summary.portable = records.source.is_single_stream();
+        let output = records.output.finish(rules).map_err(|error| match error {
+            OutputError::TooLarge(error) => error,
+            OutputError::Codec(error) => undecodable(error),
         })?;
-        Ok(Streamed { walked, output })
+        Ok(StreamOutcome {
+            batch_summary,
+            output,
+        })
     })
     .map_err(undecodable)?
 }
 
-/// Offset and timestamp of the first record of one whole batch that stands at `from` or behind and
-/// is of `timestamp` or later. Records are not kept, and no more than `max_bytes` of them are looked
-/// at: a small batch may hold millions.
+/// Returns the offset and timestamp of the first record in `batch` with an offset of at least
+/// `from` and a timestamp of at least `timestamp`.
+///
+/// Records are streamed, up to `max_bytes` decompressed, because a small compressed batch can hold
+/// millions of them. The CRC is not checked.
 ///
 /// # Errors
-/// The batch is malformed, or too large, before such a record comes. The CRC is not checked.
+/// A malformed record or the size limit is reached before a match.
 pub fn first_record_since(
     batch: &[u8],
     timestamp: i64,
@@ -84,66 +91,68 @@ pub fn first_record_since(
 ) -> Result<Option<(i64, i64)>, BatchError> {
     let header = BatchHeader::parse(batch)?;
     let codec = header.attributes.codec()?;
-    let refuse = |index: i32, fault| match fault {
-        Fault::Bad(reason) => BatchError::Record {
+    let to_error = |index: i32, fault| match fault {
+        StreamError::Malformed(reason) => BatchError::Record {
             index: usize::try_from(index).unwrap_or(0),
             reason,
         },
-        Fault::TooLarge => BatchError::DecompressedTooLarge { max_bytes },
-        Fault::Codec(error) => BatchError::Decompress {
+        StreamError::TooLarge => BatchError::DecompressedTooLarge { max_bytes },
+        StreamError::Codec(error) => BatchError::Decompress {
             codec,
             reason: error.to_string(),
         },
     };
-    with_source(codec, body_of(batch, &header)?, max_bytes, |source| {
-        let mut walk = Walk::new(source, max_bytes, Output::none());
+    with_source(codec, batch_body(batch, &header)?, max_bytes, |source| {
+        let mut records = RecordStream::new(source, max_bytes, Output::none());
         for index in 0..header.record_count {
-            let seen = walk.record(index).map_err(|fault| refuse(index, fault))?;
-            let place = place_of(&header, seen.offset_delta, seen.timestamp_delta);
-            let place = place.map_err(|reason| refuse(index, Fault::Bad(reason)))?;
-            if place.0 >= from && place.1 >= timestamp {
-                return Ok(Some(place));
+            let record = records
+                .record(index)
+                .map_err(|fault| to_error(index, fault))?;
+            let found = offset_and_timestamp(&header, record.offset_delta, record.timestamp_delta);
+            let found = found.map_err(|reason| to_error(index, StreamError::Malformed(reason)))?;
+            if found.0 >= from && found.1 >= timestamp {
+                return Ok(Some(found));
             }
         }
         Ok(None)
     })
-    .map_err(|error| refuse(0, error.into()))?
+    .map_err(|error| to_error(0, error.into()))?
 }
 
-/// Why a walk ended early.
-enum Fault {
-    /// Not what a batch may hold.
-    Bad(&'static str),
-    /// More than any batch may hold.
+/// An error that stops the streaming of records.
+enum StreamError {
+    /// A record is malformed.
+    Malformed(&'static str),
+    /// The decompressed size limit was exceeded.
     TooLarge,
     /// The codec's library failed.
     Codec(io::Error),
 }
 
-impl From<io::Error> for Fault {
-    fn from(error: io::Error) -> Fault {
+impl From<io::Error> for StreamError {
+    fn from(error: io::Error) -> StreamError {
         match error.kind() {
-            io::ErrorKind::FileTooLarge => Fault::TooLarge,
-            _ => Fault::Codec(error),
+            io::ErrorKind::FileTooLarge => StreamError::TooLarge,
+            _ => StreamError::Codec(error),
         }
     }
 }
 
-/// Where the records go.
+/// Size-limited destination for re-encoded records.
 struct Output {
     encoder: Option<Encoder>,
     bytes_max: usize,
-    /// It became too large, at this size: the rest is judged, and not written.
+    /// The output size when it exceeded the limit. Later records are validated but not written.
     overflow: Option<usize>,
 }
 
-enum Unwritten {
+enum OutputError {
     TooLarge(InvalidBatch),
     Codec(io::Error),
 }
 
 impl Output {
-    /// Nothing is written.
+    /// Returns an output that discards everything.
     fn none() -> Output {
         Output {
             encoder: None,
@@ -165,14 +174,14 @@ impl Output {
         Ok(())
     }
 
-    fn finish(self, rules: &ProduceRules) -> Result<Option<Vec<u8>>, Unwritten> {
+    fn finish(self, rules: &ProduceRules) -> Result<Option<Vec<u8>>, OutputError> {
         let output = match self.encoder {
-            Some(encoder) => Some(encoder.finish().map_err(Unwritten::Codec)?),
+            Some(encoder) => Some(encoder.finish().map_err(OutputError::Codec)?),
             None => None,
         };
         let size = self.overflow.or(output.as_ref().map(Vec::len));
         if let Some(size) = size.filter(|size| *size > self.bytes_max) {
-            return Err(Unwritten::TooLarge(InvalidBatch::TooLarge {
+            return Err(OutputError::TooLarge(InvalidBatch::TooLarge {
                 size_bytes: size.saturating_add(BATCH_OVERHEAD),
                 max_bytes: rules.max_message_bytes,
             }));
@@ -181,23 +190,23 @@ impl Output {
     }
 }
 
-struct Walk<'a> {
+struct RecordStream<'a> {
     source: &'a mut dyn Decoded,
-    /// Bytes that came out of the codec, and how many may.
-    taken: usize,
+    /// Number of decompressed bytes read so far, limited by `max_bytes`.
+    bytes_read: usize,
     max_bytes: usize,
-    /// Bytes left of the record at hand.
+    /// Unread bytes of the current record.
     left: Option<usize>,
     output: Output,
-    /// Bytes of the record that were read and are not written yet.
+    /// Bytes of the current record that were read but not yet written to the output.
     pending: Vec<u8>,
 }
 
-impl<'a> Walk<'a> {
-    fn new(source: &'a mut dyn Decoded, max_bytes: usize, output: Output) -> Walk<'a> {
-        Walk {
+impl<'a> RecordStream<'a> {
+    fn new(source: &'a mut dyn Decoded, max_bytes: usize, output: Output) -> RecordStream<'a> {
+        RecordStream {
             source,
-            taken: 0,
+            bytes_read: 0,
             max_bytes,
             left: None,
             output,
@@ -205,24 +214,28 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Takes all records, so many, and the end behind them.
-    fn judge_all(&mut self, judge: &mut Judge<'_>, record_count: i32) -> Result<(), Fault> {
+    /// Validates `record_count` records and checks that no bytes follow them.
+    fn validate_all(
+        &mut self,
+        validator: &mut RecordValidator<'_>,
+        record_count: i32,
+    ) -> Result<(), StreamError> {
         for index in 0..record_count {
-            judge.see(index, self.record(index)?);
+            validator.check_record(index, self.record(index)?);
         }
         self.end()
     }
 
-    /// Takes one record, which becomes number `index` of the batch.
+    /// Reads one record and writes it to the output with offset delta `index`.
     #[inline]
-    fn record(&mut self, index: i32) -> Result<Summary, Fault> {
+    fn record(&mut self, index: i32) -> Result<RecordSummary, StreamError> {
         self.left = None;
         let buffered = self.source.fill_buf()?;
-        let buffered = buffered.get(..PIECE_BYTES).unwrap_or(buffered);
+        let buffered = buffered.get(..CHUNK_BYTES).unwrap_or(buffered);
         let mut rest = buffered;
         let summary = match RawRecord::read(&mut rest) {
             Ok(record) if record.offset_delta == index => record.summary(),
-            Ok(_) | Err(_) => return self.record_in_pieces(index),
+            Ok(_) | Err(_) => return self.record_in_chunks(index),
         };
         let size = buffered.len() - rest.len();
         self.output
@@ -232,46 +245,50 @@ impl<'a> Walk<'a> {
         Ok(summary)
     }
 
-    /// Takes a record that is not whole in the buffer, needs a new offset delta, or is malformed.
-    fn record_in_pieces(&mut self, index: i32) -> Result<Summary, Fault> {
-        let length = self.int("length is not a number")?;
-        let length = usize::try_from(length).map_err(|_| Fault::Bad("length is negative"))?;
+    /// Slow path for a record that is only partly buffered, needs a new offset delta, or is
+    /// malformed.
+    fn record_in_chunks(&mut self, index: i32) -> Result<RecordSummary, StreamError> {
+        let length = self.int("length is not a valid varint")?;
+        let length =
+            usize::try_from(length).map_err(|_| StreamError::Malformed("length is negative"))?;
         self.left = Some(length);
-        check_attributes(self.byte("no attributes")?).map_err(Fault::Bad)?;
-        let timestamp_delta = self.number(varint::read_i64, "timestamp is not a number")?;
-        let offset_delta = self.int("offset is not a number")?;
+        check_attributes(self.byte("record attributes are missing")?)
+            .map_err(StreamError::Malformed)?;
+        let timestamp_delta = self.number(varint::read_i64, "timestamp is not a valid varint")?;
+        let offset_delta = self.int("offset is not a valid varint")?;
         if offset_delta != index {
-            self.replace_head(timestamp_delta, index);
+            self.rewrite_prefix(timestamp_delta, index);
         }
         let has_key = self.nullable("key is out of bounds", |_| {})?;
         self.nullable("value is out of bounds", |_| {})?;
-        let headers = self.int("header count is not a number")?;
+        let headers = self.int("header count is not a valid varint")?;
         if headers < 0 {
-            return Err(Fault::Bad("header count is negative"));
+            return Err(StreamError::Malformed("header count is negative"));
         }
         let mut keys = Utf8Check::default();
         for _ in 0..headers {
-            let why = "a header is out of bounds";
-            if !self.nullable(why, |piece| keys.push(piece))? {
-                return Err(Fault::Bad(why));
+            let reason = "a header is out of bounds";
+            if !self.nullable(reason, |chunk| keys.push(chunk))? {
+                return Err(StreamError::Malformed(reason));
             }
             keys.end_string();
-            self.nullable(why, |_| {})?;
+            self.nullable(reason, |_| {})?;
         }
         self.write_pending()?;
         match self.left {
-            Some(0) => Ok(Summary {
+            Some(0) => Ok(RecordSummary {
                 timestamp_delta,
                 offset_delta,
                 has_key,
                 header_keys_are_utf8: !keys.failed,
             }),
-            _ => Err(Fault::Bad("bytes are left over")),
+            _ => Err(StreamError::Malformed("record has trailing bytes")),
         }
     }
 
-    /// Encodes length, attributes, timestamp and offset anew; the rest follows as it is.
-    fn replace_head(&mut self, timestamp_delta: i64, index: i32) {
+    /// Re-encodes the record's length, attributes, timestamp delta and offset delta. The remaining
+    /// fields are copied unchanged.
+    fn rewrite_prefix(&mut self, timestamp_delta: i64, index: i32) {
         let fields = 1 + varint::size_i64(timestamp_delta) + varint::size_i64(i64::from(index));
         let length = fields.saturating_add(self.left.unwrap_or(0));
         self.pending.clear();
@@ -287,24 +304,27 @@ impl<'a> Walk<'a> {
         Ok(())
     }
 
-    /// Copies a field behind its length and shows its pieces to `inspect`; false if it is null.
+    /// Copies a length-prefixed field and passes each chunk to `inspect`. Returns `false` if the
+    /// field is null.
     fn nullable(
         &mut self,
-        why: &'static str,
+        reason: &'static str,
         mut inspect: impl FnMut(&[u8]),
-    ) -> Result<bool, Fault> {
-        let length = self.int(why)?;
+    ) -> Result<bool, StreamError> {
+        let length = self.int(reason)?;
         self.write_pending()?;
         if length == -1 {
             return Ok(false);
         }
-        let mut rest = usize::try_from(length).map_err(|_| Fault::Bad(why))?;
-        self.take(rest, why)?;
+        let mut rest = usize::try_from(length).map_err(|_| StreamError::Malformed(reason))?;
+        self.take(rest, reason)?;
         while rest > 0 {
             let bytes = self.source.fill_buf()?;
-            let bytes = bytes.get(..rest.min(PIECE_BYTES)).unwrap_or(bytes);
+            let bytes = bytes.get(..rest.min(CHUNK_BYTES)).unwrap_or(bytes);
             if bytes.is_empty() {
-                return Err(Fault::Bad("length is beyond the end of the batch"));
+                return Err(StreamError::Malformed(
+                    "length is beyond the end of the batch",
+                ));
             }
             inspect(bytes);
             self.output.write(bytes)?;
@@ -315,67 +335,75 @@ impl<'a> Walk<'a> {
         Ok(true)
     }
 
-    fn int(&mut self, why: &'static str) -> Result<i32, Fault> {
-        self.number(varint::read_i32, why)
+    fn int(&mut self, reason: &'static str) -> Result<i32, StreamError> {
+        self.number(varint::read_i32, reason)
     }
 
-    /// Takes a varint. Its bytes are copied unchanged, because the record's length counts them.
+    /// Reads a varint. Its bytes are copied unchanged, because the record's length includes them.
     fn number<T>(
         &mut self,
         parse: fn(&mut &[u8]) -> Option<T>,
-        why: &'static str,
-    ) -> Result<T, Fault> {
+        reason: &'static str,
+    ) -> Result<T, StreamError> {
         let start = self.pending.len();
-        while self.byte(why)? & 0x80 != 0 && self.pending.len() - start < VARINT_BYTES_MAX {}
-        parse(&mut self.pending.get(start..).unwrap_or_default()).ok_or(Fault::Bad(why))
+        while self.byte(reason)? & 0x80 != 0 && self.pending.len() - start < VARINT_BYTES_MAX {}
+        parse(&mut self.pending.get(start..).unwrap_or_default())
+            .ok_or(StreamError::Malformed(reason))
     }
 
-    fn byte(&mut self, why: &'static str) -> Result<u8, Fault> {
-        self.take(1, why)?;
+    fn byte(&mut self, reason: &'static str) -> Result<u8, StreamError> {
+        self.take(1, reason)?;
         let byte = self.source.fill_buf()?.first().copied();
-        let byte = byte.ok_or(Fault::Bad("length is beyond the end of the batch"))?;
+        let byte = byte.ok_or(StreamError::Malformed(
+            "length is beyond the end of the batch",
+        ))?;
         self.source.consume(1);
         self.pending.push(byte);
         Ok(byte)
     }
 
-    /// Counts bytes that are about to be read, before anything is done with them.
-    fn take(&mut self, count: usize, why: &'static str) -> Result<(), Fault> {
+    /// Checks `count` bytes against the record length and the size limit before they are read.
+    fn take(&mut self, count: usize, reason: &'static str) -> Result<(), StreamError> {
         if let Some(left) = &mut self.left {
-            *left = left.checked_sub(count).ok_or(Fault::Bad(why))?;
+            *left = left
+                .checked_sub(count)
+                .ok_or(StreamError::Malformed(reason))?;
         }
         self.count(count)
     }
 
-    fn count(&mut self, count: usize) -> Result<(), Fault> {
-        self.taken = self.taken.saturating_add(count);
-        if self.taken > self.max_bytes {
-            return Err(Fault::TooLarge);
+    fn count(&mut self, count: usize) -> Result<(), StreamError> {
+        self.bytes_read = self.bytes_read.saturating_add(count);
+        if self.bytes_read > self.max_bytes {
+            return Err(StreamError::TooLarge);
         }
         Ok(())
     }
 
-    /// The stream ends with the last record; its checksums are looked at on the way.
-    fn end(&mut self) -> Result<(), Fault> {
+    /// Checks that the stream ends after the last record. Reading to the end also verifies the
+    /// codec's checksums.
+    fn end(&mut self) -> Result<(), StreamError> {
         if self.source.fill_buf()?.is_empty() {
             Ok(())
         } else {
-            Err(Fault::Bad("bytes are left over after the last record"))
+            Err(StreamError::Malformed(
+                "bytes are left over after the last record",
+            ))
         }
     }
 }
 
-/// Checks strings that arrive in pieces.
+/// Incremental UTF-8 validator for strings that are read in chunks.
 #[derive(Default)]
 struct Utf8Check {
-    /// The start of a character that continues in the next piece.
+    /// The start of a multi-byte character that continues in the next chunk.
     partial: Vec<u8>,
     failed: bool,
 }
 
 impl Utf8Check {
-    fn push(&mut self, piece: &[u8]) {
-        self.partial.extend_from_slice(piece);
+    fn push(&mut self, chunk: &[u8]) {
+        self.partial.extend_from_slice(chunk);
         let checked = match str::from_utf8(&self.partial) {
             Err(error) if error.error_len().is_none() => error.valid_up_to(),
             result => {
@@ -405,7 +433,7 @@ mod tests {
     ];
 
     #[test]
-    fn the_first_record_since_is_the_one_that_decoding_all_finds() {
+    fn timestamp_search_agrees_with_full_decoding() {
         for codec in CODECS {
             let mut builder = BatchBuilder::new(100).codec(codec);
             for timestamp in [100, 130, 110, 150, 90] {
@@ -435,7 +463,7 @@ mod tests {
             }
             builder.push(200, None, None, &[]);
             let batch = builder.build();
-            // Snappy has no smaller pieces than its blocks.
+            // The limit must exceed one 32 KiB Snappy block, because blocks are decompressed whole.
             let max_bytes = 40_000;
             let found = first_record_since(&batch, 100, 3, max_bytes);
             assert_eq!(found, Ok(Some((3, 100))), "{codec}");

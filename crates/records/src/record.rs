@@ -1,7 +1,7 @@
-//! Records, borrowed from the decompressed bytes of a batch.
+//! Records borrowed from the decompressed bytes of a batch.
 //!
-//! The walk checks every length against the bytes at hand and every record against the length it
-//! gives itself, so that a batch whose walk succeeds holds exactly the records it says.
+//! The parser checks every length against the available bytes and every record against its declared
+//! length, so a batch that parses holds exactly the declared number of records.
 
 use crate::header::{BatchError, BatchHeader, TimestampType};
 use crate::varint::{read_i32, read_i64};
@@ -9,30 +9,30 @@ use crate::varint::{read_i32, read_i64};
 /// One header of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Header<'a> {
-    /// Its key, UTF-8 by convention.
+    /// The header key, UTF-8 by convention.
     pub key: &'a [u8],
-    /// Its value.
+    /// The header value, or `None` if null.
     pub value: Option<&'a [u8]>,
 }
 
-/// One record.
+/// A record that borrows from its batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record<'a> {
-    /// Its offset in the log.
+    /// The record's offset in the log.
     pub offset: i64,
-    /// Its timestamp, by the rule of the batch's timestamp type.
+    /// The create time or log append time in milliseconds, depending on the batch's timestamp type.
     pub timestamp: i64,
-    /// Its key.
+    /// The record key, or `None` if null.
     pub key: Option<&'a [u8]>,
-    /// Its value; `None` is a tombstone in a compacted topic.
+    /// The record value; `None` is a tombstone in a compacted topic.
     pub value: Option<&'a [u8]>,
-    /// Its headers, in order.
+    /// The record headers, in order.
     pub headers: Vec<Header<'a>>,
 }
 
-/// What validation needs to know of a record.
+/// The properties of a record that validation checks.
 #[derive(Clone, Copy)]
-pub(crate) struct Summary {
+pub(crate) struct RecordSummary {
     pub(crate) timestamp_delta: i64,
     pub(crate) offset_delta: i32,
     pub(crate) has_key: bool,
@@ -50,31 +50,31 @@ pub(crate) struct RawRecord<'a> {
 }
 
 impl<'a> RawRecord<'a> {
-    /// Takes one record off the front of `bytes`.
+    /// Parses one record and advances `bytes` past it.
     #[inline]
     pub(crate) fn read(bytes: &mut &'a [u8]) -> Result<RawRecord<'a>, &'static str> {
-        let length = read_i32(bytes).ok_or("length is not a number")?;
+        let length = read_i32(bytes).ok_or("length is not a valid varint")?;
         let length = usize::try_from(length).map_err(|_| "length is negative")?;
         let (mut body, rest) = bytes
             .split_at_checked(length)
             .ok_or("length is beyond the end of the batch")?;
         *bytes = rest;
         let body = &mut body;
-        let (attributes, after) = body.split_first().ok_or("no attributes")?;
+        let (attributes, after) = body.split_first().ok_or("record attributes are missing")?;
         *body = after;
         check_attributes(*attributes)?;
-        let timestamp_delta = read_i64(body).ok_or("timestamp is not a number")?;
-        let offset_delta = read_i32(body).ok_or("offset is not a number")?;
+        let timestamp_delta = read_i64(body).ok_or("timestamp is not a valid varint")?;
+        let offset_delta = read_i32(body).ok_or("offset is not a valid varint")?;
         let key = read_nullable(body).ok_or("key is out of bounds")?;
         let value = read_nullable(body).ok_or("value is out of bounds")?;
-        let header_count = read_i32(body).ok_or("header count is not a number")?;
+        let header_count = read_i32(body).ok_or("header count is not a valid varint")?;
         let header_count = usize::try_from(header_count).map_err(|_| "header count is negative")?;
         let header_bytes = *body;
         for _ in 0..header_count {
             read_header(body).ok_or("a header is out of bounds")?;
         }
         if !body.is_empty() {
-            return Err("bytes are left over");
+            return Err("record has trailing bytes");
         }
         Ok(RawRecord {
             timestamp_delta,
@@ -86,12 +86,11 @@ impl<'a> RawRecord<'a> {
         })
     }
 
-    /// What validation needs to know of the record.
     #[inline]
-    pub(crate) fn summary(&self) -> Summary {
+    pub(crate) fn summary(&self) -> RecordSummary {
         let mut rest = self.header_bytes;
         let mut headers = (0..self.header_count).map_while(|_| read_header(&mut rest));
-        Summary {
+        RecordSummary {
             timestamp_delta: self.timestamp_delta,
             offset_delta: self.offset_delta,
             has_key: self.key.is_some(),
@@ -99,7 +98,7 @@ impl<'a> RawRecord<'a> {
         }
     }
 
-    /// The headers; they were walked when the record was read.
+    /// Returns the record headers, which [`RawRecord::read`] has already bounds-checked.
     fn headers(&self) -> Vec<Header<'a>> {
         let mut rest = self.header_bytes;
         (0..self.header_count)
@@ -135,14 +134,14 @@ fn read_header<'a>(bytes: &mut &'a [u8]) -> Option<Header<'a>> {
     Some(Header { key, value })
 }
 
-/// Offset and timestamp of a record, from what it says and what its batch does.
-pub(crate) fn place_of(
+/// Computes a record's absolute offset and timestamp from its deltas and the batch header.
+pub(crate) fn offset_and_timestamp(
     header: &BatchHeader,
     offset_delta: i32,
     timestamp_delta: i64,
 ) -> Result<(i64, i64), &'static str> {
     if !(0..=header.last_offset_delta).contains(&offset_delta) {
-        return Err("offset is outside those of the batch");
+        return Err("offset is outside the batch's offset range");
     }
     let offset = header.base_offset.saturating_add(i64::from(offset_delta));
     let timestamp = match header.attributes.timestamp_type() {
@@ -152,7 +151,7 @@ pub(crate) fn place_of(
     Ok((offset, timestamp))
 }
 
-/// The records of a batch, from its decompressed bytes.
+/// An iterator over the records of a decompressed batch.
 #[derive(Clone, Debug)]
 pub struct RecordIter<'a> {
     header: BatchHeader,
@@ -162,7 +161,7 @@ pub struct RecordIter<'a> {
 }
 
 impl<'a> RecordIter<'a> {
-    /// Walks `records`: what follows the head of the batch, decompressed.
+    /// Creates an iterator over `records`, the decompressed bytes after the batch header.
     #[must_use]
     pub fn new(header: &BatchHeader, records: &'a [u8]) -> RecordIter<'a> {
         let count = usize::try_from(header.record_count).unwrap_or(0);
@@ -174,12 +173,12 @@ impl<'a> RecordIter<'a> {
         }
     }
 
-    /// The bytes that have not been parsed yet.
+    /// Returns the bytes that have not been parsed yet.
     pub(crate) fn remaining(&self) -> &'a [u8] {
         self.rest
     }
 
-    /// The next record with its place in the batch; an error ends the walk.
+    /// Returns the next record and its index in the batch. An error ends the iteration.
     #[inline]
     pub(crate) fn next_raw(&mut self) -> Option<Result<(usize, RawRecord<'a>), BatchError>> {
         if self.index >= self.count {
@@ -211,9 +210,9 @@ impl<'a> Iterator for RecordIter<'a> {
             Ok(next) => next,
             Err(error) => return Some(Err(error)),
         };
-        let place = place_of(&self.header, raw.offset_delta, raw.timestamp_delta);
-        let (offset, timestamp) = match place {
-            Ok(place) => place,
+        let resolved = offset_and_timestamp(&self.header, raw.offset_delta, raw.timestamp_delta);
+        let (offset, timestamp) = match resolved {
+            Ok(resolved) => resolved,
             Err(reason) => {
                 self.rest = &[];
                 self.index = self.count;

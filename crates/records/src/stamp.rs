@@ -1,7 +1,7 @@
-//! Writing the leader's fields into a batch in place.
+//! Writes the leader-assigned header fields into a batch in place.
 //!
-//! Base offset and leader epoch stand outside the CRC and cost two stores. The timestamps stand
-//! inside it and cost one CRC.
+//! The CRC does not cover the base offset and leader epoch, so setting them is cheap. Changing a
+//! timestamp requires recomputing the CRC.
 
 use ottla_types::{LeaderEpoch, Offset, WallClockMs};
 
@@ -11,13 +11,14 @@ use crate::header::{Attributes, CRC_AT, CRC_FROM, TimestampType};
 const LEADER_EPOCH_AT: usize = 12;
 const MAX_TIMESTAMP_AT: usize = 35;
 
-/// Gives `batch` its place in the log. Bytes shorter than a head stay as they are.
+/// Sets the base offset and partition leader epoch of `batch`. A field that does not fit in the
+/// buffer is skipped.
 pub fn stamp(batch: &mut [u8], base_offset: Offset, leader_epoch: LeaderEpoch) {
     put(batch, 0, base_offset.get().to_be_bytes());
     put(batch, LEADER_EPOCH_AT, leader_epoch.get().to_be_bytes());
 }
 
-/// Makes `now` the timestamp of every record of `batch` and computes the CRC again.
+/// Marks `batch` as `LogAppendTime` with the timestamp `now` and recomputes the CRC.
 pub fn stamp_log_append_time(batch: &mut [u8], now: WallClockMs) {
     if let Some(bits) = batch.get(CRC_FROM..).and_then(|bytes| bytes.first_chunk()) {
         let attributes =
@@ -27,15 +28,14 @@ pub fn stamp_log_append_time(batch: &mut [u8], now: WallClockMs) {
     stamp_max_timestamp(batch, now.0);
 }
 
-/// Sets the batch's greatest timestamp, which a producer may have got wrong, and computes the CRC
-/// again.
+/// Sets the batch's max timestamp and recomputes the CRC.
 pub fn stamp_max_timestamp(batch: &mut [u8], max_timestamp: i64) {
     put(batch, MAX_TIMESTAMP_AT, max_timestamp.to_be_bytes());
     let crc = compute_crc(batch);
     put(batch, CRC_AT, crc.to_be_bytes());
 }
 
-/// Stores `bytes` at `at`, or nothing if the batch is too short for them.
+/// Writes `bytes` at position `at`. Does nothing if the batch is too short.
 pub(crate) fn put<const N: usize>(batch: &mut [u8], at: usize, bytes: [u8; N]) {
     if let Some(slot) = batch.get_mut(at..).and_then(|rest| rest.first_chunk_mut()) {
         *slot = bytes;
@@ -48,7 +48,7 @@ mod tests {
     use crate::{BatchBuilder, BatchHeader, check_crc, decode_records};
 
     #[test]
-    fn a_stamp_leaves_the_crc_right() {
+    fn stamping_keeps_the_crc_valid() {
         let mut builder = BatchBuilder::new(5);
         builder.push(5, None, Some(b"v"), &[]);
         let mut batch = builder.build();

@@ -1,38 +1,39 @@
-//! Checking the bytes of a segment as they stream by, without keeping them.
+//! Incremental corruption check of a log segment in constant memory.
 
 use crate::header::{BATCH_OVERHEAD, BatchError, BatchHeader, CRC_FROM};
 
-/// A batch that is not what was written.
+/// A corrupt batch found in a segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BadBatch {
-    /// Where in the stream it begins.
+    /// Byte position of the batch in the stream.
     pub position: u64,
-    /// The first offset that is lost with it.
+    /// The first offset that the corruption makes unreadable.
     pub offset: i64,
-    /// What is wrong.
+    /// The kind of corruption.
     pub error: BatchError,
 }
 
-/// Takes the bytes of a segment in pieces of any size and finds every batch that is damaged.
+/// Finds the corrupt batches in a segment that is supplied in chunks of any size.
 ///
-/// A batch whose CRC fails is stepped over by its length; where a head makes no sense, nobody knows
-/// where the next one begins, and the rest of the stream counts as lost.
+/// A batch with a CRC mismatch is skipped by its length. After an invalid header the next batch
+/// boundary is unknown, so the rest of the segment counts as lost.
 #[derive(Clone, Debug)]
 pub struct StreamCheck {
-    /// Of the next byte.
+    /// Position of the next input byte in the segment.
     position: u64,
-    /// The head of the batch at hand, as far as it has come.
-    head: Vec<u8>,
+    /// The bytes of the current batch header received so far.
+    header_bytes: Vec<u8>,
     body: Option<Body>,
     next_offset: i64,
     leader_epoch: i32,
     batches: u64,
-    /// The last sound batch, as it is told if what follows shows that its offset is not.
+    /// The error to report for the last valid batch if later data shows that its base offset is
+    /// corrupt.
     last: Option<BadBatch>,
-    lost: bool,
+    aborted: bool,
 }
 
-/// A batch whose head is known.
+/// A batch whose header has been parsed and whose records are still being checksummed.
 #[derive(Clone, Debug)]
 struct Body {
     position: u64,
@@ -42,74 +43,78 @@ struct Body {
 }
 
 impl StreamCheck {
-    /// For a segment that begins at this offset.
+    /// Creates a checker for the segment that starts at `base_offset`.
     #[must_use]
     pub fn new(base_offset: i64) -> StreamCheck {
         StreamCheck {
             position: 0,
-            head: Vec::with_capacity(BATCH_OVERHEAD),
+            header_bytes: Vec::with_capacity(BATCH_OVERHEAD),
             body: None,
             next_offset: base_offset,
             leader_epoch: i32::MIN,
             batches: 0,
             last: None,
-            lost: false,
+            aborted: false,
         }
     }
 
-    /// The offset after the last batch seen.
+    /// Returns the offset after the last valid batch.
     #[must_use]
     pub fn next_offset(&self) -> i64 {
         self.next_offset
     }
 
-    /// How many batches were whole and sound.
+    /// Returns the number of complete, valid batches.
     #[must_use]
     pub fn batches(&self) -> u64 {
         self.batches
     }
 
-    /// The next bytes; adds what is wrong to `found`. False once nothing more can be told.
+    /// Checks the next chunk and appends corrupt batches to `found`. Returns `false` once an
+    /// invalid header prevents further checking.
     pub fn push(&mut self, mut bytes: &[u8], found: &mut Vec<BadBatch>) -> bool {
-        while !bytes.is_empty() && !self.lost {
+        while !bytes.is_empty() && !self.aborted {
             let wanted = match &self.body {
                 Some(body) => body.left,
-                None => BATCH_OVERHEAD - self.head.len(),
+                None => BATCH_OVERHEAD - self.header_bytes.len(),
             };
-            let (piece, rest) = bytes.split_at(wanted.min(bytes.len()));
+            let (chunk, rest) = bytes.split_at(wanted.min(bytes.len()));
             bytes = rest;
-            self.position += piece.len() as u64;
+            self.position += chunk.len() as u64;
             if let Some(body) = &mut self.body {
-                body.crc = crc32c::crc32c_append(body.crc, piece);
-                body.left -= piece.len();
+                body.crc = crc32c::crc32c_append(body.crc, chunk);
+                body.left -= chunk.len();
             } else {
-                self.head.extend_from_slice(piece);
-                if self.head.len() == BATCH_OVERHEAD {
-                    self.begin(found);
+                self.header_bytes.extend_from_slice(chunk);
+                if self.header_bytes.len() == BATCH_OVERHEAD {
+                    self.begin_batch(found);
                 }
             }
             if self.body.as_ref().is_some_and(|body| body.left == 0) {
                 self.end(found);
             }
         }
-        !self.lost
+        !self.aborted
     }
 
-    /// The stream has ended: inside a batch, if that is an error.
+    /// Ends the check. Appends an error to `found` if the input ended in the middle of a batch.
     pub fn finish(&mut self, found: &mut Vec<BadBatch>) {
         let (position, needed) = match &self.body {
             Some(body) => (body.position, body.header.size_bytes()),
-            None => (self.position - self.head.len() as u64, BATCH_OVERHEAD),
+            None => (
+                self.position - self.header_bytes.len() as u64,
+                BATCH_OVERHEAD,
+            ),
         };
-        if self.lost || position == self.position {
+        if self.aborted || position == self.position {
             return;
         }
         let have = usize::try_from(self.position - position).unwrap_or(usize::MAX);
-        self.lose(position, BatchError::Short { needed, have }, found);
+        self.abort(position, BatchError::Short { needed, have }, found);
     }
 
-    /// What follows is known to begin at this offset: a last batch that reaches beyond it has a rotten
-    /// one, which no checksum covers.
+    /// Declares that the data after the last batch starts at `offset`. If that batch extends past
+    /// `offset`, its base offset, which the CRC does not cover, is reported as corrupt.
     pub fn end_at(&mut self, offset: i64, found: &mut Vec<BadBatch>) {
         let last = self.last.as_ref();
         if self.next_offset > offset && last.is_some_and(|last| offset > last.offset) {
@@ -118,11 +123,11 @@ impl StreamCheck {
         }
     }
 
-    fn begin(&mut self, found: &mut Vec<BadBatch>) {
+    fn begin_batch(&mut self, found: &mut Vec<BadBatch>) {
         let position = self.position - BATCH_OVERHEAD as u64;
-        match BatchHeader::parse(&self.head) {
+        match BatchHeader::parse(&self.header_bytes) {
             Ok(header) => {
-                let crc = crc32c::crc32c(self.head.get(CRC_FROM..).unwrap_or_default());
+                let crc = crc32c::crc32c(self.header_bytes.get(CRC_FROM..).unwrap_or_default());
                 self.body = Some(Body {
                     position,
                     header,
@@ -130,16 +135,16 @@ impl StreamCheck {
                     crc,
                 });
             }
-            Err(error) => self.lose(position, error, found),
+            Err(error) => self.abort(position, error, found),
         }
-        self.head.clear();
+        self.header_bytes.clear();
     }
 
     fn end(&mut self, found: &mut Vec<BadBatch>) {
         let Some(body) = self.body.take() else { return };
         let header = body.header;
         if body.crc == header.crc {
-            // If the one before claims offsets that this one and all behind it have, it is the bad one.
+            // If the previous batch overlaps this batch's offsets, its base offset is corrupt.
             self.end_at(header.base_offset, found);
         }
         let offsets = || BatchError::Offsets {
@@ -151,7 +156,8 @@ impl StreamCheck {
         } else if header.base_offset < self.next_offset
             || header.partition_leader_epoch < self.leader_epoch
         {
-            // The CRC covers neither; along a log both rise.
+            // The CRC covers neither base offset nor leader epoch, but neither may decrease in a
+            // log.
             Some(offsets())
         } else {
             None
@@ -174,8 +180,8 @@ impl StreamCheck {
         self.leader_epoch = header.partition_leader_epoch;
     }
 
-    fn lose(&mut self, position: u64, error: BatchError, found: &mut Vec<BadBatch>) {
-        self.lost = true;
+    fn abort(&mut self, position: u64, error: BatchError, found: &mut Vec<BadBatch>) {
+        self.aborted = true;
         found.push(BadBatch {
             position,
             offset: self.next_offset,
@@ -191,7 +197,7 @@ mod tests {
     use super::*;
     use crate::{BatchBuilder, stamp};
 
-    /// Three batches of two records, and where each begins.
+    /// Returns a segment with three batches of two records, and the byte position of each batch.
     fn segment() -> (Vec<u8>, Vec<usize>) {
         let (mut bytes, mut starts) = (Vec::new(), Vec::new());
         for number in 0..3 {
@@ -210,17 +216,17 @@ mod tests {
         (bytes, starts)
     }
 
-    fn check(bytes: &[u8], piece: usize) -> (Vec<BadBatch>, u64) {
+    fn check(bytes: &[u8], chunk: usize) -> (Vec<BadBatch>, u64) {
         let (mut check, mut found) = (StreamCheck::new(10), Vec::new());
-        for piece in bytes.chunks(piece) {
-            check.push(piece, &mut found);
+        for chunk in bytes.chunks(chunk) {
+            check.push(chunk, &mut found);
         }
         check.finish(&mut found);
         (found, check.batches())
     }
 
     #[test]
-    fn p28_a_last_offset_that_rotted_upwards_shows_at_the_end() {
+    fn p28_corrupt_base_offset_of_the_last_batch_is_detected() {
         let (mut bytes, starts) = segment();
         let check = |bytes: &[u8], end| {
             let (mut check, mut found) = (StreamCheck::new(10), Vec::new());
@@ -231,27 +237,27 @@ mod tests {
         assert!(check(&bytes, 16).is_empty());
         assert!(
             check(&bytes, 20).is_empty(),
-            "a hole is none of its business"
+            "an offset gap is not corruption"
         );
         bytes[starts[2] + 7] ^= 0x40;
         let found = check(&bytes, 16);
-        let places: Vec<_> = found.iter().map(|bad| (bad.position, bad.offset)).collect();
-        assert_eq!(places, [(starts[2] as u64, 14)]);
+        let locations: Vec<_> = found.iter().map(|bad| (bad.position, bad.offset)).collect();
+        assert_eq!(locations, [(starts[2] as u64, 14)]);
     }
 
     #[test]
-    fn every_flipped_bit_is_found_in_pieces_of_any_size() {
+    fn flipped_bits_are_detected_with_any_chunk_size() {
         let (bytes, starts) = segment();
-        for piece in [1, 7, 61, 100, bytes.len()] {
-            assert_eq!(check(&bytes, piece), (vec![], 3), "{piece}");
+        for chunk in [1, 7, 61, 100, bytes.len()] {
+            assert_eq!(check(&bytes, chunk), (vec![], 3), "{chunk}");
         }
         for at in 0..starts[1] {
             let mut bad = bytes.clone();
             bad[at] ^= 0x40;
             let (found, _) = check(&bad, 50);
-            // A higher epoch shows at the batch that follows.
-            let low = (12..16).contains(&at);
-            let expected = if low { starts[1] } else { 0 };
+            // A leader epoch corrupted to a higher value is only detected at the next batch.
+            let is_epoch_byte = (12..16).contains(&at);
+            let expected = if is_epoch_byte { starts[1] } else { 0 };
             let first = found.first().map(|bad| bad.position);
             let known = [Some(0), Some(expected as u64)];
             assert!(known.contains(&first), "byte {at}: {found:?}");
@@ -259,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_batch_does_not_hide_the_next_but_a_bad_head_does() {
+    fn check_continues_after_a_crc_error_but_not_after_an_invalid_header() {
         let (bytes, starts) = segment();
         let mut bad = bytes.clone();
         bad[starts[1] + 80] ^= 1;

@@ -1,32 +1,33 @@
-//! How much the batches of one request decompress to, all together.
+//! Limits the total decompressed size of the batches in one produce request.
 //!
 //! # Invariant
-//! * Together they decompress to no more than one of them may alone: a small request can hold many
-//!   bombs, each of which takes a core for a second.
+//! * The whole request has the same limit as a single batch. Otherwise a small request could hold
+//!   many decompression bombs, each occupying a core for a second.
 
 use crate::validate::{DECOMPRESSED_BYTES_MAX, InvalidBatch};
 
-/// What one request may decompress to on a thread that serves sockets.
+/// Maximum bytes that one request may decompress on a network thread.
 const INLINE_BYTES_MAX: usize = 256 << 10;
 
-/// Against that budget a batch counts at least this much for setting up its decoder, plus
-/// [`INLINE_RATIO`] times its compressed size. So a large batch is not started and then abandoned.
+/// Each batch is charged at least this much of the inline budget for decoder setup, plus
+/// [`INLINE_RATIO`] times its compressed size. This avoids starting to decode a large batch only to
+/// abandon it.
 const INLINE_SETUP_BYTES: usize = 2 << 10;
 const INLINE_RATIO: usize = 4;
 
-/// What the batches that were looked at so far held.
+/// Tracks the decompressed bytes of one request against its limit.
 #[derive(Debug, Default)]
 pub struct Unpacked {
-    /// Those before the one at hand.
+    /// Decompressed bytes of the request's earlier batches.
     earlier_bytes: usize,
-    /// The one at hand. It may be walked more than once, and counts once.
+    /// Decompressed bytes of the current batch, counted once even if it is decoded twice.
     batch_bytes: usize,
     is_inline: bool,
 }
 
 impl Unpacked {
-    /// A small budget for a thread that must not be held up. A batch that exceeds it, or has to be
-    /// recompressed, fails with [`InvalidBatch::Crowded`] and is left unchanged.
+    /// Creates a small budget for a thread that must not block. A batch that exceeds it or needs
+    /// recompression fails with [`InvalidBatch::Crowded`] and is left unchanged.
     #[must_use]
     pub fn inline() -> Unpacked {
         Unpacked {
@@ -35,7 +36,7 @@ impl Unpacked {
         }
     }
 
-    /// Whether this is the budget of [`Unpacked::inline`].
+    /// Returns whether this budget was created by [`Unpacked::inline`].
     #[must_use]
     pub fn is_inline(&self) -> bool {
         self.is_inline
@@ -43,17 +44,18 @@ impl Unpacked {
 
     pub(crate) fn begin_decoding(&mut self, compressed_bytes: usize) -> Result<(), InvalidBatch> {
         if self.is_inline {
-            self.note(INLINE_SETUP_BYTES + INLINE_RATIO * compressed_bytes);
-            if self.batch_bytes > self.left_bytes() {
+            self.charge(INLINE_SETUP_BYTES + INLINE_RATIO * compressed_bytes);
+            if self.batch_bytes > self.remaining_bytes() {
                 return Err(InvalidBatch::Crowded);
             }
         }
         Ok(())
     }
 
-    /// A decoder may have run far ahead of a walk that failed, so that uses up the inline budget.
-    pub(crate) fn note_failure(&mut self) {
-        self.note(INLINE_BYTES_MAX);
+    /// Exhausts the inline budget after a validation failure, because the decoder may have
+    /// decompressed much more than was read from it.
+    pub(crate) fn charge_failure(&mut self) {
+        self.charge(INLINE_BYTES_MAX);
     }
 
     pub(crate) fn begin_batch(&mut self) {
@@ -61,13 +63,13 @@ impl Unpacked {
         self.batch_bytes = 0;
     }
 
-    /// A walk through the batch at hand came so far.
-    pub(crate) fn note(&mut self, bytes: usize) {
+    /// Records that decoding the current batch has produced `bytes` in total.
+    pub(crate) fn charge(&mut self, bytes: usize) {
         self.batch_bytes = self.batch_bytes.max(bytes);
     }
 
-    /// What the batch at hand may hold.
-    pub(crate) fn left_bytes(&self) -> usize {
+    /// Returns the maximum decompressed size allowed for the current batch.
+    pub(crate) fn remaining_bytes(&self) -> usize {
         let budget = if self.is_inline {
             INLINE_BYTES_MAX
         } else {
@@ -76,7 +78,7 @@ impl Unpacked {
         budget.saturating_sub(self.earlier_bytes)
     }
 
-    /// Whether the batch at hand could hold more if it came alone, with the full budget.
+    /// Returns whether the current batch has less than the full budget, so a retry could succeed.
     pub(crate) fn is_shared(&self) -> bool {
         self.is_inline || self.earlier_bytes > 0
     }
@@ -93,7 +95,7 @@ mod tests {
     };
 
     #[test]
-    fn x5_what_does_not_fit_beside_others_is_asked_for_again() {
+    fn x5_batch_over_the_request_budget_succeeds_when_retried_alone() {
         let rules = ProduceRules {
             max_message_bytes: 1 << 20,
             timestamp_type: TimestampType::CreateTime,

@@ -1,30 +1,31 @@
-//! What the leader checks on a client's batch before it may be appended.
+//! Validation of produced batches before the leader appends them.
 //!
-//! All checks that need no state of the log, in Kafka's order; the first that fails decides the
-//! answer, and nothing of the batch is written. Every record is checked, compressed or not.
+//! Runs all checks that need no log state, in Kafka's order. The first failure determines the error
+//! code and rejects the whole batch. Every record is checked, compressed or not.
 
 use ottla_types::WallClockMs;
 
 use crate::batches::check_crc;
-use crate::compression::{is_portable, unpacked_max};
+use crate::compression::{is_portable, max_decompressed_bytes};
 use crate::header::{BATCH_OVERHEAD, BatchError, BatchHeader, Codec, TimestampType};
 use crate::recode::stream;
-use crate::record::{RecordIter, Summary};
+use crate::record::{RecordIter, RecordSummary};
 use crate::unpacked::Unpacked;
 
 /// Largest size of a batch's records once decompressed.
 pub(crate) const DECOMPRESSED_BYTES_MAX: usize = 256 << 20;
 
-/// What a record takes at least: seven fields of one byte.
+/// Minimum encoded size of a record: seven one-byte fields.
 const RECORD_BYTES_MIN: usize = 7;
 
-/// Refused records of one batch that are told: a small batch may hold millions.
+/// Maximum record errors reported per batch. A small compressed batch can hold millions of records
+///
 const RECORD_ERRORS_MAX: usize = 10_000;
 
-/// The timestamp of a record that has none.
+/// Sentinel for a record without a timestamp.
 const NO_TIMESTAMP: i64 = -1;
 
-/// What a topic demands of the batches produced to it.
+/// The topic settings and request properties that a produced batch is validated against.
 #[derive(Clone, Copy, Debug)]
 pub struct ProduceRules {
     /// `max.message.bytes`: the largest batch, as stored.
@@ -35,62 +36,62 @@ pub struct ProduceRules {
     pub timestamp_before_max_ms: Option<u64>,
     /// `message.timestamp.after.max.ms`; `None` is no limit.
     pub timestamp_after_max_ms: Option<u64>,
-    /// The leader's clock.
+    /// The leader's current wall-clock time.
     pub now: WallClockMs,
-    /// Whether the request's version knows zstd (Produce 7 and later).
+    /// Whether the request version supports zstd (Produce v7 and later).
     pub zstd_allowed: bool,
     /// Whether the topic is compacted, so that every record needs a key.
     pub compacted: bool,
-    /// Whether control batches may come this way: from coordinators, never from clients.
+    /// Whether control batches are accepted. True for coordinators, never for clients.
     pub allow_control: bool,
 }
 
-/// One refused record of a batch.
+/// The validation error for one record of a batch (KIP-467).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordError {
-    /// Its place in the batch.
+    /// The record's index in the batch.
     pub batch_index: i32,
-    /// What is wrong with it.
+    /// The reason the record was rejected.
     pub message: &'static str,
 }
 
-/// Why a batch was refused. Nothing of it was written.
+/// The reason a produced batch was rejected. None of its records were written.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidBatch {
-    /// Not the bytes that the producer wrote: a retry may succeed.
+    /// The batch is corrupt, possibly from transmission, so a retry may succeed.
     #[error("corrupt batch: {0}")]
     Corrupt(#[source] BatchError),
-    /// A codec that the request's version does not know.
+    /// The request version does not support the batch's codec.
     #[error("zstd needs version 7 of the produce request")]
     UnsupportedCompression,
-    /// Larger than the topic allows.
-    #[error("batch of {size_bytes} bytes, {max_bytes} are allowed")]
+    /// The batch exceeds the topic's `max.message.bytes`.
+    #[error("batch of {size_bytes} bytes exceeds the limit of {max_bytes} bytes")]
     TooLarge {
-        /// Its size.
+        /// The size of the batch.
         size_bytes: usize,
         /// `max.message.bytes`.
         max_bytes: usize,
     },
-    /// Those that came with it have decompressed to so much that it cannot be looked at: alone it may
-    /// pass. Under [`Unpacked::inline`]: it needs more work than that budget allows.
-    #[error("the batches of a request decompress to more than is allowed at once")]
+    /// The request's decompression budget is exhausted. The batch may be accepted in a
+    /// request of its own or, after [`Unpacked::inline`], with the full budget.
+    #[error("the batches of the request exceed the total decompressed size limit")]
     Crowded,
     /// The CRC matches, but the codec rejects the records: a retry would send the same bytes.
     #[error("invalid batch: {0}")]
     Undecodable(#[source] BatchError),
-    /// Against a rule of the format.
+    /// The batch violates the record format.
     #[error("invalid batch: {0}")]
     Invalid(&'static str),
-    /// Some records are against a rule of the topic.
+    /// Individual records are invalid, for example keyless records in a compacted topic.
     #[error("{} invalid records", records.len())]
     InvalidRecords {
-        /// Those records.
+        /// The rejected records.
         records: Vec<RecordError>,
     },
-    /// Timestamps out of the topic's bounds, or a timestamp type that is not the producer's to set.
+    /// A timestamp is outside the topic's bounds, or the producer set `LogAppendTime`.
     #[error("invalid timestamp: {reason}")]
     InvalidTimestamp {
-        /// What is wrong.
+        /// The timestamp rule that was violated.
         reason: &'static str,
         /// All rejected records, including those rejected for another reason.
         records: Vec<RecordError>,
@@ -104,42 +105,42 @@ impl InvalidBatch {
     }
 }
 
-/// What a look at the records found.
+/// Properties of a batch collected while validating its records.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Walked {
-    /// The greatest timestamp of a record.
+pub(crate) struct BatchSummary {
+    /// The largest record timestamp.
     pub(crate) max_timestamp: i64,
     /// Whether the offset deltas are 0, 1, 2, ….
     pub(crate) dense: bool,
-    /// How large the records are, decompressed.
+    /// The decompressed size of the records.
     pub(crate) size_bytes: usize,
     /// Whether every mainstream consumer reads the codec's framing.
     pub(crate) portable: bool,
 }
 
-/// Checks one batch as a client sent it.
+/// Validates one batch from a produce request and returns its header.
 ///
 /// # Errors
-/// The first rule that the batch breaks.
+/// Returns the first failed check.
 pub fn validate_client_batch(
     batch: &[u8],
     rules: &ProduceRules,
 ) -> Result<BatchHeader, InvalidBatch> {
-    validate_and_walk(batch, rules, &mut Unpacked::default()).map(|(header, _)| header)
+    validate_and_summarize(batch, rules, &mut Unpacked::default()).map(|(header, _)| header)
 }
 
-/// As [`validate_client_batch`], also telling what the records said.
-pub(crate) fn validate_and_walk(
+/// Like [`validate_client_batch`], but also returns a summary of the records.
+pub(crate) fn validate_and_summarize(
     batch: &[u8],
     rules: &ProduceRules,
     unpacked: &mut Unpacked,
-) -> Result<(BatchHeader, Walked), InvalidBatch> {
+) -> Result<(BatchHeader, BatchSummary), InvalidBatch> {
     if batch.is_empty() {
         return Err(InvalidBatch::Invalid("no batch"));
     }
     let header = match BatchHeader::parse_unchecked_offsets(batch) {
         Ok(header) => header,
-        // The formats before this one are against the rules; others are no format at all.
+        // Message formats v0 and v1 are rejected as invalid; any other magic means corruption.
         Err(BatchError::Magic(0 | 1)) => return Err(InvalidBatch::Invalid("magic is not 2")),
         Err(error) => return Err(InvalidBatch::Corrupt(error)),
     };
@@ -170,17 +171,17 @@ pub(crate) fn validate_and_walk(
     if !check_crc(batch) {
         return Err(InvalidBatch::Corrupt(BatchError::Crc));
     }
-    check_head(&header, rules)?;
+    check_header(&header, rules)?;
     let codec = codec.map_err(|_| InvalidBatch::Invalid("unknown compression codec"))?;
-    let walked = check_records(batch, &header, codec, rules, unpacked)?;
-    Ok((header, walked))
+    let batch_summary = check_records(batch, &header, codec, rules, unpacked)?;
+    Ok((header, batch_summary))
 }
 
-fn check_head(header: &BatchHeader, rules: &ProduceRules) -> Result<(), InvalidBatch> {
+fn check_header(header: &BatchHeader, rules: &ProduceRules) -> Result<(), InvalidBatch> {
     let count = header.record_count;
     if count <= 0 || header.last_offset_delta.checked_add(1) != Some(count) {
         return Err(InvalidBatch::Invalid(
-            "record count does not fit the offsets",
+            "record count does not match the offset range",
         ));
     }
     if header.attributes.is_control() && !rules.allow_control {
@@ -204,21 +205,21 @@ fn check_head(header: &BatchHeader, rules: &ProduceRules) -> Result<(), InvalidB
     Ok(())
 }
 
-/// Walks the records where they lie, or as they are decompressed.
+/// Validates uncompressed records in place, and compressed records as a stream.
 fn check_records(
     batch: &[u8],
     header: &BatchHeader,
     codec: Codec,
     rules: &ProduceRules,
     unpacked: &mut Unpacked,
-) -> Result<Walked, InvalidBatch> {
+) -> Result<BatchSummary, InvalidBatch> {
     let body = batch.get(BATCH_OVERHEAD..).unwrap_or_default();
     if codec == Codec::None {
-        return walk(body, header, rules);
+        return check_uncompressed(body, header, rules);
     }
     // An impossible count is rejected without decompressing anything.
     let records_max =
-        unpacked_max(codec, body.len()).min(DECOMPRESSED_BYTES_MAX) / RECORD_BYTES_MIN;
+        max_decompressed_bytes(codec, body.len()).min(DECOMPRESSED_BYTES_MAX) / RECORD_BYTES_MIN;
     if usize::try_from(header.record_count).is_ok_and(|count| count > records_max) {
         return Err(InvalidBatch::Invalid(
             "record count is more than the batch can hold",
@@ -227,17 +228,19 @@ fn check_records(
     unpacked.begin_decoding(body.len())?;
     let portable = is_portable(codec, body).map_err(InvalidBatch::Invalid)?;
     let streamed = stream(codec, body, header, rules, None, unpacked);
-    let mut walked = streamed.inspect_err(|_| unpacked.note_failure())?.walked;
-    walked.portable &= portable;
-    Ok(walked)
+    let mut batch_summary = streamed
+        .inspect_err(|_| unpacked.charge_failure())?
+        .batch_summary;
+    batch_summary.portable &= portable;
+    Ok(batch_summary)
 }
 
-fn walk(
+fn check_uncompressed(
     records: &[u8],
     header: &BatchHeader,
     rules: &ProduceRules,
-) -> Result<Walked, InvalidBatch> {
-    let mut judge = Judge::new(header, rules);
+) -> Result<BatchSummary, InvalidBatch> {
+    let mut validator = RecordValidator::new(header, rules);
     let mut iter = RecordIter::new(header, records);
     while let Some(next) = iter.next_raw() {
         let (index, record) = next.map_err(|error| match error {
@@ -245,30 +248,30 @@ fn walk(
             other => InvalidBatch::Corrupt(other),
         })?;
         let index = i32::try_from(index).unwrap_or(i32::MAX);
-        judge.see(index, record.summary());
+        validator.check_record(index, record.summary());
     }
-    judge.finish(records.len())
+    validator.finish(records.len())
 }
 
-/// Holds each record of a batch against the rules of its topic.
-pub(crate) struct Judge<'a> {
+/// Validates each record of a batch against the topic's settings.
+pub(crate) struct RecordValidator<'a> {
     header: &'a BatchHeader,
     rules: &'a ProduceRules,
     /// The oldest and the newest timestamp allowed.
     bounds: (i64, i64),
-    walked: Walked,
+    batch_summary: BatchSummary,
     errors: Vec<RecordError>,
     /// Set if any error is about a timestamp. That decides the error code, as in Kafka.
     timestamp_error: Option<&'static str>,
 }
 
-impl<'a> Judge<'a> {
-    pub(crate) fn new(header: &'a BatchHeader, rules: &'a ProduceRules) -> Judge<'a> {
-        Judge {
+impl<'a> RecordValidator<'a> {
+    pub(crate) fn new(header: &'a BatchHeader, rules: &'a ProduceRules) -> RecordValidator<'a> {
+        RecordValidator {
             header,
             rules,
             bounds: timestamp_bounds(rules),
-            walked: Walked {
+            batch_summary: BatchSummary {
                 max_timestamp: NO_TIMESTAMP,
                 dense: true,
                 size_bytes: 0,
@@ -279,9 +282,9 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// Notes at most one error for each record.
+    /// Validates one record and stores at most one error for it.
     #[inline]
-    pub(crate) fn see(&mut self, index: i32, record: Summary) {
+    pub(crate) fn check_record(&mut self, index: i32, record: RecordSummary) {
         let timestamp = self
             .header
             .base_timestamp
@@ -295,8 +298,8 @@ impl<'a> Judge<'a> {
             // Kafka stores such a record, and Python consumers cannot get past it.
             self.reject(index, "a header key is not valid UTF-8");
         }
-        self.walked.max_timestamp = self.walked.max_timestamp.max(timestamp);
-        self.walked.dense &= record.offset_delta == index;
+        self.batch_summary.max_timestamp = self.batch_summary.max_timestamp.max(timestamp);
+        self.batch_summary.dense &= record.offset_delta == index;
     }
 
     #[inline]
@@ -322,15 +325,16 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// The verdict on records that took `size_bytes` when decompressed.
-    pub(crate) fn finish(self, size_bytes: usize) -> Result<Walked, InvalidBatch> {
+    /// Returns the batch summary or the collected record errors. `size_bytes` is the decompressed
+    /// size of the records.
+    pub(crate) fn finish(self, size_bytes: usize) -> Result<BatchSummary, InvalidBatch> {
         let records = self.errors;
         match self.timestamp_error {
             Some(reason) => Err(InvalidBatch::InvalidTimestamp { reason, records }),
             None if !records.is_empty() => Err(InvalidBatch::InvalidRecords { records }),
-            None => Ok(Walked {
+            None => Ok(BatchSummary {
                 size_bytes,
-                ..self.walked
+                ..self.batch_summary
             }),
         }
     }

@@ -1,6 +1,6 @@
-//! Zigzag varints, as records use them. Reading takes at most five or ten bytes.
+//! Zigzag varints of the record format: at most five bytes for an `i32`, ten for an `i64`.
 
-/// Reads a varint of one byte or two: most lengths and deltas are.
+/// Fast path for one- and two-byte varints, which covers most lengths and deltas.
 #[inline(always)]
 fn read_short(bytes: &mut &[u8]) -> Option<i32> {
     let (value, rest) = match **bytes {
@@ -27,7 +27,7 @@ fn read_long_i32(bytes: &mut &[u8]) -> Option<i32> {
         let (byte, rest) = bytes.split_first()?;
         *bytes = rest;
         let bits = u32::from(byte & 0x7f);
-        // The fifth byte has room for four bits.
+        // Only four bits of the fifth byte fit in 32 bits.
         if shift == 28 && bits > 0xf {
             return None;
         }
@@ -65,7 +65,7 @@ fn read_long_i64(bytes: &mut &[u8]) -> Option<i64> {
     None
 }
 
-/// Appends `value` to `out`.
+/// Appends `value` to `out` as a zigzag varint.
 pub(crate) fn write_i64(out: &mut Vec<u8>, value: i64) {
     let mut rest = ((value << 1) ^ (value >> 63)).cast_unsigned();
     while rest >= 0x80 {
@@ -75,12 +75,12 @@ pub(crate) fn write_i64(out: &mut Vec<u8>, value: i64) {
     out.push(rest.to_le_bytes()[0]);
 }
 
-/// Appends `value` to `out`; the encoding is that of the same number in 64 bits.
+/// Appends `value` to `out` as a zigzag varint. The 32-bit and 64-bit encodings are identical.
 pub(crate) fn write_i32(out: &mut Vec<u8>, value: i32) {
     write_i64(out, i64::from(value));
 }
 
-/// Bytes that [`write_i64`] takes for `value`.
+/// Returns the number of bytes that [`write_i64`] writes for `value`.
 pub(crate) fn size_i64(value: i64) -> usize {
     let bits = 64 - (((value << 1) ^ (value >> 63)).cast_unsigned() | 1).leading_zeros();
     usize::try_from(bits.div_ceil(7)).unwrap_or(10)
@@ -112,13 +112,13 @@ mod tests {
     }
 
     #[test]
-    fn endless_and_oversized_numbers_are_refused() {
+    fn unterminated_and_oversized_varints_are_rejected() {
         assert_eq!(read_i32(&mut &[0xff; 5][..]), None);
         assert_eq!(read_i32(&mut &[0xff, 0xff, 0xff, 0xff, 0x1f][..]), None);
         assert_eq!(read_i64(&mut &[0xff; 11][..]), None);
         assert_eq!(read_i64(&mut &[0x80][..]), None);
         assert_eq!(read_i32(&mut &[][..]), None);
-        // The numbers of Kafka's documentation of the format: zigzag of -1 is 1.
+        // Known zigzag encodings: -1 is encoded as 1, and 150 as 300.
         assert_eq!(read_i32(&mut &[1][..]), Some(-1));
         assert_eq!(read_i32(&mut &[0xac, 0x02][..]), Some(150));
     }

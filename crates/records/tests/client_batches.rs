@@ -1,6 +1,6 @@
-//! What a client may send and what it is told otherwise.
+//! Tests which produced batches are accepted and which error each invalid batch gets.
 
-#![allow(clippy::unwrap_used, reason = "a test may fail where it stands")]
+#![allow(clippy::unwrap_used, reason = "tests may panic")]
 
 use bytes::BytesMut;
 use proptest::prelude::*;
@@ -40,7 +40,7 @@ fn builder(codec: Codec) -> BatchBuilder {
     builder
 }
 
-/// Sets bytes and makes the CRC right again, so that only the rule under test can refuse.
+/// Overwrites bytes and recomputes the CRC, so that only the check under test can fail.
 fn with(mut batch: BytesMut, at: usize, bytes: &[u8]) -> BytesMut {
     batch[at..at + bytes.len()].copy_from_slice(bytes);
     let max = BatchHeader::parse(&batch).map_or(NOW, |header| header.max_timestamp);
@@ -49,7 +49,7 @@ fn with(mut batch: BytesMut, at: usize, bytes: &[u8]) -> BytesMut {
 }
 
 #[test]
-fn x4_each_broken_rule_has_its_answer() {
+fn x4_format_violations_are_rejected_as_invalid() {
     let good = || builder(Codec::None).build();
     let invalid = |batch: BytesMut| match validate_client_batch(&batch, &rules()) {
         Err(InvalidBatch::Invalid(reason)) => reason,
@@ -62,13 +62,13 @@ fn x4_each_broken_rule_has_its_answer() {
     two.extend_from_slice(&good());
     assert_eq!(invalid(two), "more than one batch");
     invalid(with(good(), 7, &[1]));
-    // Record count against the offsets, either way, and none at all.
+    // Record counts that disagree with the offset range, or are not positive.
     invalid(with(good(), 57, &9i32.to_be_bytes()));
     invalid(with(good(), 23, &10i32.to_be_bytes()));
     invalid(with(good(), 57, &0i32.to_be_bytes()));
     invalid(with(good(), 57, &(-1i32).to_be_bytes()));
     invalid(with(good(), 23, &i32::MAX.to_be_bytes()));
-    // Attributes: control, an unknown codec.
+    // Invalid attributes: the control flag, and an unknown codec.
     for bits in [1u16 << 5, 7] {
         invalid(with(good(), 21, &bits.to_be_bytes()));
     }
@@ -76,9 +76,9 @@ fn x4_each_broken_rule_has_its_answer() {
     invalid(with(good(), 43, &5i64.to_be_bytes()));
     let no_epoch = with(good(), 43, &5i64.to_be_bytes());
     invalid(with(no_epoch, 53, &5i32.to_be_bytes()));
-    // Transactional without producer.
+    // A transactional batch without a producer id.
     invalid(with(good(), 21, &(1u16 << 4).to_be_bytes()));
-    // The first record's length, its attributes, and a byte too many.
+    // An invalid record length, invalid record attributes, and a trailing byte.
     invalid(with(good(), 61, &[0x7f]));
     invalid(with(good(), 62, &[0xff]));
     let mut long = good();
@@ -88,32 +88,32 @@ fn x4_each_broken_rule_has_its_answer() {
 }
 
 #[test]
-fn x4_a_batch_claims_no_more_records_than_it_can_hold() {
+fn x4_impossible_record_count_is_rejected() {
     let rules = ProduceRules {
         max_message_bytes: 10 << 20,
         ..rules()
     };
     for codec in [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
-        // As small as records get, and as much alike.
+        // Identical empty records give the most records per compressed byte.
         let mut builder = BatchBuilder::new(NOW).codec(codec);
         for _ in 0..300_000 {
             builder.push(NOW, None, None, &[]);
         }
-        let honest = builder.build();
-        assert!(validate_client_batch(&honest, &rules).is_ok(), "{codec}");
-        let lie = with(honest, 23, &(i32::MAX - 1).to_be_bytes());
-        let lie = with(lie, 57, &i32::MAX.to_be_bytes());
-        let refused = validate_client_batch(&lie, &rules);
-        assert!(matches!(refused, Err(InvalidBatch::Invalid(_))), "{codec}");
+        let valid = builder.build();
+        assert!(validate_client_batch(&valid, &rules).is_ok(), "{codec}");
+        let overstated = with(valid, 23, &(i32::MAX - 1).to_be_bytes());
+        let overstated = with(overstated, 57, &i32::MAX.to_be_bytes());
+        let rejected = validate_client_batch(&overstated, &rules);
+        assert!(matches!(rejected, Err(InvalidBatch::Invalid(_))), "{codec}");
     }
 }
 
 #[test]
-fn x4_damage_is_corruption_and_not_a_rule() {
+fn x4_damaged_batches_are_rejected_as_corrupt() {
     let good = builder(Codec::None).build();
     let mut flipped = good.clone();
     flipped[70] ^= 1;
-    // Formats that never were; those before this one are against the rules instead.
+    // An unknown magic is corruption, whereas the old formats v0 and v1 are invalid records.
     for magic in [3, 9, -1i8] {
         assert_eq!(
             validate_client_batch(&with(good.clone(), 16, &magic.to_be_bytes()), &rules()),
@@ -155,7 +155,7 @@ fn size_is_checked_before_the_crc() {
 }
 
 #[test]
-fn zstd_needs_a_request_that_knows_it() {
+fn zstd_requires_produce_v7() {
     let batch = builder(Codec::Zstd).build();
     let old = ProduceRules {
         zstd_allowed: false,
@@ -169,7 +169,7 @@ fn zstd_needs_a_request_that_knows_it() {
 }
 
 #[test]
-fn a_compacted_topic_names_each_record_without_a_key() {
+fn compacted_topic_reports_each_keyless_record() {
     for codec in [Codec::None, Codec::Lz4] {
         let mut builder = BatchBuilder::new(NOW).codec(codec);
         for n in 0..4u8 {
@@ -193,7 +193,7 @@ fn a_compacted_topic_names_each_record_without_a_key() {
 }
 
 #[test]
-fn timestamps_out_of_bounds_are_refused_on_both_sides() {
+fn too_old_and_too_new_timestamps_are_rejected() {
     let at = |timestamp: i64, codec| {
         let mut builder = BatchBuilder::new(timestamp).codec(codec);
         builder.push(timestamp, None, Some(b"v"), &[]);
@@ -211,14 +211,14 @@ fn timestamps_out_of_bounds_are_refused_on_both_sides() {
             Err(InvalidBatch::InvalidTimestamp { .. })
         ));
         assert!(validate_client_batch(&at(NOW - 1000, codec), &bounded).is_ok());
-        // No timestamp at all is always fine.
+        // A record without a timestamp (-1) is always accepted.
         assert!(validate_client_batch(&at(-1, codec), &bounded).is_ok());
         let early = at(NOW + 3_600_001, codec);
         assert!(matches!(
             validate_client_batch(&early, &rules()),
             Err(InvalidBatch::InvalidTimestamp { .. })
         ));
-        // With the leader's clock the producer's does not matter.
+        // With `LogAppendTime`, the producer's timestamps are not checked.
         let append = ProduceRules {
             timestamp_type: TimestampType::LogAppendTime,
             ..bounded
@@ -248,7 +248,7 @@ fn an_ordinary_batch_is_admitted_in_place() {
 }
 
 #[test]
-fn a_wrong_greatest_timestamp_is_put_right() {
+fn wrong_max_timestamp_is_corrected() {
     let mut batch = builder(Codec::None).build();
     stamp_max_timestamp(&mut batch, 5);
     let (stored, header) = admit_client_batch(batch, &rules(), Compression::Producer).unwrap();
@@ -289,7 +289,8 @@ fn compression_type_recompresses() {
 #[test]
 fn sparse_offset_deltas_are_made_dense() {
     let mut batch = builder(Codec::None).build();
-    // The second record: length 1 byte, attributes, timestamp delta 1, offset delta 1.
+    // Locate the second record's offset delta, after one byte each of length, attributes and
+    // timestamp delta.
     let first = usize::from(batch[61] >> 1) + 62;
     assert_eq!(batch[first + 3], 2);
     batch[first + 3] = 14;
@@ -304,8 +305,8 @@ fn sparse_offset_deltas_are_made_dense() {
     assert_eq!(offsets, (0..10).collect::<Vec<i64>>());
 }
 
-/// A limit that batches of some size fit.
-fn roomy() -> ProduceRules {
+/// Returns validation rules with a 2 MiB batch size limit.
+fn large_batch_rules() -> ProduceRules {
     ProduceRules {
         max_message_bytes: 2 << 20,
         ..rules()
@@ -315,7 +316,7 @@ fn roomy() -> ProduceRules {
 const COMPRESSING: [Codec; 4] = [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd];
 
 #[test]
-fn transactional_batches_stay_so_under_another_codec() {
+fn recompression_keeps_the_transactional_flag() {
     let mut batch = builder(Codec::Lz4)
         .producer(ProducerId(9), ProducerEpoch::ZERO, 0)
         .build();
@@ -327,8 +328,8 @@ fn transactional_batches_stay_so_under_another_codec() {
 }
 
 #[test]
-fn a_level_decides_how_small_a_batch_becomes() {
-    // Text that better levels find more in.
+fn higher_compression_level_gives_a_smaller_batch() {
+    // Generate text that compresses better at higher levels.
     let mut state = 7u32;
     let mut word = || {
         state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
@@ -341,7 +342,8 @@ fn a_level_decides_how_small_a_batch_becomes() {
     for (codec, low, high) in [(Codec::Gzip, 1, 9), (Codec::Zstd, -50, 19)] {
         let stored = |level| {
             let compression = topic(codec, Some(level));
-            let (stored, _) = admit_client_batch(plain.clone(), &roomy(), compression).unwrap();
+            let (stored, _) =
+                admit_client_batch(plain.clone(), &large_batch_rules(), compression).unwrap();
             let records = decode_records(&stored, 1 << 20).unwrap();
             assert_eq!(records[0].value.as_deref(), Some(text.as_bytes()));
             stored.len()
@@ -350,7 +352,7 @@ fn a_level_decides_how_small_a_batch_becomes() {
     }
 }
 
-/// One record of so many zeros.
+/// Builds a batch with one record whose value is `size` zero bytes.
 fn zeros(codec: Codec, size: usize) -> BytesMut {
     let mut builder = BatchBuilder::new(NOW).codec(codec);
     builder.push(NOW, Some(b"key"), Some(&vec![0; size]), &[]);
@@ -374,37 +376,38 @@ fn a_batch_that_grows_beyond_the_limit_is_too_large() {
 }
 
 #[test]
-fn x5_a_bomb_is_an_invalid_record_whatever_the_topic_does_with_it() {
+fn x5_oversized_records_are_invalid_with_or_without_recompression() {
     let compacted = ProduceRules {
         compacted: true,
-        ..roomy()
+        ..large_batch_rules()
     };
     for from in COMPRESSING {
         let bomb = zeros(from, 257 << 20);
-        if bomb.len() > roomy().max_message_bytes {
-            continue; // Snappy shrinks nothing below a sixtieth.
+        if bomb.len() > large_batch_rules().max_message_bytes {
+            continue; // Snappy cannot compress this batch enough to fit the size limit.
         }
         let to = if from == Codec::Zstd {
             Codec::Lz4
         } else {
             Codec::Zstd
         };
-        let refused = admit_client_batch(bomb.clone(), &roomy(), topic(to, None)).unwrap_err();
-        let invalid = matches!(refused, InvalidBatch::Invalid(_));
-        assert!(invalid, "{from} {to}: {refused}");
-        let refused = validate_client_batch(&bomb, &compacted).unwrap_err();
+        let rejected =
+            admit_client_batch(bomb.clone(), &large_batch_rules(), topic(to, None)).unwrap_err();
+        let invalid = matches!(rejected, InvalidBatch::Invalid(_));
+        assert!(invalid, "{from} {to}: {rejected}");
+        let rejected = validate_client_batch(&bomb, &compacted).unwrap_err();
         assert!(
-            matches!(refused, InvalidBatch::Invalid(_)),
-            "{from}: {refused}"
+            matches!(rejected, InvalidBatch::Invalid(_)),
+            "{from}: {rejected}"
         );
     }
 }
 
 #[test]
-fn x12_the_refused_records_that_are_told_are_bounded() {
+fn x12_number_of_record_errors_is_bounded() {
     let compacted = ProduceRules {
         compacted: true,
-        ..roomy()
+        ..large_batch_rules()
     };
     let mut builder = BatchBuilder::new(NOW).codec(Codec::Zstd);
     for _ in 0..20_000 {
@@ -419,38 +422,38 @@ fn x12_the_refused_records_that_are_told_are_bounded() {
 
 proptest! {
     #[test]
-    fn a_stream_is_judged_as_plain_bytes_are(
-        at in 0usize..400, with: u8, cut in 0usize..400, codec in 0usize..4, deltas: bool,
+    fn compressed_and_uncompressed_batches_validate_alike(
+        at in 0usize..400, with: u8, removed_bytes in 0usize..400, codec in 0usize..4, deltas: bool,
     ) {
         let mut plain = builder(Codec::None).build();
-        // Damage within the records, with a CRC that covers it.
-        let end = plain.len() - cut % (plain.len() - 61);
+        // Corrupt the records. `repack` then recomputes the CRC, so the CRC check passes.
+        let end = plain.len() - removed_bytes % (plain.len() - 61);
         let damaged = 61 + at % (plain.len() - 61);
         plain[damaged] = with;
         plain.truncate(if deltas { plain.len() } else { end });
-        let packed = repack(&plain, COMPRESSING[codec]);
+        let compressed = repack(&plain, COMPRESSING[codec]);
         let plain = repack(&plain, Codec::None);
         let compacted = ProduceRules { compacted: true, ..rules() };
-        // Which field is found to be wrong first may differ, what it makes of the batch may not.
+        // The two parsers may fail on different fields, but must return the same error variant.
         let kind = |error: InvalidBatch| std::mem::discriminant(&error);
-        let judged = |batch: &[u8]| {
+        let validate = |batch: &[u8]| {
             validate_client_batch(batch, &compacted).map(|_| ()).map_err(kind)
         };
-        prop_assert_eq!(judged(&plain), judged(&packed));
+        prop_assert_eq!(validate(&plain), validate(&compressed));
         let admit = |batch: &[u8], to| {
             let admitted = admit_client_batch(batch.into(), &rules(), topic(to, None));
             let (stored, header) = admitted.map_err(kind)?;
             let records = decode_records(&stored, 1 << 20).unwrap();
             Ok::<_, std::mem::Discriminant<InvalidBatch>>((records, header.max_timestamp))
         };
-        prop_assert_eq!(admit(&plain, Codec::None), admit(&packed, Codec::None));
-        // A batch of the topic's own codec would be kept as it is.
+        prop_assert_eq!(admit(&plain, Codec::None), admit(&compressed, Codec::None));
+        // Use a different codec, because a batch already in the topic's codec is not re-encoded.
         let other = COMPRESSING[(codec + 1) % COMPRESSING.len()];
-        prop_assert_eq!(admit(&plain, other), admit(&packed, other));
+        prop_assert_eq!(admit(&plain, other), admit(&compressed, other));
     }
 }
 
-/// The same bytes of records under a codec, with a head that fits.
+/// Compresses the raw record bytes of `batch` with `codec` and updates the header to match.
 fn repack(batch: &[u8], codec: Codec) -> BytesMut {
     let body = ottla_records::compress(codec, &batch[61..]).unwrap();
     let mut out = BytesMut::from(&batch[..61]);

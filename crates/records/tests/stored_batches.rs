@@ -1,6 +1,6 @@
-//! What is corrected in a client's batch before it is stored (ADR 10).
+//! Tests how a produced batch is normalized before it is stored (ADR 10).
 
-#![allow(clippy::unwrap_used, reason = "a test may fail where it stands")]
+#![allow(clippy::unwrap_used, reason = "tests may panic")]
 
 use bytes::BytesMut;
 use proptest::prelude::*;
@@ -45,7 +45,7 @@ fn records() -> BytesMut {
     ordinary(Codec::None).split_off(BATCH_OVERHEAD)
 }
 
-/// The header of the ordinary batch before other compressed bytes.
+/// Builds a batch with the header of the standard test batch and the given compressed `body`.
 fn with_body(codec: Codec, body: &[u8]) -> BytesMut {
     let mut batch = ordinary(codec).split_to(BATCH_OVERHEAD);
     batch.extend_from_slice(body);
@@ -89,7 +89,7 @@ fn two_streams_are_validated_and_stored_as_one_wherever_they_split() {
 }
 
 #[test]
-fn a_truncated_stream_is_rejected_for_good_and_does_not_affect_the_next() {
+fn truncated_stream_is_not_retriable_and_does_not_affect_the_next_batch() {
     for codec in [Codec::None, Codec::Zstd] {
         let body = compress(codec, &records()).unwrap();
         for end in 0..body.len() {
@@ -106,7 +106,7 @@ fn a_truncated_stream_is_rejected_for_good_and_does_not_affect_the_next() {
 
 proptest! {
     #[test]
-    fn whatever_is_accepted_can_be_decoded(at: prop::sample::Index, byte: u8) {
+    fn every_accepted_batch_can_be_decoded(at: prop::sample::Index, byte: u8) {
         for codec in CODECS {
             let mut body = compress(codec, &records()).unwrap();
             *at.get_mut(&mut body) = byte;

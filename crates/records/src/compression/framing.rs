@@ -3,7 +3,7 @@
 //! The codecs' formats allow more than Kafka's consumers can read. These checks look at frame and
 //! block headers only; the decoder checks the rest.
 
-use super::{XERIAL_HEAD, XERIAL_MAGIC, ZSTD_WINDOW_LOG_MAX, xerial_block};
+use super::{XERIAL_HEADER, XERIAL_MAGIC, ZSTD_WINDOW_LOG_MAX, xerial_block};
 use crate::header::Codec;
 
 const LZ4_MAGIC: [u8; 4] = 0x184d_2204_u32.to_le_bytes();
@@ -16,10 +16,11 @@ const LZ4_UNCOMPRESSED_BLOCK: u32 = 1 << 31;
 
 const ZSTD_SINGLE_SEGMENT: u8 = 1 << 5;
 
-/// Whether every mainstream consumer reads this framing. If not, the batch must be recompressed.
+/// Returns whether every mainstream consumer can read the codec framing of `body`. If not, the
+/// batch must be recompressed.
 ///
 /// # Errors
-/// The reason to reject the batch.
+/// Returns the reason if the batch must be rejected.
 pub(crate) fn is_portable(codec: Codec, body: &[u8]) -> Result<bool, &'static str> {
     match codec {
         // Only the decoder can find the end of a gzip member: see `Decoded::is_single_stream`.
@@ -30,9 +31,10 @@ pub(crate) fn is_portable(codec: Codec, body: &[u8]) -> Result<bool, &'static st
     }
 }
 
-/// A raw block, or the framing as snappy-java writes it: version 1, with data in every block.
+/// Returns whether `body` is a raw Snappy block, or snappy-java framing version 1 without empty
+/// blocks.
 fn snappy(body: &[u8]) -> bool {
-    let Some(mut rest) = body.strip_prefix(XERIAL_HEAD) else {
+    let Some(mut rest) = body.strip_prefix(XERIAL_HEADER) else {
         return !body.starts_with(XERIAL_MAGIC);
     };
     while let Ok((block, after)) = xerial_block(rest) {
@@ -44,7 +46,8 @@ fn snappy(body: &[u8]) -> bool {
     true
 }
 
-/// Exactly one complete frame of independent blocks, which is all that the Java client reads.
+/// Requires exactly one complete LZ4 frame of independent blocks, the only form that the Java
+/// client reads.
 fn lz4(body: &[u8]) -> Result<(), &'static str> {
     const TRUNCATED: &str = "the lz4 frame is truncated";
     let Some([flags, _block_size, rest @ ..]) = body.strip_prefix(&LZ4_MAGIC) else {
@@ -68,13 +71,15 @@ fn lz4(body: &[u8]) -> Result<(), &'static str> {
     }
 }
 
-/// Frames of RFC 8878, and portable if there is only one. Our decoder also knows older formats.
+/// Requires standard zstd frames (RFC 8878), although our decoder also accepts legacy formats.
+/// Returns whether there is exactly one frame, the only portable form.
 fn zstd(mut rest: &[u8]) -> Result<bool, &'static str> {
     let mut frames = 0;
     while !rest.is_empty() {
         match *rest {
             [0x28, 0xb5, 0x2f, 0xfd, flags, window, ..] => {
-                // The descriptor is an exponent above 2^10, then three bits of mantissa.
+                // The zstd window descriptor holds log2 of the size minus 10, then three bits of
+                // mantissa.
                 let window_max = (ZSTD_WINDOW_LOG_MAX - 10) << 3;
                 if flags & ZSTD_SINGLE_SEGMENT == 0 && u32::from(window) > window_max {
                     return Err("the zstd window is larger than 128 MiB");

@@ -8,7 +8,9 @@ use std::io::{self, BufRead, BufReader, Read};
 use flate2::bufread::GzDecoder;
 use zstd::zstd_safe::{DCtx, ResetDirective};
 
-use super::{XERIAL_HEAD, XERIAL_MAGIC, ZSTD_WINDOW_LOG_MAX, unpacked_max, xerial_block};
+use super::{
+    XERIAL_HEADER, XERIAL_MAGIC, ZSTD_WINDOW_LOG_MAX, max_decompressed_bytes, xerial_block,
+};
 use crate::header::Codec;
 
 /// A thread keeps its zstd context up to this size, enough for a window of 8 MiB.
@@ -19,7 +21,7 @@ thread_local! {
     static ZSTD: Cell<Option<DCtx<'static>>> = const { Cell::new(None) };
 }
 
-/// Decompressed bytes. A read fails where the codec finds an error.
+/// A stream of decompressed bytes. Codec errors surface as read errors.
 pub(crate) trait Decoded: BufRead {
     /// False once a second gzip member has begun: librdkafka silently ignores all but the first.
     fn is_single_stream(&self) -> bool {
@@ -96,7 +98,7 @@ impl Read for GzipMembers<'_> {
     }
 }
 
-/// Snappy, block by block.
+/// A reader that decompresses Snappy one block at a time.
 struct SnappyBlocks<'a> {
     rest: &'a [u8],
     is_framed: bool,
@@ -108,7 +110,7 @@ struct SnappyBlocks<'a> {
 impl SnappyBlocks<'_> {
     fn new(bytes: &[u8], max_bytes: usize) -> io::Result<SnappyBlocks<'_>> {
         let is_framed = bytes.starts_with(XERIAL_MAGIC);
-        let start = if is_framed { XERIAL_HEAD.len() } else { 0 };
+        let start = if is_framed { XERIAL_HEADER.len() } else { 0 };
         Ok(SnappyBlocks {
             rest: bytes.get(start..).ok_or(io::ErrorKind::UnexpectedEof)?,
             is_framed,
@@ -128,7 +130,7 @@ impl SnappyBlocks<'_> {
             return Err(io::ErrorKind::FileTooLarge.into());
         }
         // Do not allocate for a size that the block cannot hold.
-        if size > unpacked_max(Codec::Snappy, block.len()) {
+        if size > max_decompressed_bytes(Codec::Snappy, block.len()) {
             return Err(snap::Error::Header.into());
         }
         self.block.resize(size, 0);
