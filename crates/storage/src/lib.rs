@@ -55,5 +55,5 @@ pub use files::{Access, DiskSpace, Entry, File, Files, Lock, OsFiles};
 pub use log::{Appended, DeletedSegment, FlushDone, FlushJob, Log, Recovery};
 pub use log_dir::{DirOwner, Disposal, LogDir, OpenedDir, PartitionMarks, Stray};
 pub use patience::without_waiting;
-pub use producers::{ActiveProducer, SequenceChecks, SequenceVerdict};
+pub use producers::{ActiveProducer, SequenceVerdict};
 pub use reader::{Damage, LogReader, LogScrub, LogSlice};

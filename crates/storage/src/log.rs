@@ -23,7 +23,7 @@ use crate::dir_state::{DirState, FlushedMark};
 use crate::epoch_cache::EpochCache;
 use crate::error::{DiskError, LogError};
 use crate::producer_snapshot;
-use crate::producers::{ActiveProducer, Producers, SequenceChecks, SequenceVerdict};
+use crate::producers::{ActiveProducer, Producers, SequenceVerdict};
 use crate::reader::{LogReader, Shared, Snapshot};
 use crate::segment::Segment;
 
@@ -159,8 +159,8 @@ impl Log {
     }
 
     /// Number of segments.
-    #[must_use]
-    pub fn segment_count(&self) -> usize {
+    #[cfg(test)]
+    pub(crate) fn segment_count(&self) -> usize {
         self.sealed.len() + 1
     }
 
@@ -204,12 +204,6 @@ impl Log {
         self.producers.contains(producer_id)
     }
 
-    /// Judges several batches that will be appended in one call.
-    #[must_use]
-    pub fn sequence_checks(&self) -> SequenceChecks<'_> {
-        SequenceChecks::new(&self.producers, self.log_end_offset())
-    }
-
     /// The idempotent producers known here.
     #[must_use]
     pub fn producers(&self) -> Vec<ActiveProducer> {
@@ -217,8 +211,8 @@ impl Log {
     }
 
     /// Number of idempotent producers known here.
-    #[must_use]
-    pub fn producer_count(&self) -> usize {
+    #[cfg(test)]
+    pub(crate) fn producer_count(&self) -> usize {
         self.producers.len()
     }
 

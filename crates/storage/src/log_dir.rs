@@ -154,12 +154,4 @@ impl LogDir {
             .state
             .read("stat", path, self.state.files.space(path))?)
     }
-
-    /// Bytes that may still be written.
-    ///
-    /// # Errors
-    /// The file system does not say.
-    pub fn usable_bytes(&self) -> Result<u64, LogDirError> {
-        Ok(self.space()?.usable_bytes)
-    }
 }

@@ -11,7 +11,7 @@ use ottla_types::Offset;
 use super::{Bad, Damage, Interrupted, LogReader, LogSlice, Snapshot};
 use crate::error::ReadError;
 use crate::files::{File, is_unreadable, read_full_at};
-use crate::scan::{HeadScan, LOOKUP_CHUNK, ScanError};
+use crate::scan::{HeadScan, LOOKUP_CHUNK};
 use crate::segment::Segment;
 
 /// Read at a time of what is checked before it is sent: little enough to stay in the processor's caches.
@@ -74,8 +74,12 @@ impl LogReader {
                 check.push(buffer.get(..read).unwrap_or_default(), &mut found);
                 at += read;
             }
-            if let Some(next) = next_base(snapshot, slice).map_err(ScanError::Io)? {
-                check.end_at(next.get(), &mut found);
+            // Inside a segment, `locate` has already compared the last batch with the next one.
+            let segment = snapshot.segment_in(slice.segment, &slice.file);
+            if let Some(end) = segment.map(|segment| segment.end())
+                && slice.position + slice.len as u64 >= end.position
+            {
+                check.end_at(end.offset.get(), &mut found);
             }
             let Some(first) = found.into_iter().next() else {
                 return Ok(slice.clone());
@@ -98,21 +102,6 @@ impl LogReader {
             })
         })
     }
-}
-
-/// Where the batch begins that follows a slice, as far as it is in the same segment, else where that
-/// ends; `None` of a segment that is no more.
-fn next_base(snapshot: &Snapshot, slice: &LogSlice) -> io::Result<Option<Offset>> {
-    let Some(segment) = snapshot.segment_in(slice.segment, &slice.file) else {
-        return Ok(None);
-    };
-    let (end, position) = (segment.end(), slice.position + slice.len as u64);
-    let mut head = [0; size_of::<i64>()];
-    if position >= end.position {
-        return Ok(Some(end.offset));
-    }
-    let read = slice.read_at(slice.len, &mut head)?;
-    Ok((read == head.len()).then(|| Offset::saturating(i64::from_be_bytes(head))))
 }
 
 impl LogScrub {

@@ -353,38 +353,6 @@ fn sequences_wrap_after_the_largest() {
 }
 
 #[test]
-fn batches_of_one_append_are_judged_together() {
-    let mut rig = Rig::new(config());
-    write(&mut rig, 1, 0, 0, 5);
-    let batches: Vec<_> = [(1, 5), (2, 0), (1, 10), (2, 5)]
-        .iter()
-        .map(|(id, sequence)| idempotent(*id, 0, *sequence, 5))
-        .collect();
-    let mut checks = rig.log.sequence_checks();
-    for batch in &batches {
-        let header = BatchHeader::parse(batch).unwrap();
-        assert_eq!(checks.check(&header), SequenceVerdict::New);
-    }
-    // A retry within the same append gets the place that the first will have.
-    let retry = BatchHeader::parse(&batches[2]).unwrap();
-    let expected = SequenceVerdict::Duplicate {
-        base_offset: offset(15),
-        last_offset: offset(19),
-        timestamp: NOW.0,
-    };
-    assert_eq!(checks.check(&retry), expected);
-    let gap = BatchHeader::parse(&idempotent(1, 0, 20, 5)).unwrap();
-    assert_eq!(
-        checks.check(&gap),
-        SequenceVerdict::OutOfOrder { expected: 15 }
-    );
-    rig.log
-        .append_many_as_leader(batches, epoch(0), NOW)
-        .unwrap();
-    assert_eq!(rig.log.check_sequence(&retry), expected);
-}
-
-#[test]
 fn x17_producers_are_bounded_and_expire() {
     let bounded = LogConfig {
         producer_ids_max: 100,

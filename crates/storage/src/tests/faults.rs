@@ -133,7 +133,7 @@ fn p23_reads_go_on_while_the_disk_is_full() {
     // A flush needs no space.
     rig.flush();
     assert_eq!(rig.log.flushed_offset(), offset(40));
-    assert_eq!(rig.dir.usable_bytes().unwrap(), 0);
+    assert_eq!(rig.dir.space().unwrap().usable_bytes, 0);
 }
 
 #[test]
