@@ -1,7 +1,7 @@
-//! The newest segment, as its writer sees it.
+//! The writer's state for the active segment.
 //!
-//! Bytes go to the file, then entries to the indexes in memory, then the end is published; the
-//! index files are written behind, in pieces, because they can be rebuilt.
+//! An append writes the batches to the file, adds in-memory index entries, and then publishes the
+//! new end to readers. The index files are written lazily, because they can be rebuilt.
 
 mod index_files;
 
@@ -19,24 +19,24 @@ use crate::dir_state::DirState;
 use crate::error::DiskError;
 use crate::files::{Access, File, write_all_at, write_bytes_at};
 use crate::index::{
-    IndexFiles, Indexes, KnownEntries, MemoryIndexes, OFFSET_ENTRY, OffsetEntry, TIME_ENTRY,
+    IndexFiles, Indexes, MemoryIndexes, OFFSET_ENTRY, OffsetEntry, StoredEntries, TIME_ENTRY,
     TimeEntry,
 };
 use crate::names;
-use crate::scan::{HeadScan, LOOKUP_CHUNK, SCAN_CHUNK, ScanError};
+use crate::scan::{HeaderScan, LOOKUP_CHUNK, SCAN_CHUNK, ScanError};
 use crate::segment::{Segment, SegmentEnd};
 
-/// Index entries are written to their files so many at a time.
-const ENTRIES_BEHIND: usize = 64;
+/// Number of index entries buffered in memory before they are written to the index files.
+const BUFFERED_ENTRIES_MAX: usize = 64;
 
-/// Greatest timestamp so far and the end of its batch.
+/// The segment's largest timestamp and the last offset of the batch that contains it.
 #[derive(Clone, Copy, Debug)]
-struct Latest {
+struct MaxTimestamp {
     timestamp: i64,
     offset: Offset,
 }
 
-/// A segment file found on disk, good up to `size`.
+/// An existing segment file whose first `size` bytes are valid.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct FoundSegment<'a> {
     pub(crate) base_offset: Offset,
@@ -44,14 +44,14 @@ pub(crate) struct FoundSegment<'a> {
     pub(crate) size: u64,
 }
 
-/// Batches that are about to be written to a segment, and not noted yet.
+/// Size and count of the batches queued for the next write to the active segment.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Pending {
     pub(crate) bytes: u64,
     pub(crate) batches: usize,
 }
 
-/// The writer's half of the newest segment.
+/// The writable state of a log's newest segment.
 #[derive(Debug)]
 pub(crate) struct ActiveSegment {
     pub(crate) segment: Arc<Segment>,
@@ -60,15 +60,15 @@ pub(crate) struct ActiveSegment {
     indexes: Arc<MemoryIndexes>,
     end: SegmentEnd,
     created: WallClockMs,
-    /// Greatest timestamp of the first batch.
+    /// Max timestamp of the segment's first batch, used for time-based rolling.
     first_timestamp: Option<i64>,
-    latest: Option<Latest>,
+    latest: Option<MaxTimestamp>,
     /// Bytes appended since the last index entry.
     unindexed_bytes: u64,
     offsets_written: usize,
     times_written: usize,
     index_files: [Option<Arc<dyn File>>; 2],
-    /// There is room on the disk for more than was written.
+    /// Whether disk space beyond the written size is preallocated.
     allocated: bool,
 }
 
@@ -80,12 +80,12 @@ impl ActiveSegment {
         base_offset: Offset,
         now: WallClockMs,
     ) -> Result<ActiveSegment, DiskError> {
-        state.refuse_if_failed()?;
+        state.ensure_online()?;
         for suffix in [names::OFFSET_INDEX, names::TIME_INDEX, names::TXN_INDEX] {
             state.remove_file(&dir.join(names::segment_file(base_offset, suffix)))?;
         }
         let path = dir.join(names::segment_file(base_offset, names::LOG));
-        let file = state.read("create", &path, state.files.open(&path, Access::Replace))?;
+        let file = state.check_read("create", &path, state.files.open(&path, Access::Replace))?;
         let end = SegmentEnd {
             position: 0,
             offset: base_offset,
@@ -93,7 +93,7 @@ impl ActiveSegment {
         Ok(ActiveSegment::new(state, dir, base_offset, file, end, now))
     }
 
-    /// A segment whose batches are taken in one by one with [`ActiveSegment::note`].
+    /// Wraps an open segment file. Register its batches with [`ActiveSegment::index_batch`].
     pub(crate) fn new(
         state: &Arc<DirState>,
         dir: &Path,
@@ -121,24 +121,26 @@ impl ActiveSegment {
         }
     }
 
-    /// Takes room on the disk for the whole segment, where that can be done: the file then grows
-    /// without asking for more. Its size stays what was written, so nobody reads beyond that.
+    /// Preallocates `bytes` of disk space if the file system supports it. The file size does not
+    /// change, so readers never see the unwritten part.
     pub(crate) fn allocate(&mut self, bytes: u64) {
         if !self.allocated {
-            let taken = self.segment.file.allocate(bytes);
-            if let Err(error) = &taken {
+            let result = self.segment.file.allocate(bytes);
+            if let Err(error) = &result {
                 tracing::debug!(path = %self.path(names::LOG).display(), %error, "preallocate");
             }
-            self.allocated = taken.is_ok();
+            self.allocated = result.is_ok();
         }
     }
 
-    /// Gives back what was taken for records that never came.
-    fn give_back_room(&mut self) {
+    /// Releases unused preallocated space.
+    fn release_preallocated(&mut self) {
         if std::mem::take(&mut self.allocated) {
-            let cut = self.segment.file.set_size(self.end.position);
-            // An error has failed the directory, which every later call finds out.
-            let _ = self.state.written("truncate", &self.path(names::LOG), cut);
+            let result = self.segment.file.set_size(self.end.position);
+            // An I/O error takes the log directory offline, so later calls will report it.
+            let _ = self
+                .state
+                .check_write("truncate", &self.path(names::LOG), result);
         }
     }
 
@@ -150,7 +152,7 @@ impl ActiveSegment {
         self.end
     }
 
-    /// Whether the segment must be sealed before a batch comes in, behind what is `pending`.
+    /// Returns whether the log must roll before this batch is appended after the `pending` batches.
     pub(crate) fn must_roll(
         &self,
         config: &LogConfig,
@@ -169,24 +171,24 @@ impl ActiveSegment {
             || (pending.bytes == 0 && self.is_old(config, header.max_timestamp, now))
     }
 
-    /// Whether a segment could take a batch of this size at all.
+    /// Returns whether a batch of this size fits in a segment of the maximum size.
     pub(crate) fn fits_any(size_bytes: usize) -> bool {
         size_bytes as u64 <= SEGMENT_BYTES_MAX
     }
 
     fn indexes_full(&self, config: &LogConfig, pending: Pending) -> bool {
         let bytes = config.segment_index_bytes as usize;
-        // Each entry stands for more bytes than the interval.
+        // At most one index entry is added per `index_interval_bytes + 1` bytes.
         let entry_bytes = u64::from(config.index_interval_bytes) + 1;
         let more = (self.unindexed_bytes + pending.bytes) / entry_bytes;
         let more = usize::try_from(more).map_or(pending.batches, |more| more.min(pending.batches));
-        // One slot stays free for the entry that sealing adds.
+        // Reserve one time index slot for the entry that is added when the segment is sealed.
         self.indexes.offset_count() + more >= (bytes / OFFSET_ENTRY).max(1)
             || self.indexes.time_count() + more + 1 >= (bytes / TIME_ENTRY).max(2)
     }
 
-    /// Whether the first batch is older than `segment.ms`, by the timestamps of the batches, or
-    /// where it has none by the clock.
+    /// Returns whether the segment is older than `segment.ms`. The age is `timestamp` minus the
+    /// first batch's timestamp or, if either is missing, the time since the segment was created.
     pub(crate) fn is_old(&self, config: &LogConfig, timestamp: i64, now: WallClockMs) -> bool {
         let age = match self.first_timestamp.filter(|first| *first >= 0) {
             Some(first) if timestamp >= 0 => timestamp.saturating_sub(first),
@@ -196,7 +198,7 @@ impl ActiveSegment {
         self.end.position > 0 && age > i64::try_from(limit).unwrap_or(i64::MAX)
     }
 
-    /// A share of the jitter that depends on the segment alone.
+    /// Returns this segment's roll jitter, derived deterministically from its path and base offset.
     fn jitter_ms(&self, config: &LogConfig) -> u64 {
         let jitter = config.segment_jitter_ms.min(config.segment_ms);
         if jitter == 0 {
@@ -210,8 +212,8 @@ impl ActiveSegment {
         u64::from(seed) % jitter
     }
 
-    /// Writes whole batches at the end of the file in one call. Whatever happens, the segment
-    /// still ends where it did: the batches count when they are noted.
+    /// Writes batches at the end of the file with a vectored write. The segment's logical end only
+    /// advances when they are passed to [`ActiveSegment::index_batch`].
     pub(crate) fn write(&self, batches: &[Bytes]) -> Result<(), DiskError> {
         let file = &*self.segment.file;
         let written = match batches {
@@ -223,17 +225,18 @@ impl ActiveSegment {
         };
         let Err(error) = written else { return Ok(()) };
         let path = self.path(names::LOG);
-        let judged = self.state.written("append", &path, Err(error));
-        if matches!(judged, Err(DiskError::NoSpace)) {
-            // S-7: the log ends at its last whole batch, on disk too.
+        let result = self.state.check_write("append", &path, Err(error));
+        if matches!(result, Err(DiskError::NoSpace)) {
+            // Remove the partial write, so that the file ends with a complete batch (S-7).
             self.state
-                .written("truncate", &path, file.set_size(self.end.position))?;
+                .check_write("truncate", &path, file.set_size(self.end.position))?;
         }
-        judged
+        result
     }
 
-    /// Takes in a batch that is in the file: index entries by Kafka's rule.
-    pub(crate) fn note(&mut self, header: &BatchHeader, interval_bytes: u32) {
+    /// Advances the segment end past a written batch, adding index entries every `interval_bytes`
+    /// as Kafka does.
+    pub(crate) fn index_batch(&mut self, header: &BatchHeader, interval_bytes: u32) {
         let last_offset = header.last_offset();
         if self.first_timestamp.is_none() {
             self.first_timestamp = Some(header.max_timestamp);
@@ -242,7 +245,7 @@ impl ActiveSegment {
             .latest
             .is_none_or(|latest| header.max_timestamp > latest.timestamp)
         {
-            self.latest = Some(Latest {
+            self.latest = Some(MaxTimestamp {
                 timestamp: header.max_timestamp,
                 offset: last_offset,
             });
@@ -261,7 +264,7 @@ impl ActiveSegment {
         self.end.offset = header.next_offset();
     }
 
-    /// The greatest timestamp so far.
+    /// Returns the largest timestamp in the segment.
     pub(crate) fn newest_timestamp(&self) -> Option<i64> {
         self.latest.map(|latest| latest.timestamp)
     }
@@ -280,7 +283,7 @@ impl ActiveSegment {
             .time_count()
             .checked_sub(1)
             .and_then(|at| self.indexes.time(at));
-        // Strictly growing in both.
+        // Time index entries must strictly increase in both timestamp and offset.
         let grows =
             last.is_none_or(|last| latest.timestamp > last.timestamp && relative > last.relative);
         if grows {
@@ -291,22 +294,24 @@ impl ActiveSegment {
         }
     }
 
-    /// Publishes what was noted, and writes index entries behind. A full disk only delays those.
+    /// Makes the appended batches visible to readers, and writes buffered index entries once there
+    /// are enough. On a full disk the entries stay buffered.
     pub(crate) fn publish(&mut self) {
         self.segment.publish_end(self.end);
-        if self.indexes.offset_count() - self.offsets_written >= ENTRIES_BEHIND {
-            // The index is a hint that can be rebuilt; a write error has failed the directory.
+        if self.indexes.offset_count() - self.offsets_written >= BUFFERED_ENTRIES_MAX {
+            // Errors can be ignored: indexes can be rebuilt, and a fatal error has already taken
+            // the log directory offline.
             let _ = self.write_indexes();
         }
     }
 
-    /// Opens a segment file that ends with a whole batch at `size`, with what is known of its
-    /// indexes; every batch that the entries do not cover is walked, and given to `each`.
+    /// Reopens an existing segment that ends on a batch boundary. Reuses the valid `known` index
+    /// entries and scans the batches after them to complete the indexes.
     pub(crate) fn reopen(
         state: &Arc<DirState>,
         dir: &Path,
         found: FoundSegment<'_>,
-        known: &KnownEntries,
+        known: &StoredEntries,
         interval_bytes: u32,
         created: WallClockMs,
     ) -> Result<ActiveSegment, ScanError> {
@@ -322,7 +327,7 @@ impl ActiveSegment {
         let mut active =
             ActiveSegment::new(state, dir, base_offset, Arc::clone(file), start, created);
         if size > 0 {
-            let mut scan = HeadScan::new(&**file, 0, size, LOOKUP_CHUNK);
+            let mut scan = HeaderScan::new(&**file, 0, size, LOOKUP_CHUNK);
             active.first_timestamp = scan.next()?.map(|found| found.header.max_timestamp);
         }
         let kept = known.checked_below(&**file, base_offset, size)?;
@@ -330,16 +335,16 @@ impl ActiveSegment {
             active.restore(&kept);
             active.end.position = u64::from(last.position);
         }
-        let mut scan = HeadScan::new(&**file, active.end.position, size, SCAN_CHUNK);
+        let mut scan = HeaderScan::new(&**file, active.end.position, size, SCAN_CHUNK);
         while let Some(found) = scan.next()? {
-            active.note(&found.header, interval_bytes);
+            active.index_batch(&found.header, interval_bytes);
         }
         active.segment.publish_end(active.end);
         Ok(active)
     }
 
-    /// Takes over index entries that are in the files already.
-    fn restore(&mut self, kept: &KnownEntries) {
+    /// Loads entries from the index files into the in-memory indexes.
+    fn restore(&mut self, kept: &StoredEntries) {
         for entry in &kept.offsets {
             self.indexes.push_offset(*entry);
         }
@@ -348,29 +353,28 @@ impl ActiveSegment {
         }
         self.offsets_written = kept.offsets.len();
         self.times_written = kept.times.len();
-        self.latest = kept.times.last().map(|entry| Latest {
+        self.latest = kept.times.last().map(|entry| MaxTimestamp {
             timestamp: entry.timestamp,
             offset: self.base_offset().plus(i64::from(entry.relative)),
         });
     }
 
-    /// The entries so far.
-    pub(crate) fn known_entries(&self) -> KnownEntries {
+    /// Returns the index entries that have been written to the index files.
+    pub(crate) fn stored_entries(&self) -> StoredEntries {
         let offsets = self.indexes.offset_count().min(self.offsets_written);
         let times = self.indexes.time_count().min(self.times_written);
-        let known = KnownEntries {
+        let known = StoredEntries {
             offsets: (0..offsets)
                 .filter_map(|at| self.indexes.offset(at))
                 .collect(),
             times: (0..times).filter_map(|at| self.indexes.time(at)).collect(),
         };
         if times < self.indexes.time_count() {
-            return known.without_untimed();
+            return known.limit_to_time_index();
         }
         known
     }
 
-    /// When the segment was created.
     pub(crate) fn created(&self) -> WallClockMs {
         self.created
     }
@@ -380,13 +384,14 @@ impl ActiveSegment {
             .join(names::segment_file(self.base_offset(), suffix))
     }
 
-    /// Adds the last time entry, writes the index files, and gives the segment as it will be read
-    /// from now on. If the index files cannot be written the entries stay in memory, and the files
-    /// go, so that the next start rebuilds them.
+    /// Adds the final time index entry, writes the index files and returns the read-only segment.
+    ///
+    /// If the index files cannot be written, the indexes stay in memory and the files are removed,
+    /// so that the next startup rebuilds them.
     pub(crate) fn seal(&mut self) -> Arc<Segment> {
-        // Where the index files cannot be written, this very segment is read on.
+        // Publish the final end, because readers keep this handle if the index write fails.
         self.segment.publish_end(self.end);
-        self.give_back_room();
+        self.release_preallocated();
         self.push_latest_time();
         if self.end.position == 0 {
             return Arc::clone(&self.segment);
@@ -408,22 +413,25 @@ impl ActiveSegment {
         Arc::new(Segment::new(self.base_offset(), file, indexes, self.end))
     }
 
-    /// A sealed segment has both files, however short: a missing one means "rebuild".
+    /// Creates both index files even if they are empty. A missing file triggers a rebuild at
+    /// startup.
     fn ensure_index_files(&mut self) -> Result<(), DiskError> {
         self.index_file(0, names::OFFSET_INDEX)?;
         self.index_file(1, names::TIME_INDEX).map(|_| ())
     }
 
-    /// Writes the indexes out and makes them and the batches durable, at a clean end.
+    /// Writes the buffered index entries, then fsyncs the segment and both indexes.
     pub(crate) fn sync_all(&mut self) -> Result<(), DiskError> {
         self.push_latest_time();
         self.ensure_index_files()?;
         self.write_indexes()?;
         let log = self.path(names::LOG);
-        self.state.synced("sync", &log, self.segment.file.sync())?;
+        self.state
+            .check_sync("sync", &log, self.segment.file.sync())?;
         for (which, suffix) in [(0, names::OFFSET_INDEX), (1, names::TIME_INDEX)] {
             if let Some(file) = &self.index_files[which] {
-                self.state.synced("sync", &self.path(suffix), file.sync())?;
+                self.state
+                    .check_sync("sync", &self.path(suffix), file.sync())?;
             }
         }
         Ok(())

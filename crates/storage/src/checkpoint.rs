@@ -8,7 +8,8 @@ use ottla_types::{Offset, PartitionIndex};
 /// Offsets by topic name and partition.
 pub(crate) type Offsets = BTreeMap<(String, PartitionIndex), Offset>;
 
-/// `version`, number of entries, then `topic partition offset` a line.
+/// Encodes a checkpoint: a version line, an entry count, then one `topic partition offset` line per
+/// entry.
 pub(crate) fn encode(offsets: &Offsets) -> Vec<u8> {
     let mut text = format!("0\n{}\n", offsets.len());
     for ((topic, partition), offset) in offsets {
@@ -18,7 +19,7 @@ pub(crate) fn encode(offsets: &Offsets) -> Vec<u8> {
     text.into_bytes()
 }
 
-/// Reads a checkpoint; `None` if it is damaged, and then nothing of it is believed.
+/// Parses a checkpoint file. Returns `None` if any part is malformed.
 pub(crate) fn decode(bytes: &[u8]) -> Option<Offsets> {
     let text = std::str::from_utf8(bytes).ok()?;
     let mut lines = text.lines();
@@ -44,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_checkpoint_reads_as_it_was_written() {
+    fn checkpoint_round_trips() {
         let mut offsets = Offsets::new();
         offsets.insert(("a".to_owned(), PartitionIndex(0)), Offset::saturating(5));
         offsets.insert(
@@ -57,8 +58,8 @@ mod tests {
     }
 
     #[test]
-    fn s3_a_damaged_checkpoint_says_nothing() {
-        for odd in [
+    fn s3_malformed_checkpoint_is_ignored() {
+        for malformed in [
             "",
             "1\n0\n",
             "0\n2\na 0 5\n",
@@ -66,7 +67,7 @@ mod tests {
             "0\n1\na 0 -5\n",
             "0\nx\n",
         ] {
-            assert_eq!(decode(odd.as_bytes()), None, "{odd:?}");
+            assert_eq!(decode(malformed.as_bytes()), None, "{malformed:?}");
         }
     }
 }

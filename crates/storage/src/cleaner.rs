@@ -35,35 +35,35 @@ use filter::Filter;
 use key_map::KeyMap;
 pub(crate) use replacement::Replacement;
 
-/// Most segments merged into one, which bounds the renames of a swap.
+/// Maximum number of segments merged into one, which bounds the renames of a swap.
 const MERGED_SEGMENTS_MAX: usize = 64;
 
-/// What a pass over a log would do at one moment.
+/// The offset range and urgency of a possible compaction pass.
 #[derive(Clone, Debug)]
 pub struct CleanPlan {
     /// Whether the dirty ratio, the maximum lag or an expired tombstone calls for a pass.
     pub is_due: bool,
-    /// Cleanable dirty bytes, as a percentage of those and the clean bytes.
+    /// Cleanable dirty bytes as a percentage of clean plus cleanable dirty bytes.
     pub dirty_percent: u64,
-    /// By how long the oldest dirty segment exceeds `max.compaction.lag.ms`.
+    /// Time by which the oldest dirty segment exceeds `max.compaction.lag.ms`.
     pub overdue_ms: u64,
     pub(crate) dirty: Range<Offset>,
     pub(crate) expire_until: Option<WallClockMs>,
     pub(crate) new_horizon: WallClockMs,
 }
 
-/// The resources of one pass.
+/// Memory and disk limits for one compaction pass.
 #[derive(Clone, Copy, Debug)]
 pub struct CleanLimits {
     /// Memory for the key map. Keys beyond it are left for the next pass.
     pub key_map_bytes: usize,
-    /// Bytes read in one step, but at least one batch.
+    /// Bytes read per compaction step. At least one batch is always read.
     pub io_buffer_bytes: usize,
-    /// The pass fails rather than leave less than this on the disk.
+    /// Minimum free disk space. The pass fails instead of going below it.
     pub free_bytes_min: u64,
 }
 
-/// The result of a step.
+/// The result of one step of a compaction pass.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CleanStep {
     /// More steps follow.
@@ -74,7 +74,7 @@ pub enum CleanStep {
     Done,
 }
 
-/// What a pass has done so far.
+/// Progress counters of a compaction pass.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CleanStats {
     /// Bytes read; the dirty range is read twice.
@@ -114,7 +114,7 @@ pub struct CleanPass {
     phase: Phase,
     /// The next offset to read.
     cursor: Offset,
-    /// `None` as long as the current segment is unchanged.
+    /// The output segment, or `None` while the current input segment needs no change.
     replacement: Option<Replacement>,
     stats: CleanStats,
 }
@@ -149,12 +149,13 @@ impl CleanPass {
         }
     }
 
-    /// Does the next piece of work.
+    /// Runs the next bounded step of the compaction pass.
     ///
     /// # Errors
-    /// The pass is over. The log is intact, and keeps the segments that were swapped in.
+    /// Any error ends the pass. The log is intact and keeps the segments that were already swapped
+    /// in.
     pub fn step(&mut self) -> Result<CleanStep, CleanError> {
-        self.target.shared.state.refuse_if_failed()?;
+        self.target.shared.state.ensure_online()?;
         let has_more = self.cursor < self.filter.dirty.end;
         match self.phase {
             Phase::Map if has_more => self.map_chunk()?,
@@ -173,26 +174,27 @@ impl CleanPass {
         Ok(CleanStep::Continue)
     }
 
-    /// The work done so far.
+    /// Returns the progress counters.
     #[must_use]
     pub fn stats(&self) -> CleanStats {
         self.stats
     }
 
-    /// Whether the key map filled up before the end of the dirty range.
+    /// Returns whether the key map filled up before the end of the dirty range.
     #[must_use]
     pub fn is_partial(&self) -> bool {
         self.filter.dirty.end < self.planned_end
     }
 
-    /// Removes the temporary files of the pass. What it cannot remove, the next start does.
+    /// Removes the temporary files of the pass. If that fails, the next startup removes them.
     pub fn close(mut self) {
         if let Err(error) = self.remove_replaced() {
             tracing::warn!(dir = %self.target.shared.dir.display(), %error, "remove temporary files of the cleaner");
         }
     }
 
-    /// The replacement that awaits its swap. The caller must perform the swap or close the pass.
+    /// Returns the compacted segment that is ready to be swapped in, if any. The caller must
+    /// perform the swap or close the pass.
     pub(crate) fn take_swap(&mut self) -> Option<&Replacement> {
         (self.phase == Phase::AwaitSwap).then(|| self.phase = Phase::RemoveReplaced)?;
         self.replacement.as_ref()
@@ -253,7 +255,8 @@ impl CleanPass {
         Ok(())
     }
 
-    /// Starts the segment again, this time with an output.
+    /// Creates an output segment and rewinds to the start of `segment`, which turned out to need
+    /// rewriting.
     fn begin_replacement(&mut self, segment: Arc<Segment>) -> Result<(), CleanError> {
         self.cursor = segment.base_offset.max(self.target.log_start_offset);
         let CleanTarget { shared, config, .. } = &self.target;
@@ -262,7 +265,7 @@ impl CleanPass {
         Ok(())
     }
 
-    /// The segment after `current`, if it can go into the same replacement.
+    /// Returns the segment after `current` if it can be merged into the same output segment.
     fn segment_to_merge(&self, current: &Arc<Segment>) -> Result<Option<Arc<Segment>>, CleanError> {
         if self.cursor >= self.filter.dirty.end {
             return Ok(None);
@@ -272,9 +275,11 @@ impl CleanPass {
             Some(replacement) => (&replacement.inputs[..], replacement.size_bytes()),
             None => (std::slice::from_ref(current), current.size_bytes()),
         };
-        // Without the slack a nearly empty output could never take in a full segment.
+        // Allow 1/8 over `segment.bytes`, so that a nearly empty output can merge with a full
+        // segment.
         let bytes_max = (config.segment_bytes_max() / 8 * 9).min(SEGMENT_BYTES_MAX / 4 * 3);
-        // Retention goes by a segment's newest record, so merging without end would defeat it.
+        // Time-based retention uses a segment's newest timestamp, so unlimited merging would keep
+        // old records forever.
         let within_retention = config
             .retention_ms
             .filter(|_| config.cleanup_delete)
@@ -344,7 +349,7 @@ impl CleanPass {
         }
     }
 
-    /// Moves the cursor past a batch, if the cleaner may act on it.
+    /// Moves the cursor past a batch. Fails for transactional batches, which cannot be compacted.
     fn advance<'a>(
         &mut self,
         batch: Result<(BatchHeader, &'a [u8]), BatchError>,
@@ -362,7 +367,7 @@ impl CleanPass {
 
     fn missing_batch(&self, segment: &Segment) -> CleanError {
         let reader = LogReader::new(Arc::clone(&self.target.shared));
-        reader.note_met(
+        reader.report_damage(
             segment.base_offset,
             self.cursor,
             0,

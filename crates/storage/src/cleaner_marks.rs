@@ -1,4 +1,4 @@
-//! What compaction has done to a log, as three offsets, and the file that keeps them (ADR 13).
+//! Three offsets that describe how far a log is compacted, and the file that stores them (ADR 13).
 
 use std::path::Path;
 
@@ -6,14 +6,14 @@ use bytes::{Buf, BufMut};
 
 use ottla_types::{Offset, WallClockMs};
 
-use crate::dir_state::read_of_one;
+use crate::dir_state::check_partition_read;
 use crate::error::DiskError;
 use crate::files::{Files, is_unreadable, read_small_file};
 use crate::names;
 
 /// Magic and version of the file.
 const PREFIX: &[u8; 6] = b"OTCM\0\x01";
-/// Prefix, three offsets, a timestamp, CRC-32C.
+/// File size: magic and version, three offsets, a timestamp and a CRC-32C.
 const FILE_BYTES: usize = PREFIX.len() + 4 * 8 + 4;
 
 /// How far a log is compacted: `purged <= clean <= touched`, all zero if it never was.
@@ -25,18 +25,19 @@ pub struct CleanerMarks {
     pub purged: Offset,
     /// A key whose latest record is below this offset has no older record in the log.
     pub clean: Offset,
-    /// Records may be missing below this offset, and nowhere else.
+    /// Compaction may have removed records only below this offset.
     pub touched: Offset,
 }
 
 impl CleanerMarks {
-    /// Whether a log with these marks that ends at `end` may hold a value whose tombstone `source`
-    /// has removed. Such a log cannot be continued from `source`.
+    /// Returns whether a log with these marks, ending at `end`, may hold a value whose tombstone
+    /// the `source` replica has already removed. Replicating from `source` would resurrect that
+    /// key.
     pub(crate) fn may_miss_tombstones(self, end: Offset, source: CleanerMarks) -> bool {
         source.purged > end.max(self.clean)
     }
 
-    /// The marks of this log once it is continued at `end` with batches from `source`.
+    /// Returns this log's compaction marks after it replicates from `source`, starting at `end`.
     pub(crate) fn continued_from(self, end: Offset, source: CleanerMarks) -> CleanerMarks {
         let inherit = |own: Offset, other: Offset| if other > end { own.max(other) } else { own };
         let clean = self.clean.min(source.clean.max(end));
@@ -47,7 +48,7 @@ impl CleanerMarks {
         }
     }
 
-    /// The marks of this log once its history from `end` on is replaced.
+    /// Returns the compaction marks capped at `end`, for a log that is rewritten from that offset.
     pub(crate) fn limited_to(self, end: Offset) -> CleanerMarks {
         CleanerMarks {
             purged: self.purged.min(end),
@@ -66,7 +67,8 @@ pub(crate) struct CleanerCheckpoint {
 }
 
 impl CleanerCheckpoint {
-    /// Reads the file of a partition directory; `None` if it is damaged.
+    /// Reads a partition's `cleaner-marks` file. Returns the default if it is missing, and `None`
+    /// if it is corrupt.
     pub(crate) fn read(files: &dyn Files, dir: &Path) -> Result<Option<Self>, DiskError> {
         let path = dir.join(names::CLEANER_MARKS);
         match read_small_file(files, &path, FILE_BYTES) {
@@ -77,7 +79,7 @@ impl CleanerCheckpoint {
             {
                 Ok(None)
             }
-            Err(error) => read_of_one("read", &path, Err(error)),
+            Err(error) => check_partition_read("read", &path, Err(error)),
         }
     }
 

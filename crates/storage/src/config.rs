@@ -1,22 +1,22 @@
-//! What a topic's configuration means for its logs.
+//! The topic configuration that applies to a partition log.
 
 use ottla_records::TimestampType;
 
 /// Positions within a segment are 31 bits wide in Kafka's index files.
 pub(crate) const SEGMENT_BYTES_MAX: u64 = i32::MAX as u64;
 
-/// Settings of one log, each named as the topic's key.
+/// The settings of one log. Fields are named after Kafka's topic config keys.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LogConfig {
-    /// A segment rolls before it would grow beyond this; a larger batch is refused.
+    /// Maximum segment size. A larger batch is rejected.
     pub segment_bytes: u64,
     /// A segment rolls when its first batch is older than this.
     pub segment_ms: u64,
-    /// Up to this much is taken off `segment_ms`, so that logs do not all roll at once.
+    /// Maximum jitter subtracted from `segment_ms`, so that logs do not all roll at the same time.
     pub segment_jitter_ms: u64,
-    /// An index entry for so many bytes.
+    /// Number of log bytes between two index entries.
     pub index_interval_bytes: u32,
-    /// A segment rolls when its index has grown to this.
+    /// Maximum index size. The segment rolls when an index is full.
     pub segment_index_bytes: u32,
     /// Whether `cleanup.policy` contains `delete`: only then does retention apply.
     pub cleanup_delete: bool,
@@ -26,28 +26,28 @@ pub struct LogConfig {
     pub retention_ms: Option<u64>,
     /// The oldest segments beyond this total are deleted; `None` keeps them.
     pub retention_bytes: Option<u64>,
-    /// 1 is mode `ack`: only flushed offsets count. Larger is mode `page`.
+    /// `flush.messages`. 1 selects flush mode `ack`, which acknowledges records only after fsync.
+    /// Larger values select flush mode `page`, which acknowledges from the page cache.
     pub flush_messages: u64,
-    /// How long data may stay unflushed in mode `page`.
+    /// `flush.ms`: how long data may stay in the page cache without an fsync.
     pub flush_ms: u64,
     /// The largest batch that may be produced.
     pub max_message_bytes: u32,
-    /// Whose clock the timestamps are.
+    /// `message.timestamp.type`.
     pub timestamp_type: TimestampType,
-    /// An idempotent producer is forgotten so long after this process last saw it write.
+    /// Idle time after which an idempotent producer's state expires.
     pub producer_id_expiration_ms: u64,
-    /// How many idempotent producers are remembered; beyond, the longest silent are forgotten.
+    /// Maximum number of idempotent producers tracked. The least recently active are evicted first.
     pub producer_ids_max: usize,
-    /// After so many appended bytes a flush takes a snapshot of the producers along, so that the
-    /// next start replays no more than that (S-12).
+    /// Bytes appended between producer state snapshots, which bounds the replay at startup (S-12).
     pub producer_snapshot_bytes: u64,
-    /// Whether a segment takes room on the disk for all of itself when its first record comes.
+    /// Whether to preallocate disk space for a whole segment on its first append.
     pub preallocate: bool,
     /// How long files of deleted segments stay on disk, for readers that still hold them.
     pub file_delete_delay_ms: u64,
 }
 
-/// When a compacted log is cleaned.
+/// Settings that control when a compacted log is cleaned.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct CompactionConfig {
     /// `min.cleanable.dirty.ratio`, from 0 to 1: a pass starts when the dirty share exceeds it.
@@ -87,7 +87,7 @@ impl Default for LogConfig {
 }
 
 impl LogConfig {
-    /// Whether only flushed offsets count as stored (mode `ack`).
+    /// Returns whether records are acknowledged only after fsync (flush mode `ack`).
     #[must_use]
     pub fn counts_flushed_only(&self) -> bool {
         self.flush_messages <= 1

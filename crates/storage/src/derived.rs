@@ -1,12 +1,12 @@
-//! Writing the files that are derived from a log, from whichever thread: the epoch list and the
+//! Thread-safe writing of the files derived from a log: the leader epoch checkpoint and the
 //! producer snapshots.
 //!
 //! # Invariants
-//! * An older epoch list never replaces a newer one, whatever order the writers run in.
-//! * A snapshot of before a truncation is never written after it: the generation is checked under
-//!   the lock that the truncation takes.
-//! * A snapshot is written only after the epochs below it are: recovery learns later epochs from
-//!   the batches that it walks from there.
+//! * An older epoch checkpoint never replaces a newer one, regardless of thread scheduling.
+//! * A snapshot taken before a truncation is never written after it. The log generation is checked
+//!   under the lock that truncation takes.
+//! * The epoch checkpoint is written before a snapshot, because recovery only discovers epochs in
+//!   the batches after the snapshot.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ pub(crate) struct PendingSnapshot {
     pub(crate) producers: Producers,
 }
 
-/// An epoch list, encoded, waiting to be written.
+/// An encoded leader epoch checkpoint waiting to be written.
 #[derive(Clone, Debug)]
 pub(crate) struct PendingEpochs {
     pub(crate) version: u64,
@@ -42,7 +42,7 @@ struct Written {
     log_deleted: bool,
 }
 
-/// The derived files of one log.
+/// Serializes writes to one log's leader epoch checkpoint and producer snapshots.
 #[derive(Debug)]
 pub(crate) struct DerivedFiles {
     dir: PathBuf,
@@ -63,8 +63,8 @@ impl DerivedFiles {
         }
     }
 
-    /// The log's directory is about to go. Once this has returned nothing is written by that name
-    /// any more: it may be that of another log by then.
+    /// Blocks all further writes to the partition directory. Call it before deleting the directory,
+    /// because a new log may reuse the path.
     pub(crate) fn retire(&self) {
         self.written.lock().log_deleted = true;
     }
@@ -73,8 +73,8 @@ impl DerivedFiles {
         self.written.lock().log_deleted
     }
 
-    /// Runs `action`, which may use the directory's path, unless the log was retired or has left
-    /// `generation`. Neither can happen while it runs.
+    /// Runs `action` unless the log has been closed, deleted, or truncated since `generation`. The
+    /// lock prevents these changes while `action` uses the partition directory.
     pub(crate) fn while_current<T>(
         &self,
         generation: Option<u64>,
@@ -85,12 +85,12 @@ impl DerivedFiles {
             .then(action)
     }
 
-    /// Sets the version that the list found on disk has.
+    /// Sets the version number of the leader epoch checkpoint that is already on disk.
     pub(crate) fn set_epochs_version(&self, version: u64) {
         self.written.lock().epochs_version = version;
     }
 
-    /// From now on only snapshots of `generation` are written.
+    /// Switches to a new log generation. Pending snapshots of earlier generations are not written.
     pub(crate) fn enter_generation(&self, generation: u64) {
         self.written.lock().generation = generation;
     }
@@ -117,12 +117,12 @@ impl DerivedFiles {
             return Ok(());
         }
         let path = |suffix| self.dir.join(names::segment_file(snapshot.offset, suffix));
-        // Not synced: acknowledgements wait for this, and one that is torn fails its checksum.
+        // Skip the fsync, which would delay produce responses. A torn snapshot fails its checksum.
         self.state.replace_derived(&path(names::PRODUCERS), &ours)?;
         self.state.replace_derived(&path(names::SNAPSHOT), &kafka)
     }
 
-    /// Removes the snapshot of an offset.
+    /// Removes both producer snapshot files for `offset`.
     pub(crate) fn remove_snapshot(&self, offset: Offset) -> Result<(), DiskError> {
         let path = |suffix| self.dir.join(names::segment_file(offset, suffix));
         self.state.remove_file(&path(names::SNAPSHOT))?;

@@ -1,12 +1,12 @@
-//! What all logs of one directory share: the file system, whether it failed, and how far each log
-//! is flushed and where it starts.
+//! State shared by all logs of a log directory: the file system, the failure flag, and each log's
+//! flushed offset and log start offset.
 //!
 //! # Invariants
-//! * Once failed, failed for good in this process (S-6): nothing is written any more.
-//! * A recovery point is never checkpointed above what its log knows to be flushed *now*: a
-//!   truncation lowers that first (S-4).
-//! * A log start is checkpointed as it is *now*: what was collected before it moved cannot bring
-//!   back a start that was told.
+//! * A failed directory stays offline until the process restarts, and accepts no writes (S-6).
+//! * A checkpointed recovery point never exceeds the log's current flushed offset, which truncation
+//!   lowers first (S-4).
+//! * Checkpoints use the current log start offset, so a stale value cannot undo an acknowledged
+//!   DeleteRecords.
 
 use std::collections::HashMap;
 use std::io;
@@ -23,23 +23,24 @@ use crate::error::DiskError;
 use crate::files::{Access, CachedFiles, Files, is_no_space, is_too_many_files, write_bytes_at};
 use crate::names;
 
-/// `EIO` of Linux.
+/// Linux errno for an I/O error.
 const EIO: i32 = 5;
-/// `EROFS`: what a file system becomes whose device fails.
+/// Linux errno for a read-only file system, the usual result of a device failure.
 const EROFS: i32 = 30;
 
-/// How far one open log is flushed and where it starts, for whoever writes checkpoints.
+/// The current flushed offset and log start offset of an open log, read by the checkpoint writer.
 #[derive(Debug)]
-pub(crate) struct FlushedMark {
+pub(crate) struct LiveOffsets {
     flushed: AtomicI64,
     log_start: AtomicI64,
-    /// Whether only flushed offsets count (mode `ack`), which then bounds the high watermark too.
+    /// Whether the log fsyncs before acknowledging. If so, its checkpointed high watermark is
+    /// capped at the flushed offset.
     counts_flushed_only: AtomicBool,
-    /// The log ended cleanly.
+    /// Whether the log was closed cleanly.
     closed: AtomicBool,
 }
 
-impl FlushedMark {
+impl LiveOffsets {
     pub(crate) fn set(&self, flushed: Offset) {
         self.flushed.store(flushed.get(), Ordering::SeqCst);
     }
@@ -57,13 +58,13 @@ impl FlushedMark {
     }
 }
 
-/// What may be checkpointed for one log.
+/// The offsets that are safe to checkpoint for one log.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct ClampedMarks {
+pub(crate) struct ClampedOffsets {
     pub(crate) recovery_point: Offset,
     pub(crate) log_start_offset: Offset,
     pub(crate) high_watermark: Offset,
-    /// Its mode, if it is open: whether the high watermark was lowered to what is flushed.
+    /// Whether the high watermark was capped at the flushed offset; `None` if the log is not open.
     pub(crate) counts_flushed_only: Option<bool>,
 }
 
@@ -77,7 +78,7 @@ pub(crate) struct DirState {
     generations: AtomicU64,
     checkpoints_begun: AtomicU64,
     checkpoints_done: AtomicU64,
-    marks: Mutex<HashMap<(String, PartitionIndex), Arc<FlushedMark>>>,
+    marks: Mutex<HashMap<(String, PartitionIndex), Arc<LiveOffsets>>>,
 }
 
 impl DirState {
@@ -98,13 +99,13 @@ impl DirState {
         self.failed.load(Ordering::SeqCst)
     }
 
-    /// A generation that no log of this directory has had, one deleted and made anew included.
+    /// Returns a log generation number that is unique in this directory, including deleted logs.
     pub(crate) fn new_generation(&self) -> u64 {
         self.generations.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Refuses once the directory has failed.
-    pub(crate) fn refuse_if_failed(&self) -> Result<(), DiskError> {
+    /// Returns an error if the log directory has failed.
+    pub(crate) fn ensure_online(&self) -> Result<(), DiskError> {
         if self.failed() {
             Err(DiskError::DirectoryFailed)
         } else {
@@ -118,15 +119,15 @@ impl DirState {
         }
     }
 
-    /// Judges the answer to a write, a rename or a sync: anything but a full disk fails the
-    /// directory (S-6, P-25).
-    pub(crate) fn written<T>(
+    /// Classifies the result of a write, rename or removal. Any error except a full disk or a lack
+    /// of file descriptors takes the log directory offline (S-6, P-25).
+    pub(crate) fn check_write<T>(
         &self,
         operation: &'static str,
         path: &Path,
-        answer: io::Result<T>,
+        result: io::Result<T>,
     ) -> Result<T, DiskError> {
-        answer.map_err(|source| {
+        result.map_err(|source| {
             if is_no_space(&source) {
                 return DiskError::NoSpace;
             }
@@ -142,19 +143,19 @@ impl DirState {
         })
     }
 
-    /// Judges the answer to a sync: any error fails the directory, a full disk too, because
-    /// nothing is known of what is durable (S-6, B-18). Not so where there was no sync, because
-    /// what was to be synced could not be opened.
-    pub(crate) fn synced(
+    /// Classifies the result of an fsync. Any error, even a full disk, takes the log directory
+    /// offline, because dirty pages may be lost (S-6, B-18). The exception is a lack of file
+    /// descriptors, where the fsync never ran.
+    pub(crate) fn check_sync(
         &self,
         operation: &'static str,
         path: &Path,
-        answer: io::Result<()>,
+        result: io::Result<()>,
     ) -> Result<(), DiskError> {
         if active(Mutant::FailedSyncBelieved) {
             return Ok(());
         }
-        answer.map_err(|source| {
+        result.map_err(|source| {
             if is_too_many_files(&source) {
                 return DiskError::TooManyFiles;
             }
@@ -167,50 +168,50 @@ impl DirState {
         })
     }
 
-    /// Judges the answer to a read or an open: only a device that fails, fails the directory.
-    pub(crate) fn read<T>(
+    /// Classifies the result of a read or open. Only `EIO` and `EROFS` take the log directory
+    /// offline.
+    pub(crate) fn check_read<T>(
         &self,
         operation: &'static str,
         path: &Path,
-        answer: io::Result<T>,
+        result: io::Result<T>,
     ) -> Result<T, DiskError> {
-        if let Err(error) = &answer
+        if let Err(error) = &result
             && matches!(error.raw_os_error(), Some(EIO | EROFS))
         {
             self.fail(operation, path, error);
         }
-        read_of_one(operation, path, answer)
+        check_partition_read(operation, path, result)
     }
 
-    /// Puts `bytes` into `path`: all of them or, after a crash, what was there before. The caller
-    /// syncs the directory.
+    /// Atomically replaces the contents of `path`. The caller syncs the directory.
     pub(crate) fn replace_file(&self, path: &Path, bytes: &[u8]) -> Result<(), DiskError> {
         self.replace(path, bytes, true)
     }
 
-    /// As [`DirState::replace_file`], but after a power cut the file may be torn: for what has a
-    /// checksum and can be had from elsewhere.
+    /// Like [`DirState::replace_file`] without the fsync, so a power loss may tear the file. Use it
+    /// only for checksummed files that can be rebuilt.
     pub(crate) fn replace_derived(&self, path: &Path, bytes: &[u8]) -> Result<(), DiskError> {
         self.replace(path, bytes, false)
     }
 
     fn replace(&self, path: &Path, bytes: &[u8], sync: bool) -> Result<(), DiskError> {
-        self.refuse_if_failed()?;
+        self.ensure_online()?;
         let serial = self.temporary.fetch_add(1, Ordering::Relaxed);
         let mut name = path.file_name().unwrap_or_default().to_os_string();
         name.push(format!(".{serial}{}", names::TEMPORARY));
         let temporary = path.with_file_name(name);
         let written = (|| {
-            let file = self.read(
+            let file = self.check_read(
                 "create",
                 &temporary,
                 self.files.open(&temporary, Access::Replace),
             )?;
-            self.written("write", &temporary, write_bytes_at(&*file, bytes, 0))?;
+            self.check_write("write", &temporary, write_bytes_at(&*file, bytes, 0))?;
             if sync {
-                self.synced("sync", &temporary, file.sync())?;
+                self.check_sync("sync", &temporary, file.sync())?;
             }
-            self.written("rename", path, self.files.rename(&temporary, path))
+            self.check_write("rename", path, self.files.rename(&temporary, path))
         })();
         if written.is_err() {
             let _ = self.files.remove_file(&temporary);
@@ -218,20 +219,20 @@ impl DirState {
         written
     }
 
-    /// Makes the names in `dir` durable.
+    /// Fsyncs the directory entries of `dir`.
     pub(crate) fn sync_dir(&self, dir: &Path) -> Result<(), DiskError> {
-        self.synced("sync", dir, self.files.sync_dir(dir))
+        self.check_sync("sync", dir, self.files.sync_dir(dir))
     }
 
     /// Removes a file that may be missing.
     pub(crate) fn remove_file(&self, path: &Path) -> Result<(), DiskError> {
         match self.files.remove_file(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            answer => self.written("remove", path, answer),
+            result => self.check_write("remove", path, result),
         }
     }
 
-    /// Registers an open log.
+    /// Registers an open log and returns the shared offsets that it must keep up to date.
     pub(crate) fn register(
         &self,
         topic: &str,
@@ -239,8 +240,8 @@ impl DirState {
         flushed: Offset,
         log_start: Offset,
         counts_flushed_only: bool,
-    ) -> Arc<FlushedMark> {
-        let mark = Arc::new(FlushedMark {
+    ) -> Arc<LiveOffsets> {
+        let mark = Arc::new(LiveOffsets {
             flushed: AtomicI64::new(flushed.get()),
             log_start: AtomicI64::new(log_start.get()),
             counts_flushed_only: AtomicBool::new(counts_flushed_only),
@@ -252,19 +253,19 @@ impl DirState {
         mark
     }
 
-    /// Forgets a log that was deleted.
+    /// Unregisters a deleted log.
     pub(crate) fn deregister(&self, topic: &str, partition: PartitionIndex) {
         self.marks.lock().remove(&(topic.to_owned(), partition));
     }
 
-    /// Whether a log was opened and has ended cleanly since.
+    /// Returns whether this process opened the log and then closed it cleanly.
     pub(crate) fn is_closed(&self, topic: &str, partition: PartitionIndex) -> bool {
         let marks = self.marks.lock();
         let mark = marks.get(&(topic.to_owned(), partition));
         mark.is_some_and(|mark| mark.closed.load(Ordering::SeqCst))
     }
 
-    /// Where each open log starts, by the names that checkpoints use.
+    /// Returns the log start offset of each open log, by topic name and partition.
     pub(crate) fn log_starts(&self) -> Vec<((String, PartitionIndex), Offset)> {
         let marks = self.marks.lock();
         marks
@@ -276,19 +277,20 @@ impl DirState {
             .collect()
     }
 
-    /// Lowers a recovery point and a high watermark to what may be checkpointed for this log, and
-    /// brings its log start up to date.
-    pub(crate) fn clamp_marks(
+    /// Reconciles offsets collected earlier with the live log before they are checkpointed. Caps
+    /// the recovery point (and in flush mode `ack` the high watermark) at the flushed offset, and
+    /// uses the current log start offset.
+    pub(crate) fn clamp_offsets(
         &self,
         topic: &str,
         partition: PartitionIndex,
         recovery_point: Offset,
         log_start_offset: Offset,
         high_watermark: Offset,
-    ) -> ClampedMarks {
+    ) -> ClampedOffsets {
         let marks = self.marks.lock();
         let Some(mark) = marks.get(&(topic.to_owned(), partition)) else {
-            return ClampedMarks {
+            return ClampedOffsets {
                 recovery_point,
                 log_start_offset,
                 high_watermark,
@@ -297,7 +299,7 @@ impl DirState {
         };
         let flushed = Offset::saturating(mark.flushed.load(Ordering::SeqCst));
         let counts_flushed_only = mark.counts_flushed_only.load(Ordering::SeqCst);
-        ClampedMarks {
+        ClampedOffsets {
             recovery_point: recovery_point.min(flushed),
             log_start_offset: Offset::saturating(mark.log_start.load(Ordering::SeqCst)),
             high_watermark: if counts_flushed_only {
@@ -309,7 +311,7 @@ impl DirState {
         }
     }
 
-    /// A checkpoint begins: from now on it sees every mark as it is.
+    /// Returns the serial number for a new checkpoint. Call it before reading the logs' offsets.
     pub(crate) fn checkpoint_begins(&self) -> u64 {
         self.checkpoints_begun.fetch_add(1, Ordering::SeqCst) + 1
     }
@@ -318,25 +320,26 @@ impl DirState {
         self.checkpoints_done.fetch_max(serial, Ordering::SeqCst);
     }
 
-    /// The newest checkpoint begun.
+    /// Returns the serial number of the latest checkpoint that has started.
     pub(crate) fn checkpoints_begun(&self) -> u64 {
         self.checkpoints_begun.load(Ordering::SeqCst)
     }
 
-    /// The newest checkpoint on disk.
+    /// Returns the serial number of the latest checkpoint that is durable.
     pub(crate) fn checkpoints_done(&self) -> u64 {
         self.checkpoints_done.load(Ordering::SeqCst)
     }
 }
 
-/// Judges the answer to a read of what belongs to one partition: if the disk has lost it, that replica
-/// is lost and no other (P-28). A disk that is dead says so at the next write or sync (P-25).
-pub(crate) fn read_of_one<T>(
+/// Classifies the result of reading one partition's file, without taking the log directory offline.
+/// A bad sector then affects only that replica (P-28); a dead disk is detected by the next write or
+/// fsync (P-25).
+pub(crate) fn check_partition_read<T>(
     operation: &'static str,
     path: &Path,
-    answer: io::Result<T>,
+    result: io::Result<T>,
 ) -> Result<T, DiskError> {
-    answer.map_err(|source| {
+    result.map_err(|source| {
         if is_no_space(&source) {
             return DiskError::NoSpace;
         }

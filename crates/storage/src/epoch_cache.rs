@@ -1,47 +1,47 @@
-//! Which leader epoch began at which offset (KIP-101): the lineage that truncation follows.
+//! The leader epoch cache (KIP-101): the start offset of each epoch, used to find where replicas
+//! diverge.
 //!
 //! # Invariants
-//! * Entries rise strictly in epoch and in start offset.
-//! * They are those that a scan of the log's batches yields, plus at most one last entry for an
-//!   epoch without batches.
+//! * Entries strictly increase in both epoch and start offset.
+//! * The entries match the log's batches, except for at most one final epoch without batches.
 
 use ottla_types::{LeaderEpoch, Offset};
 
 /// The first offset of an epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EpochEntry {
-    /// The epoch.
+    /// The leader epoch.
     pub epoch: LeaderEpoch,
-    /// Offset of its first record.
+    /// Offset of the first record written in the epoch.
     pub start_offset: Offset,
 }
 
-/// The epochs of one log.
+/// The leader epochs of one log and their start offsets.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EpochCache {
     entries: Vec<EpochEntry>,
 }
 
 impl EpochCache {
-    /// The entries, oldest first.
+    /// Returns the entries, oldest first.
     #[must_use]
     pub fn entries(&self) -> &[EpochEntry] {
         &self.entries
     }
 
-    /// The newest epoch.
+    /// Returns the latest leader epoch.
     #[must_use]
     pub fn latest(&self) -> Option<LeaderEpoch> {
         self.entries.last().map(|entry| entry.epoch)
     }
 
-    /// The oldest entry.
+    /// Returns the oldest entry.
     #[must_use]
     pub fn first(&self) -> Option<EpochEntry> {
         self.entries.first().copied()
     }
 
-    /// The epoch of the record at `offset`.
+    /// Returns the leader epoch of the record at `offset`.
     #[must_use]
     pub fn epoch_at(&self, offset: Offset) -> Option<LeaderEpoch> {
         let after = self
@@ -53,7 +53,7 @@ impl EpochCache {
             .map(|entry| entry.epoch)
     }
 
-    /// The largest known epoch that is not above `epoch`.
+    /// Returns the largest known epoch that is less than or equal to `epoch`.
     #[must_use]
     pub fn floor(&self, epoch: LeaderEpoch) -> Option<LeaderEpoch> {
         let after = self.entries.partition_point(|entry| entry.epoch <= epoch);
@@ -63,20 +63,24 @@ impl EpochCache {
             .map(|entry| entry.epoch)
     }
 
-    /// Where the asked epoch ends: the largest known epoch that is not above it, and the start of
-    /// the next one. The newest epoch ends at the log's end; an epoch below the first known one
-    /// ends where that begins (B-8); one above all is unknown.
+    /// Returns the largest known epoch up to `requested` and its end offset, as in
+    /// OffsetForLeaderEpoch.
+    ///
+    /// The latest epoch ends at `log_end_offset`. An epoch older than all entries ends where the
+    /// first entry starts (B-8). An epoch newer than all entries returns `None`.
     #[must_use]
     pub fn end_offset(
         &self,
-        asked: LeaderEpoch,
+        requested: LeaderEpoch,
         log_end_offset: Offset,
     ) -> Option<(LeaderEpoch, Offset)> {
         let latest = self.latest()?;
-        if asked > latest {
+        if requested > latest {
             return None;
         }
-        let after = self.entries.partition_point(|entry| entry.epoch <= asked);
+        let after = self
+            .entries
+            .partition_point(|entry| entry.epoch <= requested);
         let end = self
             .entries
             .get(after)
@@ -84,11 +88,11 @@ impl EpochCache {
         let known = after
             .checked_sub(1)
             .and_then(|index| self.entries.get(index));
-        Some((known.map_or(asked, |entry| entry.epoch), end))
+        Some((known.map_or(requested, |entry| entry.epoch), end))
     }
 
-    /// Says that `epoch` begins at `start_offset`; returns whether anything changed. Entries that
-    /// contradict the new one go.
+    /// Records that `epoch` starts at `start_offset` and removes conflicting entries. Returns
+    /// whether the cache changed.
     pub fn assign(&mut self, epoch: LeaderEpoch, start_offset: Offset) -> bool {
         match self.entries.last() {
             Some(last) if last.epoch == epoch && last.start_offset <= start_offset => return false,
@@ -103,15 +107,15 @@ impl EpochCache {
         true
     }
 
-    /// Forgets epochs that begin at or after `end_offset`; returns whether anything changed.
+    /// Removes the epochs that start at or after `end_offset`. Returns whether the cache changed.
     pub fn truncate_from_end(&mut self, end_offset: Offset) -> bool {
         let before = self.entries.len();
         self.entries.retain(|entry| entry.start_offset < end_offset);
         before != self.entries.len()
     }
 
-    /// Forgets what lies below `start_offset`: the epoch that is open there begins there. Returns
-    /// whether anything changed.
+    /// Removes the epochs that end at or before `start_offset`, and moves the start of the epoch
+    /// that contains it up to `start_offset`. Returns whether the cache changed.
     pub fn truncate_from_start(&mut self, start_offset: Offset) -> bool {
         let after = self
             .entries
@@ -127,12 +131,12 @@ impl EpochCache {
         true
     }
 
-    /// Forgets everything.
+    /// Removes all entries.
     pub fn clear(&mut self) {
         self.entries.clear();
     }
 
-    /// The text of `leader-epoch-checkpoint`.
+    /// Encodes the cache in the format of `leader-epoch-checkpoint`.
     pub(crate) fn encode(&self) -> Vec<u8> {
         use std::fmt::Write as _;
         let mut text = format!("0\n{}\n", self.entries.len());
@@ -143,7 +147,8 @@ impl EpochCache {
         text.into_bytes()
     }
 
-    /// Reads `leader-epoch-checkpoint`; `None` if it breaks the format or the invariant.
+    /// Parses `leader-epoch-checkpoint`. Returns `None` if it is malformed or not strictly
+    /// increasing.
     pub(crate) fn decode(bytes: &[u8]) -> Option<EpochCache> {
         let text = std::str::from_utf8(bytes).ok()?;
         let mut lines = text.lines();
@@ -158,10 +163,10 @@ impl EpochCache {
                 epoch: LeaderEpoch::new(epoch.parse().ok()?)?,
                 start_offset: Offset::new(start.parse().ok()?)?,
             };
-            let rises = entries.last().is_none_or(|last| {
+            let increases = entries.last().is_none_or(|last| {
                 last.epoch < entry.epoch && last.start_offset < entry.start_offset
             });
-            if !rises {
+            if !increases {
                 return None;
             }
             entries.push(entry);
@@ -204,13 +209,13 @@ mod tests {
         assert_eq!(end(6), Some((4, 30)));
         assert_eq!(end(7), Some((7, 99)));
         assert_eq!(end(8), None);
-        // B-8: below the first known epoch.
+        // An epoch older than all entries ends where the first entry starts (B-8).
         assert_eq!(end(1), Some((1, 10)));
         assert_eq!(EpochCache::default().end_offset(epoch(0), offset(5)), None);
     }
 
     #[test]
-    fn r9_a_new_entry_drops_what_contradicts_it() {
+    fn r9_new_entry_removes_conflicting_entries() {
         let mut entries = cache(&[(1, 0), (2, 10), (3, 20)]);
         assert!(!entries.assign(epoch(3), offset(25)));
         // An epoch without batches is replaced by the next one.
@@ -234,12 +239,12 @@ mod tests {
     }
 
     #[test]
-    fn the_text_round_trips_and_odd_text_is_refused() {
+    fn checkpoint_round_trips_and_malformed_text_is_rejected() {
         let entries = cache(&[(1, 0), (2, 10), (30, 20_000_000_000)]);
         let text = entries.encode();
         assert_eq!(text, b"0\n3\n1 0\n2 10\n30 20000000000\n");
         assert_eq!(EpochCache::decode(&text), Some(entries));
-        for odd in [
+        for malformed in [
             "",
             "1\n0\n",
             "0\n1\n",
@@ -247,7 +252,11 @@ mod tests {
             "0\n2\n2 1\n1 5\n",
             "0\n1\n-1 0\n",
         ] {
-            assert_eq!(EpochCache::decode(odd.as_bytes()), None, "{odd:?}");
+            assert_eq!(
+                EpochCache::decode(malformed.as_bytes()),
+                None,
+                "{malformed:?}"
+            );
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What can go wrong, by operation: each says whether the log is still good.
+//! Storage errors, one type per operation.
 
 use std::io;
 use std::path::PathBuf;
@@ -6,34 +6,35 @@ use std::path::PathBuf;
 use ottla_records::BatchError;
 use ottla_types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 
-/// The disk did not do what it was asked.
+/// A failed file system operation.
 #[derive(Debug, thiserror::Error)]
 pub enum DiskError {
-    /// Full. Nothing changed, and a retry works once there is space (S-7).
+    /// The disk is full. Nothing changed, and the operation can be retried once there is space
+    /// (S-7).
     #[error("no space is left in the log directory")]
     NoSpace,
-    /// No file can be opened now, for want of a descriptor or of memory. Nothing changed, and a retry
-    /// works once others were closed.
-    #[error("no file can be opened now")]
+    /// The process is out of file descriptors or memory. Nothing changed, and the operation can be
+    /// retried.
+    #[error("temporarily unable to open files")]
     TooManyFiles,
     /// An earlier error made the whole directory unusable in this process (S-6).
     #[error("the log directory failed earlier")]
     DirectoryFailed,
-    /// Anything else. After a write or a sync the directory is failed (S-6).
+    /// Any other I/O error. After a failed write or fsync, the log directory is offline (S-6).
     #[error("{operation} {}", path.display())]
     Io {
-        /// What was asked.
+        /// The name of the failed operation.
         operation: &'static str,
-        /// Of which file.
+        /// The affected file or directory.
         path: PathBuf,
-        /// The answer.
+        /// The operating system's error.
         #[source]
         source: io::Error,
     },
 }
 
 impl DiskError {
-    /// Whether a retry may work without anybody's help but that of time.
+    /// Returns whether the error is temporary, so that a later retry may succeed.
     #[must_use]
     pub fn is_transient(&self) -> bool {
         match self {
@@ -43,47 +44,47 @@ impl DiskError {
     }
 }
 
-/// Why an append did nothing: none of the call's batches is in the log.
+/// A failed append. None of the batches were added to the log.
 #[derive(Debug, thiserror::Error)]
 pub enum AppendError {
-    /// The disk is full; the log ends at its last whole batch and is well (S-7).
+    /// The disk is full. The log is intact and ends at its last complete batch (S-7).
     #[error("no space is left in the log directory")]
     NoSpace,
-    /// No file can be opened now; the log is well.
-    #[error("no file can be opened now")]
+    /// The process is out of file descriptors. The log is intact.
+    #[error("temporarily unable to open files")]
     TooManyFiles,
-    /// The log directory is failed, now or earlier (S-6).
-    #[error("the log directory is failed")]
+    /// The log directory is offline, because of this or an earlier I/O error (S-6).
+    #[error("the log directory is offline")]
     Io(#[source] DiskError),
-    /// Not whole batches of the right format with the right CRC.
+    /// A batch is truncated, malformed or fails its CRC check.
     #[error("corrupt batch: {0}")]
     Corrupt(#[source] BatchError),
-    /// A batch larger than a segment may be.
-    #[error("batch of {size_bytes} bytes in segments of {segment_bytes}")]
+    /// A batch is larger than `segment.bytes`.
+    #[error("batch of {size_bytes} bytes exceeds segment.bytes ({segment_bytes})")]
     BatchTooLarge {
         /// The batch's size.
         size_bytes: usize,
         /// `segment.bytes`.
         segment_bytes: u64,
     },
-    /// A replicated batch that does not continue the log.
-    #[error("batch at offset {found} where {expected} is next")]
+    /// A replicated batch does not start at the log end offset.
+    #[error("batch starts at offset {found}, expected {expected}")]
     OutOfOrder {
-        /// The log's end.
+        /// The log end offset.
         expected: Offset,
         /// The batch's base offset.
         found: Offset,
     },
-    /// A batch of an epoch older than the log's newest.
-    #[error("batch of leader epoch {found} after epoch {latest}")]
+    /// A batch has an older leader epoch than the log's latest epoch.
+    #[error("batch has leader epoch {found}, older than the latest epoch {latest}")]
     EpochRegressed {
         /// The newest epoch of the log.
         latest: LeaderEpoch,
         /// The batch's epoch.
         found: LeaderEpoch,
     },
-    /// No offset is left.
-    #[error("the offsets are used up")]
+    /// The batch's offsets would overflow an `i64`.
+    #[error("the log has reached the maximum offset")]
     OffsetsExhausted,
 }
 
@@ -100,38 +101,38 @@ impl From<DiskError> for AppendError {
 /// Why a log could not be opened or changed.
 #[derive(Debug, thiserror::Error)]
 pub enum LogError {
-    /// The disk.
+    /// A file system operation failed.
     #[error(transparent)]
     Disk(#[from] DiskError),
     /// The directory belongs to another topic of the same name.
     #[error("the directory belongs to topic id {found:?}, not to {expected}")]
     TopicIdMismatch {
-        /// The id asked for.
+        /// The topic id that the caller requested.
         expected: TopicId,
-        /// The id found, if one could be read.
+        /// The topic id on disk, if it is readable.
         found: Option<TopicId>,
     },
-    /// A topic name that cannot be a directory.
-    #[error("{0:?} is not a topic name")]
+    /// The topic name is invalid and unsafe to use in a path.
+    #[error("{0:?} is not a valid topic name")]
     TopicName(String),
-    /// An offset outside the log.
+    /// The offset is beyond the log end offset.
     #[error("offset {offset} is outside the log, which ends at {log_end_offset}")]
     OffsetOutOfRange {
-        /// The offset.
+        /// The requested offset.
         offset: Offset,
-        /// The log's end.
+        /// The log end offset.
         log_end_offset: Offset,
     },
-    /// Bytes that were good are not (P-28).
+    /// Stored data is corrupt (P-28).
     #[error("the log is damaged at offset {offset}")]
     Corrupt {
-        /// Where.
+        /// The offset at which the corruption was found.
         offset: Offset,
     },
 }
 
 impl LogError {
-    /// Whether a retry may work without anybody's help but that of time.
+    /// Returns whether the error is temporary, so that a later retry may succeed.
     #[must_use]
     pub fn is_transient(&self) -> bool {
         match self {
@@ -144,29 +145,29 @@ impl LogError {
     }
 }
 
-/// Why a read gave nothing.
+/// A failed read from a log.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     /// The offset is not in the log.
     #[error("offset {offset} is outside {log_start_offset}..{log_end_offset}")]
     OutOfRange {
-        /// The offset asked for.
+        /// The requested offset.
         offset: Offset,
-        /// First offset readable.
+        /// The first readable offset.
         log_start_offset: Offset,
         /// Offset that the next record will get.
         log_end_offset: Offset,
     },
-    /// The batch there is not what was written; it must not be served (P-28).
+    /// The batch at this offset is corrupt and must not be served (P-28).
     #[error("the log is damaged at offset {offset}")]
     Corrupt {
         /// The first offset that cannot be read.
         offset: Offset,
     },
-    /// The log was truncated again and again under the reader; a retry works.
+    /// Concurrent truncation invalidated the read. It can be retried.
     #[error("the log was truncated during the read")]
     Truncated,
-    /// The disk.
+    /// A file system operation failed.
     #[error("read the log")]
     Io(#[source] io::Error),
 }
@@ -177,7 +178,7 @@ pub enum CleanError {
     /// The log was truncated, trimmed, reconfigured, found damaged or deleted during the pass.
     #[error("the log changed during compaction")]
     Interrupted,
-    /// The new segment or the marks cannot be written.
+    /// The compacted segment or the `cleaner-marks` file cannot be written.
     #[error(transparent)]
     Disk(#[from] DiskError),
     /// The log cannot be read.
@@ -188,10 +189,10 @@ pub enum CleanError {
     Undecodable {
         /// The batch's base offset.
         offset: Offset,
-        /// What is wrong with it.
+        /// The parse error.
         source: BatchError,
     },
-    /// The cleaner cannot tell whether the batch was aborted.
+    /// The batch is transactional, and the cleaner cannot determine whether it was aborted.
     #[error("the batch at offset {offset} is transactional")]
     Transactional {
         /// The batch's base offset.
@@ -205,10 +206,10 @@ pub enum CleanError {
 /// Why a log directory could not be opened or written.
 #[derive(Debug, thiserror::Error)]
 pub enum LogDirError {
-    /// The disk.
+    /// A file system operation failed.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// Another process has it (S-10).
+    /// Another process holds the directory's lock (S-10).
     #[error("{} is locked by another process", path.display())]
     Locked {
         /// The lock file.
@@ -217,45 +218,46 @@ pub enum LogDirError {
     /// `meta.properties` cannot be read.
     #[error("{}: {reason}", path.display())]
     Meta {
-        /// The file.
+        /// The path of `meta.properties`.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The parse error.
         reason: String,
     },
     /// The directory belongs to another node (S-10).
     #[error("the log directory belongs to node {found}, this is node {expected}")]
     NodeId {
-        /// Our `node.id`.
+        /// The configured `node.id`.
         expected: i32,
-        /// The one on disk.
+        /// The id stored in `meta.properties`.
         found: i32,
     },
     /// The directory belongs to another cluster (S-10).
     #[error("the log directory belongs to cluster {found:?}, this is {expected:?}")]
     ClusterId {
-        /// Our cluster.
+        /// The id of the cluster that this node is joining.
         expected: String,
-        /// The one on disk.
+        /// The id stored in `meta.properties`.
         found: String,
     },
-    /// The controllers have formed anew since the directory's partitions were assigned (S-10).
+    /// The controller quorum was bootstrapped again after it assigned this directory's partitions
+    /// (S-10).
     #[error("the log directory belongs to an earlier formation of the controllers")]
     Formation,
-    /// A topic name that cannot be a directory.
-    #[error("{0:?} is not a topic name")]
+    /// The topic name is invalid and unsafe to use in a path.
+    #[error("{0:?} is not a valid topic name")]
     TopicName(String),
-    /// The log did not end cleanly (S-5).
+    /// A log was not closed, so the shutdown cannot be marked clean (S-5).
     #[error("the log of {topic}-{partition} was not closed")]
     NotClosed {
         /// The topic's name.
         topic: String,
-        /// The partition.
+        /// The partition index.
         partition: PartitionIndex,
     },
 }
 
 impl LogDirError {
-    /// Whether a retry may work without anybody's help but that of time.
+    /// Returns whether the error is temporary, so that a later retry may succeed.
     #[must_use]
     pub fn is_transient(&self) -> bool {
         matches!(self, LogDirError::Disk(error) if error.is_transient())

@@ -1,5 +1,5 @@
-//! How storage reaches the disk: every call to the file system goes through [`Files`] and
-//! [`File`], so that a test can fill the disk, fail a sync or cut the power between any two.
+//! The file system abstraction. All disk access goes through [`Files`] and [`File`], so that tests
+//! can inject a full disk, a failed fsync or a power loss between any two calls.
 
 use std::fmt;
 use std::io::{self, IoSlice};
@@ -15,35 +15,35 @@ mod uncached;
 pub(crate) use cache::{CachedFiles, is_removed};
 pub use os::OsFiles;
 
-/// Most slices that one vectored write takes (`IOV_MAX` of Linux).
+/// Maximum number of slices in one vectored write (`IOV_MAX` on Linux).
 const SLICES_MAX: usize = 1024;
 
-/// Around a place that cannot be read, what can be is read in pieces of this size.
+/// Read size for salvaging the readable pages around a bad sector.
 const PAGE_BYTES: usize = 4096;
 
 /// How a file is opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
-    /// An existing file, for reading.
+    /// Open an existing file read-only.
     Read,
-    /// An existing file, for reading and writing.
+    /// Open an existing file for reading and writing.
     ReadWrite,
-    /// For reading and writing; created if missing.
+    /// Open for reading and writing, creating the file if it is missing.
     Create,
-    /// For reading and writing; created if missing, emptied if not.
+    /// Open for reading and writing, creating the file or truncating it to zero length.
     Replace,
 }
 
-/// One name in a directory.
+/// A directory entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// The name.
+    /// The file name, without its parent path.
     pub name: String,
-    /// Whether it is a directory (a symbolic link is not).
+    /// Whether the entry is a directory. False for symbolic links.
     pub is_directory: bool,
 }
 
-/// Room in the file system that holds a directory.
+/// Free and total space of a file system.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiskSpace {
     /// Bytes that an unprivileged process may still write.
@@ -52,77 +52,77 @@ pub struct DiskSpace {
     pub total_bytes: u64,
 }
 
-/// Holds a lock until dropped.
+/// A guard that holds a file lock until it is dropped.
 pub trait Lock: Send + Sync + fmt::Debug {}
 
-/// The file system.
+/// The file system operations that storage uses.
 pub trait Files: fmt::Debug + Send + Sync + 'static {
     /// Opens a file. Symbolic links are not followed.
     ///
     /// # Errors
-    /// As the file system says.
+    /// Returns the underlying I/O error.
     fn open(&self, path: &Path, access: Access) -> io::Result<Arc<dyn File>>;
     /// Returns a read-only handle to the file that is at `path` now. It may take no descriptor, and
     /// report no error, until it is first used.
     ///
     /// # Errors
-    /// As the file system says.
+    /// Returns the underlying I/O error.
     fn open_lazily(&self, path: &Path) -> io::Result<Arc<dyn File>> {
         self.open(path, Access::Read)
     }
-    /// Opens a file to read what the disk has of it: past the page cache, which is not filled by
-    /// it, as far as the file system knows how.
+    /// Opens a file for reading directly from disk, bypassing the page cache where the file system
+    /// supports it.
     ///
     /// # Errors
-    /// As the file system says.
+    /// Returns the underlying I/O error.
     fn open_uncached(&self, path: &Path) -> io::Result<Arc<dyn File>> {
         self.open(path, Access::Read)
     }
     /// Creates a directory and its missing parents.
     ///
     /// # Errors
-    /// As the file system says.
+    /// Returns the underlying I/O error.
     fn create_dir(&self, path: &Path) -> io::Result<()>;
-    /// The names in a directory, in no order.
+    /// Lists a directory's entries in unspecified order.
     ///
     /// # Errors
-    /// As the file system says.
+    /// Returns the underlying I/O error.
     fn list(&self, path: &Path) -> io::Result<Vec<Entry>>;
     /// Renames a file or a directory, replacing a file of the new name.
     ///
     /// # Errors
-    /// As the file system says.
+    /// Returns the underlying I/O error.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     /// Removes a file.
     ///
     /// # Errors
-    /// As the file system says.
+    /// Returns the underlying I/O error.
     fn remove_file(&self, path: &Path) -> io::Result<()>;
-    /// Removes a directory with all it holds.
+    /// Removes a directory recursively.
     ///
     /// # Errors
-    /// As the file system says.
+    /// Returns the underlying I/O error.
     fn remove_dir_all(&self, path: &Path) -> io::Result<()>;
-    /// Makes the names in a directory durable.
+    /// Fsyncs a directory, making its entries durable.
     ///
     /// # Errors
-    /// As the file system says.
+    /// Returns the underlying I/O error.
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
-    /// Room left for a directory.
+    /// Returns the free and total space of the file system that contains `path`.
     ///
     /// # Errors
-    /// As the file system says.
+    /// Returns the underlying I/O error.
     fn space(&self, path: &Path) -> io::Result<DiskSpace>;
     /// Takes the exclusive lock of a file, created if missing; does not wait for it.
     ///
     /// # Errors
     /// [`io::ErrorKind::WouldBlock`] if another process or instance holds it.
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Lock>>;
-    /// How many files one log directory may keep open.
+    /// Returns how many files one log directory may keep open.
     fn open_files_max(&self) -> usize;
-    /// What the kernel calls this boot of the machine, if it says so.
+    /// Returns the kernel's boot id, which changes on every reboot, if it is available.
     fn boot_id(&self) -> Option<String>;
-    /// An id that nobody has had before.
+    /// Returns a new random UUID.
     fn new_id(&self) -> Uuid {
         Uuid::new_v4()
     }
@@ -130,52 +130,53 @@ pub trait Files: fmt::Debug + Send + Sync + 'static {
 
 /// An open file. All access is by position, so that readers and the writer share it.
 pub trait File: fmt::Debug + Send + Sync {
-    /// Reads into `buffer` at `position`; fewer bytes near the end of the file.
+    /// Reads into `buffer` at `position` and returns the number of bytes read, like `pread`.
     ///
     /// # Errors
-    /// As the file system says.
+    /// Returns the underlying I/O error.
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize>;
-    /// Writes some of `slices` (at most 1024 of them) at `position`.
+    /// Writes up to 1024 `slices` at `position` and returns the number of bytes written, like
+    /// `pwritev`.
     ///
     /// # Errors
-    /// As the file system says; bytes may have been written nonetheless.
+    /// Returns the underlying I/O error. Some bytes may still have been written.
     fn write_at(&self, slices: &[IoSlice<'_>], position: u64) -> io::Result<usize>;
-    /// Size in bytes.
+    /// Returns the file size in bytes.
     ///
     /// # Errors
-    /// As the file system says.
+    /// Returns the underlying I/O error.
     fn size(&self) -> io::Result<u64>;
-    /// Cuts or extends the file.
+    /// Truncates or extends the file.
     ///
     /// # Errors
-    /// As the file system says.
+    /// Returns the underlying I/O error.
     fn set_size(&self, size: u64) -> io::Result<()>;
-    /// Takes room on the disk for the first `bytes` of the file, whose size stays what it is.
+    /// Preallocates disk space for the first `bytes` of the file without changing its size.
     ///
     /// # Errors
-    /// As the file system says, which may not know how.
+    /// The file system is full or does not support preallocation.
     fn allocate(&self, bytes: u64) -> io::Result<()> {
         let _ = bytes;
         Err(io::ErrorKind::Unsupported.into())
     }
-    /// Makes the bytes and the size durable.
+    /// Makes the file's data and size durable, like `fdatasync`.
     ///
     /// # Errors
-    /// After an error nothing is known of what is durable (B-18).
+    /// After an error, any unsynced write may have been lost (B-18).
     fn sync(&self) -> io::Result<()>;
-    /// When the file was last written, in milliseconds since 1970.
+    /// Returns the modification time in milliseconds since the Unix epoch.
     ///
     /// # Errors
-    /// As the file system says.
+    /// Returns the underlying I/O error.
     fn modified_ms(&self) -> io::Result<i64>;
-    /// The descriptor, for `sendfile`; `None` if there is no real file behind.
+    /// Returns the file descriptor for `sendfile`, or `None` for an in-memory file.
     ///
     /// # Errors
     /// The file cache has closed the file and cannot reopen it.
     fn descriptor(&self) -> io::Result<Option<Arc<std::fs::File>>> {
         Ok(None)
     }
-    /// Opens this same file as [`Files::open_uncached`] does, whatever its name is by now.
+    /// Reopens this file like [`Files::open_uncached`], even if it has been renamed.
     ///
     /// # Errors
     /// `NotFound` if it was removed; `Unsupported` unless it was opened through the file cache.
@@ -184,7 +185,7 @@ pub trait File: fmt::Debug + Send + Sync {
     }
 }
 
-/// Whether `error` means that the disk or the quota is full.
+/// Returns whether `error` means that the disk or the quota is full.
 pub(crate) fn is_no_space(error: &io::Error) -> bool {
     matches!(
         error.kind(),
@@ -192,14 +193,14 @@ pub(crate) fn is_no_space(error: &io::Error) -> bool {
     )
 }
 
-/// Whether `error` means that no file can be opened just now: an answer to an open only, which has
-/// changed nothing.
+/// Returns whether `error` means that file descriptors ran out. Only `open` fails this way, so
+/// nothing on disk has changed.
 pub(crate) fn is_too_many_files(error: &io::Error) -> bool {
-    /// `EMFILE` and `ENFILE` of Linux.
-    const NUMBERS: [i32; 2] = [24, 23];
+    /// `EMFILE` and `ENFILE` on Linux.
+    const ERRNOS: [i32; 2] = [24, 23];
     error
         .raw_os_error()
-        .is_some_and(|number| NUMBERS.contains(&number))
+        .is_some_and(|number| ERRNOS.contains(&number))
 }
 
 /// Makes a lack of descriptors a permanent error, for an operation that is already half done.
@@ -211,14 +212,14 @@ fn not_retriable(error: io::Error) -> io::Error {
     }
 }
 
-/// Whether `error` means that the disk has lost what was stored at one place, a bad sector say.
+/// Returns whether `error` is a media error, such as a bad sector.
 pub(crate) fn is_unreadable(error: &io::Error) -> bool {
-    /// `EIO`, which is all that the page cache ever says, and what a read past it answers: `ENODATA`,
-    /// `EBADMSG`, `EILSEQ`, `EUCLEAN`, `EREMOTEIO` of Linux.
-    const NUMBERS: [i32; 6] = [5, 61, 74, 84, 117, 121];
+    /// Buffered reads only report `EIO`. Direct reads on Linux can also report `ENODATA`,
+    /// `EBADMSG`, `EILSEQ`, `EUCLEAN` and `EREMOTEIO`.
+    const ERRNOS: [i32; 6] = [5, 61, 74, 84, 117, 121];
     error
         .raw_os_error()
-        .is_some_and(|number| NUMBERS.contains(&number))
+        .is_some_and(|number| ERRNOS.contains(&number))
 }
 
 /// Writes all of `slices` at `position`.
@@ -249,16 +250,16 @@ pub(crate) fn write_bytes_at(file: &dyn File, bytes: &[u8], position: u64) -> io
     write_all_at(file, &mut [IoSlice::new(bytes)], position)
 }
 
-/// Reads until `buffer` is full or the file ends; says how much was read.
+/// Reads until `buffer` is full or the file ends, and returns the number of bytes read.
 pub(crate) fn read_full_at(file: &dyn File, buffer: &mut [u8], position: u64) -> io::Result<usize> {
-    match read_as_far_at(file, buffer, position) {
+    match read_until_error(file, buffer, position) {
         (_, Some(error)) => Err(error),
         (filled, None) => Ok(filled),
     }
 }
 
-/// As [`read_full_at`]; where that fails, says how much was read before.
-pub(crate) fn read_as_far_at(
+/// Like [`read_full_at`], but on an error also returns the number of bytes read before it.
+pub(crate) fn read_until_error(
     file: &dyn File,
     buffer: &mut [u8],
     position: u64,
@@ -275,15 +276,15 @@ pub(crate) fn read_as_far_at(
     (filled, None)
 }
 
-/// As [`read_full_at`], with zeros for what the disk cannot read.
-pub(crate) fn read_what_is_left(
+/// Like [`read_full_at`], but fills unreadable pages with zeros.
+pub(crate) fn read_zeroing_bad_pages(
     file: &dyn File,
     buffer: &mut [u8],
     position: u64,
 ) -> io::Result<usize> {
     match read_full_at(file, buffer, position) {
         Err(error) if is_unreadable(&error) => {}
-        answer => return answer,
+        result => return result,
     }
     let mut filled = 0;
     for page in buffer.chunks_mut(PAGE_BYTES) {
@@ -298,7 +299,8 @@ pub(crate) fn read_what_is_left(
     Ok(filled)
 }
 
-/// The content of a small file; `None` if there is no such file, an error beyond `bytes_max`.
+/// Reads a whole file. Returns `None` if it does not exist, and `InvalidData` if it is larger than
+/// `bytes_max`.
 pub(crate) fn read_small_file(
     files: &dyn Files,
     path: &Path,
@@ -313,7 +315,7 @@ pub(crate) fn read_small_file(
     if size > bytes_max {
         return Err(io::Error::new(
             io::ErrorKind::InvalidData,
-            "the file is too large to be one",
+            "the file is larger than its format allows",
         ));
     }
     let mut bytes = vec![0; size];

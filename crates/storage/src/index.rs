@@ -1,9 +1,9 @@
-//! The sparse indexes of a segment: from offset to position, from timestamp to offset.
+//! A segment's sparse indexes: offset to file position, and timestamp to offset.
 //!
-//! An index is a hint and nothing more (S-3): whoever follows an entry checks that the batch there
-//! is the one the entry speaks of, and walks from the start of the segment if it is not. The
-//! active segment's indexes live in memory and are written behind; a sealed segment's are read
-//! from their files, entry by entry, so that a thousand segments cost no memory.
+//! Indexes are only hints (S-3). A lookup verifies the batch that an entry points to, and scans
+//! from the start of the segment on a mismatch. The active segment's indexes are in memory and
+//! written lazily. A sealed segment's entries are read from its files on demand, so they use no
+//! memory.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -15,24 +15,25 @@ use ottla_types::Offset;
 use crate::files::{File, Files, is_unreadable, read_full_at, read_small_file};
 use crate::memory_index::MemoryIndex;
 use crate::names;
-use crate::scan::{HeadScan, LOOKUP_CHUNK, ScanError};
+use crate::scan::{HeaderScan, LOOKUP_CHUNK, ScanError};
 
 /// Size of an entry of `.index`.
 pub(crate) const OFFSET_ENTRY: usize = 8;
 /// Size of an entry of `.timeindex`.
 pub(crate) const TIME_ENTRY: usize = 12;
 
-/// Largest index file that is read whole: one entry for every batch of the smallest size.
+/// Maximum size of an index file that is loaded into memory. It allows one entry per batch in a
+/// segment full of minimal batches.
 const INDEX_BYTES_MAX: usize = 512 << 20;
 
-/// The batch that ends with offset base + `relative` begins at `position`.
+/// An offset index entry: the batch with last offset `base_offset + relative` starts at `position`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct OffsetEntry {
     pub(crate) relative: u32,
     pub(crate) position: u32,
 }
 
-/// Up to the batch that ends with offset base + `relative`, no timestamp is above `timestamp`.
+/// A time index entry: `timestamp` is the largest timestamp up to offset `base_offset + relative`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct TimeEntry {
     pub(crate) timestamp: i64,
@@ -126,7 +127,7 @@ impl MemoryIndexes {
     }
 }
 
-/// The index files of a sealed segment, opened when first asked.
+/// The index files of a sealed segment, opened on first use.
 #[derive(Debug)]
 pub(crate) struct IndexFiles {
     offsets: LazyIndex,
@@ -157,7 +158,7 @@ impl OpenIndex {
 }
 
 impl IndexFiles {
-    /// Binds to the files that have the segment's names now, and follows them if they are renamed.
+    /// Creates lazy handles to the segment's current index files. The handles follow later renames.
     pub(crate) fn new(files: Arc<dyn Files>, dir: PathBuf, base_offset: Offset) -> IndexFiles {
         let [offsets, times] = [names::OFFSET_INDEX, names::TIME_INDEX].map(|suffix| {
             let path = dir.join(names::segment_file(base_offset, suffix));
@@ -179,7 +180,7 @@ impl IndexFiles {
 }
 
 impl LazyIndex {
-    /// `None` if the file cannot be opened: there is no hint this time, and the next call retries.
+    /// Returns the open index, or `None` if the file cannot be opened. The next call retries.
     fn get(&self, entry_bytes: usize) -> Option<&OpenIndex> {
         self.open.get().or_else(|| {
             let file = self.file.clone()?;
@@ -189,17 +190,17 @@ impl LazyIndex {
     }
 }
 
-/// Index entries found in files, as far as they rise as they must.
+/// The strictly increasing prefix of the entries in a segment's index files.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct KnownEntries {
+pub(crate) struct StoredEntries {
     pub(crate) offsets: Vec<OffsetEntry>,
     pub(crate) times: Vec<TimeEntry>,
 }
 
-impl KnownEntries {
-    /// Reads both index files of a segment; what is missing or does not rise is left out. (Kafka
-    /// fills the files of an active segment with zeros.)
-    pub(crate) fn read(files: &dyn Files, dir: &Path, base_offset: Offset) -> KnownEntries {
+impl StoredEntries {
+    /// Reads both index files of a segment up to the first entry that does not increase (Kafka pads
+    /// active index files with zeros). An unreadable file counts as empty.
+    pub(crate) fn read(files: &dyn Files, dir: &Path, base_offset: Offset) -> StoredEntries {
         let read = |suffix| {
             let path = dir.join(names::segment_file(base_offset, suffix));
             read_small_file(files, &path, INDEX_BYTES_MAX)
@@ -207,23 +208,23 @@ impl KnownEntries {
                 .flatten()
                 .unwrap_or_default()
         };
-        let mut known = KnownEntries::default();
+        let mut known = StoredEntries::default();
         for bytes in read(names::OFFSET_INDEX).as_chunks::<OFFSET_ENTRY>().0 {
             let entry = OffsetEntry::decode(*bytes);
-            let rises = known.offsets.last().is_none_or(|last| {
+            let increases = known.offsets.last().is_none_or(|last| {
                 entry.relative > last.relative && entry.position > last.position
             });
-            if !rises {
+            if !increases {
                 break;
             }
             known.offsets.push(entry);
         }
         for bytes in read(names::TIME_INDEX).as_chunks::<TIME_ENTRY>().0 {
             let entry = TimeEntry::decode(*bytes);
-            let rises = known.times.last().is_none_or(|last| {
+            let increases = known.times.last().is_none_or(|last| {
                 entry.timestamp > last.timestamp && entry.relative > last.relative
             });
-            if !rises {
+            if !increases {
                 break;
             }
             known.times.push(entry);
@@ -231,54 +232,55 @@ impl KnownEntries {
         known
     }
 
-    /// Leaves out offset entries behind the last time entry. Of a segment that is written the end of
-    /// `.timeindex` may be missing alone, and the greatest timestamp would be forgotten with it.
-    pub(crate) fn without_untimed(mut self) -> KnownEntries {
+    /// Drops the offset entries after the last time entry, so that those batches are scanned again.
+    /// The tail of an active `.timeindex` may be lost on its own, and with it the largest
+    /// timestamp.
+    pub(crate) fn limit_to_time_index(mut self) -> StoredEntries {
         let timed = self.times.last().map(|last| last.relative);
         self.offsets.retain(|entry| Some(entry.relative) <= timed);
         self
     }
 
-    /// The entries of batches that begin below `size`, if the last of them fits the file: else
-    /// none, and the segment is walked from its start.
+    /// Returns the entries for batches that start before position `size`. If the last one does not
+    /// match the segment file, returns none, so that the whole segment is scanned.
     pub(crate) fn checked_below(
         &self,
         file: &dyn File,
         base_offset: Offset,
         size: u64,
-    ) -> Result<KnownEntries, ScanError> {
+    ) -> Result<StoredEntries, ScanError> {
         let below = self
             .offsets
             .partition_point(|entry| u64::from(entry.position) < size);
         let Some(last) = below.checked_sub(1).map(|at| self.offsets[at]) else {
-            return Ok(KnownEntries::default());
+            return Ok(StoredEntries::default());
         };
         let position = u64::from(last.position);
-        let found = match HeadScan::new(file, position, size, LOOKUP_CHUNK).next() {
+        let found = match HeaderScan::new(file, position, size, LOOKUP_CHUNK).next() {
             Ok(found) => found,
             Err(ScanError::Bad { .. }) => None,
             Err(error @ ScanError::Io(_)) => return Err(error),
         };
         let last_offset = base_offset.plus(i64::from(last.relative));
         if found.is_none_or(|found| found.header.last_offset() != last_offset) {
-            return Ok(KnownEntries::default());
+            return Ok(StoredEntries::default());
         }
         let times = self
             .times
             .iter()
             .take_while(|entry| entry.relative <= last.relative);
-        Ok(KnownEntries {
+        Ok(StoredEntries {
             offsets: self.offsets[..below].to_vec(),
             times: times.copied().collect(),
         })
     }
 }
 
-/// The indexes of one segment, wherever they are.
+/// The offset and time indexes of one segment, in memory or in files.
 #[derive(Debug)]
 pub(crate) struct Indexes {
     source: Source,
-    /// An entry was found to lie: the index is not asked again.
+    /// Set once an entry did not match the segment. Lookups then ignore the indexes.
     distrusted: AtomicBool,
 }
 
@@ -303,10 +305,10 @@ impl Indexes {
         }
     }
 
-    /// Stops using the index.
+    /// Disables both indexes, so that lookups scan the segment instead.
     pub(crate) fn distrust(&self) {
         if !self.distrusted.swap(true, Ordering::Relaxed) {
-            tracing::warn!("an index does not fit its segment and is not used");
+            tracing::warn!("ignoring an index that does not match its segment");
         }
     }
 
@@ -350,25 +352,31 @@ impl Indexes {
         }
     }
 
-    /// The last entry for which `holds`, which must hold for a head of the list.
+    /// Finds the last entry that satisfies `predicate` by binary search. `predicate` must be true for a
+    /// prefix of the index and false after it.
     pub(crate) fn last_offset_where(
         &self,
-        holds: impl Fn(OffsetEntry) -> bool,
+        predicate: impl Fn(OffsetEntry) -> bool,
     ) -> io::Result<Option<OffsetEntry>> {
-        let found = last_where(self.offset_count(), |index| self.offset_entry(index), holds);
+        let found = last_where(
+            self.offset_count(),
+            |index| self.offset_entry(index),
+            predicate,
+        );
         self.hint(found)
     }
 
-    /// The last entry for which `holds`, which must hold for a head of the list.
+    /// Finds the last entry that satisfies `predicate` by binary search. `predicate` must be true for a
+    /// prefix of the index and false after it.
     pub(crate) fn last_time_where(
         &self,
-        holds: impl Fn(TimeEntry) -> bool,
+        predicate: impl Fn(TimeEntry) -> bool,
     ) -> io::Result<Option<TimeEntry>> {
-        let found = last_where(self.time_count(), |index| self.time_entry(index), holds);
+        let found = last_where(self.time_count(), |index| self.time_entry(index), predicate);
         self.hint(found)
     }
 
-    /// An index that the disk has lost gives no hint, like one that is missing (S-3).
+    /// Treats an index with a media error like a missing index (S-3).
     fn hint<E>(&self, found: io::Result<Option<E>>) -> io::Result<Option<E>> {
         match found {
             Err(error) if is_unreadable(&error) => {
@@ -383,13 +391,13 @@ impl Indexes {
 fn last_where<E: Copy>(
     count: usize,
     get: impl Fn(usize) -> io::Result<Option<E>>,
-    holds: impl Fn(E) -> bool,
+    predicate: impl Fn(E) -> bool,
 ) -> io::Result<Option<E>> {
     let (mut low, mut high, mut found) = (0, count, None);
     while low < high {
         let middle = low + (high - low) / 2;
         match get(middle)? {
-            Some(entry) if holds(entry) => {
+            Some(entry) if predicate(entry) => {
                 found = Some(entry);
                 low = middle + 1;
             }
@@ -406,7 +414,7 @@ mod tests {
     use crate::testing::{Faults, MemFiles};
 
     #[test]
-    fn an_index_that_could_not_be_opened_once_is_asked_again() {
+    fn failed_index_open_is_retried() {
         let (files, dir) = (MemFiles::new(), PathBuf::from("/data"));
         files.create_dir(&dir).unwrap();
         let path = dir.join(names::segment_file(Offset::ZERO, names::OFFSET_INDEX));

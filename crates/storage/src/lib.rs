@@ -1,19 +1,25 @@
-//! Partition logs on disk, laid out as Apache Kafka does, over a small [`Files`] trait.
+//! Partition logs in Apache Kafka's on-disk layout, built on a small [`Files`] trait.
 //!
-//! Everything here is synchronous and belongs to somebody: a [`Log`] to the shard thread that
-//! appends to it, a [`FlushJob`] to a thread of the flush pool, a [`LogReader`] to whoever reads.
-//! Nothing here knows of leadership, of the network or of the time of day: they come in with the
-//! call.
+//! All calls are synchronous. A [`Log`] is owned by the shard thread that appends to it, a
+//! [`FlushJob`] runs on the flush pool, and a [`LogReader`] can be used from any thread. The crate
+//! knows nothing about leadership or the network, and callers pass in the time.
+//!
+//! # Terms
+//! * *Log generation*: a number that changes whenever a log is opened or truncated. It identifies
+//!   stale flushes, reads and compaction passes.
+//! * *Flush mode*: `ack` acknowledges records after fsync, `page` once they are in the page cache.
+//! * *Recovery floor*: a per-partition file that caps the checkpointed offsets after a truncation,
+//!   until the next checkpoint is written.
 //!
 //! # Invariants
-//! * After a crash the log is a prefix of what was appended, holds everything that was reported
-//!   flushed, and has no hole (S-1).
-//! * What lies below the durable mark is never cut silently (S-2). Everything but the batches is
-//!   derived: indexes, snapshots and epoch lists can be deleted (S-3).
-//! * A sync that failed is never believed again: the directory is failed for good (S-6). A full
-//!   disk fails nothing (S-7).
-//! * An offset is reported flushed only when its bytes and the names that lead to them are
-//!   durable (S-8), and only within the generation of the log that they were flushed in.
+//! * After a crash, the log is a prefix of the appended batches and includes every batch that was
+//!   reported as flushed (S-1).
+//! * Recovery never silently truncates data that was durable (S-2). Indexes, producer snapshots and
+//!   leader epoch checkpoints can be deleted and are rebuilt from the batches (S-3).
+//! * A failed fsync takes the log directory offline until restart (S-6). A write to a full disk
+//!   does not (S-7).
+//! * An offset is reported as flushed only when its data and directory entries are durable (S-8),
+//!   and only within the same log generation.
 //!
 //! Start with [`LogDir`], then [`Log`].
 
@@ -40,8 +46,8 @@ mod reader;
 mod scan;
 mod segment;
 
-// Not behind a feature: every crate above this one would be compiled once more for its tests. What
-// a program does not use of it is not linked.
+// Not behind a Cargo feature, which would compile every dependent crate twice for tests. The linker
+// drops the unused code.
 pub mod testing;
 #[cfg(test)]
 mod tests;

@@ -1,11 +1,11 @@
-//! One partition's log: the single writer's view of it.
+//! A partition log and its single writer.
 //!
 //! # Invariants
-//! * `log_start_offset <= flushed_offset <= log_end_offset`, but for a log start that moved past
-//!   what is flushed.
-//! * The segments are contiguous; only the newest is written.
-//! * Every truncation begins another generation, as every log does, also one made anew where a
-//!   deleted one was: what was flushed in another generation counts for nothing.
+//! * `log_start_offset <= flushed_offset <= log_end_offset`, except that the log start offset may
+//!   advance past unflushed data.
+//! * Segments are contiguous, and only the newest is written.
+//! * Opening or truncating a log starts a new log generation. Flush completions from another
+//!   generation are ignored.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -19,7 +19,7 @@ use ottla_types::{LeaderEpoch, MonotonicMs, Offset, PartitionId, WallClockMs};
 use crate::active::ActiveSegment;
 use crate::config::LogConfig;
 use crate::derived::{DerivedFiles, PendingEpochs, PendingSnapshot};
-use crate::dir_state::{DirState, FlushedMark};
+use crate::dir_state::{DirState, LiveOffsets};
 use crate::epoch_cache::EpochCache;
 use crate::error::{DiskError, LogError};
 use crate::producer_snapshot;
@@ -43,14 +43,13 @@ pub use open::Recovery;
 pub(crate) use open::{Marks, OpenLog};
 pub use retention::DeletedSegment;
 
-/// Snapshots waiting to be written; older ones are dropped, the newest says the most.
+/// Maximum number of producer snapshots waiting to be written. The oldest is dropped first.
 const PENDING_SNAPSHOTS_MAX: usize = 4;
 
-/// A snapshot may not be larger than this part of what was appended since the last one.
-const SNAPSHOT_SHARE: u64 = 16;
+/// Minimum ratio of appended bytes to producer snapshot size, which bounds write amplification.
+const SNAPSHOT_RATIO: u64 = 16;
 
-/// One partition's log. It has one owner, who alone changes it; others read through
-/// [`Log::reader`].
+/// A partition log. Only its owner modifies it; other threads read through [`Log::reader`].
 #[derive(Debug)]
 pub struct Log {
     topic: String,
@@ -58,97 +57,101 @@ pub struct Log {
     dir: PathBuf,
     state: Arc<DirState>,
     config: LogConfig,
-    /// Oldest first, without the active one.
+    /// All segments except the active one, oldest first.
     sealed: Vec<Arc<Segment>>,
     active: ActiveSegment,
     log_start_offset: Offset,
     flushed_offset: Offset,
     generation: u64,
     epochs: EpochCache,
-    /// Rises with every change of `epochs`.
+    /// Incremented on every change to `epochs`.
     epochs_version: u64,
     producers: Producers,
     shared: Arc<Shared>,
-    mark: Arc<FlushedMark>,
+    mark: Arc<LiveOffsets>,
     derived: Arc<DerivedFiles>,
     /// Sealed segments that are not known to be durable.
     unsynced: Vec<Arc<Segment>>,
-    /// Rises when a file was created or removed; what of it is durable.
+    /// Counts file creations and removals. The directory needs an fsync while `dir_synced` is
+    /// lower.
     dir_changes: u64,
     dir_synced: u64,
     pending_snapshots: Vec<PendingSnapshot>,
-    /// Appended since the newest snapshot: what the next start would replay.
+    /// Bytes appended since the latest producer snapshot, which recovery would have to replay.
     unsnapshotted_bytes: u64,
-    /// Offsets with a snapshot on disk, or on its way there.
+    /// Offsets of the producer snapshots that are on disk or waiting to be written.
     snapshots: BTreeSet<Offset>,
-    /// The recovery floor is on disk, and may go once a checkpoint later than this one is there.
+    /// Set while the `recovery-floor` file exists. The file can be removed once a checkpoint with a
+    /// higher serial number than this is durable.
     floor: Option<u64>,
-    /// The segment files are gone and new ones could not be created.
+    /// Set if the segment files were removed but no new active segment could be created.
     detached: bool,
-    /// When the cleaner first saw each dirty segment, by base offset; only with a maximum lag.
+    /// Time when the cleaner first saw each dirty segment, by base offset. Tracked only if
+    /// `max.compaction.lag.ms` is set.
     dirty_since: BTreeMap<Offset, WallClockMs>,
-    /// When the cleaner first saw each dirty segment closed, by end offset: no record in it is newer.
+    /// Time when the cleaner first saw each dirty segment sealed, by end offset. It is an upper
+    /// bound on the append time of the segment's records.
     closed_since: BTreeMap<Offset, WallClockMs>,
 }
 
 impl Log {
-    /// The topic's name.
+    /// Returns the topic name.
     #[must_use]
     pub fn topic(&self) -> &str {
         &self.topic
     }
 
-    /// The partition.
+    /// Returns the topic id and partition index.
     #[must_use]
     pub fn id(&self) -> PartitionId {
         self.id
     }
 
-    /// The directory of the log.
+    /// Returns the partition directory.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.dir
     }
 
-    /// The configuration in force.
+    /// Returns the current configuration.
     #[must_use]
     pub fn config(&self) -> &LogConfig {
         &self.config
     }
 
-    /// Changes the configuration, from the next append on.
+    /// Replaces the configuration, effective from the next append.
     pub fn set_config(&mut self, config: LogConfig) {
         self.mark
             .set_counts_flushed_only(config.counts_flushed_only());
         self.config = config;
     }
 
-    /// First offset that can be read.
+    /// Returns the first readable offset.
     #[must_use]
     pub fn log_start_offset(&self) -> Offset {
         self.log_start_offset
     }
 
-    /// Offset that the next record will get.
+    /// Returns the offset that the next appended record will get.
     #[must_use]
     pub fn log_end_offset(&self) -> Offset {
         self.active.end().offset
     }
 
-    /// Everything below is durable.
+    /// Returns the offset below which all records are durable.
     #[must_use]
     pub fn flushed_offset(&self) -> Offset {
         self.flushed_offset
     }
 
-    /// Another one after every truncation; of all logs that the process has open or has deleted in
-    /// this directory, none has the same.
+    /// Returns the log generation, which changes on every truncation. It is unique among all logs
+    /// that this process has opened in the log directory.
     #[must_use]
     pub fn generation(&self) -> u64 {
         self.generation
     }
 
-    /// Size of all segments.
+    /// Returns the total size of all segments.
     #[must_use]
     pub fn size_bytes(&self) -> u64 {
         self.sealed
@@ -158,31 +161,32 @@ impl Log {
             + self.active.end().position
     }
 
-    /// Number of segments.
     #[cfg(test)]
     pub(crate) fn segment_count(&self) -> usize {
         self.sealed.len() + 1
     }
 
-    /// The leader epochs.
+    /// Returns the leader epoch cache.
     #[must_use]
     pub fn epochs(&self) -> &EpochCache {
         &self.epochs
     }
 
-    /// The newest leader epoch.
+    /// Returns the latest leader epoch.
     #[must_use]
     pub fn latest_epoch(&self) -> Option<LeaderEpoch> {
         self.epochs.latest()
     }
 
-    /// Where `epoch` ends, as the leader of the newest epoch answers (KIP-101).
+    /// Returns the largest known epoch up to `epoch` and its end offset, as in OffsetForLeaderEpoch
+    /// (KIP-101).
     #[must_use]
     pub fn end_offset_for_epoch(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
         self.epochs.end_offset(epoch, self.log_end_offset())
     }
 
-    /// Says that `epoch` begins at `start_offset`. In memory: the file is written later.
+    /// Records in the leader epoch cache that `epoch` starts at `start_offset`. The checkpoint file
+    /// is written later.
     pub fn assign_epoch(&mut self, epoch: LeaderEpoch, start_offset: Offset) {
         if self.epochs.assign(epoch, start_offset) {
             self.epochs_version += 1;
@@ -192,51 +196,51 @@ impl Log {
         }
     }
 
-    /// Judges one batch of an idempotent producer before it is appended (KIP-98).
+    /// Checks a batch's producer epoch and sequence numbers before it is appended (KIP-98).
     #[must_use]
     pub fn check_sequence(&self, header: &BatchHeader) -> SequenceVerdict {
         self.producers.check(header)
     }
 
-    /// Whether anything is known of this producer: then its sequences are judged.
+    /// Returns whether the log has state for this producer. Unknown producers skip the sequence
+    /// check.
     #[must_use]
     pub fn knows_producer(&self, producer_id: i64) -> bool {
         self.producers.contains(producer_id)
     }
 
-    /// The idempotent producers known here.
+    /// Returns the state of the partition's idempotent producers, sorted by id.
     #[must_use]
     pub fn producers(&self) -> Vec<ActiveProducer> {
         self.producers.describe()
     }
 
-    /// Number of idempotent producers known here.
     #[cfg(test)]
     pub(crate) fn producer_count(&self) -> usize {
         self.producers.len()
     }
 
-    /// First offset of the oldest transaction that is open here.
+    /// Returns the first offset of the partition's oldest open transaction.
     #[must_use]
     pub fn first_open_transaction(&self) -> Option<Offset> {
         self.producers.first_open_transaction()
     }
 
-    /// Forgets producers that wrote nothing for `producer_id_expiration_ms`; to be called now and
-    /// then, because silence counts from the call that finds it.
+    /// Expires producers that have been idle for `producer_id_expiration_ms`. Call it periodically:
+    /// idle time is measured from the first call after a producer's last write.
     pub fn expire_producers(&mut self, now: MonotonicMs) {
         self.producers
             .expire(now, self.config.producer_id_expiration_ms);
     }
 
-    /// A handle for reading.
+    /// Returns a handle for reading the log from any thread.
     #[must_use]
     pub fn reader(&self) -> LogReader {
         LogReader::new(Arc::clone(&self.shared))
     }
 
-    /// Has the next [`FlushJob`] write the producer state as of now, so that a recovery replays
-    /// only what follows.
+    /// Takes a producer state snapshot for the next [`FlushJob`] to write, so that recovery replays
+    /// only later batches.
     pub fn write_producer_snapshot(&mut self) {
         let offset = self.log_end_offset();
         self.unsnapshotted_bytes = 0;
@@ -250,17 +254,17 @@ impl Log {
         self.pending_snapshots.push(self.snapshot());
     }
 
-    /// Its directory is about to be deleted: a flush in flight writes nothing more by its name.
+    /// Stops in-flight flushes and compaction from writing to the partition directory.
     pub(crate) fn retire(&self) {
         self.derived.retire();
     }
 
-    /// Ends cleanly: everything is durable, and the next start replays nothing.
+    /// Closes the log cleanly. Syncs all data, so that the next startup has nothing to replay.
     ///
     /// # Errors
-    /// The directory has failed or fails: the next start recovers.
+    /// The log cannot be written or synced. The next startup runs recovery.
     pub fn close(mut self) -> Result<(), LogError> {
-        self.refuse_if_unusable()?;
+        self.ensure_writable()?;
         self.active.sync_all()?;
         for segment in std::mem::take(&mut self.unsynced) {
             flush::sync_sealed(&self.state, &self.dir, &segment)?;
@@ -278,12 +282,13 @@ impl Log {
         Ok(())
     }
 
-    fn refuse_if_unusable(&self) -> Result<(), DiskError> {
+    fn ensure_writable(&self) -> Result<(), DiskError> {
         if self.detached {
-            // Of this log alone: a disk that is full stops all of them.
+            // Return a retriable error for this log only. `NoSpace` would pause the whole
+            // directory.
             return Err(DiskError::TooManyFiles);
         }
-        self.state.refuse_if_failed()
+        self.state.ensure_online()
     }
 
     fn pending_epochs(&self) -> PendingEpochs {
@@ -300,14 +305,14 @@ impl Log {
         }
     }
 
-    /// Whether so much was appended since the newest snapshot that another is worth its bytes.
+    /// Returns whether enough bytes were appended to justify another producer snapshot.
     fn snapshot_is_due(&self) -> bool {
         let size_bytes = producer_snapshot::size_bytes(&self.producers);
-        let worth_it = size_bytes.saturating_mul(SNAPSHOT_SHARE);
-        self.unsnapshotted_bytes >= self.config.producer_snapshot_bytes.max(worth_it)
+        let min_appended_bytes = size_bytes.saturating_mul(SNAPSHOT_RATIO);
+        self.unsnapshotted_bytes >= self.config.producer_snapshot_bytes.max(min_appended_bytes)
     }
 
-    /// Shows readers the current list of segments.
+    /// Publishes the current segment list to readers.
     fn publish_segments(&self) {
         let active = Arc::clone(&self.active.segment);
         let segments = self.sealed.iter().cloned().chain([active]).collect();
@@ -323,7 +328,7 @@ impl Log {
             .store(self.log_start_offset.get(), Ordering::Release);
     }
 
-    /// The oldest offset that the segments hold.
+    /// Returns the base offset of the oldest segment.
     fn first_base_offset(&self) -> Offset {
         self.sealed
             .first()

@@ -1,8 +1,8 @@
-//! One log directory: whose it is, what it holds, and how it was left.
+//! A log directory: its identity, partitions and shutdown state.
 //!
 //! # Invariants
-//! * One process at a time (S-10): the lock is held as long as the [`LogDir`] lives.
-//! * The clean-shutdown marker is gone, durably, before the first write (S-5).
+//! * Only one process uses the directory (S-10). The lock is held until the [`LogDir`] is dropped.
+//! * The clean-shutdown marker is durably removed before the first write (S-5).
 
 use std::path::Path;
 use std::sync::Arc;
@@ -34,34 +34,34 @@ pub use removals::Disposal;
 pub use strays::Stray;
 
 use checkpoints::Checkpoints;
-use holders::Holders;
+use holders::NameReservations;
 use identity::{boot_changed, open_meta, record_boot, take_clean_shutdown};
 
-/// Largest of the other small files.
+/// Size limit for small metadata files such as `meta.properties`.
 const SMALL_BYTES_MAX: usize = 64 * 1024;
 
-/// What opening a log directory found.
+/// The identity and shutdown state read when a log directory is opened.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OpenedDir {
-    /// The directory's own id: a new one means a blank disk (P-30).
+    /// The directory id. A changed id shows that the disk was wiped or replaced (P-30).
     pub directory_id: Uuid,
-    /// The cluster that it belongs to, once it does.
+    /// The cluster id, or `None` if the directory has not joined a cluster.
     pub cluster_id: Option<String>,
-    /// The formation of that cluster's controllers which assigned what is here.
+    /// Identifies the bootstrap of the controller quorum that assigned this directory's partitions.
     pub formation_id: Option<Uuid>,
-    /// The process ended cleanly before.
+    /// Whether the previous process shut down cleanly.
     pub clean_shutdown: bool,
-    /// The incarnation that ended cleanly.
+    /// The broker epoch in the clean-shutdown marker.
     pub previous_broker_epoch: Option<BrokerEpoch>,
-    /// The last registration recorded here, however the process ended.
+    /// The broker epoch of the last recorded registration, available after a crash too.
     pub recorded_broker_epoch: Option<BrokerEpoch>,
-    /// There was nothing here.
+    /// Whether the directory had never been used by a broker.
     pub new_directory: bool,
-    /// The machine was started anew since, or it cannot be told: what was not synced may be gone.
+    /// Whether the machine may have rebooted since the last run, so unsynced writes may be lost.
     pub boot_id_changed: bool,
 }
 
-/// One log directory, locked.
+/// An open, exclusively locked log directory.
 #[derive(Debug)]
 pub struct LogDir {
     state: Arc<DirState>,
@@ -70,7 +70,7 @@ pub struct LogDir {
     boot_recorded: AtomicBool,
     meta: Mutex<MetaProperties>,
     checkpoints: Mutex<Checkpoints>,
-    holders: Holders,
+    holders: NameReservations,
     strays: strays::Strays,
     _lock: Box<dyn Lock>,
 }
@@ -79,25 +79,26 @@ impl LogDir {
     /// Opens and locks a log directory, creating it if missing.
     ///
     /// # Errors
-    /// It belongs to somebody else, or cannot be read or written.
+    /// The directory is locked, belongs to another node, or cannot be read or written.
     pub fn open(
         path: &Path,
         node_id: BrokerId,
         files: Arc<dyn Files>,
     ) -> Result<(LogDir, OpenedDir), LogDirError> {
         let state = Arc::new(DirState::new(files, path.to_owned()));
-        state.read("create", path, state.files.create_dir(path))?;
+        state.check_read("create", path, state.files.create_dir(path))?;
         let lock_path = path.join(meta::LOCK);
         let lock = match state.files.lock(&lock_path) {
             Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {
                 return Err(LogDirError::Locked { path: lock_path });
             }
-            answer => state.read("lock", &lock_path, answer)?,
+            result => state.check_read("lock", &lock_path, result)?,
         };
         let (meta, new_directory) = open_meta(&state, node_id)?;
         let marker = take_clean_shutdown(&state)?;
         let boot_id_changed = !new_directory && boot_changed(&state)?;
-        // What a cut of the power may have taken is told anew until the controller knows it.
+        // After a possible power loss, keep the old boot id on disk until the controller is
+        // notified.
         let boot_known = new_directory || marker.is_some() || !boot_id_changed;
         let boot_recorded = boot_known && record_boot(&state)?;
         state.sync_dir(path)?;
@@ -119,39 +120,39 @@ impl LogDir {
             boot_recorded: AtomicBool::new(boot_recorded),
             meta: Mutex::new(meta),
             checkpoints: Mutex::new(checkpoints),
-            holders: Holders::default(),
+            holders: NameReservations::default(),
             strays: strays::Strays::default(),
             _lock: lock,
         };
         Ok((dir, opened))
     }
 
-    /// The directory.
+    /// Returns the path of the log directory.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.state.path
     }
 
-    /// The directory's own id.
+    /// Returns the `directory.id` from `meta.properties`.
     #[must_use]
     pub fn directory_id(&self) -> Uuid {
         self.meta.lock().directory_id
     }
 
-    /// Whether a write or a sync failed: nothing is written any more (S-6).
+    /// Returns whether an I/O error has taken the directory offline (S-6).
     #[must_use]
     pub fn failed(&self) -> bool {
         self.state.failed()
     }
 
-    /// Room in the file system.
+    /// Returns the free and total space of the directory's file system.
     ///
     /// # Errors
-    /// The file system does not say.
+    /// The file system cannot be queried.
     pub fn space(&self) -> Result<DiskSpace, LogDirError> {
         let path = self.path();
         Ok(self
             .state
-            .read("stat", path, self.state.files.space(path))?)
+            .check_read("stat", path, self.state.files.space(path))?)
     }
 }

@@ -7,7 +7,7 @@
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-/// Slots of the first block.
+/// Number of entries in the first block. Each further block doubles in size.
 const FIRST_BLOCK: usize = 32;
 /// Enough blocks for 32 · (2^22 - 1) entries, more than a segment's index file can hold.
 const BLOCKS: usize = 22;
@@ -15,12 +15,12 @@ const BLOCKS: usize = 22;
 type Slot<const WORDS: usize> = [AtomicU64; WORDS];
 type Block<const WORDS: usize> = OnceLock<Box<[Slot<WORDS>]>>;
 
-/// Entries of `WORDS` numbers each.
+/// A lock-free, append-only list whose entries consist of `WORDS` 64-bit words.
 #[derive(Debug)]
 pub(crate) struct MemoryIndex<const WORDS: usize> {
     len: AtomicUsize,
     first: Block<WORDS>,
-    /// The others, apart: most partitions of a large cluster never need them.
+    /// The remaining blocks, boxed separately because most partitions never need them.
     more: OnceLock<Box<[Block<WORDS>; BLOCKS - 1]>>,
 }
 
@@ -33,8 +33,8 @@ impl<const WORDS: usize> MemoryIndex<WORDS> {
         }
     }
 
-    /// The block of entry `index`, and its place there.
-    fn place(index: usize) -> (usize, usize) {
+    /// Returns the block number and slot of entry `index`.
+    fn locate(index: usize) -> (usize, usize) {
         let block = (index / FIRST_BLOCK + 1).ilog2() as usize;
         (block, index - FIRST_BLOCK * ((1 << block) - 1))
     }
@@ -47,7 +47,7 @@ impl<const WORDS: usize> MemoryIndex<WORDS> {
         if index >= self.len() {
             return None;
         }
-        let (block, slot) = Self::place(index);
+        let (block, slot) = Self::locate(index);
         let slots = match block.checked_sub(1) {
             None => &self.first,
             Some(later) => self.more.get()?.get(later)?,
@@ -59,21 +59,21 @@ impl<const WORDS: usize> MemoryIndex<WORDS> {
         }))
     }
 
-    /// Appends an entry; only the one writer calls this. Returns false when full.
+    /// Appends an entry, or returns `false` if the index is full. Only one thread may call this.
     pub(crate) fn push(&self, entry: [u64; WORDS]) -> bool {
         let index = self.len.load(Ordering::Relaxed);
-        let (block, slot) = Self::place(index);
-        let of_block = match block.checked_sub(1) {
+        let (block, slot) = Self::locate(index);
+        let cell = match block.checked_sub(1) {
             None => Some(&self.first),
             Some(later) => {
                 let make = || Box::new(std::array::from_fn(|_| OnceLock::new()));
                 self.more.get_or_init(make).get(later)
             }
         };
-        let Some(of_block) = of_block else {
+        let Some(cell) = cell else {
             return false;
         };
-        let slots = of_block.get_or_init(|| {
+        let slots = cell.get_or_init(|| {
             (0..FIRST_BLOCK << block)
                 .map(|_| std::array::from_fn(|_| AtomicU64::new(0)))
                 .collect()

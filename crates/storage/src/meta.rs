@@ -1,6 +1,5 @@
-//! The small files of a log directory that say whose it is and how it was left:
-//! `meta.properties`, the clean-shutdown marker, the boot it was last opened in, and each
-//! partition's `partition.metadata`.
+//! Formats of a log directory's metadata files: `meta.properties`, the clean-shutdown marker, the
+//! boot id, and each partition's `partition.metadata`.
 
 use std::collections::BTreeMap;
 
@@ -11,35 +10,38 @@ use uuid::Uuid;
 pub(crate) const META: &str = "meta.properties";
 pub(crate) const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
 pub(crate) const LOCK: &str = ".lock";
-/// Our own key in [`META`].
+/// Ottla-specific key in `meta.properties` that identifies the controller quorum's bootstrap.
 const FORMATION: &str = "ottla.formation.id";
-/// Our own file: the boot of the machine in which the directory was last opened.
+/// Ottla-specific file with the kernel boot id under which the directory was last opened.
 pub(crate) const BOOT: &str = "ottla-boot";
-/// First word of [`BOOT`].
+/// Magic string at the start of the boot id file.
 const BOOT_MAGIC: &str = "ottla-boot-1";
 
-/// The formation of a directory that `kafka-storage.sh format` gave a cluster id, until its broker
-/// joins. It is written before the first partition, which tells the directory from one Kafka used.
+/// Placeholder formation id for a directory formatted by `kafka-storage.sh` whose broker has not
+/// joined yet. It is written before any partition, to distinguish the directory from one that Kafka
+/// used.
 pub(crate) const NOT_JOINED: Uuid = Uuid::max();
 
-/// Whose a log directory is.
+/// The contents of `meta.properties`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct MetaProperties {
     pub(crate) cluster_id: Option<String>,
-    /// Nil where the controllers had none, or Kafka's did the assigning.
+    /// Identifies the controller quorum's bootstrap. Nil if unknown, or if Kafka wrote the file.
     pub(crate) formation_id: Uuid,
     pub(crate) node_id: i32,
     pub(crate) directory_id: Uuid,
 }
 
 impl MetaProperties {
-    /// The formation of controllers that assigned the directory's partitions, if any did.
+    /// Returns the controller quorum's formation id, or `None` if the broker has not joined a
+    /// cluster.
     pub(crate) fn formation(&self) -> Option<Uuid> {
         (self.cluster_id.is_some() && self.formation_id != NOT_JOINED).then_some(self.formation_id)
     }
 
-    /// Whether Kafka wrote the file: Ottla writes no cluster id without a formation.
-    pub(crate) fn is_kafkas(&self) -> bool {
+    /// Returns whether Kafka wrote the file. Ottla never writes a cluster id without a formation
+    /// id.
+    pub(crate) fn written_by_kafka(&self) -> bool {
         self.cluster_id.is_some() && self.formation_id.is_nil()
     }
 
@@ -51,7 +53,7 @@ impl MetaProperties {
         if !self.formation_id.is_nil() {
             text.push_str(&format!("{FORMATION}={}\n", self.formation_id));
         }
-        // Kafka prints ids of directories as it prints those of topics.
+        // Kafka formats directory ids like topic ids, as base64.
         if let Some(id) = TopicId::new(self.directory_id) {
             text.push_str(&format!("directory.id={id}\n"));
         }
@@ -59,9 +61,10 @@ impl MetaProperties {
         text.into_bytes()
     }
 
-    /// Reads the file; a directory that Kafka made before it had ids gets `new_id`.
+    /// Parses `meta.properties`. Uses `new_id` if `directory.id` is missing, as with older Kafka
+    /// versions.
     pub(crate) fn decode(bytes: &[u8], new_id: Uuid) -> Result<MetaProperties, String> {
-        let text = std::str::from_utf8(bytes).map_err(|_| "not text".to_owned())?;
+        let text = std::str::from_utf8(bytes).map_err(|_| "not valid UTF-8".to_owned())?;
         let values: BTreeMap<&str, &str> = text
             .lines()
             .map(str::trim)
@@ -81,7 +84,7 @@ impl MetaProperties {
         let node_id = values.get("node.id").ok_or("node.id is missing")?;
         let node_id = node_id
             .parse()
-            .map_err(|_| format!("node.id {node_id:?} is no number"))?;
+            .map_err(|_| format!("node.id {node_id:?} is not a number"))?;
         let directory_id = match values.get("directory.id") {
             None => new_id,
             Some(text) => text
@@ -93,7 +96,7 @@ impl MetaProperties {
             None => Uuid::nil(),
             Some(text) => Uuid::parse_str(text).map_err(|error| format!("{FORMATION}: {error}"))?,
         };
-        // Java escapes the `=` of a padded id.
+        // Java properties files escape the `=` padding of a base64 id.
         let cluster_id = values.get("cluster.id").map(|id| id.replace("\\=", "="));
         Ok(MetaProperties {
             cluster_id,
@@ -116,10 +119,10 @@ fn no_epoch() -> i64 {
     -1
 }
 
-/// The clean-shutdown marker, which carries the incarnation (S-5).
+/// Encodes the clean-shutdown marker, which holds the broker epoch (S-5).
 pub(crate) fn encode_clean_shutdown(broker_epoch: Option<BrokerEpoch>) -> Vec<u8> {
     let broker_epoch = broker_epoch.map_or(-1, BrokerEpoch::get);
-    // Two numbers always encode.
+    // Serializing two integers cannot fail.
     serde_json::to_vec(&CleanShutdown {
         version: 0,
         broker_epoch,
@@ -127,40 +130,40 @@ pub(crate) fn encode_clean_shutdown(broker_epoch: Option<BrokerEpoch>) -> Vec<u8
     .unwrap_or_default()
 }
 
-/// Reads the clean-shutdown marker. One that cannot be read was not written by a clean end.
+/// Parses the clean-shutdown marker. A malformed marker yields `None`, meaning an unclean shutdown.
 pub(crate) fn decode_clean_shutdown(bytes: &[u8]) -> Option<Option<BrokerEpoch>> {
     let marker: CleanShutdown = serde_json::from_slice(bytes).ok()?;
     Some(BrokerEpoch::new(marker.broker_epoch))
 }
 
-/// A one-line file of our own: `magic` (which includes the version), `text` and a checksum.
+/// Encodes a one-line file: `magic` (which includes the version), `text` and a checksum.
 pub(crate) fn encode_line(magic: &str, text: &str) -> Vec<u8> {
     format!("{magic} {text} {:08x}\n", crc32c::crc32c(text.as_bytes())).into_bytes()
 }
 
-/// The text of such a file, if magic and checksum match.
+/// Returns the text of a file written by [`encode_line`], if magic and checksum match.
 pub(crate) fn decode_line<'a>(magic: &str, bytes: &'a [u8]) -> Option<&'a str> {
     let (_, rest) = std::str::from_utf8(bytes).ok()?.split_once(' ')?;
     let (text, _) = rest.rsplit_once(' ')?;
     (encode_line(magic, text) == bytes).then_some(text)
 }
 
-/// The record of a boot.
+/// Encodes the boot id file.
 pub(crate) fn encode_boot(boot_id: &str) -> Vec<u8> {
     encode_line(BOOT_MAGIC, boot_id)
 }
 
-/// Reads the record of a boot.
+/// Parses the boot id file.
 pub(crate) fn decode_boot(bytes: &[u8]) -> Option<String> {
     decode_line(BOOT_MAGIC, bytes).map(str::to_owned)
 }
 
-/// Which topic a partition directory belongs to.
+/// Encodes `partition.metadata`, which holds the topic id.
 pub(crate) fn encode_partition_metadata(topic_id: TopicId) -> Vec<u8> {
     format!("version: 0\ntopic_id: {topic_id}\n").into_bytes()
 }
 
-/// Reads which topic a partition directory belongs to.
+/// Parses the topic id from `partition.metadata`.
 pub(crate) fn decode_partition_metadata(bytes: &[u8]) -> Option<TopicId> {
     let text = std::str::from_utf8(bytes).ok()?;
     let value = |key| {
@@ -216,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn what_kafka_writes_is_read() {
+    fn parses_meta_properties_written_by_kafka() {
         let text = b"#\n#Fri Jan 02 10:11:12 UTC 2026\ncluster.id=MkU3OEVBNTcwNTJENDM2Qg\n\
             directory.id=AAECAwQFBgcICQoLDA0ODw\nnode.id=1\nversion=1\n";
         let meta = MetaProperties::decode(text, Uuid::nil()).unwrap();

@@ -8,24 +8,25 @@ pub(crate) const OFFSET_INDEX: &str = "index";
 pub(crate) const TIME_INDEX: &str = "timeindex";
 pub(crate) const TXN_INDEX: &str = "txnindex";
 pub(crate) const SNAPSHOT: &str = "snapshot";
-/// Our own file beside Kafka's snapshot, with the last five batches of each producer.
+/// Suffix of Ottla's producer snapshot, which unlike Kafka's keeps five batches per producer.
 pub(crate) const PRODUCERS: &str = "producers";
 pub(crate) const DELETED: &str = ".deleted";
 pub(crate) const CLEANED: &str = ".cleaned";
 pub(crate) const SWAP: &str = ".swap";
 pub(crate) const TEMPORARY: &str = ".tmp";
-/// What a bad segment is moved to, so that nothing is cut silently (S-2).
+/// Suffix of a quarantined corrupt segment (S-2).
 pub(crate) const DAMAGED: &str = ".damaged";
-/// What becomes of that where nobody else has the records.
+/// Suffix of a quarantined segment whose records no other replica has.
 pub(crate) const LOST: &str = ".lost";
-/// What recovery cut off a log without a recovery point: a torn tail, or damaged durable records.
+/// Suffix for data that recovery truncated without a recovery point, so it may have been durable.
 pub(crate) const CUT: &str = ".cut";
 
 pub(crate) const EPOCHS: &str = "leader-epoch-checkpoint";
 pub(crate) const PARTITION_METADATA: &str = "partition.metadata";
-/// Our own file: below it nothing was rewritten since the recovery point was last written.
+/// Ottla-specific file with the lowest offset that the log was truncated to since the last
+/// checkpoint.
 pub(crate) const RECOVERY_FLOOR: &str = "recovery-floor";
-/// Our own file: how far the log is compacted.
+/// Ottla-specific file that records how far the log is compacted.
 pub(crate) const CLEANER_MARKS: &str = "cleaner-marks";
 
 /// Kafka's metadata log, which `kafka-storage.sh format` may create. Not a partition.
@@ -36,19 +37,19 @@ const STRAY_DIR: &str = "-stray";
 
 /// Longest topic name.
 const TOPIC_NAME_MAX: usize = 249;
-/// Longest name of a file.
+/// Maximum length of a file name in bytes.
 const FILE_NAME_MAX: usize = 255;
-/// Digits of an offset in a file's name.
+/// Number of digits of the base offset in a segment file name.
 const DIGITS: usize = 20;
 
-/// `<offset, 20 digits>.<suffix>`.
+/// Formats a segment file name: `<offset, 20 digits>.<suffix>`.
 pub(crate) fn segment_file(base_offset: Offset, suffix: &str) -> String {
     format!("{:020}.{suffix}", base_offset.get())
 }
 
-/// `<offset, 20 digits>.log`, then [`DAMAGED`] or [`LOST`]. A `number` comes before `log` where there
-/// was damage before.
-pub(crate) fn aside_file(base_offset: Offset, number: u32, end: &str) -> String {
+/// Formats a quarantine file name: `<offset>[.<number>].log<end>`. A non-zero `number`
+/// distinguishes repeated quarantines of the same offset.
+pub(crate) fn quarantine_file(base_offset: Offset, number: u32, end: &str) -> String {
     let log = match number {
         0 => LOG.to_owned(),
         _ => format!("{number}.{LOG}"),
@@ -56,7 +57,7 @@ pub(crate) fn aside_file(base_offset: Offset, number: u32, end: &str) -> String 
     format!("{}{end}", segment_file(base_offset, &log))
 }
 
-/// Takes `<offset, 20 digits>.<suffix>` apart.
+/// Parses `<offset, 20 digits>.<suffix>`.
 pub(crate) fn parse_segment_file(name: &str) -> Option<(Offset, &str)> {
     let (digits, suffix) = name.split_once('.')?;
     if digits.len() != DIGITS || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
@@ -77,51 +78,52 @@ pub(crate) fn is_topic_name(name: &str) -> bool {
             .all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
 }
 
-/// `<topic>-<partition>`.
+/// Formats a partition directory name: `<topic>-<partition>`.
 pub(crate) fn partition_dir(topic: &str, partition: PartitionIndex) -> String {
     format!("{topic}-{partition}")
 }
 
-/// Takes `<topic>-<partition>` apart.
+/// Parses `<topic>-<partition>`.
 pub(crate) fn parse_partition_dir(name: &str) -> Option<(&str, PartitionIndex)> {
     let (topic, partition) = name.rsplit_once('-')?;
     let number: i32 = partition.parse().ok()?;
-    // Only the canonical spelling: `t-01` and `t-+1` are not ours.
+    // Accept only canonical partition numbers, not `t-01` or `t-+1`.
     if !is_topic_name(topic) || number.to_string() != partition || name == KAFKA_METADATA_DIR {
         return None;
     }
     Some((topic, PartitionIndex::new(number)?))
 }
 
-/// `<topic>-<partition>.<unique>-delete`, short enough for a file name.
+/// Formats `<topic>-<partition>.<unique>-delete`, shortening the topic to fit a file name.
 pub(crate) fn deleted_dir(topic: &str, partition: PartitionIndex, unique: &str) -> String {
     former_dir(topic, partition, unique, DELETED_DIR)
 }
 
-/// `<topic>-<partition>.<unique>-stray`: kept for whoever wants to look into it.
+/// Formats `<topic>-<partition>.<unique>-stray`, shortening the topic to fit a file name.
 pub(crate) fn stray_dir(topic: &str, partition: PartitionIndex, unique: &str) -> String {
     former_dir(topic, partition, unique, STRAY_DIR)
 }
 
 fn former_dir(topic: &str, partition: PartitionIndex, unique: &str, end: &str) -> String {
     let suffix = format!("-{partition}.{unique}{end}");
-    // Topic names are ASCII, so any cut is a character boundary.
-    let room = FILE_NAME_MAX.saturating_sub(suffix.len()).min(topic.len());
-    format!("{}{suffix}", topic.get(..room).unwrap_or(topic))
+    // Topic names are ASCII, so every index is a character boundary.
+    let topic_len = FILE_NAME_MAX.saturating_sub(suffix.len()).min(topic.len());
+    format!("{}{suffix}", topic.get(..topic_len).unwrap_or(topic))
 }
 
-/// Whether a directory waits for its removal.
+/// Returns whether `name` is a partition directory marked for deletion.
 pub(crate) fn is_deleted_dir(name: &str) -> bool {
     parse_former_dir(name, DELETED_DIR).is_some()
 }
 
-/// Takes `<topic>-<partition>.<id>-stray` apart. A long topic name is truncated in it.
+/// Parses `<topic>-<partition>.<id>-stray`. A long topic name is returned truncated.
 pub(crate) fn parse_stray_dir(name: &str) -> Option<(&str, PartitionIndex, Uuid)> {
     let (topic, partition, unique) = parse_former_dir(name, STRAY_DIR)?;
     Some((topic, partition, unique.parse().ok()?))
 }
 
-/// Strict, so that an operator's `backup.do-not-delete` is not taken for a deleted partition.
+/// Parses the name of a deleted or stray directory. It is strict, so that an operator's
+/// `backup.do-not-delete` is not mistaken for a deleted partition.
 fn parse_former_dir<'a>(name: &'a str, end: &str) -> Option<(&'a str, PartitionIndex, &'a str)> {
     let (partition_dir, unique) = name.strip_suffix(end)?.rsplit_once('.')?;
     let (topic, partition) = parse_partition_dir(partition_dir)?;
@@ -129,8 +131,9 @@ fn parse_former_dir<'a>(name: &'a str, end: &str) -> Option<(&'a str, PartitionI
     is_hex.then_some((topic, partition, unique))
 }
 
-/// Whether a directory is one of Kafka's that are not partitions being served.
-pub(crate) fn is_set_aside(name: &str) -> bool {
+/// Returns whether `name` is a `-delete`, `-future` or `-stray` directory, none of which are
+/// served.
+pub(crate) fn is_inactive_dir(name: &str) -> bool {
     is_deleted_dir(name) || name.ends_with(FUTURE_DIR) || name.ends_with(STRAY_DIR)
 }
 
@@ -150,9 +153,9 @@ mod tests {
             parse_segment_file("00000000000000000000.log.deleted"),
             Some((Offset::ZERO, "log.deleted"))
         );
-        let name = aside_file(Offset::saturating(7), 0, DAMAGED);
+        let name = quarantine_file(Offset::saturating(7), 0, DAMAGED);
         assert_eq!(name, "00000000000000000007.log.damaged");
-        let name = aside_file(Offset::saturating(7), 2, LOST);
+        let name = quarantine_file(Offset::saturating(7), 2, LOST);
         assert_eq!(name, "00000000000000000007.2.log.lost");
         assert_eq!(parse_segment_file("99999999999999999999.log"), None);
         assert_eq!(parse_segment_file("0000000000000000000a.log"), None);
@@ -164,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn x14_odd_names_are_not_partitions() {
+    fn x14_invalid_names_are_not_partitions() {
         for name in [
             "..-0",
             "a/b-0",
@@ -186,7 +189,7 @@ mod tests {
     fn the_name_of_a_deleted_directory_fits() {
         let unique = "0".repeat(32);
         let name = deleted_dir(&"t".repeat(249), PartitionIndex(123_456), &unique);
-        assert!(name.len() <= 255 && is_deleted_dir(&name) && is_set_aside(&name));
+        assert!(name.len() <= 255 && is_deleted_dir(&name) && is_inactive_dir(&name));
         for name in ["a-delete", "backup.do-not-delete", "orders-0.do-not-delete"] {
             assert!(!is_deleted_dir(name), "{name}");
         }

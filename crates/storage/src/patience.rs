@@ -1,4 +1,4 @@
-//! Reads that must not wait for the disk.
+//! Non-blocking reads, served only from the page cache.
 
 use std::cell::Cell;
 
@@ -6,22 +6,22 @@ thread_local! {
     static MAY_WAIT: Cell<bool> = const { Cell::new(true) };
 }
 
-/// Runs `read`, in which a read of a log file fails with [`WouldBlock`](std::io::ErrorKind::WouldBlock)
-/// if it would have to wait for the disk: for threads that serve sockets.
+/// Runs `read` in non-blocking mode, for network threads. A log file read that needs disk I/O fails
+/// with [`WouldBlock`](std::io::ErrorKind::WouldBlock).
 pub fn without_waiting<T>(read: impl FnOnce() -> T) -> T {
-    /// Also if `read` panics.
-    struct Patient;
-    impl Drop for Patient {
+    /// Restores blocking mode on drop, even if `read` panics.
+    struct ResetGuard;
+    impl Drop for ResetGuard {
         fn drop(&mut self) {
             MAY_WAIT.set(true);
         }
     }
-    let _patient = Patient;
+    let _guard = ResetGuard;
     MAY_WAIT.set(false);
     read()
 }
 
-/// Whether a read on this thread may wait.
+/// Returns whether reads on this thread may block on disk I/O.
 pub(crate) fn may_wait() -> bool {
     MAY_WAIT.get()
 }
@@ -34,14 +34,14 @@ mod tests {
     use crate::files::{Access, Files, OsFiles};
 
     #[test]
-    fn what_is_not_in_memory_is_not_waited_for() {
+    fn uncached_read_does_not_block() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("file");
         let file = OsFiles.open(&path, Access::Create).unwrap();
         file.write_at(&[IoSlice::new(&[7; 8192])], 0).unwrap();
         let mut byte = [0];
         let mut read = || without_waiting(|| file.read_at(&mut byte, 0));
-        // Some file systems cannot tell.
+        // File systems without `RWF_NOWAIT` always return `WouldBlock`.
         if let Err(error) = read() {
             assert_eq!(error.kind(), ErrorKind::WouldBlock);
         }

@@ -1,30 +1,31 @@
-//! Producer state on disk: Kafka's `.snapshot` with the newest batch of each producer, and beside
-//! it our own `.producers` with the last five, so that a retry of the first of five batches in
-//! flight is still recognized after a restart (P-8).
+//! Producer state snapshot formats.
+//!
+//! Kafka's `.snapshot` holds each producer's last batch. Ottla's `.producers` holds the last five,
+//! so that a retry of any in-flight batch is still detected as a duplicate after a restart (P-8).
 
 use bytes::{Buf, BufMut};
 
 use crate::producers::{BATCHES_KEPT, Producer, Producers, WrittenBatch};
 
-/// Version of Kafka's file.
+/// Format version of Kafka's `.snapshot` file.
 const KAFKA_VERSION: i16 = 1;
-/// Size of an entry of Kafka's file.
+/// Size in bytes of a producer entry in a `.snapshot` file.
 const KAFKA_ENTRY: usize = 46;
-/// Magic of our file: "OTPS".
+/// Magic number of the `.producers` file: "OTPS".
 const MAGIC: u32 = 0x4f54_5053;
-/// Version of our file.
+/// Format version of the `.producers` file.
 const VERSION: u16 = 1;
-/// Size of a producer in our file, without its batches.
+/// Size in bytes of a producer entry in a `.producers` file, without its batches.
 const ENTRY: usize = 31;
-/// Size of a batch in our file.
+/// Size in bytes of a batch entry in a `.producers` file.
 const BATCH: usize = 24;
 
-/// About what both files take.
+/// Estimates the combined size of both snapshot files.
 pub(crate) fn size_bytes(producers: &Producers) -> u64 {
     (producers.len() * (KAFKA_ENTRY + ENTRY + BATCHES_KEPT * BATCH)) as u64
 }
 
-/// Kafka's file.
+/// Encodes a `.snapshot` file in Kafka's format.
 pub(crate) fn encode_kafka(producers: &Producers) -> Vec<u8> {
     let mut body = Vec::with_capacity(4 + producers.len() * KAFKA_ENTRY);
     body.put_i32(i32::try_from(producers.len()).unwrap_or(i32::MAX));
@@ -48,42 +49,42 @@ pub(crate) fn encode_kafka(producers: &Producers) -> Vec<u8> {
     out
 }
 
-/// Reads Kafka's file; `None` if it is damaged.
+/// Decodes a `.snapshot` file. Returns `None` if it is corrupt.
 pub(crate) fn decode_kafka(bytes: &[u8]) -> Option<Producers> {
-    let mut head = bytes;
-    if head.remaining() < 10 || head.get_i16() != KAFKA_VERSION {
+    let mut input = bytes;
+    if input.remaining() < 10 || input.get_i16() != KAFKA_VERSION {
         return None;
     }
-    let crc = head.get_u32();
-    if crc32c::crc32c(head) != crc {
+    let crc = input.get_u32();
+    if crc32c::crc32c(input) != crc {
         return None;
     }
-    let count = usize::try_from(head.get_i32()).ok()?;
-    if head.remaining() != count.checked_mul(KAFKA_ENTRY)? {
+    let count = usize::try_from(input.get_i32()).ok()?;
+    if input.remaining() != count.checked_mul(KAFKA_ENTRY)? {
         return None;
     }
     let mut producers = Producers::default();
     for _ in 0..count {
-        let id = head.get_i64();
-        let mut producer = Producer::new(head.get_i16());
+        let id = input.get_i64();
+        let mut producer = Producer::new(input.get_i16());
         let batch = WrittenBatch {
-            last_sequence: head.get_i32(),
-            last_offset: head.get_i64(),
-            offset_delta: head.get_i32(),
-            timestamp: head.get_i64(),
+            last_sequence: input.get_i32(),
+            last_offset: input.get_i64(),
+            offset_delta: input.get_i32(),
+            timestamp: input.get_i64(),
         };
         if batch.last_sequence >= 0 {
             producer.push(batch);
         }
         producer.last_timestamp = batch.timestamp;
-        producer.coordinator_epoch = head.get_i32();
-        producer.open_transaction = Some(head.get_i64()).filter(|first| *first >= 0);
+        producer.coordinator_epoch = input.get_i32();
+        producer.open_transaction = Some(input.get_i64()).filter(|first| *first >= 0);
         producers.insert(id, producer);
     }
     Some(producers)
 }
 
-/// Our file.
+/// Encodes a `.producers` file.
 pub(crate) fn encode(producers: &Producers) -> Vec<u8> {
     let mut body = Vec::with_capacity(4 + producers.len() * (ENTRY + BATCH));
     body.put_u32(u32::try_from(producers.len()).unwrap_or(u32::MAX));
@@ -111,50 +112,50 @@ pub(crate) fn encode(producers: &Producers) -> Vec<u8> {
     out
 }
 
-/// Reads our file; `None` if it is damaged.
+/// Decodes a `.producers` file. Returns `None` if it is corrupt.
 pub(crate) fn decode(bytes: &[u8]) -> Option<Producers> {
-    let mut head = bytes;
-    if head.remaining() < 14 || head.get_u32() != MAGIC || head.get_u16() != VERSION {
+    let mut input = bytes;
+    if input.remaining() < 14 || input.get_u32() != MAGIC || input.get_u16() != VERSION {
         return None;
     }
-    let crc = head.get_u32();
-    if crc32c::crc32c(head) != crc {
+    let crc = input.get_u32();
+    if crc32c::crc32c(input) != crc {
         return None;
     }
-    let count = head.get_u32();
+    let count = input.get_u32();
     let mut producers = Producers::default();
     for _ in 0..count {
-        if head.remaining() < ENTRY {
+        if input.remaining() < ENTRY {
             return None;
         }
-        let id = head.get_i64();
-        let mut producer = Producer::new(head.get_i16());
-        producer.coordinator_epoch = head.get_i32();
-        producer.open_transaction = Some(head.get_i64()).filter(|first| *first >= 0);
-        let last_timestamp = head.get_i64();
-        let batches = usize::from(head.get_u8());
-        if head.remaining() < batches * BATCH {
+        let id = input.get_i64();
+        let mut producer = Producer::new(input.get_i16());
+        producer.coordinator_epoch = input.get_i32();
+        producer.open_transaction = Some(input.get_i64()).filter(|first| *first >= 0);
+        let last_timestamp = input.get_i64();
+        let batches = usize::from(input.get_u8());
+        if input.remaining() < batches * BATCH {
             return None;
         }
         for _ in 0..batches {
             producer.push(WrittenBatch {
-                last_sequence: head.get_i32(),
-                last_offset: head.get_i64(),
-                offset_delta: head.get_i32(),
-                timestamp: head.get_i64(),
+                last_sequence: input.get_i32(),
+                last_offset: input.get_i64(),
+                offset_delta: input.get_i32(),
+                timestamp: input.get_i64(),
             });
         }
         producer.last_timestamp = last_timestamp;
         producers.insert(id, producer);
     }
-    (!head.has_remaining()).then_some(producers)
+    (!input.has_remaining()).then_some(producers)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn some() -> Producers {
+    fn sample_producers() -> Producers {
         let mut producers = Producers::default();
         for id in 0..3i64 {
             let mut producer = Producer::new(7);
@@ -173,8 +174,8 @@ mod tests {
     }
 
     #[test]
-    fn our_file_round_trips_whole() {
-        let producers = some();
+    fn producers_file_round_trips() {
+        let producers = sample_producers();
         assert_eq!(decode(&encode(&producers)), Some(producers.clone()));
         assert_eq!(
             producers
@@ -186,10 +187,10 @@ mod tests {
 
     #[test]
     fn kafkas_file_keeps_the_newest_batch() {
-        let producers = some();
-        let back = decode_kafka(&encode_kafka(&producers)).unwrap();
-        assert_eq!(back.len(), 3);
-        for (id, producer) in back.iter() {
+        let producers = sample_producers();
+        let decoded = decode_kafka(&encode_kafka(&producers)).unwrap();
+        assert_eq!(decoded.len(), 3);
+        for (id, producer) in decoded.iter() {
             let (_, original) = producers.iter().find(|(other, _)| *other == id).unwrap();
             assert_eq!(producer.last(), original.last());
             assert_eq!(producer.epoch, original.epoch);
@@ -197,8 +198,11 @@ mod tests {
     }
 
     #[test]
-    fn s3_a_damaged_file_is_no_file() {
-        for bytes in [encode(&some()), encode_kafka(&some())] {
+    fn s3_corrupt_snapshot_is_ignored() {
+        for bytes in [
+            encode(&sample_producers()),
+            encode_kafka(&sample_producers()),
+        ] {
             for at in 0..bytes.len() {
                 let mut bad = bytes.clone();
                 bad[at] ^= 0x10;

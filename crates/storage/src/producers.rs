@@ -1,26 +1,25 @@
-//! What the log knows of its idempotent producers (KIP-98): enough to recognize a retry.
+//! Per-partition state of idempotent producers (KIP-98), used to detect duplicates and gaps.
 //!
 //! # Invariants
-//! * The state is a function of the batches in the log: the leader checks sequences before it
-//!   appends, and every replica and every recovery arrives at the same state by [`Producers::apply`]
-//!   alone.
-//! * Of each producer the last five batches are kept, because that many may be in flight (P-8).
-//! * A producer is forgotten by the time since this process last saw it write, never by the
-//!   timestamps of its batches: those are the client's to choose (P-8, P-50, P-22).
-//! * At most `producer_ids_max` producers are remembered.
+//! * The state depends only on the batches in the log. The leader checks sequences before
+//!   appending; followers and recovery reach the same state through [`Producers::apply`].
+//! * The last five batches of each producer are kept, matching the in-flight limit (P-8).
+//! * Expiration uses the broker's monotonic clock, never client-supplied timestamps (P-8, P-50,
+//!   P-22).
+//! * At most `producer_ids_max` producers are tracked.
 
 use std::collections::{BTreeMap, HashMap};
 
 use ottla_records::{BatchHeader, EndTransaction, next_sequence};
 use ottla_types::{MonotonicMs, Offset, ProducerEpoch, ProducerId};
 
-/// How many batches of a producer are recognized when they come again.
+/// Number of recent batches per producer that are kept for duplicate detection.
 pub(crate) const BATCHES_KEPT: usize = 5;
 
-/// Number of sequences before they wrap.
+/// Number of distinct sequence numbers before they wrap to zero.
 const SEQUENCES: i64 = i32::MAX as i64 + 1;
 
-/// One batch that a producer wrote.
+/// Sequence and offset range of a recently appended batch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct WrittenBatch {
     pub(crate) last_sequence: i32,
@@ -44,18 +43,19 @@ impl WrittenBatch {
     }
 }
 
-/// What is known of one producer.
+/// The state of one producer in one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Producer {
     pub(crate) epoch: i16,
-    /// Epoch of the coordinator of the last marker; -1 before the first.
+    /// Coordinator epoch of the last transaction marker, or -1 if there was none.
     pub(crate) coordinator_epoch: i32,
-    /// First offset of the transaction that is open here.
+    /// First offset of the producer's open transaction in this partition.
     pub(crate) open_transaction: Option<i64>,
-    /// When it last wrote, by the timestamps of its batches: to be shown, not to be judged by.
+    /// Timestamp of the producer's last batch. Informational only: expiration does not use it.
     pub(crate) last_timestamp: i64,
-    /// The first look for silent producers since it wrote or was read from disk; `None` until then.
-    silent_since: Option<MonotonicMs>,
+    /// Time of the first expiration check since the producer last wrote or was loaded, if there was
+    /// one.
+    idle_since: Option<MonotonicMs>,
     batches: [WrittenBatch; BATCHES_KEPT],
     kept: u8,
 }
@@ -67,13 +67,13 @@ impl Producer {
             coordinator_epoch: -1,
             open_transaction: None,
             last_timestamp: -1,
-            silent_since: None,
+            idle_since: None,
             batches: [WrittenBatch::default(); BATCHES_KEPT],
             kept: 0,
         }
     }
 
-    /// The batches kept, oldest first.
+    /// Returns the producer's recent batches, oldest first.
     pub(crate) fn batches(&self) -> &[WrittenBatch] {
         &self.batches[..usize::from(self.kept)]
     }
@@ -112,7 +112,7 @@ impl Producer {
         }
     }
 
-    /// Judges a batch, in Kafka's order: the duplicate first.
+    /// Checks a batch in Kafka's order: duplicate, then producer epoch, then sequence number.
     fn check(&self, header: &BatchHeader) -> SequenceVerdict {
         if header.producer_epoch == self.epoch {
             let (first, last) = (header.base_sequence, header.last_sequence());
@@ -135,7 +135,7 @@ impl Producer {
         let expected = if header.producer_epoch > self.epoch {
             0
         } else {
-            // After a marker that brought a new epoch nothing is written yet.
+            // After a transaction marker bumps the producer epoch, sequences restart at 0.
             self.last()
                 .map_or(0, |batch| next_sequence(batch.last_sequence))
         };
@@ -149,48 +149,48 @@ impl Producer {
     }
 }
 
-/// What the log says of a batch that an idempotent producer sent.
+/// The result of checking a batch against its producer's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SequenceVerdict {
-    /// Append it.
+    /// The batch is new and may be appended.
     New,
-    /// Written once already: a success with the place it got then.
+    /// The batch is already in the log. Respond with success and its original offsets.
     Duplicate {
-        /// The offset of its first record.
+        /// The base offset of the original batch.
         base_offset: Offset,
-        /// The offset of its last record.
+        /// The last offset of the original batch.
         last_offset: Offset,
-        /// Its greatest timestamp (the time of the append, if that is the topic's clock).
+        /// The max timestamp of the original batch, which is the append time under `LogAppendTime`.
         timestamp: i64,
     },
-    /// A gap, or a batch older than the five kept.
+    /// The sequence number leaves a gap, or is older than the last five batches.
     OutOfOrder {
-        /// The sequence that is next.
+        /// The next expected sequence number.
         expected: i32,
     },
-    /// A later life of the producer has written here.
+    /// The producer has been fenced by a newer producer epoch.
     FencedEpoch {
-        /// The producer's epoch here.
+        /// The producer's current epoch in this partition.
         current: ProducerEpoch,
     },
-    /// A batch outside the transaction that the producer has open here.
+    /// The batch is non-transactional, but the producer has an open transaction in this partition.
     TransactionOpen,
 }
 
-/// One producer, for DescribeProducers.
+/// The state of one producer, as returned by DescribeProducers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ActiveProducer {
-    /// Its id.
+    /// The producer id.
     pub producer_id: ProducerId,
-    /// Its epoch.
+    /// The producer epoch.
     pub producer_epoch: ProducerEpoch,
-    /// Sequence of its last record here.
+    /// Sequence number of the producer's last record in this partition.
     pub last_sequence: Option<i32>,
-    /// When it last wrote.
+    /// Timestamp of the producer's last batch, in milliseconds.
     pub last_timestamp: i64,
-    /// Epoch of the coordinator of the last marker.
+    /// Coordinator epoch of the last transaction marker.
     pub coordinator_epoch: Option<i32>,
-    /// First offset of its open transaction.
+    /// First offset of the producer's open transaction.
     pub transaction_start_offset: Option<Offset>,
 }
 
@@ -198,7 +198,7 @@ pub struct ActiveProducer {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Producers {
     producers: HashMap<i64, Producer>,
-    /// Open transactions by their first offset.
+    /// Maps the first offset of each open transaction to its producer id.
     open: BTreeMap<i64, i64>,
 }
 
@@ -228,12 +228,13 @@ impl Producers {
         }
         match self.producers.get(&header.producer_id) {
             Some(producer) => producer.check(header),
-            // New, expired, or deleted with the head of the log: any sequence begins.
+            // An unknown producer (new, expired or removed by retention) may start at any sequence.
             None => SequenceVerdict::New,
         }
     }
 
-    /// Takes in a batch that is in the log; `marker` is what a control batch says.
+    /// Updates the producer state for an appended batch. `marker` is the content of a control
+    /// batch.
     pub(crate) fn apply(&mut self, header: &BatchHeader, marker: Option<EndTransaction>) {
         let id = header.producer_id;
         if id < 0 || (header.attributes.is_control() && marker.is_none()) {
@@ -243,10 +244,11 @@ impl Producers {
             .producers
             .entry(id)
             .or_insert_with(|| Producer::new(header.producer_epoch));
-        producer.silent_since = None;
+        producer.idle_since = None;
         let was_open = producer.open_transaction;
         if let Some(marker) = marker {
-            // A marker fences older epochs even where the transaction wrote nothing.
+            // A transaction marker fences older producer epochs even if the transaction wrote no
+            // records here.
             producer.enter_epoch(header.producer_epoch);
             producer.coordinator_epoch = marker.coordinator_epoch;
             producer.last_timestamp = header.max_timestamp;
@@ -265,8 +267,9 @@ impl Producers {
         }
     }
 
-    /// Whether a replica needs this batch's header to rebuild the state of its producer: it is one of
-    /// the last five, or the one before them, which is the last if those five are truncated.
+    /// Returns whether compaction must keep this batch's header so that replicas can rebuild its
+    /// producer's state. That applies to the last five batches, and to the one before them in case
+    /// those five are truncated.
     pub(crate) fn depends_on(&self, header: &BatchHeader) -> bool {
         let producer = self
             .producers
@@ -280,7 +283,7 @@ impl Producers {
             })
     }
 
-    /// First offset of the oldest open transaction.
+    /// Returns the first offset of the oldest open transaction.
     pub(crate) fn first_open_transaction(&self) -> Option<Offset> {
         self.open
             .keys()
@@ -288,18 +291,18 @@ impl Producers {
             .map(|first| Offset::saturating(*first))
     }
 
-    /// Forgets producers that wrote nothing for `expiration_ms`, unless a transaction is open.
-    /// Silence counts from the first call that finds it, so a start counts anew, and a producer is
-    /// forgotten late rather than early.
+    /// Removes producers that have been idle for `expiration_ms` and have no open transaction. Idle
+    /// time starts at the first call after a write or restart, so producers expire late rather than
+    /// early.
     pub(crate) fn expire(&mut self, now: MonotonicMs, expiration_ms: u64) {
         self.producers.retain(|_, producer| {
-            let since = *producer.silent_since.get_or_insert(now);
+            let since = *producer.idle_since.get_or_insert(now);
             producer.open_transaction.is_some() || now.ms_since(since) <= expiration_ms
         });
     }
 
-    /// Forgets the producers whose last batch is the oldest, down to nine tenths of `max`, once
-    /// there are more than `max`.
+    /// If there are more than `max` producers, evicts the least recently active down to 90% of
+    /// `max`.
     pub(crate) fn bound(&mut self, max: usize) {
         if self.producers.len() <= max {
             return;

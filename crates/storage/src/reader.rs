@@ -1,11 +1,10 @@
-//! Reading a log while it is written, from any thread.
+//! Lock-free reads of a log from any thread.
 //!
 //! # Invariants
-//! * A read never waits for the writer nor the writer for a read: the list of segments is an
-//!   immutable snapshot, replaced when a segment comes or goes, and how far the newest segment
-//!   reaches is one atomic word.
-//! * Only whole batches are served, and none whose bytes are not those that were written (P-28).
-//! * After a truncation what was read under the old list is read again.
+//! * Readers and the writer never block each other. The segment list is an immutable snapshot that
+//!   is replaced as a whole, and the active segment's end is one atomic word.
+//! * Only complete batches are served, and never corrupt ones (P-28).
+//! * A read that overlaps a truncation is retried.
 
 use std::io;
 use std::path::PathBuf;
@@ -22,7 +21,7 @@ use crate::cleaner_marks::CleanerCheckpoint;
 use crate::dir_state::DirState;
 use crate::error::ReadError;
 use crate::files::{File, is_removed, is_unreadable, read_full_at};
-use crate::scan::{Flaw, Found, ScanError};
+use crate::scan::{Corruption, LocatedBatch, ScanError};
 use crate::segment::Segment;
 
 mod damage;
@@ -33,15 +32,15 @@ mod timestamps;
 pub use damage::Damage;
 pub use scrub::LogScrub;
 
-use damage::Bad;
+use damage::CorruptBatch;
 
-/// How often a read begins anew because the log was truncated under it.
+/// Maximum number of attempts for a read that is invalidated by concurrent truncation.
 const ATTEMPTS: usize = 4;
 
-/// The segments at one moment, oldest first; never empty.
+/// An immutable list of a log's segments, oldest first. Never empty.
 #[derive(Debug)]
 pub(crate) struct Snapshot {
-    /// Rises with every truncation.
+    /// The log generation, which increases with every truncation.
     pub(crate) generation: u64,
     pub(crate) segments: Box<[Arc<Segment>]>,
 }
@@ -53,13 +52,13 @@ impl Snapshot {
             .map_or(Offset::ZERO, |segment| segment.end().offset)
     }
 
-    /// The segment that is stored in `file`, unless it was deleted or replaced.
+    /// Returns the segment stored in `file`, unless it was deleted or replaced.
     fn segment_in(&self, base_offset: Offset, file: &Arc<dyn File>) -> Option<&Arc<Segment>> {
         let segment = self.segments.get(self.index_of(base_offset));
         segment.filter(|segment| Arc::ptr_eq(&segment.file, file))
     }
 
-    /// Where in the list the segment stands that holds `offset`.
+    /// Returns the index of the segment that contains `offset`.
     pub(crate) fn index_of(&self, offset: Offset) -> usize {
         self.segments
             .partition_point(|segment| segment.base_offset <= offset)
@@ -67,16 +66,16 @@ impl Snapshot {
     }
 }
 
-/// What a log shares with its readers.
+/// State shared between a log and its readers.
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) snapshot: ArcSwap<Snapshot>,
     pub(crate) log_start_offset: AtomicI64,
     pub(crate) state: Arc<DirState>,
     pub(crate) dir: PathBuf,
-    /// What a read or a scrub has found.
+    /// The corruption found by a read or scrub, if any.
     pub(crate) damage: ArcSwapOption<Damage>,
-    /// What the `cleaner-marks` file durably says.
+    /// The durable contents of the `cleaner-marks` file.
     pub(crate) cleaner: ArcSwap<CleanerCheckpoint>,
 }
 
@@ -86,16 +85,16 @@ pub struct LogReader {
     shared: Arc<Shared>,
 }
 
-/// Whole batches that lie side by side in one segment file; maybe none.
+/// A possibly empty range of consecutive, complete batches in one segment file.
 #[derive(Clone, Debug)]
 pub struct LogSlice {
     file: Arc<dyn File>,
     segment: Offset,
     generation: u64,
     is_newest: bool,
-    /// Where in the file they begin.
+    /// Byte position of the first batch in the file.
     pub position: u64,
-    /// Their size in bytes.
+    /// Total size of the batches in bytes.
     pub len: usize,
     /// Offset of the first record.
     pub first_offset: Offset,
@@ -104,21 +103,21 @@ pub struct LogSlice {
 }
 
 impl LogSlice {
-    /// Whether it is of the segment that is written: what was appended there was checked, and is
-    /// mostly still in memory.
+    /// Returns whether the slice is in the active segment, whose data was validated on append and
+    /// is usually still in the page cache.
     #[must_use]
     pub fn is_newest(&self) -> bool {
         self.is_newest
     }
 
-    /// Whether there is nothing to read.
+    /// Returns whether the slice contains no batches.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// The file's descriptor, for `sendfile`; `None` if there is no real file behind.
-    /// Hold it for one call only: it does not count against the file cache's capacity.
+    /// Returns the file descriptor for `sendfile`, or `None` for an in-memory file. Hold it for one
+    /// call only: it does not count against the file cache's capacity.
     ///
     /// # Errors
     /// The file cache has closed the file and cannot reopen it.
@@ -126,40 +125,41 @@ impl LogSlice {
         self.file.descriptor()
     }
 
-    /// Reads part of the slice, from `at` on; fewer bytes at its end.
+    /// Reads from byte `at` of the slice, stopping at the slice's end. Returns the number of bytes
+    /// read.
     ///
     /// # Errors
-    /// The file cannot be read, or has become shorter.
+    /// The file cannot be read or was truncated.
     pub fn read_at(&self, at: usize, buffer: &mut [u8]) -> io::Result<usize> {
-        let room = buffer.len().min(self.len.saturating_sub(at));
-        let read = read_full_at(&*self.file, &mut buffer[..room], self.position + at as u64)?;
-        if read < room {
+        let len = buffer.len().min(self.len.saturating_sub(at));
+        let read = read_full_at(&*self.file, &mut buffer[..len], self.position + at as u64)?;
+        if read < len {
             Err(io::ErrorKind::UnexpectedEof.into())
         } else {
             Ok(read)
         }
     }
 
-    /// Reads the whole slice. Nothing is checked: see [`LogReader::read`].
+    /// Reads the whole slice without checking CRCs, unlike [`LogReader::read`].
     ///
     /// # Errors
-    /// The file cannot be read, or has become shorter.
+    /// The file cannot be read or was truncated.
     pub fn read(&self) -> io::Result<Bytes> {
         let mut bytes = vec![0; self.len];
         self.read_at(0, &mut bytes)?;
         Ok(Bytes::from(bytes))
     }
 
-    /// What it means that the slice cannot be read.
-    fn failed(&self, error: io::Error) -> Interrupted {
+    /// Classifies a read error as corruption or as an ordinary I/O error.
+    fn failed(&self, error: io::Error) -> AttemptError {
         match ScanError::of_read(self.position, error) {
-            ScanError::Bad { position, error } => Interrupted::Bad(Bad {
+            ScanError::Bad { position, error } => AttemptError::Corrupt(CorruptBatch {
                 segment: self.segment,
                 offset: self.first_offset,
                 position,
                 error,
             }),
-            error @ ScanError::Io(_) => Interrupted::Scan(error),
+            error @ ScanError::Io(_) => AttemptError::Scan(error),
         }
     }
 }
@@ -169,26 +169,25 @@ impl LogReader {
         LogReader { shared }
     }
 
-    /// Whether a write or a sync failed in the log's directory: nothing is written there any more
-    /// (S-6).
+    /// Returns whether an I/O error has taken the log directory offline (S-6).
     #[must_use]
     pub fn directory_failed(&self) -> bool {
         self.shared.state.failed()
     }
 
-    /// First offset that can be read.
+    /// Returns the first readable offset.
     #[must_use]
     pub fn log_start_offset(&self) -> Offset {
         Offset::saturating(self.shared.log_start_offset.load(Ordering::Acquire))
     }
 
-    /// Offset that the next record will get.
+    /// Returns the offset that the next appended record will get.
     #[must_use]
     pub fn log_end_offset(&self) -> Offset {
         self.shared.snapshot.load().log_end_offset()
     }
 
-    /// Size of all segments.
+    /// Returns the total size of all segments.
     #[must_use]
     pub fn size_bytes(&self) -> u64 {
         self.shared
@@ -200,18 +199,18 @@ impl LogReader {
             .sum()
     }
 
-    /// Rises with every truncation of the log.
+    /// Returns the log generation, which increases with every truncation.
     #[must_use]
     pub fn generation(&self) -> u64 {
         self.shared.snapshot.load().generation
     }
 
-    /// Finds whole batches from the one that holds `offset` on (which may begin below it), ending
-    /// at or before `upper` and within one segment: as many as `max_bytes` hold, and with
-    /// `at_least_one` the first one even if it is larger.
+    /// Locates complete batches in one segment, starting with the batch that contains `offset` and
+    /// ending at or before `upper`. The slice is limited to `max_bytes`, except that `at_least_one`
+    /// always includes the first batch.
     ///
     /// # Errors
-    /// The offset is outside the log, or the log cannot be read there.
+    /// The offset is out of range, or the segment cannot be read.
     pub fn locate(
         &self,
         offset: Offset,
@@ -219,16 +218,16 @@ impl LogReader {
         max_bytes: usize,
         at_least_one: bool,
     ) -> Result<LogSlice, ReadError> {
-        self.attempt(offset, |snapshot| {
+        self.with_retries(offset, |snapshot| {
             self.locate_in(snapshot, offset, upper, max_bytes, at_least_one)
         })
     }
 
-    /// Reads what [`LogReader::locate`] finds, checks every batch's CRC, and says where to go on:
-    /// before the first batch that is damaged.
+    /// Reads and CRC-checks the batches that [`LogReader::locate`] finds, stopping before the first
+    /// corrupt one. Returns the data and the next offset to read.
     ///
     /// # Errors
-    /// The offset is outside the log, or the log cannot be read or is damaged there.
+    /// The offset is out of range, or the first batch is unreadable or corrupt.
     pub fn read(
         &self,
         offset: Offset,
@@ -236,48 +235,49 @@ impl LogReader {
         max_bytes: usize,
         at_least_one: bool,
     ) -> Result<(Bytes, Offset), ReadError> {
-        self.attempt(offset, |snapshot| {
+        self.with_retries(offset, |snapshot| {
             let mut slice = self.locate_in(snapshot, offset, upper, max_bytes, at_least_one)?;
             let mut read = slice.read();
             if read.as_ref().is_err_and(is_unreadable) {
-                // One batch at a time, so that all comes out that stands before the bad place.
+                // Retry with a single batch, so that the batches before a bad sector stay readable.
                 slice = self.locate_in(snapshot, offset, upper, 0, true)?;
                 read = slice.read();
             }
             let bytes = read.map_err(|error| slice.failed(error))?;
-            let Some((sound, bad)) = verify(&bytes, &slice) else {
+            let Some((valid, bad)) = verify(&bytes, &slice) else {
                 return Ok((bytes, slice.next_offset));
             };
-            if sound == 0 {
-                return Err(Interrupted::Bad(bad));
+            if valid == 0 {
+                return Err(AttemptError::Corrupt(bad));
             }
-            self.note_damage(snapshot, &bad);
-            Ok((bytes.slice(..sound), bad.offset))
+            self.record_corrupt_batch(snapshot, &bad);
+            Ok((bytes.slice(..valid), bad.offset))
         })
     }
 
-    /// Runs `read` on the current snapshot, again if a truncation or a deletion came between.
-    fn attempt<T>(
+    /// Runs `read` on the current segment list, and retries after a concurrent truncation or
+    /// deletion.
+    fn with_retries<T>(
         &self,
         offset: Offset,
-        read: impl Fn(&Snapshot) -> Result<T, Interrupted>,
+        read: impl Fn(&Snapshot) -> Result<T, AttemptError>,
     ) -> Result<T, ReadError> {
         for _ in 0..ATTEMPTS {
             let snapshot = self.shared.snapshot.load_full();
-            let answer = read(&snapshot);
+            let result = read(&snapshot);
             let removed =
-                matches!(&answer, Err(Interrupted::Scan(ScanError::Io(e))) if is_removed(e));
+                matches!(&result, Err(AttemptError::Scan(ScanError::Io(e))) if is_removed(e));
             if removed || self.generation() != snapshot.generation {
                 continue;
             }
-            return answer.map_err(|interrupted| match interrupted {
-                Interrupted::Done(error) => error,
-                Interrupted::Bad(bad) => {
-                    self.note_damage(&snapshot, &bad);
+            return result.map_err(|error| match error {
+                AttemptError::Done(error) => error,
+                AttemptError::Corrupt(bad) => {
+                    self.record_corrupt_batch(&snapshot, &bad);
                     ReadError::Corrupt { offset }
                 }
-                Interrupted::Scan(ScanError::Bad { .. }) => ReadError::Corrupt { offset },
-                Interrupted::Scan(ScanError::Io(error)) => ReadError::Io(error),
+                AttemptError::Scan(ScanError::Bad { .. }) => ReadError::Corrupt { offset },
+                AttemptError::Scan(ScanError::Io(error)) => ReadError::Io(error),
             });
         }
         Err(ReadError::Truncated)
@@ -290,7 +290,7 @@ impl LogReader {
         upper: Offset,
         max_bytes: usize,
         at_least_one: bool,
-    ) -> Result<LogSlice, Interrupted> {
+    ) -> Result<LogSlice, AttemptError> {
         let log_end_offset = snapshot.log_end_offset();
         let log_start_offset = self.log_start_offset();
         if offset < log_start_offset || offset > log_end_offset {
@@ -299,7 +299,7 @@ impl LogReader {
                 log_start_offset,
                 log_end_offset,
             };
-            return Err(Interrupted::Done(error));
+            return Err(AttemptError::Done(error));
         }
         let upper = upper.min(log_end_offset);
         let mut last = None;
@@ -308,7 +308,7 @@ impl LogReader {
             if segment.base_offset >= upper {
                 break;
             }
-            let within = |error: Interrupted| error.within(segment, offset);
+            let within = |error: AttemptError| error.within(segment, offset);
             let Some(first) = segment.find(offset).map_err(|e| within(e.into()))? else {
                 continue;
             };
@@ -323,46 +323,48 @@ impl LogReader {
                 ..slice
             });
         }
-        // A snapshot is never without segments.
+        // The segment list is never empty.
         let segment = last.or(snapshot.segments.last());
         segment
             .map(|segment| empty(segment, snapshot.generation, offset))
-            .ok_or(Interrupted::Done(ReadError::Truncated))
+            .ok_or(AttemptError::Done(ReadError::Truncated))
     }
 }
 
-/// Why a read came to nothing under one snapshot.
-enum Interrupted {
+/// The failure of one read attempt.
+enum AttemptError {
     Done(ReadError),
-    /// Damage, and where.
-    Bad(Bad),
+    /// A corrupt batch at a known location.
+    Corrupt(CorruptBatch),
     Scan(ScanError),
 }
 
-impl Interrupted {
-    /// What was met in this segment, on the way to `offset`.
-    fn within(self, segment: &Segment, offset: Offset) -> Interrupted {
+impl AttemptError {
+    /// Adds the segment and offset to a corruption error.
+    fn within(self, segment: &Segment, offset: Offset) -> AttemptError {
         match self {
-            Interrupted::Scan(ScanError::Bad { position, error }) => Interrupted::Bad(Bad {
-                segment: segment.base_offset,
-                offset: offset.max(segment.base_offset),
-                position,
-                error,
-            }),
+            AttemptError::Scan(ScanError::Bad { position, error }) => {
+                AttemptError::Corrupt(CorruptBatch {
+                    segment: segment.base_offset,
+                    offset: offset.max(segment.base_offset),
+                    position,
+                    error,
+                })
+            }
             other => other,
         }
     }
 }
 
-impl From<ScanError> for Interrupted {
-    fn from(error: ScanError) -> Interrupted {
-        Interrupted::Scan(error)
+impl From<ScanError> for AttemptError {
+    fn from(error: ScanError) -> AttemptError {
+        AttemptError::Scan(error)
     }
 }
 
-impl From<io::Error> for Interrupted {
-    fn from(error: io::Error) -> Interrupted {
-        Interrupted::Scan(ScanError::Io(error))
+impl From<io::Error> for AttemptError {
+    fn from(error: io::Error) -> AttemptError {
+        AttemptError::Scan(ScanError::Io(error))
     }
 }
 
@@ -381,11 +383,11 @@ fn empty(segment: &Segment, generation: u64, offset: Offset) -> LogSlice {
 
 fn slice(
     segment: &Arc<Segment>,
-    first: Found,
+    first: LocatedBatch,
     upper: Offset,
     max_bytes: usize,
     at_least_one: bool,
-) -> Result<LogSlice, Interrupted> {
+) -> Result<LogSlice, AttemptError> {
     let first_offset = first.header.first_offset();
     if first.header.size_bytes() > max_bytes && !at_least_one {
         return Ok(empty(segment, 0, first_offset));
@@ -399,9 +401,9 @@ fn slice(
         (end.position, end.offset)
     } else {
         let last = match segment.last_within(first, upper, limit) {
-            // The first batch at least stands before the place that the disk cannot read.
+            // A later sector is unreadable, so return only the first batch.
             Err(ScanError::Bad {
-                error: Flaw::Unreadable(_),
+                error: Corruption::Unreadable(_),
                 ..
             }) => first,
             last => last?,
@@ -424,14 +426,14 @@ fn slice(
     })
 }
 
-/// Checks that `bytes`, read from `slice`, are batches as they were written, in their order; if not,
-/// how many of them are, and what comes then.
-fn verify(bytes: &[u8], slice: &LogSlice) -> Option<(usize, Bad)> {
-    let (mut sound, mut before) = (0, None::<Found>);
+/// Verifies the CRCs and offset order of the batches read from `slice`. On corruption, returns the
+/// length of the valid prefix in bytes and the corrupt batch.
+fn verify(bytes: &[u8], slice: &LogSlice) -> Option<(usize, CorruptBatch)> {
+    let (mut valid, mut before) = (0, None::<LocatedBatch>);
     for batch in batches(bytes) {
-        let position = slice.position + sound as u64;
+        let position = slice.position + valid as u64;
         let checked = batch.and_then(|(header, batch)| {
-            let found = Found { position, header };
+            let found = LocatedBatch { position, header };
             match before {
                 _ if !check_crc(batch) => Err(BatchError::Crc),
                 Some(before) if !found.follows(&before) => Err(found.bad_offsets()),
@@ -441,18 +443,18 @@ fn verify(bytes: &[u8], slice: &LogSlice) -> Option<(usize, Bad)> {
         });
         match checked {
             Ok(found) => {
-                sound += found.header.size_bytes();
+                valid += found.header.size_bytes();
                 before = Some(found);
             }
             Err(error) => {
                 let offset = before.map_or(slice.first_offset, |found| found.header.next_offset());
-                let bad = Bad {
+                let bad = CorruptBatch {
                     segment: slice.segment,
                     offset,
                     position,
                     error: error.into(),
                 };
-                return Some((sound, bad));
+                return Some((valid, bad));
             }
         }
     }

@@ -1,48 +1,48 @@
-//! Walking a segment file batch by batch.
+//! Scans a segment file batch by batch.
 //!
-//! [`HeadScan`] reads the heads only; [`check_body`] adds the CRC of one batch, in pieces, so that
-//! a length that lies costs time but no memory.
+//! [`HeaderScan`] reads only batch headers. [`check_body`] verifies one batch's CRC in chunks, so a
+//! corrupt length cannot cause a large allocation.
 
 use std::io;
 
 use ottla_mutants::{Mutant, active};
 use ottla_records::{BatchError, BatchHeader};
 
-use crate::files::{File, is_unreadable, read_as_far_at, read_full_at};
+use crate::files::{File, is_unreadable, read_full_at, read_until_error};
 
-/// Bytes read at a time where a few batches are looked for.
+/// Read size for short scans after an index lookup.
 pub(crate) const LOOKUP_CHUNK: usize = 8 * 1024;
-/// Bytes read at a time where a whole segment is walked.
+/// Read size for scanning a whole segment.
 pub(crate) const SCAN_CHUNK: usize = 256 * 1024;
 
-/// Where the bytes begin that a batch's CRC covers.
+/// Position in a batch of the first byte covered by the CRC.
 const CRC_FROM: u64 = 21;
 
-/// Why a walk ended early.
+/// An error from scanning a segment.
 #[derive(Debug)]
 pub(crate) enum ScanError {
     /// The file cannot be read.
     Io(io::Error),
-    /// What stands at `position` is not a batch.
-    Bad { position: u64, error: Flaw },
+    /// There is no valid batch at `position`.
+    Bad { position: u64, error: Corruption },
 }
 
-/// What there is instead of a batch.
+/// The reason a stored batch is invalid.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Flaw {
-    /// Other bytes.
+pub(crate) enum Corruption {
+    /// The bytes do not form a valid batch.
     #[error(transparent)]
     Batch(#[from] BatchError),
-    /// Nothing that the disk could read.
+    /// The disk returned a media error.
     #[error("{0}")]
     Unreadable(io::Error),
 }
 
 impl ScanError {
-    /// Why a read at `position` failed: what the disk has lost is damage like any other (P-28).
+    /// Classifies a failed read at `position`. A media error counts as corruption (P-28).
     pub(crate) fn of_read(position: u64, error: io::Error) -> ScanError {
         if is_unreadable(&error) {
-            let error = Flaw::Unreadable(error);
+            let error = Corruption::Unreadable(error);
             ScanError::Bad { position, error }
         } else {
             ScanError::Io(error)
@@ -56,20 +56,20 @@ impl From<io::Error> for ScanError {
     }
 }
 
-/// A batch found by a walk.
+/// A batch header and its byte position in the segment file.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Found {
+pub(crate) struct LocatedBatch {
     pub(crate) position: u64,
     pub(crate) header: BatchHeader,
 }
 
-impl Found {
-    /// Where the next batch begins.
+impl LocatedBatch {
+    /// Returns the byte position after the batch.
     pub(crate) fn end(&self) -> u64 {
         self.position + self.header.size_bytes() as u64
     }
 
-    /// The error of a batch whose offsets do not fit where it stands.
+    /// Returns the error for a batch whose offsets are out of order in the segment.
     pub(crate) fn misplaced(&self) -> ScanError {
         ScanError::Bad {
             position: self.position,
@@ -84,15 +84,15 @@ impl Found {
         }
     }
 
-    /// Whether the batch lies behind all records of `before`, as along a log they do.
-    pub(crate) fn follows(&self, before: &Found) -> bool {
+    /// Returns whether this batch starts after the last offset of `before`.
+    pub(crate) fn follows(&self, before: &LocatedBatch) -> bool {
         self.header.first_offset() >= before.header.next_offset()
     }
 }
 
-/// Walks the heads of the batches between two positions of a file.
+/// Iterates over the batch headers between two positions of a segment file.
 #[derive(Debug)]
-pub(crate) struct HeadScan<'a> {
+pub(crate) struct HeaderScan<'a> {
     file: &'a dyn File,
     position: u64,
     end: u64,
@@ -101,13 +101,13 @@ pub(crate) struct HeadScan<'a> {
     filled: usize,
 }
 
-impl<'a> HeadScan<'a> {
-    pub(crate) fn new(file: &'a dyn File, position: u64, end: u64, chunk: usize) -> HeadScan<'a> {
-        let room = usize::try_from(end.saturating_sub(position))
+impl<'a> HeaderScan<'a> {
+    pub(crate) fn new(file: &'a dyn File, position: u64, end: u64, chunk: usize) -> HeaderScan<'a> {
+        let len = usize::try_from(end.saturating_sub(position))
             .unwrap_or(chunk)
             .min(chunk);
-        let buffer = vec![0; room.max(ottla_records::BATCH_OVERHEAD)];
-        HeadScan {
+        let buffer = vec![0; len.max(ottla_records::BATCH_OVERHEAD)];
+        HeaderScan {
             file,
             position,
             end,
@@ -117,8 +117,8 @@ impl<'a> HeadScan<'a> {
         }
     }
 
-    /// The bytes of a head at the current position, fewer at the end of the range.
-    fn head(&mut self) -> io::Result<&[u8]> {
+    /// Returns the header bytes at the current position, truncated at the end of the range.
+    fn header_bytes(&mut self) -> io::Result<&[u8]> {
         let left = usize::try_from(self.end - self.position).unwrap_or(usize::MAX);
         let wanted = left.min(ottla_records::BATCH_OVERHEAD);
         let buffered = self.position.checked_sub(self.buffer_at).and_then(|skip| {
@@ -128,11 +128,11 @@ impl<'a> HeadScan<'a> {
         let skip = if let Some(skip) = buffered {
             skip
         } else {
-            let room = self.buffer.len().min(left);
+            let len = self.buffer.len().min(left);
             let (filled, failed) =
-                read_as_far_at(self.file, &mut self.buffer[..room], self.position);
+                read_until_error(self.file, &mut self.buffer[..len], self.position);
             match failed {
-                // What stands before a place that cannot be read is good.
+                // Ignore a media error if the whole header was read before it.
                 Some(error) if !is_unreadable(&error) || filled < wanted => return Err(error),
                 Some(_) | None => self.filled = filled,
             }
@@ -142,8 +142,8 @@ impl<'a> HeadScan<'a> {
         Ok(&self.buffer[skip..self.filled.min(skip + wanted)])
     }
 
-    /// The next batch, or the end of the range.
-    pub(crate) fn next(&mut self) -> Result<Option<Found>, ScanError> {
+    /// Returns the next batch, or `None` at the end of the range.
+    pub(crate) fn next(&mut self) -> Result<Option<LocatedBatch>, ScanError> {
         if self.position >= self.end {
             return Ok(None);
         }
@@ -152,11 +152,11 @@ impl<'a> HeadScan<'a> {
             position,
             error: error.into(),
         };
-        let head = self
-            .head()
+        let header_bytes = self
+            .header_bytes()
             .map_err(|error| ScanError::of_read(position, error))?;
-        let header = BatchHeader::parse(head).map_err(bad)?;
-        let found = Found { position, header };
+        let header = BatchHeader::parse(header_bytes).map_err(bad)?;
+        let found = LocatedBatch { position, header };
         if found.end() > end {
             let have = usize::try_from(end - position).unwrap_or(usize::MAX);
             return Err(bad(BatchError::Short {
@@ -169,16 +169,20 @@ impl<'a> HeadScan<'a> {
     }
 }
 
-/// Whether the bytes of the batch have its CRC; `buffer` is working space.
-pub(crate) fn check_body(file: &dyn File, found: &Found, buffer: &mut Vec<u8>) -> io::Result<bool> {
+/// Returns whether the stored batch matches its CRC. `buffer` is scratch space.
+pub(crate) fn check_body(
+    file: &dyn File,
+    found: &LocatedBatch,
+    buffer: &mut Vec<u8>,
+) -> io::Result<bool> {
     buffer.resize(SCAN_CHUNK, 0);
     let (mut position, end) = (found.position + CRC_FROM, found.end());
     let mut crc = 0;
     while position < end {
-        let room = usize::try_from(end - position)
+        let len = usize::try_from(end - position)
             .unwrap_or(usize::MAX)
             .min(buffer.len());
-        let read = read_full_at(file, &mut buffer[..room], position)?;
+        let read = read_full_at(file, &mut buffer[..len], position)?;
         if read == 0 {
             return Ok(false);
         }
@@ -188,10 +192,10 @@ pub(crate) fn check_body(file: &dyn File, found: &Found, buffer: &mut Vec<u8>) -
     Ok(crc == found.header.crc || active(Mutant::TornBatchKept))
 }
 
-/// The bytes of one batch, if it is not larger than `bytes_max`.
+/// Reads one batch. Returns `None` if it is larger than `bytes_max` or truncated.
 pub(crate) fn read_batch(
     file: &dyn File,
-    found: &Found,
+    found: &LocatedBatch,
     bytes_max: usize,
 ) -> Result<Option<Vec<u8>>, ScanError> {
     let size = found.header.size_bytes();

@@ -1,9 +1,9 @@
-//! One segment as readers see it: a file, its indexes, and how far both are written.
+//! The readers' view of a segment: its file, indexes and end.
 //!
 //! # Invariants
-//! * End position and end offset are one atomic word: a reader never sees an offset whose bytes it
-//!   cannot find, nor a position beyond the offset that goes with it.
-//! * They never fall: a truncation puts another handle in this one's place.
+//! * The end position and end offset share one atomic word, so readers always see a consistent
+//!   pair.
+//! * The end never decreases. Truncation replaces the [`Segment`] instead.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,9 +12,9 @@ use ottla_types::Offset;
 
 use crate::files::File;
 use crate::index::{Indexes, TimeEntry};
-use crate::scan::{Flaw, Found, HeadScan, LOOKUP_CHUNK, SCAN_CHUNK, ScanError};
+use crate::scan::{Corruption, HeaderScan, LOOKUP_CHUNK, LocatedBatch, SCAN_CHUNK, ScanError};
 
-/// Where a segment ends.
+/// The end of a segment, as a file position and an offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SegmentEnd {
     /// Size of the file.
@@ -29,7 +29,8 @@ pub(crate) struct Segment {
     pub(crate) base_offset: Offset,
     pub(crate) file: Arc<dyn File>,
     pub(crate) indexes: Indexes,
-    /// End offset less base offset, then end position, 32 bits each.
+    /// The end offset relative to the base offset (high 32 bits) and the end position (low 32
+    /// bits).
     end: AtomicU64,
 }
 
@@ -48,7 +49,7 @@ impl Segment {
         }
     }
 
-    /// Publishes bytes that are in the file, and index entries that are in the index.
+    /// Publishes a new segment end to readers. Write the data and index entries first.
     pub(crate) fn publish_end(&self, end: SegmentEnd) {
         self.end
             .store(pack(self.base_offset, end), Ordering::Release);
@@ -67,30 +68,38 @@ impl Segment {
         self.end().position
     }
 
-    /// The first batch whose last offset is `offset` or later. One that says it reaches past the
-    /// segment's end is damage: a read that waited for the rest of it would never get on.
-    pub(crate) fn find(&self, offset: Offset) -> Result<Option<Found>, ScanError> {
+    /// Returns the first batch whose last offset is at least `offset`. A batch that extends past
+    /// the segment's end offset is reported as corrupt, because readers could never get past it.
+    pub(crate) fn find(&self, offset: Offset) -> Result<Option<LocatedBatch>, ScanError> {
         let end = self.end();
         match self.find_before(end, offset)? {
             Some(found) if found.header.next_offset() > end.offset => Err(found.misplaced()),
-            answer => Ok(answer),
+            result => Ok(result),
         }
     }
 
-    /// The batch that a time index entry speaks of, if it is what the entry says.
-    pub(crate) fn find_timed(&self, entry: TimeEntry) -> Result<Option<Found>, ScanError> {
+    /// Returns the batch that a time index entry points to. On a mismatch, disables the indexes and
+    /// returns `None`.
+    pub(crate) fn find_time_entry(
+        &self,
+        entry: TimeEntry,
+    ) -> Result<Option<LocatedBatch>, ScanError> {
         let offset = self.base_offset.plus(i64::from(entry.relative));
         let found = self.find(offset)?;
-        let right = found.filter(|found| {
+        let matching = found.filter(|found| {
             found.header.first_offset() <= offset && found.header.max_timestamp == entry.timestamp
         });
-        if right.is_none() {
+        if matching.is_none() {
             self.indexes.distrust();
         }
-        Ok(right)
+        Ok(matching)
     }
 
-    fn find_before(&self, end: SegmentEnd, offset: Offset) -> Result<Option<Found>, ScanError> {
+    fn find_before(
+        &self,
+        end: SegmentEnd,
+        offset: Offset,
+    ) -> Result<Option<LocatedBatch>, ScanError> {
         let relative = offset.since(self.base_offset);
         let hint = self
             .indexes
@@ -98,7 +107,7 @@ impl Segment {
             .filter(|entry| u64::from(entry.position) < end.position);
         if let Some(entry) = hint {
             let position = u64::from(entry.position);
-            let mut scan = HeadScan::new(&*self.file, position, end.position, LOOKUP_CHUNK);
+            let mut scan = HeaderScan::new(&*self.file, position, end.position, LOOKUP_CHUNK);
             let last_offset = self.base_offset.plus(i64::from(entry.relative));
             match scan.next() {
                 Ok(Some(found)) if found.header.last_offset() == last_offset => {
@@ -106,33 +115,35 @@ impl Segment {
                 }
                 Ok(_)
                 | Err(ScanError::Bad {
-                    error: Flaw::Batch(_),
+                    error: Corruption::Batch(_),
                     ..
                 }) => self.indexes.distrust(),
-                // The index may be right: who walks from the start instead meets the same place.
+                // A read error does not invalidate the index, and a full scan would hit the same
+                // error.
                 Err(error) => return Err(error),
             }
         }
-        let mut scan = HeadScan::new(&*self.file, 0, end.position, self.walk_chunk());
+        let mut scan = HeaderScan::new(&*self.file, 0, end.position, self.scan_chunk());
         match scan.next()? {
             Some(found) => first_reaching(found, &mut scan, offset),
             None => Ok(None),
         }
     }
 
-    /// The last batch of a run of batches from `first` on that all end at or before `upper` and
-    /// before file position `limit`; `first` must be such a batch.
+    /// Returns the last batch from `first` on that ends at or before both offset `upper` and file
+    /// position `limit`. `first` must satisfy both bounds.
     pub(crate) fn last_within(
         &self,
-        first: Found,
+        first: LocatedBatch,
         upper: Offset,
         limit: u64,
-    ) -> Result<Found, ScanError> {
+    ) -> Result<LocatedBatch, ScanError> {
         let end = self.end();
         let relative = upper.since(self.base_offset);
-        let fits = |found: &Found| found.header.next_offset() <= upper && found.end() <= limit;
+        let fits =
+            |found: &LocatedBatch| found.header.next_offset() <= upper && found.end() <= limit;
         let mut below = limit;
-        // A second look is needed where the last indexed batch crosses the limit.
+        // Retry with an earlier index entry if the indexed batch crosses the size limit.
         while let Some(entry) = self
             .indexes
             .last_offset_where(|entry| {
@@ -142,7 +153,7 @@ impl Segment {
         {
             let position = u64::from(entry.position);
             let last_offset = self.base_offset.plus(i64::from(entry.relative));
-            let mut scan = HeadScan::new(&*self.file, position, end.position, LOOKUP_CHUNK);
+            let mut scan = HeaderScan::new(&*self.file, position, end.position, LOOKUP_CHUNK);
             match scan.next() {
                 Ok(Some(found)) if found.header.last_offset() == last_offset => {
                     if fits(&found) {
@@ -152,17 +163,17 @@ impl Segment {
                 }
                 Ok(_)
                 | Err(ScanError::Bad {
-                    error: Flaw::Batch(_),
+                    error: Corruption::Batch(_),
                     ..
                 }) => self.indexes.distrust(),
                 Err(error) => return Err(error),
             }
         }
-        let mut scan = HeadScan::new(&*self.file, first.end(), end.position, self.walk_chunk());
+        let mut scan = HeaderScan::new(&*self.file, first.end(), end.position, self.scan_chunk());
         last_fitting(first, &mut scan, fits)
     }
 
-    fn walk_chunk(&self) -> usize {
+    fn scan_chunk(&self) -> usize {
         if self.indexes.is_distrusted() {
             SCAN_CHUNK
         } else {
@@ -172,10 +183,10 @@ impl Segment {
 }
 
 fn first_reaching(
-    first: Found,
-    scan: &mut HeadScan<'_>,
+    first: LocatedBatch,
+    scan: &mut HeaderScan<'_>,
     offset: Offset,
-) -> Result<Option<Found>, ScanError> {
+) -> Result<Option<LocatedBatch>, ScanError> {
     let mut found = first;
     while found.header.last_offset() < offset {
         match scan.next()? {
@@ -188,10 +199,10 @@ fn first_reaching(
 }
 
 fn last_fitting(
-    first: Found,
-    scan: &mut HeadScan<'_>,
-    fits: impl Fn(&Found) -> bool,
-) -> Result<Found, ScanError> {
+    first: LocatedBatch,
+    scan: &mut HeaderScan<'_>,
+    fits: impl Fn(&LocatedBatch) -> bool,
+) -> Result<LocatedBatch, ScanError> {
     let mut last = first;
     while let Some(next) = scan.next()? {
         if !next.follows(&last) {
@@ -206,7 +217,7 @@ fn last_fitting(
 }
 
 fn pack(base_offset: Offset, end: SegmentEnd) -> u64 {
-    // Both fit 32 bits: a segment rolls before either would not.
+    // The log rolls before the relative offset or the position can exceed 32 bits.
     let relative = u32::try_from(end.offset.since(base_offset)).unwrap_or(u32::MAX);
     let position = u32::try_from(end.position).unwrap_or(u32::MAX);
     (u64::from(relative) << 32) | u64::from(position)

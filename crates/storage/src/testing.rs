@@ -1,8 +1,7 @@
-//! A file system in memory that fills up, fails, and loses power.
+//! An in-memory file system that simulates full disks, I/O errors and power loss.
 //!
-//! It is stricter than a disk: bytes that were not synced are kept or lost page by page, and names
-//! that were not synced are kept up to some point in the order in which they changed. Every choice
-//! comes from a seed.
+//! On power loss, each unsynced page is independently kept or lost, and a prefix of the unsynced
+//! directory changes survives. All choices are derived from a seed.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -18,37 +17,37 @@ pub use seeded::Seeded;
 
 use disk::{Bytes, Inner, Node, survive};
 
-/// What goes wrong.
+/// The faults to inject into [`MemFiles`].
 #[derive(Clone, Debug, Default)]
 pub struct Faults {
-    /// Bytes that files may still grow by.
+    /// Remaining disk space in bytes; `None` is unlimited.
     pub space_left: Option<u64>,
     /// Every sync fails.
     pub fail_syncs: bool,
-    /// A sync of a file waits until this is taken back; what was written meanwhile it covers too.
+    /// Blocks file syncs until cleared. A blocked sync also covers writes made while it waits.
     pub hold_syncs: bool,
-    /// Every write fails with an error that is not "no space".
+    /// Every write fails with `EIO`.
     pub fail_writes: bool,
     /// Some files cannot be read.
     pub fail_reads: Option<FailedReads>,
-    /// There is no room for another name of a file.
+    /// Every rename fails with `ENOSPC`.
     pub fail_renames: bool,
-    /// No file can be opened or created, nor a directory for its sync.
+    /// Opening a file or syncing a directory fails with `EMFILE`.
     pub fail_opens: bool,
     /// Capacity of the file cache; `None` is unlimited.
     pub open_files_max: Option<usize>,
-    /// A write takes a part of what it is given.
+    /// Each write call writes only about half of its input.
     pub short_writes: bool,
-    /// After so many calls that change something, the power is off.
+    /// Simulates a power loss after this many mutating calls.
     pub calls_left: Option<u64>,
 }
 
 /// Files that cannot be read.
 #[derive(Clone, Debug)]
 pub struct FailedReads {
-    /// A file, by the name that it was opened with, or the directory of several.
+    /// The path that an affected file was opened with, or a parent directory.
     pub path: PathBuf,
-    /// What a read of them answers, as Linux numbers its errors.
+    /// The Linux errno that reads fail with.
     pub errno: i32,
 }
 
@@ -63,7 +62,7 @@ impl Faults {
     }
 }
 
-/// The file system in memory. Clones are the same file system.
+/// An in-memory file system. Clones share the same state.
 #[derive(Clone, Debug, Default)]
 pub struct MemFiles {
     inner: Arc<Mutex<Inner>>,
@@ -71,13 +70,13 @@ pub struct MemFiles {
 }
 
 impl MemFiles {
-    /// An empty file system.
+    /// Creates an empty file system.
     #[must_use]
     pub fn new() -> MemFiles {
         MemFiles::default()
     }
 
-    /// An empty file system whose new ids, too, come from a seed.
+    /// Creates an empty file system that generates UUIDs deterministically from `seed`.
     #[must_use]
     pub fn with_seed(seed: u64) -> MemFiles {
         let files = MemFiles::new();
@@ -85,31 +84,31 @@ impl MemFiles {
         files
     }
 
-    /// Whether the power has gone off ([`Faults::calls_left`]).
+    /// Returns whether the simulated power loss ([`Faults::calls_left`]) has happened.
     #[must_use]
     pub fn is_off(&self) -> bool {
         self.inner.lock().faults.calls_left == Some(0)
     }
 
-    /// Sets what goes wrong from now on.
+    /// Replaces the injected faults.
     pub fn set_faults(&self, faults: Faults) {
         self.inner.lock().faults = faults;
         self.faults_changed.notify_all();
     }
 
-    /// Number of syncs so far, of files and directories.
+    /// Returns the number of file and directory syncs so far.
     #[must_use]
     pub fn syncs(&self) -> u64 {
         self.inner.lock().syncs
     }
 
-    /// Writes and syncs that were asked for after one had failed for another reason than room.
+    /// Returns the number of writes and syncs attempted after one failed with `EIO`.
     #[must_use]
     pub fn asked_after_failure(&self) -> u64 {
-        self.inner.lock().asked_since
+        self.inner.lock().calls_after_failure
     }
 
-    /// The file system as the next process finds it after this one was killed.
+    /// Returns the file system after a process kill: unsynced data survives and locks are released.
     #[must_use]
     pub fn after_kill(&self) -> MemFiles {
         let inner = self.inner.lock();
@@ -127,7 +126,7 @@ impl MemFiles {
         }
     }
 
-    /// The file system after the power was cut: what was synced, and of the rest what `seed` says.
+    /// Returns the file system after a power loss. `seed` selects which unsynced changes survive.
     #[must_use]
     pub fn after_power_cut(&self, seed: u64) -> MemFiles {
         let mut seeded = Seeded(seed);
@@ -157,7 +156,7 @@ impl MemFiles {
         }
     }
 
-    /// The content of a file.
+    /// Returns a file's contents, including unsynced writes.
     #[must_use]
     pub fn content(&self, path: &Path) -> Option<Vec<u8>> {
         match self.inner.lock().live.get(path)? {
@@ -166,7 +165,7 @@ impl MemFiles {
         }
     }
 
-    /// Replaces the content of a file behind everybody's back, durably.
+    /// Durably modifies a file outside the storage layer, to simulate corruption.
     pub fn corrupt(&self, path: &Path, change: impl FnOnce(&mut Vec<u8>)) {
         if let Some(Node::File(bytes)) = self.inner.lock().live.get(path) {
             let mut bytes = bytes.lock();
@@ -177,8 +176,8 @@ impl MemFiles {
         }
     }
 
-    /// Puts `new` in the place of synced bytes behind everybody's back, durably; false where there is
-    /// something else than `old`.
+    /// Overwrites synced bytes at `at` with `new`, to simulate corruption. Returns `false` without
+    /// a change if they differ from `old`.
     #[must_use]
     pub fn swap(&self, path: &Path, at: usize, old: &[u8], new: &[u8]) -> bool {
         match self.inner.lock().live.get(path) {
@@ -187,14 +186,14 @@ impl MemFiles {
         }
     }
 
-    /// Removes a file behind everybody's back, durably.
+    /// Durably removes a file outside the storage layer.
     pub fn lose(&self, path: &Path) {
         let mut inner = self.inner.lock();
         inner.live.remove(path);
         inner.durable.remove(path);
     }
 
-    /// All files below a directory.
+    /// Lists all files under `dir`, recursively.
     #[must_use]
     pub fn paths(&self, dir: &Path) -> Vec<PathBuf> {
         let inner = self.inner.lock();

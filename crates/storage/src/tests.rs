@@ -1,4 +1,4 @@
-//! The log as a whole, on a file system that fails on demand.
+//! Tests of whole logs, mostly on the fault-injecting in-memory file system.
 
 mod support;
 

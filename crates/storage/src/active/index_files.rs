@@ -1,4 +1,4 @@
-//! The index files of the newest segment, written behind its entries in memory.
+//! Writes the active segment's in-memory index entries to its index files.
 
 use std::sync::Arc;
 
@@ -9,20 +9,20 @@ use crate::index::{OFFSET_ENTRY, OffsetEntry, TIME_ENTRY, TimeEntry};
 use crate::names;
 
 impl ActiveSegment {
-    /// Cuts entries off the index files that are not in memory. A file that cannot be opened now
-    /// goes, and is written anew.
-    pub(crate) fn cut_index_files(&mut self) -> Result<(), DiskError> {
-        if self.cut_index_file(0, names::OFFSET_INDEX, self.offsets_written * OFFSET_ENTRY)? {
+    /// Truncates the index files to match the in-memory indexes. A file that temporarily cannot be
+    /// opened is removed and rewritten later.
+    pub(crate) fn truncate_index_files(&mut self) -> Result<(), DiskError> {
+        if self.truncate_index_file(0, names::OFFSET_INDEX, self.offsets_written * OFFSET_ENTRY)? {
             self.offsets_written = 0;
         }
-        if self.cut_index_file(1, names::TIME_INDEX, self.times_written * TIME_ENTRY)? {
+        if self.truncate_index_file(1, names::TIME_INDEX, self.times_written * TIME_ENTRY)? {
             self.times_written = 0;
         }
         Ok(())
     }
 
-    /// True if the file is gone.
-    fn cut_index_file(
+    /// Truncates one index file to `size`. Returns `true` if the file was removed instead.
+    fn truncate_index_file(
         &mut self,
         which: usize,
         suffix: &str,
@@ -30,13 +30,13 @@ impl ActiveSegment {
     ) -> Result<bool, DiskError> {
         let path = self.path(suffix);
         if size > 0 {
-            let cut = self.index_file(which, suffix).and_then(|file| {
+            let result = self.index_file(which, suffix).and_then(|file| {
                 self.state
-                    .written("truncate", &path, file.set_size(size as u64))
+                    .check_write("truncate", &path, file.set_size(size as u64))
             });
-            match cut {
+            match result {
                 Err(error) if error.is_transient() => {}
-                cut => return cut.map(|()| false),
+                result => return result.map(|()| false),
             }
         }
         self.index_files[which] = None;
@@ -44,10 +44,11 @@ impl ActiveSegment {
         Ok(true)
     }
 
-    /// Writes the index entries that are not in the files yet, and cuts off whatever follows them.
+    /// Appends the buffered index entries to the index files.
     pub(crate) fn write_indexes(&mut self) -> Result<(), DiskError> {
         let (offsets, times) = (self.indexes.offset_count(), self.indexes.time_count());
-        // First the times: a process that ends here leaves no offsets whose greatest timestamp is lost.
+        // Write the time index first. Recovery resumes at the last offset entry, so after a crash
+        // between the two writes it could otherwise miss the segment's largest timestamp.
         if times > self.times_written {
             let bytes: Vec<u8> = (self.times_written..times)
                 .filter_map(|at| self.indexes.time(at))
@@ -77,7 +78,7 @@ impl ActiveSegment {
         Ok(())
     }
 
-    /// The content of both index files, as sealing would write them.
+    /// Encodes the offset index and time index as they would be written for a sealed segment.
     pub(crate) fn encode_sealed_indexes(&self) -> [Vec<u8>; 2] {
         self.push_latest_time();
         let offsets = (0..).map_while(|at| self.indexes.offset(at));
@@ -97,7 +98,7 @@ impl ActiveSegment {
     ) -> Result<(), DiskError> {
         let file = self.index_file(which, suffix)?;
         let written = write_bytes_at(&*file, bytes, position as u64);
-        self.state.written("write", &self.path(suffix), written)
+        self.state.check_write("write", &self.path(suffix), written)
     }
 
     pub(super) fn index_file(
@@ -109,7 +110,7 @@ impl ActiveSegment {
             return Ok(Arc::clone(file));
         }
         let path = self.path(suffix);
-        let file = self.state.read(
+        let file = self.state.check_read(
             "create",
             &path,
             self.state.files.open(&path, Access::Create),

@@ -21,17 +21,17 @@ use crate::producers::Producers;
 #[derive(Debug)]
 pub(super) struct Filter {
     pub(super) keys: KeyMap,
-    /// The offsets whose keys are mapped. The end falls if the map fills up.
+    /// The offset range covered by the key map. Its end is lowered if the map fills up.
     pub(super) dirty: Range<Offset>,
-    /// Tombstones with a horizon up to this time are removed; `None` keeps all.
+    /// Tombstones with a delete horizon up to this time are removed; `None` keeps all.
     pub(super) expire_until: Option<WallClockMs>,
-    /// The horizon for tombstones that have none yet.
+    /// The delete horizon (KIP-534) for tombstones that have none yet.
     pub(super) new_horizon: WallClockMs,
     pub(super) epochs: EpochCache,
     pub(super) producers: Producers,
     /// The offset after the last tombstone removed.
     pub(super) purged: Offset,
-    /// The earliest horizon among the tombstones retained.
+    /// The earliest delete horizon among the retained tombstones.
     pub(super) next_horizon: Option<WallClockMs>,
 }
 
@@ -51,7 +51,7 @@ impl Filter {
         Ok(())
     }
 
-    /// What remains of a batch: borrowed if it is unchanged, `None` if nothing.
+    /// Returns the compacted batch: borrowed if unchanged, `None` if it is removed entirely.
     pub(super) fn apply<'a>(
         &mut self,
         header: &BatchHeader,
@@ -119,7 +119,7 @@ impl Filter {
             retained.push(keep);
         }
 
-        // A batch that is only partly mapped gets its horizon in the pass that completes it.
+        // If the key map covers only part of a batch, a later pass sets the batch's delete horizon.
         let is_complete = next <= self.dirty.end;
         let horizon = old_horizon
             .or(is_complete.then_some(self.new_horizon))

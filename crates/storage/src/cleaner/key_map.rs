@@ -86,14 +86,15 @@ impl KeyMap {
             .is_some()
     }
 
-    /// Ends the insertions.
+    /// Sorts the latest offsets for [`KeyMap::latest_in`]. Call it after the last insert.
     pub(super) fn finish(&mut self) {
         self.latest = self.table.iter().map(|entry| entry.record).collect();
         self.latest.sort_unstable();
     }
 
-    /// The records in `from..to` that are the latest of their key, in order: the offset, and
-    /// whether it is a tombstone. With these most batches need no second decompression.
+    /// Yields `(offset, is_tombstone)` in offset order for each record in `from..to` that is the
+    /// latest for its key. This lets the cleaner keep or drop most batches without decompressing
+    /// them again.
     pub(super) fn latest_in(
         &self,
         from: Offset,

@@ -1,7 +1,7 @@
 //! The segment that the cleaner writes in place of one or more adjacent segments.
 //!
-//! Its files have temporary names, which a start removes. Renaming the log file to `.swap` commits
-//! it: from then on a start completes the swap (`log/recover/swap.rs`).
+//! Its files have temporary names and are removed at startup. Renaming the log file to `.swap` is
+//! the commit point: after that, recovery completes the swap (`log/recover/swap.rs`).
 
 use std::io;
 use std::path::PathBuf;
@@ -21,17 +21,17 @@ use crate::names;
 use crate::reader::Shared;
 use crate::segment::{Segment, SegmentEnd};
 
-/// Written data is synced in pieces of this size, so that producers' syncs never queue behind more.
+/// The cleaner fsyncs after this many bytes, which limits how long it can delay a produce fsync.
 const SYNC_BYTES: u64 = 2 << 20;
 const SUFFIXES: [&str; 3] = [names::LOG, names::OFFSET_INDEX, names::TIME_INDEX];
 
 /// A new segment and the segments that it replaces.
 #[derive(Debug)]
 pub(crate) struct Replacement {
-    /// Oldest first; never empty.
+    /// The segments being replaced, oldest first. Never empty.
     pub(crate) inputs: Vec<Arc<Segment>>,
     shared: Arc<Shared>,
-    /// Tracks the end and builds the indexes in memory.
+    /// Tracks the output segment's end and builds its indexes in memory.
     output: ActiveSegment,
     index_files: [Arc<dyn File>; 2],
     index_interval_bytes: u32,
@@ -49,7 +49,7 @@ impl Replacement {
         let Shared { state, dir, .. } = &**shared;
         let [log, offsets, times] = SUFFIXES.map(|suffix| {
             let path = path(shared, &first, suffix, names::TEMPORARY);
-            state.read("create", &path, state.files.open(&path, Access::Replace))
+            state.check_read("create", &path, state.files.open(&path, Access::Replace))
         });
         let start = SegmentEnd {
             position: 0,
@@ -73,7 +73,7 @@ impl Replacement {
     /// Buffers one batch and returns its record count.
     pub(super) fn push(&mut self, batch: &[u8]) -> Result<i32, BatchError> {
         let header = BatchHeader::parse(batch)?;
-        self.output.note(&header, self.index_interval_bytes);
+        self.output.index_batch(&header, self.index_interval_bytes);
         self.buffer.extend_from_slice(batch);
         Ok(header.record_count)
     }
@@ -96,10 +96,10 @@ impl Replacement {
             return Err(DiskError::NoSpace.into());
         }
         let file = &*self.output.segment.file;
-        self.written(write_bytes_at(file, &self.buffer, end - len))?;
+        self.check_write(write_bytes_at(file, &self.buffer, end - len))?;
         self.buffer.clear();
         if end - self.synced_bytes >= SYNC_BYTES {
-            state.synced("sync", dir, file.sync())?;
+            state.check_sync("sync", dir, file.sync())?;
             self.synced_bytes = end;
         }
         Ok(len)
@@ -112,41 +112,45 @@ impl Replacement {
             .iter()
             .zip(self.output.encode_sealed_indexes())
         {
-            self.written(write_bytes_at(&**file, &entries, 0))?;
+            self.check_write(write_bytes_at(&**file, &entries, 0))?;
         }
         for file in self.index_files.iter().chain([&self.output.segment.file]) {
             self.shared
                 .state
-                .synced("sync", &self.shared.dir, file.sync())?;
+                .check_sync("sync", &self.shared.dir, file.sync())?;
         }
         Ok(())
     }
 
-    /// Gives the new files the names of the first input. An error after the commit fails the log
-    /// directory, because only a start can complete the swap.
+    /// Renames the output files to the names of the first input segment. An error after the commit
+    /// point takes the log directory offline, because only recovery can complete the swap.
     pub(crate) fn swap(
         &self,
-        set_aside: impl Fn(&Segment) -> Result<(), DiskError>,
+        rename_to_deleted: impl Fn(&Segment) -> Result<(), DiskError>,
     ) -> Result<Segment, DiskError> {
         let Shared { state, dir, .. } = &*self.shared;
         let path = |suffix, ending| path(&self.shared, &self.inputs[0], suffix, ending);
         let rename = |suffix, from, to| state.files.rename(&path(suffix, from), &path(suffix, to));
-        let set_all_aside = || self.inputs.iter().try_for_each(|input| set_aside(input));
+        let rename_inputs = || {
+            self.inputs
+                .iter()
+                .try_for_each(|input| rename_to_deleted(input))
+        };
         if active(Mutant::SwapNotAtomic) {
-            set_all_aside()?;
+            rename_inputs()?;
         }
-        state.written(
+        state.check_write(
             "rename",
             dir,
             rename(names::LOG, names::TEMPORARY, names::SWAP),
         )?;
-        let completed = set_all_aside()
+        let completed = rename_inputs()
             .map_err(io::Error::other)
             .and_then(|()| rename(names::OFFSET_INDEX, names::TEMPORARY, ""))
             .and_then(|()| rename(names::TIME_INDEX, names::TEMPORARY, ""))
             .and_then(|()| rename(names::LOG, names::SWAP, ""));
-        // Wrapped, so that not even a full disk counts as retriable.
-        state.written("swap", dir, completed.map_err(io::Error::other))?;
+        // Wrap the error so that even a full disk is fatal: a half-done swap cannot be retried.
+        state.check_write("swap", dir, completed.map_err(io::Error::other))?;
         let base_offset = self.output.base_offset();
         let indexes = IndexFiles::new(Arc::clone(&state.files), dir.clone(), base_offset);
         let file = Arc::clone(&self.output.segment.file);
@@ -158,11 +162,11 @@ impl Replacement {
         ))
     }
 
-    /// Syncs the directory, then removes the inputs if they were swapped out, or else the output.
-    /// Readers that have a removed file open read on.
+    /// Syncs the directory and removes the replaced segments, or the output if it was never swapped
+    /// in. Readers with an open file can continue reading.
     pub(super) fn remove_leftovers(self, derived: &DerivedFiles) -> Result<(), DiskError> {
         let Shared { state, dir, .. } = &*self.shared;
-        state.refuse_if_failed()?;
+        state.ensure_online()?;
         let remove = |segment, ending| {
             let mut suffixes = SUFFIXES.into_iter().chain([names::TXN_INDEX]);
             suffixes.try_for_each(|suffix| {
@@ -180,14 +184,14 @@ impl Replacement {
         removed.unwrap_or(Ok(()))
     }
 
-    fn written(&self, result: io::Result<()>) -> Result<(), CleanError> {
+    fn check_write(&self, result: io::Result<()>) -> Result<(), CleanError> {
         match result {
-            // The partition was deleted, which says nothing about the disk.
+            // The partition was deleted. This is not a disk failure.
             Err(error) if error.kind() == io::ErrorKind::NotFound => Err(CleanError::Interrupted),
             result => Ok(self
                 .shared
                 .state
-                .written("write", &self.shared.dir, result)?),
+                .check_write("write", &self.shared.dir, result)?),
         }
     }
 }

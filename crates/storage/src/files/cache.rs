@@ -29,7 +29,8 @@ use handle::Handle;
 pub(crate) use paths::is_removed;
 use paths::{HandleId, Paths};
 
-/// An eviction looks at this many files for one that needs no sync before it accepts one that does.
+/// Number of files that eviction checks for a clean one before it evicts a file that needs an
+/// fsync.
 const CLEAN_CANDIDATES: usize = 64;
 
 /// A file system whose open files share a bounded number of descriptors.
@@ -69,8 +70,8 @@ impl Cache {
         self.clock.lock().open.len()
     }
 
-    /// Evicts files until there is room for one more descriptor, or none can be evicted.
-    fn make_room(&self, may_sync: bool) {
+    /// Evicts files until the cache has capacity for one more descriptor, or none can be evicted.
+    fn reserve_descriptor(&self, may_sync: bool) {
         let capacity = self.files.open_files_max();
         while self.open_count() >= capacity && self.evict_one(may_sync) {
             self.logged_full.call_once(|| {
@@ -109,7 +110,7 @@ impl fmt::Debug for Cache {
 impl Files for CachedFiles {
     fn open(&self, path: &Path, access: Access) -> io::Result<Arc<dyn File>> {
         let cache = &self.0;
-        cache.make_room(may_wait());
+        cache.reserve_descriptor(may_wait());
         let (id, file) = cache.paths.add(path, || cache.files.open(path, access))?;
         Ok(Handle::new(cache, id, access, Some(file)))
     }

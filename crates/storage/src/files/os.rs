@@ -15,7 +15,7 @@ use rustix::process::{Resource, getrlimit};
 use super::{Access, DiskSpace, Entry, File, Files, Lock, uncached::Uncached};
 use crate::patience::may_wait;
 
-/// Log directories that this process has locked. They share its limit on open files.
+/// Number of log directories that this process has locked. They share its limit on open files.
 static LOCKED_DIRS: AtomicUsize = AtomicUsize::new(0);
 
 /// The file system of the operating system.
@@ -125,7 +125,7 @@ impl File for OsFile {
         }
         let (slices, flags) = (&mut [IoSliceMut::new(buffer)], ReadWriteFlags::NOWAIT);
         preadv2(&self.0, slices, position, flags).map_err(|error| match error {
-            // A file system that cannot tell may wait.
+            // Without `RWF_NOWAIT` support, assume that the read would block.
             Errno::OPNOTSUPP => io::ErrorKind::WouldBlock.into(),
             error => error.into(),
         })

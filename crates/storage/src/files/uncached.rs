@@ -1,7 +1,7 @@
-//! Reading what the disk has of a file, and leaving the page cache as it is.
+//! Reads a file from disk without using or polluting the page cache.
 //!
-//! `O_DIRECT` wants buffer, position and length aligned, so every read goes through a buffer of its
-//! own. Where the file system has no such thing, what was not in memory before is dropped after.
+//! `O_DIRECT` requires an aligned buffer, position and length, so each read uses a bounce buffer.
+//! Without `O_DIRECT` support, pages that were not cached before the read are dropped afterwards.
 
 use std::fs;
 use std::io::{self, IoSlice, IoSliceMut};
@@ -13,7 +13,7 @@ use rustix::io::{Errno, ReadWriteFlags, preadv2};
 
 use super::File;
 
-/// Blocks of every disk and file system in use divide this.
+/// Alignment for `O_DIRECT`: a multiple of all common block sizes.
 const ALIGNMENT: usize = 4096;
 
 #[derive(Debug)]
@@ -36,21 +36,21 @@ impl Uncached {
                 file: open(OFlags::empty())?,
                 direct: false,
             }),
-            answer => answer.map(|file| Uncached { file, direct: true }),
+            result => result.map(|file| Uncached { file, direct: true }),
         }
     }
 
     fn read_direct(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         let skip = usize::try_from(position % ALIGNMENT as u64).unwrap_or(0);
         let wanted = (skip + buffer.len()).next_multiple_of(ALIGNMENT);
-        let mut room = vec![0; wanted + ALIGNMENT];
-        let aligned = room.as_ptr().align_offset(ALIGNMENT);
-        let room = room
+        let mut bounce = vec![0; wanted + ALIGNMENT];
+        let aligned = bounce.as_ptr().align_offset(ALIGNMENT);
+        let bounce = bounce
             .get_mut(aligned..)
-            .and_then(|room| room.get_mut(..wanted))
+            .and_then(|bounce| bounce.get_mut(..wanted))
             .ok_or(io::ErrorKind::OutOfMemory)?;
-        let read = self.file.read_at(room, position - skip as u64)?;
-        let found = room.get(skip..read).unwrap_or_default();
+        let read = self.file.read_at(bounce, position - skip as u64)?;
+        let found = bounce.get(skip..read).unwrap_or_default();
         let count = found.len().min(buffer.len());
         buffer[..count].copy_from_slice(&found[..count]);
         Ok(count)
@@ -58,11 +58,11 @@ impl Uncached {
 
     fn read_cached(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         let last = position + buffer.len().saturating_sub(1) as u64;
-        let was_here = self.is_resident(position) && self.is_resident(last);
+        let was_cached = self.is_resident(position) && self.is_resident(last);
         let read = self.file.read_at(buffer, position)?;
-        if !was_here {
+        if !was_cached {
             let length = std::num::NonZero::new(read as u64);
-            // Only advice: the worst is a page cache that holds more than it should.
+            // If `fadvise` fails, the pages merely stay cached.
             let _ = fadvise(&self.file, position, length, Advice::DontNeed);
         }
         Ok(read)
@@ -134,7 +134,7 @@ mod tests {
                     assert_eq!(&buffer[..read], expected, "{len} bytes at {at}");
                 }
             }
-            // The other way, with a descriptor that has no `O_DIRECT`.
+            // Repeat the test with the fallback that does not use `O_DIRECT`.
             file = Uncached {
                 file: fs::File::open(&path).unwrap(),
                 direct: false,

@@ -1,9 +1,8 @@
-//! Appending: as the leader, who gives the batches their place, or as a follower, who takes the
-//! leader's bytes as they are.
+//! Appends to a log. The leader assigns offsets; a follower stores the leader's bytes unchanged.
 //!
 //! # Invariants
-//! * A call's batches are all in the log or none is; what was written for nothing is cut off (S-7).
-//! * The bytes given back are those in the file: what goes to the followers is what was appended.
+//! * An append is atomic: after a failure, partially written batches are truncated (S-7).
+//! * The returned bytes are identical to those in the file, so they can be sent to followers.
 
 use bytes::{Bytes, BytesMut};
 
@@ -18,21 +17,21 @@ use crate::active::{ActiveSegment, Pending};
 use crate::error::{AppendError, DiskError, LogError};
 use crate::producers::Producers;
 
-/// Batches that are in the log now.
+/// A batch that the leader has appended.
 #[derive(Clone, Debug)]
 pub struct Appended {
     /// Offset of the first record.
     pub base_offset: Offset,
     /// Offset of the last record.
     pub last_offset: Offset,
-    /// The time of the append, if that is the topic's clock.
+    /// The append timestamp, if the topic uses `LogAppendTime`.
     pub log_append_time: Option<WallClockMs>,
-    /// The bytes as they stand in the file.
+    /// The batch exactly as stored in the segment.
     pub bytes: Bytes,
 }
 
-/// One batch about to be written.
-struct Placed {
+/// A batch with assigned offsets that is ready to be written.
+struct PreparedBatch {
     header: BatchHeader,
     bytes: Bytes,
     marker: Option<EndTransaction>,
@@ -50,24 +49,24 @@ impl Log {
         now: WallClockMs,
     ) -> Result<Appended, AppendError> {
         let mut appended = self.append_many_as_leader(vec![batch], leader_epoch, now)?;
-        // One batch went in, so one comes out.
+        // Appending one batch returns exactly one result.
         appended
             .pop()
             .ok_or(AppendError::Corrupt(BatchError::Length(0)))
     }
 
-    /// Appends validated batches as the leader of `leader_epoch`, with one write where they fit
-    /// one segment.
+    /// Assigns offsets and `leader_epoch` to validated batches and appends them, with one write per
+    /// segment.
     ///
     /// # Errors
-    /// None of them was appended.
+    /// On any error, no batch was appended.
     pub fn append_many_as_leader(
         &mut self,
         batches: Vec<BytesMut>,
         leader_epoch: LeaderEpoch,
         now: WallClockMs,
     ) -> Result<Vec<Appended>, AppendError> {
-        self.refuse_if_unusable()?;
+        self.ensure_writable()?;
         let latest = self.epochs.latest();
         if let Some(latest) = latest.filter(|latest| leader_epoch < *latest) {
             return Err(AppendError::EpochRegressed {
@@ -76,12 +75,12 @@ impl Log {
             });
         }
         self.limit_cleaner_marks()?;
-        let own_clock = self.config.timestamp_type == TimestampType::LogAppendTime;
-        let mut placed = Vec::with_capacity(batches.len());
+        let uses_append_time = self.config.timestamp_type == TimestampType::LogAppendTime;
+        let mut prepared = Vec::with_capacity(batches.len());
         let mut next = self.log_end_offset();
         for mut batch in batches {
             stamp(&mut batch, next, leader_epoch);
-            if own_clock {
+            if uses_append_time {
                 stamp_log_append_time(&mut batch, now);
             }
             let header = BatchHeader::parse(&batch).map_err(|error| match error {
@@ -106,33 +105,33 @@ impl Log {
                 });
             }
             next = header.next_offset();
-            placed.push(place(header, batch.freeze())?);
+            prepared.push(prepare(header, batch.freeze())?);
         }
-        self.append_placed(&placed, now)?;
-        Ok(placed
+        self.append_prepared(&prepared, now)?;
+        Ok(prepared
             .into_iter()
-            .map(|placed| Appended {
-                base_offset: placed.header.first_offset(),
-                last_offset: placed.header.last_offset(),
-                log_append_time: own_clock.then_some(now),
-                bytes: placed.bytes,
+            .map(|prepared| Appended {
+                base_offset: prepared.header.first_offset(),
+                last_offset: prepared.header.last_offset(),
+                log_append_time: uses_append_time.then_some(now),
+                bytes: prepared.bytes,
             })
             .collect())
     }
 
-    /// Appends what the leader sent, byte for byte, with one write where it fits one segment: each
-    /// element holds whole batches, one or more. Gaps are accepted where the marks given to
-    /// [`Log::continue_from`] allow them.
+    /// Appends replicated batches unchanged, with one write per segment. Each element of `records`
+    /// holds one or more complete batches. Offset gaps are accepted only in the compacted range
+    /// declared through [`Log::continue_from`].
     ///
     /// # Errors
-    /// None of them was appended.
+    /// On any error, no batch was appended.
     pub fn append_as_follower(
         &mut self,
         records: &[Bytes],
         now: WallClockMs,
     ) -> Result<(), AppendError> {
-        self.refuse_if_unusable()?;
-        let mut placed = Vec::new();
+        self.ensure_writable()?;
+        let mut prepared = Vec::new();
         let mut expected = self.log_end_offset();
         let mut latest = self.epochs.latest();
         let all = records
@@ -152,7 +151,7 @@ impl Log {
             let follows_gap = found > expected && found <= self.cleaner_marks().touched;
             if found != expected
                 && !follows_gap
-                && !(placed.is_empty() && self.begins_with(&header))
+                && !(prepared.is_empty() && self.starts_inside(&header))
             {
                 return Err(AppendError::OutOfOrder { expected, found });
             }
@@ -163,9 +162,9 @@ impl Log {
             }
             latest = header.leader_epoch().or(latest);
             expected = header.next_offset();
-            placed.push(place(header, bytes.slice_ref(batch))?);
+            prepared.push(prepare(header, bytes.slice_ref(batch))?);
         }
-        let Some(first) = placed.first() else {
+        let Some(first) = prepared.first() else {
             return Err(AppendError::Corrupt(BatchError::Short {
                 needed: 1,
                 have: 0,
@@ -173,15 +172,15 @@ impl Log {
         };
         let base_offset = first.header.first_offset();
         if base_offset < self.log_end_offset() {
-            self.append_below(base_offset, &placed, now)
+            self.append_below_log_start(base_offset, &prepared, now)
         } else {
-            self.append_placed(&placed, now)
+            self.append_prepared(&prepared, now)
         }
     }
 
-    /// Whether the log has no batch and its start lies inside this one: DeleteRecords may have
-    /// moved the leader's log start there.
-    fn begins_with(&self, header: &BatchHeader) -> bool {
+    /// Returns whether the log is empty and its start offset is in the middle of this batch, as can
+    /// happen after DeleteRecords on the leader.
+    fn starts_inside(&self, header: &BatchHeader) -> bool {
         let start = self.log_start_offset;
         self.sealed.is_empty()
             && self.active.end().position == 0
@@ -190,24 +189,24 @@ impl Log {
             && header.last_offset() >= start
     }
 
-    /// Appends to a new first segment that begins below the log start, which stays. The empty
-    /// segment goes once the batches are in: if they do not fit, the log is what it was.
-    fn append_below(
+    /// Appends to a new first segment whose base offset is below the unchanged log start offset.
+    /// The old empty segment is removed on success and restored on failure.
+    fn append_below_log_start(
         &mut self,
         base_offset: Offset,
-        placed: &[Placed],
+        prepared: &[PreparedBatch],
         now: WallClockMs,
     ) -> Result<(), AppendError> {
         self.write_floor(base_offset).map_err(append_error)?;
         let below = ActiveSegment::create(&self.state, &self.dir, base_offset, now)?;
         self.dir_changes += 1;
         let empty = std::mem::replace(&mut self.active, below);
-        // No flush that began before speaks of what is written now.
+        // Start a new log generation, so that earlier flushes do not count for these batches.
         self.enter_new_generation();
         let (start, flushed) = (self.log_start_offset, self.flushed_offset);
         let producers = self.producers.clone();
         self.flushed_offset = base_offset;
-        let appended = self.append_placed(placed, now);
+        let appended = self.append_prepared(prepared, now);
         self.log_start_offset = start;
         self.mark.set_log_start(start);
         let unused = if appended.is_ok() {
@@ -226,14 +225,21 @@ impl Log {
         appended
     }
 
-    /// Writes batches whose places are fixed, rolling where they need it.
-    fn append_placed(&mut self, placed: &[Placed], now: WallClockMs) -> Result<(), AppendError> {
+    /// Writes batches with assigned offsets, rolling segments as needed.
+    fn append_prepared(
+        &mut self,
+        prepared: &[PreparedBatch],
+        now: WallClockMs,
+    ) -> Result<(), AppendError> {
         let start = self.log_end_offset();
-        let bytes: Vec<Bytes> = placed.iter().map(|placed| placed.bytes.clone()).collect();
+        let bytes: Vec<Bytes> = prepared
+            .iter()
+            .map(|prepared| prepared.bytes.clone())
+            .collect();
         let (mut from, mut pending) = (0, Pending::default());
-        // The producers as they were, once something is written that may have to be taken back.
+        // A copy of the producer state for rollback, taken only if the append spans segments.
         let mut before = None;
-        for (at, batch) in placed.iter().enumerate() {
+        for (at, batch) in prepared.iter().enumerate() {
             if self
                 .active
                 .must_roll(&self.config, &batch.header, pending, now)
@@ -242,7 +248,7 @@ impl Log {
                     before = Some(self.producers.clone());
                 }
                 let written = self
-                    .write_run(&placed[from..at], &bytes[from..at])
+                    .write_run(&prepared[from..at], &bytes[from..at])
                     .and_then(|()| self.roll(now));
                 written.map_err(|error| self.undo(start, before.take(), error))?;
                 (from, pending) = (at, Pending::default());
@@ -250,57 +256,58 @@ impl Log {
             pending.bytes += batch.header.size_bytes() as u64;
             pending.batches += 1;
         }
-        let written = self.write_run(&placed[from..], &bytes[from..]);
+        let written = self.write_run(&prepared[from..], &bytes[from..]);
         written.map_err(|error| self.undo(start, before, error))?;
         self.active.publish();
         Ok(())
     }
 
-    /// Writes batches to the active segment and takes them in.
-    fn write_run(&mut self, placed: &[Placed], bytes: &[Bytes]) -> Result<(), DiskError> {
-        if placed.is_empty() {
+    /// Writes batches to the active segment and updates leader epochs, producer state and indexes.
+    fn write_run(&mut self, prepared: &[PreparedBatch], bytes: &[Bytes]) -> Result<(), DiskError> {
+        if prepared.is_empty() {
             return Ok(());
         }
         if self.config.preallocate && self.active.end().position == 0 {
             self.active.allocate(self.config.segment_bytes_max());
         }
         self.active.write(bytes)?;
-        for Placed { header, marker, .. } in placed {
+        for PreparedBatch { header, marker, .. } in prepared {
             if let Some(epoch) = header.leader_epoch() {
                 // A gap left by compaction belongs to the epoch of the batch after it.
                 self.assign_epoch(epoch, self.log_end_offset());
             }
             self.producers.apply(header, *marker);
-            // After each batch, as a start does: what is known follows from the batches alone.
+            // Evict producers after each batch, as recovery does, so that both reach the same state
+            //
             self.producers.bound(self.config.producer_ids_max);
             self.unsnapshotted_bytes += header.size_bytes() as u64;
-            self.active.note(header, self.config.index_interval_bytes);
+            self.active
+                .index_batch(header, self.config.index_interval_bytes);
         }
         Ok(())
     }
 
-    /// Takes back the runs of a call that were written before one failed. The producers are put back
-    /// as they were: where no file can be opened there is no snapshot to be had either, and to learn
-    /// them anew the whole log would be read.
+    /// Rolls back a partly written append. The producer state is restored from `before`: without
+    /// free file descriptors no snapshot can be read, and a rebuild would scan the whole log.
     fn undo(&mut self, start: Offset, before: Option<Producers>, error: DiskError) -> AppendError {
         if self.log_end_offset() <= start {
             return error.into();
         }
-        let cut = self.cut_from(start);
+        let truncated = self.truncate_segments(start);
         if let Some(before) = before
             && self.log_end_offset() <= start
         {
             self.producers = before;
-            // Those that waited to be written went with the cut.
+            // The truncation dropped the pending producer snapshots, so take a new one.
             self.write_producer_snapshot();
         }
-        cut.map_or_else(append_error, |_| error.into())
+        truncated.map_or_else(append_error, |_| error.into())
     }
 
-    /// Seals the active segment and starts a new one at the log's end.
+    /// Seals the active segment and starts a new one at the log end offset.
     ///
     /// # Errors
-    /// The new segment cannot be created; the log goes on with the old one.
+    /// The new segment cannot be created. The old segment stays active.
     pub(super) fn roll(&mut self, now: WallClockMs) -> Result<(), DiskError> {
         if self.active.end().position == 0 {
             return Ok(());
@@ -317,14 +324,14 @@ impl Log {
         Ok(())
     }
 
-    /// Rolls if the active segment is older than `segment.ms`; says whether it did.
+    /// Rolls the active segment if it is older than `segment.ms`, and returns whether it rolled.
     ///
     /// # Errors
-    /// The new segment cannot be created; the log goes on with the old one.
+    /// The new segment cannot be created. The old segment stays active.
     pub fn maybe_roll(&mut self, now: WallClockMs) -> Result<bool, LogError> {
-        self.refuse_if_unusable()?;
-        // In mode `page` nothing flushes a log that is idle.
-        self.remove_outlived_floor()?;
+        self.ensure_writable()?;
+        // An idle log may never be flushed, so also remove an obsolete `recovery-floor` file here.
+        self.remove_obsolete_floor()?;
         if !self.active.is_old(&self.config, now.0, now) {
             return Ok(false);
         }
@@ -333,13 +340,13 @@ impl Log {
     }
 }
 
-fn place(header: BatchHeader, bytes: Bytes) -> Result<Placed, AppendError> {
+fn prepare(header: BatchHeader, bytes: Bytes) -> Result<PreparedBatch, AppendError> {
     let marker = if header.attributes.is_control() {
         end_transaction(&bytes).map_err(AppendError::Corrupt)?
     } else {
         None
     };
-    Ok(Placed {
+    Ok(PreparedBatch {
         header,
         bytes,
         marker,

@@ -1,5 +1,5 @@
-//! The owner's side of compaction: planning a pass, swapping segments, and keeping the marks true
-//! when the log is continued from another replica (ADR 13).
+//! The log owner's part of compaction: planning a pass, swapping segments, and updating the
+//! compaction marks when replicating from a compacted leader (ADR 13).
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::error::{CleanError, DiskError, LogError};
 use crate::segment::Segment;
 
 impl Log {
-    /// How far the log is compacted.
+    /// Returns the offsets that describe how far the log is compacted.
     #[must_use]
     pub fn cleaner_marks(&self) -> CleanerMarks {
         self.shared.cleaner.load().marks
@@ -40,7 +40,7 @@ impl Log {
         if marks.touched > high_watermark || self.damage().is_some() {
             return Ok(None);
         }
-        self.refuse_if_unusable()?;
+        self.ensure_writable()?;
         if config.max_lag_ms.is_some() {
             self.note_dirty_segments(marks.clean, now);
         }
@@ -49,7 +49,8 @@ impl Log {
         {
             self.roll(now)?;
         }
-        // A record may only replace an older one once no crash or election can take it back.
+        // Compact only committed, durable records. A record that a crash or election could still
+        // remove must not replace an older value.
         let unsynced = self
             .unsynced
             .first()
@@ -71,7 +72,8 @@ impl Log {
         let start = marks.clean.max(self.log_start_offset);
         let (mut end, mut clean_bytes, mut dirty_bytes, mut overdue_ms) = (start, 0, 0, 0);
         for (at, segment) in stable.iter().enumerate() {
-            // A timestamp in the future must not hold back the maximum lag.
+            // Cap timestamps at the segment's seal time, so that future ones cannot delay
+            // compaction.
             let closed = self.closed_since.get(&segment.end().offset).unwrap_or(&now);
             if segment.end().offset <= start {
                 clean_bytes += segment.size_bytes();
@@ -101,7 +103,7 @@ impl Log {
         }))
     }
 
-    /// Starts the pass of a plan that was just made. A log may have one pass at a time.
+    /// Starts a compaction pass from a fresh plan. A log may have only one pass at a time.
     #[must_use]
     pub fn begin_cleaning(&self, plan: CleanPlan, limits: CleanLimits) -> CleanPass {
         let target = CleanTarget {
@@ -126,8 +128,8 @@ impl Log {
     /// # Errors
     /// The pass must be closed. The log is unchanged, or its directory has failed.
     pub fn apply_cleaning(&mut self, pass: &mut CleanPass) -> Result<(), CleanError> {
-        self.refuse_if_unusable()?;
-        // Damage names its segment, which must stay until the replica is repaired.
+        self.ensure_writable()?;
+        // A corrupt segment must not be replaced before the replica is repaired.
         if pass.target.generation != self.generation
             || pass.target.config.compaction != self.config.compaction
             || self.damage().is_some()
@@ -137,14 +139,15 @@ impl Log {
         let Some(replacement) = pass.take_swap() else {
             return Ok(());
         };
-        // Retention deletes from the front, so if the first input is still here, all are.
+        // Retention deletes oldest first, so if the first input segment still exists, all of them
+        // do.
         let inputs = &replacement.inputs;
         let first = self
             .sealed
             .iter()
             .position(|segment| Arc::ptr_eq(segment, &inputs[0]));
         let first = first.ok_or(CleanError::Interrupted)?;
-        let segment = replacement.swap(|input| self.set_aside(input))?;
+        let segment = replacement.swap(|input| self.rename_to_deleted(input))?;
         self.sealed
             .splice(first..first + inputs.len(), [Arc::new(segment)]);
         self.publish_segments();
@@ -176,7 +179,8 @@ impl Log {
                     false => marks.continued_from(end, source),
                 };
                 if marks.clean > end {
-                    // The next pass finds the horizons of the tombstones that are about to arrive.
+                    // Force a compaction pass, to find the delete horizons of replicated
+                    // tombstones.
                     *next_horizon = Some(WallClockMs(0));
                 }
             },
@@ -184,7 +188,8 @@ impl Log {
         Ok(true)
     }
 
-    /// Lowers marks beyond the log end, which would otherwise describe records of a new history.
+    /// Caps the compaction marks at the log end offset, so that new records do not count as
+    /// compacted.
     pub(super) fn limit_cleaner_marks(&self) -> Result<(), DiskError> {
         let end = self.log_end_offset();
         if self.cleaner_marks().touched <= end {
@@ -203,8 +208,8 @@ impl Log {
         self.derived.while_current(None, update).unwrap_or(Ok(()))
     }
 
-    /// Records the broker's time for each dirty segment, so that a record with a timestamp in the
-    /// future cannot postpone the deadline of the records after it.
+    /// Records when the broker first saw each dirty segment, so that a record timestamp in the
+    /// future cannot postpone the `max.compaction.lag.ms` deadline.
     fn note_dirty_segments(&mut self, clean: Offset, now: WallClockMs) {
         let segments = self.sealed.iter().chain([&self.active.segment]);
         self.dirty_since = segments
@@ -219,13 +224,14 @@ impl Log {
             .collect();
     }
 
-    /// By how long the first batch of a segment exceeds `max.compaction.lag.ms` (KIP-354).
+    /// Returns how far the age of a segment's first batch exceeds `max.compaction.lag.ms`
+    /// (KIP-354).
     fn overdue_ms(&self, segment: &Segment, now: WallClockMs) -> Result<u64, LogError> {
         let Some(max_lag_ms) = self.config.compaction.and_then(|config| config.max_lag_ms) else {
             return Ok(0);
         };
         let offset = segment.base_offset.max(self.log_start_offset);
-        let first = self.scanned(segment.find(offset), segment, offset)?;
+        let first = self.check_scan(segment.find(offset), segment, offset)?;
         let seen = self.dirty_since.get(&segment.base_offset).unwrap_or(&now);
         Ok(first.map_or(0, |first| {
             age_ms(now, first.header.max_timestamp.min(seen.0)).saturating_sub(max_lag_ms)

@@ -1,8 +1,8 @@
-//! Making what was appended durable, on another thread.
+//! Asynchronous fsync of a log.
 //!
-//! The owner of the log begins a flush, a thread of the flush pool runs it, the owner is told. A
-//! flush covers everything appended before it began, so one sync answers all that came during the
-//! last one.
+//! The log's owner creates a [`FlushJob`], the flush pool runs it, and the owner applies the
+//! [`FlushDone`]. A job covers everything appended before it was created, so all appends that
+//! arrive during one fsync share the next one (group commit).
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -18,7 +18,7 @@ use crate::files::{Access, File};
 use crate::names;
 use crate::segment::Segment;
 
-/// What must be synced for everything appended so far to be durable.
+/// The fsyncs needed to make all earlier appends durable.
 #[derive(Debug)]
 pub struct FlushJob {
     state: Arc<DirState>,
@@ -34,7 +34,7 @@ pub struct FlushJob {
     snapshots: Vec<PendingSnapshot>,
 }
 
-/// What a flush achieved.
+/// The result of a [`FlushJob`], to be passed to [`Log::on_flushed`].
 #[derive(Debug)]
 pub struct FlushDone {
     generation: u64,
@@ -46,19 +46,20 @@ pub struct FlushDone {
 }
 
 impl FlushDone {
-    /// Everything below this is durable, if [`FlushDone::is_ok`] and within the generation.
+    /// Returns the offset below which records are durable, provided that the flush succeeded and
+    /// the log generation is unchanged.
     #[must_use]
     pub fn flushed_offset(&self) -> Offset {
         self.up_to
     }
 
-    /// The generation of the log that was flushed: no other log of the directory has it.
+    /// Returns the log generation in which the flush started.
     #[must_use]
     pub fn generation(&self) -> u64 {
         self.generation
     }
 
-    /// Whether the flush succeeded.
+    /// Returns whether the flush succeeded.
     #[must_use]
     pub fn is_ok(&self) -> bool {
         self.result.is_ok()
@@ -66,13 +67,13 @@ impl FlushDone {
 }
 
 impl FlushJob {
-    /// The generation of the log that is to be flushed: its [`FlushDone`] has the same.
+    /// Returns the log generation in which this job was created.
     #[must_use]
     pub fn generation(&self) -> u64 {
         self.generation
     }
 
-    /// Syncs: sealed segments first, then the names, then the active segment (S-8).
+    /// Fsyncs the sealed segments, then the directory, then the active segment (S-8).
     #[must_use]
     pub fn run(self) -> FlushDone {
         let result = self.sync();
@@ -95,21 +96,21 @@ impl FlushJob {
     }
 
     fn sync(&self) -> Result<(), DiskError> {
-        // S-6: nothing is believed once a sync has failed.
-        self.state.refuse_if_failed()?;
+        // After one fsync has failed, a later successful fsync proves nothing (S-6).
+        self.state.ensure_online()?;
         for segment in &self.sealed {
             sync_sealed(&self.state, &self.dir, segment)?;
         }
         if self.sync_dir {
-            self.sync_names()?;
+            self.sync_entries()?;
         }
         if let Some(file) = &self.active {
-            self.state.synced("sync", &self.dir, file.sync())?;
+            self.state.check_sync("sync", &self.dir, file.sync())?;
         }
         match self.write_derived() {
-            // Derived files can wait.
+            // Snapshots and the epoch checkpoint can be rebuilt, so the flush still succeeds.
             Err(error) if error.is_transient() => Ok(()),
-            answer => answer,
+            result => result,
         }
     }
 
@@ -121,35 +122,35 @@ impl FlushJob {
         for snapshot in &self.snapshots {
             self.derived.write_snapshot(self.generation, snapshot)?;
         }
-        self.sync_names()
+        self.sync_entries()
     }
 
-    fn sync_names(&self) -> Result<(), DiskError> {
+    fn sync_entries(&self) -> Result<(), DiskError> {
         match self.state.files.sync_dir(&self.dir) {
-            // It went with its log, meanwhile.
+            // The partition directory was deleted during the flush.
             Err(error) if error.kind() == io::ErrorKind::NotFound && self.derived.is_retired() => {
                 Ok(())
             }
-            answer => self.state.synced("sync", &self.dir, answer),
+            result => self.state.check_sync("sync", &self.dir, result),
         }
     }
 }
 
-/// Makes a sealed segment durable, its indexes too: after this nobody looks whether they are whole.
+/// Fsyncs a sealed segment and its indexes. Recovery does not rebuild them after this.
 pub(super) fn sync_sealed(
     state: &DirState,
     dir: &Path,
     segment: &Segment,
 ) -> Result<(), DiskError> {
     let path = |suffix| dir.join(names::segment_file(segment.base_offset, suffix));
-    state.synced("sync", &path(names::LOG), segment.file.sync())?;
+    state.check_sync("sync", &path(names::LOG), segment.file.sync())?;
     for suffix in [names::OFFSET_INDEX, names::TIME_INDEX] {
         match state.files.open(&path(suffix), Access::ReadWrite) {
-            // Gone if retention was faster, or if it could not be written.
+            // The index file was deleted by retention, or could never be written.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             opened => {
-                let file = state.read("open", &path(suffix), opened)?;
-                state.synced("sync", &path(suffix), file.sync())?;
+                let file = state.check_read("open", &path(suffix), opened)?;
+                state.check_sync("sync", &path(suffix), file.sync())?;
             }
         }
     }
@@ -157,31 +158,31 @@ pub(super) fn sync_sealed(
 }
 
 impl Log {
-    /// Whether something is not durable yet.
+    /// Returns whether a flush has any work to do.
     #[must_use]
     pub fn needs_flush(&self) -> bool {
         self.flushed_offset < self.log_end_offset()
             || !self.unsynced.is_empty()
             || self.dir_synced < self.dir_changes
             || !self.pending_snapshots.is_empty()
-            || self.floor_is_outlived()
+            || self.floor_is_obsolete()
     }
 
-    /// Whether a checkpoint made the recovery floor needless. As long as it is there, a start takes
-    /// damage above it for a torn tail.
-    fn floor_is_outlived(&self) -> bool {
+    /// Returns whether a newer checkpoint has superseded the `recovery-floor` file. While the file
+    /// exists, recovery treats corruption above its offset as a torn write.
+    fn floor_is_obsolete(&self) -> bool {
         let done = self.state.checkpoints_done();
         self.floor.is_some_and(|serial| done > serial)
     }
 
-    /// Whether a segment was sealed and is not durable yet: such a flush is due in mode `page`
-    /// too.
+    /// Returns whether a sealed segment still needs an fsync, which is due in every flush mode.
     #[must_use]
     pub fn has_unflushed_segment(&self) -> bool {
         !self.unsynced.is_empty()
     }
 
-    /// Begins a flush of everything appended so far; `None` if all of it is durable.
+    /// Creates a job that flushes everything appended so far. Returns `None` if there is nothing to
+    /// flush or the log is not writable.
     #[must_use]
     pub fn begin_flush(&mut self) -> Option<FlushJob> {
         if !self.needs_flush() || self.detached || self.state.failed() {
@@ -210,17 +211,17 @@ impl Log {
         })
     }
 
-    /// Takes in a finished flush. One that began before a truncation counts for nothing.
+    /// Applies a flush result. A flush that started before a truncation is ignored.
     ///
     /// # Errors
-    /// The flush failed, and with it the directory (S-6).
+    /// The flush failed. Unless the error is transient, the log directory is now offline (S-6).
     pub fn on_flushed(&mut self, done: FlushDone) -> Result<(), LogError> {
         done.result?;
         if done.generation != self.generation {
             return Ok(());
         }
-        // One that was sealed meanwhile may end at `up_to`: its batches are durable, its indexes are
-        // not.
+        // Match segments by identity, not offset: one sealed during the flush may end at `up_to`
+        // but still has unsynced indexes.
         self.unsynced.retain(|segment| {
             !done
                 .sealed
@@ -230,17 +231,17 @@ impl Log {
         self.dir_synced = self.dir_synced.max(done.dir_changes);
         self.flushed_offset = self.flushed_offset.max(done.up_to);
         self.mark.set(self.flushed_offset);
-        self.remove_outlived_floor()?;
-        // Not after every flush: this takes time in proportion to the number of segments.
+        self.remove_obsolete_floor()?;
+        // Prune only after writing a snapshot, because the cost grows with the number of segments.
         if done.wrote_snapshots {
-            self.remove_outlived_snapshots()?;
+            self.remove_obsolete_snapshots()?;
         }
         Ok(())
     }
 
-    /// Removes the recovery floor once a checkpoint made it needless.
-    pub(super) fn remove_outlived_floor(&mut self) -> Result<(), DiskError> {
-        if self.floor_is_outlived() {
+    /// Removes the `recovery-floor` file once a newer checkpoint has superseded it.
+    pub(super) fn remove_obsolete_floor(&mut self) -> Result<(), DiskError> {
+        if self.floor_is_obsolete() {
             self.state
                 .remove_file(&self.dir.join(names::RECOVERY_FLOOR))?;
             self.floor = None;
@@ -249,9 +250,9 @@ impl Log {
         Ok(())
     }
 
-    /// Removes snapshots that newer ones replaced.
-    fn remove_outlived_snapshots(&mut self) -> Result<(), LogError> {
-        // Those at the start of a segment stay with it, the two newest in any case.
+    /// Removes superseded producer snapshots.
+    fn remove_obsolete_snapshots(&mut self) -> Result<(), LogError> {
+        // Keep the two newest snapshots and those at segment base offsets.
         while self.snapshots.len() > 2 {
             let surplus = self.snapshots.iter().rev().skip(2).copied().find(|offset| {
                 *offset != self.active.base_offset()

@@ -1,11 +1,11 @@
-//! Opening a log: the normal start and the recovery are the same code.
+//! Opens a log. Clean startup and crash recovery share this code.
 //!
 //! # Invariants
-//! * Without the clean-shutdown marker every batch from the recovery point on is checked, and the
-//!   log ends before the first that is not whole (P-27); later segments go with it.
-//! * Below the durable mark nothing is cut silently: what had to go is moved aside and reported,
-//!   until the owner says that the controller knows (S-2, P-28).
-//! * What was recovered is durable before it is shown.
+//! * Without the clean-shutdown marker, every batch from the recovery point on is verified, and the
+//!   log is truncated at the first invalid one (P-27).
+//! * Data that was durable is never truncated silently. It is quarantined and reported at every
+//!   startup until the controller has been notified (S-2, P-28).
+//! * Recovered data is synced before it becomes readable.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -23,7 +23,7 @@ use crate::active::ActiveSegment;
 use crate::cleaner_marks::CleanerCheckpoint;
 use crate::config::LogConfig;
 use crate::derived::DerivedFiles;
-use crate::dir_state::{DirState, read_of_one};
+use crate::dir_state::{DirState, check_partition_read};
 use crate::epoch_cache::EpochCache;
 use crate::error::{DiskError, LogError};
 use crate::files::{is_unreadable, read_small_file};
@@ -31,41 +31,42 @@ use crate::names;
 use crate::producers::Producers;
 use crate::reader::{Shared, Snapshot};
 
-/// Largest epoch list that is believed.
+/// Maximum size of `leader-epoch-checkpoint`. A larger file is treated as corrupt.
 const EPOCHS_BYTES_MAX: usize = 64 << 20;
 
-/// What opening a log found and did.
+/// A report of the recovery performed while opening a log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Recovery {
-    /// There was no log before.
+    /// Whether the log was newly created.
     pub created: bool,
-    /// Bytes cut off the end, or moved aside.
+    /// Bytes truncated or quarantined from the end of the log.
     pub truncated_bytes: u64,
-    /// The checkpointed high watermark, within the log.
+    /// The checkpointed high watermark, clamped to the log's offset range.
     pub high_watermark: Offset,
-    /// Something that had been durable is not there any more: an unclean restart for this replica
+    /// Whether previously durable data was lost. The replica then counts as restarted uncleanly
     ///
     pub damaged_below_durable: bool,
-    /// A checkpoint spoke of more than the log holds, and was not believed (S-4).
+    /// Whether a checkpointed offset was beyond the recovered log end offset (S-4).
     pub checkpoint_ahead: bool,
     /// Bytes whose CRC was checked.
     pub scanned_bytes: u64,
-    /// Bytes after the newest snapshot, whose batches were looked at for their producers.
+    /// Bytes replayed after the latest snapshot to rebuild the producer state.
     pub replayed_bytes: u64,
-    /// Segments whose indexes were built anew.
+    /// Number of segments whose indexes were rebuilt.
     pub indexes_rebuilt: usize,
 }
 
-/// What the checkpoints of the directory say of one log.
+/// The checkpointed offsets of one log.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Marks {
     pub(crate) recovery_point: Option<Offset>,
     pub(crate) log_start_offset: Option<Offset>,
     pub(crate) high_watermark: Option<Offset>,
-    /// It was written in mode `ack`, in which what is committed had been flushed here. The topic's
-    /// settings may not be known yet.
+    /// Whether everything below the checkpointed high watermark had been fsynced (flush mode
+    /// `ack`). Recovery needs this before the topic's configuration is known.
     pub(crate) high_watermark_is_durable: bool,
-    /// The log was truncated since, to here: marks above may speak of what was cut.
+    /// The lowest offset the log was truncated to since the last checkpoint. Checkpointed offsets
+    /// above it are stale.
     pub(crate) durable_floor: Option<Offset>,
     /// The `cleaner-marks` file; `None` if it is damaged.
     pub(crate) cleaner: Option<CleanerCheckpoint>,
@@ -80,12 +81,13 @@ pub(crate) struct OpenLog {
     pub(crate) dir: PathBuf,
     pub(crate) config: LogConfig,
     pub(crate) marks: Marks,
-    /// The process ended cleanly before.
+    /// Whether the log was shut down cleanly, so that recovery can be skipped.
     pub(crate) clean: bool,
     pub(crate) created: bool,
-    /// Everything that was written before is there, synced or not.
+    /// Whether all earlier writes survived, synced or not: after a clean shutdown, or without a
+    /// reboot.
     pub(crate) same_boot: bool,
-    /// Checks every batch, not only those from the recovery point on.
+    /// Whether to verify every batch, not only those from the recovery point on.
     pub(crate) check_all: bool,
     pub(crate) now: WallClockMs,
 }
@@ -96,7 +98,8 @@ pub(super) struct Listing {
     pub(super) logs: BTreeSet<Offset>,
     pub(super) indexed: BTreeSet<Offset>,
     snapshots: BTreeSet<Offset>,
-    /// Something was moved aside, or was about to be, and the controller does not know yet.
+    /// Whether a `.damaged` file exists, which marks corruption still to be reported to the
+    /// controller.
     pub(super) damaged: bool,
 }
 
@@ -104,26 +107,28 @@ impl OpenLog {
     pub(crate) fn open(self) -> Result<(Log, Recovery), LogError> {
         match self.clone().open_once() {
             Err(LogError::Corrupt { offset }) => {
-                // Found on the way to something else: the check cuts there and reports it (P-28).
-                tracing::error!(dir = %self.dir.display(), %offset, "log is damaged, checking it all");
-                let thorough = OpenLog {
+                // Corruption was found outside the verified range. Reopen with a full check, which
+                // truncates and reports it (P-28).
+                tracing::error!(dir = %self.dir.display(), %offset, "log is damaged, verifying all segments");
+                let full_check = OpenLog {
                     clean: false,
                     check_all: true,
                     ..self
                 };
-                thorough.open_once()
+                full_check.open_once()
             }
-            answer => answer,
+            result => result,
         }
     }
 
     fn open_once(mut self) -> Result<(Log, Recovery), LogError> {
-        self.state.refuse_if_failed()?;
-        self.tidy()?;
+        self.state.ensure_online()?;
+        self.remove_leftovers()?;
         let listing = self.list()?;
         let floor_path = self.dir.join(names::RECOVERY_FLOOR);
         let floor = read_small_file(&*self.state.files, &floor_path, 64);
-        let floor = read_of_one("read", &floor_path, floor)?.map(|bytes| decode_floor(&bytes));
+        let floor =
+            check_partition_read("read", &floor_path, floor)?.map(|bytes| decode_floor(&bytes));
         self.marks.durable_floor = floor;
         self.marks.cleaner = CleanerCheckpoint::read(&*self.state.files, &self.dir)?;
         if let (Some(floor), Some(point)) = (floor, &mut self.marks.recovery_point) {
@@ -141,10 +146,11 @@ impl OpenLog {
         self.assemble(recovered, listing.snapshots, floor.is_some(), recovery)
     }
 
-    /// Removes what an unfinished deletion, compaction or write left, and finishes swaps.
-    fn tidy(&self) -> Result<(), LogError> {
+    /// Removes files left by interrupted deletions, compactions and writes, and completes segment
+    /// swaps.
+    fn remove_leftovers(&self) -> Result<(), LogError> {
         let mut changed = false;
-        let entries = read_of_one("list", &self.dir, self.state.files.list(&self.dir))?;
+        let entries = check_partition_read("list", &self.dir, self.state.files.list(&self.dir))?;
         let cleaned = entries
             .iter()
             .filter(|entry| entry.name.ends_with(names::CLEANED))
@@ -158,10 +164,10 @@ impl OpenLog {
                 .and_then(names::parse_segment_file);
             let unfinished_swap =
                 swap_of.is_some_and(|(base, _)| cleaned.is_some_and(|cleaned| base >= cleaned));
-            let litter = [names::DELETED, names::CLEANED, names::TEMPORARY]
+            let leftover = [names::DELETED, names::CLEANED, names::TEMPORARY]
                 .iter()
                 .any(|suffix| name.ends_with(suffix));
-            if litter || unfinished_swap {
+            if leftover || unfinished_swap {
                 self.state.remove_file(&self.dir.join(name))?;
                 changed = true;
             } else if let Some((base, names::LOG)) = swap_of {
@@ -176,7 +182,7 @@ impl OpenLog {
     }
 
     fn list(&self) -> Result<Listing, LogError> {
-        let entries = read_of_one("list", &self.dir, self.state.files.list(&self.dir))?;
+        let entries = check_partition_read("list", &self.dir, self.state.files.list(&self.dir))?;
         let mut listing = Listing::default();
         let (mut offsets, mut times) = (BTreeSet::new(), BTreeSet::new());
         for entry in &entries {
@@ -215,7 +221,7 @@ impl OpenLog {
         let mark = self.marks.log_start_offset.unwrap_or(Offset::ZERO);
         let mut log_end_offset = recovered.active.end().offset;
         if log_end_offset < mark {
-            // All that was left lies below the log start.
+            // All recovered records are below the log start offset, so start an empty log there.
             recovery.checkpoint_ahead = true;
             self.drop_all(&mut recovered, mark)?;
             log_end_offset = mark;
@@ -231,10 +237,12 @@ impl OpenLog {
                 .marks
                 .recovery_point
                 .is_some_and(|point| point > log_end_offset);
-        // After a crash the checkpoint may predate a truncation: records appended since are not
-        // the ones that it calls committed.
-        let cut = self.marks.durable_floor.filter(|_| !self.clean);
-        let high_watermark = cut.map_or(high_watermark, |cut| high_watermark.min(cut));
+        // After a crash, the checkpointed high watermark may predate a truncation. It must not
+        // cover the records appended since.
+        let truncated_to = self.marks.durable_floor.filter(|_| !self.clean);
+        let high_watermark = truncated_to.map_or(high_watermark, |truncated_to| {
+            high_watermark.min(truncated_to)
+        });
         recovery.high_watermark = high_watermark.clamp(log_start_offset, log_end_offset);
         let later = snapshots.split_off(&log_end_offset.next());
         let generation = self.state.new_generation();
@@ -299,7 +307,8 @@ assumed
             dirty_since: BTreeMap::new(),
             closed_since: BTreeMap::new(),
         };
-        // A checkpoint of this process is later than any floor found.
+        // The next checkpoint that this process starts supersedes an existing `recovery-floor`
+        // file.
         log.floor = floor.then(|| log.state.checkpoints_begun());
         log.restore_derived(self.clean)?;
         recovery.replayed_bytes = log.unsnapshotted_bytes;
@@ -309,7 +318,7 @@ assumed
         Ok((log, recovery))
     }
 
-    /// Removes every segment, from the newest on, and starts an empty one.
+    /// Removes all segments, newest first, and creates an empty segment at `start`.
     fn drop_all(&self, recovered: &mut Recovered, start: Offset) -> Result<(), LogError> {
         let sealed = std::mem::take(&mut recovered.sealed);
         let bases = sealed.iter().map(|segment| segment.base_offset);
@@ -332,22 +341,22 @@ assumed
 }
 
 impl Log {
-    /// Brings epochs and producers in line with the batches (S-3).
+    /// Loads the leader epoch cache and producer state, and reconciles them with the batches (S-3).
     fn restore_derived(&mut self, clean: bool) -> Result<(), LogError> {
         let path = self.dir.join(names::EPOCHS);
         let text = match read_small_file(&*self.state.files, &path, EPOCHS_BYTES_MAX) {
             Ok(text) => text,
             Err(error) if error.kind() == std::io::ErrorKind::InvalidData => None,
             Err(error) if is_unreadable(&error) => None,
-            Err(error) => read_of_one("read", &path, Err(error))?,
+            Err(error) => check_partition_read("read", &path, Err(error))?,
         };
         let found = text.as_deref().and_then(EpochCache::decode);
         self.epochs = found.clone().unwrap_or_default();
         self.epochs.truncate_from_end(self.log_end_offset());
         self.epochs.truncate_from_start(self.log_start_offset);
         self.rebuild_producers()?;
-        // Epochs that began since the list was written were learned on the way.
-        if found.is_none() || (!clean && !self.epochs_fit()?) {
+        // The producer replay has already added the epochs that are newer than the checkpoint file.
+        if found.is_none() || (!clean && !self.epochs_match_log()?) {
             self.rebuild_epochs()?;
         }
         if found.as_ref() != Some(&self.epochs) {
@@ -357,12 +366,12 @@ impl Log {
     }
 }
 
-/// Segments that were moved aside, with their base offsets.
+/// Returns the names and base offsets of the quarantined (`.damaged`) segment files.
 pub(super) fn damaged_files(
     state: &DirState,
     dir: &Path,
 ) -> Result<Vec<(String, Offset)>, DiskError> {
-    let entries = read_of_one("list", dir, state.files.list(dir))?;
+    let entries = check_partition_read("list", dir, state.files.list(dir))?;
     Ok(entries
         .into_iter()
         .filter(|entry| entry.name.ends_with(names::DAMAGED))

@@ -1,4 +1,4 @@
-//! Rebuilding what is derived from the batches: producer state and the epoch list (S-3).
+//! Rebuilds the producer state and the leader epoch cache from the batches (S-3).
 
 use std::sync::Arc;
 
@@ -12,18 +12,18 @@ use crate::files::read_small_file;
 use crate::names;
 use crate::producer_snapshot;
 use crate::producers::Producers;
-use crate::scan::{Found, HeadScan, SCAN_CHUNK, ScanError, read_batch};
+use crate::scan::{HeaderScan, LocatedBatch, SCAN_CHUNK, ScanError, read_batch};
 use crate::segment::Segment;
 
-/// A control batch is a handful of bytes.
+/// Size limit for reading a control batch. A real one takes fewer than 100 bytes.
 const CONTROL_BYTES_MAX: usize = 64 * 1024;
-/// Largest producer snapshot that is believed.
+/// Maximum size of a producer snapshot. A larger file is treated as corrupt.
 const SNAPSHOT_BYTES_MAX: usize = 256 << 20;
 
 #[cfg(test)]
 impl Log {
-    /// Epochs and producers derived from the batches alone, as if every file of them were lost.
-    pub(crate) fn derived_anew(&mut self) -> (EpochCache, Vec<crate::ActiveProducer>) {
+    /// Returns the leader epochs and producer state from a full scan that ignores snapshots.
+    pub(crate) fn rebuild_derived_state(&mut self) -> (EpochCache, Vec<crate::ActiveProducer>) {
         let kept = (
             std::mem::take(&mut self.snapshots),
             self.epochs.clone(),
@@ -33,7 +33,7 @@ impl Log {
         let unsnapshotted_bytes = self.unsnapshotted_bytes;
         self.rebuild_producers().expect("the log can be read");
         self.rebuild_epochs().expect("the log can be read");
-        let anew = (self.epochs.clone(), self.producers());
+        let rebuilt = (self.epochs.clone(), self.producers());
         (
             self.snapshots,
             self.epochs,
@@ -41,7 +41,7 @@ impl Log {
             self.epochs_version,
         ) = kept;
         self.unsnapshotted_bytes = unsnapshotted_bytes;
-        anew
+        rebuilt
     }
 }
 
@@ -54,13 +54,12 @@ impl Log {
             .collect()
     }
 
-    /// Brings the producer state to the log's end: from the newest usable snapshot, and the
-    /// batches after it.
+    /// Rebuilds the producer state from the newest valid snapshot and the batches after it.
     pub(super) fn rebuild_producers(&mut self) -> Result<(), LogError> {
         let end = self.log_end_offset();
         let mut from = self.first_base_offset();
         let mut producers = Producers::default();
-        let mut newest_only = None;
+        let mut kafka_snapshot = None;
         for offset in self.snapshots.range(..=end).rev().copied() {
             let read = |suffix| {
                 let path = self.dir.join(names::segment_file(offset, suffix));
@@ -73,14 +72,14 @@ impl Log {
                 (producers, from) = (found, offset);
                 break;
             }
-            if newest_only.is_none() {
-                newest_only =
+            if kafka_snapshot.is_none() {
+                kafka_snapshot =
                     read(names::SNAPSHOT).and_then(|b| producer_snapshot::decode_kafka(&b));
             }
         }
         self.producers = producers;
         self.unsnapshotted_bytes = 0;
-        self.walk(from, |log, segment, found, start| {
+        self.for_each_batch(from, |log, segment, found, start| {
             if let Some(epoch) = found.header.leader_epoch()
                 && found.header.last_offset() >= log.log_start_offset
                 && log.epochs.latest().is_none_or(|latest| latest < epoch)
@@ -90,8 +89,9 @@ impl Log {
             }
             log.replay(segment, found)
         })?;
-        // Kafka's snapshot knows one batch of each producer: enough for those silent since.
-        for (id, producer) in newest_only.iter().flat_map(Producers::iter) {
+        // Fall back to Kafka's `.snapshot` (one batch per producer) for producers that the replay
+        // did not see.
+        for (id, producer) in kafka_snapshot.iter().flat_map(Producers::iter) {
             if !self.producers.contains(id) {
                 self.producers.insert(id, producer.clone());
             }
@@ -100,7 +100,7 @@ impl Log {
         Ok(())
     }
 
-    fn replay(&mut self, segment: &Segment, found: &Found) -> Result<(), ScanError> {
+    fn replay(&mut self, segment: &Segment, found: &LocatedBatch) -> Result<(), ScanError> {
         let header = &found.header;
         let marker = if header.producer_id >= 0 && header.attributes.is_control() {
             let batch = read_batch(&*segment.file, found, CONTROL_BYTES_MAX)?;
@@ -109,18 +109,18 @@ impl Log {
             None
         };
         self.producers.apply(header, marker);
-        // Here, too: a log may name ids without end.
+        // Enforce the limit during replay too: a log can contain any number of producer ids.
         self.producers.bound(self.config.producer_ids_max);
         self.unsnapshotted_bytes += header.size_bytes() as u64;
         Ok(())
     }
 
-    /// Gives every batch from the one that holds `from` on to `each`, with the offset at which the
-    /// batch, or the gap before it, begins.
-    fn walk(
+    /// Calls `visit` for every batch from offset `from` on. Its last argument is the start offset of
+    /// the batch, or of the compaction gap before it.
+    fn for_each_batch(
         &mut self,
         from: Offset,
-        mut each: impl FnMut(&mut Log, &Segment, &Found, Offset) -> Result<(), ScanError>,
+        mut visit: impl FnMut(&mut Log, &Segment, &LocatedBatch, Offset) -> Result<(), ScanError>,
     ) -> Result<(), LogError> {
         for segment in self.all_segments() {
             let end = segment.end();
@@ -128,23 +128,24 @@ impl Log {
                 continue;
             }
             let mut at = from.max(segment.base_offset);
-            let first = self.scanned(segment.find(from), &segment, at)?;
+            let first = self.check_scan(segment.find(from), &segment, at)?;
             let Some(first) = first else { continue };
-            let mut scan = HeadScan::new(&*segment.file, first.position, end.position, SCAN_CHUNK);
-            while let Some(found) = self.scanned(scan.next(), &segment, at)? {
-                let answer = each(self, &segment, &found, at.min(found.header.first_offset()));
-                self.scanned(answer, &segment, found.header.first_offset())?;
+            let mut scan =
+                HeaderScan::new(&*segment.file, first.position, end.position, SCAN_CHUNK);
+            while let Some(found) = self.check_scan(scan.next(), &segment, at)? {
+                let result = visit(self, &segment, &found, at.min(found.header.first_offset()));
+                self.check_scan(result, &segment, found.header.first_offset())?;
                 at = found.header.next_offset();
             }
         }
         Ok(())
     }
 
-    /// Rebuilds the epoch list from the heads of all batches.
+    /// Rebuilds the leader epoch cache from all batch headers.
     pub(super) fn rebuild_epochs(&mut self) -> Result<(), LogError> {
         self.epochs.clear();
         self.epochs_version += 1;
-        self.walk(self.log_start_offset, |log, _, found, start| {
+        self.for_each_batch(self.log_start_offset, |log, _, found, start| {
             if let Some(epoch) = found.header.leader_epoch() {
                 let start = start.max(log.log_start_offset);
                 log.epochs.assign(epoch, start);
@@ -153,9 +154,9 @@ impl Log {
         })
     }
 
-    /// Whether the epoch list is what the batches say. Epochs never fall along the log, so it is
-    /// enough to look at both sides of every entry and at both ends.
-    pub(super) fn epochs_fit(&self) -> Result<bool, LogError> {
+    /// Returns whether the leader epoch cache matches the batches. Epochs never decrease, so it is
+    /// enough to check both ends of the log and both sides of each epoch boundary.
+    pub(super) fn epochs_match_log(&self) -> Result<bool, LogError> {
         let (start, end) = (self.log_start_offset, self.log_end_offset());
         if start >= end {
             return Ok(true);
@@ -177,11 +178,11 @@ impl Log {
         Ok(true)
     }
 
-    /// The leader epoch of the batch that holds `offset`.
+    /// Returns the leader epoch of the batch that contains `offset`.
     fn batch_epoch(&self, offset: Offset) -> Result<Option<LeaderEpoch>, LogError> {
         for segment in self.all_segments() {
             if segment.end().offset > offset
-                && let Some(found) = self.scanned(segment.find(offset), &segment, offset)?
+                && let Some(found) = self.check_scan(segment.find(offset), &segment, offset)?
             {
                 return Ok(found.header.leader_epoch());
             }

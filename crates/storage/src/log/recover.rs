@@ -1,4 +1,4 @@
-//! Checking segments: how much of each is good, and what becomes of the rest.
+//! Segment recovery: verifies batches, truncates invalid data and rebuilds indexes.
 
 mod aside;
 mod check;
@@ -11,10 +11,10 @@ use ottla_types::Offset;
 
 use super::open::{Listing, OpenLog};
 use crate::active::{ActiveSegment, FoundSegment};
-use crate::dir_state::read_of_one;
+use crate::dir_state::check_partition_read;
 use crate::error::{DiskError, LogError};
 use crate::files::{Access, File, read_full_at, write_bytes_at};
-use crate::index::{IndexFiles, Indexes, KnownEntries, OFFSET_ENTRY, TIME_ENTRY};
+use crate::index::{IndexFiles, Indexes, OFFSET_ENTRY, StoredEntries, TIME_ENTRY};
 use crate::names;
 use crate::scan::{SCAN_CHUNK, ScanError};
 use crate::segment::{Segment, SegmentEnd};
@@ -30,16 +30,16 @@ pub(super) struct Recovered {
     pub(super) scanned_bytes: u64,
     pub(super) indexes_rebuilt: usize,
     pub(super) damaged: bool,
-    /// Names in the directory changed.
+    /// Whether directory entries changed, so that the directory needs an fsync.
     pub(super) changed: bool,
 }
 
-/// A segment file before it is known how much of it is good.
+/// A segment file found on disk during recovery.
 struct Candidate {
     base_offset: Offset,
     file: Arc<dyn File>,
     size: u64,
-    /// From here on its batches were checked, and its indexes must be built anew.
+    /// Whether recovery scanned this segment, in which case its indexes must be rebuilt.
     checked: bool,
 }
 
@@ -53,8 +53,8 @@ impl OpenLog {
         for base_offset in listing.logs.iter().copied() {
             let path = self.path(base_offset, names::LOG);
             let file = self.state.files.open(&path, Access::ReadWrite);
-            let file = read_of_one("open", &path, file)?;
-            let size = read_of_one("stat", &path, file.size())?;
+            let file = check_partition_read("open", &path, file)?;
+            let size = check_partition_read("stat", &path, file.size())?;
             all.push(Candidate {
                 base_offset,
                 file,
@@ -65,7 +65,7 @@ impl OpenLog {
         Ok(all)
     }
 
-    fn durable_mark(&self) -> Offset {
+    fn durable_offset(&self) -> Offset {
         let point = self.marks.recovery_point.unwrap_or(Offset::ZERO);
         let high_watermark = self.marks.high_watermark.unwrap_or(Offset::ZERO);
         let mark = if self.marks.high_watermark_is_durable {
@@ -78,9 +78,9 @@ impl OpenLog {
             .map_or(mark, |floor| mark.min(floor))
     }
 
-    /// What a read or a walk of a file said, as this log's error.
-    fn walked<T>(&self, base: Offset, answer: Result<T, ScanError>) -> Result<T, LogError> {
-        answer.map_err(|error| match error {
+    /// Converts the result of scanning the segment at `base` to a [`LogError`].
+    fn check_scan<T>(&self, base: Offset, result: Result<T, ScanError>) -> Result<T, LogError> {
+        result.map_err(|error| match error {
             ScanError::Io(source) => {
                 let path = self.path(base, names::LOG);
                 LogError::Disk(DiskError::Io {
@@ -94,10 +94,10 @@ impl OpenLog {
     }
 }
 
-/// Finds out how much of the segments is good, cuts the rest off, and opens them.
+/// Verifies the segments, truncates the log at the first invalid batch, and opens the rest.
 pub(super) fn recover_segments(open: &OpenLog, listing: &Listing) -> Result<Recovered, LogError> {
     let mut candidates = open.candidates(listing)?;
-    let mut work = Work {
+    let mut recovery = SegmentRecovery {
         open,
         truncated_bytes: 0,
         scanned_bytes: 0,
@@ -106,27 +106,27 @@ pub(super) fn recover_segments(open: &OpenLog, listing: &Listing) -> Result<Reco
         damaged: false,
     };
     if !open.clean {
-        work.check_from_recovery_point(&mut candidates)?;
+        recovery.check_from_recovery_point(&mut candidates)?;
     }
     let mut indexes_rebuilt = 0;
     let Some(last) = candidates.pop() else {
         let start = open.marks.log_start_offset.unwrap_or(Offset::ZERO);
         let active = ActiveSegment::create(&open.state, &open.dir, start, open.now)?;
-        return Ok(work.finish(Vec::new(), active, indexes_rebuilt, true));
+        return Ok(recovery.finish(Vec::new(), active, indexes_rebuilt, true));
     };
-    let (last, reopened) = match work.reopen(&last) {
+    let (last, reopened) = match recovery.reopen(&last) {
         Err(ScanError::Bad { .. }) => {
-            // The marker promised more than there is: recover this segment after all.
+            // The last segment has an invalid batch despite a clean shutdown, so recover it anyway.
             let mut alone = vec![last];
-            work.check(&mut alone, 0, 0)?;
+            recovery.check(&mut alone, 0, 0)?;
             let last = alone.remove(0);
-            let reopened = work.reopen(&last);
+            let reopened = recovery.reopen(&last);
             (last, reopened)
         }
         reopened => (last, reopened),
     };
-    let mut active = open.walked(last.base_offset, reopened)?;
-    active.cut_index_files()?;
+    let mut active = open.check_scan(last.base_offset, reopened)?;
+    active.truncate_index_files()?;
     let mut sealed = Vec::with_capacity(candidates.len());
     let next_bases: Vec<Offset> = candidates
         .iter()
@@ -135,11 +135,11 @@ pub(super) fn recover_segments(open: &OpenLog, listing: &Listing) -> Result<Reco
         .chain([active.base_offset()])
         .collect();
     for (candidate, next_base) in candidates.iter().zip(next_bases) {
-        let sane =
-            listing.indexed.contains(&candidate.base_offset) && work.indexes_are_sane(candidate)?;
+        let sane = listing.indexed.contains(&candidate.base_offset)
+            && recovery.indexes_are_sane(candidate)?;
         if candidate.checked || !sane {
             indexes_rebuilt += 1;
-            if let Some(in_memory) = work.rebuild_indexes(candidate)? {
+            if let Some(in_memory) = recovery.rebuild_indexes(candidate)? {
                 sealed.push(in_memory);
                 continue;
             }
@@ -160,26 +160,26 @@ pub(super) fn recover_segments(open: &OpenLog, listing: &Listing) -> Result<Reco
     }
     if !open.clean {
         let path = open.path(last.base_offset, names::LOG);
-        // What was checked may be in the page cache only.
+        // The verified data may exist only in the page cache, so sync it.
         open.state
-            .synced("sync", &path, active.segment.file.sync())?;
+            .check_sync("sync", &path, active.segment.file.sync())?;
     }
-    Ok(work.finish(sealed, active, indexes_rebuilt, false))
+    Ok(recovery.finish(sealed, active, indexes_rebuilt, false))
 }
 
-/// A recovery under way.
-struct Work<'a> {
+/// The state of an in-progress log recovery.
+struct SegmentRecovery<'a> {
     open: &'a OpenLog,
     truncated_bytes: u64,
     scanned_bytes: u64,
-    /// Damage was known before: a crash may have come while it was set aside.
+    /// Whether a `.damaged` file already existed, possibly from an interrupted quarantine.
     was_damaged: bool,
-    /// The disk could not read some place: no crash leaves that behind.
+    /// Whether a read hit a media error, which is corruption rather than a torn write.
     unreadable: bool,
     damaged: bool,
 }
 
-impl Work<'_> {
+impl SegmentRecovery<'_> {
     fn finish(
         self,
         sealed: Vec<Arc<Segment>>,
@@ -187,7 +187,7 @@ impl Work<'_> {
         indexes_rebuilt: usize,
         changed: bool,
     ) -> Recovered {
-        let Work {
+        let SegmentRecovery {
             truncated_bytes,
             scanned_bytes,
             damaged,
@@ -209,46 +209,51 @@ impl Work<'_> {
             Some(point) if !self.open.check_all => point,
             Some(_) | None => Offset::ZERO,
         };
-        // The segment that ends at the point may have been sealed after the flush: its indexes are
-        // looked at too.
+        // Include a segment that ends exactly at the recovery point. It may have been sealed after
+        // the flush, leaving its indexes unsynced.
         let from = all
             .partition_point(|c| c.base_offset < point)
             .saturating_sub(1);
         let Some(first) = all.get(from) else {
             return Ok(());
         };
-        let position = self.position_of(first, point)?;
+        let position = self.scan_start(first, point)?;
         self.check(all, from, position)?;
-        let mark = self.open.durable_mark();
+        let mark = self.open.durable_offset();
         if let Some(last) = all.last()
             && last.base_offset < mark
         {
-            // Whether the end is below what had been durable is known once the end is.
+            // The log has lost data if it now ends below the offset that was known to be durable.
             let reopened = self.reopen(last);
-            let end = self.open.walked(last.base_offset, reopened)?.end().offset;
+            let end = self
+                .open
+                .check_scan(last.base_offset, reopened)?
+                .end()
+                .offset;
             self.damaged |= end < mark;
         }
         Ok(())
     }
 
-    /// Where the checking of a segment may begin: at an indexed batch below the recovery point, if
-    /// the index can be trusted so far.
-    fn position_of(&self, candidate: &Candidate, point: Offset) -> Result<u64, LogError> {
+    /// Returns the file position at which to start verifying a segment: the last indexed batch
+    /// below the recovery point, or 0 if the index is invalid.
+    fn scan_start(&self, candidate: &Candidate, point: Offset) -> Result<u64, LogError> {
         let (open, base) = (self.open, candidate.base_offset);
-        let mut known = KnownEntries::read(&*open.state.files, &open.dir, base);
+        let mut known = StoredEntries::read(&*open.state.files, &open.dir, base);
         let below = point.since(base);
         known
             .offsets
             .retain(|entry| i64::from(entry.relative) < below);
         let kept = known.checked_below(&*candidate.file, base, candidate.size);
-        let kept = open.walked(base, kept)?;
+        let kept = open.check_scan(base, kept)?;
         Ok(kept
             .offsets
             .last()
             .map_or(0, |entry| u64::from(entry.position)))
     }
 
-    /// Checks segments from one on, the first from `position` on; cuts at the first bad batch.
+    /// Verifies the segments from index `from` on, starting at byte `position` in the first, and
+    /// truncates the log at the first invalid batch.
     fn check(
         &mut self,
         all: &mut Vec<Candidate>,
@@ -259,14 +264,15 @@ impl Work<'_> {
         for at in from..all.len() {
             let candidate = &all[at];
             if expected.is_some_and(|expected| candidate.base_offset != expected) {
-                // The end of the segment before is missing: this one does not continue it.
+                // The previous segment lost its tail, so this segment is not contiguous with it.
                 let end = expected.unwrap_or(candidate.base_offset);
-                return self.cut(all, at - 1, all[at - 1].size, end, true);
+                return self.truncate(all, at - 1, all[at - 1].size, end, true);
             }
             let start = if at == from { position } else { 0 };
             let mut checked = self.check_segment(candidate, start)?;
-            // A last batch after a gap is right if the next segment continues it. It is also right
-            // in the compacted range, where a follower's copy may end at any batch.
+            // Accept an offset gap before the segment's last batch if the next segment starts right
+            // after that batch, or if the batch is in the compacted range, where a follower's copy
+            // may end anywhere.
             let next_base = all.get(at + 1).map(|next| next.base_offset);
             let is_compacted = self
                 .open
@@ -275,22 +281,24 @@ impl Work<'_> {
                 .is_none_or(|cleaner| checked.last_base_offset <= cleaner.marks.touched)
                 && next_base.is_none_or(|next| checked.next_offset < next);
             if next_base != Some(checked.next_offset) && !is_compacted {
-                checked = checked.without_doubt();
+                checked = checked.exclude_unverified_batch();
             }
-            self.write_again(candidate, start, checked.good_bytes)?;
+            self.rewrite_in_place(candidate, start, checked.good_bytes)?;
             all[at].checked = true;
             if checked.bad {
-                return self.cut(all, at, checked.good_bytes, checked.next_offset, true);
+                return self.truncate(all, at, checked.good_bytes, checked.next_offset, true);
             }
             expected = Some(checked.next_offset);
         }
         Ok(())
     }
 
-    /// What was checked may be in the page cache only. If a sync failed in an earlier process, the
-    /// kernel takes it for written, and no later sync tries it again: unless it is written anew (S-6).
-    /// In mode `page` nothing there was told to be durable, and it may be long.
-    fn write_again(&self, candidate: &Candidate, from: u64, to: u64) -> Result<(), LogError> {
+    /// Rewrites verified data in place, so that the next fsync persists it. After a failed fsync in
+    /// an earlier process, Linux marks the cached pages clean and never writes them (S-6).
+    ///
+    /// Skipped in flush mode `page`, which does not promise durability and may have a long unsynced
+    /// tail.
+    fn rewrite_in_place(&self, candidate: &Candidate, from: u64, to: u64) -> Result<(), LogError> {
         let open = self.open;
         if !open.marks.high_watermark_is_durable {
             return Ok(());
@@ -302,19 +310,19 @@ impl Work<'_> {
             let left = usize::try_from(to - position).unwrap_or(SCAN_CHUNK);
             let chunk = &mut buffer[..left.min(SCAN_CHUNK)];
             let read = read_full_at(&*candidate.file, chunk, position);
-            let read = read_of_one("read", &path, read)?;
+            let read = check_partition_read("read", &path, read)?;
             if read == 0 {
                 return Ok(());
             }
             let written = write_bytes_at(&*candidate.file, &chunk[..read], position);
-            open.state.written("write", &path, written)?;
+            open.state.check_write("write", &path, written)?;
             position += read as u64;
         }
         Ok(())
     }
 
-    /// Ends the log after `good_bytes` of a segment, at offset `end`.
-    fn cut(
+    /// Truncates the log at offset `end`, which is position `good_bytes` of segment `at`.
+    fn truncate(
         &mut self,
         all: &mut Vec<Candidate>,
         at: usize,
@@ -326,22 +334,24 @@ impl Work<'_> {
         let candidate = &mut all[at];
         let lost = candidate.size - good_bytes + later.iter().map(|c| c.size).sum::<u64>();
         self.truncated_bytes += lost;
-        let damaged = found_bad && (self.unreadable || end < open.durable_mark());
+        let damaged = found_bad && (self.unreadable || end < open.durable_offset());
         self.damaged |= damaged;
-        // Where damage was being set aside the floor calls nothing behind it durable, sound or not.
+        // An interrupted quarantine has lowered the recovery floor, so this data may have been
+        // durable.
         if damaged || (found_bad && self.was_damaged) {
-            self.move_aside(candidate, good_bytes, &later, names::DAMAGED)?;
+            self.quarantine(candidate, good_bytes, &later, names::DAMAGED)?;
             tracing::error!(
                 dir = %open.dir.display(), offset = %end, bytes = lost,
-                "log is damaged, what follows is moved aside"
+                "log is damaged, quarantined the remainder"
             );
         } else if lost > 0 && open.marks.recovery_point.is_none() {
-            // Without a recovery point there is no evidence that this was never durable (S-20).
-            self.move_aside(candidate, good_bytes, &later, names::CUT)?;
+            // Without a recovery point, the truncated data may have been durable, so keep a copy
+            // (S-20).
+            self.quarantine(candidate, good_bytes, &later, names::CUT)?;
             tracing::warn!(dir = %open.dir.display(), offset = %end, bytes = lost,
-                "cut a log without a recovery point, the rest is kept in .cut files");
+                "truncated a log without a recovery point, the rest is kept in .cut files");
         } else if lost > 0 {
-            tracing::info!(dir = %open.dir.display(), offset = %end, bytes = lost, "cut torn tail");
+            tracing::info!(dir = %open.dir.display(), offset = %end, bytes = lost, "truncated torn tail");
         }
         for candidate in later.iter().rev() {
             for suffix in [
@@ -356,20 +366,21 @@ impl Work<'_> {
         }
         let path = open.path(candidate.base_offset, names::LOG);
         open.state
-            .written("truncate", &path, candidate.file.set_size(good_bytes))?;
-        open.state.synced("sync", &path, candidate.file.sync())?;
+            .check_write("truncate", &path, candidate.file.set_size(good_bytes))?;
+        open.state
+            .check_sync("sync", &path, candidate.file.sync())?;
         candidate.size = good_bytes;
         Ok(())
     }
 
-    /// A segment as one that can be appended to.
+    /// Opens a segment for appending.
     fn reopen(&self, candidate: &Candidate) -> Result<ActiveSegment, ScanError> {
         let open = self.open;
         let (base_offset, file, size) = (candidate.base_offset, &candidate.file, candidate.size);
-        let mut known = KnownEntries::read(&*open.state.files, &open.dir, base_offset);
-        // Of what was not synced a cut of the power may have taken the times alone.
+        let mut known = StoredEntries::read(&*open.state.files, &open.dir, base_offset);
+        // A power loss may have dropped unsynced time index entries while keeping offset entries.
         if !open.same_boot || known.times.is_empty() {
-            known = known.without_untimed();
+            known = known.limit_to_time_index();
         }
         ActiveSegment::reopen(
             &open.state,
@@ -385,7 +396,7 @@ impl Work<'_> {
         )
     }
 
-    /// Whether the index files of a segment that was durable look like what sealing left.
+    /// Returns whether a sealed segment's index files have plausible sizes.
     fn indexes_are_sane(&self, candidate: &Candidate) -> Result<bool, LogError> {
         let open = self.open;
         for (suffix, entry) in [
@@ -394,12 +405,11 @@ impl Work<'_> {
         ] {
             let path = open.path(candidate.base_offset, suffix);
             let file = open.state.files.open(&path, Access::Read);
-            let size = read_of_one("stat", &path, file.and_then(|file| file.size()))?;
+            let size = check_partition_read("stat", &path, file.and_then(|file| file.size()))?;
             if size % entry as u64 != 0 {
                 return Ok(false);
             }
-            // Sealing adds a last time entry, so an empty time index is not one of a sealed
-            // segment.
+            // Sealing always adds a time index entry, so an empty time index is invalid.
             if suffix == names::TIME_INDEX && size == 0 {
                 return Ok(false);
             }
@@ -407,12 +417,12 @@ impl Work<'_> {
         Ok(true)
     }
 
-    /// Writes the index files anew. Where there is no room for them, gives the segment as it is read
-    /// with its indexes in memory: a full disk must not keep a broker from serving what it has (P-23).
+    /// Rebuilds a segment's index files. On a full disk, returns the segment with in-memory indexes
+    /// instead, so that the broker can still serve it (P-23).
     fn rebuild_indexes(&self, candidate: &Candidate) -> Result<Option<Arc<Segment>>, LogError> {
         let (open, base_offset) = (self.open, candidate.base_offset);
-        let mut active = open.walked(base_offset, self.reopen(candidate))?;
-        active.cut_index_files()?;
+        let mut active = open.check_scan(base_offset, self.reopen(candidate))?;
+        active.truncate_index_files()?;
         let in_memory = Arc::clone(&active.segment);
         active.seal();
         match active.sync_all() {
@@ -422,7 +432,8 @@ impl Work<'_> {
                     open.state.remove_file(&open.path(base_offset, suffix))?;
                 }
                 let path = open.path(base_offset, names::LOG);
-                open.state.synced("sync", &path, candidate.file.sync())?;
+                open.state
+                    .check_sync("sync", &path, candidate.file.sync())?;
                 Ok(Some(in_memory))
             }
             Err(error) => Err(error.into()),

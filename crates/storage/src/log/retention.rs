@@ -1,9 +1,9 @@
-//! The old end of the log: its start moves up, and segments that hold nothing more go.
+//! Retention: advances the log start offset and deletes the segments below it.
 //!
 //! # Invariants
-//! * The log start never falls, and never passes the log's end.
-//! * Segments go from the oldest on, so that after a crash the rest has no hole (S-9).
-//! * Never a segment that holds anything at or above the high watermark.
+//! * The log start offset never decreases and never exceeds the log end offset.
+//! * Segments are deleted oldest first, so a crash leaves no gap (S-9).
+//! * Retention never deletes a segment with records at or above the high watermark.
 
 use std::io;
 use std::path::PathBuf;
@@ -19,21 +19,22 @@ use crate::names;
 use crate::scan::ScanError;
 use crate::segment::Segment;
 
-/// A segment that left the log. Its files are renamed; they go with [`DeletedSegment::remove`],
-/// which the owner calls after `file.delete.delay.ms`, on a thread that may block.
+/// A segment whose files were renamed to `.deleted`. The owner calls [`DeletedSegment::remove`]
+/// after `file.delete.delay.ms`, on a thread that may block.
 #[derive(Debug)]
 pub struct DeletedSegment {
-    /// Offset of its first record.
+    /// The segment's base offset.
     pub base_offset: Offset,
-    /// Offset after its last record.
+    /// The offset after the segment's last record.
     pub end_offset: Offset,
-    /// Its size.
+    /// The size of the segment file.
     pub size_bytes: u64,
     state: Arc<DirState>,
     dir: PathBuf,
 }
 
-/// The files of a segment, the batches first: without them the rest is litter that a start removes.
+/// A segment's file suffixes in deletion order. `.log` is first, because startup removes orphaned
+/// indexes.
 const SUFFIXES: [&str; 4] = [
     names::LOG,
     names::OFFSET_INDEX,
@@ -42,10 +43,10 @@ const SUFFIXES: [&str; 4] = [
 ];
 
 impl DeletedSegment {
-    /// Removes the files for good.
+    /// Permanently removes the segment's files.
     ///
     /// # Errors
-    /// The directory cannot be changed; the next start removes them.
+    /// The directory cannot be modified. The next startup removes the files.
     pub fn remove(self) -> Result<(), DiskError> {
         for suffix in SUFFIXES {
             let name = names::segment_file(self.base_offset, suffix);
@@ -54,7 +55,7 @@ impl DeletedSegment {
                 Ok(()) => {}
                 // The partition may have been deleted meanwhile.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                Err(error) => return self.state.written("remove", &path, Err(error)),
+                Err(error) => return self.state.check_write("remove", &path, Err(error)),
             }
         }
         Ok(())
@@ -62,10 +63,10 @@ impl DeletedSegment {
 }
 
 impl Log {
-    /// Moves the log start up to `offset`, and drops segments wholly below it.
+    /// Advances the log start offset to `offset` and deletes the segments entirely below it.
     ///
     /// # Errors
-    /// The offset is beyond the log's end, or the directory cannot be changed.
+    /// The offset is beyond the log end offset, or the directory cannot be modified.
     pub fn set_log_start_offset(
         &mut self,
         offset: Offset,
@@ -88,17 +89,17 @@ impl Log {
         self.delete_below_start()
     }
 
-    /// Deletes what `retention.ms`, `retention.bytes` and the log start say, up to
-    /// `high_watermark`.
+    /// Deletes segments below `high_watermark` that exceed `retention.ms` or `retention.bytes`, and
+    /// segments below the log start offset.
     ///
     /// # Errors
-    /// The directory cannot be changed.
+    /// The directory cannot be modified.
     pub fn apply_retention(
         &mut self,
         now: WallClockMs,
         high_watermark: Offset,
     ) -> Result<Vec<DeletedSegment>, LogError> {
-        self.refuse_if_unusable()?;
+        self.ensure_writable()?;
         if !self.config.cleanup_delete {
             return self.delete_below_start();
         }
@@ -124,9 +125,9 @@ impl Log {
             }
         }
         if expired > self.sealed.len() {
-            // The active segment goes too: a new one takes its place first.
+            // The active segment has expired too, so roll before deleting it.
             match self.roll(now) {
-                // Where no file can be created, the others have to go all the more.
+                // If the roll fails, as on a full disk, still delete the sealed segments.
                 Err(error) if error.is_transient() => expired = self.sealed.len(),
                 rolled => rolled?,
             }
@@ -146,7 +147,8 @@ impl Log {
             .chain([active])
     }
 
-    /// Whether the segment `at` this place may go: there, not empty, below the high watermark.
+    /// Returns whether segment `at` exists, is not empty and lies entirely below the high
+    /// watermark.
     fn may_delete(&self, at: usize, high_watermark: Offset) -> bool {
         let end = match self.sealed.get(at) {
             Some(segment) => segment.end(),
@@ -156,17 +158,17 @@ impl Log {
         end.position > 0 && end.offset <= high_watermark
     }
 
-    /// The greatest timestamp of the segment at this place; when its file was last written, if it has
-    /// none or its index lies about it (S-3).
+    /// Returns the largest timestamp of segment `at`. Falls back to the file's modification time if
+    /// the records have no timestamps or the time index is invalid (S-3).
     pub(super) fn newest_timestamp(&self, at: usize) -> Result<i64, LogError> {
         let segment = self.sealed.get(at).unwrap_or(&self.active.segment);
         let known = match self.sealed.get(at) {
             Some(segment) => {
                 let last = segment.indexes.last_time_where(|_| true);
-                let last = self.state.read("read", &self.dir, last)?;
-                match last.map(|entry| segment.find_timed(entry)) {
+                let last = self.state.check_read("read", &self.dir, last)?;
+                match last.map(|entry| segment.find_time_entry(entry)) {
                     Some(Err(ScanError::Io(error))) => {
-                        return Ok(self.state.read("read", &self.dir, Err(error))?);
+                        return Ok(self.state.check_read("read", &self.dir, Err(error))?);
                     }
                     Some(Ok(Some(found))) => Some(found.header.max_timestamp),
                     Some(Ok(None) | Err(ScanError::Bad { .. })) | None => None,
@@ -178,11 +180,11 @@ impl Log {
             Some(timestamp) => Ok(timestamp),
             None => Ok(self
                 .state
-                .read("stat", &self.dir, segment.file.modified_ms())?),
+                .check_read("stat", &self.dir, segment.file.modified_ms())?),
         }
     }
 
-    /// Drops sealed segments wholly below the log start.
+    /// Deletes the sealed segments that lie entirely below the log start offset.
     fn delete_below_start(&mut self) -> Result<Vec<DeletedSegment>, LogError> {
         let start = self.log_start_offset;
         let below = self
@@ -191,13 +193,13 @@ impl Log {
         if below == 0 {
             return Ok(Vec::new());
         }
-        self.refuse_if_unusable()?;
-        let gone: Vec<Arc<Segment>> = self.sealed.drain(..below).collect();
+        self.ensure_writable()?;
+        let removed: Vec<Arc<Segment>> = self.sealed.drain(..below).collect();
         self.unsynced.retain(|segment| segment.end().offset > start);
         self.publish_segments();
-        let mut deleted = Vec::with_capacity(gone.len());
-        for segment in gone {
-            self.set_aside(&segment)?;
+        let mut deleted = Vec::with_capacity(removed.len());
+        for segment in removed {
+            self.rename_to_deleted(&segment)?;
             deleted.push(DeletedSegment {
                 base_offset: segment.base_offset,
                 end_offset: segment.end().offset,
@@ -209,7 +211,7 @@ impl Log {
         self.dir_changes += 1;
         let first = self.first_base_offset();
         for offset in self.snapshots.range(..first).copied().collect::<Vec<_>>() {
-            // The newest snapshot stays: it may be all that is known of silent producers.
+            // Keep the newest snapshot, which may be the only record of idle producers.
             if self.snapshots.len() > 1 {
                 self.snapshots.remove(&offset);
                 self.derived.remove_snapshot(offset)?;
@@ -218,17 +220,18 @@ impl Log {
         Ok(deleted)
     }
 
-    /// Renames a segment's files, so that readers go on and a start removes them.
-    pub(super) fn set_aside(&self, segment: &Segment) -> Result<(), DiskError> {
+    /// Renames a segment's files to `.deleted`. Reads in progress continue, and startup removes any
+    /// such files.
+    pub(super) fn rename_to_deleted(&self, segment: &Segment) -> Result<(), DiskError> {
         for suffix in SUFFIXES {
             let name = names::segment_file(segment.base_offset, suffix);
             let (from, to) = (self.dir.join(&name), format!("{name}{}", names::DELETED));
             match self.state.files.rename(&from, &self.dir.join(to)) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                // A new name, too, may need room, and this is what makes some (P-23). A reader of the
-                // file has it open, or retries.
+                // Even a rename can fail on a full disk, so delete the file immediately to free
+                // space (P-23). Readers either have it open or retry.
                 Err(error) if is_no_space(&error) => self.state.remove_file(&from)?,
-                answer => self.state.written("rename", &from, answer)?,
+                result => self.state.check_write("rename", &from, result)?,
             }
         }
         Ok(())

@@ -1,12 +1,12 @@
-//! Cutting the new end of the log off: a follower that diverged, or one that must start elsewhere.
+//! Truncates a log, for a follower that has diverged or must restart at another offset.
 //!
 //! # Invariants
-//! * What was cut is gone from the disk before the call returns, and the generation has risen, so
-//!   that no flush begun before counts.
-//! * A crash in the middle leaves a longer or a shorter prefix, never a hole (S-9): segments go
-//!   from the newest on.
-//! * Recovery must not take bytes written after a truncation for the durable ones that were there
-//!   before: the recovery floor says so until a later checkpoint does.
+//! * When the call returns, the data is gone from disk and the log generation has changed, so
+//!   earlier flushes are ignored.
+//! * Segments are deleted newest first, so a crash leaves a prefix without gaps (S-9).
+//! * Recovery must not assume that data appended after a truncation is durable because an old
+//!   checkpoint covers its offsets. The `recovery-floor` file caps the checkpointed offsets until
+//!   the next checkpoint.
 
 use std::sync::Arc;
 
@@ -17,17 +17,17 @@ use ottla_types::Offset;
 use super::Log;
 use crate::active::{ActiveSegment, FoundSegment};
 use crate::error::{DiskError, LogError};
-use crate::index::KnownEntries;
+use crate::index::StoredEntries;
 use crate::names;
 use crate::scan::ScanError;
 use crate::segment::Segment;
 
-/// Magic of the recovery floor: "OTRF".
+/// Magic number of the `recovery-floor` file: "OTRF".
 const FLOOR_MAGIC: u32 = 0x4f54_5246;
-/// Version of the recovery floor.
+/// Format version of the `recovery-floor` file.
 const FLOOR_VERSION: u16 = 1;
 
-/// The bytes of the recovery floor.
+/// Encodes the `recovery-floor` file.
 pub(super) fn encode_floor(offset: Offset) -> Vec<u8> {
     let body = offset.get().to_be_bytes();
     let mut out = Vec::with_capacity(18);
@@ -38,7 +38,8 @@ pub(super) fn encode_floor(offset: Offset) -> Vec<u8> {
     out
 }
 
-/// Reads the recovery floor; one that cannot be read says that nothing is known to be durable.
+/// Decodes the `recovery-floor` file. A corrupt file yields offset 0, so the whole log is
+/// recovered.
 pub(super) fn decode_floor(bytes: &[u8]) -> Offset {
     let read = || {
         let (head, body) = bytes.split_first_chunk::<10>()?;
@@ -50,26 +51,28 @@ pub(super) fn decode_floor(bytes: &[u8]) -> Offset {
 }
 
 impl Log {
-    /// Cuts off every batch that holds `offset` or anything later. The cut is durable when this
-    /// returns, or where no file could be opened to sync the directory, with the next flush.
+    /// Removes every batch that contains `offset` or a later offset. The truncation is durable on
+    /// return or, if file descriptors ran out, after the next flush.
     ///
     /// # Errors
-    /// After [`DiskError::NoSpace`] nothing was cut; after [`LogError::Corrupt`] the log may be cut,
-    /// and its damage is known ([`Log::damage`]); after another error the directory is failed.
+    /// After [`DiskError::NoSpace`] the log is unchanged. After [`LogError::Corrupt`] it may have
+    /// been truncated, and [`Log::damage`] reports the corruption. An I/O error takes the log
+    /// directory offline.
     pub fn truncate_to(&mut self, offset: Offset) -> Result<(), LogError> {
-        if self.cut_from(offset)? {
+        if self.truncate_segments(offset)? {
             self.rebuild_producers()?;
             self.limit_cleaner_marks()?;
         }
         Ok(())
     }
 
-    /// As [`Log::truncate_to`], but for the producers: if this says true, they still know what was cut.
-    pub(super) fn cut_from(&mut self, offset: Offset) -> Result<bool, LogError> {
-        self.refuse_if_unusable()?;
+    /// Like [`Log::truncate_to`], but leaves the producer state alone. Returns `true` if the caller
+    /// must rebuild it.
+    pub(super) fn truncate_segments(&mut self, offset: Offset) -> Result<bool, LogError> {
+        self.ensure_writable()?;
         if offset >= self.log_end_offset() {
-            // An epoch led without a record leaves an entry at the end: batches of an older epoch,
-            // which the next leader may still have, would look like a step back.
+            // Drop a trailing leader epoch without records. Otherwise the next leader's batches
+            // from an older epoch would be rejected as an epoch regression.
             if self.epochs.truncate_from_end(self.log_end_offset()) {
                 self.epochs_version += 1;
             }
@@ -82,37 +85,40 @@ impl Log {
         let at = self
             .sealed
             .partition_point(|segment| segment.base_offset <= offset);
-        // The active segment stands after the sealed ones.
+        // Index `sealed.len()` refers to the active segment.
         let at = if self.active.base_offset() <= offset {
             self.sealed.len()
         } else {
             at - 1
         };
         let segment = Arc::clone(self.sealed.get(at).unwrap_or(&self.active.segment));
-        let found = self.scanned(segment.find(offset), &segment, offset)?;
+        let found = self.check_scan(segment.find(offset), &segment, offset)?;
         let position = found.map_or(segment.size_bytes(), |found| found.position);
-        // The whole batch goes that holds the offset.
-        let asked = offset;
+        // Round down to the start of the batch that contains the offset.
+        let requested = offset;
         let offset = found.map_or(offset, |found| found.header.first_offset().min(offset));
         if offset < self.log_start_offset {
-            // Nothing readable is left. The log start stays, if the caller did not ask for less.
-            self.truncate_fully_and_start_at(asked.min(self.log_start_offset))?;
+            // No readable record remains. Keep the log start offset unless a lower one was
+            // requested.
+            self.truncate_fully_and_start_at(requested.min(self.log_start_offset))?;
             return Ok(false);
         }
-        let cut = self.reopen_cut(at, &segment, position)?;
-        // In a compacted log the gap before that batch goes too, and may hold the log start.
-        if cut.end().offset < self.log_start_offset {
+        let truncated = self.reopen_truncated(at, &segment, position)?;
+        // Truncation also removes a compaction gap before the batch, which may contain the log
+        // start offset.
+        if truncated.end().offset < self.log_start_offset {
             self.truncate_fully_and_start_at(self.log_start_offset)?;
             return Ok(false);
         }
-        self.write_floor(offset.min(cut.end().offset))?;
+        self.write_floor(offset.min(truncated.end().offset))?;
         let later: Vec<Arc<Segment>> = self.sealed.drain(at..).skip(1).collect();
-        let old_active = std::mem::replace(&mut self.active, cut);
+        let old_active = std::mem::replace(&mut self.active, truncated);
         let damage = self.damage().filter(|damage| damage.offset < offset);
         self.enter_new_generation();
         self.publish_segments();
         if let Some(damage) = damage {
-            // It was not cut off, and nobody may come by there again for long (P-28).
+            // Carry over corruption below the truncation point: it may not be read again soon
+            // (P-28).
             self.reader().keep_damage(damage);
         }
         if old_active.base_offset() != segment.base_offset {
@@ -125,20 +131,21 @@ impl Log {
             .dir
             .join(names::segment_file(segment.base_offset, names::LOG));
         self.state
-            .written("truncate", &path, segment.file.set_size(position))?;
-        self.state.synced("sync", &path, segment.file.sync())?;
-        self.active.cut_index_files()?;
-        self.forget_from(self.log_end_offset())?;
+            .check_write("truncate", &path, segment.file.set_size(position))?;
+        self.state.check_sync("sync", &path, segment.file.sync())?;
+        self.active.truncate_index_files()?;
+        self.truncate_derived_state(self.log_end_offset())?;
         Ok(true)
     }
 
-    /// Drops everything and begins at `offset`: a follower whose log ended before its leader's
-    /// begins.
+    /// Deletes all segments and restarts the log at `offset`, as for a follower that fell behind
+    /// the leader's log start offset.
     ///
     /// # Errors
-    /// After a transient one the log may be empty and refuse everything but this call.
+    /// After a transient error, the log may be empty and reject all other writes until a retry of
+    /// this call succeeds.
     pub fn truncate_fully_and_start_at(&mut self, offset: Offset) -> Result<(), LogError> {
-        self.state.refuse_if_failed()?;
+        self.state.ensure_online()?;
         self.write_floor(offset.min(self.log_start_offset))?;
         self.detached = true;
         self.enter_new_generation();
@@ -156,20 +163,20 @@ impl Log {
         self.publish_segments();
         self.publish_log_start_offset();
         self.producers = crate::producers::Producers::default();
-        self.forget_from(Offset::ZERO)
+        self.truncate_derived_state(Offset::ZERO)
     }
 
-    /// The segment as the active one, ending at `position`.
-    fn reopen_cut(
+    /// Reopens `segment` as the active segment, ending at byte `position`.
+    fn reopen_truncated(
         &self,
         at: usize,
         segment: &Arc<Segment>,
         position: u64,
     ) -> Result<ActiveSegment, LogError> {
         let known = if at == self.sealed.len() {
-            self.active.known_entries()
+            self.active.stored_entries()
         } else {
-            KnownEntries::read(&*self.state.files, &self.dir, segment.base_offset)
+            StoredEntries::read(&*self.state.files, &self.dir, segment.base_offset)
         };
         let reopened = ActiveSegment::reopen(
             &self.state,
@@ -183,10 +190,11 @@ impl Log {
             self.config.index_interval_bytes,
             self.active.created(),
         );
-        self.scanned(reopened, segment, segment.base_offset)
+        self.check_scan(reopened, segment, segment.base_offset)
     }
 
-    /// From now on nothing that was begun before counts.
+    /// Starts a new log generation, invalidating in-flight flushes, snapshots and compaction
+    /// passes.
     pub(super) fn enter_new_generation(&mut self) {
         self.generation = self.state.new_generation();
         self.derived.enter_generation(self.generation);
@@ -208,8 +216,8 @@ impl Log {
         Ok(())
     }
 
-    /// Forgets epochs and snapshots that speak of offsets from `end` on, on disk too.
-    pub(super) fn forget_from(&mut self, end: Offset) -> Result<(), LogError> {
+    /// Removes the leader epochs and producer snapshots beyond `end`, in memory and on disk.
+    pub(super) fn truncate_derived_state(&mut self, end: Offset) -> Result<(), LogError> {
         self.flushed_offset = self.flushed_offset.min(self.log_end_offset());
         self.mark.set(self.flushed_offset);
         self.unsynced.retain(|segment| segment.end().offset <= end);
@@ -224,34 +232,36 @@ impl Log {
         self.epochs.truncate_from_end(end);
         self.epochs_version += 1;
         match self.derived.write_epochs(&self.pending_epochs()) {
-            // Recovery compares the list with the batches; a later flush writes it.
+            // A transient error is safe: recovery validates the epoch file, and a later flush
+            // rewrites it.
             Err(error) if !error.is_transient() => return Err(error.into()),
             Ok(()) | Err(_) => {}
         }
         self.dir_changes += 1;
         match self.state.sync_dir(&self.dir) {
             Ok(()) => self.dir_synced = self.dir_changes,
-            // The next flush syncs the names. What follows here must not be left out: a log that knows
-            // producers of records that are gone takes their return for a repetition (P-8).
+            // The next flush syncs the directory. Do not fail here: the caller must still rebuild
+            // the producer state, or retries of truncated batches would count as duplicates (P-8).
             Err(error) if error.is_transient() => {}
             Err(error) => return Err(error.into()),
         }
         Ok(())
     }
 
-    /// Says on disk that from `offset` on nothing is known to be durable, if a checkpoint may say
-    /// otherwise.
+    /// Writes the `recovery-floor` file, which makes recovery distrust checkpointed offsets above
+    /// `offset`.
     pub(super) fn write_floor(&mut self, offset: Offset) -> Result<(), LogError> {
         if self.flushed_offset <= offset {
-            // No checkpoint says more than what was flushed. This is the way out of a full disk.
+            // No checkpoint exceeds the flushed offset, so no file is needed. This lets a failed
+            // append roll back on a full disk.
             return Ok(());
         }
-        // Checkpoints that begin from here on see the lower mark.
+        // Lower the flushed offset first, so that every later checkpoint sees it.
         self.mark.set(self.flushed_offset.min(offset));
         let path = self.dir.join(names::RECOVERY_FLOOR);
         let lower = if self.floor.is_some() {
             let known = crate::files::read_small_file(&*self.state.files, &path, 64);
-            let known = self.state.read("read", &path, known)?;
+            let known = self.state.check_read("read", &path, known)?;
             known.map_or(offset, |bytes| decode_floor(&bytes).min(offset))
         } else {
             offset
@@ -263,25 +273,27 @@ impl Log {
         Ok(())
     }
 
-    /// What a walk of a segment found on the way to `offset`, as this log's error. Damage is noted:
-    /// the replica has to be filled again, or what is derived from its batches stays half known (P-8).
-    pub(super) fn scanned<T>(
+    /// Converts the result of scanning `segment` for `offset` to a [`LogError`], and records any
+    /// corruption. The replica must then be repaired, because its producer state may be incomplete
+    /// (P-8).
+    pub(super) fn check_scan<T>(
         &self,
-        answer: Result<T, ScanError>,
+        result: Result<T, ScanError>,
         segment: &Segment,
         offset: Offset,
     ) -> Result<T, LogError> {
-        answer.map_err(|error| match error {
-            ScanError::Io(error) => match self.state.read::<T>("read", &self.dir, Err(error)) {
+        result.map_err(|error| match error {
+            ScanError::Io(error) => match self.state.check_read::<T>("read", &self.dir, Err(error))
+            {
                 Err(error) => error.into(),
                 Ok(_) => LogError::Corrupt { offset },
             },
             ScanError::Bad { position, error } => {
-                // A head that is below the log start and cannot be read hides what is above.
+                // A corrupt header below the log start offset also makes later batches unreachable.
                 let offset = offset.max(self.log_start_offset);
                 let base_offset = segment.base_offset;
                 self.reader()
-                    .note_met(base_offset, offset, position, &error);
+                    .report_damage(base_offset, offset, position, &error);
                 LogError::Corrupt { offset }
             }
         })

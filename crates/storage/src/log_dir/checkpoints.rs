@@ -1,10 +1,10 @@
-//! The checkpoints of a log directory: recovery points, log starts and high watermarks.
+//! A log directory's checkpoints: recovery points, log start offsets and high watermarks.
 //!
 //! # Invariants
-//! * A checkpoint is the old file or the new one, never a piece of either (S-4).
-//! * Once [`LogDir::write_log_starts`] has returned, no crash brings an earlier log start back
+//! * Each checkpoint file is replaced atomically (S-4).
+//! * After [`LogDir::write_log_starts`] returns, a crash cannot restore an earlier log start offset
 //!
-//! * No mark of a deleted partition is read for a new one of its name.
+//! * A recreated partition never inherits the checkpoint entries of a deleted one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,7 @@ use ottla_types::{Offset, PartitionId, PartitionIndex, TopicId};
 
 use super::{LogDir, page_logs};
 use crate::checkpoint::{self, Offsets};
-use crate::dir_state::{ClampedMarks, DirState};
+use crate::dir_state::{ClampedOffsets, DirState};
 use crate::error::{DiskError, LogDirError};
 use crate::files::read_small_file;
 use crate::names;
@@ -20,20 +20,20 @@ use crate::names;
 const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
 const LOG_STARTS: &str = "log-start-offset-checkpoint";
 const HIGH_WATERMARKS: &str = "replication-offset-checkpoint";
-/// Our own file, see [`page_logs`].
+/// Ottla-specific file that lists the logs in flush mode `page`: see [`page_logs`].
 const PAGE_LOGS: &str = "ottla-page-logs";
 
-/// Largest checkpoint that is believed.
+/// Maximum size of a checkpoint file. A larger file is ignored.
 const CHECKPOINT_BYTES_MAX: usize = 256 << 20;
 
-/// How far one partition is, for the checkpoints.
+/// The offsets to checkpoint for one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionMarks {
     /// The topic's name.
     pub topic: String,
-    /// The partition, of the topic that had the name when the marks were collected.
+    /// The topic id and partition index, used to discard the offsets of a deleted topic.
     pub id: PartitionId,
-    /// Everything below is durable.
+    /// The offset below which all records are durable.
     pub recovery_point: Offset,
     /// First offset that can be read.
     pub log_start_offset: Offset,
@@ -41,7 +41,7 @@ pub struct PartitionMarks {
     pub high_watermark: Offset,
 }
 
-/// A partition as checkpoints name it.
+/// Topic name and partition index, the key of a checkpoint entry.
 pub(super) type Key = (String, PartitionIndex);
 
 #[derive(Debug, Default)]
@@ -49,26 +49,29 @@ pub(super) struct Checkpoints {
     pub(super) recovery_points: Offsets,
     pub(super) log_starts: Offsets,
     pub(super) high_watermarks: Offsets,
-    /// Logs whose high watermark above may be beyond what was flushed.
+    /// Logs whose checkpointed high watermark may exceed their flushed offset.
     pub(super) page_logs: BTreeSet<Key>,
     page_logs_on_disk: BTreeSet<Key>,
-    /// Whose logs they are: marks of another topic id were collected before a deletion.
+    /// The topic id of each open log. Offsets submitted with another id belong to a deleted topic.
     pub(super) owners: BTreeMap<Key, TopicId>,
-    /// Logs that this process opened before: what it did not close, it left unclean.
+    /// Logs that this process has opened. The previous clean-shutdown marker no longer covers them.
     pub(super) opened: BTreeSet<Key>,
-    /// Deleted partitions whose marks the files on disk may still have: a new partition of that
-    /// name must not be opened with them after a crash.
+    /// Deleted partitions that the checkpoint files may still list. The files must be rewritten
+    /// before a new partition reuses the name.
     pub(super) stale_on_disk: BTreeSet<Key>,
 }
 
 impl Checkpoints {
-    /// What the files say.
+    /// Loads the checkpoint files.
     pub(super) fn read(state: &DirState) -> Result<Checkpoints, DiskError> {
         let high_watermarks = read_checkpoint(state, HIGH_WATERMARKS)?;
         let page_logs = match read_derived(state, PAGE_LOGS)? {
             None => BTreeSet::new(),
             Some(bytes) => page_logs::decode(&bytes).unwrap_or_else(|| {
-                tracing::warn!(name = PAGE_LOGS, "damaged: no high watermark is relied on");
+                tracing::warn!(
+                    name = PAGE_LOGS,
+                    "file is corrupt, treating no high watermark as durable"
+                );
                 high_watermarks.keys().cloned().collect()
             }),
         };
@@ -86,12 +89,13 @@ impl Checkpoints {
         Ok(read)
     }
 
-    /// Marks without a directory are of partitions that were deleted just before the process ended.
+    /// Drops entries without a partition directory, left by deletions just before the last
+    /// shutdown.
     fn forget_deleted(&mut self, state: &DirState) -> Result<(), DiskError> {
-        let entries = state.read("list", &state.path, state.files.list(&state.path))?;
-        let there = entries.iter().filter(|entry| entry.is_directory);
-        let there = there.filter_map(|entry| names::parse_partition_dir(&entry.name));
-        let there: BTreeSet<(&str, PartitionIndex)> = there.collect();
+        let entries = state.check_read("list", &state.path, state.files.list(&state.path))?;
+        let existing = entries.iter().filter(|entry| entry.is_directory);
+        let existing = existing.filter_map(|entry| names::parse_partition_dir(&entry.name));
+        let existing: BTreeSet<(&str, PartitionIndex)> = existing.collect();
         let marks = [
             &self.recovery_points,
             &self.log_starts,
@@ -99,7 +103,7 @@ impl Checkpoints {
         ];
         let marked = marks.into_iter().flat_map(Offsets::keys);
         let deleted =
-            marked.filter(|(topic, partition)| !there.contains(&(topic.as_str(), *partition)));
+            marked.filter(|(topic, partition)| !existing.contains(&(topic.as_str(), *partition)));
         let deleted: BTreeSet<Key> = deleted.cloned().collect();
         for key in &deleted {
             self.forget(key);
@@ -116,8 +120,8 @@ impl Checkpoints {
         self.owners.remove(key);
     }
 
-    /// Takes over the marks of one log, `clamped` to what it knows to be flushed.
-    fn put(&mut self, mark: &PartitionMarks, clamped: ClampedMarks) {
+    /// Stores the `clamped` offsets of one log.
+    fn put(&mut self, mark: &PartitionMarks, clamped: ClampedOffsets) {
         let key = (mark.topic.clone(), mark.id.partition);
         match clamped.counts_flushed_only {
             Some(true) => {
@@ -137,21 +141,21 @@ impl Checkpoints {
 }
 
 impl LogDir {
-    /// Writes the checkpoints. Partitions not named keep their marks. No mark is written above
-    /// what its log knows to be flushed at this moment.
+    /// Writes the checkpoint files. Partitions not in `marks` keep their entries. Each recovery
+    /// point is capped at the log's current flushed offset.
     ///
     /// # Errors
-    /// The directory cannot be written; the old checkpoints stand.
+    /// The directory cannot be written. Files that were not replaced remain valid.
     pub fn write_checkpoints(&self, marks: &[PartitionMarks]) -> Result<(), LogDirError> {
         let mut checkpoints = self.checkpoints.lock();
         let serial = self.state.checkpoint_begins();
         for mark in marks {
             let key = (mark.topic.clone(), mark.id.partition);
             if checkpoints.owners.get(&key) != Some(&mark.id.topic_id) {
-                // Collected before the partition was deleted.
+                // These offsets were collected before the partition was deleted.
                 continue;
             }
-            let clamped = self.state.clamp_marks(
+            let clamped = self.state.clamp_offsets(
                 &mark.topic,
                 mark.id.partition,
                 mark.recovery_point,
@@ -160,11 +164,11 @@ impl LogDir {
             );
             checkpoints.put(mark, clamped);
         }
-        // A log that is open but not named may have been truncated below its old mark.
+        // An open log that is not in `marks` may have been truncated below its old recovery point.
         for ((topic, partition), point) in &mut checkpoints.recovery_points {
             let clamped = self
                 .state
-                .clamp_marks(topic, *partition, *point, *point, *point);
+                .clamp_offsets(topic, *partition, *point, *point, *point);
             *point = clamped.recovery_point;
         }
         self.replace_checkpoints(&mut checkpoints)?;
@@ -172,12 +176,12 @@ impl LogDir {
         Ok(())
     }
 
-    /// Writes where every open log starts at this moment: durable when this returns.
+    /// Durably checkpoints the current log start offset of every open log.
     ///
     /// # Errors
-    /// The directory cannot be written; the old checkpoint stands.
+    /// The directory cannot be written. The previous checkpoint remains valid.
     pub fn write_log_starts(&self) -> Result<(), DiskError> {
-        self.state.refuse_if_failed()?;
+        self.state.ensure_online()?;
         let mut checkpoints = self.checkpoints.lock();
         for (key, start) in self.state.log_starts() {
             if checkpoints.owners.contains_key(&key) {
@@ -195,7 +199,7 @@ impl LogDir {
         checkpoints: &mut Checkpoints,
     ) -> Result<(), DiskError> {
         let known = &checkpoints.page_logs_on_disk;
-        self.list_page_logs(checkpoints, known | &checkpoints.page_logs)?;
+        self.write_page_logs(checkpoints, known | &checkpoints.page_logs)?;
         for (name, offsets) in [
             (RECOVERY_POINTS, &checkpoints.recovery_points),
             (LOG_STARTS, &checkpoints.log_starts),
@@ -206,13 +210,13 @@ impl LogDir {
         }
         self.state.sync_dir(self.path())?;
         checkpoints.stale_on_disk.clear();
-        let of_a_log = |key: &Key| checkpoints.high_watermarks.contains_key(key);
-        checkpoints.page_logs.retain(of_a_log);
-        self.list_page_logs(checkpoints, checkpoints.page_logs.clone())
+        let has_log = |key: &Key| checkpoints.high_watermarks.contains_key(key);
+        checkpoints.page_logs.retain(has_log);
+        self.write_page_logs(checkpoints, checkpoints.page_logs.clone())
     }
 
-    /// Brings the list of logs in mode `page` to the disk, where it seldom changes.
-    fn list_page_logs(
+    /// Persists the list of logs in flush mode `page`, if it has changed.
+    fn write_page_logs(
         &self,
         checkpoints: &mut Checkpoints,
         logs: BTreeSet<Key>,
@@ -231,12 +235,12 @@ impl LogDir {
     }
 }
 
-/// A file whose loss changes nothing that is promised.
+/// Reads an optional checkpoint file. An oversized file counts as missing.
 fn read_derived(state: &DirState, name: &str) -> Result<Option<Vec<u8>>, DiskError> {
     let path = state.path.join(name);
     match read_small_file(&*state.files, &path, CHECKPOINT_BYTES_MAX) {
         Err(error) if error.kind() == std::io::ErrorKind::InvalidData => Ok(None),
-        answer => state.read("read", &path, answer),
+        result => state.check_read("read", &path, result),
     }
 }
 

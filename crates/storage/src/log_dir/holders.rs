@@ -1,11 +1,11 @@
-//! Who has the directory of a name at the moment.
+//! Reserves each partition directory name for one topic id at a time.
 //!
-//! A topic that is deleted and made anew has the same directory names, and its partitions may belong
-//! to other threads: the new one would be making its directory while the old one is still renamed
-//! away, or not even made. What the disk says of the owner is true only between those steps.
+//! A recreated topic reuses its directory names, and its partitions may run on other threads.
+//! Without a reservation, the new partition could create its directory while the old one is still
+//! being created or renamed.
 //!
 //! # Invariants
-//! * From its first look at the directory until the directory is gone, a name has one holder.
+//! * A name is reserved from the first access to the directory until the directory is gone.
 
 use std::collections::BTreeMap;
 
@@ -15,33 +15,34 @@ use parking_lot::Mutex;
 use super::checkpoints::Key;
 
 #[derive(Debug, Default)]
-pub(super) struct Holders(Mutex<BTreeMap<Key, TopicId>>);
+pub(super) struct NameReservations(Mutex<BTreeMap<Key, TopicId>>);
 
-impl Holders {
-    /// The name is this topic's from now on, and was free or its own before; otherwise whose it is.
-    pub(super) fn take(&self, key: &Key, topic_id: TopicId) -> Result<Taken, TopicId> {
+impl NameReservations {
+    /// Reserves the directory name for `topic_id`. If another topic holds it, returns that topic's
+    /// id as the error.
+    pub(super) fn take(&self, key: &Key, topic_id: TopicId) -> Result<Reservation, TopicId> {
         let mut holders = self.0.lock();
         match holders.get(key) {
-            Some(holder) if *holder == topic_id => Ok(Taken::Before),
+            Some(holder) if *holder == topic_id => Ok(Reservation::AlreadyHeld),
             Some(holder) => Err(*holder),
             None => {
                 holders.insert(key.clone(), topic_id);
-                Ok(Taken::Now)
+                Ok(Reservation::Acquired)
             }
         }
     }
 
-    /// The directory is gone, or was never made.
+    /// Releases a name whose directory was removed or never created.
     pub(super) fn free(&self, key: &Key) {
         self.0.lock().remove(key);
     }
 }
 
-/// Since when a name is held.
+/// The result of successfully reserving a directory name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Taken {
-    /// By an earlier call.
-    Before,
-    /// By this one.
-    Now,
+pub(super) enum Reservation {
+    /// The topic already held the name.
+    AlreadyHeld,
+    /// This call reserved the name.
+    Acquired,
 }

@@ -1,8 +1,8 @@
-//! Whose a log directory is and how it was left: the small files at its top.
+//! A log directory's identity, clean-shutdown marker and boot id.
 //!
 //! # Invariants
-//! * The clean-shutdown marker is taken, durably, before anything else is written (S-5).
-//! * A new boot of the machine is told until the controller knows of it.
+//! * The clean-shutdown marker is durably removed before any log is written (S-5).
+//! * A reboot is reported at every startup until the controller has accepted a registration.
 
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
@@ -17,11 +17,10 @@ use crate::files::read_small_file;
 use crate::meta::{self, MetaProperties};
 
 impl LogDir {
-    /// Says which cluster the directory belongs to, and which formation of its controllers, once
-    /// and for all.
+    /// Permanently binds the directory to a cluster id and to the controller quorum's formation id.
     ///
     /// # Errors
-    /// It belongs to another one (S-10), or cannot be written.
+    /// The directory is bound to different ids (S-10), or cannot be written.
     pub fn set_cluster(&self, cluster_id: &str, formation_id: Uuid) -> Result<(), LogDirError> {
         let mut meta = self.meta.lock();
         match &meta.cluster_id {
@@ -48,25 +47,25 @@ impl LogDir {
         Ok(())
     }
 
-    /// Says that all logs were closed and checkpointed: the next start needs no recovery.
+    /// Writes the clean-shutdown marker, so that the next startup skips recovery. Close and
+    /// checkpoint all logs first.
     ///
     /// # Errors
-    /// A log was left open, or could not be opened, or the directory cannot be written: the next
-    /// start recovers.
+    /// A log is still open or failed to open, or the directory cannot be written.
     pub fn mark_clean_shutdown(
         &self,
         broker_epoch: Option<BrokerEpoch>,
     ) -> Result<(), LogDirError> {
-        self.refuse_if_any_unclean()?;
+        self.ensure_all_logs_closed()?;
         let path = self.path().join(meta::CLEAN_SHUTDOWN);
         self.state
             .replace_file(&path, &meta::encode_clean_shutdown(broker_epoch))?;
         Ok(self.state.sync_dir(self.path())?)
     }
 
-    /// The marker speaks for every log: for one that this process did not close, it could only
-    /// repeat what the marker before it said, and that only if nobody tried to open the log.
-    fn refuse_if_any_unclean(&self) -> Result<(), LogDirError> {
+    /// Checks that every log is clean: either this process closed it, or it was clean at startup
+    /// and never opened.
+    fn ensure_all_logs_closed(&self) -> Result<(), LogDirError> {
         let found = self.find_partitions()?;
         let keys = found.partitions.into_iter();
         let keys = keys.map(|(topic, id)| (topic, id.partition));
@@ -80,8 +79,9 @@ impl LogDir {
         Ok(())
     }
 
-    /// The controller has taken a registration that says how the last life ended: from now on a
-    /// kill in this boot of the machine loses nothing that was written in it.
+    /// Persists the current boot id after the controller has accepted the broker's registration.
+    /// Later process crashes in this boot then do not count as a possible loss of unsynced data
+    ///
     ///
     /// # Errors
     /// The directory cannot be written.
@@ -102,7 +102,7 @@ pub(super) fn open_meta(
     let path: PathBuf = state.path.join(meta::META);
     let bytes = read_small_file(&*state.files, &path, SMALL_BYTES_MAX);
     let new_id = state.files.new_id();
-    let Some(bytes) = state.read("read", &path, bytes)? else {
+    let Some(bytes) = state.check_read("read", &path, bytes)? else {
         let meta = MetaProperties {
             cluster_id: None,
             formation_id: Uuid::nil(),
@@ -122,7 +122,8 @@ pub(super) fn open_meta(
             found: meta.node_id,
         });
     }
-    let only_formatted = meta.is_kafkas() && !super::owner::holds_logs(&*state.files, &state.path)?;
+    let only_formatted =
+        meta.written_by_kafka() && !super::owner::holds_logs(&*state.files, &state.path)?;
     if only_formatted {
         meta.formation_id = meta::NOT_JOINED;
     }
@@ -132,12 +133,13 @@ pub(super) fn open_meta(
     Ok((meta, only_formatted))
 }
 
-/// Reads the clean-shutdown marker and removes it. The outer option says whether there was one.
+/// Removes the clean-shutdown marker and returns its broker epoch. The outer `Option` is `None` if
+/// there was no valid marker.
 pub(super) fn take_clean_shutdown(
     state: &DirState,
 ) -> Result<Option<Option<BrokerEpoch>>, DiskError> {
     let path = state.path.join(meta::CLEAN_SHUTDOWN);
-    let bytes = state.read(
+    let bytes = state.check_read(
         "read",
         &path,
         read_small_file(&*state.files, &path, SMALL_BYTES_MAX),
@@ -147,10 +149,10 @@ pub(super) fn take_clean_shutdown(
     Ok(bytes.as_deref().and_then(meta::decode_clean_shutdown))
 }
 
-/// Whether the directory was last opened in another boot of the machine, as far as one can tell.
+/// Returns whether the stored boot id is missing or differs from the current one.
 pub(super) fn boot_changed(state: &DirState) -> Result<bool, DiskError> {
     let path = state.path.join(meta::BOOT);
-    let bytes = state.read(
+    let bytes = state.check_read(
         "read",
         &path,
         read_small_file(&*state.files, &path, SMALL_BYTES_MAX),
@@ -159,8 +161,8 @@ pub(super) fn boot_changed(state: &DirState) -> Result<bool, DiskError> {
     Ok(before.is_none() || before != state.files.boot_id())
 }
 
-/// Says in which boot of the machine the directory is used; false if there is no room to say so. A
-/// start must not need any (P-23), and the next one takes the older word for a cut of the power.
+/// Persists the current boot id. Returns `false` on a full disk, which must not prevent startup
+/// (P-23); the next startup then assumes a power loss.
 pub(super) fn record_boot(state: &DirState) -> Result<bool, DiskError> {
     if !boot_changed(state)? {
         return Ok(true);

@@ -1,4 +1,5 @@
-//! Reading whose a directory is without changing it, so that a start can be refused first (S-21).
+//! Reads a directory's identity without modifying it, so that a misconfigured node can fail before
+//! it writes anything (S-21).
 
 use std::path::Path;
 use std::sync::Arc;
@@ -7,22 +8,23 @@ use ottla_types::BrokerId;
 use uuid::Uuid;
 
 use super::SMALL_BYTES_MAX;
-use crate::dir_state::{DirState, read_of_one};
+use crate::dir_state::{DirState, check_partition_read};
 use crate::error::{DiskError, LogDirError};
 use crate::files::{Files, read_small_file};
 use crate::meta::{self, MetaProperties};
 use crate::names;
 
-/// What a directory's `meta.properties` says.
+/// The identity stored in a directory's `meta.properties`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DirOwner {
-    /// The node that it belongs to.
+    /// The node that owns the directory.
     pub node_id: BrokerId,
-    /// The cluster that it was formatted for or has joined.
+    /// The cluster that the directory was formatted for or has joined.
     pub cluster_id: Option<String>,
-    /// The formation of Ottla controllers that assigned its partitions.
+    /// Identifies the bootstrap of the Ottla controller quorum that assigned the directory's
+    /// partitions.
     pub formation_id: Option<Uuid>,
-    /// Apache Kafka has run on it, rather than only formatted it.
+    /// Whether Apache Kafka has stored logs in the directory, rather than only formatted it.
     pub used_by_kafka: bool,
 }
 
@@ -34,20 +36,21 @@ impl DirOwner {
     pub fn read(files: &dyn Files, dir: &Path) -> Result<Option<DirOwner>, LogDirError> {
         let path = dir.join(meta::META);
         let bytes = read_small_file(files, &path, SMALL_BYTES_MAX);
-        let Some(bytes) = read_of_one("read", &path, bytes)? else {
+        let Some(bytes) = check_partition_read("read", &path, bytes)? else {
             return Ok(None);
         };
         let meta = MetaProperties::decode(&bytes, Uuid::nil())
             .map_err(|reason| LogDirError::Meta { path, reason })?;
         Ok(Some(DirOwner {
             node_id: BrokerId(meta.node_id),
-            formation_id: meta.formation().filter(|_| !meta.is_kafkas()),
-            used_by_kafka: meta.is_kafkas() && holds_logs(files, dir)?,
+            formation_id: meta.formation().filter(|_| !meta.written_by_kafka()),
+            used_by_kafka: meta.written_by_kafka() && holds_logs(files, dir)?,
             cluster_id: meta.cluster_id,
         }))
     }
 
-    /// Durably labels a directory that is not a log directory, creating it if missing.
+    /// Durably writes `meta.properties` to a directory that is not a log directory, creating it if
+    /// missing.
     ///
     /// # Errors
     /// The directory cannot be written.
@@ -58,7 +61,7 @@ impl DirOwner {
         cluster_id: Option<String>,
     ) -> Result<(), DiskError> {
         let state = DirState::new(files, dir.to_owned());
-        state.read("create", dir, state.files.create_dir(dir))?;
+        state.check_read("create", dir, state.files.create_dir(dir))?;
         let meta = MetaProperties {
             cluster_id,
             formation_id: Uuid::nil(),
@@ -70,14 +73,14 @@ impl DirOwner {
     }
 }
 
-/// Whether a partition or Kafka's metadata log has a segment. Formatting creates none.
+/// Returns whether any partition, or Kafka's metadata log, has a segment. Formatting creates none.
 pub(super) fn holds_logs(files: &dyn Files, dir: &Path) -> Result<bool, DiskError> {
-    for entry in read_of_one("list", dir, files.list(dir))? {
+    for entry in check_partition_read("list", dir, files.list(dir))? {
         let is_log = entry.name == names::KAFKA_METADATA_DIR
             || names::parse_partition_dir(&entry.name).is_some();
         if entry.is_directory && is_log {
             let path = dir.join(&entry.name);
-            let inside = read_of_one("list", &path, files.list(&path))?;
+            let inside = check_partition_read("list", &path, files.list(&path))?;
             let mut parsed = inside
                 .iter()
                 .filter_map(|file| names::parse_segment_file(&file.name));

@@ -1,9 +1,11 @@
-//! Which logs are in mode `page`: their checkpointed high watermark says nothing of what is
-//! durable, and a recovery has to know that before it knows any topic's settings.
+//! The file that lists the logs in flush mode `page`, which acknowledge records before fsync.
+//!
+//! Their checkpointed high watermark does not imply durability, and recovery must know this before
+//! topic configurations are available.
 //!
 //! # Invariants
-//! * A log is on the list before a high watermark beyond its flushed offset is checkpointed, and
-//!   leaves it after one that is not.
+//! * A log is added before a high watermark above its flushed offset is checkpointed, and removed
+//!   only after a durable high watermark is checkpointed.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -11,10 +13,10 @@ use std::fmt::Write as _;
 use super::checkpoints::Key;
 use ottla_types::PartitionIndex;
 
-/// First word of the file.
+/// Magic string and format version at the start of the file.
 const MAGIC: &str = "ottla-page-logs-1";
 
-/// Magic and CRC, then `topic partition` a line.
+/// Encodes the list: a line with magic and CRC, then one `topic partition` line per log.
 pub(super) fn encode(logs: &BTreeSet<Key>) -> Vec<u8> {
     let mut body = String::new();
     for (topic, partition) in logs {
@@ -25,7 +27,7 @@ pub(super) fn encode(logs: &BTreeSet<Key>) -> Vec<u8> {
     format!("{MAGIC} {crc:08x}\n{body}").into_bytes()
 }
 
-/// Reads the list; `None` if it is damaged.
+/// Parses the list of logs. Returns `None` if it is corrupt.
 pub(super) fn decode(bytes: &[u8]) -> Option<BTreeSet<Key>> {
     let text = std::str::from_utf8(bytes).ok()?;
     let (_, body) = text.split_once('\n')?;
@@ -43,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_list_reads_as_it_was_written_or_not_at_all() {
+    fn list_round_trips_and_corruption_is_detected() {
         let logs = [("a", 0), ("a", 10), ("b.c", 3)];
         let logs = logs.map(|(topic, number)| (topic.to_owned(), PartitionIndex(number)));
         for count in 0..=logs.len() {
@@ -54,7 +56,7 @@ mod tests {
                 let mut torn = bytes.clone();
                 torn[at] ^= 1;
                 assert_eq!(decode(&torn), None, "byte {at}");
-                assert_eq!(decode(&bytes[..at]), None, "cut at {at}");
+                assert_eq!(decode(&bytes[..at]), None, "truncated at {at}");
             }
         }
     }

@@ -1,9 +1,9 @@
-//! The partitions of a log directory: found, opened, deleted.
+//! Lists, opens and deletes the partitions of a log directory.
 //!
 //! # Invariants
-//! * A directory is opened only as the topic id that it was made for, and by one topic at a
-//!   time (`holders.rs`).
-//! * Names are checked before a path is built from them.
+//! * A partition directory is opened only with the topic id it was created for, and by one
+//!   topic at a time (`holders.rs`).
+//! * Topic names are validated before they are used in a path.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -11,10 +11,10 @@ use std::sync::Arc;
 use ottla_types::{PartitionId, PartitionIndex, WallClockMs};
 
 use super::checkpoints::Key;
-use super::holders::Taken;
+use super::holders::Reservation;
 use super::{Disposal, LogDir, SMALL_BYTES_MAX};
 use crate::config::LogConfig;
-use crate::dir_state::read_of_one;
+use crate::dir_state::check_partition_read;
 use crate::error::{DiskError, LogDirError, LogError};
 use crate::files::{Access, Entry, read_small_file};
 use crate::log::{Log, Marks, OpenLog, Recovery};
@@ -23,29 +23,29 @@ use crate::names;
 
 /// The partition directories of a log directory.
 #[derive(Debug, Default)]
-pub(super) struct Found {
+pub(super) struct PartitionDirs {
     pub(super) partitions: Vec<(String, PartitionId)>,
-    /// Nobody can say whose these are: the disk does not.
+    /// Partitions whose `partition.metadata` is unreadable, so their topic id is unknown.
     pub(super) unreadable: Vec<Key>,
 }
 
 impl LogDir {
-    /// The partitions that have a directory here. Directories that are none, or that do not say whose
-    /// they are, are logged, and stay: whoever opens such a one is told so.
+    /// Lists the partitions in this log directory. Other directories, and partitions without a
+    /// readable topic id, are logged and skipped.
     ///
     /// # Errors
-    /// The directory cannot be read, or for the moment no file in it.
+    /// The directory cannot be listed, or file descriptors ran out.
     pub fn list_partitions(&self) -> Result<Vec<(String, PartitionId)>, LogDirError> {
         Ok(self.find_partitions()?.partitions)
     }
 
-    pub(super) fn find_partitions(&self) -> Result<Found, LogDirError> {
-        let entries = self
-            .state
-            .read("list", self.path(), self.state.files.list(self.path()))?;
-        let mut found = Found::default();
+    pub(super) fn find_partitions(&self) -> Result<PartitionDirs, LogDirError> {
+        let entries =
+            self.state
+                .check_read("list", self.path(), self.state.files.list(self.path()))?;
+        let mut found = PartitionDirs::default();
         for entry in entries.iter().filter(|entry| entry.is_directory) {
-            if names::is_set_aside(&entry.name) {
+            if names::is_inactive_dir(&entry.name) {
                 continue;
             }
             let Some((topic, partition)) = names::parse_partition_dir(&entry.name) else {
@@ -57,8 +57,8 @@ impl LogDir {
                 .join(&entry.name)
                 .join(names::PARTITION_METADATA);
             let bytes = read_small_file(&*self.state.files, &path, SMALL_BYTES_MAX);
-            let bytes = match read_of_one("read", &path, bytes) {
-                // One bad place must not keep all the others out of service (P-11).
+            let bytes = match check_partition_read("read", &path, bytes) {
+                // One unreadable partition must not keep the others offline (P-11).
                 Err(error) if !error.is_transient() => {
                     tracing::warn!(name = %entry.name, %error, "unreadable directory, left alone");
                     found.unreadable.push((topic.to_owned(), partition));
@@ -83,28 +83,29 @@ impl LogDir {
         Ok(found)
     }
 
-    /// Sets aside the directories of partitions whose creation was cut short before they got their
-    /// topic id, for [`LogDir::purge_deleted`]. Nothing was ever stored in them: the id is written
-    /// before the first segment is made. For the start, before any log is opened.
+    /// Marks half-created partition directories for [`LogDir::purge_deleted`] and returns their
+    /// number. They hold no data, because the topic id is written before the first segment. Call it
+    /// at startup, before opening any log.
     ///
     /// # Errors
-    /// The directory cannot be read or changed.
+    /// The directory cannot be read or modified.
     pub fn set_unfinished_aside(&self) -> Result<usize, LogDirError> {
         let state = &self.state;
-        let entries = state.read("list", self.path(), state.files.list(self.path()))?;
+        let entries = state.check_read("list", self.path(), state.files.list(self.path()))?;
         let mut found = 0;
         for entry in entries.iter().filter(|entry| entry.is_directory) {
-            if names::is_set_aside(&entry.name) {
+            if names::is_inactive_dir(&entry.name) {
                 continue;
             }
             let Some((topic, partition)) = names::parse_partition_dir(&entry.name) else {
                 continue;
             };
             let dir = self.path().join(&entry.name);
-            let inside = match read_of_one("list", &dir, state.files.list(&dir)) {
-                // Whoever opens it finds the same: that one replica is out of service.
+            let inside = match check_partition_read("list", &dir, state.files.list(&dir)) {
+                // Opening this partition will hit the same error and take only that replica
+                // offline.
                 Err(error) if !error.is_transient() => {
-                    tracing::warn!(name = %entry.name, %error, "look into partition");
+                    tracing::warn!(name = %entry.name, %error, "cannot list partition directory");
                     continue;
                 }
                 inside => inside?,
@@ -114,12 +115,12 @@ impl LogDir {
                     && file.name.ends_with(names::TEMPORARY)
             };
             if inside.iter().all(unfinished) {
-                tracing::info!(name = %entry.name, "partition was begun and holds nothing, deleted");
+                tracing::info!(name = %entry.name, "deleting half-created empty partition");
                 match self.delete_partition(topic, partition) {
                     Ok(()) => found += 1,
-                    // It holds nothing, and can be set aside at another start.
+                    // The directory is empty, so a later startup can delete it.
                     Err(LogDirError::Disk(error)) if error.is_transient() => {
-                        tracing::warn!(name = %entry.name, %error, "set partition aside");
+                        tracing::warn!(name = %entry.name, %error, "cannot delete half-created partition");
                     }
                     Err(error) => return Err(error),
                 }
@@ -128,10 +129,10 @@ impl LogDir {
         Ok(found)
     }
 
-    /// Opens a partition's log, creating it if missing, and recovers it if need be.
+    /// Opens a partition's log, creating or recovering it as needed.
     ///
     /// # Errors
-    /// The directory belongs to another topic of that name, or cannot be read or written.
+    /// The directory belongs to another topic with the same name, or cannot be read or written.
     pub fn open_log(
         &self,
         topic: &str,
@@ -142,22 +143,22 @@ impl LogDir {
         if !names::is_topic_name(topic) {
             return Err(LogError::TopicName(topic.chars().take(256).collect()));
         }
-        self.state.refuse_if_failed()?;
+        self.state.ensure_online()?;
         let dir = self.path().join(names::partition_dir(topic, id.partition));
         let key = (topic.to_owned(), id.partition);
-        let taken = self.holders.take(&key, id.topic_id);
-        let taken = taken.map_err(|holder| LogError::TopicIdMismatch {
+        let reservation = self.holders.take(&key, id.topic_id);
+        let reservation = reservation.map_err(|holder| LogError::TopicIdMismatch {
             expected: id.topic_id,
             found: Some(holder),
         })?;
-        let opened = self.open_held(topic, id, dir, key.clone(), config, now);
-        if opened.is_err() && taken == Taken::Now {
+        let opened = self.open_reserved(topic, id, dir, key.clone(), config, now);
+        if opened.is_err() && reservation == Reservation::Acquired {
             self.holders.free(&key);
         }
         opened
     }
 
-    fn open_held(
+    fn open_reserved(
         &self,
         topic: &str,
         id: PartitionId,
@@ -174,7 +175,7 @@ impl LogDir {
         }
         let created = self.claim_directory(&dir, id)?;
         if created {
-            // Marks of an earlier partition of this name say nothing of this one.
+            // Drop the checkpoint entries of an earlier partition with the same name.
             self.forget(&key);
         }
         let (marks, first_time) = {
@@ -206,7 +207,7 @@ impl LogDir {
         .open()
     }
 
-    /// Makes sure that the directory exists and is of this topic; says whether it was made.
+    /// Creates the partition directory or verifies its topic id. Returns whether it was created.
     fn claim_directory(&self, dir: &Path, id: PartitionId) -> Result<bool, LogError> {
         let (state, expected) = (&self.state, id.topic_id);
         let path = dir.join(names::PARTITION_METADATA);
@@ -217,27 +218,28 @@ impl LogDir {
             }
             return Err(LogError::TopicIdMismatch { expected, found });
         }
-        state.read("create", dir, state.files.create_dir(dir))?;
+        state.check_read("create", dir, state.files.create_dir(dir))?;
         if self.holds_data(dir)? {
-            // Whose the data is nobody can say.
+            // The directory has records but no topic id, so they may belong to another topic
+            //
             return Err(LogError::TopicIdMismatch {
                 expected,
                 found: None,
             });
         }
-        // The names in the new directory are synced once its first segment is there too.
+        // The new directory itself is fsynced after its first segment is created.
         state.replace_file(&path, &meta::encode_partition_metadata(expected))?;
         state.sync_dir(self.path())?;
         Ok(true)
     }
 
-    /// What the file says, `None` if there is none; one that is too long or cannot be read says
-    /// nothing.
+    /// Reads a small file, or returns `None` if it is missing. An oversized or unreadable file
+    /// reads as empty.
     pub(super) fn read_partition_file(&self, path: &Path) -> Result<Option<Vec<u8>>, DiskError> {
         let bytes = read_small_file(&*self.state.files, path, SMALL_BYTES_MAX);
-        match read_of_one("read", path, bytes) {
+        match check_partition_read("read", path, bytes) {
             Err(error) if !error.is_transient() => Ok(Some(Vec::new())),
-            answer => answer,
+            result => result,
         }
     }
 
@@ -245,7 +247,7 @@ impl LogDir {
         let state = &self.state;
         let entries = match state.files.list(dir) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(false),
-            answer => read_of_one("list", dir, answer)?,
+            result => check_partition_read("list", dir, result)?,
         };
         let is_log = |entry: &&Entry| {
             names::parse_segment_file(&entry.name).is_some_and(|file| file.1 == names::LOG)
@@ -256,17 +258,17 @@ impl LogDir {
                 .files
                 .open(&path, Access::Read)
                 .and_then(|file| file.size());
-            if read_of_one("stat", &path, size)? > 0 {
+            if check_partition_read("stat", &path, size)? > 0 {
                 return Ok(true);
             }
         }
         Ok(false)
     }
 
-    /// Gives up a log whose partition leaves this broker; [`LogDir::dispose`] comes next.
+    /// Releases the log of a partition that is leaving this broker. Call [`LogDir::dispose`] next.
     pub fn release_log(&self, log: Log) {
         log.retire();
-        // A stray takes these with it.
+        // Record the final offsets, which are saved with the log if it becomes a stray partition.
         let key = (log.topic().to_owned(), log.id().partition);
         let mut checkpoints = self.checkpoints.lock();
         checkpoints
@@ -298,22 +300,23 @@ impl LogDir {
         if !names::is_topic_name(topic) {
             return Err(LogDirError::TopicName(topic.chars().take(256).collect()));
         }
-        self.state.refuse_if_failed()?;
+        self.state.ensure_online()?;
         let from = self.path().join(names::partition_dir(topic, partition));
         let unique = self.state.files.new_id().simple().to_string();
         let to = self
             .path()
             .join(names::deleted_dir(topic, partition, &unique));
         self.state
-            .written("rename", &from, self.state.files.rename(&from, &to))?;
-        // From here on the name is free, whatever the sync says.
+            .check_write("rename", &from, self.state.files.rename(&from, &to))?;
+        // The directory name can be reused now, even though the rename is not durable yet.
         self.free_name(topic, partition);
-        // Who makes a directory next syncs the names, and so does `purge_deleted`. If power goes before,
-        // the start finds a partition that metadata does not assign, and deletes it again.
+        // The next partition creation or `purge_deleted` syncs the rename. After a power loss
+        // before that, startup finds an unassigned partition and deletes it again.
         Ok(())
     }
 
-    /// Forgets a partition whose directory was renamed.
+    /// Drops the checkpoint entries and name reservation of a partition whose directory was
+    /// renamed.
     fn free_name(&self, topic: &str, partition: PartitionIndex) {
         self.state.deregister(topic, partition);
         let key = (topic.to_owned(), partition);
@@ -341,19 +344,19 @@ impl LogDir {
                     self.save_stray_marks(topic, id.partition)?;
                     self.rename_to_stray(topic, id.partition, "neither assigned nor deleted")?;
                     self.free_name(topic, id.partition);
-                    // An import refers to the new name.
+                    // Make the rename durable, because `ottla stray import` refers to the new name.
                     self.state.sync_dir(self.path())?;
                 }
             }
             Ok(true)
         };
         if !names::is_topic_name(topic) {
-            return Ok(true); // No directory was ever made for it.
+            return Ok(true); // An invalid topic name never had a directory.
         }
         let key = (topic.to_owned(), id.partition);
-        let taken = self.holders.take(&key, id.topic_id);
-        if taken == Ok(Taken::Before) {
-            // It was open, or this was begun before: nobody else has made a directory since.
+        let reservation = self.holders.take(&key, id.topic_id);
+        if reservation == Ok(Reservation::AlreadyHeld) {
+            // This topic already held the name, so the directory cannot belong to another topic.
             return dispose();
         }
         let dir = self.path().join(names::partition_dir(topic, id.partition));
@@ -362,7 +365,7 @@ impl LogDir {
             let owner = bytes.as_deref().and_then(meta::decode_partition_metadata);
             owner == Some(id.topic_id)
         });
-        match (taken, is_ours) {
+        match (reservation, is_ours) {
             (Ok(_), Ok(true)) => dispose(),
             (Ok(_), is_ours) => {
                 self.holders.free(&key);
@@ -372,24 +375,24 @@ impl LogDir {
         }
     }
 
-    /// Makes room for a partition whose directory holds records without a topic id: a power cut took
-    /// the id, which is synced before any record is, or somebody removed it. They are kept under
-    /// another name. Only for a replica on which nothing counts.
+    /// Renames a partition directory that has records but no topic id to a stray, so that the
+    /// replica can be recreated. Use it only for a replica whose data the cluster does not rely on
+    ///
     ///
     /// # Errors
-    /// Another topic has taken the name meanwhile, or the directory cannot be changed.
+    /// Another topic has reserved the name, or the directory cannot be modified.
     pub fn set_stray_aside(&self, topic: &str, id: PartitionId) -> Result<(), LogError> {
         if !names::is_topic_name(topic) {
             return Err(LogError::TopicName(topic.chars().take(256).collect()));
         }
-        self.state.refuse_if_failed()?;
+        self.state.ensure_online()?;
         let key = (topic.to_owned(), id.partition);
         let mismatch = |found| LogError::TopicIdMismatch {
             expected: id.topic_id,
             found: Some(found),
         };
-        // Held meanwhile: who else finds the name free makes a directory there, which is no stray.
-        if self.holders.take(&key, id.topic_id).map_err(mismatch)? == Taken::Before {
+        // Reserve the name, so that a directory created concurrently is not renamed by mistake.
+        if self.holders.take(&key, id.topic_id).map_err(mismatch)? == Reservation::AlreadyHeld {
             return Ok(());
         }
         let renamed = self.rename_stray(topic, id.partition);
@@ -403,35 +406,36 @@ impl LogDir {
         let path = from.join(names::PARTITION_METADATA);
         let known = read_small_file(&*state.files, &path, SMALL_BYTES_MAX);
         if matches!(known, Ok(Some(bytes)) if meta::decode_partition_metadata(&bytes).is_some()) {
-            return Ok(()); // Made anew since, and closed again.
+            return Ok(()); // The directory has since been recreated with a topic id.
         }
         self.rename_to_stray(topic, partition, "no topic id")?;
         Ok(state.sync_dir(self.path())?)
     }
 
-    /// Removes the directories of deleted partitions; on a thread that may block.
+    /// Removes the directories of deleted partitions and returns their number. May block for long.
     ///
     /// # Errors
-    /// The directory cannot be changed.
+    /// The directory cannot be modified.
     pub fn purge_deleted(&self) -> Result<usize, LogDirError> {
-        self.state.refuse_if_failed()?;
-        let entries = self
-            .state
-            .read("list", self.path(), self.state.files.list(self.path()))?;
+        self.state.ensure_online()?;
+        let entries =
+            self.state
+                .check_read("list", self.path(), self.state.files.list(self.path()))?;
         let deleted = |entry: &&Entry| entry.is_directory && names::is_deleted_dir(&entry.name);
         let mut purged = 0;
         for entry in entries.iter().filter(deleted) {
             if purged == 0 {
-                // Once for all of them: what is not empty yet must not come back under its old name.
+                // Sync the renames first, so that a half-deleted directory cannot reappear under
+                // its old name.
                 self.state.sync_dir(self.path())?;
             }
             let path = self.path().join(&entry.name);
             let removed = match self.state.files.remove_dir_all(&path) {
-                // Another caller purges at the same time: gone is what was wanted.
+                // A concurrent purge has already removed the directory.
                 Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
                 removed => removed,
             };
-            self.state.written("remove", &path, removed)?;
+            self.state.check_write("remove", &path, removed)?;
             purged += 1;
         }
         Ok(purged)

@@ -11,7 +11,7 @@ use crate::error::DiskError;
 use crate::files::read_small_file;
 
 const FILE: &str = "ottla-registration";
-/// First word of the file; the broker epoch and its CRC follow.
+/// Magic string at the start of the file. The broker epoch and its CRC follow.
 const MAGIC: &str = "ottla-registration-1";
 
 impl LogDir {
@@ -26,12 +26,13 @@ impl LogDir {
     }
 }
 
-/// Reads the recorded epoch. A damaged file counts as missing, which can only cost eligibility.
+/// Reads the recorded broker epoch. A corrupt file counts as missing, which at worst makes the
+/// broker's replicas ineligible for leadership.
 pub(super) fn read(state: &DirState) -> Result<Option<BrokerEpoch>, DiskError> {
     let path = state.path.join(FILE);
     let bytes = read_small_file(&*state.files, &path, SMALL_BYTES_MAX);
     Ok(state
-        .read("read", &path, bytes)?
+        .check_read("read", &path, bytes)?
         .as_deref()
         .and_then(decode))
 }
@@ -78,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_file_names_no_epoch() {
+    fn corrupt_file_yields_no_epoch() {
         let bytes = encode(BrokerEpoch::saturating(42)).into_bytes();
         for at in 0..bytes.len() {
             let mut damaged = bytes.clone();

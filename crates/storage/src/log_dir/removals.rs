@@ -1,7 +1,7 @@
-//! Whether a reassignment's removal of this broker applies to the log that is on disk (S-20).
+//! Decides whether a reassignment away from this broker applies to the log on disk (S-20).
 //!
-//! A partition can move away and back. Controllers restored to the time in between report a removal
-//! that predates the present log, so the log records the last removal that it outlived.
+//! A partition can move away and back. Controllers restored from a backup taken in between report a
+//! removal that predates the current log, so the log records the last removal before its creation.
 
 use std::path::PathBuf;
 
@@ -11,24 +11,25 @@ use super::LogDir;
 use crate::error::DiskError;
 use crate::{meta, names};
 
-/// Exists only in the directory of a partition that moved away and back.
+/// Marker file in the directory of a partition that was reassigned away from this broker and back.
 pub(super) const READDED: &str = "ottla-readded";
 const READDED_MAGIC: &str = "ottla-readded-1";
 
 /// What happens to the log of a partition that is not assigned to this broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Disposal {
-    /// There is evidence that its topic was deleted or its replica was moved away.
+    /// Delete the log: the metadata shows that its topic was deleted or the replica was moved away.
     Delete,
-    /// There is no such evidence: the directory is renamed and kept.
+    /// Rename and keep the directory, because nothing shows that a deletion was requested.
     KeepAsStray,
 }
 
 impl LogDir {
-    /// Records durably that an open log was assigned again after the removal in `removal`.
+    /// Durably records that this replica was assigned again after its removal in leader epoch
+    /// `removal`.
     ///
     /// # Errors
-    /// The partition's directory cannot be written.
+    /// The partition directory cannot be written.
     pub fn record_readded(
         &self,
         topic: &str,
@@ -47,10 +48,11 @@ impl LogDir {
         Ok(())
     }
 
-    /// What the removal of this broker in leader epoch `removal` means for the log on disk.
+    /// Decides whether to delete the local log, given that this replica was removed in leader epoch
+    /// `removal`. A log that was assigned after that removal is kept.
     ///
     /// # Errors
-    /// Transient ones only: no file can be opened now.
+    /// Only transient errors, such as a lack of file descriptors.
     pub fn disposal_after(
         &self,
         topic: &str,

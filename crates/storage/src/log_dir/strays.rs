@@ -13,40 +13,41 @@ use ottla_types::{LeaderEpoch, Offset, PartitionId, PartitionIndex, TopicId};
 use parking_lot::Mutex;
 use uuid::Uuid;
 
-use super::{LogDir, holders::Taken, removals::READDED};
-use crate::dir_state::read_of_one;
+use super::{LogDir, holders::Reservation, removals::READDED};
+use crate::dir_state::check_partition_read;
 use crate::error::{DiskError, LogDirError, LogError};
 use crate::files::Access;
-use crate::index::KnownEntries;
-use crate::scan::{HeadScan, LOOKUP_CHUNK, ScanError};
+use crate::index::StoredEntries;
+use crate::scan::{HeaderScan, LOOKUP_CHUNK, ScanError};
 use crate::{meta, names};
 
-/// In a stray: the full topic name, and its entries of the log directory's checkpoints.
+/// File in a stray directory that stores the full topic name and the partition's checkpointed
+/// offsets.
 const MARKS: &str = "ottla-stray";
 const MARKS_MAGIC: &str = "ottla-stray-1";
 
-/// One stray directory.
+/// A partition directory that is neither assigned to this broker nor known to be deleted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Stray {
     /// The id in the directory's name.
     pub id: Uuid,
     /// The directory's name.
     pub directory: String,
-    /// The topic that it belonged to.
+    /// The name of the topic that the log belonged to.
     pub topic: String,
-    /// That topic's id, if the directory has a readable one.
+    /// The topic id, if the directory has a readable one.
     pub topic_id: Option<TopicId>,
-    /// The partition that it belonged to.
+    /// The partition index that the log had.
     pub partition: PartitionIndex,
-    /// Size of its segments.
+    /// Total size of the log's segments.
     pub size_bytes: u64,
     /// First offset that was readable.
     pub log_start_offset: Offset,
-    /// The offset after its last batch.
+    /// The offset after the log's last batch.
     pub log_end_offset: Offset,
-    /// The leader epoch of its last batch; zero for an empty log.
+    /// The leader epoch of the last batch; zero for an empty log.
     pub last_epoch: LeaderEpoch,
-    /// Why its segments cannot be read, in which case the numbers are incomplete.
+    /// The error from reading the segments, if any. Size and offsets are then incomplete.
     pub error: Option<String>,
 }
 
@@ -83,7 +84,7 @@ impl Marks {
 }
 
 impl LogDir {
-    /// The number of strays, without touching the disk.
+    /// Returns the cached number of stray partitions, without disk access.
     #[must_use]
     pub fn stray_count(&self) -> usize {
         self.strays.count.load(Ordering::Relaxed)
@@ -119,7 +120,7 @@ impl LogDir {
     /// # Errors
     /// The log directory cannot be changed.
     pub fn purge_strays(&self, ids: &[Uuid]) -> Result<(), LogDirError> {
-        self.state.refuse_if_failed()?;
+        self.state.ensure_online()?;
         let changing = self.strays.changing.lock();
         for stray in self
             .find_strays()?
@@ -138,8 +139,8 @@ impl LogDir {
         self.purge_deleted().map(drop)
     }
 
-    /// Makes a stray the directory of a partition that has none, before [`LogDir::open_log`]. Does
-    /// nothing if the stray is not here: this is a follower, or the import is complete.
+    /// Adopts a stray log as the directory of a new partition. Call it before [`LogDir::open_log`].
+    /// Does nothing if the stray does not exist, as on a follower or after a completed import.
     ///
     /// # Errors
     /// Another topic has the directory name, or the disk fails. The log must not be opened then,
@@ -154,20 +155,25 @@ impl LogDir {
             return Err(LogError::TopicName(topic.chars().take(256).collect()));
         }
         let key = (topic.to_owned(), id.partition);
-        let taken = self.holders.take(&key, id.topic_id);
-        let taken = taken.map_err(|holder| LogError::TopicIdMismatch {
+        let reservation = self.holders.take(&key, id.topic_id);
+        let reservation = reservation.map_err(|holder| LogError::TopicIdMismatch {
             expected: id.topic_id,
             found: Some(holder),
         })?;
-        if taken == Taken::Before {
+        if reservation == Reservation::AlreadyHeld {
             return Ok(());
         }
-        let imported = self.import_held(stray_id, topic, id);
+        let imported = self.import_reserved(stray_id, topic, id);
         self.holders.free(&key);
         imported
     }
 
-    fn import_held(&self, stray_id: Uuid, topic: &str, id: PartitionId) -> Result<(), LogError> {
+    fn import_reserved(
+        &self,
+        stray_id: Uuid,
+        topic: &str,
+        id: PartitionId,
+    ) -> Result<(), LogError> {
         let _changing = self.strays.changing.lock();
         let strays = self.find_strays()?;
         let Some(stray) = strays.iter().find(|stray| stray.id == stray_id) else {
@@ -205,12 +211,12 @@ impl LogDir {
                 .recovery_points
                 .extend(marks.recovery_point.map(|point| (key.clone(), point)));
         }
-        // The clean-shutdown marker does not cover a stray.
+        // Force recovery of the imported log: the clean-shutdown marker does not cover strays.
         checkpoints.opened.insert(key);
         self.replace_checkpoints(&mut checkpoints)?;
         drop(checkpoints);
 
-        // Fails if a non-empty directory is in the way.
+        // The rename fails if the target is a non-empty directory.
         self.move_stray(stray, &to)?;
         self.state.sync_dir(self.path())?;
         tracing::info!(directory = %stray.directory, %topic, partition = %id.partition, "imported stray partition");
@@ -237,7 +243,8 @@ impl LogDir {
         drop(checkpoints);
         let dir = self.partition_path(topic, partition);
         match self.state.replace_file(&dir.join(MARKS), &marks.encode()) {
-            // A full disk is when the operator most needs to see and purge strays.
+            // Continue without the file: on a full disk, operators most need to list and purge
+            // strays.
             Err(DiskError::NoSpace) => Ok(()),
             written => written.and_then(|()| self.state.sync_dir(&dir)),
         }
@@ -257,7 +264,7 @@ impl LogDir {
             .state
             .files
             .rename(&from, &self.path().join(&directory));
-        self.state.written("rename", &from, renamed)?;
+        self.state.check_write("rename", &from, renamed)?;
         self.strays.count.fetch_add(1, Ordering::Relaxed);
         tracing::warn!(%topic, %partition, %directory, reason, "partition marked stray, see `ottla stray list`");
         Ok(())
@@ -266,14 +273,15 @@ impl LogDir {
     fn move_stray(&self, stray: &Stray, to: &Path) -> Result<(), DiskError> {
         let from = self.path().join(&stray.directory);
         self.state
-            .read("rename", &from, self.state.files.rename(&from, to))?;
+            .check_read("rename", &from, self.state.files.rename(&from, to))?;
         self.strays.count.fetch_sub(1, Ordering::Relaxed);
         Ok(())
     }
 
-    /// The strays as far as their names describe them. The caller holds `changing`.
+    /// Lists the stray partitions from their directory names alone. The caller holds `changing`.
     fn find_strays(&self) -> Result<Vec<Stray>, DiskError> {
-        let entries = read_of_one("list", self.path(), self.state.files.list(self.path()))?;
+        let entries =
+            check_partition_read("list", self.path(), self.state.files.list(self.path()))?;
         let directories = entries.iter().filter(|entry| entry.is_directory);
         let strays: Vec<Stray> = directories
             .filter_map(|entry| {
@@ -307,7 +315,7 @@ impl LogDir {
         if let Some(marks) = self.stray_marks(&dir)? {
             (stray.topic, stray.log_start_offset) = (marks.topic, marks.log_start_offset);
         }
-        let entries = read_of_one("list", &dir, files.list(&dir))?;
+        let entries = check_partition_read("list", &dir, files.list(&dir))?;
         let segments = entries
             .iter()
             .filter_map(|entry| names::parse_segment_file(&entry.name));
@@ -321,22 +329,25 @@ impl LogDir {
         let mut found_batch = false;
         for base in bases.into_iter().rev() {
             let path = dir.join(names::segment_file(base, names::LOG));
-            let file = read_of_one("open", &path, files.open(&path, Access::Read))?;
-            let size = read_of_one("stat", &path, file.size())?;
+            let file = check_partition_read("open", &path, files.open(&path, Access::Read))?;
+            let size = check_partition_read("stat", &path, file.size())?;
             stray.size_bytes += size;
             if found_batch {
                 continue;
             }
-            let index = KnownEntries::read(files, &dir, base).checked_below(&*file, base, size);
+            let index = StoredEntries::read(files, &dir, base).checked_below(&*file, base, size);
             let indexed = index
                 .ok()
                 .and_then(|index| index.offsets.last().map(|entry| entry.position));
-            let mut scan = HeadScan::new(&*file, indexed.map_or(0, u64::from), size, LOOKUP_CHUNK);
+            let mut scan =
+                HeaderScan::new(&*file, indexed.map_or(0, u64::from), size, LOOKUP_CHUNK);
             loop {
                 let header = match scan.next() {
                     Ok(Some(found)) => found.header,
                     Ok(None) | Err(ScanError::Bad { .. }) => break,
-                    Err(ScanError::Io(error)) => return read_of_one("read", &path, Err(error)),
+                    Err(ScanError::Io(error)) => {
+                        return check_partition_read("read", &path, Err(error));
+                    }
                 };
                 found_batch = true;
                 stray.log_end_offset = stray.log_end_offset.max(header.next_offset());

@@ -1,5 +1,5 @@
-//! Damage that is found while the log is open: noted once, and from then on nothing is served of
-//! the log that was not checked (P-28).
+//! Records corruption found in an open log. From then on, only CRC-checked reads may be served
+//! (P-28).
 
 use std::fmt;
 use std::sync::Arc;
@@ -7,30 +7,31 @@ use std::sync::Arc;
 use ottla_types::Offset;
 
 use super::{LogReader, Snapshot};
-use crate::scan::Flaw;
+use crate::scan::Corruption;
 
-/// Some of a log is not what was written.
+/// The location of corruption in a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Damage {
     /// The first offset known to be lost.
     pub offset: Offset,
-    /// Where the segment begins that holds it; the log is sound below.
+    /// Base offset of the oldest segment known to be corrupt.
     pub segment: Offset,
-    /// Of the log that was read: after a truncation another one stands there.
+    /// The log generation in which the corruption was found. It does not apply to other
+    /// generations.
     pub(super) generation: u64,
 }
 
-/// What a read met instead of a batch.
+/// The location and cause of a corrupt batch.
 #[derive(Debug)]
-pub(super) struct Bad {
+pub(super) struct CorruptBatch {
     pub(super) segment: Offset,
     pub(super) offset: Offset,
     pub(super) position: u64,
-    pub(super) error: Flaw,
+    pub(super) error: Corruption,
 }
 
 impl LogReader {
-    /// Where each segment begins.
+    /// Returns the base offset of each segment.
     #[cfg(test)]
     pub(crate) fn segment_bases(&self) -> Vec<i64> {
         let snapshot = self.shared.snapshot.load();
@@ -38,18 +39,19 @@ impl LogReader {
         bases.collect()
     }
 
-    /// What is known to be damaged. Then only reads that check every batch may be served.
+    /// Returns the log's known corruption. While there is any, only CRC-checked reads may be
+    /// served.
     #[must_use]
     pub fn damage(&self) -> Option<Damage> {
         let damage = self.shared.damage.load();
         let damage = damage.as_ref()?;
-        let stands = damage.generation == self.generation()
-            // Once its records are deleted nobody misses them.
+        let applies = damage.generation == self.generation()
+            // Corruption below the log start offset no longer matters.
             && damage.offset >= self.log_start_offset();
-        stands.then_some(**damage)
+        applies.then_some(**damage)
     }
 
-    /// The log was truncated above this damage: it stands in the new generation, too.
+    /// Carries known corruption over to the new log generation after a truncation above it.
     pub(crate) fn keep_damage(&self, damage: Damage) {
         self.shared.damage.store(Some(Arc::new(Damage {
             generation: self.generation(),
@@ -57,8 +59,8 @@ impl LogReader {
         })));
     }
 
-    /// Notes what the log's owner met in the log as it is now.
-    pub(crate) fn note_met(
+    /// Records corruption in the current log generation.
+    pub(crate) fn report_damage(
         &self,
         segment: Offset,
         offset: Offset,
@@ -66,16 +68,17 @@ impl LogReader {
         error: &dyn fmt::Display,
     ) {
         let snapshot = self.shared.snapshot.load_full();
-        self.note(&snapshot, segment, offset, position, error);
+        self.record_damage(&snapshot, segment, offset, position, error);
     }
 
-    /// Notes what was met under `snapshot`.
-    pub(super) fn note_damage(&self, snapshot: &Snapshot, bad: &Bad) {
-        self.note(snapshot, bad.segment, bad.offset, bad.position, &bad.error);
+    /// Records a corrupt batch found while reading the segments of `snapshot`.
+    pub(super) fn record_corrupt_batch(&self, snapshot: &Snapshot, bad: &CorruptBatch) {
+        self.record_damage(snapshot, bad.segment, bad.offset, bad.position, &bad.error);
     }
 
-    /// Of several damaged segments the oldest counts.
-    pub(super) fn note(
+    /// Logs and stores corruption, unless the same or an older segment is already known to be
+    /// corrupt.
+    pub(super) fn record_damage(
         &self,
         snapshot: &Snapshot,
         segment: Offset,

@@ -1,4 +1,4 @@
-//! The cleaner's marks, which a log shares with its readers and its compaction pass.
+//! Shares a log's compaction progress with its readers and the cleaner.
 
 use std::sync::Arc;
 
@@ -8,7 +8,8 @@ use crate::error::DiskError;
 use crate::names;
 
 impl LogReader {
-    /// How far the log is compacted. `purged` and `touched` cover every read that has returned.
+    /// Returns how far the log is compacted. The `purged` and `touched` offsets account for every
+    /// gap that an earlier read may have seen.
     #[must_use]
     pub fn cleaner_marks(&self) -> CleanerMarks {
         self.shared.cleaner.load().marks

@@ -1,5 +1,5 @@
-//! Checking what is read from the disk before anybody relies on it: all of a log in turns, and one
-//! slice before it is sent.
+//! CRC verification of stored data: an incremental scrub of a whole log, and a check of one slice
+//! before it is sent.
 
 use std::fmt;
 use std::io;
@@ -8,23 +8,22 @@ use std::sync::Arc;
 use ottla_records::{BadBatch, StreamCheck};
 use ottla_types::Offset;
 
-use super::{Bad, Damage, Interrupted, LogReader, LogSlice, Snapshot};
+use super::{AttemptError, CorruptBatch, Damage, LogReader, LogSlice, Snapshot};
 use crate::error::ReadError;
 use crate::files::{File, is_unreadable, read_full_at};
-use crate::scan::{HeadScan, LOOKUP_CHUNK};
+use crate::scan::{HeaderScan, LOOKUP_CHUNK};
 use crate::segment::Segment;
 
-/// Read at a time of what is checked before it is sent: little enough to stay in the processor's caches.
+/// Read size for verifying a slice, small enough to stay in the CPU cache.
 const CHECK_CHUNK: usize = 64 << 10;
 
-/// A walk over every flushed byte of a log, as the disk has it: the page cache is neither asked nor
-/// filled.
+/// An incremental CRC check of all flushed data in a log, bypassing the page cache.
 #[derive(Debug)]
 pub struct LogScrub {
     reader: LogReader,
     snapshot: Arc<Snapshot>,
     flushed: Offset,
-    /// Number of the next segment to open.
+    /// Index of the next segment to open.
     next: usize,
     open: Option<OpenSegment>,
     damage: Option<Damage>,
@@ -37,12 +36,12 @@ struct OpenSegment {
     check: StreamCheck,
     position: u64,
     end: u64,
-    /// Where the log goes on behind it.
+    /// The offset after the part of this segment that is being scrubbed.
     next_offset: Offset,
 }
 
 impl LogReader {
-    /// Begins to check everything below `flushed`.
+    /// Starts a CRC scrub of all batches below `flushed`.
     #[must_use]
     pub fn scrub(&self, flushed: Offset) -> LogScrub {
         LogScrub {
@@ -55,15 +54,15 @@ impl LogReader {
         }
     }
 
-    /// The slice as far as its batches are sound: for one that was not in memory, because what the
-    /// disk returns need not be what was written.
+    /// Verifies the CRCs of `slice` and returns its valid prefix. Use it before sending data that
+    /// was not in the page cache.
     ///
     /// # Errors
-    /// As [`LogReader::read`].
+    /// The same as [`LogReader::read`].
     pub fn checked(&self, slice: &LogSlice) -> Result<LogSlice, ReadError> {
-        self.attempt(slice.first_offset, |snapshot| {
+        self.with_retries(slice.first_offset, |snapshot| {
             if snapshot.generation != slice.generation {
-                return Err(Interrupted::Done(ReadError::Truncated));
+                return Err(AttemptError::Done(ReadError::Truncated));
             }
             let mut check = StreamCheck::new(slice.first_offset.get());
             let (mut buffer, mut found) = (vec![0; CHECK_CHUNK.min(slice.len)], Vec::new());
@@ -84,19 +83,19 @@ impl LogReader {
             let Some(first) = found.into_iter().next() else {
                 return Ok(slice.clone());
             };
-            let bad = Bad {
+            let bad = CorruptBatch {
                 segment: slice.segment,
                 offset: Offset::saturating(first.offset),
                 position: slice.position + first.position,
                 error: first.error.into(),
             };
-            let sound = usize::try_from(first.position).unwrap_or(usize::MAX);
-            if sound == 0 {
-                return Err(Interrupted::Bad(bad));
+            let valid = usize::try_from(first.position).unwrap_or(usize::MAX);
+            if valid == 0 {
+                return Err(AttemptError::Corrupt(bad));
             }
-            self.note_damage(snapshot, &bad);
+            self.record_corrupt_batch(snapshot, &bad);
             Ok(LogSlice {
-                len: sound,
+                len: valid,
                 next_offset: bad.offset,
                 ..slice.clone()
             })
@@ -105,11 +104,11 @@ impl LogReader {
 }
 
 impl LogScrub {
-    /// Reads and checks as much as `buffer` holds, and says how much that was; `None` at the end, or
-    /// where the log is damaged: [`damage`](Self::damage) tells.
+    /// Verifies up to `buffer.len()` more bytes and returns the number read. Returns `None` when
+    /// the scrub is complete or has found corruption: see [`damage`](Self::damage).
     ///
     /// # Errors
-    /// A file cannot be opened, or not be read for another reason than the disk.
+    /// A file cannot be opened, or a read fails with something other than a media error.
     pub fn step(&mut self, buffer: &mut [u8]) -> Result<Option<usize>, io::Error> {
         loop {
             self.damage = self.damage.or_else(|| self.reader.damage());
@@ -127,25 +126,25 @@ impl LogScrub {
                 self.open = None;
                 continue;
             }
-            let room = buffer.len().min(left);
+            let len = buffer.len().min(left);
             let (position, offset) = (open.position, open.check.next_offset());
-            let read = read_full_at(&*open.file, &mut buffer[..room], position);
+            let read = read_full_at(&*open.file, &mut buffer[..len], position);
             match read {
-                Ok(read) if read == room => {
+                Ok(read) if read == len => {
                     open.position += read as u64;
                     self.check(&buffer[..read]);
                     return Ok(Some(read));
                 }
-                Ok(_) => self.note(position, offset, &"the file ends too early"),
-                // One bad sector costs one replica, not the whole directory.
-                Err(error) if is_unreadable(&error) => self.note(position, offset, &error),
+                Ok(_) => self.record_damage(position, offset, &"unexpected end of file"),
+                // A bad sector marks only this replica as damaged, not the whole log directory.
+                Err(error) if is_unreadable(&error) => self.record_damage(position, offset, &error),
                 Err(error) => return Err(error),
             }
             return Ok(None);
         }
     }
 
-    /// What ended the walk, even if the log has been filled again since.
+    /// Returns the corruption that ended the scrub, even if the log has been repaired since.
     #[must_use]
     pub fn damage(&self) -> Option<Damage> {
         self.damage
@@ -154,45 +153,45 @@ impl LogScrub {
     fn check(&mut self, bytes: &[u8]) {
         let Some(open) = &mut self.open else { return };
         let mut found = Vec::new();
-        let goes_on = open.check.push(bytes, &mut found);
+        let can_continue = open.check.push(bytes, &mut found);
         if open.position == open.end {
             open.check.finish(&mut found);
             open.check.end_at(open.next_offset.get(), &mut found);
         }
-        // What is deleted may be damaged, as long as it does not hide what is not.
+        // Ignore corruption below the log start offset, unless it makes later batches unreachable.
         let start = self.reader.log_start_offset();
-        let matters = |bad: &&BadBatch| !goes_on || self.goes_beyond(bad, start);
+        let matters = |bad: &&BadBatch| !can_continue || self.extends_past(bad, start);
         if let Some(bad) = found.iter().find(matters) {
-            self.note(bad.position, bad.offset.max(start.get()), &bad.error);
+            self.record_damage(bad.position, bad.offset.max(start.get()), &bad.error);
         }
     }
 
-    /// Whether a batch has records at `start` or behind: that is, whether the next one begins behind.
-    /// Where its own head says that it ends need not be true.
-    fn goes_beyond(&self, bad: &BadBatch, start: Offset) -> bool {
+    /// Returns whether a corrupt batch may hold records at or after `start`. Uses the next batch's
+    /// base offset, because the corrupt header cannot be trusted.
+    fn extends_past(&self, bad: &BadBatch, start: Offset) -> bool {
         let Some(open) = self.open.as_ref().filter(|_| bad.offset < start.get()) else {
             return true;
         };
-        let mut heads = HeadScan::new(&*open.file, bad.position, open.end, LOOKUP_CHUNK);
-        match (heads.next(), heads.next()) {
+        let mut headers = HeaderScan::new(&*open.file, bad.position, open.end, LOOKUP_CHUNK);
+        match (headers.next(), headers.next()) {
             (Ok(Some(_)), Ok(Some(next))) => next.header.first_offset() > start,
             (Ok(Some(_)), Ok(None)) => open.next_offset > start,
             _ => true,
         }
     }
 
-    fn note(&mut self, position: u64, offset: i64, error: &dyn fmt::Display) {
+    fn record_damage(&mut self, position: u64, offset: i64, error: &dyn fmt::Display) {
         let Some(open) = &self.open else { return };
-        // Files of a log that was cut meanwhile hold other bytes.
+        // Ignore errors after a concurrent truncation, which changes the file contents.
         if self.reader.generation() == self.snapshot.generation {
             let offset = Offset::saturating(offset);
             self.reader
-                .note(&self.snapshot, open.base_offset, offset, position, error);
+                .record_damage(&self.snapshot, open.base_offset, offset, position, error);
             self.damage = self.reader.damage();
         }
     }
 
-    /// Opens the next segment that has anything to check; false if there is none.
+    /// Opens the next segment with flushed data. Returns `false` if there is none.
     fn open_next(&mut self) -> Result<bool, io::Error> {
         while let Some(segment) = self.snapshot.segments.get(self.next) {
             self.next += 1;
@@ -209,7 +208,7 @@ impl LogScrub {
             }
             let file = match segment.file.reopen_uncached() {
                 Ok(file) => file,
-                // Its records have expired meanwhile.
+                // The segment was deleted during the scrub.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                 Err(error) => return Err(error),
             };
@@ -226,8 +225,8 @@ impl LogScrub {
         Ok(false)
     }
 
-    /// How much of a segment is flushed, in whole batches. What is not would have to be written
-    /// first, only to be read.
+    /// Returns the byte position after the segment's last flushed batch. A direct read of unflushed
+    /// data would force it to be written first.
     fn flushed_end(&self, segment: &Segment) -> u64 {
         let end = segment.end();
         if end.offset <= self.flushed {
@@ -241,7 +240,7 @@ impl LogScrub {
             }
             Some(_) | None => Ok(0),
         });
-        // A head that makes no sense: the whole is read, to say what is wrong.
+        // On an invalid header, scrub the whole segment so that the corruption is reported.
         last.unwrap_or(end.position)
     }
 }

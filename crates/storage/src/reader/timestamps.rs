@@ -1,30 +1,31 @@
-//! From time to offset: ListOffsets by timestamp, and the greatest timestamp.
+//! Timestamp lookups for ListOffsets: by timestamp, and for the max timestamp.
 //!
-//! The time index says where to begin; the batches themselves say what is true. Earlier versions
-//! stored compressed batches unchecked: where the records contradict the header, the header is used.
+//! The time index only provides a starting point; the result comes from the batches. Earlier
+//! versions stored compressed batches without validation, so if the records contradict the batch
+//! header, the header is used.
 
 use std::sync::Arc;
 
 use ottla_records::{BatchError, first_record_since};
 use ottla_types::{LeaderEpoch, Offset};
 
-use super::{Interrupted, LogReader, Snapshot};
+use super::{AttemptError, LogReader, Snapshot};
 use crate::error::ReadError;
-use crate::scan::{Found, HeadScan, SCAN_CHUNK, ScanError, read_batch};
+use crate::scan::{HeaderScan, LocatedBatch, SCAN_CHUNK, ScanError, read_batch};
 use crate::segment::Segment;
 
-/// Largest batch that is opened to look for a timestamp.
+/// Maximum size of a batch that is loaded for a timestamp lookup.
 const BATCH_BYTES_MAX: usize = 256 << 20;
 
-/// How much of a batch is decompressed for that: several lookups run at a time, and a client can
-/// pack hundreds of megabytes into a small batch.
+/// Decompression limit per batch in a timestamp lookup. Lookups run concurrently, and a small batch
+/// can expand to hundreds of megabytes.
 const DECOMPRESSED_BYTES_MAX: usize = 16 << 20;
 
-/// A record found by its timestamp: its offset, the timestamp, its leader epoch.
+/// The result of a timestamp lookup: offset, timestamp and leader epoch.
 type Timestamped = (Offset, i64, Option<LeaderEpoch>);
 
 impl LogReader {
-    /// The first record below `upper` whose timestamp is `timestamp` or later.
+    /// Returns the first record below offset `upper` whose timestamp is at least `timestamp`.
     ///
     /// # Errors
     /// The log cannot be read.
@@ -34,7 +35,7 @@ impl LogReader {
         upper: Offset,
     ) -> Result<Option<Timestamped>, ReadError> {
         let start = self.log_start_offset();
-        self.attempt(start, |snapshot| {
+        self.with_retries(start, |snapshot| {
             for segment in segments_within(snapshot, start, upper) {
                 let found = first_since(segment, timestamp, start, upper);
                 if let Some(found) = found.map_err(|error| error.within(segment, start))? {
@@ -45,20 +46,20 @@ impl LogReader {
         })
     }
 
-    /// The first of the records below `upper` that have the greatest timestamp.
+    /// Returns the first record with the largest timestamp below offset `upper` (KIP-734).
     ///
     /// # Errors
     /// The log cannot be read.
     pub fn max_timestamp(&self, upper: Offset) -> Result<Option<Timestamped>, ReadError> {
         let start = self.log_start_offset();
-        self.attempt(start, |snapshot| {
-            let mut best: Option<(&Arc<Segment>, Found)> = None;
+        self.with_retries(start, |snapshot| {
+            let mut best: Option<(&Arc<Segment>, LocatedBatch)> = None;
             for segment in segments_within(snapshot, start, upper) {
                 let sealed = snapshot
                     .segments
                     .last()
                     .is_some_and(|last| !Arc::ptr_eq(last, segment));
-                let found = greatest(segment, sealed, start, upper);
+                let found = max_timestamp_batch(segment, sealed, start, upper);
                 let Some(found) = found.map_err(|error| error.within(segment, start))? else {
                     continue;
                 };
@@ -78,7 +79,7 @@ impl LogReader {
     }
 }
 
-/// The segments that hold offsets from `start` up to `upper`.
+/// Returns the segments that overlap the offsets `start..upper`.
 fn segments_within(
     snapshot: &Snapshot,
     start: Offset,
@@ -92,28 +93,28 @@ fn segments_within(
         .take_while(move |segment| segment.base_offset < upper)
 }
 
-/// The first record of the segment since `timestamp`.
+/// Returns the segment's first record in `start..upper` whose timestamp is at least `timestamp`.
 fn first_since(
     segment: &Segment,
     timestamp: i64,
     start: Offset,
     upper: Offset,
-) -> Result<Option<Timestamped>, Interrupted> {
+) -> Result<Option<Timestamped>, AttemptError> {
     let mut from = segment.base_offset;
     let before = segment
         .indexes
         .last_time_where(|entry| entry.timestamp < timestamp)?;
     if let Some(entry) = before
-        && segment.find_timed(entry)?.is_some()
+        && segment.find_time_entry(entry)?.is_some()
     {
-        // No batch up to and with this one is late enough.
+        // All batches up to and including the indexed one are older than the target timestamp.
         from = segment.base_offset.plus(i64::from(entry.relative)).next();
     }
     let Some(first) = segment.find(from)? else {
         return Ok(None);
     };
     let end = segment.end().position;
-    let mut scan = HeadScan::new(&*segment.file, first.position, end, SCAN_CHUNK);
+    let mut scan = HeaderScan::new(&*segment.file, first.position, end, SCAN_CHUNK);
     while let Some(found) = scan.next()? {
         if found.header.next_offset() > upper {
             break;
@@ -128,20 +129,20 @@ fn first_since(
     Ok(None)
 }
 
-/// The first batch with the greatest timestamp of the segment, between `start` and `upper`.
-fn greatest(
+/// Returns the segment's first batch with the largest timestamp in `start..upper`.
+fn max_timestamp_batch(
     segment: &Segment,
     sealed: bool,
     start: Offset,
     upper: Offset,
-) -> Result<Option<Found>, Interrupted> {
+) -> Result<Option<LocatedBatch>, AttemptError> {
     let end = segment.end();
     let whole = end.offset <= upper && segment.base_offset >= start;
     if sealed && whole {
-        // The last entry was added when the segment was sealed and speaks for all of it.
+        // The last time index entry of a sealed segment holds the segment's largest timestamp.
         let last = segment.indexes.last_time_where(|_| true)?;
         if let Some(entry) = last
-            && let Some(found) = segment.find_timed(entry)?
+            && let Some(found) = segment.find_time_entry(entry)?
             && found.header.record_count > 0
         {
             return Ok(Some(found));
@@ -158,7 +159,7 @@ fn greatest(
             .indexes
             .last_time_where(|entry| entry.relative <= indexed.relative)?;
         if let Some(entry) = known
-            && let Some(found) = segment.find_timed(entry)?
+            && let Some(found) = segment.find_time_entry(entry)?
             && found.header.record_count > 0
         {
             best = Some(found);
@@ -168,7 +169,7 @@ fn greatest(
     let Some(first) = segment.find(from)? else {
         return Ok(best);
     };
-    let mut scan = HeadScan::new(&*segment.file, first.position, end.position, SCAN_CHUNK);
+    let mut scan = HeaderScan::new(&*segment.file, first.position, end.position, SCAN_CHUNK);
     while let Some(found) = scan.next()? {
         if found.header.next_offset() > upper {
             break;
@@ -181,16 +182,16 @@ fn greatest(
     Ok(best)
 }
 
-/// The first record of the batch since `timestamp` and from `start` on. The batch must say that it
-/// has one of that time.
+/// Returns the batch's first record with an offset of at least `start` and a timestamp of at least
+/// `timestamp`. The batch's max timestamp must be at least `timestamp`.
 fn first_record(
     segment: &Segment,
-    found: &Found,
+    found: &LocatedBatch,
     timestamp: i64,
     start: Offset,
-) -> Result<Option<Timestamped>, Interrupted> {
+) -> Result<Option<Timestamped>, AttemptError> {
     let bad = |error: BatchError| {
-        Interrupted::Scan(ScanError::Bad {
+        AttemptError::Scan(ScanError::Bad {
             position: found.position,
             error: error.into(),
         })
@@ -204,10 +205,10 @@ fn first_record(
     let bytes_max = DECOMPRESSED_BYTES_MAX.max(batch.len());
     match first_record_since(&batch, timestamp, start.get(), bytes_max) {
         Ok(Some((offset, timestamp))) => Ok(Some((Offset::saturating(offset), timestamp, epoch))),
-        // Compaction took its records, or it stands below the log start.
+        // The matching records were compacted away or are below the log start offset.
         Ok(None) if header.record_count == 0 || header.first_offset() < start => Ok(None),
-        // These are the bytes that the client sent, so nothing is damaged (P-28). Who begins at the
-        // first record misses none, and no lookup opens one lying batch after another.
+        // The CRC matches, so the producer sent these bytes and the log is not corrupt (P-28).
+        // Returning the batch's first offset skips no record and avoids decoding further batches.
         Ok(None) | Err(_) => {
             let first = header.first_offset().max(start);
             Ok(Some((first, header.max_timestamp, epoch)))

@@ -1,4 +1,4 @@
-//! The calls to the file system in memory, each with its faults.
+//! The operations of the in-memory file system, with fault injection.
 
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
@@ -11,11 +11,11 @@ use super::MemFiles;
 use super::disk::{Bytes, Inner, NameChange, Node};
 use crate::files::{Access, DiskSpace, Entry, File, Files, Lock};
 
-/// `EIO` of Linux.
+/// Linux errno for an I/O error.
 const EIO: i32 = 5;
-/// `EMFILE` of Linux.
+/// Linux errno for too many open files.
 const EMFILE: i32 = 24;
-/// `ENOSPC` of Linux.
+/// Linux errno for a full disk.
 const ENOSPC: i32 = 28;
 
 #[derive(Debug)]
@@ -157,7 +157,7 @@ impl Files for MemFiles {
             inner.failed = true;
             return Err(io::Error::from_raw_os_error(EIO));
         }
-        inner.sync_names(path);
+        inner.sync_entries(path);
         Ok(())
     }
 
@@ -229,10 +229,10 @@ impl File for MemFile {
         let mut bytes = self.bytes.lock();
         let start = usize::try_from(position).unwrap_or(usize::MAX);
         if let Some(left) = &mut inner.faults.space_left {
-            let room = usize::try_from(*left).unwrap_or(usize::MAX);
+            let available = usize::try_from(*left).unwrap_or(usize::MAX);
             let free = bytes.live.len().saturating_sub(start);
-            if data.len() > free + room {
-                data.truncate(free + room);
+            if data.len() > free + available {
+                data.truncate(free + available);
                 if data.is_empty() {
                     return Err(io::Error::from_raw_os_error(ENOSPC));
                 }
@@ -286,7 +286,7 @@ impl File for MemFile {
         Ok(())
     }
 
-    /// Without a clock no file is ever old.
+    /// Returns the maximum time, so that in-memory files never expire by modification time.
     fn modified_ms(&self) -> io::Result<i64> {
         Ok(i64::MAX)
     }

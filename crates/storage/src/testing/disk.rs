@@ -1,4 +1,4 @@
-//! What the disk in memory holds: names and bytes, as they are and as they would survive.
+//! The current and the durable state of the in-memory file system.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -10,14 +10,14 @@ use parking_lot::Mutex;
 
 use super::{Faults, Seeded};
 
-/// Bytes are lost or kept in pieces of this size.
+/// Granularity in bytes at which a power loss keeps or drops unsynced data.
 const PAGE: usize = 512;
 
 #[derive(Debug, Default)]
 pub(super) struct Bytes {
     pub(super) live: Vec<u8>,
     pub(super) durable: Vec<u8>,
-    /// What was written since the last sync; a sync of a long log costs no more than that.
+    /// The byte range written since the last sync. A sync copies only this range.
     dirty: Range<usize>,
 }
 
@@ -30,7 +30,7 @@ impl Bytes {
         }
     }
 
-    /// What is live changes there.
+    /// Marks `range` as dirty.
     pub(super) fn changes(&mut self, range: Range<usize>) {
         if self.dirty.is_empty() {
             self.dirty = range;
@@ -46,21 +46,21 @@ impl Bytes {
         self.durable[dirty.clone()].copy_from_slice(&self.live[dirty]);
     }
 
-    /// Changes synced bytes at rest, as long as they are these.
+    /// Replaces synced bytes at `at` with `new` if they equal `old`.
     pub(super) fn swap(&mut self, at: usize, old: &[u8], new: &[u8]) -> bool {
-        let place = at..at + old.len();
+        let range = at..at + old.len();
         let both = [&mut self.live, &mut self.durable];
-        let mut found = both.map(|bytes| bytes.get_mut(place.clone()));
-        let stands = found.iter().all(|found| found.as_deref() == Some(old));
-        if stands {
+        let mut found = both.map(|bytes| bytes.get_mut(range.clone()));
+        let is_match = found.iter().all(|found| found.as_deref() == Some(old));
+        if is_match {
             for bytes in found.iter_mut().flatten() {
                 bytes.copy_from_slice(new);
             }
         }
-        stands
+        is_match
     }
 
-    /// A sync failed: as Linux does, no later one tries these bytes again.
+    /// Simulates a failed fsync. As on Linux, later syncs do not retry the dirty data.
     pub(super) fn fail(&mut self) {
         self.dirty = 0..0;
     }
@@ -89,7 +89,8 @@ impl NameChange {
         }
     }
 
-    /// Goes where a later change has moved the directory that it is made in; false if that is gone.
+    /// Updates this pending change's paths after a `later` rename of its directory. Returns `false`
+    /// if `later` removed the directory.
     fn follow(&mut self, later: &NameChange) -> bool {
         let paths = match self {
             NameChange::Create(path, _) | NameChange::Remove(path) => vec![path],
@@ -136,7 +137,7 @@ impl NameChange {
     }
 }
 
-/// A path and all that is in it: they stand side by side.
+/// Returns `path` and its descendants, which are adjacent in the sorted map.
 fn below(names: &Names, path: &Path) -> Vec<PathBuf> {
     let from = names
         .range::<Path, _>((Bound::Included(path), Bound::Unbounded))
@@ -150,17 +151,17 @@ fn below(names: &Names, path: &Path) -> Vec<PathBuf> {
 pub(super) struct Inner {
     pub(super) live: Names,
     pub(super) durable: Names,
-    /// Changes of names since, in order.
+    /// Unsynced directory changes, in order.
     pub(super) pending: Vec<NameChange>,
     pub(super) locks: BTreeSet<PathBuf>,
     pub(super) faults: Faults,
     pub(super) boot: u64,
     pub(super) syncs: u64,
-    /// A sync or a write has failed for another reason than room.
+    /// Whether a write or sync has failed with `EIO`.
     pub(super) failed: bool,
-    /// Writes and syncs that were asked for since.
-    pub(super) asked_since: u64,
-    /// Where ids come from; `None` for the machine's randomness.
+    /// Number of writes and syncs attempted after the first `EIO`.
+    pub(super) calls_after_failure: u64,
+    /// The seeded generator for UUIDs; `None` uses system randomness.
     pub(super) ids: Option<Seeded>,
 }
 
@@ -170,9 +171,9 @@ impl Inner {
         self.pending.push(change);
     }
 
-    /// The names in a directory reach the disk. Names that still wait stand in their directory, not at
-    /// its path: they go with it where it is renamed or removed.
-    pub(super) fn sync_names(&mut self, dir: &Path) {
+    /// Makes the entries of `dir` durable. Unsynced changes inside a subdirectory follow its rename
+    /// or removal.
+    pub(super) fn sync_entries(&mut self, dir: &Path) {
         let mut waiting: Vec<NameChange> = Vec::new();
         for change in std::mem::take(&mut self.pending) {
             if change.within(dir) {
@@ -185,13 +186,13 @@ impl Inner {
         self.pending = waiting;
     }
 
-    /// A write or a sync is asked for.
+    /// Counts an attempted write or sync.
     pub(super) fn begin(&mut self) -> io::Result<()> {
-        self.asked_since += u64::from(self.failed);
+        self.calls_after_failure += u64::from(self.failed);
         self.step()
     }
 
-    /// Counts a call that changes something; refuses once the power is off.
+    /// Counts a mutating call, and fails after the simulated power loss.
     pub(super) fn step(&mut self) -> io::Result<()> {
         match &mut self.faults.calls_left {
             Some(0) => Err(io::Error::other("the power is off")),
@@ -204,7 +205,7 @@ impl Inner {
     }
 }
 
-/// What is left of a file: each page that was not synced is new or old.
+/// Returns a file's contents after a power loss: each unsynced page is randomly old or new.
 pub(super) fn survive(bytes: &Bytes, seeded: &mut Seeded) -> Vec<u8> {
     let (live, durable) = (&bytes.live, &bytes.durable);
     if live == durable {

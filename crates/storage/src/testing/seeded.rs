@@ -1,11 +1,11 @@
-//! Choices from a seed.
+//! Deterministic random numbers for tests.
 
-/// Numbers from a seed (SplitMix64).
+/// A seeded pseudo-random number generator (SplitMix64).
 #[derive(Clone, Debug)]
 pub struct Seeded(pub u64);
 
 impl Seeded {
-    /// The next number.
+    /// Returns the next random number.
     pub fn draw(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
@@ -14,7 +14,7 @@ impl Seeded {
         z ^ (z >> 31)
     }
 
-    /// A number below `bound`, which is not zero.
+    /// Returns a random number in `0..bound`. `bound` must be positive.
     pub fn below(&mut self, bound: usize) -> usize {
         usize::try_from(self.draw() % (bound.max(1) as u64)).unwrap_or(0)
     }

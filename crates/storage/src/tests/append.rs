@@ -1,18 +1,18 @@
-//! Appending, and what is remembered of producers.
+//! Tests for appends and idempotent producer state.
 
 use bytes::Bytes;
 use ottla_records::{BatchHeader, TimestampType, check_crc};
 use ottla_types::{MonotonicMs, WallClockMs};
 
 use super::support::{
-    NOW, Rig, batch, batch_at, config, epoch, id, idempotent, idempotent_at, offset,
+    NOW, TestLog, batch, batch_at, config, epoch, id, idempotent, idempotent_at, offset,
 };
 use crate::testing::Faults;
 use crate::{AppendError, LogConfig, SequenceVerdict};
 
 #[test]
-fn the_leader_gives_offsets_and_returns_the_bytes_of_the_file() {
-    let mut rig = Rig::new(config());
+fn leader_assigns_offsets_and_returns_the_stored_bytes() {
+    let mut rig = TestLog::new(config());
     let original = batch("a", 3);
     let address = original.as_ptr();
     let first = rig.log.append_as_leader(original, epoch(4), NOW).unwrap();
@@ -40,7 +40,7 @@ fn log_append_time_is_stamped_by_the_leader() {
         timestamp_type: TimestampType::LogAppendTime,
         ..config()
     };
-    let mut rig = Rig::new(stamped);
+    let mut rig = TestLog::new(stamped);
     let now = WallClockMs(NOW.0 + 77);
     let appended = rig
         .log
@@ -53,8 +53,8 @@ fn log_append_time_is_stamped_by_the_leader() {
 }
 
 #[test]
-fn many_batches_are_one_append_over_several_segments() {
-    let mut rig = Rig::new(config());
+fn one_append_can_span_several_segments() {
+    let mut rig = TestLog::new(config());
     let batches: Vec<_> = (0..60)
         .map(|n| batch(&format!("batch {n}"), 1 + n % 3))
         .collect();
@@ -71,8 +71,8 @@ fn many_batches_are_one_append_over_several_segments() {
 }
 
 #[test]
-fn a_batch_larger_than_a_segment_is_refused() {
-    let mut rig = Rig::new(config());
+fn batch_larger_than_a_segment_is_rejected() {
+    let mut rig = TestLog::new(config());
     let error = rig
         .log
         .append_as_leader(batch("x", 500), epoch(0), NOW)
@@ -91,8 +91,8 @@ fn a_batch_larger_than_a_segment_is_refused() {
 }
 
 #[test]
-fn r9_an_epoch_never_falls() {
-    let mut rig = Rig::new(config());
+fn r9_leader_epoch_never_decreases() {
+    let mut rig = TestLog::new(config());
     rig.log
         .append_as_leader(batch("a", 1), epoch(3), NOW)
         .unwrap();
@@ -104,8 +104,8 @@ fn r9_an_epoch_never_falls() {
 }
 
 #[test]
-fn a_follower_takes_the_leaders_bytes_as_they_are() {
-    let (mut leader, mut follower) = (Rig::new(config()), Rig::new(config()));
+fn follower_stores_the_leaders_bytes_unchanged() {
+    let (mut leader, mut follower) = (TestLog::new(config()), TestLog::new(config()));
     let mut stream = Vec::new();
     for n in 0..40 {
         let appended = leader
@@ -128,34 +128,34 @@ fn a_follower_takes_the_leaders_bytes_as_they_are() {
 }
 
 #[test]
-fn a_follower_refuses_what_does_not_continue_its_log() {
-    let mut leader = Rig::new(config());
+fn follower_rejects_out_of_order_and_corrupt_batches() {
+    let mut leader = TestLog::new(config());
     let a = leader.append("a", 2).bytes;
     let b = leader.append("b", 2).bytes;
-    let mut follower = Rig::new(config());
-    let refused = |follower: &mut Rig, bytes: Bytes| {
+    let mut follower = TestLog::new(config());
+    let rejected = |follower: &mut TestLog, bytes: Bytes| {
         let error = follower.log.append_as_follower(&[bytes], NOW).unwrap_err();
         assert_eq!(follower.log.log_end_offset(), offset(0));
         error
     };
     assert!(matches!(
-        refused(&mut follower, b.clone()),
+        rejected(&mut follower, b.clone()),
         AppendError::OutOfOrder { .. }
     ));
     let mut flipped = a.to_vec();
     flipped[70] ^= 1;
     assert!(matches!(
-        refused(&mut follower, flipped.into()),
+        rejected(&mut follower, flipped.into()),
         AppendError::Corrupt(_)
     ));
     let mut short = a.to_vec();
     short.extend_from_slice(&b[..b.len() - 1]);
     assert!(matches!(
-        refused(&mut follower, short.into()),
+        rejected(&mut follower, short.into()),
         AppendError::Corrupt(_)
     ));
     assert!(matches!(
-        refused(&mut follower, Bytes::new()),
+        rejected(&mut follower, Bytes::new()),
         AppendError::Corrupt(_)
     ));
     follower
@@ -168,10 +168,10 @@ fn a_follower_refuses_what_does_not_continue_its_log() {
 
 #[test]
 fn a_follower_may_start_inside_a_batch() {
-    let mut leader = Rig::new(config());
+    let mut leader = TestLog::new(config());
     leader.append("a", 10);
     let b = leader.append("b", 10);
-    let mut follower = Rig::new(config());
+    let mut follower = TestLog::new(config());
     follower
         .log
         .truncate_fully_and_start_at(offset(15))
@@ -186,19 +186,19 @@ fn a_follower_may_start_inside_a_batch() {
 }
 
 #[test]
-fn s7_a_start_inside_a_batch_that_does_not_fit_changes_nothing() {
-    let mut leader = Rig::new(config());
+fn s7_append_below_the_log_start_rolls_back_on_a_full_disk() {
+    let mut leader = TestLog::new(config());
     leader.append("a", 10);
     let first = leader.append("b", 10).bytes;
     let more: Vec<Bytes> = (0..8)
         .map(|n| leader.append(&format!("{n}"), 9).bytes)
         .collect();
     let mut all = [std::slice::from_ref(&first), &more[..]].concat();
-    // As a leader may put them together.
+    // Put two batches in one buffer, as a leader may.
     let last_two = all.split_off(7).concat();
     all.push(last_two.into());
     for space in 0..2500 {
-        let mut follower = Rig::new(config());
+        let mut follower = TestLog::new(config());
         follower
             .log
             .truncate_fully_and_start_at(offset(15))
@@ -208,9 +208,9 @@ fn s7_a_start_inside_a_batch_that_does_not_fit_changes_nothing() {
             ..Faults::default()
         });
         let before = follower.log.generation();
-        let answer = follower.log.append_as_follower(&all, NOW);
+        let result = follower.log.append_as_follower(&all, NOW);
         follower.files.set_faults(Faults::default());
-        if let Err(error) = answer {
+        if let Err(error) = result {
             assert!(matches!(error, AppendError::NoSpace), "{space}: {error}");
             assert_eq!(follower.log.log_end_offset(), offset(15), "{space}");
             assert_eq!(follower.log.log_start_offset(), offset(15), "{space}");
@@ -238,7 +238,7 @@ fn segments_roll_by_age_and_by_index_size() {
         segment_ms: 1000,
         ..config()
     };
-    let mut rig = Rig::new(by_age);
+    let mut rig = TestLog::new(by_age);
     rig.log
         .append_as_leader(batch_at(NOW.0, "a", 1), epoch(0), NOW)
         .unwrap();
@@ -258,10 +258,10 @@ fn segments_roll_by_age_and_by_index_size() {
         index_interval_bytes: 0,
         ..config()
     };
-    for at_once in [false, true] {
-        let mut rig = Rig::new(small_index.clone());
+    for in_one_call in [false, true] {
+        let mut rig = TestLog::new(small_index.clone());
         let batch = |n: i32| batch_at(NOW.0, &n.to_string(), 1);
-        if at_once {
+        if in_one_call {
             let batches = (0..20).map(batch).collect();
             let appended = rig.log.append_many_as_leader(batches, epoch(0), NOW);
             assert_eq!(appended.unwrap().len(), 20);
@@ -272,12 +272,12 @@ fn segments_roll_by_age_and_by_index_size() {
     }
 }
 
-fn verdict(rig: &Rig, id: i64, epoch: i16, sequence: i32, count: usize) -> SequenceVerdict {
+fn verdict(rig: &TestLog, id: i64, epoch: i16, sequence: i32, count: usize) -> SequenceVerdict {
     let header = BatchHeader::parse(&idempotent(id, epoch, sequence, count)).unwrap();
     rig.log.check_sequence(&header)
 }
 
-fn write(rig: &mut Rig, id: i64, producer_epoch: i16, sequence: i32, count: usize) {
+fn write(rig: &mut TestLog, id: i64, producer_epoch: i16, sequence: i32, count: usize) {
     assert_eq!(
         verdict(rig, id, producer_epoch, sequence, count),
         SequenceVerdict::New
@@ -287,19 +287,19 @@ fn write(rig: &mut Rig, id: i64, producer_epoch: i16, sequence: i32, count: usiz
 }
 
 #[test]
-fn p8_a_retry_is_recognized_and_a_gap_refused() {
-    let mut rig = Rig::new(config());
-    // Unknown producers may begin anywhere.
+fn p8_duplicates_are_detected_and_gaps_rejected() {
+    let mut rig = TestLog::new(config());
+    // An unknown producer may start at any sequence number.
     write(&mut rig, 9, 0, 100, 5);
     for n in 0..7 {
         write(&mut rig, 9, 0, 105 + n * 5, 5);
     }
-    // The last five are known, with their places; the one before is not.
+    // The last five batches are detected as duplicates, with their offsets. Older ones are not.
     for n in 0..5i32 {
-        let (sequence, place) = (115 + n * 5, i64::from(15 + n * 5));
+        let (sequence, base) = (115 + n * 5, i64::from(15 + n * 5));
         let expected = SequenceVerdict::Duplicate {
-            base_offset: offset(place),
-            last_offset: offset(place + 4),
+            base_offset: offset(base),
+            last_offset: offset(base + 4),
             timestamp: NOW.0,
         };
         assert_eq!(verdict(&rig, 9, 0, sequence, 5), expected);
@@ -307,19 +307,19 @@ fn p8_a_retry_is_recognized_and_a_gap_refused() {
     let out_of_order = SequenceVerdict::OutOfOrder { expected: 140 };
     assert_eq!(verdict(&rig, 9, 0, 110, 5), out_of_order);
     assert_eq!(verdict(&rig, 9, 0, 141, 5), out_of_order);
-    // The same first sequence with another last one is no duplicate.
+    // A batch with the same first but a different last sequence number is not a duplicate.
     assert_eq!(verdict(&rig, 9, 0, 135, 4), out_of_order);
 }
 
 #[test]
-fn p50_epochs_of_a_producer_fence() {
-    let mut rig = Rig::new(config());
+fn p50_newer_producer_epoch_fences_older_ones() {
+    let mut rig = TestLog::new(config());
     write(&mut rig, 9, 3, 0, 5);
     assert!(matches!(
         verdict(&rig, 9, 2, 5, 1),
         SequenceVerdict::FencedEpoch { .. }
     ));
-    // Sequences of an older epoch are no duplicates either.
+    // A batch from an older producer epoch is fenced even if its sequence numbers match.
     assert!(matches!(
         verdict(&rig, 9, 2, 0, 5),
         SequenceVerdict::FencedEpoch { .. }
@@ -337,9 +337,9 @@ fn p50_epochs_of_a_producer_fence() {
 
 #[test]
 fn sequences_wrap_after_the_largest() {
-    let mut rig = Rig::new(config());
+    let mut rig = TestLog::new(config());
     write(&mut rig, 9, 0, i32::MAX - 2, 2);
-    // MAX, 0, 1.
+    // This batch has the sequence numbers MAX, 0 and 1.
     write(&mut rig, 9, 0, i32::MAX, 3);
     assert!(matches!(
         verdict(&rig, 9, 0, i32::MAX, 3),
@@ -358,34 +358,37 @@ fn x17_producers_are_bounded_and_expire() {
         producer_ids_max: 100,
         ..config()
     };
-    let mut rig = Rig::new(bounded);
+    let mut rig = TestLog::new(bounded);
     for id in 0..1000 {
         write(&mut rig, id, 0, 0, 1);
         assert!(rig.log.producer_count() <= 100);
     }
-    // The newest are kept.
+    // The most recently active producers are kept.
     assert!(matches!(
         verdict(&rig, 999, 0, 0, 1),
         SequenceVerdict::Duplicate { .. }
     ));
     let day = 24 * 60 * 60 * 1000;
-    let found_silent = 5_000;
-    rig.log.expire_producers(MonotonicMs(found_silent));
-    rig.log.expire_producers(MonotonicMs(found_silent + day));
+    let idle_since = 5_000;
+    rig.log.expire_producers(MonotonicMs(idle_since));
+    rig.log.expire_producers(MonotonicMs(idle_since + day));
     assert!(rig.log.producer_count() > 0);
     write(&mut rig, 5000, 0, 0, 1);
-    rig.log
-        .expire_producers(MonotonicMs(found_silent + day + 1));
-    assert_eq!(rig.log.producer_count(), 1, "the one that wrote meanwhile");
+    rig.log.expire_producers(MonotonicMs(idle_since + day + 1));
+    assert_eq!(
+        rig.log.producer_count(),
+        1,
+        "only the active producer remains"
+    );
     assert_eq!(rig.log.id(), id());
 }
 
 #[test]
-fn p8_p50_a_producer_is_remembered_whatever_its_timestamps_say() {
+fn p8_p50_producer_expiration_ignores_record_timestamps() {
     let day_ms = 24 * 60 * 60 * 1000;
     for timestamp in [-1, 0, NOW.0 - 2 * day_ms, NOW.0 + 2 * day_ms] {
         for restart in [false, true] {
-            let mut rig = Rig::new(config());
+            let mut rig = TestLog::new(config());
             for n in 0..6 {
                 let batch = idempotent_at(timestamp, 9, 0, n * 2, 2);
                 rig.log.append_as_leader(batch, epoch(0), NOW).unwrap();

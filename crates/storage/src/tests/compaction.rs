@@ -1,11 +1,11 @@
-//! Compaction: helpers for the tests of one log, of faults, and of replicas.
+//! Helpers for the compaction tests.
 
 use std::collections::BTreeMap;
 
 use ottla_records::{BatchBuilder, BatchHeader, Codec, decode_records};
 use ottla_types::WallClockMs;
 
-use super::support::{NOW, Rig, config, epoch};
+use super::support::{NOW, TestLog, config, epoch};
 use crate::{
     CleanError, CleanLimits, CleanPass, CleanStats, CleanStep, CompactionConfig, LogConfig,
 };
@@ -20,7 +20,7 @@ const LIMITS: CleanLimits = CleanLimits {
     io_buffer_bytes: 300,
     free_bytes_min: 0,
 };
-/// Everything is cleaned as soon as it is a millisecond old.
+/// A configuration that compacts records as soon as they are a millisecond old.
 const EAGER: CompactionConfig = CompactionConfig {
     min_dirty_ratio: 0.0,
     min_lag_ms: 0,
@@ -28,8 +28,8 @@ const EAGER: CompactionConfig = CompactionConfig {
     delete_retention_ms: RETENTION_MS.unsigned_abs(),
 };
 
-fn compacted(compaction: CompactionConfig) -> Rig {
-    Rig::new(LogConfig {
+fn compacted(compaction: CompactionConfig) -> TestLog {
+    TestLog::new(LogConfig {
         cleanup_delete: false,
         compaction: Some(compaction),
         ..config()
@@ -40,7 +40,7 @@ fn after(ms: i64) -> WallClockMs {
     WallClockMs(NOW.0 + ms)
 }
 
-impl Rig {
+impl TestLog {
     /// Appends one batch of `key=value` records; `key` alone is a tombstone, and `?` the null key.
     fn put_with(&mut self, mut builder: BatchBuilder, records: &str) {
         for record in records.split(' ') {
@@ -62,7 +62,8 @@ impl Rig {
         self.put_with(BatchBuilder::new(NOW.0), records);
     }
 
-    /// Several segments of overwritten and deleted keys, in all codecs and several leader epochs.
+    /// Appends several segments of overwritten and deleted keys, in all codecs and several leader
+    /// epochs.
     fn put_many(&mut self, batches: std::ops::Range<i32>) {
         let codecs = [
             Codec::None,
@@ -112,7 +113,7 @@ impl Rig {
             .collect()
     }
 
-    /// Every record as `offset:key=value`.
+    /// Returns every record as `offset:key=value`.
     fn records(&self) -> Vec<String> {
         let text = |bytes: bytes::Bytes| String::from_utf8(bytes.to_vec()).unwrap();
         let records = self
@@ -132,7 +133,7 @@ impl Rig {
             .collect()
     }
 
-    /// What a consumer of the whole log ends up with: the latest record of each live key.
+    /// Returns the latest record of each live key, as a consumer of the whole log would see it.
     fn table(&self) -> BTreeMap<String, String> {
         let key = |record: &str| record.split([':', '=']).nth(1).unwrap().to_owned();
         let mut table = BTreeMap::new();

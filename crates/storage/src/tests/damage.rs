@@ -1,16 +1,17 @@
-//! Starting again with less than there was: what is damage, and what a lost tail.
+//! Tests that corruption is detected and distinguished from the loss of an unsynced tail.
 
-use super::support::{NOW, Rig, config, fill, offset, segment_path};
+use super::support::{NOW, TestLog, config, fill, offset, segment_path};
 use crate::testing::{FailedReads, Faults};
 use crate::{LogConfig, PartitionMarks, ReadError};
 
 #[test]
-fn s2_damage_below_the_durable_mark_is_reported_and_kept_aside() {
-    let mut rig = Rig::new(config());
+fn s2_corruption_of_durable_data_is_reported_and_quarantined() {
+    let mut rig = TestLog::new(config());
     let all = fill(&mut rig, 50);
     rig.flush();
     let bad = segment_path(&rig.partition_dir(), 0, "log");
-    // Mode `ack`: what the high watermark covered had been flushed, whatever the recovery point.
+    // With fsync before acknowledgement, data below the high watermark is durable even above the
+    // recovery point.
     let mut marks = rig.marks(offset(100));
     marks.recovery_point = offset(0);
     rig.dir.write_checkpoints(&[marks]).unwrap();
@@ -20,15 +21,15 @@ fn s2_damage_below_the_durable_mark_is_reported_and_kept_aside() {
     let rig = rig.kill();
     assert!(rig.recovery.damaged_below_durable);
     assert_eq!(rig.contents(), all[..1], "never served");
-    let aside: Vec<_> = rig.files.paths(&rig.partition_dir());
-    let aside: Vec<_> = aside
+    let quarantined: Vec<_> = rig.files.paths(&rig.partition_dir());
+    let quarantined: Vec<_> = quarantined
         .iter()
         .filter(|p| p.to_string_lossy().ends_with(".damaged"))
         .collect();
-    assert!(aside.len() > 3, "{aside:?}");
-    let kept = rig.files.content(aside[0]).unwrap();
+    assert!(quarantined.len() > 3, "{quarantined:?}");
+    let kept = rig.files.content(quarantined[0]).unwrap();
     assert_eq!(kept.len(), size - all[0].len());
-    // A crash before the controller knows must not hide it.
+    // The damage must still be reported after a crash before the controller is notified.
     let mut rig = rig.kill();
     assert!(rig.recovery.damaged_below_durable);
     rig.log.forget_damage(true).unwrap();
@@ -38,9 +39,9 @@ fn s2_damage_below_the_durable_mark_is_reported_and_kept_aside() {
 }
 
 #[test]
-fn p28_damage_that_only_a_walk_finds_is_cut_and_reported_too() {
+fn p28_corruption_found_during_replay_is_truncated_and_reported() {
     for clean in [true, false] {
-        let mut rig = Rig::new(config());
+        let mut rig = TestLog::new(config());
         let all = fill(&mut rig, 50);
         rig.flush();
         rig.checkpoint();
@@ -52,7 +53,8 @@ fn p28_damage_that_only_a_walk_finds_is_cut_and_reported_too() {
             let config = rig.log.config().clone();
             (rig.files.after_kill(), config)
         };
-        // The head of a batch far below the recovery point, and nothing to spare the walk.
+        // Corrupt a batch header far below the recovery point, and delete the snapshots to force a
+        // full replay.
         let bad = segment_path(&dir, 0, "log");
         files.corrupt(&bad, |bytes| bytes[all[0].len() + 16] ^= 0xff);
         for path in files.paths(&dir) {
@@ -61,18 +63,18 @@ fn p28_damage_that_only_a_walk_finds_is_cut_and_reported_too() {
                 files.lose(&path);
             }
         }
-        let mut rig = Rig::open(files, settings);
+        let mut rig = TestLog::open(files, settings);
         assert!(rig.recovery.damaged_below_durable, "clean {clean}");
         assert_eq!(rig.contents(), all[..1], "clean {clean}");
-        // It fills up again from the leader.
+        // The truncated log accepts batches from the leader again.
         rig.log.append_as_follower(&all[1..2], NOW).unwrap();
         assert_eq!(rig.contents(), all[..2]);
     }
 }
 
 #[test]
-fn s2_a_log_that_is_shorter_than_what_was_committed_is_damaged() {
-    let mut rig = Rig::new(LogConfig {
+fn s2_log_ending_below_the_high_watermark_is_damaged() {
+    let mut rig = TestLog::new(LogConfig {
         segment_bytes: 100_000,
         ..config()
     });
@@ -88,13 +90,13 @@ fn s2_a_log_that_is_shorter_than_what_was_committed_is_damaged() {
 }
 
 #[test]
-fn p13_in_mode_page_a_lost_tail_is_no_damage() {
+fn p13_lost_tail_is_not_damage_in_page_mode() {
     for seed in 0..50 {
         let page = LogConfig {
             flush_messages: u64::MAX,
             ..config()
         };
-        let mut rig = Rig::new(page);
+        let mut rig = TestLog::new(page);
         let all = fill(&mut rig, 40);
         // The high watermark was checkpointed without a flush.
         rig.dir.write_checkpoints(&[rig.marks(offset(80))]).unwrap();
@@ -110,28 +112,29 @@ fn p13_in_mode_page_a_lost_tail_is_no_damage() {
     }
 }
 
-/// At a start the topic's settings are not known yet: every log is opened as if in mode `ack`.
-fn power_cut_before_metadata(rig: Rig, seed: u64) -> Rig {
-    Rig::open(rig.files.after_power_cut(seed), config())
+/// Simulates a power loss and reopens the log with the default flush mode, as a broker does before
+/// it has topic configurations.
+fn power_cut_before_metadata(rig: TestLog, seed: u64) -> TestLog {
+    TestLog::open(rig.files.after_power_cut(seed), config())
 }
 
 #[test]
-fn p13_the_mode_is_known_before_the_settings_are() {
+fn p13_flush_mode_is_known_before_topic_configs() {
     let page = LogConfig {
         flush_messages: u64::MAX,
         ..config()
     };
     for seed in 0..50 {
-        // Once in mode `page` from the beginning, once switched.
+        // Cover a log created in flush mode `page` and one switched to it later.
         for begin in [page.clone(), config()] {
-            let mut rig = Rig::new(begin);
+            let mut rig = TestLog::new(begin);
             rig.checkpoint();
             rig.log.set_config(page.clone());
             fill(&mut rig, 40);
             rig.dir.write_checkpoints(&[rig.marks(offset(80))]).unwrap();
             let rig = power_cut_before_metadata(rig, seed);
             assert!(!rig.recovery.damaged_below_durable, "seed {seed}");
-            // Nor does it count before the settings are known again.
+            // A second restart without topic configurations must not report damage either.
             let rig = power_cut_before_metadata(rig, seed);
             assert!(!rig.recovery.damaged_below_durable, "seed {seed}");
         }
@@ -139,13 +142,13 @@ fn p13_the_mode_is_known_before_the_settings_are() {
 }
 
 #[test]
-fn s2_a_log_switched_back_to_mode_ack_is_held_to_its_high_watermark() {
+fn s2_high_watermark_is_durable_after_switching_back_to_ack_mode() {
     let page = LogConfig {
         flush_messages: u64::MAX,
         segment_bytes: 100_000,
         ..config()
     };
-    let mut rig = Rig::new(page);
+    let mut rig = TestLog::new(page);
     let all = fill(&mut rig, 40);
     rig.dir.write_checkpoints(&[rig.marks(offset(80))]).unwrap();
     rig.log.set_config(config());
@@ -161,8 +164,8 @@ fn s2_a_log_switched_back_to_mode_ack_is_held_to_its_high_watermark() {
 }
 
 #[test]
-fn s2_in_mode_page_too_what_was_flushed_must_be_there() {
-    let mut rig = Rig::new(LogConfig {
+fn s2_losing_flushed_data_is_damage_in_page_mode() {
+    let mut rig = TestLog::new(LogConfig {
         flush_messages: u64::MAX,
         segment_bytes: 100_000,
         ..config()
@@ -176,8 +179,8 @@ fn s2_in_mode_page_too_what_was_flushed_must_be_there() {
     assert!(rig.kill().recovery.damaged_below_durable);
 }
 
-/// Gives the batch at `position` of a segment another last offset delta, and the right CRC.
-fn lie_about_the_last_offset(bytes: &mut [u8], position: usize, size: usize, delta: i32) {
+/// Overwrites the last offset delta of the batch at `position` and recomputes its CRC.
+fn set_last_offset_delta(bytes: &mut [u8], position: usize, size: usize, delta: i32) {
     let batch = &mut bytes[position..position + size];
     batch[23..27].copy_from_slice(&delta.to_be_bytes());
     let crc = crc32c::crc32c(&batch[21..]);
@@ -185,13 +188,13 @@ fn lie_about_the_last_offset(bytes: &mut [u8], position: usize, size: usize, del
 }
 
 #[test]
-fn p28_a_batch_that_reaches_past_its_segment_is_damage_and_no_endless_read() {
-    let mut rig = Rig::new(config());
+fn p28_batch_extending_past_its_segment_is_corrupt() {
+    let mut rig = TestLog::new(config());
     let all = fill(&mut rig, 50);
     rig.flush();
     let path = segment_path(&rig.partition_dir(), 0, "log");
     rig.files.corrupt(&path, |bytes| {
-        lie_about_the_last_offset(bytes, all[0].len(), all[1].len(), 65_536);
+        set_last_offset_delta(bytes, all[0].len(), all[1].len(), 65_536);
     });
     let end = rig.log.log_end_offset();
     let reader = rig.log.reader();
@@ -207,13 +210,13 @@ fn p28_a_batch_that_reaches_past_its_segment_is_damage_and_no_endless_read() {
 }
 
 #[test]
-fn p28_offsets_that_fall_within_a_segment_are_damage() {
-    let mut rig = Rig::new(config());
+fn p28_decreasing_offsets_in_a_segment_are_corrupt() {
+    let mut rig = TestLog::new(config());
     let all = fill(&mut rig, 50);
     rig.flush();
     let path = segment_path(&rig.partition_dir(), 0, "log");
     let third = all[0].len() + all[1].len();
-    // The base offset lies before what the CRC covers.
+    // The CRC does not cover the base offset.
     rig.files
         .corrupt(&path, |bytes| bytes[third..third + 8].fill(0));
     let reader = rig.log.reader();
@@ -228,26 +231,26 @@ fn p28_offsets_that_fall_within_a_segment_are_damage() {
     );
 }
 
-/// Flips a bit in the records of a batch that stands at `position` of a segment.
-pub(super) fn flip(rig: &Rig, base: i64, position: usize) {
+/// Flips a bit in the records of the batch at `position` of a segment.
+pub(super) fn flip(rig: &TestLog, base: i64, position: usize) {
     let path = segment_path(&rig.partition_dir(), base, "log");
     rig.files
         .corrupt(&path, |bytes| bytes[position + 80] ^= 0x10);
 }
 
-/// Scrubs the whole log in small pieces, and says how much was read.
-pub(super) fn scrub(rig: &Rig) -> usize {
+/// Scrubs the whole log in small chunks and returns the number of bytes read.
+pub(super) fn scrub(rig: &TestLog) -> usize {
     let mut scrub = rig.log.reader().scrub(rig.log.flushed_offset());
     let (mut buffer, mut read) = (vec![0; 333], 0);
-    while let Some(some) = scrub.step(&mut buffer).unwrap() {
-        read += some;
+    while let Some(count) = scrub.step(&mut buffer).unwrap() {
+        read += count;
     }
     read
 }
 
 #[test]
-fn p28_a_scrub_tells_what_it_found_of_a_log_that_was_healed_before_its_end() {
-    let mut rig = Rig::new(config());
+fn p28_scrub_reports_corruption_that_was_repaired_meanwhile() {
+    let mut rig = TestLog::new(config());
     fill(&mut rig, 50);
     rig.flush();
     let bad = rig.log.reader().segment_bases()[1];
@@ -264,8 +267,8 @@ fn p28_a_scrub_tells_what_it_found_of_a_log_that_was_healed_before_its_end() {
 }
 
 #[test]
-fn p28_a_scrub_reads_all_that_is_flushed_and_finds_what_nobody_asked_for() {
-    let mut rig = Rig::new(config());
+fn p28_scrub_reads_all_flushed_data_and_finds_corruption() {
+    let mut rig = TestLog::new(config());
     let all = fill(&mut rig, 50);
     rig.flush();
     let flushed = usize::try_from(rig.log.size_bytes()).unwrap();
@@ -278,7 +281,7 @@ fn p28_a_scrub_reads_all_that_is_flushed_and_finds_what_nobody_asked_for() {
     assert!(scrub(&rig) < flushed);
     let damage = rig.log.damage().unwrap();
     assert_eq!((damage.segment, damage.offset), (offset(bad), offset(bad)));
-    // What is sound is served up to there, and behind; the damaged batch is not.
+    // The batches before and after the corrupt batch are still served.
     let (reader, end) = (rig.log.reader(), rig.log.log_end_offset());
     let before = usize::try_from(bad / 2).unwrap();
     let mut served = Vec::new();
@@ -288,13 +291,13 @@ fn p28_a_scrub_reads_all_that_is_flushed_and_finds_what_nobody_asked_for() {
         at = next;
     }
     assert_eq!((at, served), (offset(bad), all[..before].concat()));
-    let behind = reader.read(offset(bad + 2), end, 1, true).unwrap();
-    assert_eq!(behind.0, all[before + 1]);
+    let after = reader.read(offset(bad + 2), end, 1, true).unwrap();
+    assert_eq!(after.0, all[before + 1]);
 }
 
 #[test]
-fn p28_a_slice_from_the_disk_ends_before_what_is_damaged() {
-    let mut rig = Rig::new(LogConfig {
+fn p28_verified_slice_ends_before_a_corrupt_batch() {
+    let mut rig = TestLog::new(LogConfig {
         segment_bytes: 100_000,
         ..config()
     });
@@ -303,9 +306,9 @@ fn p28_a_slice_from_the_disk_ends_before_what_is_damaged() {
     let whole = reader.locate(offset(0), end, 100_000, true).unwrap();
     assert_eq!(reader.checked(&whole).unwrap().len, whole.len);
     flip(&rig, 0, all[..4].concat().len());
-    let sound = reader.checked(&whole).unwrap();
-    assert_eq!(sound.read().unwrap(), all[..4].concat());
-    assert_eq!(sound.next_offset, offset(8));
+    let valid = reader.checked(&whole).unwrap();
+    assert_eq!(valid.read().unwrap(), all[..4].concat());
+    assert_eq!(valid.next_offset, offset(8));
     assert_eq!(rig.log.damage().unwrap().offset, offset(8));
     let bad = reader.locate(offset(8), end, 100_000, true).unwrap();
     assert!(matches!(
@@ -315,9 +318,9 @@ fn p28_a_slice_from_the_disk_ends_before_what_is_damaged() {
 }
 
 #[test]
-fn s2_a_damaged_log_is_made_anew_from_there_on_and_keeps_the_rest_aside() {
+fn s2_damaged_log_is_quarantined_and_refilled() {
     for in_segment in [0, 2, 99] {
-        let mut rig = Rig::new(config());
+        let mut rig = TestLog::new(config());
         let all = fill(&mut rig, 50);
         rig.flush();
         rig.checkpoint();
@@ -327,11 +330,11 @@ fn s2_a_damaged_log_is_made_anew_from_there_on_and_keeps_the_rest_aside() {
         flip(&rig, bad, 0);
         scrub(&rig);
         rig.log.set_damage_aside().unwrap();
-        assert_eq!(rig.log.damage(), None, "another log stands there");
+        assert_eq!(rig.log.damage(), None, "the corrupt segment is gone");
         assert_eq!(rig.log.log_end_offset(), offset(bad));
         assert_eq!(rig.log.flushed_offset(), offset(bad));
         assert_eq!(rig.contents(), all[..before]);
-        // A crash now must not make it look like a log that is merely short.
+        // After a crash, the log must still count as damaged rather than merely short.
         let mut rig = rig.kill();
         assert!(rig.recovery.damaged_below_durable);
         for batch in &all[before..] {
@@ -341,8 +344,8 @@ fn s2_a_damaged_log_is_made_anew_from_there_on_and_keeps_the_rest_aside() {
         }
         rig.flush();
         assert_eq!(rig.contents(), all);
-        let anew = rig.log.derived_anew().0;
-        assert_eq!(rig.log.epochs(), &anew, "R-9");
+        let rebuilt = rig.log.rebuild_derived_state().0;
+        assert_eq!(rig.log.epochs(), &rebuilt, "R-9");
         rig.log.forget_damage(true).unwrap();
         rig.checkpoint();
         let rig = rig.kill();
@@ -352,8 +355,8 @@ fn s2_a_damaged_log_is_made_anew_from_there_on_and_keeps_the_rest_aside() {
 }
 
 #[test]
-fn p28_damage_is_known_until_it_is_cut_off() {
-    let mut rig = Rig::new(config());
+fn p28_damage_is_reported_until_it_is_truncated() {
+    let mut rig = TestLog::new(config());
     fill(&mut rig, 50);
     rig.flush();
     let bad = rig.log.reader().segment_bases()[1];
@@ -366,8 +369,8 @@ fn p28_damage_is_known_until_it_is_cut_off() {
 }
 
 #[test]
-fn s2_where_nobody_else_has_the_records_they_stay_on_the_disk() {
-    let mut rig = Rig::new(config());
+fn s2_unreplicated_quarantined_records_stay_on_disk() {
+    let mut rig = TestLog::new(config());
     fill(&mut rig, 50);
     rig.flush();
     flip(&rig, 0, 0);
@@ -381,8 +384,8 @@ fn s2_where_nobody_else_has_the_records_they_stay_on_the_disk() {
     assert!(rig.files.content(&path).is_some());
 }
 
-/// The disk has lost the segment that begins there.
-fn lose_segment(rig: &Rig, base: i64, errno: i32) {
+/// Makes reads of the segment at offset `base` fail with `errno`.
+fn lose_segment(rig: &TestLog, base: i64, errno: i32) {
     let path = segment_path(&rig.partition_dir(), base, "log");
     rig.files.set_faults(Faults {
         fail_reads: Some(FailedReads { path, errno }),
@@ -391,11 +394,11 @@ fn lose_segment(rig: &Rig, base: i64, errno: i32) {
 }
 
 #[test]
-fn p28_a_bad_sector_costs_one_replica_and_not_the_directory() {
-    // `EIO` through the page cache, `ENODATA` past it.
+fn p28_bad_sector_affects_one_replica_and_not_the_directory() {
+    // A bad sector yields `EIO` for buffered reads and `ENODATA` for direct reads.
     for errno in [5, 61] {
         for scrubbed in [true, false] {
-            let mut rig = Rig::new(config());
+            let mut rig = TestLog::new(config());
             let all = fill(&mut rig, 50);
             rig.flush();
             let (reader, end) = (rig.log.reader(), rig.log.log_end_offset());
@@ -408,22 +411,22 @@ fn p28_a_bad_sector_costs_one_replica_and_not_the_directory() {
                 assert!(matches!(read, Err(ReadError::Corrupt { .. })), "{read:?}");
             }
             assert_eq!(rig.log.damage().unwrap().segment, offset(bad));
-            // Before and behind it all is served.
-            let sound = usize::try_from(bad / 2).unwrap();
+            // The segments before and after the unreadable one are still served.
+            let valid = usize::try_from(bad / 2).unwrap();
             let before = reader.read(offset(bad - 2), end, 10_000, true).unwrap();
-            assert_eq!(before, (all[sound - 1].clone(), offset(bad)));
-            let behind = reader.read(offset(98), end, 10_000, true).unwrap();
-            assert_eq!(behind.0, all[49]);
+            assert_eq!(before, (all[valid - 1].clone(), offset(bad)));
+            let after = reader.read(offset(98), end, 10_000, true).unwrap();
+            assert_eq!(after.0, all[49]);
             rig.log.set_damage_aside().unwrap();
             assert!(!rig.dir.failed());
-            assert_eq!(rig.contents(), all[..sound]);
+            assert_eq!(rig.contents(), all[..valid]);
         }
     }
 }
 
 #[test]
-fn p28_a_start_that_meets_a_bad_sector_keeps_the_other_logs() {
-    let mut rig = Rig::new(config());
+fn p28_bad_sector_at_startup_leaves_the_directory_online() {
+    let mut rig = TestLog::new(config());
     let all = fill(&mut rig, 50);
     rig.flush();
     let marks = PartitionMarks {
@@ -438,15 +441,15 @@ fn p28_a_start_that_meets_a_bad_sector_keeps_the_other_logs() {
         fail_reads: Some(FailedReads { path, errno: 5 }),
         ..Faults::default()
     });
-    let rig = Rig::open(files, config());
+    let rig = TestLog::open(files, config());
     assert!(rig.recovery.damaged_below_durable && !rig.dir.failed());
     assert_eq!(rig.contents(), all[..usize::try_from(bad / 2).unwrap()]);
 }
 
 #[test]
-fn s2_a_crash_while_damage_is_set_aside_loses_no_segment() {
+fn s2_crash_during_quarantine_loses_no_segment() {
     for calls in 0..40 {
-        let mut rig = Rig::new(config());
+        let mut rig = TestLog::new(config());
         fill(&mut rig, 50);
         rig.flush();
         rig.checkpoint();
@@ -471,8 +474,8 @@ fn s2_a_crash_while_damage_is_set_aside_loses_no_segment() {
 }
 
 #[test]
-fn s2_what_one_damage_left_outlives_the_next() {
-    let mut rig = Rig::new(config());
+fn s2_second_quarantine_keeps_the_files_of_the_first() {
+    let mut rig = TestLog::new(config());
     let all = fill(&mut rig, 50);
     rig.flush();
     let segment = segment_path(&rig.partition_dir(), 0, "log");
@@ -482,13 +485,13 @@ fn s2_what_one_damage_left_outlives_the_next() {
         scrub(&rig);
         kept.push(rig.files.content(&segment));
         rig.log.set_damage_aside().unwrap();
-        // Damaged again before it is whole.
+        // Partly refill the log, so that the next round corrupts it again during the repair.
         rig.log.append_as_follower(&all[..1], NOW).unwrap();
         rig.flush();
     }
-    let aside = ["00000000000000000000.log", "00000000000000000000.1.log"];
+    let quarantined = ["00000000000000000000.log", "00000000000000000000.1.log"];
     let found = |end: &str| {
-        let paths = aside.map(|name| segment.with_file_name(format!("{name}{end}")));
+        let paths = quarantined.map(|name| segment.with_file_name(format!("{name}{end}")));
         paths.map(|path| rig.files.content(&path)).to_vec()
     };
     assert_eq!(found(".damaged"), kept);

@@ -1,11 +1,11 @@
-//! Whose a directory is, and how it was left.
+//! Tests for log directory identity, shutdown markers, checkpoints and partition deletion.
 
 use std::sync::Arc;
 
 use ottla_types::{BrokerEpoch, BrokerId, PartitionId, PartitionIndex, TopicId};
 use uuid::Uuid;
 
-use super::support::{NOW, Rig, TOPIC, config, fill, id, offset, read_all, root, segment_path};
+use super::support::{NOW, TOPIC, TestLog, config, fill, id, offset, read_all, root, segment_path};
 use crate::Disposal::Delete;
 use crate::files::{Access, Files};
 use crate::testing::{Faults, MemFiles};
@@ -60,7 +60,7 @@ fn s10_a_damaged_meta_file_stops_the_start() {
 }
 
 #[test]
-fn s5_the_clean_marker_is_read_once_and_gone_before_anything_is_written() {
+fn s5_clean_shutdown_marker_is_removed_before_any_write() {
     for seed in 0..20 {
         let files = MemFiles::new();
         let (dir, _) = open(&files).unwrap();
@@ -76,29 +76,29 @@ fn s5_the_clean_marker_is_read_once_and_gone_before_anything_is_written() {
 }
 
 #[test]
-fn s5_no_marker_is_written_over_a_log_that_did_not_end_cleanly() {
-    let refused = |dir: &LogDir| {
+fn s5_unclosed_log_prevents_the_clean_shutdown_marker() {
+    let rejected = |dir: &LogDir| {
         let marked = dir.mark_clean_shutdown(BrokerEpoch::new(1));
         matches!(marked, Err(LogDirError::NotClosed { partition, .. }) if partition == id().partition)
     };
-    // Left open, or dropped.
-    let mut rig = Rig::new(config());
+    // A log that is still open, or was dropped without closing, prevents a clean shutdown.
+    let mut rig = TestLog::new(config());
     rig.append("a", 1);
-    assert!(refused(&rig.dir));
+    assert!(rejected(&rig.dir));
     drop(rig.log);
-    assert!(refused(&rig.dir));
-    // Of an unclean life, and not even looked at in this one.
+    assert!(rejected(&rig.dir));
+    // A log that was never opened after a crash prevents a clean shutdown.
     let files = rig.files.after_kill();
     let (dir, _) = open(&files).unwrap();
-    assert!(refused(&dir));
-    // Tried to open in vain.
+    assert!(rejected(&dir));
+    // A log that failed to open prevents a clean shutdown.
     let segment = root().join("orders-0").join("00000000000000000000.log");
     let bytes = files.content(&segment).unwrap();
     files.lose(&segment);
     files.create_dir(&segment).unwrap();
     assert!(dir.open_log(TOPIC, id(), config(), NOW).is_err());
-    assert!(refused(&dir));
-    // Opened and closed.
+    assert!(rejected(&dir));
+    // A log that was recovered and closed allows a clean shutdown.
     files.remove_dir_all(&segment).unwrap();
     let file = files.open(&segment, Access::Create).unwrap();
     crate::files::write_bytes_at(&*file, &bytes, 0).unwrap();
@@ -107,19 +107,19 @@ fn s5_no_marker_is_written_over_a_log_that_did_not_end_cleanly() {
     log.close().unwrap();
     dir.mark_clean_shutdown(BrokerEpoch::new(1)).unwrap();
     drop(dir);
-    // Of a clean life, and not looked at in this one.
+    // A log that was clean at startup and never opened allows a clean shutdown.
     let (dir, opened) = open(&files).unwrap();
     assert!(opened.clean_shutdown);
     dir.mark_clean_shutdown(BrokerEpoch::new(1)).unwrap();
-    // Deleted: there is nothing to speak for.
+    // A deleted log does not prevent a clean shutdown.
     let (log, _) = dir.open_log(TOPIC, id(), config(), NOW).unwrap();
-    assert!(refused(&dir));
+    assert!(rejected(&dir));
     dir.delete_log(log).unwrap();
     dir.mark_clean_shutdown(BrokerEpoch::new(1)).unwrap();
 }
 
 #[test]
-fn b68_what_is_left_of_a_log_that_never_opened_goes_and_no_successor_with_it() {
+fn b68_deleting_a_half_created_log_spares_its_successor() {
     let other = |n| PartitionId {
         topic_id: TopicId::new(Uuid::from_u128(n)).unwrap(),
         ..id()
@@ -129,25 +129,31 @@ fn b68_what_is_left_of_a_log_that_never_opened_goes_and_no_successor_with_it() {
     let (log, _) = dir.open_log(TOPIC, id(), config(), NOW).unwrap();
     let segment = segment_path(log.path(), 0, "log");
     drop((log, dir));
-    // As if the creation had come as far as the topic id.
+    // Simulate a partition creation that failed after writing the topic id.
     files.lose(&segment);
     files.create_dir(&segment).unwrap();
     let (dir, _) = open(&files).unwrap();
     assert!(dir.open_log(TOPIC, id(), config(), NOW).is_err());
-    let refused = dir.open_log(TOPIC, other(8), config(), NOW);
-    assert!(matches!(refused, Err(LogError::TopicIdMismatch { .. })));
+    let rejected = dir.open_log(TOPIC, other(8), config(), NOW);
+    assert!(matches!(rejected, Err(LogError::TopicIdMismatch { .. })));
     assert!(dir.dispose(TOPIC, other(8), Delete).unwrap());
     let owner = segment.with_file_name(crate::names::PARTITION_METADATA);
-    assert!(files.content(&owner).is_some(), "not its own");
+    assert!(
+        files.content(&owner).is_some(),
+        "another topic id must not delete it"
+    );
     assert!(dir.dispose(TOPIC, id(), Delete).unwrap());
     let (log, _) = dir.open_log(TOPIC, other(8), config(), NOW).unwrap();
     assert!(dir.dispose(TOPIC, id(), Delete).unwrap(), "nothing is left");
-    assert!(files.content(&segment).is_some(), "the successor's stays");
+    assert!(
+        files.content(&segment).is_some(),
+        "the new log must survive"
+    );
     dir.delete_log(log).unwrap();
 }
 
 #[test]
-fn r14_a_new_boot_is_told_until_the_controller_knows() {
+fn r14_reboot_is_reported_until_confirmed() {
     let files = MemFiles::new();
     drop(open(&files).unwrap());
     let (_, opened) = open(&files.after_kill()).unwrap();
@@ -159,7 +165,7 @@ fn r14_a_new_boot_is_told_until_the_controller_knows() {
     let (dir, opened) = open(&files).unwrap();
     assert!(
         opened.boot_id_changed,
-        "the first start may have died before it could tell"
+        "the first start may have crashed before registering"
     );
     dir.confirm_boot().unwrap();
     drop(dir);
@@ -168,7 +174,7 @@ fn r14_a_new_boot_is_told_until_the_controller_knows() {
 
 #[test]
 fn r18_a_directory_of_another_topic_id_is_not_opened() {
-    let mut rig = Rig::new(config());
+    let mut rig = TestLog::new(config());
     rig.append("a", 1);
     let other = PartitionId {
         topic_id: TopicId::new(Uuid::from_u128(8)).unwrap(),
@@ -188,7 +194,7 @@ fn r18_a_directory_of_another_topic_id_is_not_opened() {
         LogError::TopicIdMismatch { found: None, .. }
     ));
 
-    // Where nothing counts on them they make room, and are kept.
+    // Records without a topic id are kept as a stray, which frees the name for a new log.
     dir.set_stray_aside(TOPIC, id()).unwrap();
     let (log, _) = dir.open_log(TOPIC, id(), config(), NOW).unwrap();
     assert_eq!(log.log_end_offset(), offset(0));
@@ -211,8 +217,8 @@ fn x14_topic_names_are_checked_before_a_path_is_built() {
 }
 
 #[test]
-fn partitions_are_listed_and_odd_directories_left_alone() {
-    let mut rig = Rig::new(config());
+fn listing_partitions_ignores_other_directories() {
+    let mut rig = TestLog::new(config());
     rig.append("a", 1);
     for name in [
         "no-partition-x",
@@ -231,20 +237,21 @@ fn partitions_are_listed_and_odd_directories_left_alone() {
 
 #[test]
 fn p11_a_partition_that_cannot_be_read_leaves_the_others_in_service() {
-    let mut rig = Rig::new(config());
+    let mut rig = TestLog::new(config());
     rig.append("a", 1);
     let unreadable = root().join("x-0").join("partition.metadata");
     rig.files.create_dir(&unreadable).unwrap();
     assert_eq!(rig.dir.set_unfinished_aside().unwrap(), 0);
     let listed = rig.dir.list_partitions().unwrap();
     assert_eq!(listed, [(TOPIC.to_owned(), id())]);
-    // It is told like one whose owner nobody knows, and can make room like that.
+    // An unreadable topic id is reported like a missing one, and the directory can become a stray
+    //
     let opened = rig.dir.open_log("x", id(), config(), NOW);
     let mismatch = matches!(opened, Err(LogError::TopicIdMismatch { found: None, .. }));
     assert!(mismatch && !rig.dir.failed());
     rig.dir.set_stray_aside("x", id()).unwrap();
     rig.dir.open_log("x", id(), config(), NOW).unwrap();
-    // A moment without descriptors is told as such.
+    // Running out of file descriptors is reported as a transient error.
     rig.files.set_faults(Faults {
         fail_opens: true,
         ..Faults::default()
@@ -253,8 +260,8 @@ fn p11_a_partition_that_cannot_be_read_leaves_the_others_in_service() {
 }
 
 #[test]
-fn what_was_begun_and_holds_nothing_is_set_aside_at_the_start() {
-    let mut rig = Rig::new(config());
+fn half_created_partitions_are_deleted_at_startup() {
+    let mut rig = TestLog::new(config());
     rig.append("a", 1);
     let file = |path: &str| {
         rig.files.open(&root().join(path), Access::Replace).unwrap();
@@ -265,8 +272,8 @@ fn what_was_begun_and_holds_nothing_is_set_aside_at_the_start() {
     file("z-8/partition.metadata.3.tmp");
     file("backup-2024/notes");
     assert_eq!(rig.dir.set_unfinished_aside().unwrap(), 2);
-    let there = |name: &str| rig.files.list(&root().join(name)).is_ok();
-    let kept = ["z-7", "z-8", "backup-2024", "plain", "orders-0"].map(there);
+    let exists = |name: &str| rig.files.list(&root().join(name)).is_ok();
+    let kept = ["z-7", "z-8", "backup-2024", "plain", "orders-0"].map(exists);
     assert_eq!(kept, [false, false, true, true, true]);
     assert_eq!(rig.dir.purge_deleted().unwrap(), 2);
 }
@@ -274,7 +281,7 @@ fn what_was_begun_and_holds_nothing_is_set_aside_at_the_start() {
 #[test]
 fn a_deleted_partition_is_gone_and_its_name_is_free() {
     for seed in 0..10 {
-        let mut rig = Rig::new(config());
+        let mut rig = TestLog::new(config());
         for n in 0..20 {
             rig.append(&format!("{n}"), 1);
         }
@@ -284,18 +291,18 @@ fn a_deleted_partition_is_gone_and_its_name_is_free() {
         assert!(rig.dir.list_partitions().unwrap().is_empty());
         let is_durable = seed % 2 == 0;
         if is_durable {
-            rig.files.sync_dir(&root()).unwrap(); // As `purge_deleted` begins.
+            rig.files.sync_dir(&root()).unwrap(); // The first step of `purge_deleted`.
         }
         let files = rig.files.after_power_cut(seed);
         drop(rig.dir);
         let (dir, _) = open(&files).unwrap();
         if !dir.list_partitions().unwrap().is_empty() {
             assert!(!is_durable, "seed {seed}");
-            // Metadata does not assign it: it is deleted once more.
+            // The rename was lost, so the broker deletes the unassigned partition again.
             assert!(dir.dispose(TOPIC, id(), Delete).unwrap());
         }
         assert_eq!(dir.purge_deleted().unwrap(), 1);
-        // The marks of the old one say nothing of the new one.
+        // The new partition must not inherit the deleted partition's checkpoints.
         let new = PartitionId {
             topic_id: TopicId::new(Uuid::from_u128(9)).unwrap(),
             ..id()
@@ -307,8 +314,8 @@ fn a_deleted_partition_is_gone_and_its_name_is_free() {
 }
 
 #[test]
-fn r18_marks_of_a_deleted_partition_are_not_read_two_starts_later() {
-    let mut rig = Rig::new(config());
+fn r18_deleted_partitions_checkpoints_are_ignored_after_two_restarts() {
+    let mut rig = TestLog::new(config());
     for n in 0..20 {
         rig.append(&format!("{n}"), 1);
     }
@@ -317,8 +324,8 @@ fn r18_marks_of_a_deleted_partition_are_not_read_two_starts_later() {
     rig.checkpoint();
     rig.dir.delete_log(rig.log).unwrap();
     rig.files.sync_dir(&root()).unwrap();
-    // The checkpoints still speak of it when a new one of its name is made, and when that is found.
-    let mut rig = Rig::open(rig.files.after_power_cut(1), config());
+    // The checkpoint files still list the deleted partition when its name is reused.
+    let mut rig = TestLog::open(rig.files.after_power_cut(1), config());
     assert!(rig.recovery.created);
     rig.append("new", 1);
     rig.flush();
@@ -329,13 +336,13 @@ fn r18_marks_of_a_deleted_partition_are_not_read_two_starts_later() {
 }
 
 #[test]
-fn names_that_were_not_synced_go_with_their_directory() {
+fn unsynced_entries_follow_a_directory_rename() {
     let files = MemFiles::new();
-    let (old, aside) = (root().join("t-0"), root().join("t-0.aside"));
+    let (old, renamed) = (root().join("t-0"), root().join("t-0.aside"));
     files.create_dir(&old).unwrap();
     files.sync_dir(&root()).unwrap();
     files.open(&old.join("old"), Access::Replace).unwrap();
-    files.rename(&old, &aside).unwrap();
+    files.rename(&old, &renamed).unwrap();
     files.sync_dir(&root()).unwrap();
     files.create_dir(&old).unwrap();
     files.open(&old.join("new"), Access::Replace).unwrap();
@@ -348,7 +355,7 @@ fn names_that_were_not_synced_go_with_their_directory() {
 }
 
 #[test]
-fn r18_a_name_is_made_and_deleted_by_two_topics_on_two_threads() {
+fn r18_two_topics_create_and_delete_the_same_name_concurrently() {
     let files = MemFiles::new();
     let (dir, _) = open(&files).unwrap();
     std::thread::scope(|scope| {
@@ -379,7 +386,7 @@ fn r18_a_name_is_made_and_deleted_by_two_topics_on_two_threads() {
 
 #[test]
 fn s4_checkpoints_are_clamped_to_what_is_flushed() {
-    let mut rig = Rig::new(config());
+    let mut rig = TestLog::new(config());
     for n in 0..10 {
         rig.append(&format!("{n}"), 1);
     }
@@ -412,10 +419,10 @@ fn s4_checkpoints_are_clamped_to_what_is_flushed() {
 }
 
 #[test]
-fn s4_a_checkpoint_cut_short_is_the_old_one() {
+fn s4_interrupted_checkpoint_leaves_the_previous_file() {
     for calls in 0..20 {
         for seed in 0..5 {
-            let mut rig = Rig::new(config());
+            let mut rig = TestLog::new(config());
             rig.append("a", 1);
             rig.flush();
             rig.checkpoint();
@@ -440,8 +447,8 @@ fn s4_a_checkpoint_cut_short_is_the_old_one() {
 }
 
 #[test]
-fn p23_a_start_needs_no_room() {
-    let mut rig = Rig::new(config());
+fn p23_startup_succeeds_on_a_full_disk() {
+    let mut rig = TestLog::new(config());
     let all = fill(&mut rig, 40);
     let (end, first) = (rig.log.log_end_offset(), rig.partition_dir());
     rig.log.close().unwrap();
@@ -454,7 +461,7 @@ fn p23_a_start_needs_no_room() {
     };
     rig.dir.write_checkpoints(&[marks]).unwrap();
     rig.dir.mark_clean_shutdown(BrokerEpoch::new(5)).unwrap();
-    // The machine starts anew, and finds a disk that somebody has filled.
+    // Simulate a reboot onto a full disk.
     let files = rig.files.after_power_cut(1);
     for suffix in ["index", "timeindex"] {
         files.remove_file(&segment_path(&first, 0, suffix)).unwrap();
@@ -467,7 +474,7 @@ fn p23_a_start_needs_no_room() {
     assert!(opened.clean_shutdown);
     let (log, _) = dir.open_log(TOPIC, id(), config(), NOW).unwrap();
     assert_eq!(read_all(&log).unwrap(), all);
-    // The next start is not told of a clean end, and finds the same.
+    // An unclean restart on the full disk also recovers all records.
     drop((log, dir));
     let (dir, opened) = open(&files).unwrap();
     assert!(!opened.clean_shutdown);
@@ -476,13 +483,13 @@ fn p23_a_start_needs_no_room() {
 }
 
 #[test]
-fn a_name_is_free_once_its_directory_has_another() {
-    let rig = Rig::new(config());
+fn directory_name_is_reusable_after_the_rename() {
+    let rig = TestLog::new(config());
     rig.files.set_faults(Faults {
         fail_opens: true,
         ..Faults::default()
     });
-    // The names cannot be synced now.
+    // Deleting succeeds even though the directory cannot be synced.
     rig.dir.delete_log(rig.log).unwrap();
     rig.files.set_faults(Faults::default());
     let successor = PartitionId {

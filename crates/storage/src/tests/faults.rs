@@ -1,15 +1,17 @@
-//! A full disk, a failing disk, and writes that take only a part.
+//! Tests with a full disk, I/O errors and short writes.
 
 use bytes::Bytes;
 
-use super::support::{NOW, Rig, batch, config, epoch, fill, id, idempotent, offset, segment_path};
+use super::support::{
+    NOW, TestLog, batch, config, epoch, fill, id, idempotent, offset, segment_path,
+};
 use crate::testing::{FailedReads, Faults};
 use crate::{AppendError, LogConfig, LogError};
 
 #[test]
-fn s7_a_full_disk_refuses_the_whole_append_and_heals() {
+fn s7_append_on_a_full_disk_is_atomic_and_retriable() {
     for space in 0..600 {
-        let mut rig = Rig::new(config());
+        let mut rig = TestLog::new(config());
         let mut all: Vec<Bytes> = (0..5)
             .map(|n| rig.append(&format!("{n}"), 2).bytes)
             .collect();
@@ -30,7 +32,7 @@ fn s7_a_full_disk_refuses_the_whole_append_and_heals() {
         assert_eq!(rig.contents(), all, "space {space}");
         assert_eq!(rig.log.log_end_offset(), offset(10));
         assert_eq!(rig.log.producer_count(), 0);
-        // Space returns: the same append works, and a restart sees just that.
+        // With space available again, the same append succeeds and is stored exactly once.
         rig.files.set_faults(Faults::default());
         let batches: Vec<_> = (0..30).map(|n| batch(&format!("big {n}"), 3)).collect();
         let appended = rig
@@ -46,8 +48,8 @@ fn s7_a_full_disk_refuses_the_whole_append_and_heals() {
 }
 
 #[test]
-fn too_many_open_files_refuse_and_fail_nothing() {
-    let mut rig = Rig::new(config());
+fn running_out_of_file_descriptors_is_retriable() {
+    let mut rig = TestLog::new(config());
     let mut all: Vec<Bytes> = (0..5)
         .map(|n| rig.append(&format!("{n}"), 2).bytes)
         .collect();
@@ -57,14 +59,15 @@ fn too_many_open_files_refuse_and_fail_nothing() {
     };
     rig.files.set_faults(faults.clone());
     let batches = || (0..30).map(|n| idempotent(7, 0, n * 3, 3)).collect();
-    // It has to roll.
+    // This append needs a new segment, which cannot be opened.
     let error = rig
         .log
         .append_many_as_leader(batches(), epoch(1), NOW)
         .unwrap_err();
     assert!(matches!(error, AppendError::TooManyFiles), "{error:?}");
     assert_eq!(rig.contents(), all);
-    // P-8: or else their return would be taken for a repetition, and answered with success.
+    // The producer state must be rolled back, or a retry would be acknowledged as a duplicate
+    // (P-8).
     assert_eq!(rig.log.producer_count(), 0);
     rig.files.set_faults(Faults::default());
     let appended = rig
@@ -72,7 +75,8 @@ fn too_many_open_files_refuse_and_fail_nothing() {
         .append_many_as_leader(batches(), epoch(1), NOW)
         .unwrap();
     all.extend(appended.into_iter().map(|a| a.bytes));
-    // A flush that cannot open the directory or an index has synced nothing, and says so.
+    // A flush that cannot open the directory or an index fails without advancing the flushed
+    // offset.
     rig.files.set_faults(faults);
     let done = rig.log.begin_flush().unwrap().run();
     let error = rig.log.on_flushed(done).unwrap_err();
@@ -86,8 +90,8 @@ fn too_many_open_files_refuse_and_fail_nothing() {
 }
 
 #[test]
-fn p8_what_is_undone_without_descriptors_takes_no_walk_of_the_log() {
-    let mut rig = Rig::new(config());
+fn p8_rollback_without_descriptors_does_not_replay_the_log() {
+    let mut rig = TestLog::new(config());
     for n in 0..50 {
         let batch = idempotent(3, 0, n * 2, 2);
         rig.log.append_as_leader(batch, epoch(0), NOW).unwrap();
@@ -95,7 +99,7 @@ fn p8_what_is_undone_without_descriptors_takes_no_walk_of_the_log() {
     rig.flush();
     let (all, producers) = (rig.contents(), rig.log.producers());
     assert!(rig.log.segment_count() > 3);
-    // No snapshot can be read, so a walk would begin here, and tell.
+    // Make the oldest segment unreadable, so that a full replay would show up as damage.
     let oldest = FailedReads {
         path: segment_path(&rig.partition_dir(), 0, "log"),
         errno: 5,
@@ -120,8 +124,8 @@ fn p8_what_is_undone_without_descriptors_takes_no_walk_of_the_log() {
 }
 
 #[test]
-fn p23_reads_go_on_while_the_disk_is_full() {
-    let mut rig = Rig::new(config());
+fn p23_reads_continue_while_the_disk_is_full() {
+    let mut rig = TestLog::new(config());
     let all: Vec<Bytes> = (0..20)
         .map(|n| rig.append(&format!("{n}"), 2).bytes)
         .collect();
@@ -138,7 +142,7 @@ fn p23_reads_go_on_while_the_disk_is_full() {
 
 #[test]
 fn short_writes_are_finished() {
-    let mut rig = Rig::new(config());
+    let mut rig = TestLog::new(config());
     rig.files.set_faults(Faults {
         short_writes: true,
         ..Faults::default()
@@ -153,8 +157,8 @@ fn short_writes_are_finished() {
 }
 
 #[test]
-fn s6_a_failed_sync_fails_the_directory_for_good() {
-    let mut rig = Rig::new(config());
+fn s6_failed_sync_permanently_fails_the_directory() {
+    let mut rig = TestLog::new(config());
     rig.append("a", 2);
     let job = rig.log.begin_flush().unwrap();
     rig.files.set_faults(Faults {
@@ -165,7 +169,7 @@ fn s6_a_failed_sync_fails_the_directory_for_good() {
     assert!(!done.is_ok());
     assert!(rig.log.on_flushed(done).is_err());
     assert_eq!(rig.log.flushed_offset(), offset(0));
-    // B-18: the next sync would succeed and lie.
+    // A retried fsync would succeed without writing the lost pages (B-18).
     rig.files.set_faults(Faults::default());
     assert!(rig.dir.failed());
     assert!(rig.log.begin_flush().is_none());
@@ -185,8 +189,8 @@ fn s6_a_failed_sync_fails_the_directory_for_good() {
 }
 
 #[test]
-fn s6_a_flush_already_begun_is_not_believed_after_another_failed() {
-    let mut rig = Rig::new(config());
+fn s6_in_flight_flush_fails_after_another_flush_failed() {
+    let mut rig = TestLog::new(config());
     rig.append("a", 2);
     let first = rig.log.begin_flush().unwrap();
     let second = rig.log.begin_flush().unwrap();
@@ -203,9 +207,9 @@ fn s6_a_flush_already_begun_is_not_believed_after_another_failed() {
 }
 
 #[test]
-fn s6_what_a_failed_sync_left_behind_is_durable_after_the_next_start() {
+fn s6_restart_persists_the_data_of_a_failed_sync() {
     for seed in 0..20 {
-        let mut rig = Rig::new(config());
+        let mut rig = TestLog::new(config());
         let all = fill(&mut rig, 30);
         let job = rig.log.begin_flush().unwrap();
         rig.files.set_faults(Faults {
@@ -213,7 +217,7 @@ fn s6_what_a_failed_sync_left_behind_is_durable_after_the_next_start() {
             ..Faults::default()
         });
         assert!(!job.run().is_ok());
-        // The next process finds all of it in the page cache.
+        // The restarted process finds all records in the page cache.
         let rig = rig.kill();
         assert_eq!(rig.log.flushed_offset(), rig.log.log_end_offset());
         assert_eq!(rig.power_cut(seed).contents(), all, "seed {seed}");
@@ -222,7 +226,7 @@ fn s6_what_a_failed_sync_left_behind_is_durable_after_the_next_start() {
 
 #[test]
 fn p25_a_write_error_fails_the_directory() {
-    let mut rig = Rig::new(config());
+    let mut rig = TestLog::new(config());
     rig.append("a", 2);
     rig.files.set_faults(Faults {
         fail_writes: true,
@@ -234,14 +238,14 @@ fn p25_a_write_error_fails_the_directory() {
         .unwrap_err();
     assert!(matches!(error, AppendError::Io(_)));
     assert!(rig.dir.failed());
-    // What is there can still be read.
+    // Existing records stay readable.
     assert_eq!(rig.contents().len(), 1);
 }
 
 #[test]
-fn s7_a_truncation_on_a_full_disk_changes_nothing_or_all() {
+fn s7_truncation_on_a_full_disk_is_atomic() {
     for space in 0..300 {
-        let mut rig = Rig::new(config());
+        let mut rig = TestLog::new(config());
         let all: Vec<Bytes> = (0..30)
             .map(|n| rig.append(&format!("{n}"), 2).bytes)
             .collect();
@@ -265,8 +269,8 @@ fn s7_a_truncation_on_a_full_disk_changes_nothing_or_all() {
 }
 
 #[test]
-fn a_start_elsewhere_on_a_full_disk_refuses_until_it_is_done() {
-    let mut rig = Rig::new(config());
+fn failed_full_truncation_rejects_appends_until_retried() {
+    let mut rig = TestLog::new(config());
     rig.append("a", 2);
     rig.flush();
     let floor = 18;
@@ -276,9 +280,9 @@ fn a_start_elsewhere_on_a_full_disk_refuses_until_it_is_done() {
     });
     assert!(rig.log.truncate_fully_and_start_at(offset(100)).is_err());
     rig.files.set_faults(Faults::default());
-    let refused = rig.log.append_as_leader(batch("b", 1), epoch(0), NOW);
-    // Not for want of space, which would count for all logs.
-    assert!(matches!(refused, Err(AppendError::TooManyFiles)));
+    let rejected = rig.log.append_as_leader(batch("b", 1), epoch(0), NOW);
+    // The error must not be `NoSpace`, which would pause all logs in the directory.
+    assert!(matches!(rejected, Err(AppendError::TooManyFiles)));
     assert!(rig.log.begin_flush().is_none());
     rig.log.truncate_fully_and_start_at(offset(100)).unwrap();
     let appended = rig

@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::support::{NOW, Rig, config, fill, offset, segment_path};
+use super::support::{NOW, TestLog, config, fill, offset, segment_path};
 use crate::files::{CachedFiles, is_removed, write_bytes_at};
 use crate::index::{IndexFiles, Indexes, OffsetEntry};
 use crate::testing::{Faults, MemFiles};
@@ -67,7 +67,7 @@ fn a_handle_never_opens_the_successor_of_its_file() {
         files.create_dir(Path::new("/d")).unwrap();
         create(&files, "/d/a", &[3]);
         assert!(is_removed(&read(&old).unwrap_err()));
-        // A flush may still be under way.
+        // Syncing a removed file must succeed, because a flush may still be in progress.
         old.sync().unwrap();
     }
 }
@@ -132,7 +132,7 @@ fn a_read_that_must_not_wait_does_not_reopen() {
 
 #[test]
 fn a_log_works_with_one_descriptor() {
-    let mut rig = Rig::open(cache().0, config());
+    let mut rig = TestLog::open(cache().0, config());
     let written = fill(&mut rig, 60);
     let reader = rig.log.reader();
     let slice = reader.locate(offset(0), offset(2), 1, true).unwrap();
@@ -146,12 +146,12 @@ fn a_log_works_with_one_descriptor() {
     assert_eq!(found.unwrap().0, offset(41));
     let disk = rig.files.after_power_cut(1);
     disk.set_faults(one_descriptor());
-    assert_eq!(Rig::open(disk, config()).contents(), written[20..45]);
+    assert_eq!(TestLog::open(disk, config()).contents(), written[20..45]);
 }
 
 #[test]
 fn p28_a_segment_that_another_process_removed_is_damage() {
-    let mut rig = Rig::open(cache().0, config());
+    let mut rig = TestLog::open(cache().0, config());
     fill(&mut rig, 60);
     let path = segment_path(&rig.partition_dir(), 0, names::LOG);
     rig.files.remove_file(&path).unwrap();

@@ -1,10 +1,10 @@
-//! What counts as durable.
+//! Tests for flushing and the flushed offset.
 
-use super::support::{NOW, Rig, batch, batch_at, config, epoch, offset, segment_path};
+use super::support::{NOW, TestLog, batch, batch_at, config, epoch, offset, segment_path};
 
 #[test]
-fn flushing_covers_what_was_appended_before_it_began() {
-    let mut rig = Rig::new(config());
+fn flush_covers_only_earlier_appends() {
+    let mut rig = TestLog::new(config());
     rig.append("a", 2);
     let job = rig.log.begin_flush().unwrap();
     rig.append("b", 2);
@@ -17,8 +17,8 @@ fn flushing_covers_what_was_appended_before_it_began() {
 }
 
 #[test]
-fn r3_a_flush_from_before_a_truncation_counts_for_nothing() {
-    let mut rig = Rig::new(config());
+fn r3_flush_started_before_a_truncation_is_ignored() {
+    let mut rig = TestLog::new(config());
     for n in 0..5 {
         rig.append(&format!("{n}"), 2);
     }
@@ -38,17 +38,17 @@ fn r3_a_flush_from_before_a_truncation_counts_for_nothing() {
     );
 }
 
-/// A replica that is moved away and back while its flush is under way.
+/// Simulates a replica that is reassigned away and back during a flush.
 #[test]
-fn r3_a_flush_of_a_deleted_log_says_nothing_of_the_one_made_anew() {
-    let mut rig = Rig::new(config());
+fn r3_flush_of_a_deleted_log_is_ignored_by_the_recreated_log() {
+    let mut rig = TestLog::new(config());
     for n in 0..20 {
         rig.append(&format!("{n}"), 2);
     }
     let (job, late) = (rig.log.begin_flush().unwrap(), rig.log.begin_flush());
     let done = job.run();
     let mut rig = rig.delete();
-    // No name of it is there any more, or it is the new one's: neither fails the directory.
+    // The late flush finds its files missing or replaced. That must not fail the log directory.
     assert!(late.is_some_and(|late| late.run().is_ok()));
     rig.append("new", 2);
     rig.log.on_flushed(done).unwrap();
@@ -63,11 +63,14 @@ fn r3_a_flush_of_a_deleted_log_says_nothing_of_the_one_made_anew() {
 
 #[test]
 fn a_log_deleted_under_a_flush_does_not_fail_the_directory() {
-    let mut rig = Rig::new(config());
+    let mut rig = TestLog::new(config());
     for n in 0..40 {
         rig.append(&format!("{n}"), 2);
     }
-    assert!(rig.log.segment_count() > 2, "new names are to be synced");
+    assert!(
+        rig.log.segment_count() > 2,
+        "the directory must need a sync"
+    );
     let late = rig.log.begin_flush().unwrap();
     rig.dir.delete_log(rig.log).unwrap();
     assert!(late.run().is_ok());
@@ -75,9 +78,9 @@ fn a_log_deleted_under_a_flush_does_not_fail_the_directory() {
 }
 
 #[test]
-fn s8_a_rolled_segment_and_its_name_are_durable_before_the_next_offset_counts() {
+fn s8_flush_makes_rolled_segments_and_their_directory_entries_durable() {
     for seed in 0..200 {
-        let mut rig = Rig::new(config());
+        let mut rig = TestLog::new(config());
         let mut expected = Vec::new();
         for n in 0..40 {
             expected.push(rig.append(&format!("batch {n}"), 2).bytes);
@@ -85,7 +88,7 @@ fn s8_a_rolled_segment_and_its_name_are_durable_before_the_next_offset_counts() 
         assert!(rig.log.segment_count() > 2);
         rig.flush();
         assert_eq!(rig.log.flushed_offset(), rig.log.log_end_offset());
-        // Not even a checkpoint was written.
+        // Flushed records must survive even without a checkpoint.
         let rig = rig.power_cut(seed);
         assert_eq!(rig.contents(), expected, "seed {seed}");
         assert!(!rig.recovery.damaged_below_durable);
@@ -93,9 +96,9 @@ fn s8_a_rolled_segment_and_its_name_are_durable_before_the_next_offset_counts() 
 }
 
 #[test]
-fn two_flushes_at_once_do_not_count_for_each_other() {
+fn concurrent_flushes_do_not_depend_on_each_other() {
     for seed in 0..100 {
-        let mut rig = Rig::new(config());
+        let mut rig = TestLog::new(config());
         let mut expected = Vec::new();
         for n in 0..20 {
             expected.push(rig.append(&format!("batch {n}"), 2).bytes);
@@ -104,7 +107,7 @@ fn two_flushes_at_once_do_not_count_for_each_other() {
         for n in 20..40 {
             expected.push(rig.append(&format!("batch {n}"), 2).bytes);
         }
-        // The second is done, the first never runs: all of it counts nevertheless.
+        // The second flush must cover all records, even though the first never runs.
         let second = rig.log.begin_flush().unwrap();
         rig.log.on_flushed(second.run()).unwrap();
         drop(first);
@@ -115,24 +118,24 @@ fn two_flushes_at_once_do_not_count_for_each_other() {
 }
 
 #[test]
-fn nothing_to_flush_is_no_sync() {
-    let mut rig = Rig::new(config());
+fn flush_without_new_data_does_not_sync() {
+    let mut rig = TestLog::new(config());
     rig.append("a", 1);
     rig.flush();
     let before = rig.files.syncs();
     rig.append("b", 1);
     rig.flush();
-    // One file, one sync: the budget of an acknowledged produce.
+    // An acknowledged produce must cost exactly one fsync.
     assert_eq!(rig.files.syncs() - before, 1);
     rig.flush();
     assert_eq!(rig.files.syncs() - before, 1);
 }
 
-/// A flush covers all of a segment, which is sealed before the flush is done.
+/// Covers a segment that is sealed while a flush of all its batches is in progress.
 #[test]
 fn s3_indexes_of_a_segment_that_is_sealed_during_a_flush_survive_a_power_cut() {
     for (seed, flushed) in (0..300).flat_map(|seed| [(seed, false), (seed, true)]) {
-        let mut rig = Rig::new(config());
+        let mut rig = TestLog::new(config());
         for n in 0.. {
             let job = rig.log.begin_flush();
             let batch = batch_at(NOW.0 + n * 1000, "later", 2);
@@ -149,7 +152,7 @@ fn s3_indexes_of_a_segment_that_is_sealed_during_a_flush_survive_a_power_cut() {
         }
         rig.checkpoint();
         let index = segment_path(&rig.partition_dir(), 0, "timeindex");
-        let last = |rig: &Rig| {
+        let last = |rig: &TestLog| {
             rig.files
                 .content(&index)
                 .unwrap()

@@ -1,4 +1,4 @@
-//! Kafka's own tools read what we write. Needs `KAFKA_HOME`.
+//! Tests that Kafka's tools can read our files. Requires `KAFKA_HOME`.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -18,7 +18,7 @@ fn kafka_home() -> Option<PathBuf> {
     home
 }
 
-/// What `kafka-dump-log.sh` says of a file.
+/// Returns the output of `kafka-dump-log.sh` for a file.
 fn dump(home: &Path, file: &Path) -> String {
     let output = Command::new(home.join("bin/kafka-dump-log.sh"))
         .arg("--files")
@@ -138,7 +138,7 @@ fn kafkas_dump_log_reads_our_directory() {
     );
     assert!(text.contains("producerId: 4243"), "{text}");
 
-    // And we read it ourselves.
+    // Ottla can also reopen the directory.
     let (dir, opened) = LogDir::open(root.path(), BrokerId(1), Arc::new(OsFiles)).unwrap();
     assert!(opened.clean_shutdown && !opened.boot_id_changed);
     let (log, recovery) = dir.open_log(TOPIC, id(), config, NOW).unwrap();

@@ -1,11 +1,11 @@
-//! The log against a plain list of batches, under random operations and crashes (S-1).
+//! Compares the log with a simple list of batches under random operations and crashes (S-1).
 
 use bytes::Bytes;
 use ottla_records::BatchHeader;
 use ottla_types::Offset;
 use proptest::prelude::*;
 
-use super::support::{NOW, Rig, batch, config, epoch, idempotent, offset};
+use super::support::{NOW, TestLog, batch, config, epoch, idempotent, offset};
 use crate::LogConfig;
 use crate::testing::Faults;
 
@@ -27,7 +27,7 @@ enum Step {
     LogStart {
         forward: i64,
     },
-    /// As DeleteRecords does before it answers, with a checkpoint of before under way.
+    /// Simulates DeleteRecords racing with a checkpoint of older offsets.
     Delete {
         forward: i64,
     },
@@ -68,13 +68,13 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// What the log must hold.
+/// The expected contents of the log.
 struct Model {
     batches: Vec<Bytes>,
-    /// Reported durable.
+    /// The offset that the log reported as flushed.
     durable: Offset,
     log_start: Offset,
-    /// Told to be the log start for good.
+    /// The log start offset that was persisted and must survive a crash.
     kept_start: Offset,
     epoch: i32,
     sequence: i32,
@@ -112,15 +112,15 @@ impl Model {
         }
     }
 
-    fn check(&self, rig: &mut Rig) {
+    fn check(&self, rig: &mut TestLog) {
         assert_eq!(rig.log.log_end_offset(), self.end());
         assert_eq!(rig.log.log_start_offset(), self.log_start);
         assert!(rig.log.flushed_offset() <= rig.log.log_end_offset());
         assert_eq!(rig.contents(), self.visible());
-        // what is kept in memory is what a scan yields.
-        let (epochs, producers) = rig.log.derived_anew();
+        // The in-memory leader epochs and producer state must match a full scan.
+        let (epochs, producers) = rig.log.rebuild_derived_state();
         let mut kept = rig.log.epochs().clone();
-        // One last epoch may have no batches.
+        // The latest leader epoch may have no batches.
         kept.truncate_from_end(rig.log.log_end_offset());
         assert_eq!(epochs, kept, "R-9");
         if self.log_start == Offset::ZERO {
@@ -128,22 +128,25 @@ impl Model {
         }
     }
 
-    /// After a crash: a prefix with all that was durable.
-    fn crashed(&mut self, rig: &mut Rig, power_cut: bool) {
+    /// Checks that the recovered log is a prefix of the model and includes all durable records.
+    fn crashed(&mut self, rig: &mut TestLog, power_cut: bool) {
         let end = rig.log.log_end_offset();
         assert!(
             end >= self.durable.max(self.log_start),
-            "S-1: lost what was durable"
+            "S-1: durable records were lost"
         );
         if !power_cut {
             assert_eq!(end, self.end(), "P-11: a kill loses nothing");
         }
         self.batches.retain(|b| header(b).next_offset() <= end);
         assert!(!rig.recovery.damaged_below_durable, "S-2");
-        // The start comes from the checkpoint, or from the first segment.
+        // The recovered log start offset comes from the checkpoint or the first segment.
         let start = rig.log.log_start_offset();
         assert!(start <= self.log_start, "R-17");
-        assert!(start >= self.kept_start, "R-17: the start was told");
+        assert!(
+            start >= self.kept_start,
+            "R-17: the persisted log start offset decreased"
+        );
         let first = self
             .batches
             .iter()
@@ -160,7 +163,7 @@ impl Model {
 }
 
 fn run(steps: Vec<Step>, config: LogConfig) {
-    let mut rig = Rig::new(config);
+    let mut rig = TestLog::new(config);
     let mut model = Model {
         batches: Vec::new(),
         durable: Offset::ZERO,
@@ -280,7 +283,7 @@ fn run(steps: Vec<Step>, config: LogConfig) {
             Step::PowerCut { seed, calls } => {
                 flush = None;
                 if let Some(calls) = calls {
-                    // Anywhere in the middle of an append and a flush.
+                    // Lose power at an arbitrary point during an append and its flush.
                     let faults = Faults {
                         calls_left: Some(calls),
                         ..Faults::default()
@@ -297,11 +300,11 @@ fn run(steps: Vec<Step>, config: LogConfig) {
                 model.durable = rig.log.flushed_offset();
                 rig = rig.power_cut(seed);
                 model.crashed(&mut rig, true);
-                // What was lost was never acknowledged; a producer would go on elsewhere.
+                // The lost records were never acknowledged. Continue in a new leader epoch.
                 model.epoch += 1;
             }
         }
-        // A truncated or crashed producer starts over under a new epoch in real life.
+        // Resynchronize the test producer's sequence number after a truncation or crash.
         if rig
             .log
             .check_sequence(&header(&idempotent(77, 0, model.sequence, 1)))
@@ -318,7 +321,7 @@ fn run(steps: Vec<Step>, config: LogConfig) {
     }
 }
 
-/// The bytes that an append which may be cut short would leave.
+/// Returns the batches as the log would store them, for an append that may be interrupted.
 fn predict(model: &Model, new: &[bytes::BytesMut]) -> Vec<Bytes> {
     let mut next = model.end();
     new.iter()
@@ -335,7 +338,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: ProptestConfig::default().cases.max(1000), ..ProptestConfig::default() })]
 
     #[test]
-    fn s1_the_log_is_what_the_model_says(steps in proptest::collection::vec(step(), 1..40)) {
+    fn s1_log_matches_the_model(steps in proptest::collection::vec(step(), 1..40)) {
         run(steps, LogConfig { retention_ms: Some(1000), ..config() });
     }
 }

@@ -1,4 +1,4 @@
-//! Room on the disk that a segment takes before it needs it.
+//! Tests for segment preallocation.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
@@ -22,7 +22,7 @@ fn open(root: &Path, preallocate: bool) -> (LogDir, Log) {
     (dir, log)
 }
 
-/// Size, and bytes that the file takes on the disk, of each segment.
+/// Returns the file size and the allocated bytes of each segment.
 fn segments(log: &Log) -> Vec<(u64, u64)> {
     let mut paths: Vec<_> = std::fs::read_dir(log.path())
         .unwrap()
@@ -30,15 +30,15 @@ fn segments(log: &Log) -> Vec<(u64, u64)> {
         .filter(|path| path.extension().is_some_and(|suffix| suffix == "log"))
         .collect();
     paths.sort();
-    let of = |path: &std::path::PathBuf| {
+    let sizes = |path: &std::path::PathBuf| {
         let found = std::fs::metadata(path).unwrap();
         (found.len(), found.blocks() * 512)
     };
-    paths.iter().map(of).collect()
+    paths.iter().map(sizes).collect()
 }
 
 #[test]
-fn a_segment_takes_its_room_with_the_first_record_and_gives_back_the_rest() {
+fn segment_is_preallocated_on_first_append_and_trimmed_on_roll() {
     let root = tempfile::tempdir().unwrap();
     let (dir, mut log) = open(root.path(), true);
     assert_eq!(segments(&log), [(0, 0)], "an empty log takes nothing");
@@ -47,19 +47,19 @@ fn a_segment_takes_its_room_with_the_first_record_and_gives_back_the_rest() {
         .unwrap()
         .bytes
         .len() as u64;
-    let [(found, taken)] = segments(&log)[..] else {
+    let [(found, allocated)] = segments(&log)[..] else {
         panic!("one segment expected")
     };
     assert_eq!(found, size, "the size is that of what was written");
-    assert!(taken >= SEGMENT_BYTES, "{taken}");
+    assert!(allocated >= SEGMENT_BYTES, "{allocated}");
     while segments(&log).len() < 2 {
         log.append_as_leader(batch("more", 100), epoch(0), NOW)
             .unwrap();
     }
-    let [(sealed, kept), (_, taken)] = segments(&log)[..] else {
+    let [(sealed, kept), (_, allocated)] = segments(&log)[..] else {
         panic!("two segments expected")
     };
-    assert!(taken >= SEGMENT_BYTES, "{taken}");
+    assert!(allocated >= SEGMENT_BYTES, "{allocated}");
     assert!(kept < sealed + (8 << 10), "{kept} for {sealed} bytes");
     let end = log.log_end_offset();
     log.close().unwrap();
@@ -69,11 +69,11 @@ fn a_segment_takes_its_room_with_the_first_record_and_gives_back_the_rest() {
 }
 
 #[test]
-fn without_preallocation_a_segment_takes_what_it_holds() {
+fn segment_is_not_preallocated_by_default() {
     let root = tempfile::tempdir().unwrap();
     let (_dir, mut log) = open(root.path(), false);
     log.append_as_leader(batch("first", 1), epoch(0), NOW)
         .unwrap();
-    let (_, taken) = segments(&log)[0];
-    assert!(taken < SEGMENT_BYTES, "{taken}");
+    let (_, allocated) = segments(&log)[0];
+    assert!(allocated < SEGMENT_BYTES, "{allocated}");
 }

@@ -4,11 +4,11 @@ use bytes::{Bytes, BytesMut};
 use ottla_records::{BATCH_OVERHEAD, BatchBuilder, BatchHeader, Codec, stamp_max_timestamp};
 use ottla_types::Offset;
 
-use super::support::{NOW, Rig, batch, batch_at, config, epoch, offset, segment_path};
+use super::support::{NOW, TestLog, batch, batch_at, config, epoch, offset, segment_path};
 use crate::{LogConfig, ReadError};
 
-fn filled() -> (Rig, Vec<Bytes>) {
-    let mut rig = Rig::new(config());
+fn filled() -> (TestLog, Vec<Bytes>) {
+    let mut rig = TestLog::new(config());
     let all = (0..100)
         .map(|n| rig.append(&format!("batch {n}"), 1 + n % 4).bytes)
         .collect();
@@ -33,7 +33,7 @@ fn a_read_begins_with_the_batch_that_holds_the_offset() {
             .unwrap();
         assert_eq!(&bytes, expected);
         assert_eq!(next, header(expected).next_offset());
-        // Without the promise of one batch, a limit that is too small gives nothing.
+        // Without `at_least_one`, a size limit below the batch size returns nothing.
         let (none, same) = reader.read(offset(wanted), end, 1, false).unwrap();
         assert!(none.is_empty());
         assert!(same <= offset(wanted));
@@ -41,7 +41,7 @@ fn a_read_begins_with_the_batch_that_holds_the_offset() {
 }
 
 #[test]
-fn p41_a_read_never_passes_its_upper_bound_nor_its_size() {
+fn p41_read_respects_its_upper_bound_and_size_limit() {
     let (rig, all) = filled();
     let reader = rig.log.reader();
     let ends: Vec<Offset> = all.iter().map(|b| header(b).next_offset()).collect();
@@ -55,7 +55,7 @@ fn p41_a_read_never_passes_its_upper_bound_nor_its_size() {
                 let expected: Vec<u8> = all[from..from + count].iter().flatten().copied().collect();
                 assert_eq!(bytes, expected);
                 assert!(bytes.len() <= max_bytes || count == 1);
-                // As much as fits, within the segment.
+                // The read must return as many batches of the segment as fit the limit.
                 if let Some(more) = all.get(from + count)
                     && next < ends[to]
                 {
@@ -67,7 +67,7 @@ fn p41_a_read_never_passes_its_upper_bound_nor_its_size() {
             }
         }
     }
-    // A bound inside a batch leaves the batch out.
+    // An upper bound in the middle of a batch excludes that batch.
     let middle = all
         .iter()
         .map(|b| header(b))
@@ -79,7 +79,7 @@ fn p41_a_read_never_passes_its_upper_bound_nor_its_size() {
 }
 
 #[test]
-fn an_offset_outside_the_log_is_told() {
+fn offset_outside_the_log_is_out_of_range() {
     let (mut rig, _) = filled();
     let reader = rig.log.reader();
     let end = reader.log_end_offset();
@@ -112,7 +112,7 @@ fn p28_a_damaged_batch_is_not_served() {
 }
 
 #[test]
-fn s3_an_index_that_lies_changes_nothing() {
+fn s3_corrupt_index_does_not_affect_reads() {
     let (rig, all) = filled();
     let dir = rig.partition_dir();
     for path in rig.files.paths(&dir) {
@@ -136,7 +136,7 @@ fn s3_an_index_that_lies_changes_nothing() {
     assert_eq!(rig.contents(), all);
 }
 
-/// What ListOffsets must say, straight from the batches.
+/// Computes the expected ListOffsets result by decoding all batches.
 fn first_since(all: &[Bytes], timestamp: i64, start: i64, upper: Offset) -> Option<(i64, i64)> {
     all.iter()
         .filter(|b| header(b).next_offset() <= upper)
@@ -146,11 +146,11 @@ fn first_since(all: &[Bytes], timestamp: i64, start: i64, upper: Offset) -> Opti
 }
 
 #[test]
-fn timestamps_lead_to_the_first_record_that_is_late_enough() {
+fn timestamp_lookup_finds_the_first_matching_record() {
     for codec in [Codec::None, Codec::Zstd] {
-        let mut rig = Rig::new(config());
+        let mut rig = TestLog::new(config());
         let mut all = Vec::new();
-        // Mostly rising, with old ones between.
+        // Timestamps mostly increase, with some older ones in between.
         for n in 0..120i64 {
             let time = NOW.0 + n * 10 - if n % 9 == 0 { 300 } else { 0 };
             let mut builder = BatchBuilder::new(time).codec(codec);
@@ -185,7 +185,7 @@ fn timestamps_lead_to_the_first_record_that_is_late_enough() {
                 let got = reader.max_timestamp(upper).unwrap();
                 assert_eq!(got.map(|(o, t, _)| (o.get(), t)), expected, "round {round}");
             }
-            // The same after a restart, and with a log start inside a batch.
+            // Repeat after a restart, with the log start offset in the middle of a batch.
             rig = match round {
                 0 => rig.restart(),
                 _ => rig.kill(),
@@ -195,9 +195,9 @@ fn timestamps_lead_to_the_first_record_that_is_late_enough() {
     }
 }
 
-/// A log of one batch that begins at offset 2.
-fn with_batch(batch: BytesMut) -> Rig {
-    let mut rig = Rig::new(LogConfig {
+/// Returns a log with `batch` appended at offset 2.
+fn with_batch(batch: BytesMut) -> TestLog {
+    let mut rig = TestLog::new(LogConfig {
         segment_bytes: 1 << 20,
         ..config()
     });
@@ -207,12 +207,12 @@ fn with_batch(batch: BytesMut) -> Rig {
 }
 
 #[test]
-fn p28_a_batch_that_its_client_packed_badly_is_no_damage() {
+fn p28_undecodable_batch_with_a_valid_crc_is_not_damage() {
     let mut builder = BatchBuilder::new(NOW.0).codec(Codec::Gzip);
     builder.push(NOW.0 + 50, None, Some(b"value"), &[]);
     let mut batch = builder.build();
     batch[BATCH_OVERHEAD..].fill(7);
-    // With the right CRC.
+    // Recompute the CRC.
     stamp_max_timestamp(&mut batch, NOW.0 + 50);
     let rig = with_batch(batch);
     let (reader, end) = (rig.log.reader(), rig.log.log_end_offset());
@@ -224,19 +224,19 @@ fn p28_a_batch_that_its_client_packed_badly_is_no_damage() {
 }
 
 #[test]
-fn x5_a_lookup_by_time_does_not_unpack_a_bomb() {
+fn x5_timestamp_lookup_limits_decompression() {
     let mut builder = BatchBuilder::new(NOW.0).codec(Codec::Zstd);
     builder.push(NOW.0 + 10, None, Some(&vec![0; 20 << 20]), &[]);
     builder.push(NOW.0 + 50, None, None, &[]);
     let rig = with_batch(builder.build());
     let (reader, end) = (rig.log.reader(), rig.log.log_end_offset());
-    // The head says that a record of the time is there: reading on from its first misses none.
+    // The lookup falls back to the batch's first offset, which skips no matching record.
     let found = reader.offset_for_timestamp(NOW.0 + 20, end).unwrap();
     assert_eq!(found, Some((offset(2), NOW.0 + 50, Some(epoch(2)))));
 }
 
 #[test]
-fn x5_a_head_that_lies_about_its_time_ends_the_lookup() {
+fn x5_overstated_max_timestamp_ends_the_lookup() {
     let mut builder = BatchBuilder::new(NOW.0).codec(Codec::Gzip);
     builder.push(NOW.0, None, Some(b"old"), &[]);
     let mut batch = builder.build();
@@ -252,7 +252,7 @@ fn x5_a_head_that_lies_about_its_time_ends_the_lookup() {
 
 #[test]
 fn an_empty_log_has_no_timestamps() {
-    let rig = Rig::new(config());
+    let rig = TestLog::new(config());
     let reader = rig.log.reader();
     assert_eq!(reader.offset_for_timestamp(0, offset(0)).unwrap(), None);
     assert_eq!(reader.max_timestamp(offset(0)).unwrap(), None);
@@ -266,11 +266,11 @@ fn an_empty_log_has_no_timestamps() {
 
 #[test]
 fn readers_and_the_writer_never_disagree() {
-    let roomy = LogConfig {
+    let large_segments = LogConfig {
         segment_bytes: 20_000,
         ..config()
     };
-    let mut rig = Rig::new(roomy);
+    let mut rig = TestLog::new(large_segments);
     let reader = rig.log.reader();
     let stop = std::sync::atomic::AtomicBool::new(false);
     std::thread::scope(|scope| {
@@ -280,7 +280,7 @@ fn readers_and_the_writer_never_disagree() {
                 while !stop.load(std::sync::atomic::Ordering::Relaxed) {
                     let end = reader.log_end_offset();
                     if at >= end {
-                        // Truncated: begin anew.
+                        // The log was truncated or fully read, so start again.
                         at = offset(0);
                         continue;
                     }

@@ -1,4 +1,4 @@
-//! Starting again after whatever happened.
+//! Tests for log recovery after clean shutdowns, crashes and power loss.
 
 use std::sync::Arc;
 
@@ -7,13 +7,13 @@ use ottla_types::{BrokerId, PartitionId, TopicId};
 use uuid::Uuid;
 
 use super::support::{
-    NOW, Rig, TOPIC, batch, config, epoch, fill, id, idempotent, offset, root, segment_path,
+    NOW, TOPIC, TestLog, batch, config, epoch, fill, id, idempotent, offset, root, segment_path,
 };
 use crate::{LogConfig, LogDir, PartitionMarks, SequenceVerdict};
 
 #[test]
-fn s5_a_clean_end_needs_no_scan() {
-    let mut rig = Rig::new(config());
+fn s5_clean_shutdown_needs_no_scan() {
+    let mut rig = TestLog::new(config());
     let all = fill(&mut rig, 40);
     let epochs = rig.log.epochs().clone();
     let rig = rig.restart();
@@ -27,8 +27,8 @@ fn s5_a_clean_end_needs_no_scan() {
 }
 
 #[test]
-fn s5_the_marker_of_one_end_does_not_speak_for_the_next() {
-    let mut rig = Rig::new(config());
+fn s5_clean_shutdown_marker_applies_to_one_restart_only() {
+    let mut rig = TestLog::new(config());
     fill(&mut rig, 10);
     let rig = rig.restart().kill();
     assert!(rig.recovery.scanned_bytes > 0 || rig.log.log_end_offset() == offset(20));
@@ -42,29 +42,29 @@ fn s5_the_marker_of_one_end_does_not_speak_for_the_next() {
 
 #[test]
 fn p11_a_kill_loses_nothing_that_was_written() {
-    let mut rig = Rig::new(config());
+    let mut rig = TestLog::new(config());
     let all = fill(&mut rig, 40);
     let mut rig = rig.kill();
     assert_eq!(rig.contents(), all);
     assert_eq!(rig.recovery.truncated_bytes, 0);
-    // What recovery showed is durable.
+    // All recovered records are durable.
     assert_eq!(rig.log.flushed_offset(), offset(80));
-    let rig2 = rig.append("more", 1).bytes;
+    let appended = rig.append("more", 1).bytes;
     let rig = rig.kill();
-    assert_eq!(rig.contents().last(), Some(&rig2));
+    assert_eq!(rig.contents().last(), Some(&appended));
 }
 
 #[test]
-fn p27_a_torn_tail_is_cut_at_the_last_whole_batch() {
-    for cut in 1..120 {
-        let mut rig = Rig::new(LogConfig {
+fn p27_torn_tail_is_truncated_to_the_last_complete_batch() {
+    for removed_bytes in 1..120 {
+        let mut rig = TestLog::new(LogConfig {
             segment_bytes: 100_000,
             ..config()
         });
         let all = fill(&mut rig, 10);
         let path = segment_path(&rig.partition_dir(), 0, "log");
         rig.files
-            .corrupt(&path, |bytes| bytes.truncate(bytes.len() - cut));
+            .corrupt(&path, |bytes| bytes.truncate(bytes.len() - removed_bytes));
         let rig = rig.kill();
         let found = rig.contents();
         let lost = all.iter().rev().scan(0, |sum, batch| {
@@ -72,15 +72,15 @@ fn p27_a_torn_tail_is_cut_at_the_last_whole_batch() {
             *sum += batch.len();
             Some(before)
         });
-        let lost = lost.take_while(|before| *before < cut).count();
-        assert_eq!(found, all[..10 - lost], "cut {cut}");
+        let lost = lost.take_while(|before| *before < removed_bytes).count();
+        assert_eq!(found, all[..10 - lost], "removed {removed_bytes}");
         assert!(!rig.recovery.damaged_below_durable);
     }
 }
 
 #[test]
-fn p27_a_torn_batch_takes_later_segments_with_it() {
-    let mut rig = Rig::new(config());
+fn p27_segments_after_a_torn_batch_are_removed() {
+    let mut rig = TestLog::new(config());
     let all = fill(&mut rig, 50);
     let segments = rig.log.segment_count();
     let path = segment_path(&rig.partition_dir(), 0, "log");
@@ -99,7 +99,7 @@ fn p27_a_torn_batch_takes_later_segments_with_it() {
 
 #[test]
 fn s12_the_scan_begins_at_the_recovery_point() {
-    let mut rig = Rig::new(LogConfig {
+    let mut rig = TestLog::new(LogConfig {
         segment_bytes: 1 << 20,
         ..config()
     });
@@ -109,7 +109,8 @@ fn s12_the_scan_begins_at_the_recovery_point() {
     rig.flush();
     rig.checkpoint();
     let tail = fill_more(&mut rig, 10);
-    // The index is written behind; without it the whole segment would be checked.
+    // The index file lags by up to 64 entries, so the scan starts slightly before the recovery
+    // point.
     let rig = rig.kill();
     let limit = tail + 200 + 64 * 300;
     assert!(
@@ -121,8 +122,8 @@ fn s12_the_scan_begins_at_the_recovery_point() {
 }
 
 #[test]
-fn s12_a_start_replays_no_more_than_was_appended_since_a_snapshot() {
-    let snapshots_of = |rig: &Rig| {
+fn s12_startup_replays_only_batches_after_the_snapshot() {
+    let snapshots_of = |rig: &TestLog| {
         let paths = rig.files.paths(&rig.partition_dir());
         let ends_with = |suffix: &str| {
             let named = |path: &&std::path::PathBuf| path.to_string_lossy().ends_with(suffix);
@@ -131,7 +132,7 @@ fn s12_a_start_replays_no_more_than_was_appended_since_a_snapshot() {
         assert_eq!(ends_with(".snapshot"), ends_with(".producers"));
         ends_with(".snapshot")
     };
-    let mut rig = Rig::new(LogConfig {
+    let mut rig = TestLog::new(LogConfig {
         segment_bytes: 1 << 20,
         producer_snapshot_bytes: 5_000,
         ..config()
@@ -144,7 +145,7 @@ fn s12_a_start_replays_no_more_than_was_appended_since_a_snapshot() {
             last = batch.len() as u64;
             rig.log.append_as_leader(batch, epoch(0), NOW).unwrap();
             rig.flush();
-            // Those that newer ones replaced go.
+            // Superseded snapshots are deleted.
             assert!(snapshots_of(&rig) <= 3);
         }
         assert!(rig.log.size_bytes() > 5_000 && rig.log.segment_count() == 1);
@@ -161,10 +162,13 @@ fn s12_a_start_replays_no_more_than_was_appended_since_a_snapshot() {
         }
     }
     let rig = rig.restart();
-    assert_eq!(rig.recovery.replayed_bytes, 0, "a clean end writes one");
+    assert_eq!(
+        rig.recovery.replayed_bytes, 0,
+        "a clean shutdown writes a snapshot"
+    );
 }
 
-fn fill_more(rig: &mut Rig, count: i32) -> usize {
+fn fill_more(rig: &mut TestLog, count: i32) -> usize {
     (0..count)
         .map(|n| {
             let batch = batch(&format!("more {n}"), 2);
@@ -178,7 +182,7 @@ fn fill_more(rig: &mut Rig, count: i32) -> usize {
 }
 
 #[test]
-fn s3_whatever_is_derived_may_be_lost_or_scrambled() {
+fn s3_missing_or_corrupt_derived_files_are_rebuilt() {
     for kind in [
         "index",
         "timeindex",
@@ -187,7 +191,7 @@ fn s3_whatever_is_derived_may_be_lost_or_scrambled() {
         "leader-epoch-checkpoint",
     ] {
         for scramble in [false, true] {
-            let mut rig = Rig::new(config());
+            let mut rig = TestLog::new(config());
             fill(&mut rig, 30);
             for n in 0..7 {
                 let batch = idempotent(3, 1, n * 2, 2);
@@ -228,13 +232,13 @@ fn s3_whatever_is_derived_may_be_lost_or_scrambled() {
 }
 
 #[test]
-fn r9_a_plausible_but_wrong_epoch_list_is_found_out() {
-    let mut rig = Rig::new(config());
+fn r9_well_formed_but_wrong_epoch_checkpoint_is_rebuilt() {
+    let mut rig = TestLog::new(config());
     fill(&mut rig, 40);
     rig.flush();
     rig.checkpoint();
-    let truth = rig.log.epochs().clone();
-    assert_eq!(truth.entries().len(), 5);
+    let expected = rig.log.epochs().clone();
+    assert_eq!(expected.entries().len(), 5);
     for wrong in [
         "0\n0\n",
         "0\n1\n0 0\n",
@@ -251,14 +255,14 @@ fn r9_a_plausible_but_wrong_epoch_list_is_found_out() {
         rig.files
             .corrupt(&path, |bytes| *bytes = wrong.as_bytes().to_vec());
         rig = rig.kill();
-        assert_eq!(rig.log.epochs(), &truth, "{wrong:?}");
+        assert_eq!(rig.log.epochs(), &expected, "{wrong:?}");
     }
 }
 
 #[test]
 fn p8_the_last_five_batches_survive_a_restart_of_either_kind() {
     for clean in [true, false] {
-        let mut rig = Rig::new(config());
+        let mut rig = TestLog::new(config());
         for n in 0..9 {
             rig.log
                 .append_as_leader(idempotent(3, 1, n * 2, 2), epoch(9), NOW)
@@ -275,9 +279,9 @@ fn p8_the_last_five_batches_survive_a_restart_of_either_kind() {
 }
 
 #[test]
-fn x17_a_start_knows_as_many_producers_as_were_known_before() {
+fn x17_recovery_evicts_the_same_producers() {
     for together in [1, 7] {
-        let mut rig = Rig::new(LogConfig {
+        let mut rig = TestLog::new(LogConfig {
             segment_bytes: 1 << 20,
             producer_ids_max: 100,
             ..config()
@@ -296,8 +300,8 @@ fn x17_a_start_knows_as_many_producers_as_were_known_before() {
 }
 
 #[test]
-fn litter_of_deletions_and_writes_is_removed() {
-    let mut rig = Rig::new(config());
+fn leftover_files_are_removed_at_startup() {
+    let mut rig = TestLog::new(config());
     let all = fill(&mut rig, 10);
     rig.flush();
     let dir = rig.partition_dir();
@@ -306,28 +310,28 @@ fn litter_of_deletions_and_writes_is_removed() {
         let file = rig.files.open(&dir.join(name), Access::Create).unwrap();
         write_bytes_at(&*file, b"junk", 0).unwrap();
     };
-    let litter = [
+    let leftover = [
         "00000000000000000000.log.deleted",
         "00000000000000000777.log.cleaned",
         "00000000000000000777.log.swap",
         "leader-epoch-checkpoint.3.tmp",
         "00000000000000000777.index",
     ];
-    litter.iter().for_each(|name| put(name));
+    leftover.iter().for_each(|name| put(name));
     let rig = rig.kill();
     assert_eq!(rig.contents(), all);
-    for name in litter {
+    for name in leftover {
         assert!(rig.files.content(&dir.join(name)).is_none(), "{name}");
     }
 }
 
 #[test]
 fn an_unfinished_swap_is_finished() {
-    let mut rig = Rig::new(config());
+    let mut rig = TestLog::new(config());
     let all = fill(&mut rig, 30);
     rig.flush();
     let dir = rig.partition_dir();
-    // A "compacted" first segment: the bytes of it and of the next together.
+    // Use a copy of the first segment as the compacted `.swap` file.
     let first = rig.files.content(&segment_path(&dir, 0, "log")).unwrap();
     let next = BatchHeader::parse(&all[0]).unwrap();
     assert_eq!(next.base_offset, 0);
@@ -341,11 +345,11 @@ fn an_unfinished_swap_is_finished() {
 }
 
 #[test]
-fn a_log_below_its_log_start_begins_anew() {
+fn log_ending_below_its_start_offset_is_reset() {
     for seed in 0..20 {
-        let mut rig = Rig::new(config());
+        let mut rig = TestLog::new(config());
         fill(&mut rig, 5);
-        // Nothing is flushed: a cut of the power takes what lies above the log start, too.
+        // Nothing is flushed, so a power loss can leave the log ending below its start offset.
         rig.log.set_log_start_offset(offset(9)).unwrap();
         rig.dir.write_log_starts().unwrap();
         let rig = rig.power_cut(seed);
@@ -357,29 +361,29 @@ fn a_log_below_its_log_start_begins_anew() {
 }
 
 #[test]
-fn a_partition_created_anew_has_no_marks_of_the_deleted_one_after_a_crash() {
-    let mut rig = Rig::new(config());
+fn recreated_partition_ignores_old_checkpoints_after_a_crash() {
+    let mut rig = TestLog::new(config());
     fill(&mut rig, 5);
     rig.log.set_log_start_offset(offset(5)).unwrap();
     rig.dir.write_checkpoints(&[rig.marks(offset(10))]).unwrap();
     let config = rig.log.config().clone();
     rig.dir.delete_log(rig.log).unwrap();
     drop(rig.dir.open_log(TOPIC, id(), config.clone(), NOW).unwrap());
-    let rig = Rig::open(rig.files.after_kill(), config);
+    let rig = TestLog::open(rig.files.after_kill(), config);
     assert_eq!(rig.log.log_start_offset(), offset(0));
     assert!(!rig.recovery.damaged_below_durable && !rig.recovery.checkpoint_ahead);
 }
 
 #[test]
-fn r18_marks_collected_before_a_deletion_are_not_those_of_the_new_topic() {
-    let mut rig = Rig::new(config());
+fn r18_offsets_collected_before_a_deletion_do_not_apply_to_the_new_topic() {
+    let mut rig = TestLog::new(config());
     fill(&mut rig, 5);
     rig.flush();
     let mut late = rig.marks(offset(10));
     late.log_start_offset = offset(5);
     let config = rig.log.config().clone();
     rig.dir.delete_log(rig.log).unwrap();
-    // Another checkpoint in between: nothing of the old partition is on disk any more.
+    // This checkpoint removes the deleted partition's entries from disk.
     rig.dir.write_checkpoints(&[]).unwrap();
     let again = PartitionId {
         topic_id: TopicId::new(Uuid::from_u128(8)).unwrap(),
@@ -396,8 +400,8 @@ fn r18_marks_collected_before_a_deletion_are_not_those_of_the_new_topic() {
 }
 
 #[test]
-fn an_epoch_without_records_is_forgotten_when_the_log_is_cut_at_its_end() {
-    let mut rig = Rig::new(config());
+fn truncating_at_the_log_end_removes_an_empty_epoch() {
+    let mut rig = TestLog::new(config());
     rig.append("a", 3);
     let before = rig.log.latest_epoch();
     let end = rig.log.log_end_offset();
@@ -407,21 +411,22 @@ fn an_epoch_without_records_is_forgotten_when_the_log_is_cut_at_its_end() {
 }
 
 #[test]
-fn s1_a_batch_with_a_rotten_offset_is_not_believed() {
-    // No checksum covers the offset. Of forty batches each in its turn, in sealed segments and the
-    // newest one.
-    for rotten in 0..40 {
-        let mut rig = Rig::new(config());
+fn s1_corrupt_base_offset_is_detected() {
+    // The CRC does not cover the base offset. Corrupt it in each batch in turn, in sealed and
+    // active segments.
+    for corrupted in 0..40 {
+        let mut rig = TestLog::new(config());
         let all = fill(&mut rig, 40);
         rig.flush();
-        // All is known to be committed, and none of it needs no check.
+        // Mark everything as committed, with a recovery point of 0 to force a full scan.
         let marks = PartitionMarks {
             recovery_point: offset(0),
             ..rig.marks(rig.log.log_end_offset())
         };
         rig.dir.write_checkpoints(&[marks]).unwrap();
-        let first = offset(2 * rotten);
-        let is_it = |bytes: &[u8], at: usize| bytes[at..].starts_with(&first.get().to_be_bytes());
+        let first = offset(2 * corrupted);
+        let is_target =
+            |bytes: &[u8], at: usize| bytes[at..].starts_with(&first.get().to_be_bytes());
         let dir = rig.partition_dir();
         let segments = rig.files.paths(&dir).into_iter();
         for path in segments.filter(|path| path.extension().is_some_and(|kind| kind == "log")) {
@@ -429,7 +434,7 @@ fn s1_a_batch_with_a_rotten_offset_is_not_believed() {
                 let mut at = 0;
                 while at < bytes.len() {
                     let size = u32::from_be_bytes(bytes[at + 8..at + 12].try_into().unwrap());
-                    if is_it(bytes, at) {
+                    if is_target(bytes, at) {
                         bytes[at + 4] ^= 0x10;
                     }
                     at += 12 + usize::try_from(size).unwrap();
@@ -437,9 +442,9 @@ fn s1_a_batch_with_a_rotten_offset_is_not_believed() {
             });
         }
         let rig = rig.kill();
-        assert!(rig.recovery.damaged_below_durable, "batch {rotten}");
-        assert_eq!(rig.log.log_end_offset(), first, "batch {rotten}");
-        let kept = usize::try_from(rotten).unwrap();
-        assert_eq!(rig.contents(), all[..kept], "batch {rotten}");
+        assert!(rig.recovery.damaged_below_durable, "batch {corrupted}");
+        assert_eq!(rig.log.log_end_offset(), first, "batch {corrupted}");
+        let kept = usize::try_from(corrupted).unwrap();
+        assert_eq!(rig.contents(), all[..kept], "batch {corrupted}");
     }
 }

@@ -1,16 +1,18 @@
-//! The old end of the log.
+//! Tests for retention and the log start offset.
 
 use bytes::Bytes;
 use ottla_types::WallClockMs;
 
 use super::damage::{flip, scrub};
-use super::support::{NOW, Rig, TOPIC, batch_at, config, epoch, fill, id, offset, segment_path};
+use super::support::{
+    NOW, TOPIC, TestLog, batch_at, config, epoch, fill, id, offset, segment_path,
+};
 use crate::LogConfig;
 use crate::testing::Faults;
 
-/// Batches a second apart.
-fn timed(config: LogConfig, count: i64) -> (Rig, Vec<Bytes>) {
-    let mut rig = Rig::new(config);
+/// Returns a log of `count` batches with timestamps one second apart.
+fn timed(config: LogConfig, count: i64) -> (TestLog, Vec<Bytes>) {
+    let mut rig = TestLog::new(config);
     let all = (0..count)
         .map(|n| {
             let batch = batch_at(NOW.0 + n * 1000, &format!("batch {n}"), 1);
@@ -24,7 +26,7 @@ fn timed(config: LogConfig, count: i64) -> (Rig, Vec<Bytes>) {
 }
 
 #[test]
-fn segments_older_than_retention_ms_go() {
+fn segments_older_than_retention_ms_are_deleted() {
     let (mut rig, all) = timed(
         LogConfig {
             retention_ms: Some(20_000),
@@ -36,7 +38,7 @@ fn segments_older_than_retention_ms_go() {
     let end = rig.log.log_end_offset();
     let deleted = rig.log.apply_retention(now, end).unwrap();
     let start = rig.log.log_start_offset().get();
-    // Whole segments only: none whose newest record is within 20 s.
+    // Only whole segments are deleted, and only if their newest record is older than 20 s.
     assert!((30..=39).contains(&start), "{start}");
     assert_eq!(deleted.first().map(|d| d.base_offset), Some(offset(0)));
     assert_eq!(deleted.last().map(|d| d.end_offset), Some(offset(start)));
@@ -45,8 +47,8 @@ fn segments_older_than_retention_ms_go() {
         rig.log.epochs().first().unwrap().start_offset,
         offset(start)
     );
-    // Their files wait, and then go.
-    let waiting = |rig: &Rig| {
+    // Deleted segments stay on disk as `.deleted` files until they are removed.
+    let waiting = |rig: &TestLog| {
         let paths = rig.files.paths(&rig.partition_dir());
         paths
             .iter()
@@ -61,7 +63,7 @@ fn segments_older_than_retention_ms_go() {
 }
 
 #[test]
-fn r17_nothing_at_or_above_the_high_watermark_goes() {
+fn r17_retention_stops_at_the_high_watermark() {
     let everything = LogConfig {
         retention_ms: Some(0),
         ..config()
@@ -72,7 +74,7 @@ fn r17_nothing_at_or_above_the_high_watermark_goes() {
     let start = rig.log.log_start_offset();
     assert!(start > offset(10) && start <= offset(25), "{start}");
     let end = rig.log.log_end_offset();
-    // The active segment goes as well once all of it is below.
+    // The active segment is deleted too once it is entirely below the high watermark.
     rig.log.apply_retention(now, end).unwrap();
     assert_eq!(rig.log.log_start_offset(), end);
     assert_eq!(rig.log.size_bytes(), 0);
@@ -84,7 +86,7 @@ fn r17_nothing_at_or_above_the_high_watermark_goes() {
 }
 
 #[test]
-fn the_oldest_segments_beyond_retention_bytes_go() {
+fn oldest_segments_beyond_retention_bytes_are_deleted() {
     let limit = LogConfig {
         retention_ms: None,
         retention_bytes: Some(2500),
@@ -117,7 +119,7 @@ fn without_the_delete_policy_only_the_log_start_counts() {
     let deleted = rig.log.set_log_start_offset(offset(33)).unwrap();
     assert!(deleted.len() > 1 && deleted.iter().all(|d| d.end_offset <= offset(33)));
     assert_eq!(rig.log.log_start_offset(), offset(33));
-    // It never falls, and never passes the end.
+    // The log start offset never decreases and never exceeds the log end offset.
     assert!(rig.log.set_log_start_offset(offset(12)).unwrap().is_empty());
     assert_eq!(rig.log.log_start_offset(), offset(33));
     assert!(rig.log.set_log_start_offset(offset(61)).is_err());
@@ -159,7 +161,7 @@ fn readers_of_a_deleted_segment_finish() {
 }
 
 #[test]
-fn s9_a_deletion_cut_short_leaves_no_hole() {
+fn s9_interrupted_deletion_leaves_no_gap() {
     for calls in 0..40 {
         for seed in 0..4 {
             let (mut rig, all) = timed(
@@ -191,14 +193,14 @@ fn s9_a_deletion_cut_short_leaves_no_hole() {
 }
 
 #[test]
-fn r17_a_log_start_that_was_written_down_survives_a_crash_and_late_checkpoints() {
+fn r17_persisted_log_start_survives_a_crash_and_stale_checkpoints() {
     for power_cut in [false, true] {
         let (mut rig, all) = timed(config(), 60);
         rig.flush();
         let late = rig.marks(offset(60));
         rig.log.set_log_start_offset(offset(33)).unwrap();
         rig.dir.write_log_starts().unwrap();
-        // Collected before the start moved, written after.
+        // Write a stale checkpoint, collected before the log start offset advanced.
         rig.dir.write_checkpoints(&[late]).unwrap();
         let rig = if power_cut {
             rig.power_cut(7)
@@ -212,7 +214,7 @@ fn r17_a_log_start_that_was_written_down_survives_a_crash_and_late_checkpoints()
 }
 
 #[test]
-fn the_log_start_of_a_deleted_partition_is_not_written_for_the_next_of_its_name() {
+fn recreated_partition_does_not_inherit_the_log_start() {
     let (mut rig, _) = timed(config(), 60);
     rig.log.set_log_start_offset(offset(33)).unwrap();
     rig.dir.write_log_starts().unwrap();
@@ -221,12 +223,12 @@ fn the_log_start_of_a_deleted_partition_is_not_written_for_the_next_of_its_name(
     let opened = rig.dir.open_log(TOPIC, id(), config.clone(), NOW).unwrap();
     rig.dir.write_log_starts().unwrap();
     drop(opened);
-    let rig = Rig::open(rig.files.after_kill(), config);
+    let rig = TestLog::open(rig.files.after_kill(), config);
     assert_eq!(rig.log.log_start_offset(), offset(0));
 }
 
 #[test]
-fn s3_no_record_expires_because_an_index_lies() {
+fn s3_corrupt_time_index_does_not_expire_records() {
     let hour = LogConfig {
         retention_ms: Some(3_600_000),
         ..config()
@@ -242,12 +244,12 @@ fn s3_no_record_expires_because_an_index_lies() {
 }
 
 #[test]
-fn p23_retention_makes_room_where_no_file_can_be_created() {
+fn p23_retention_frees_space_when_files_cannot_be_created() {
     let short = LogConfig {
         retention_ms: Some(20_000),
         ..config()
     };
-    let no_room = Faults {
+    let disk_full = Faults {
         space_left: Some(0),
         ..Faults::default()
     };
@@ -255,18 +257,18 @@ fn p23_retention_makes_room_where_no_file_can_be_created() {
         fail_opens: true,
         ..Faults::default()
     };
-    for faults in [no_room, no_descriptors] {
+    for faults in [disk_full, no_descriptors] {
         let (mut rig, _) = timed(short.clone(), 60);
         let (reader, end) = (rig.log.reader(), rig.log.log_end_offset());
         let bases = reader.segment_bases();
-        // What is asked for its timestamps has its index open.
+        // A timestamp lookup opens the time indexes before the fault is injected.
         reader.max_timestamp(end).unwrap();
         rig.files.set_faults(faults);
         let now = WallClockMs(NOW.0 + 1_000_000);
         let deleted = rig.log.apply_retention(now, end).unwrap();
         assert_eq!(deleted.len(), bases.len() - 1);
         assert_eq!(Some(&rig.log.log_start_offset().get()), bases.last());
-        // And the last one, as soon as another can take its place.
+        // The active segment is deleted as soon as a new one can be created.
         rig.files.set_faults(Faults::default());
         rig.log.apply_retention(now, end).unwrap();
         assert_eq!(rig.log.log_start_offset(), end);
@@ -274,7 +276,7 @@ fn p23_retention_makes_room_where_no_file_can_be_created() {
 }
 
 #[test]
-fn p23_retention_makes_room_where_no_file_can_get_another_name() {
+fn p23_retention_frees_space_when_renames_fail() {
     let short = LogConfig {
         retention_ms: Some(20_000),
         ..config()
@@ -294,13 +296,13 @@ fn p23_retention_makes_room_where_no_file_can_get_another_name() {
         assert_eq!(rig.files.content(&log), None);
         segment.remove().unwrap();
     }
-    // Who was reading reads on.
+    // A read in progress still succeeds.
     assert!(slice.read().unwrap().starts_with(&all[0]));
 }
 
 #[test]
-fn s3_without_its_time_index_a_segment_is_as_young_as_before() {
-    let mut rig = Rig::new(LogConfig {
+fn s3_missing_time_index_does_not_expire_records() {
+    let mut rig = TestLog::new(LogConfig {
         segment_bytes: 100_000,
         ..config()
     });
@@ -321,10 +323,10 @@ fn s3_without_its_time_index_a_segment_is_as_young_as_before() {
 }
 
 #[test]
-fn s3_a_time_index_that_had_no_room_makes_no_segment_older() {
+fn s3_time_index_incomplete_after_a_full_disk_does_not_expire_records() {
     let old = NOW.0 - 30 * 24 * 3_600_000;
     for space in (4_500..7_000).step_by(12) {
-        let mut rig = Rig::new(LogConfig {
+        let mut rig = TestLog::new(LogConfig {
             segment_bytes: 100_000,
             index_interval_bytes: 0,
             ..config()
@@ -348,13 +350,13 @@ fn s3_a_time_index_that_had_no_room_makes_no_segment_older() {
 }
 
 #[test]
-fn p28_a_batch_matters_to_a_scrub_as_long_as_one_record_of_it_is_not_deleted() {
+fn p28_scrub_ignores_only_batches_entirely_below_the_log_start() {
     for (start, matters) in [(4, true), (5, true), (6, false)] {
-        let mut rig = Rig::new(config());
+        let mut rig = TestLog::new(config());
         let all = fill(&mut rig, 50);
         rig.flush();
         rig.log.set_log_start_offset(offset(start)).unwrap();
-        // Offsets 4 and 5.
+        // Corrupt the batch with offsets 4 and 5.
         flip(&rig, 0, all[0].len() + all[1].len());
         scrub(&rig);
         let found = rig.log.damage().map(|damage| damage.offset);

@@ -1,4 +1,4 @@
-//! S-20: what has no evidence of deletion is kept, and can be imported.
+//! Tests that a log without evidence of deletion is kept as a stray and can be imported (S-20).
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use ottla_types::{BrokerId, PartitionId, TopicId};
 use uuid::Uuid;
 
 use super::support::{
-    NOW, Rig, TOPIC, config, epoch, fill, id, offset, read_all, root, segment_path,
+    NOW, TOPIC, TestLog, config, epoch, fill, id, offset, read_all, root, segment_path,
 };
 use crate::testing::{Faults, MemFiles};
 use crate::{Disposal, LogDir, Stray};
@@ -25,9 +25,9 @@ fn new_id() -> PartitionId {
     }
 }
 
-/// A stray with offsets 4 to 60 in epochs up to 3, and its batches.
+/// Creates a stray partition with offsets 4 to 60 in leader epochs up to 3.
 fn with_stray() -> (MemFiles, LogDir, Stray, Vec<Bytes>) {
-    let mut rig = Rig::new(config());
+    let mut rig = TestLog::new(config());
     fill(&mut rig, 30);
     rig.log.set_log_start_offset(offset(4)).unwrap();
     rig.flush();
@@ -96,8 +96,8 @@ fn an_import_does_not_replace_another_topics_log() {
 
 #[test]
 fn a_removal_does_not_apply_to_a_log_that_was_assigned_after_it() {
-    let (rig, partition) = (Rig::new(config()), id().partition);
-    let after = |rig: &Rig, n| rig.dir.disposal_after(TOPIC, partition, epoch(n)).unwrap();
+    let (rig, partition) = (TestLog::new(config()), id().partition);
+    let after = |rig: &TestLog, n| rig.dir.disposal_after(TOPIC, partition, epoch(n)).unwrap();
     assert_eq!(after(&rig, 3), Disposal::Delete);
     rig.dir.record_readded(TOPIC, partition, epoch(3)).unwrap();
     let rig = rig.power_cut(1);
@@ -107,17 +107,19 @@ fn a_removal_does_not_apply_to_a_log_that_was_assigned_after_it() {
 }
 
 #[test]
-fn recovery_without_a_recovery_point_keeps_what_it_cuts() {
-    let mut rig = Rig::new(config());
+fn recovery_without_a_recovery_point_keeps_the_truncated_data() {
+    let mut rig = TestLog::new(config());
     let written: usize = fill(&mut rig, 30).iter().map(Bytes::len).sum();
     rig.flush();
     let first = segment_path(&rig.partition_dir(), 0, "log");
     rig.files.corrupt(&first, |bytes| bytes[70] ^= 1);
     let rig = rig.kill().kill();
     let paths = rig.files.paths(&root());
-    let cut = paths
+    let quarantined = paths
         .iter()
         .filter(|path| path.extension().is_some_and(|end| end == "cut"));
-    let kept: usize = cut.map(|path| rig.files.content(path).unwrap().len()).sum();
+    let kept: usize = quarantined
+        .map(|path| rig.files.content(path).unwrap().len())
+        .sum();
     assert_eq!(kept, written);
 }

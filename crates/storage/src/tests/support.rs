@@ -1,4 +1,4 @@
-//! A log directory in memory and batches to put there.
+//! Test helpers: an in-memory log directory and batch builders.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -42,7 +42,7 @@ pub(super) fn config() -> LogConfig {
     }
 }
 
-/// A batch of `count` records whose values say `tag`.
+/// Builds a batch of `count` records whose values start with `tag`.
 pub(super) fn batch(tag: &str, count: usize) -> BytesMut {
     batch_at(NOW.0, tag, count)
 }
@@ -89,7 +89,7 @@ pub(super) fn idempotent_at(
 }
 
 /// A log directory, its file system, and one log.
-pub(super) struct Rig {
+pub(super) struct TestLog {
     pub(super) files: MemFiles,
     pub(super) dir: LogDir,
     pub(super) log: Log,
@@ -100,15 +100,15 @@ pub(super) fn root() -> PathBuf {
     PathBuf::from("/data")
 }
 
-impl Rig {
-    pub(super) fn new(config: LogConfig) -> Rig {
-        Rig::open(MemFiles::new(), config)
+impl TestLog {
+    pub(super) fn new(config: LogConfig) -> TestLog {
+        TestLog::open(MemFiles::new(), config)
     }
 
-    pub(super) fn open(files: MemFiles, config: LogConfig) -> Rig {
+    pub(super) fn open(files: MemFiles, config: LogConfig) -> TestLog {
         let (dir, _) = LogDir::open(&root(), BrokerId(1), Arc::new(files.clone())).unwrap();
         let (log, recovery) = dir.open_log(TOPIC, id(), config, NOW).unwrap();
-        Rig {
+        TestLog {
             files,
             dir,
             log,
@@ -149,8 +149,8 @@ impl Rig {
             .unwrap();
     }
 
-    /// Ends cleanly and starts again.
-    pub(super) fn restart(self) -> Rig {
+    /// Shuts down cleanly and reopens the log.
+    pub(super) fn restart(self) -> TestLog {
         let config = self.log.config().clone();
         let (log_end, log_start) = (self.log.log_end_offset(), self.log.log_start_offset());
         self.log.close().unwrap();
@@ -163,40 +163,40 @@ impl Rig {
         };
         self.dir.write_checkpoints(&[marks]).unwrap();
         self.dir.mark_clean_shutdown(BrokerEpoch::new(5)).unwrap();
-        Rig::open(self.files.after_kill(), config)
+        TestLog::open(self.files.after_kill(), config)
     }
 
-    /// Deletes the log, and makes it anew.
-    pub(super) fn delete(self) -> Rig {
+    /// Deletes and recreates the log.
+    pub(super) fn delete(self) -> TestLog {
         let config = self.log.config().clone();
         self.dir.delete_log(self.log).unwrap();
         let (log, recovery) = self.dir.open_log(TOPIC, id(), config, NOW).unwrap();
-        Rig {
+        TestLog {
             log,
             recovery,
             ..self
         }
     }
 
-    /// Dies and starts again.
-    pub(super) fn kill(self) -> Rig {
+    /// Simulates a process kill and reopens the log.
+    pub(super) fn kill(self) -> TestLog {
         let config = self.log.config().clone();
-        Rig::open(self.files.after_kill(), config)
+        TestLog::open(self.files.after_kill(), config)
     }
 
-    /// Loses power and starts again.
-    pub(super) fn power_cut(self, seed: u64) -> Rig {
+    /// Simulates a power loss and reopens the log.
+    pub(super) fn power_cut(self, seed: u64) -> TestLog {
         let config = self.log.config().clone();
-        Rig::open(self.files.after_power_cut(seed), config)
+        TestLog::open(self.files.after_power_cut(seed), config)
     }
 
-    /// Everything that can be read.
+    /// Returns all readable batches.
     pub(super) fn contents(&self) -> Vec<Bytes> {
         read_all(&self.log).unwrap()
     }
 }
 
-/// Every batch that can be read, in order.
+/// Reads every batch of the log in order.
 pub(super) fn read_all(log: &Log) -> Result<Vec<Bytes>, ReadError> {
     let reader = log.reader();
     let (mut at, end, mut all) = (
@@ -217,8 +217,8 @@ pub(super) fn segment_path(dir: &Path, base: i64, suffix: &str) -> PathBuf {
     dir.join(crate::names::segment_file(offset(base), suffix))
 }
 
-/// Appends `count` batches, a new epoch every eight.
-pub(super) fn fill(rig: &mut Rig, count: i32) -> Vec<Bytes> {
+/// Appends `count` batches, starting a new leader epoch after every eight.
+pub(super) fn fill(rig: &mut TestLog, count: i32) -> Vec<Bytes> {
     (0..count)
         .map(|n| {
             let batch = batch(&format!("batch {n}"), 2);

@@ -1,9 +1,9 @@
-//! Cutting the end off, and what must not outlive it.
+//! Tests for log truncation and the state that it invalidates.
 
 use bytes::Bytes;
 use ottla_records::BatchHeader;
 
-use super::support::{NOW, Rig, batch, config, epoch, fill, idempotent, offset, segment_path};
+use super::support::{NOW, TestLog, batch, config, epoch, fill, idempotent, offset, segment_path};
 use crate::{LogConfig, LogError, ReadError, SequenceVerdict};
 
 fn next_offset(bytes: &[u8]) -> i64 {
@@ -11,9 +11,9 @@ fn next_offset(bytes: &[u8]) -> i64 {
 }
 
 #[test]
-fn a_cut_removes_the_batch_that_holds_the_offset_and_all_after() {
+fn truncation_removes_the_containing_batch_and_all_later_ones() {
     for to in 0..100 {
-        let mut rig = Rig::new(config());
+        let mut rig = TestLog::new(config());
         let all: Vec<Bytes> = (0..50)
             .map(|n| rig.append(&format!("{n}"), 2).bytes)
             .collect();
@@ -28,7 +28,7 @@ fn a_cut_removes_the_batch_that_holds_the_offset_and_all_after() {
         assert_eq!(rig.contents(), kept);
         assert_eq!(rig.log.log_end_offset().get(), to / 2 * 2);
         assert_ne!(rig.log.generation(), before);
-        // And the log goes on from there, across restarts of either kind.
+        // Appends after the truncation survive both clean and unclean restarts.
         let mut expected = kept;
         for n in 0..30 {
             let batch = batch(&format!("new {n}"), 3);
@@ -47,14 +47,14 @@ fn a_cut_removes_the_batch_that_holds_the_offset_and_all_after() {
         };
         assert_eq!(rig.contents(), expected, "to {to}");
         assert!(!rig.recovery.damaged_below_durable);
-        let anew = rig.log.derived_anew().0;
-        assert_eq!(&anew, rig.log.epochs(), "R-9, to {to}");
+        let rebuilt = rig.log.rebuild_derived_state().0;
+        assert_eq!(&rebuilt, rig.log.epochs(), "R-9, to {to}");
     }
 }
 
 #[test]
 fn truncating_beyond_the_end_changes_nothing() {
-    let mut rig = Rig::new(config());
+    let mut rig = TestLog::new(config());
     rig.append("a", 2);
     let before = rig.log.generation();
     rig.log.truncate_to(offset(2)).unwrap();
@@ -65,10 +65,10 @@ fn truncating_beyond_the_end_changes_nothing() {
 }
 
 #[test]
-fn s1_bytes_written_after_a_truncation_are_not_taken_for_durable_ones() {
-    let mut holes = 0;
+fn s1_data_appended_after_a_truncation_is_not_assumed_durable() {
+    let mut partial_losses = 0;
     for seed in 0..300 {
-        let mut rig = Rig::new(LogConfig {
+        let mut rig = TestLog::new(LogConfig {
             segment_bytes: 100_000,
             ..config()
         });
@@ -76,7 +76,7 @@ fn s1_bytes_written_after_a_truncation_are_not_taken_for_durable_ones() {
             rig.append(&format!("old {n}"), 2);
         }
         rig.flush();
-        // The recovery point on disk is 60; only 20 of it was committed.
+        // The checkpointed recovery point is 60 and the high watermark is 20.
         rig.dir.write_checkpoints(&[rig.marks(offset(20))]).unwrap();
         rig.log.truncate_to(offset(20)).unwrap();
         let mut all = rig.contents();
@@ -89,20 +89,23 @@ fn s1_bytes_written_after_a_truncation_are_not_taken_for_durable_ones() {
                     .bytes,
             );
         }
-        // Nothing of the new is flushed. What survives the cut must be a whole prefix.
+        // The new batches are unflushed, so a power loss must leave a valid prefix of them.
         let rig = rig.power_cut(seed);
         let found = rig.contents();
         assert!(found.len() >= 10, "seed {seed}");
         assert_eq!(found, all[..found.len()], "seed {seed}");
         assert!(!rig.recovery.damaged_below_durable, "seed {seed}");
-        holes += u32::from(found.len() > 10 && found.len() < all.len());
+        partial_losses += u32::from(found.len() > 10 && found.len() < all.len());
     }
-    assert!(holes > 10, "the power cuts were too kind: {holes}");
+    assert!(
+        partial_losses > 10,
+        "too few partial losses: {partial_losses}"
+    );
 }
 
 #[test]
-fn the_recovery_floor_goes_once_a_checkpoint_is_later() {
-    let mut rig = Rig::new(config());
+fn recovery_floor_is_removed_after_the_next_checkpoint() {
+    let mut rig = TestLog::new(config());
     for n in 0..10 {
         rig.append(&format!("{n}"), 2);
     }
@@ -123,9 +126,9 @@ fn the_recovery_floor_goes_once_a_checkpoint_is_later() {
 }
 
 #[test]
-fn s2_the_recovery_floor_hides_no_damage_of_a_log_that_went_quiet() {
+fn s2_recovery_floor_does_not_hide_damage_in_an_idle_log() {
     for is_flushed in [true, false] {
-        let mut rig = Rig::new(LogConfig {
+        let mut rig = TestLog::new(LogConfig {
             segment_bytes: 100_000,
             ..config()
         });
@@ -138,7 +141,7 @@ fn s2_the_recovery_floor_hides_no_damage_of_a_log_that_went_quiet() {
             .collect();
         rig.flush();
         rig.checkpoint();
-        // Nothing is appended any more. In mode `page` nothing is flushed either.
+        // The log is now idle. Cover both a further flush and only the periodic roll check.
         if is_flushed {
             rig.flush();
         } else {
@@ -152,14 +155,14 @@ fn s2_the_recovery_floor_hides_no_damage_of_a_log_that_went_quiet() {
             bytes[at] ^= 1;
         });
         let rig = rig.kill();
-        let told = rig.recovery.damaged_below_durable;
-        assert!(told || rig.log.log_end_offset() == end);
+        let reported = rig.recovery.damaged_below_durable;
+        assert!(reported || rig.log.log_end_offset() == end);
     }
 }
 
 #[test]
-fn r16_producer_state_is_that_of_the_batches_left() {
-    let mut rig = Rig::new(config());
+fn r16_truncation_rebuilds_producer_state() {
+    let mut rig = TestLog::new(config());
     for n in 0..20 {
         rig.log
             .append_as_leader(idempotent(5, 0, n * 2, 2), epoch(0), NOW)
@@ -173,7 +176,7 @@ fn r16_producer_state_is_that_of_the_batches_left() {
         rig.log.check_sequence(&header(10)),
         SequenceVerdict::Duplicate { base_offset, .. } if base_offset == offset(10)
     ));
-    // A snapshot of before the cut must not come back either.
+    // Recovery must not load a producer snapshot from before the truncation.
     for n in 0..20 {
         rig.log
             .append_as_leader(idempotent(6, 0, n * 2, 2), epoch(0), NOW)
@@ -187,9 +190,9 @@ fn r16_producer_state_is_that_of_the_batches_left() {
 }
 
 #[test]
-fn b71_damage_that_a_truncation_meets_is_noted() {
+fn b71_corruption_found_during_truncation_is_recorded() {
     for segment in [0, 1] {
-        let mut rig = Rig::new(config());
+        let mut rig = TestLog::new(config());
         let all = fill(&mut rig, 50);
         rig.flush();
         let dir = rig.partition_dir();
@@ -199,30 +202,34 @@ fn b71_damage_that_a_truncation_meets_is_noted() {
             }
         }
         let base = rig.log.reader().segment_bases()[segment];
-        let sound = usize::try_from(base / 2).unwrap();
-        let second = all[sound].len();
+        let valid = usize::try_from(base / 2).unwrap();
+        let second = all[valid].len();
         rig.files
             .corrupt(&segment_path(&dir, base, "log"), |bytes| {
                 bytes[second + 16] ^= 0xff
             });
-        // Once after the cut, on the walk for producers, once on the way to it.
+        // The corruption is found during the producer replay in one case, and while locating the
+        // truncation point in the other.
         let (to, end) = [(60, 60), (base + 4, 100)][segment];
-        let cut = rig.log.truncate_to(offset(to));
-        assert!(matches!(cut, Err(LogError::Corrupt { .. })), "{cut:?}");
+        let result = rig.log.truncate_to(offset(to));
+        assert!(
+            matches!(result, Err(LogError::Corrupt { .. })),
+            "{result:?}"
+        );
         assert_eq!(rig.log.log_end_offset(), offset(end));
         assert_eq!(rig.log.damage().unwrap().segment, offset(base));
-        // What is left is sound, and known in full.
+        // After the quarantine, the remaining log is valid.
         rig.log.set_damage_aside().unwrap();
         assert_eq!(rig.log.log_end_offset(), offset(base));
         assert_eq!(rig.log.damage(), None);
-        assert_eq!(rig.contents(), all[..sound]);
+        assert_eq!(rig.contents(), all[..valid]);
     }
 }
 
 #[test]
-fn a_follower_can_start_elsewhere() {
+fn full_truncation_restarts_the_log_at_any_offset() {
     for to in [0, 7, 20, 5000] {
-        let mut rig = Rig::new(config());
+        let mut rig = TestLog::new(config());
         for n in 0..20 {
             rig.append(&format!("{n}"), 2);
         }
@@ -250,11 +257,11 @@ fn a_follower_can_start_elsewhere() {
 }
 
 #[test]
-fn s9_a_truncation_cut_short_leaves_a_prefix() {
-    // The power goes off after every single call that changes something.
+fn s9_interrupted_truncation_leaves_a_prefix() {
+    // Simulate a power loss after each mutating file system call in turn.
     for calls in 0..60 {
         for seed in 0..6 {
-            let mut rig = Rig::new(config());
+            let mut rig = TestLog::new(config());
             let all: Vec<Bytes> = (0..50)
                 .map(|n| rig.append(&format!("{n}"), 2).bytes)
                 .collect();
@@ -274,14 +281,17 @@ fn s9_a_truncation_cut_short_leaves_a_prefix() {
                 found.len()
             );
             assert_eq!(found, all[..found.len()], "calls {calls}, seed {seed}");
-            assert!(!done || found.len() == 15, "a cut that returned is durable");
+            assert!(
+                !done || found.len() == 15,
+                "a completed truncation is durable"
+            );
         }
     }
 }
 
 #[test]
 fn r23_a_high_watermark_from_before_a_truncation_does_not_cover_new_records() {
-    let mut rig = Rig::new(config());
+    let mut rig = TestLog::new(config());
     rig.append("kept", 2);
     rig.append("given up", 3);
     rig.flush();

@@ -12,7 +12,7 @@ use super::{Cache, HandleId, is_removed};
 use crate::files::{Access, File, is_too_many_files, not_retriable};
 use crate::patience::may_wait;
 
-/// How many cached descriptors one reopen gives up when the process has none left.
+/// Maximum number of cached descriptors that one reopen evicts when the process has none left.
 const EVICTIONS_MAX: usize = 4;
 
 #[derive(Debug)]
@@ -20,14 +20,15 @@ pub(super) struct Handle {
     cache: Arc<Cache>,
     id: HandleId,
     this: Weak<Handle>,
-    /// For reopening: never creates or empties the file.
+    /// The access mode for reopening, which never creates or truncates the file.
     access: Access,
     /// Calls share the lock, so they do not wait for each other. Eviction skips a locked handle.
     file: RwLock<Option<Arc<dyn File>>>,
     recently_used: AtomicBool,
-    /// Modified since the last sync began. Never true while the descriptor is closed.
+    /// Whether the file was modified since the last fsync began. Never true while it is closed.
     dirty: AtomicBool,
-    /// Synced at least once. Until then the file may hold unsynced writes of an earlier process.
+    /// Whether the file was fsynced at least once. Until then it may hold unsynced writes of an
+    /// earlier process.
     synced: AtomicBool,
 }
 
@@ -58,7 +59,8 @@ impl Handle {
         handle
     }
 
-    /// Closes the descriptor, unless it was used since the last attempt. Returns whether it did.
+    /// Closes the descriptor unless it was used since the last eviction attempt. Returns whether it
+    /// was closed.
     pub(super) fn evict(&self, may_sync: bool) -> bool {
         if self.recently_used.swap(false, Ordering::Relaxed) {
             return false;
@@ -85,7 +87,8 @@ impl Handle {
         self.cache.clock.lock().open.insert(self.id, this);
     }
 
-    /// Runs `call` on the open file. With `may_sync`, making room for it may sync another file.
+    /// Runs `call` on the file, reopening it if needed. `may_sync` allows fsyncing another file in
+    /// order to evict it.
     fn with<T>(
         &self,
         may_sync: bool,
@@ -95,7 +98,7 @@ impl Handle {
         if let Some(file) = &*self.file.read() {
             return call(&**file);
         }
-        self.cache.make_room(may_sync);
+        self.cache.reserve_descriptor(may_sync);
         let slot = self.file.upgradable_read();
         if let Some(file) = slot.clone() {
             let _shared = RwLockUpgradableReadGuard::downgrade(slot);
@@ -114,7 +117,7 @@ impl Handle {
         let open = || paths.reopen(self.id, |path| files.open(path, self.access));
         for _ in 0..EVICTIONS_MAX {
             match open() {
-                // Sockets have taken all other descriptors.
+                // The process is out of descriptors, probably used by sockets. Free one and retry.
                 Err(error) if is_too_many_files(&error) && self.cache.evict_one(false) => {}
                 result => return result,
             }
@@ -125,14 +128,15 @@ impl Handle {
     fn modify<T>(&self, call: impl FnOnce(&dyn File) -> io::Result<T>) -> io::Result<T> {
         self.with(true, |file| {
             let result = call(file);
-            // Set afterwards: a sync that began during the call may not cover it.
+            // Mark the file dirty after the write, because a concurrent fsync may not cover it.
             self.dirty.store(true, Ordering::Release);
             result
         })
     }
 
     fn sync_open(&self, file: &dyn File) -> io::Result<()> {
-        // A swap, so that the write whose flag is cleared happens before the sync.
+        // Use an acquiring swap, so that the write that set the dirty flag happens before the
+        // fsync.
         self.dirty.swap(false, Ordering::AcqRel);
         file.sync()?;
         self.synced.store(true, Ordering::Release);
@@ -174,7 +178,8 @@ impl File for Handle {
     }
 
     fn set_size(&self, size: u64) -> io::Result<()> {
-        // Callers truncate their state in memory first.
+        // A failed truncation cannot be retried: callers have already truncated their in-memory
+        // state.
         self.modify(|file| file.set_size(size))
             .map_err(not_retriable)
     }
@@ -185,7 +190,8 @@ impl File for Handle {
 
     fn sync(&self) -> io::Result<()> {
         match self.with(true, |file| self.sync_open(file)) {
-            // Both errors mean that the descriptor is closed, so this handle's writes are synced.
+            // Both errors mean that the file was evicted, and eviction has already synced its
+            // writes.
             Err(error) if is_removed(&error) => {}
             Err(error) if is_too_many_files(&error) && self.synced.load(Ordering::Acquire) => {}
             result => result?,
@@ -201,7 +207,7 @@ impl File for Handle {
     }
 
     fn descriptor(&self) -> io::Result<Option<Arc<fs::File>>> {
-        // The caller may be a thread that serves sockets.
+        // Never fsync another file to evict it here, because the caller may be a network thread.
         self.with(false, |file| file.descriptor())
     }
 

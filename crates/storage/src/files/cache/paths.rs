@@ -17,7 +17,7 @@ pub(super) type HandleId = u64;
 #[error("the file was removed")]
 struct Removed;
 
-/// Whether `error` comes from a handle whose file this process has removed or replaced.
+/// Returns whether `error` comes from a handle whose file this process has removed or replaced.
 pub(crate) fn is_removed(error: &io::Error) -> bool {
     error.get_ref().is_some_and(|inner| inner.is::<Removed>())
 }
@@ -34,11 +34,11 @@ struct Table {
     by_id: BTreeMap<HandleId, Arc<Path>>,
     /// Paths sort by component, so the files of a directory directly follow it.
     by_path: BTreeSet<(Arc<Path>, HandleId)>,
-    /// Paths with a call in progress.
+    /// Paths with a file system call in progress.
     busy: Vec<Arc<Path>>,
 }
 
-/// Exclusive use of some paths and everything below them.
+/// A guard for exclusive access to some paths and everything below them.
 struct Claim<'a>(&'a Paths, &'a [Arc<Path>]);
 
 impl Paths {
@@ -58,7 +58,8 @@ impl Paths {
         Ok((id, opened))
     }
 
-    /// Runs `open` on the current path of a handle. See [`is_removed`] for a handle without one.
+    /// Runs `open` on a handle's current path. If the file was deleted, returns an error that
+    /// [`is_removed`] recognizes.
     pub(super) fn reopen<T>(
         &self,
         id: HandleId,

@@ -1,17 +1,17 @@
-//! Keeping what a recovery cuts off: nothing that was durable goes silently (S-2).
+//! Quarantines the data that recovery truncates, so that durable data is never silently lost (S-2).
 
-use super::{Candidate, Work};
-use crate::dir_state::read_of_one;
+use super::{Candidate, SegmentRecovery};
+use crate::dir_state::check_partition_read;
 use crate::error::LogError;
-use crate::files::{Access, is_no_space, read_what_is_left, write_bytes_at};
-use crate::log::damage::place_aside;
+use crate::files::{Access, is_no_space, read_zeroing_bad_pages, write_bytes_at};
+use crate::log::damage::quarantine_path;
 use crate::names;
 use crate::scan::SCAN_CHUNK;
 
-impl Work<'_> {
-    /// Keeps what is about to be cut, for whoever looks into it, and as a reminder until the
-    /// controller knows.
-    pub(super) fn move_aside(
+impl SegmentRecovery<'_> {
+    /// Preserves the data about to be truncated in files ending in `suffix`, for inspection. A
+    /// `.damaged` file also marks the replica as damaged until the controller is notified.
+    pub(super) fn quarantine(
         &self,
         candidate: &Candidate,
         good_bytes: u64,
@@ -21,41 +21,42 @@ impl Work<'_> {
         let open = self.open;
         for candidate in later.iter().rev() {
             let from = open.path(candidate.base_offset, names::LOG);
-            let aside = place_aside(&open.state, &open.dir, candidate.base_offset, suffix)?;
-            let renamed = open.state.files.rename(&from, &aside);
-            open.state.written("rename", &from, renamed)?;
+            let target = quarantine_path(&open.state, &open.dir, candidate.base_offset, suffix)?;
+            let renamed = open.state.files.rename(&from, &target);
+            open.state.check_write("rename", &from, renamed)?;
         }
-        self.copy_aside(candidate, good_bytes, suffix)?;
+        self.quarantine_tail(candidate, good_bytes, suffix)?;
         Ok(open.state.sync_dir(&open.dir)?)
     }
 
-    /// Copies what a segment has behind its good bytes, as far as it can be read.
-    fn copy_aside(
+    /// Copies the segment's data after `good_bytes` to a quarantine file, zeroing unreadable pages.
+    fn quarantine_tail(
         &self,
         candidate: &Candidate,
         good_bytes: u64,
         suffix: &str,
     ) -> Result<(), LogError> {
         let open = self.open;
-        let path = place_aside(&open.state, &open.dir, candidate.base_offset, suffix)?;
+        let path = quarantine_path(&open.state, &open.dir, candidate.base_offset, suffix)?;
         let copy = open.state.files.open(&path, Access::Replace);
-        let copy = open.state.read("create", &path, copy)?;
+        let copy = open.state.check_read("create", &path, copy)?;
         let (mut buffer, mut position) = (vec![0; SCAN_CHUNK], good_bytes);
         while position < candidate.size {
             let left = usize::try_from(candidate.size - position).unwrap_or(SCAN_CHUNK);
             let chunk = &mut buffer[..left.min(SCAN_CHUNK)];
-            let read = read_what_is_left(&*candidate.file, chunk, position);
-            let read = read_of_one("read", &path, read)?;
+            let read = read_zeroing_bad_pages(&*candidate.file, chunk, position);
+            let read = check_partition_read("read", &path, read)?;
             if read == 0 {
                 break;
             }
             match write_bytes_at(&*copy, &chunk[..read], position - good_bytes) {
-                // The reminder matters more than the bytes.
+                // On a full disk, accept a partial copy: the file's existence still marks the
+                // damage.
                 Err(error) if is_no_space(&error) => break,
-                answer => open.state.written("write", &path, answer)?,
+                result => open.state.check_write("write", &path, result)?,
             }
             position += read as u64;
         }
-        Ok(open.state.synced("sync", &path, copy.sync())?)
+        Ok(open.state.check_sync("sync", &path, copy.sync())?)
     }
 }

@@ -1,29 +1,30 @@
-//! How much of one segment is good.
+//! Finds the valid prefix of one segment.
 
 use ottla_records::BatchHeader;
 use ottla_types::Offset;
 
-use super::{Candidate, Work};
+use super::{Candidate, SegmentRecovery};
 use crate::error::LogError;
 use crate::files::is_unreadable;
-use crate::scan::{Flaw, HeadScan, SCAN_CHUNK, ScanError, check_body};
+use crate::scan::{Corruption, HeaderScan, SCAN_CHUNK, ScanError, check_body};
 
-/// How far a segment's batches are good.
+/// The valid prefix of a segment.
 pub(super) struct Checked {
     pub(super) good_bytes: u64,
     pub(super) next_offset: Offset,
     pub(super) last_base_offset: Offset,
     pub(super) bad: bool,
-    /// The last batch does not begin where the one before it ends. Compaction may have left such a
-    /// gap; or the batch's offset has rotted, which no checksum covers. What follows tells. Until then,
-    /// the end of what is certain: bytes and offset.
-    doubt: Option<(u64, Offset)>,
+    /// The position and next offset before the last batch, if an offset gap precedes that batch.
+    /// The gap comes from compaction or from a corrupt base offset, which the CRC does not cover;
+    /// the following data shows which.
+    before_gap: Option<(u64, Offset)>,
 }
 
 impl Checked {
-    /// Ends before the batch that is in doubt, if there is one.
-    pub(super) fn without_doubt(mut self) -> Checked {
-        if let Some((good_bytes, next_offset)) = self.doubt.take() {
+    /// Treats a last batch that follows an offset gap as corrupt, and ends the valid prefix before
+    /// it.
+    pub(super) fn exclude_unverified_batch(mut self) -> Checked {
+        if let Some((good_bytes, next_offset)) = self.before_gap.take() {
             self.bad = true;
             (self.good_bytes, self.next_offset) = (good_bytes, next_offset);
         }
@@ -31,58 +32,62 @@ impl Checked {
     }
 }
 
-impl Work<'_> {
+impl SegmentRecovery<'_> {
     pub(super) fn check_segment(
         &mut self,
         candidate: &Candidate,
         from: u64,
     ) -> Result<Checked, LogError> {
         let (file, size) = (&*candidate.file, candidate.size);
-        let mut scan = HeadScan::new(file, from, size, SCAN_CHUNK);
+        let mut scan = HeaderScan::new(file, from, size, SCAN_CHUNK);
         let mut buffer = Vec::new();
         let mut checked = Checked {
             good_bytes: from,
             next_offset: candidate.base_offset,
             last_base_offset: candidate.base_offset,
             bad: false,
-            doubt: None,
+            before_gap: None,
         };
         loop {
             let found = match scan.next() {
                 Ok(Some(found)) => found,
                 Ok(None) => return Ok(checked),
                 Err(ScanError::Bad { error, .. }) => {
-                    self.unreadable |= matches!(error, Flaw::Unreadable(_));
+                    self.unreadable |= matches!(error, Corruption::Unreadable(_));
                     checked.bad = true;
                     return Ok(checked);
                 }
-                Err(error) => return self.open.walked(candidate.base_offset, Err(error)),
+                Err(error) => return self.open.check_scan(candidate.base_offset, Err(error)),
             };
-            let whole = match check_body(file, &found, &mut buffer) {
+            let crc_matches = match check_body(file, &found, &mut buffer) {
                 Err(error) if is_unreadable(&error) => {
                     self.unreadable = true;
                     false
                 }
-                whole => {
-                    let whole = whole.map_err(ScanError::Io);
-                    self.open.walked(candidate.base_offset, whole)?
+                crc_matches => {
+                    let crc_matches = crc_matches.map_err(ScanError::Io);
+                    self.open.check_scan(candidate.base_offset, crc_matches)?
                 }
             };
             let header = &found.header;
-            if !whole || !continues(candidate.base_offset, &checked, header) {
-                let certain = checked.doubt.map(|(_, offset)| offset);
-                if whole && certain.is_some_and(|certain| header.first_offset() >= certain) {
-                    // It follows what is certain: the one between has the wrong offset.
-                    return Ok(checked.without_doubt());
+            if !crc_matches || !continues(candidate.base_offset, &checked, header) {
+                let verified_end = checked.before_gap.map(|(_, offset)| offset);
+                if crc_matches
+                    && verified_end
+                        .is_some_and(|verified_end| header.first_offset() >= verified_end)
+                {
+                    // This batch fits before the gap's end, so the previous base offset is corrupt.
+                    return Ok(checked.exclude_unverified_batch());
                 }
                 checked.bad = true;
                 return Ok(checked);
             }
             self.scanned_bytes += header.size_bytes() as u64;
-            // Where the check begins inside a segment, an index entry has told of the first batch.
+            // When the scan starts mid-segment, the index has already confirmed the first batch's
+            // offset.
             let is_first = checked.good_bytes == from && from > 0;
             let gap = header.first_offset() > checked.next_offset && !is_first;
-            checked.doubt = gap.then_some((checked.good_bytes, checked.next_offset));
+            checked.before_gap = gap.then_some((checked.good_bytes, checked.next_offset));
             checked.good_bytes = found.end();
             checked.last_base_offset = header.first_offset();
             checked.next_offset = header.next_offset();
@@ -90,7 +95,7 @@ impl Work<'_> {
     }
 }
 
-/// Whether a batch may follow what was checked.
+/// Returns whether a batch's offsets follow the verified prefix and fit in the segment's index.
 fn continues(base_offset: Offset, checked: &Checked, header: &BatchHeader) -> bool {
     header.first_offset() >= checked.next_offset
         && header.last_offset().since(base_offset) <= i64::from(i32::MAX)

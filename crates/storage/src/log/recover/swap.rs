@@ -1,17 +1,17 @@
-//! A compaction that ended between its last renames is finished at the start.
+//! Completes a compaction's segment swap that a crash interrupted.
 
 use std::io;
 
 use ottla_types::Offset;
 
-use crate::dir_state::read_of_one;
+use crate::dir_state::check_partition_read;
 use crate::error::LogError;
 use crate::files::Access;
 use crate::log::open::OpenLog;
 use crate::names;
-use crate::scan::{HeadScan, SCAN_CHUNK};
+use crate::scan::{HeaderScan, SCAN_CHUNK};
 
-/// Puts a compacted segment in the place of those that it covers: a compaction ended in between.
+/// Deletes the segments that a `.swap` segment covers, and renames it into their place.
 pub(in crate::log) fn finish_swap(open: &OpenLog, base: Offset) -> Result<(), LogError> {
     let swap = |suffix| {
         open.dir.join(format!(
@@ -21,14 +21,14 @@ pub(in crate::log) fn finish_swap(open: &OpenLog, base: Offset) -> Result<(), Lo
         ))
     };
     let path = swap(names::LOG);
-    let file = read_of_one("open", &path, open.state.files.open(&path, Access::Read))?;
-    let size = read_of_one("stat", &path, file.size())?;
-    let mut scan = HeadScan::new(&*file, 0, size, SCAN_CHUNK);
+    let file = check_partition_read("open", &path, open.state.files.open(&path, Access::Read))?;
+    let size = check_partition_read("stat", &path, file.size())?;
+    let mut scan = HeaderScan::new(&*file, 0, size, SCAN_CHUNK);
     let mut end = base;
-    while let Some(found) = open.walked(base, scan.next())? {
+    while let Some(found) = open.check_scan(base, scan.next())? {
         end = found.header.next_offset();
     }
-    let entries = read_of_one("list", &open.dir, open.state.files.list(&open.dir))?;
+    let entries = check_partition_read("list", &open.dir, open.state.files.list(&open.dir))?;
     for entry in entries {
         let covered = names::parse_segment_file(&entry.name).is_some_and(|(other, suffix)| {
             let of_segment = [
@@ -53,7 +53,7 @@ pub(in crate::log) fn finish_swap(open: &OpenLog, base: Offset) -> Result<(), Lo
         let to = open.path(base, suffix);
         match open.state.files.rename(&swap(suffix), &to) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            answer => open.state.written("rename", &to, answer)?,
+            result => open.state.check_write("rename", &to, result)?,
         }
     }
     Ok(())

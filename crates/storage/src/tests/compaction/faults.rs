@@ -4,8 +4,8 @@ use super::*;
 use crate::testing::Faults;
 use crate::tests::support::{offset, segment_path};
 
-/// A log with expired tombstones and new dirty segments, and the pass that is due.
-fn second_pass() -> (Rig, CleanPass) {
+/// Returns a log with expired tombstones and new dirty segments, and its next compaction pass.
+fn second_pass() -> (TestLog, CleanPass) {
     let mut rig = compacted(EAGER);
     rig.put("gone=1 gone");
     rig.put_many(0..30);
@@ -20,7 +20,7 @@ fn until_swap(pass: &mut CleanPass) {
     while pass.step().unwrap() != CleanStep::Swap {}
 }
 
-fn assert_no_leftovers(rig: &Rig) {
+fn assert_no_leftovers(rig: &TestLog) {
     for path in rig.files.paths(&rig.partition_dir()) {
         let ending = path.extension().and_then(|ending| ending.to_str());
         assert!(
@@ -41,7 +41,7 @@ fn a_crash_or_power_loss_at_any_call_loses_nothing() {
         });
         let completed = rig.run_pass(pass).is_ok();
         for files in [rig.files.after_power_cut(calls), rig.files.after_kill()] {
-            let mut rig = Rig::open(files, rig.log.config().clone());
+            let mut rig = TestLog::open(files, rig.log.config().clone());
             assert!(!rig.recovery.damaged_below_durable, "{calls}");
             assert_eq!(
                 (&rig.table(), rig.log.epochs()),
@@ -106,7 +106,7 @@ fn a_damaged_segment_is_reported_and_not_compacted() {
 
 #[test]
 fn a_change_of_the_log_cancels_the_swap() {
-    let changes: [fn(&mut Rig); 3] = [
+    let changes: [fn(&mut TestLog); 3] = [
         |rig| rig.log.truncate_to(offset(40)).unwrap(),
         |rig| drop(rig.log.set_log_start_offset(offset(140)).unwrap()),
         |rig| rig.log.set_config(config()),
@@ -159,14 +159,14 @@ fn a_scrub_does_not_take_a_replaced_segment_for_a_damaged_one() {
 }
 
 #[test]
-fn damage_in_a_segment_that_was_merged_away_is_set_aside_at_a_segment_boundary() {
+fn corruption_in_a_merged_segment_is_quarantined_at_a_segment_boundary() {
     let (mut rig, pass) = second_pass();
     let reader = rig.log.reader();
     let before = reader.segment_bases();
     rig.run_pass(pass).unwrap();
     let after = reader.segment_bases();
     let merged = offset(*before.iter().find(|base| !after.contains(base)).unwrap());
-    reader.note_met(merged, merged, 0, &"found late");
+    reader.report_damage(merged, merged, 0, &"found late");
     rig.log.set_damage_aside().unwrap();
     assert!(after.contains(&rig.log.log_end_offset().get()));
 }

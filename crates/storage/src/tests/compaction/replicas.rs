@@ -4,8 +4,8 @@ use super::*;
 use crate::AppendError;
 use crate::tests::support::offset;
 
-/// Copies one batch; false if the follower must refill.
-fn copy_batch(leader: &Rig, follower: &mut Rig) -> bool {
+/// Replicates one batch. Returns `false` if the follower must discard its log and start over.
+fn copy_batch(leader: &TestLog, follower: &mut TestLog) -> bool {
     let (from, to) = (follower.log.log_end_offset(), leader.log.log_end_offset());
     let (batch, _) = leader.log.reader().read(from, to, 0, true).unwrap();
     let accepted = follower
@@ -18,13 +18,13 @@ fn copy_batch(leader: &Rig, follower: &mut Rig) -> bool {
     accepted
 }
 
-fn copy_all(leader: &Rig, follower: &mut Rig) {
+fn copy_all(leader: &TestLog, follower: &mut TestLog) {
     while follower.log.log_end_offset() < leader.log.log_end_offset() {
         assert!(copy_batch(leader, follower));
     }
 }
 
-fn uncompacted() -> Rig {
+fn uncompacted() -> TestLog {
     let mut rig = compacted(EAGER);
     for records in ["kept=1", "gone=1", "gone"] {
         rig.put(records);
@@ -33,7 +33,7 @@ fn uncompacted() -> Rig {
     rig
 }
 
-fn purged() -> Rig {
+fn purged() -> TestLog {
     let mut rig = uncompacted();
     rig.clean(10).unwrap();
     rig.clean(10 + RETENTION_MS).unwrap();
@@ -58,7 +58,7 @@ fn a_copy_with_gaps_survives_a_power_loss_after_every_batch() {
 #[test]
 fn a_follower_that_missed_a_removed_tombstone_must_refill() {
     let (purged, uncompacted) = (purged(), uncompacted());
-    // Whichever leader it began with, it has received the deleted value.
+    // With either first leader, the follower receives the value whose tombstone was purged.
     for first_leader in [&uncompacted, &purged] {
         let mut follower = compacted(EAGER);
         assert!(copy_batch(first_leader, &mut follower));

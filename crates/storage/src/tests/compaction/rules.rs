@@ -1,4 +1,4 @@
-//! Which records a pass removes, and when one is due.
+//! Tests which records compaction removes and when a pass is due.
 
 use ottla_types::{MonotonicMs, ProducerEpoch, ProducerId};
 
@@ -75,7 +75,7 @@ fn the_dirty_ratio_must_be_exceeded_and_unchanged_segments_are_not_rewritten() {
         max_lag_ms: None,
         ..EAGER
     });
-    // One batch fills a segment, and closes the one before.
+    // Each batch fills a segment, so each append rolls the previous one.
     let written = (0..5).map(|n| {
         rig.put(&format!("k{n}={}", "x".repeat(800)));
         rig.clean(10).map(|stats| stats.written_bytes)
@@ -93,7 +93,7 @@ fn young_uncommitted_and_unflushed_records_replace_nothing() {
         ..EAGER
     });
     rig.put("a=1 a=2");
-    let is_due = |rig: &mut Rig, ms, high_watermark| {
+    let is_due = |rig: &mut TestLog, ms, high_watermark| {
         let plan = rig
             .log
             .plan_cleaning(after(ms), offset(high_watermark), false);
@@ -118,10 +118,10 @@ fn producer_state_and_epochs_can_be_rebuilt_from_a_compacted_log() {
         rig.put_with(builder, "k1=old");
     }
     rig.put_many(0..60);
-    let before = rig.log.derived_anew();
+    let before = rig.log.rebuild_derived_state();
     rig.clean(10).unwrap();
-    assert_eq!(rig.log.derived_anew(), before);
-    let of_producer = |rig: &Rig| {
+    assert_eq!(rig.log.rebuild_derived_state(), before);
+    let of_producer = |rig: &TestLog| {
         rig.headers()
             .iter()
             .filter(|header| header.producer_id == 7)
@@ -162,7 +162,7 @@ fn l6_a_future_timestamp_delays_cleaning_only_by_the_minimum_lag() {
         ..EAGER
     });
     rig.put("k=1 k=2");
-    // The records are a day ahead of the clock. The second search closes their segment.
+    // The records are a day ahead of the clock. The second call rolls their segment.
     let mut cleans = |ms: i64| rig.clean(ms - 86_400_000).is_some();
     assert_eq!(
         [0, 201, 300, 301].map(&mut cleans),
