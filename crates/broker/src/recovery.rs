@@ -156,7 +156,7 @@ fn list_with_retries(
 ) -> Result<Vec<(String, PartitionId)>, LogDirError> {
     loop {
         let found = log_dir
-            .set_unfinished_aside()
+            .delete_half_created()
             .and_then(|_| log_dir.list_partitions());
         match found {
             Err(error) if error.is_transient() && !stop.is_cancelled() => {

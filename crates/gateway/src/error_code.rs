@@ -61,7 +61,7 @@ pub(crate) fn invalid_batch(error: &InvalidBatch) -> ErrorCode {
         InvalidBatch::UnsupportedCompression => ErrorCode::UnsupportedCompressionType,
         InvalidBatch::TooLarge { .. } => ErrorCode::MessageTooLarge,
         // As for what was throttled: nothing was written, come again.
-        InvalidBatch::Crowded => ErrorCode::NotEnoughReplicas,
+        InvalidBatch::BudgetExceeded => ErrorCode::NotEnoughReplicas,
         InvalidBatch::Undecodable(_)
         | InvalidBatch::Invalid(_)
         | InvalidBatch::InvalidRecords { .. } => ErrorCode::InvalidRecord,

@@ -6,11 +6,11 @@
 
 use bytes::{BufMut, BytesMut};
 
+use crate::budget::DecompressionBudget;
 use crate::compression::Encoder;
 use crate::header::{BATCH_OVERHEAD, BatchHeader, CRC_FROM, Codec};
 use crate::recode::stream;
 use crate::stamp::{put, stamp_max_timestamp};
-use crate::unpacked::Unpacked;
 use crate::validate::{BatchSummary, InvalidBatch, ProduceRules, validate_and_summarize};
 
 /// With its default `receive.message.max.bytes`, librdkafka decompresses zstd to at most this size.
@@ -46,8 +46,8 @@ pub fn admit_client_batch(
     rules: &ProduceRules,
     compression: Compression,
 ) -> Result<(BytesMut, BatchHeader), InvalidBatch> {
-    let mut unpacked = Unpacked::default();
-    let header = admit_client_batch_of_many(&mut batch, rules, compression, &mut unpacked)?;
+    let mut budget = DecompressionBudget::default();
+    let header = admit_client_batch_in_place(&mut batch, rules, compression, &mut budget)?;
     Ok((batch, header))
 }
 
@@ -56,14 +56,14 @@ pub fn admit_client_batch(
 ///
 /// # Errors
 /// The batch is invalid, too large after recompression, or exceeds the remaining budget.
-pub fn admit_client_batch_of_many(
+pub fn admit_client_batch_in_place(
     batch: &mut BytesMut,
     rules: &ProduceRules,
     compression: Compression,
-    unpacked: &mut Unpacked,
+    budget: &mut DecompressionBudget,
 ) -> Result<BatchHeader, InvalidBatch> {
-    unpacked.begin_batch();
-    let (header, mut batch_summary) = validate_and_summarize(batch, rules, unpacked)?;
+    budget.begin_batch();
+    let (header, mut batch_summary) = validate_and_summarize(batch, rules, budget)?;
     let stored = header.attributes.codec().map_err(InvalidBatch::Corrupt)?;
     let (wanted, level) = match compression {
         Compression::Topic { codec, level } if !header.attributes.is_control() => (codec, level),
@@ -82,8 +82,8 @@ pub fn admit_client_batch_of_many(
     }
     let attributes = header.attributes.without_broker_bits().with_codec(wanted);
     if wanted != stored || !batch_summary.dense || !batch_summary.portable {
-        if unpacked.is_inline() {
-            return Err(InvalidBatch::Crowded);
+        if budget.is_inline() {
+            return Err(InvalidBatch::BudgetExceeded);
         }
         *batch = rebuild(
             batch,
@@ -91,7 +91,7 @@ pub fn admit_client_batch_of_many(
             rules,
             (wanted, level),
             batch_summary,
-            unpacked,
+            budget,
         )?;
     } else if attributes == header.attributes && batch_summary.max_timestamp == header.max_timestamp
     {
@@ -110,7 +110,7 @@ fn rebuild(
     rules: &ProduceRules,
     (wanted, level): (Codec, Option<i32>),
     batch_summary: BatchSummary,
-    unpacked: &mut Unpacked,
+    budget: &mut DecompressionBudget,
 ) -> Result<BytesMut, InvalidBatch> {
     let codec = header.attributes.codec().map_err(InvalidBatch::Corrupt)?;
     let body = batch.get(BATCH_OVERHEAD..).unwrap_or_default();
@@ -118,7 +118,7 @@ fn rebuild(
     let size_bytes = batch_summary.dense.then_some(batch_summary.size_bytes);
     let encoder = Encoder::new(wanted, level, size_bytes)
         .map_err(|error| InvalidBatch::undecodable(wanted, &error))?;
-    let streamed = stream(codec, body, header, rules, Some(encoder), unpacked)?;
+    let streamed = stream(codec, body, header, rules, Some(encoder), budget)?;
     let body = streamed.output.unwrap_or_default();
     let length = i32::try_from(body.len() + BATCH_OVERHEAD - crate::header::LENGTH_PREFIX)
         .map_err(|_| InvalidBatch::Invalid("records are larger than a batch can be"))?;

@@ -15,6 +15,7 @@
 
 mod admit;
 mod batches;
+mod budget;
 mod builder;
 mod compact;
 mod compression;
@@ -25,12 +26,12 @@ mod recode;
 mod record;
 mod stamp;
 mod stream;
-mod unpacked;
 mod validate;
 mod varint;
 
-pub use admit::{Compression, admit_client_batch, admit_client_batch_of_many};
+pub use admit::{Compression, admit_client_batch, admit_client_batch_in_place};
 pub use batches::{Batches, batches, check_crc};
+pub use budget::DecompressionBudget;
 pub use builder::BatchBuilder;
 pub use compact::{KeyedRecord, OpenBatch, emptied_batch};
 pub use compression::{compress, decompress};
@@ -45,5 +46,4 @@ pub use recode::first_record_since;
 pub use record::{Header, Record, RecordIter};
 pub use stamp::{stamp, stamp_log_append_time, stamp_max_timestamp};
 pub use stream::{BadBatch, StreamCheck};
-pub use unpacked::Unpacked;
 pub use validate::{InvalidBatch, ProduceRules, RecordError, validate_client_batch};

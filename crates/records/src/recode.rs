@@ -9,11 +9,11 @@
 
 use std::io::{self, Write};
 
+use crate::budget::DecompressionBudget;
 use crate::compression::{Decoded, Encoder, with_source};
 use crate::decode::batch_body;
 use crate::header::{BATCH_OVERHEAD, BatchError, BatchHeader, Codec};
 use crate::record::{RawRecord, RecordSummary, check_attributes, offset_and_timestamp};
-use crate::unpacked::Unpacked;
 use crate::validate::{BatchSummary, InvalidBatch, ProduceRules, RecordValidator};
 use crate::varint;
 
@@ -37,13 +37,13 @@ pub(crate) fn stream(
     header: &BatchHeader,
     rules: &ProduceRules,
     encoder: Option<Encoder>,
-    unpacked: &mut Unpacked,
+    budget: &mut DecompressionBudget,
 ) -> Result<StreamOutcome, InvalidBatch> {
     let undecodable = |error: io::Error| InvalidBatch::undecodable(codec, &error);
-    let is_shared = unpacked.is_shared();
+    let is_shared = budget.is_shared();
     let to_error = |fault: StreamError| match fault {
         StreamError::Malformed(reason) => InvalidBatch::Invalid(reason),
-        StreamError::TooLarge if is_shared => InvalidBatch::Crowded,
+        StreamError::TooLarge if is_shared => InvalidBatch::BudgetExceeded,
         StreamError::TooLarge => {
             InvalidBatch::Invalid("records decompress to more than is allowed")
         }
@@ -54,12 +54,12 @@ pub(crate) fn stream(
         bytes_max: rules.max_message_bytes.saturating_sub(BATCH_OVERHEAD),
         overflow: None,
     };
-    let max_bytes = unpacked.remaining_bytes();
+    let max_bytes = budget.remaining_bytes();
     with_source(codec, body, max_bytes, |source| {
         let mut records = RecordStream::new(source, max_bytes, output);
         let mut validator = RecordValidator::new(header, rules);
         let end = records.validate_all(&mut validator, header.record_count);
-        unpacked.charge(records.bytes_read);
+        budget.charge(records.bytes_read);
         end.map_err(to_error)?;
         let mut batch_summary = validator.finish(records.bytes_read)?;
         batch_summary.portable = records.source.is_single_stream();

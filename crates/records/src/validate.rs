@@ -6,11 +6,11 @@
 use ottla_types::WallClockMs;
 
 use crate::batches::check_crc;
+use crate::budget::DecompressionBudget;
 use crate::compression::{is_portable, max_decompressed_bytes};
 use crate::header::{BATCH_OVERHEAD, BatchError, BatchHeader, Codec, TimestampType};
 use crate::recode::stream;
 use crate::record::{RecordIter, RecordSummary};
-use crate::unpacked::Unpacked;
 
 /// Largest size of a batch's records once decompressed.
 pub(crate) const DECOMPRESSED_BYTES_MAX: usize = 256 << 20;
@@ -73,9 +73,9 @@ pub enum InvalidBatch {
         max_bytes: usize,
     },
     /// The request's decompression budget is exhausted. The batch may be accepted in a
-    /// request of its own or, after [`Unpacked::inline`], with the full budget.
+    /// request of its own or, after [`DecompressionBudget::inline`], with the full budget.
     #[error("the batches of the request exceed the total decompressed size limit")]
-    Crowded,
+    BudgetExceeded,
     /// The CRC matches, but the codec rejects the records: a retry would send the same bytes.
     #[error("invalid batch: {0}")]
     Undecodable(#[source] BatchError),
@@ -126,14 +126,15 @@ pub fn validate_client_batch(
     batch: &[u8],
     rules: &ProduceRules,
 ) -> Result<BatchHeader, InvalidBatch> {
-    validate_and_summarize(batch, rules, &mut Unpacked::default()).map(|(header, _)| header)
+    validate_and_summarize(batch, rules, &mut DecompressionBudget::default())
+        .map(|(header, _)| header)
 }
 
 /// Like [`validate_client_batch`], but also returns a summary of the records.
 pub(crate) fn validate_and_summarize(
     batch: &[u8],
     rules: &ProduceRules,
-    unpacked: &mut Unpacked,
+    budget: &mut DecompressionBudget,
 ) -> Result<(BatchHeader, BatchSummary), InvalidBatch> {
     if batch.is_empty() {
         return Err(InvalidBatch::Invalid("no batch"));
@@ -173,7 +174,7 @@ pub(crate) fn validate_and_summarize(
     }
     check_header(&header, rules)?;
     let codec = codec.map_err(|_| InvalidBatch::Invalid("unknown compression codec"))?;
-    let batch_summary = check_records(batch, &header, codec, rules, unpacked)?;
+    let batch_summary = check_records(batch, &header, codec, rules, budget)?;
     Ok((header, batch_summary))
 }
 
@@ -211,7 +212,7 @@ fn check_records(
     header: &BatchHeader,
     codec: Codec,
     rules: &ProduceRules,
-    unpacked: &mut Unpacked,
+    budget: &mut DecompressionBudget,
 ) -> Result<BatchSummary, InvalidBatch> {
     let body = batch.get(BATCH_OVERHEAD..).unwrap_or_default();
     if codec == Codec::None {
@@ -225,11 +226,11 @@ fn check_records(
             "record count is more than the batch can hold",
         ));
     }
-    unpacked.begin_decoding(body.len())?;
+    budget.begin_decoding(body.len())?;
     let portable = is_portable(codec, body).map_err(InvalidBatch::Invalid)?;
-    let streamed = stream(codec, body, header, rules, None, unpacked);
+    let streamed = stream(codec, body, header, rules, None, budget);
     let mut batch_summary = streamed
-        .inspect_err(|_| unpacked.charge_failure())?
+        .inspect_err(|_| budget.charge_failure())?
         .batch_summary;
     batch_summary.portable &= portable;
     Ok(batch_summary)

@@ -39,7 +39,7 @@ mod log_dir;
 mod memory_index;
 mod meta;
 mod names;
-mod patience;
+mod nonblocking;
 mod producer_snapshot;
 mod producers;
 mod reader;
@@ -60,6 +60,6 @@ pub use error::{AppendError, CleanError, DiskError, LogDirError, LogError, ReadE
 pub use files::{Access, DiskSpace, Entry, File, Files, Lock, OsFiles};
 pub use log::{Appended, DeletedSegment, FlushDone, FlushJob, Log, Recovery};
 pub use log_dir::{DirOwner, Disposal, LogDir, OpenedDir, PartitionMarks, Stray};
-pub use patience::without_waiting;
+pub use nonblocking::without_waiting;
 pub use producers::{ActiveProducer, SequenceVerdict};
 pub use reader::{Damage, LogReader, LogScrub, LogSlice};

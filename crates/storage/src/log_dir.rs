@@ -19,13 +19,13 @@ use crate::files::{DiskSpace, Files, Lock};
 use crate::meta::{self, MetaProperties};
 
 mod checkpoints;
-mod holders;
 mod identity;
 mod owner;
 mod page_logs;
 mod partitions;
 mod registration;
 mod removals;
+mod reservations;
 mod strays;
 
 pub use checkpoints::PartitionMarks;
@@ -34,8 +34,8 @@ pub use removals::Disposal;
 pub use strays::Stray;
 
 use checkpoints::Checkpoints;
-use holders::NameReservations;
 use identity::{boot_changed, open_meta, record_boot, take_clean_shutdown};
+use reservations::NameReservations;
 
 /// Size limit for small metadata files such as `meta.properties`.
 const SMALL_BYTES_MAX: usize = 64 * 1024;
@@ -70,7 +70,7 @@ pub struct LogDir {
     boot_recorded: AtomicBool,
     meta: Mutex<MetaProperties>,
     checkpoints: Mutex<Checkpoints>,
-    holders: NameReservations,
+    reservations: NameReservations,
     strays: strays::Strays,
     _lock: Box<dyn Lock>,
 }
@@ -120,7 +120,7 @@ impl LogDir {
             boot_recorded: AtomicBool::new(boot_recorded),
             meta: Mutex::new(meta),
             checkpoints: Mutex::new(checkpoints),
-            holders: NameReservations::default(),
+            reservations: NameReservations::default(),
             strays: strays::Strays::default(),
             _lock: lock,
         };

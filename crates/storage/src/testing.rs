@@ -104,7 +104,7 @@ impl MemFiles {
 
     /// Returns the number of writes and syncs attempted after one failed with `EIO`.
     #[must_use]
-    pub fn asked_after_failure(&self) -> u64 {
+    pub fn calls_after_failure(&self) -> u64 {
         self.inner.lock().calls_after_failure
     }
 

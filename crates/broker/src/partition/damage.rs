@@ -103,7 +103,7 @@ impl Partition {
         let (Some(log), Some(_)) = (self.log.as_mut(), self.replica.follower()) else {
             return;
         };
-        let outcome = log.set_damage_aside();
+        let outcome = log.quarantine_damage();
         self.health = match outcome {
             Ok(()) => Health::Refilling,
             Err(_) => Health::TruncationDue,

@@ -114,7 +114,7 @@ fn open(
     if relied_on || !matches!(opened, Err(LogError::TopicIdMismatch { found: None, .. })) {
         return opened;
     }
-    if let Err(error) = log_dir.set_stray_aside(topic, id) {
+    if let Err(error) = log_dir.mark_as_stray(topic, id) {
         warn!(%topic, partition = %id.partition, %error, "could not quarantine a directory without a topic id");
     }
     log_dir.open_log(topic, id, config.clone(), now.wall)

@@ -147,7 +147,7 @@ impl Refusal {
             InvalidBatch::Corrupt(_)
             | InvalidBatch::UnsupportedCompression
             | InvalidBatch::TooLarge { .. }
-            | InvalidBatch::Crowded
+            | InvalidBatch::BudgetExceeded
             | InvalidBatch::Undecodable(_)
             | InvalidBatch::Invalid(_) => Vec::new(),
         };

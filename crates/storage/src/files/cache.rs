@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use uuid::Uuid;
 
 use super::{Access, DiskSpace, Entry, File, Files, Lock};
-use crate::patience::may_wait;
+use crate::nonblocking::may_wait;
 
 mod handle;
 mod paths;

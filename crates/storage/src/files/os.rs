@@ -13,7 +13,7 @@ use rustix::io::{Errno, ReadWriteFlags, preadv2};
 use rustix::process::{Resource, getrlimit};
 
 use super::{Access, DiskSpace, Entry, File, Files, Lock, uncached::Uncached};
-use crate::patience::may_wait;
+use crate::nonblocking::may_wait;
 
 /// Number of log directories that this process has locked. They share its limit on open files.
 static LOCKED_DIRS: AtomicUsize = AtomicUsize::new(0);

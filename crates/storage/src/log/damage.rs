@@ -31,7 +31,7 @@ impl Log {
     ///
     /// # Errors
     /// After an error, the log may reject all other writes until a retry of this call succeeds.
-    pub fn set_damage_aside(&mut self) -> Result<(), LogError> {
+    pub fn quarantine_damage(&mut self) -> Result<(), LogError> {
         let Some(mut damage) = self.damage() else {
             return Ok(());
         };

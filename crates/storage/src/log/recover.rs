@@ -1,7 +1,7 @@
 //! Segment recovery: verifies batches, truncates invalid data and rebuilds indexes.
 
-mod aside;
 mod check;
+mod quarantine;
 mod swap;
 
 use std::path::PathBuf;

@@ -2,7 +2,7 @@
 //!
 //! # Invariants
 //! * A partition directory is opened only with the topic id it was created for, and by one
-//!   topic at a time (`holders.rs`).
+//!   topic at a time (`reservations.rs`).
 //! * Topic names are validated before they are used in a path.
 
 use std::path::{Path, PathBuf};
@@ -11,7 +11,7 @@ use std::sync::Arc;
 use ottla_types::{PartitionId, PartitionIndex, WallClockMs};
 
 use super::checkpoints::Key;
-use super::holders::Reservation;
+use super::reservations::Reservation;
 use super::{Disposal, LogDir, SMALL_BYTES_MAX};
 use crate::config::LogConfig;
 use crate::dir_state::check_partition_read;
@@ -89,7 +89,7 @@ impl LogDir {
     ///
     /// # Errors
     /// The directory cannot be read or modified.
-    pub fn set_unfinished_aside(&self) -> Result<usize, LogDirError> {
+    pub fn delete_half_created(&self) -> Result<usize, LogDirError> {
         let state = &self.state;
         let entries = state.check_read("list", self.path(), state.files.list(self.path()))?;
         let mut found = 0;
@@ -146,14 +146,14 @@ impl LogDir {
         self.state.ensure_online()?;
         let dir = self.path().join(names::partition_dir(topic, id.partition));
         let key = (topic.to_owned(), id.partition);
-        let reservation = self.holders.take(&key, id.topic_id);
+        let reservation = self.reservations.take(&key, id.topic_id);
         let reservation = reservation.map_err(|holder| LogError::TopicIdMismatch {
             expected: id.topic_id,
             found: Some(holder),
         })?;
         let opened = self.open_reserved(topic, id, dir, key.clone(), config, now);
         if opened.is_err() && reservation == Reservation::Acquired {
-            self.holders.free(&key);
+            self.reservations.free(&key);
         }
         opened
     }
@@ -322,7 +322,7 @@ impl LogDir {
         let key = (topic.to_owned(), partition);
         self.forget(&key);
         self.checkpoints.lock().stale_on_disk.insert(key.clone());
-        self.holders.free(&key);
+        self.reservations.free(&key);
     }
 
     /// Deletes the directory of a partition that is not open, or keeps it as a stray, if it still
@@ -354,7 +354,7 @@ impl LogDir {
             return Ok(true); // An invalid topic name never had a directory.
         }
         let key = (topic.to_owned(), id.partition);
-        let reservation = self.holders.take(&key, id.topic_id);
+        let reservation = self.reservations.take(&key, id.topic_id);
         if reservation == Ok(Reservation::AlreadyHeld) {
             // This topic already held the name, so the directory cannot belong to another topic.
             return dispose();
@@ -368,7 +368,7 @@ impl LogDir {
         match (reservation, is_ours) {
             (Ok(_), Ok(true)) => dispose(),
             (Ok(_), is_ours) => {
-                self.holders.free(&key);
+                self.reservations.free(&key);
                 Ok(is_ours.map(|_| true)?)
             }
             (Err(_), is_ours) => Ok(!is_ours?),
@@ -381,7 +381,7 @@ impl LogDir {
     ///
     /// # Errors
     /// Another topic has reserved the name, or the directory cannot be modified.
-    pub fn set_stray_aside(&self, topic: &str, id: PartitionId) -> Result<(), LogError> {
+    pub fn mark_as_stray(&self, topic: &str, id: PartitionId) -> Result<(), LogError> {
         if !names::is_topic_name(topic) {
             return Err(LogError::TopicName(topic.chars().take(256).collect()));
         }
@@ -392,11 +392,16 @@ impl LogDir {
             found: Some(found),
         };
         // Reserve the name, so that a directory created concurrently is not renamed by mistake.
-        if self.holders.take(&key, id.topic_id).map_err(mismatch)? == Reservation::AlreadyHeld {
+        if self
+            .reservations
+            .take(&key, id.topic_id)
+            .map_err(mismatch)?
+            == Reservation::AlreadyHeld
+        {
             return Ok(());
         }
         let renamed = self.rename_stray(topic, id.partition);
-        self.holders.free(&key);
+        self.reservations.free(&key);
         renamed
     }
 

@@ -13,7 +13,7 @@ use ottla_types::{LeaderEpoch, Offset, PartitionId, PartitionIndex, TopicId};
 use parking_lot::Mutex;
 use uuid::Uuid;
 
-use super::{LogDir, holders::Reservation, removals::READDED};
+use super::{LogDir, removals::READDED, reservations::Reservation};
 use crate::dir_state::check_partition_read;
 use crate::error::{DiskError, LogDirError, LogError};
 use crate::files::Access;
@@ -155,7 +155,7 @@ impl LogDir {
             return Err(LogError::TopicName(topic.chars().take(256).collect()));
         }
         let key = (topic.to_owned(), id.partition);
-        let reservation = self.holders.take(&key, id.topic_id);
+        let reservation = self.reservations.take(&key, id.topic_id);
         let reservation = reservation.map_err(|holder| LogError::TopicIdMismatch {
             expected: id.topic_id,
             found: Some(holder),
@@ -164,7 +164,7 @@ impl LogDir {
             return Ok(());
         }
         let imported = self.import_reserved(stray_id, topic, id);
-        self.holders.free(&key);
+        self.reservations.free(&key);
         imported
     }
 

@@ -260,7 +260,7 @@ fn p28_scrub_reports_corruption_that_was_repaired_meanwhile() {
     while rig.log.damage().is_none() {
         assert!(scrub.step(&mut buffer).unwrap().is_some());
     }
-    rig.log.set_damage_aside().unwrap();
+    rig.log.quarantine_damage().unwrap();
     assert_eq!(rig.log.damage(), None);
     assert_eq!(scrub.step(&mut buffer).unwrap(), None);
     assert_eq!(scrub.damage().unwrap().offset, offset(bad));
@@ -329,7 +329,7 @@ fn s2_damaged_log_is_quarantined_and_refilled() {
         let before = usize::try_from(bad / 2).unwrap();
         flip(&rig, bad, 0);
         scrub(&rig);
-        rig.log.set_damage_aside().unwrap();
+        rig.log.quarantine_damage().unwrap();
         assert_eq!(rig.log.damage(), None, "the corrupt segment is gone");
         assert_eq!(rig.log.log_end_offset(), offset(bad));
         assert_eq!(rig.log.flushed_offset(), offset(bad));
@@ -375,7 +375,7 @@ fn s2_unreplicated_quarantined_records_stay_on_disk() {
     rig.flush();
     flip(&rig, 0, 0);
     scrub(&rig);
-    rig.log.set_damage_aside().unwrap();
+    rig.log.quarantine_damage().unwrap();
     let kept = rig.log.forget_damage(false).unwrap();
     assert!(kept.len() > 3 && kept.iter().all(|name| name.ends_with(".log.lost")));
     let rig = rig.kill();
@@ -417,7 +417,7 @@ fn p28_bad_sector_affects_one_replica_and_not_the_directory() {
             assert_eq!(before, (all[valid - 1].clone(), offset(bad)));
             let after = reader.read(offset(98), end, 10_000, true).unwrap();
             assert_eq!(after.0, all[49]);
-            rig.log.set_damage_aside().unwrap();
+            rig.log.quarantine_damage().unwrap();
             assert!(!rig.dir.failed());
             assert_eq!(rig.contents(), all[..valid]);
         }
@@ -463,7 +463,7 @@ fn s2_crash_during_quarantine_loses_no_segment() {
             calls_left: Some(calls),
             ..Faults::default()
         });
-        let _ = rig.log.set_damage_aside();
+        let _ = rig.log.quarantine_damage();
         let rig = rig.kill();
         let left = rig.files.paths(&dir).into_iter();
         let left: Vec<_> = left.filter_map(|path| rig.files.content(&path)).collect();
@@ -484,7 +484,7 @@ fn s2_second_quarantine_keeps_the_files_of_the_first() {
         flip(&rig, 0, 0);
         scrub(&rig);
         kept.push(rig.files.content(&segment));
-        rig.log.set_damage_aside().unwrap();
+        rig.log.quarantine_damage().unwrap();
         // Partly refill the log, so that the next round corrupts it again during the repair.
         rig.log.append_as_follower(&all[..1], NOW).unwrap();
         rig.flush();

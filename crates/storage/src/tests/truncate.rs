@@ -219,7 +219,7 @@ fn b71_corruption_found_during_truncation_is_recorded() {
         assert_eq!(rig.log.log_end_offset(), offset(end));
         assert_eq!(rig.log.damage().unwrap().segment, offset(base));
         // After the quarantine, the remaining log is valid.
-        rig.log.set_damage_aside().unwrap();
+        rig.log.quarantine_damage().unwrap();
         assert_eq!(rig.log.log_end_offset(), offset(base));
         assert_eq!(rig.log.damage(), None);
         assert_eq!(rig.contents(), all[..valid]);

@@ -333,7 +333,7 @@ impl World {
     /// coordinator checkpoint may hit the failure first and does not report it.
     fn check_failed_disk(&mut self, node: usize) {
         let at = &mut self.nodes[node];
-        let (asked, Some(broker)) = (at.files.asked_after_failure(), &at.broker) else {
+        let (asked, Some(broker)) = (at.files.calls_after_failure(), &at.broker) else {
             return;
         };
         if asked == 0 {

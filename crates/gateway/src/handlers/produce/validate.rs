@@ -11,7 +11,7 @@ use tokio::{sync::Semaphore, task::JoinError};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use ottla_broker::{Acks, ProduceEntry};
-use ottla_records::{BatchHeader, InvalidBatch, Unpacked, admit_client_batch_of_many};
+use ottla_records::{BatchHeader, DecompressionBudget, InvalidBatch, admit_client_batch_in_place};
 use ottla_types::{PartitionId, WallClockMs};
 use ottla_wire::ErrorCode;
 
@@ -69,7 +69,7 @@ impl Validation {
             },
             pending: plan.slots.into(),
         };
-        validation.run(Unpacked::inline(), || false);
+        validation.run(DecompressionBudget::inline(), || false);
         validation
     }
 
@@ -79,11 +79,11 @@ impl Validation {
 
     /// Validates the remaining batches, or skips them once the request `is_abandoned`.
     pub(super) fn finish(mut self, is_abandoned: impl Fn() -> bool) -> Valid {
-        self.run(Unpacked::default(), is_abandoned);
+        self.run(DecompressionBudget::default(), is_abandoned);
         self.valid
     }
 
-    fn run(&mut self, mut budget: Unpacked, is_abandoned: impl Fn() -> bool) {
+    fn run(&mut self, mut budget: DecompressionBudget, is_abandoned: impl Fn() -> bool) {
         while let Some(slot) = self.pending.pop_front() {
             let state = match slot.target {
                 Err(refusal) => Err(refusal),
@@ -92,8 +92,8 @@ impl Validation {
                     let rules = target.rules.at(self.now, self.version);
                     let (batch, compression) = (&mut target.records, target.rules.compression);
                     let admitted =
-                        admit_client_batch_of_many(batch, &rules, compression, &mut budget);
-                    if budget.is_inline() && matches!(admitted, Err(InvalidBatch::Crowded)) {
+                        admit_client_batch_in_place(batch, &rules, compression, &mut budget);
+                    if budget.is_inline() && matches!(admitted, Err(InvalidBatch::BudgetExceeded)) {
                         let target = Ok(target);
                         self.pending.push_front(Slot { target, ..slot });
                         return;
@@ -143,7 +143,7 @@ fn comes_again(error: &InvalidBatch, header: &BatchHeader) -> bool {
     let is_idempotent = header.producer_id >= 0 && header.base_sequence >= 0;
     is_idempotent
         && match error {
-            InvalidBatch::Corrupt(_) | InvalidBatch::Crowded => true,
+            InvalidBatch::Corrupt(_) | InvalidBatch::BudgetExceeded => true,
             // In smaller batches: a single record is given up.
             InvalidBatch::TooLarge { .. } => header.record_count > 1,
             InvalidBatch::UnsupportedCompression

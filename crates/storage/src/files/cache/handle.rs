@@ -10,7 +10,7 @@ use rustix::io::Errno;
 
 use super::{Cache, HandleId, is_removed};
 use crate::files::{Access, File, is_too_many_files, not_retriable};
-use crate::patience::may_wait;
+use crate::nonblocking::may_wait;
 
 /// Maximum number of cached descriptors that one reopen evicts when the process has none left.
 const EVICTIONS_MAX: usize = 4;

@@ -167,6 +167,6 @@ fn corruption_in_a_merged_segment_is_quarantined_at_a_segment_boundary() {
     let after = reader.segment_bases();
     let merged = offset(*before.iter().find(|base| !after.contains(base)).unwrap());
     reader.report_damage(merged, merged, 0, &"found late");
-    rig.log.set_damage_aside().unwrap();
+    rig.log.quarantine_damage().unwrap();
     assert!(after.contains(&rig.log.log_end_offset().get()));
 }

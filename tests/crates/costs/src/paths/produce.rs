@@ -4,8 +4,8 @@ use anyhow::{Context, Result, bail, ensure};
 use bytes::{Bytes, BytesMut};
 
 use ottla_records::{
-    BatchBuilder, Codec, Compression, ProduceRules, TimestampType, Unpacked,
-    admit_client_batch_of_many,
+    BatchBuilder, Codec, Compression, DecompressionBudget, ProduceRules, TimestampType,
+    admit_client_batch_in_place,
 };
 use ottla_types::{ProducerEpoch, ProducerId, WallClockMs};
 use ottla_wire::{
@@ -83,8 +83,8 @@ fn validate_batch(mut batch: BytesMut) -> Result<Once> {
         allow_control: false,
     };
     Ok(Box::new(move || {
-        let mut unpacked = Unpacked::inline();
-        admit_client_batch_of_many(&mut batch, &rules, Compression::Producer, &mut unpacked)?;
+        let mut unpacked = DecompressionBudget::inline();
+        admit_client_batch_in_place(&mut batch, &rules, Compression::Producer, &mut unpacked)?;
         Ok(())
     }))
 }

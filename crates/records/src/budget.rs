@@ -17,7 +17,7 @@ const INLINE_RATIO: usize = 4;
 
 /// Tracks the decompressed bytes of one request against its limit.
 #[derive(Debug, Default)]
-pub struct Unpacked {
+pub struct DecompressionBudget {
     /// Decompressed bytes of the request's earlier batches.
     earlier_bytes: usize,
     /// Decompressed bytes of the current batch, counted once even if it is decoded twice.
@@ -25,18 +25,18 @@ pub struct Unpacked {
     is_inline: bool,
 }
 
-impl Unpacked {
+impl DecompressionBudget {
     /// Creates a small budget for a thread that must not block. A batch that exceeds it or needs
-    /// recompression fails with [`InvalidBatch::Crowded`] and is left unchanged.
+    /// recompression fails with [`InvalidBatch::BudgetExceeded`] and is left unchanged.
     #[must_use]
-    pub fn inline() -> Unpacked {
-        Unpacked {
+    pub fn inline() -> DecompressionBudget {
+        DecompressionBudget {
             is_inline: true,
-            ..Unpacked::default()
+            ..DecompressionBudget::default()
         }
     }
 
-    /// Returns whether this budget was created by [`Unpacked::inline`].
+    /// Returns whether this budget was created by [`DecompressionBudget::inline`].
     #[must_use]
     pub fn is_inline(&self) -> bool {
         self.is_inline
@@ -46,7 +46,7 @@ impl Unpacked {
         if self.is_inline {
             self.charge(INLINE_SETUP_BYTES + INLINE_RATIO * compressed_bytes);
             if self.batch_bytes > self.remaining_bytes() {
-                return Err(InvalidBatch::Crowded);
+                return Err(InvalidBatch::BudgetExceeded);
             }
         }
         Ok(())
@@ -70,12 +70,12 @@ impl Unpacked {
 
     /// Returns the maximum decompressed size allowed for the current batch.
     pub(crate) fn remaining_bytes(&self) -> usize {
-        let budget = if self.is_inline {
+        let limit = if self.is_inline {
             INLINE_BYTES_MAX
         } else {
             DECOMPRESSED_BYTES_MAX
         };
-        budget.saturating_sub(self.earlier_bytes)
+        limit.saturating_sub(self.earlier_bytes)
     }
 
     /// Returns whether the current batch has less than the full budget, so a retry could succeed.
@@ -91,7 +91,7 @@ mod tests {
     use super::*;
     use crate::{
         BatchBuilder, Codec, Compression, InvalidBatch, ProduceRules, TimestampType,
-        admit_client_batch_of_many,
+        admit_client_batch_in_place,
     };
 
     #[test]
@@ -109,15 +109,15 @@ mod tests {
         let mut builder = BatchBuilder::new(5).codec(Codec::Zstd);
         builder.push(5, Some(b"key"), Some(&[0; 100_000]), &[]);
         let batch = builder.build();
-        let admit = |unpacked: &mut Unpacked| {
+        let admit = |budget: &mut DecompressionBudget| {
             let mut batch = batch.clone();
-            admit_client_batch_of_many(&mut batch, &rules, Compression::Producer, unpacked)
+            admit_client_batch_in_place(&mut batch, &rules, Compression::Producer, budget)
         };
-        let mut unpacked = Unpacked::default();
-        assert!(admit(&mut unpacked).is_ok());
-        assert!((100_000..101_000).contains(&unpacked.batch_bytes));
-        unpacked.earlier_bytes = DECOMPRESSED_BYTES_MAX - 150_000;
-        assert_eq!(admit(&mut unpacked), Err(InvalidBatch::Crowded));
-        assert!(admit(&mut Unpacked::default()).is_ok());
+        let mut budget = DecompressionBudget::default();
+        assert!(admit(&mut budget).is_ok());
+        assert!((100_000..101_000).contains(&budget.batch_bytes));
+        budget.earlier_bytes = DECOMPRESSED_BYTES_MAX - 150_000;
+        assert_eq!(admit(&mut budget), Err(InvalidBatch::BudgetExceeded));
+        assert!(admit(&mut DecompressionBudget::default()).is_ok());
     }
 }

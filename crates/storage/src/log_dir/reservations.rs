@@ -21,12 +21,12 @@ impl NameReservations {
     /// Reserves the directory name for `topic_id`. If another topic holds it, returns that topic's
     /// id as the error.
     pub(super) fn take(&self, key: &Key, topic_id: TopicId) -> Result<Reservation, TopicId> {
-        let mut holders = self.0.lock();
-        match holders.get(key) {
+        let mut reservations = self.0.lock();
+        match reservations.get(key) {
             Some(holder) if *holder == topic_id => Ok(Reservation::AlreadyHeld),
             Some(holder) => Err(*holder),
             None => {
-                holders.insert(key.clone(), topic_id);
+                reservations.insert(key.clone(), topic_id);
                 Ok(Reservation::Acquired)
             }
         }
