@@ -1,29 +1,29 @@
-//! One stored batch, as far as invariants speak of it.
+//! The properties of a stored batch that the invariants check.
 
 use ottla_records::{BatchError, BatchHeader, batches};
 
-/// A batch in a log. Two batches are the same where all of this is: the checksum covers the records
-/// and their producer.
+/// The identity of a batch in a log. Equal values mean identical batches, because the CRC covers
+/// the records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchFacts {
-    /// Offset of its first record.
+    /// The batch's base offset.
     pub base: i64,
-    /// The offset after its last record.
+    /// The offset after the batch's last record.
     pub next: i64,
-    /// The epoch of the leader that took it in.
+    /// The epoch of the leader that appended the batch.
     pub leader_epoch: i32,
-    /// Over everything but offset and leader epoch.
+    /// The batch CRC, which does not cover the base offset and leader epoch.
     pub crc: u32,
-    /// Who produced it; negative for nobody in particular.
+    /// The producer id; negative for a non-idempotent producer.
     pub producer_id: i64,
-    /// Its producer's epoch.
+    /// The producer epoch.
     pub producer_epoch: i16,
-    /// Number of its first record among those of its producer; negative for none.
+    /// The base sequence number; negative if there is none.
     pub sequence: i32,
 }
 
 impl BatchFacts {
-    /// The facts in a batch's header.
+    /// Extracts the identity of a batch from its header.
     #[must_use]
     pub fn of(header: &BatchHeader) -> BatchFacts {
         BatchFacts {
@@ -37,7 +37,7 @@ impl BatchFacts {
         }
     }
 
-    /// Whether both are equal in everything that compaction preserves.
+    /// Returns whether the two batches are equal in all header fields that compaction preserves.
     #[must_use]
     pub fn has_header_of(&self, other: &BatchFacts) -> bool {
         *self
@@ -47,17 +47,17 @@ impl BatchFacts {
             }
     }
 
-    /// How many records it held when it was appended.
+    /// Returns the number of records the batch had before any compaction.
     #[must_use]
     pub fn count(&self) -> i64 {
         self.next - self.base
     }
 }
 
-/// The batches of some bytes of a log.
+/// Parses the batches in `bytes` and appends their identities to `into`.
 ///
 /// # Errors
-/// Some batch does not parse.
+/// A batch is malformed.
 pub fn batch_facts(bytes: &[u8], into: &mut Vec<BatchFacts>) -> Result<(), BatchError> {
     for batch in batches(bytes) {
         let (header, _) = batch?;

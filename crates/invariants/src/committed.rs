@@ -1,4 +1,5 @@
-//! What has been committed: once a leader moved its high watermark over a batch, that batch stands.
+//! Tracks committed batches. Once a leader's high watermark passes a batch, the batch must never
+//! change.
 
 use std::collections::BTreeMap;
 
@@ -9,26 +10,27 @@ use crate::{BatchFacts, ReplicaFacts, Violation};
 #[derive(Clone, Debug, Default)]
 struct Ledger {
     batches: Vec<BatchFacts>,
-    /// Everything below is committed.
+    /// The offset below which all batches are committed.
     end: i64,
-    /// Everything below may be gone: records were deleted.
+    /// The highest log start offset seen. Records below it may have been deleted.
     start: i64,
 }
 
 impl Ledger {
-    /// What a leader commits stands already, if anything does at that offset. Its last such batch
-    /// speaks for those before (R-2).
-    fn check_last(&self, leader: &ReplicaFacts<'_>, found: &mut Vec<Violation>) {
+    /// Checks that the leader's last committed batch matches the batch already committed at that
+    /// offset. By log matching, this covers all earlier batches (R-2).
+    fn check_last(&self, leader: &ReplicaFacts<'_>, violations: &mut Vec<Violation>) {
         let upper = leader.high_watermark.min(self.end);
         let below = leader.batches.partition_point(|batch| batch.next <= upper);
         let Some(last) = below.checked_sub(1).map(|at| &leader.batches[at]) else {
             return;
         };
         let at = self.batches.partition_point(|b| b.next < last.next);
-        if let Some(stands) = self.batches.get(at).filter(|stands| *stands != last) {
+        if let Some(expected) = self.batches.get(at).filter(|expected| *expected != last) {
             let (broker, partition) = (leader.broker, leader.partition);
-            let what = format!("broker {broker} {partition} commits {last:?}, {stands:?} stands");
-            found.push(Violation::new("R-10", what));
+            let message =
+                format!("broker {broker} {partition} commits {last:?}, expected {expected:?}");
+            violations.push(Violation::new("R-10", message));
         }
     }
 }
@@ -40,12 +42,12 @@ pub struct Committed {
 }
 
 impl Committed {
-    /// Takes in what a leader shows as committed. Two leaders that disagree show that one of them
-    /// lacked a committed record (R-5), or committed after it was deposed (R-10).
-    pub fn observe(&mut self, leader: &ReplicaFacts<'_>, found: &mut Vec<Violation>) {
+    /// Records the batches below a leader's high watermark. A conflict between two leaders means
+    /// that one lacked a committed record (R-5) or committed after losing leadership (R-10).
+    pub fn observe(&mut self, leader: &ReplicaFacts<'_>, violations: &mut Vec<Violation>) {
         let ledger = self.ledgers.entry(leader.partition).or_default();
         ledger.start = ledger.start.max(leader.log_start);
-        ledger.check_last(leader, found);
+        ledger.check_last(leader, violations);
         if leader.high_watermark <= ledger.end {
             return;
         }
@@ -57,7 +59,7 @@ impl Committed {
             if batch.base < ledger.end {
                 let (broker, partition) = (leader.broker, leader.partition);
                 let end = ledger.end;
-                found.push(Violation::new(
+                violations.push(Violation::new(
                     "R-10",
                     format!(
                         "broker {broker} {partition} commits {batch:?} over what was committed \
@@ -70,24 +72,24 @@ impl Committed {
         }
     }
 
-    /// A replica that must hold all that is committed: a member of the ISR (R-4), a leader (R-5).
-    /// Below `floor` it is known to.
+    /// Checks that an ISR member (R-4) or leader (R-5) has all committed batches. Offsets below
+    /// `floor` were checked earlier and are skipped.
     pub fn check_holds(
         &self,
         id: &'static str,
         replica: &ReplicaFacts<'_>,
         floor: i64,
-        found: &mut Vec<Violation>,
+        violations: &mut Vec<Violation>,
     ) {
         let Some(ledger) = self.ledgers.get(&replica.partition) else {
             return;
         };
         let (broker, partition) = (replica.broker, replica.partition);
         if replica.log_end < ledger.end {
-            let (has, end) = (replica.log_end, ledger.end);
-            found.push(Violation::new(
+            let (log_end, end) = (replica.log_end, ledger.end);
+            violations.push(Violation::new(
                 id,
-                format!("broker {broker} {partition} ends at {has}, committed up to {end}"),
+                format!("broker {broker} {partition} ends at {log_end}, committed up to {end}"),
             ));
             return;
         }
@@ -100,7 +102,7 @@ impl Committed {
                 own.next();
             }
             if own.next() != Some(batch) {
-                found.push(Violation::new(
+                violations.push(Violation::new(
                     id,
                     format!("broker {broker} {partition} lacks or differs in committed {batch:?}"),
                 ));
@@ -109,13 +111,13 @@ impl Committed {
         }
     }
 
-    /// How far a partition is committed.
+    /// Returns the offset up to which a partition is committed.
     #[must_use]
     pub fn end(&self, partition: PartitionId) -> i64 {
         self.ledgers.get(&partition).map_or(0, |ledger| ledger.end)
     }
 
-    /// The committed batches of a partition, those deleted since included.
+    /// Returns a partition's committed batches, including those deleted since.
     #[must_use]
     pub fn batches(&self, partition: PartitionId) -> &[BatchFacts] {
         self.ledgers
@@ -123,7 +125,8 @@ impl Committed {
             .map_or(&[], |ledger| &ledger.batches)
     }
 
-    /// Power was lost where only the page cache held it: what lies above is not promised any more.
+    /// Stops expecting the batches above `end`, after a power loss of data that was acknowledged
+    /// without fsync.
     pub fn forget_above(&mut self, partition: PartitionId, end: i64) {
         if let Some(ledger) = self.ledgers.get_mut(&partition) {
             ledger.batches.retain(|batch| batch.next <= end);
@@ -171,33 +174,41 @@ mod tests {
     }
 
     #[test]
-    fn r10_a_deposed_leader_commits_nothing_of_its_own() {
-        let stands = [batch(0, 1), batch(1, 2), batch(2, 2)];
+    fn r10_conflicting_commit_by_a_deposed_leader_is_detected() {
+        let expected = [batch(0, 1), batch(1, 2), batch(2, 2)];
         let own = [batch(0, 1), batch(1, 1), batch(2, 1)];
         let check = |deposed: &ReplicaFacts<'_>| {
-            let (mut committed, mut found) = (Committed::default(), Vec::new());
-            committed.observe(&leader(3, &stands), &mut found);
-            committed.observe(deposed, &mut found);
-            found.iter().map(|found| found.id).collect::<Vec<_>>()
+            let (mut committed, mut violations) = (Committed::default(), Vec::new());
+            committed.observe(&leader(3, &expected), &mut violations);
+            committed.observe(deposed, &mut violations);
+            violations
+                .iter()
+                .map(|violations| violations.id)
+                .collect::<Vec<_>>()
         };
-        assert!(check(&leader(1, &own)).is_empty(), "what stands for both");
+        assert!(check(&leader(1, &own)).is_empty(), "common prefix");
         assert_eq!(check(&leader(2, &own)), ["R-10"]);
         assert_eq!(check(&leader(3, &own)), ["R-10"]);
     }
 
     #[test]
     fn r4_a_member_without_a_committed_batch_is_found() {
-        let stands = [batch(0, 1), batch(1, 2)];
-        let (mut committed, mut found) = (Committed::default(), Vec::new());
-        committed.observe(&leader(2, &stands), &mut found);
+        let expected = [batch(0, 1), batch(1, 2)];
+        let (mut committed, mut violations) = (Committed::default(), Vec::new());
+        committed.observe(&leader(2, &expected), &mut violations);
         let member = |batches| ReplicaFacts {
             leads: false,
             ..leader(0, batches)
         };
-        committed.check_holds("R-4", &member(&stands), 0, &mut found);
-        assert!(found.is_empty());
-        committed.check_holds("R-4", &member(&stands[..1]), 0, &mut found);
-        committed.check_holds("R-4", &member(&[batch(0, 1), batch(1, 1)]), 0, &mut found);
-        assert_eq!(found.len(), 2);
+        committed.check_holds("R-4", &member(&expected), 0, &mut violations);
+        assert!(violations.is_empty());
+        committed.check_holds("R-4", &member(&expected[..1]), 0, &mut violations);
+        committed.check_holds(
+            "R-4",
+            &member(&[batch(0, 1), batch(1, 1)]),
+            0,
+            &mut violations,
+        );
+        assert_eq!(violations.len(), 2);
     }
 }

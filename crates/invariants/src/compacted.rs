@@ -1,7 +1,7 @@
-//! Compacted replicas, judged without knowing what their cleaners have removed.
+//! Checks for compacted replicas that do not depend on which records each cleaner has removed.
 //!
-//! Replicas clean independently, so their batches differ. They must still agree on every record that
-//! both have, and on the latest value of every key.
+//! Replicas compact independently, so their batches differ. They must still agree on every record
+//! that both have, and on the latest value of every key.
 
 use std::{
     collections::BTreeMap,
@@ -12,19 +12,19 @@ use ottla_records::{BatchError, batches, decode_records};
 
 use crate::{BatchFacts, ReplicaFacts, Violation};
 
-/// A broker accepts no batch that decompresses to more.
+/// Maximum decompressed batch size that a broker accepts.
 const BATCH_BYTES_MAX: usize = 256 << 20;
 
 /// A record in a log. The hashes are comparable within one process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordFacts {
-    /// Its offset.
+    /// The record's offset.
     pub offset: i64,
-    /// Hash of its key; `None` for a null key.
+    /// Hash of the record key; `None` for a null key.
     pub key: Option<u64>,
-    /// Hash of its timestamp, value and headers.
+    /// Hash of the record's timestamp, value and headers.
     pub content: u64,
-    /// Whether its value is null.
+    /// Whether the record value is null.
     pub is_tombstone: bool,
 }
 
@@ -52,12 +52,14 @@ pub fn record_facts(bytes: &[u8], into: &mut Vec<RecordFacts>) -> Result<(), Bat
     Ok(())
 }
 
-/// [`crate::check_batches`] for a log with gaps: offsets (S-1) and leader epochs rise, and a
-/// producer skips no more sequence numbers than offsets are missing.
-pub fn check_compacted_batches(replica: &ReplicaFacts<'_>, found: &mut Vec<Violation>) {
-    let mut report = |id, what| found.push(Violation::new(id, format!("{}: {what}", replica.at())));
+/// Like [`crate::check_batches`], for a compacted log: offsets (S-1) and leader epochs never
+/// decrease, and a producer's sequence gap is no larger than the offset gap.
+pub fn check_compacted_batches(replica: &ReplicaFacts<'_>, violations: &mut Vec<Violation>) {
+    let mut report =
+        |id, message| violations.push(Violation::new(id, format!("{}: {message}", replica.at())));
     let (mut previous, mut missing) = (None::<&BatchFacts>, 0);
-    // By producer: its next sequence, and how many offsets were missing before its last batch.
+    // For each producer: its next sequence number, and the count of missing offsets before its last
+    // batch.
     let mut producers = BTreeMap::new();
     for batch in replica.batches {
         if let Some(previous) = previous.replace(batch) {
@@ -83,25 +85,25 @@ pub fn check_compacted_batches(replica: &ReplicaFacts<'_>, found: &mut Vec<Viola
     }
 }
 
-/// Compares what two compacted replicas both know to be committed, from offset `floor` on: batch
+/// Compares two compacted replicas from offset `floor` up to the lower high watermark: batch
 /// headers, records (L-1), and the latest record of each key (L-2, L-3).
 ///
-/// Each replica comes with its records from `floor` to its log end.
+/// Pass each replica with its records from `floor` to its log end offset.
 pub fn check_compacted_pair(
     pair: [(&ReplicaFacts<'_>, &[RecordFacts]); 2],
     floor: i64,
-    found: &mut Vec<Violation>,
+    violations: &mut Vec<Violation>,
 ) {
     let [(one, ours), (other, theirs)] = pair;
     let common =
         floor.max(one.log_start).max(other.log_start)..one.high_watermark.min(other.high_watermark);
     let mut report = |id, x: &dyn std::fmt::Debug, y: &dyn std::fmt::Debug| {
-        let what = format!(
+        let message = format!(
             "{} has {x:?} where broker {} has {y:?}",
             one.at(),
             other.broker
         );
-        found.push(Violation::new(id, what));
+        violations.push(Violation::new(id, message));
     };
     for x in one.batches.iter().filter(|x| common.contains(&x.base)) {
         let at = other.batches.partition_point(|y| y.next <= x.base);
@@ -134,7 +136,7 @@ pub fn check_compacted_pair(
     for [x, y] in latest.into_values().filter(|[x, y]| x != y) {
         let newest = x.into_iter().chain(y).max_by_key(|record| record.offset);
         match newest.filter(|newest| newest.offset < common.end) {
-            // Without the tombstone, a resurrected value looks like one that the other side lost.
+            // Once the tombstone is gone, a resurrected value cannot be told apart from a lost one.
             Some(newest) if !newest.is_tombstone => return report("L-2", &x, &y),
             Some(_) if x.into_iter().chain(y).any(|record| !record.is_tombstone) => {
                 return report("L-3", &x, &y);
@@ -182,15 +184,17 @@ mod tests {
     }
 
     fn first_id(check: impl FnOnce(&mut Vec<Violation>)) -> Option<&'static str> {
-        let mut found = Vec::new();
-        check(&mut found);
-        found.first().map(|violation| violation.id)
+        let mut violations = Vec::new();
+        check(&mut violations);
+        violations.first().map(|violation| violation.id)
     }
 
     #[test]
-    fn a_gap_excuses_only_the_sequences_that_fit_into_it() {
+    fn sequence_gap_must_fit_in_the_offset_gap() {
         let check = |second| {
-            first_id(|found| check_compacted_batches(&replica(&[batch(0, 2, 0), second]), found))
+            first_id(|violations| {
+                check_compacted_batches(&replica(&[batch(0, 2, 0), second]), violations)
+            })
         };
         assert_eq!(check(batch(6, 2, 2)), None);
         assert_eq!(check(batch(6, 3, 6)), None);
@@ -201,14 +205,14 @@ mod tests {
     }
 
     #[test]
-    fn r2_a_thinned_batch_keeps_its_header() {
+    fn r2_compacted_batch_keeps_its_header() {
         let ours = [batch(0, 1, 0), batch(2, 1, 2)];
         let check = |theirs| {
-            first_id(|found| {
+            first_id(|violations| {
                 check_compacted_pair(
                     [(&replica(&ours), &[]), (&replica(&[theirs]), &[])],
                     0,
-                    found,
+                    violations,
                 )
             })
         };
@@ -246,7 +250,7 @@ mod tests {
         for (one, other, expected) in cases {
             for pair in [[(&log, one), (&log, other)], [(&log, other), (&log, one)]] {
                 assert_eq!(
-                    first_id(|found| check_compacted_pair(pair, 0, found)),
+                    first_id(|violations| check_compacted_pair(pair, 0, violations)),
                     expected,
                     "{one:?} {other:?}"
                 );

@@ -1,8 +1,8 @@
-//! What groups promise their members: offsets that stay, generations that rise, owners one at a
-//! time.
+//! Consumer group invariants: committed offsets persist, generations increase, and each partition
+//! has one owner at a time.
 //!
-//! Members are named by what stays the same when they get new ids. They are expected to begin where
-//! the stored offset says and to commit no lower ones.
+//! Members are identified by a stable name rather than their member id. The checks assume that
+//! members resume from the committed offset and never commit a lower one.
 
 mod offsets;
 
@@ -14,87 +14,87 @@ use crate::Violation;
 
 use offsets::Stored;
 
-/// A generation as somebody was told of it.
+/// A group generation as reported in JoinGroup responses.
 #[derive(Clone, Debug, Default)]
-struct Told {
+struct Generation {
     leader: String,
-    /// Only its leader hears of them.
+    /// The generation's members, which only the group leader receives.
     members: Option<BTreeSet<String>>,
 }
 
-/// Somebody who takes a partition for its own.
+/// The member that currently owns a partition.
 #[derive(Clone, Debug)]
-struct Holder {
+struct Owner {
     member: String,
     generation: i32,
-    /// The coordinator heard of it at this instant or later.
-    heard_ms: u64,
-    /// No rebalance was under way at this instant: the next one began later.
-    settled_ms: u64,
+    /// Lower bound on the time when the coordinator last heard from the member.
+    last_seen_ms: u64,
+    /// The latest time at which the group was known not to be rebalancing.
+    stable_ms: u64,
     patience: Patience,
 }
 
-impl Holder {
-    /// Whether the coordinator may have given it up for dead.
-    fn may_be_out(&self, now_ms: u64) -> bool {
-        now_ms.saturating_sub(self.heard_ms) >= self.patience.session_ms
-            || now_ms.saturating_sub(self.settled_ms) >= self.patience.rebalance_ms
+impl Owner {
+    /// Returns whether the member's session or rebalance timeout may have expired.
+    fn may_have_timed_out(&self, now_ms: u64) -> bool {
+        now_ms.saturating_sub(self.last_seen_ms) >= self.patience.session_ms
+            || now_ms.saturating_sub(self.stable_ms) >= self.patience.rebalance_ms
     }
 }
 
 #[derive(Clone, Debug, Default)]
 struct Group {
-    told: BTreeMap<i32, Told>,
-    /// The last generation in the log, and who is in it.
+    reported: BTreeMap<i32, Generation>,
+    /// The last generation persisted in `__consumer_offsets`, with its members.
     logged: Option<(i32, BTreeSet<String>)>,
-    /// What the log holds, by partition.
+    /// The offsets persisted in `__consumer_offsets`, by partition.
     offsets: BTreeMap<i32, Stored>,
-    /// What it held until it was removed, or another topic took the name.
-    gone: Vec<(i32, Stored)>,
-    /// How many records of offsets there were.
+    /// Former committed offsets that were removed, or replaced after the topic was recreated.
+    removed: Vec<(i32, Stored)>,
+    /// Number of offset commit records persisted for the group.
     records: u64,
-    holders: BTreeMap<i32, Holder>,
-    /// When a member last asked something that was granted.
+    owners: BTreeMap<i32, Owner>,
+    /// Send time of the last successful request from any member.
     alive_ms: u64,
-    /// How often it was removed.
+    /// Number of times the group was deleted.
     removals: u32,
 }
 
-/// What was known of a group when somebody asked.
+/// A snapshot of a group's observed state at the time a request was sent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Moment {
-    /// The newest generation that anybody had been told of.
+    /// The newest generation that any member had received.
     newest: i32,
     removals: u32,
-    /// How many records of offsets there were.
+    /// Number of offset commit records persisted for the group.
     records: u64,
 }
 
-/// For how long a coordinator has to wait for a member.
+/// The timeouts after which a coordinator may evict a member.
 #[derive(Clone, Copy, Debug)]
 pub struct Patience {
-    /// After it was heard last.
+    /// The session timeout, measured from the member's last request.
     pub session_ms: u64,
-    /// After a rebalance began, for it to join again.
+    /// The time a member has to rejoin after a rebalance starts.
     pub rebalance_ms: u64,
 }
 
 /// A member's assignment.
 #[derive(Clone, Copy, Debug)]
 pub struct Assignment<'a> {
-    /// Who got it.
+    /// The member that received the assignment.
     pub member: &'a str,
-    /// In which generation.
+    /// The group generation of the assignment.
     pub generation: i32,
-    /// The partitions.
+    /// The assigned partitions.
     pub partitions: &'a [i32],
-    /// When it was asked for.
+    /// Send time of the SyncGroup request.
     pub asked_ms: u64,
-    /// It may not be given up for dead earlier.
+    /// The member's timeouts. The coordinator must not evict it before one expires.
     pub patience: Patience,
 }
 
-/// All groups, as their members and the internal topic show them.
+/// Checks group coordinator responses against each other and against `__consumer_offsets`.
 #[derive(Clone, Debug, Default)]
 pub struct Groups {
     groups: BTreeMap<String, Group>,
@@ -106,45 +106,45 @@ impl Groups {
         self.groups.entry(group.to_owned()).or_default()
     }
 
-    /// Now: a request sent from here on that names an older generation than the newest that anybody
-    /// was told of moves nothing (G-2).
+    /// Returns a snapshot of the group for a request about to be sent. The request must be rejected
+    /// if its generation is older than the snapshot's (G-2).
     #[must_use]
     pub fn moment(&self, group: &str) -> Moment {
         let known = self.groups.get(group);
         known.map_or_else(Moment::default, |group| Moment {
-            newest: group.told.keys().next_back().copied().unwrap_or(0),
+            newest: group.reported.keys().next_back().copied().unwrap_or(0),
             removals: group.removals,
             records: group.records,
         })
     }
 
-    /// A group's record is committed; `None` removes it.
+    /// Records a committed group metadata record. `None` is a tombstone that deletes the group.
     pub fn logged(
         &mut self,
         group: &str,
         record: Option<(i32, BTreeSet<String>)>,
-        found: &mut Vec<Violation>,
+        violations: &mut Vec<Violation>,
     ) {
         let known = self.group(group);
         let Some((generation, members)) = record else {
-            // Its numbers begin anew.
+            // Generations restart after the group is deleted.
             *known = Group {
                 offsets: std::mem::take(&mut known.offsets),
-                gone: std::mem::take(&mut known.gone),
+                removed: std::mem::take(&mut known.removed),
                 records: known.records,
                 removals: known.removals + 1,
                 ..Group::default()
             };
             return;
         };
-        if let Some((last, of_last)) = &known.logged {
-            let same = generation == *last && members == *of_last;
+        if let Some((last, last_members)) = &known.logged {
+            let same = generation == *last && members == *last_members;
             if generation < *last || (generation == *last && !same) {
-                found.push(Violation::new(
+                violations.push(Violation::new(
                     "G-4",
                     format!(
                         "{group}: generation {generation} of {members:?} is stored after {last} \
-                         of {of_last:?}"
+                         of {last_members:?}"
                     ),
                 ));
             }
@@ -152,152 +152,153 @@ impl Groups {
         known.logged = Some((generation, members));
     }
 
-    /// A member was told its generation; `asked_at` is [`Groups::moment`] when it asked.
+    /// Checks a successful JoinGroup response (G-4). `at_request` is the [`Groups::moment`] from when
+    /// the request was sent.
     pub fn joined(
         &mut self,
         group: &str,
-        asked_at: Moment,
+        at_request: Moment,
         (generation, leader): (i32, &str),
         members: Option<BTreeSet<String>>,
-        found: &mut Vec<Violation>,
+        violations: &mut Vec<Violation>,
     ) {
         let known = self.group(group);
-        if asked_at.removals != known.removals {
-            return; // The group of this name was another one.
+        if at_request.removals != known.removals {
+            return; // The group was deleted after the request was sent.
         }
-        let mut wrong = |what: String| {
-            found.push(Violation::new(
+        let mut report = |message: String| {
+            violations.push(Violation::new(
                 "G-4",
-                format!("{group}: generation {generation} {what}"),
+                format!("{group}: generation {generation} {message}"),
             ));
         };
-        if generation < asked_at.newest {
-            wrong(format!("was told after {}", asked_at.newest));
+        if generation < at_request.newest {
+            report(format!("was returned after {}", at_request.newest));
         }
         let logged = known.logged.as_ref().map_or(0, |(last, _)| *last);
         if generation > logged {
-            wrong(format!("was told, {logged} is the last that is stored"));
+            report(format!("was returned, but only {logged} is persisted"));
         }
-        let told = known.told.entry(generation).or_insert_with(|| Told {
-            leader: leader.to_owned(),
-            members: None,
-        });
-        if told.leader != leader {
-            wrong(format!("is led by {} and by {leader}", told.leader));
+        let reported = known
+            .reported
+            .entry(generation)
+            .or_insert_with(|| Generation {
+                leader: leader.to_owned(),
+                members: None,
+            });
+        if reported.leader != leader {
+            report(format!("is led by {} and by {leader}", reported.leader));
         }
         if let Some(members) = members {
-            let before = told.members.get_or_insert_with(|| members.clone());
+            let before = reported.members.get_or_insert_with(|| members.clone());
             if *before != members {
-                wrong(format!("is {before:?} and {members:?}"));
+                report(format!("is {before:?} and {members:?}"));
             }
         }
     }
 
-    /// A member was given partitions: nobody else may have them, unless it was given up for dead
-    /// (G-3).
+    /// Checks a new assignment. No other member may own the partitions, unless it may have timed
+    /// out (G-3).
     pub fn assigned(
         &mut self,
         group: &str,
-        given: &Assignment<'_>,
+        assignment: &Assignment<'_>,
         now_ms: u64,
-        found: &mut Vec<Violation>,
+        violations: &mut Vec<Violation>,
     ) {
         let known = self.group(group);
-        known.alive_ms = known.alive_ms.max(given.asked_ms);
-        for partition in given.partitions {
-            let holder = Holder {
-                member: given.member.to_owned(),
-                generation: given.generation,
-                heard_ms: given.asked_ms,
-                settled_ms: given.asked_ms,
-                patience: given.patience,
+        known.alive_ms = known.alive_ms.max(assignment.asked_ms);
+        for partition in assignment.partitions {
+            let owner = Owner {
+                member: assignment.member.to_owned(),
+                generation: assignment.generation,
+                last_seen_ms: assignment.asked_ms,
+                stable_ms: assignment.asked_ms,
+                patience: assignment.patience,
             };
-            let Some(before) = known.holders.get(partition) else {
-                known.holders.insert(*partition, holder);
+            let Some(before) = known.owners.get(partition) else {
+                known.owners.insert(*partition, owner);
                 continue;
             };
-            let silent_ms = now_ms.saturating_sub(before.heard_ms);
-            let other = before.member != given.member;
-            if other && before.generation > given.generation {
-                continue; // An answer that was long on its way, to somebody who is out.
+            let silent_ms = now_ms.saturating_sub(before.last_seen_ms);
+            let other = before.member != assignment.member;
+            if other && before.generation > assignment.generation {
+                continue; // A delayed response to a member of an older generation.
             }
-            let same = before.generation == given.generation;
-            if other && (same || !before.may_be_out(now_ms)) {
-                found.push(Violation::new(
+            let same = before.generation == assignment.generation;
+            if other && (same || !before.may_have_timed_out(now_ms)) {
+                violations.push(Violation::new(
                     "G-3",
                     format!(
                         "{group}-{partition} is given to {} in generation {}, {} has it in {} and \
                          was heard {silent_ms} ms ago",
-                        given.member, given.generation, before.member, before.generation
+                        assignment.member, assignment.generation, before.member, before.generation
                     ),
                 ));
             }
-            known.holders.insert(*partition, holder);
+            known.owners.insert(*partition, owner);
         }
     }
 
-    /// A member takes nothing for its own any more.
+    /// Records that a member has revoked all of its partitions.
     pub fn gave_up(&mut self, group: &str, member: &str) {
-        let holders = &mut self.group(group).holders;
-        holders.retain(|_, holder| holder.member != member);
+        let owners = &mut self.group(group).owners;
+        owners.retain(|_, owner| owner.member != member);
     }
 
-    /// A request of a member in this generation was granted; `asked_at` is [`Groups::moment`] when it
-    /// asked (G-2).
+    /// Checks that a successful request did not use a stale generation (G-2). `at_request` is the
+    /// [`Groups::moment`] from when the request was sent.
     pub fn granted(
         &mut self,
         group: &str,
         member: &str,
-        (generation, asked_at): (i32, Moment),
+        (generation, at_request): (i32, Moment),
         asked_ms: u64,
-        found: &mut Vec<Violation>,
+        violations: &mut Vec<Violation>,
     ) {
         let known = self.group(group);
-        if asked_at.removals != known.removals {
+        if at_request.removals != known.removals {
             return;
         }
         known.alive_ms = known.alive_ms.max(asked_ms);
-        if generation < asked_at.newest {
-            found.push(Violation::new(
+        if generation < at_request.newest {
+            violations.push(Violation::new(
                 "G-2",
                 format!(
-                    "{group}: {member} was granted something in generation {generation}, {} was \
-                     known",
-                    asked_at.newest
+                    "{group}: {member} succeeded in generation {generation}, after {} began",
+                    at_request.newest
                 ),
             ));
         }
-        for holder in known.holders.values_mut() {
-            if holder.member == member {
-                holder.heard_ms = holder.heard_ms.max(asked_ms);
+        for owner in known.owners.values_mut() {
+            if owner.member == member {
+                owner.last_seen_ms = owner.last_seen_ms.max(asked_ms);
             }
         }
     }
 
-    /// A heartbeat was granted: no rebalance was under way when the member asked.
+    /// Records a successful heartbeat, which shows that the group was not rebalancing when it was
+    /// sent.
     pub fn settled(&mut self, group: &str, member: &str, asked_ms: u64) {
-        for holder in self.group(group).holders.values_mut() {
-            if holder.member == member {
-                holder.settled_ms = holder.settled_ms.max(asked_ms);
+        for owner in self.group(group).owners.values_mut() {
+            if owner.member == member {
+                owner.stable_ms = owner.stable_ms.max(asked_ms);
             }
         }
     }
 
-    /// A coordinator begins to serve: it must have applied all that was committed before its epoch
+    /// Checks that a new coordinator has applied all records committed before its leader epoch
     /// (G-6).
     pub fn serves(
         partition: &str,
         applied: i64,
         committed_before: i64,
-        found: &mut Vec<Violation>,
+        violations: &mut Vec<Violation>,
     ) {
         if applied < committed_before {
-            found.push(Violation::new(
+            violations.push(Violation::new(
                 "G-6",
-                format!(
-                    "{partition} is coordinated with {applied} applied of {committed_before} that \
-                     were committed"
-                ),
+                format!("{partition}: coordinator serves at {applied}, below {committed_before}"),
             ));
         }
     }
@@ -308,17 +309,17 @@ mod tests {
     use super::*;
 
     fn ids(act: impl FnOnce(&mut Groups, &mut Vec<Violation>)) -> Vec<&'static str> {
-        let (mut groups, mut found) = (Groups::default(), Vec::new());
-        groups.logged("g", Some((3, set(&["a", "b"]))), &mut found);
-        act(&mut groups, &mut found);
-        found.iter().map(|violation| violation.id).collect()
+        let (mut groups, mut violations) = (Groups::default(), Vec::new());
+        groups.logged("g", Some((3, set(&["a", "b"]))), &mut violations);
+        act(&mut groups, &mut violations);
+        violations.iter().map(|violation| violation.id).collect()
     }
 
     fn set(members: &[&str]) -> BTreeSet<String> {
         members.iter().map(|&member| member.to_owned()).collect()
     }
 
-    fn given(member: &str, generation: i32, asked_ms: u64) -> Assignment<'_> {
+    fn assignment(member: &str, generation: i32, asked_ms: u64) -> Assignment<'_> {
         Assignment {
             member,
             generation,
@@ -332,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn g2_an_old_generation_is_granted_nothing() {
+    fn g2_request_in_an_old_generation_must_fail() {
         let granted = |generation| {
             ids(|g, f| {
                 g.joined("g", Moment::default(), (3, "a"), None, f);
@@ -348,27 +349,30 @@ mod tests {
     fn g3_a_partition_has_one_owner() {
         let then = |generation, now_ms, gave_up| {
             ids(|g, f| {
-                g.assigned("g", &given("a", 3, 1_000), 1_001, f);
+                g.assigned("g", &assignment("a", 3, 1_000), 1_001, f);
                 if gave_up {
                     g.gave_up("g", "a");
                 }
-                g.assigned("g", &given("b", generation, now_ms), now_ms, f);
+                g.assigned("g", &assignment("b", generation, now_ms), now_ms, f);
             })
         };
-        assert!(then(4, 1_100, false).is_empty(), "it fell silent");
+        assert!(
+            then(4, 1_100, false).is_empty(),
+            "the first owner timed out"
+        );
         assert!(then(4, 1_050, true).is_empty());
         assert_eq!(then(4, 1_050, false), ["G-3"]);
         assert_eq!(then(3, 2_000, false), ["G-3"], "never in one generation");
     }
 
     #[test]
-    fn g3_who_does_not_join_again_in_time_is_out_however_alive() {
-        let then = |now_ms, settled_ms| {
+    fn g3_member_that_misses_the_rebalance_timeout_may_be_evicted() {
+        let then = |now_ms, stable_ms| {
             ids(|g, f| {
-                g.assigned("g", &given("a", 3, 1_000), 1_001, f);
+                g.assigned("g", &assignment("a", 3, 1_000), 1_001, f);
                 g.granted("g", "a", (3, Moment::default()), 1_055, f);
-                g.settled("g", "a", settled_ms);
-                g.assigned("g", &given("b", 4, now_ms), now_ms, f);
+                g.settled("g", "a", stable_ms);
+                g.assigned("g", &assignment("b", 4, now_ms), now_ms, f);
             })
         };
         assert!(then(1_060, 1_000).is_empty());
@@ -377,18 +381,18 @@ mod tests {
     }
 
     #[test]
-    fn g4_generations_rise_and_are_stored_before_they_are_told() {
-        let told = |generation, leader: &str| {
+    fn g4_generations_increase_and_are_persisted_before_they_are_returned() {
+        let reported = |generation, leader: &str| {
             ids(|g, f| {
                 g.joined("g", Moment::default(), (3, "a"), Some(set(&["a", "b"])), f);
                 let now = g.moment("g");
                 g.joined("g", now, (generation, leader), None, f);
             })
         };
-        assert!(told(3, "a").is_empty());
-        assert_eq!(told(3, "b"), ["G-4"]);
-        assert_eq!(told(2, "a"), ["G-4"]);
-        assert_eq!(told(4, "a"), ["G-4"]);
+        assert!(reported(3, "a").is_empty());
+        assert_eq!(reported(3, "b"), ["G-4"]);
+        assert_eq!(reported(2, "a"), ["G-4"]);
+        assert_eq!(reported(4, "a"), ["G-4"]);
         let stored = |generation, members: &[&str]| {
             ids(|g, f| g.logged("g", Some((generation, set(members))), f))
         };
@@ -399,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn g6_nothing_is_served_too_early() {
+    fn g6_coordinator_must_load_before_serving() {
         assert!(ids(|_, f| Groups::serves("p", 7, 7, f)).is_empty());
         assert_eq!(ids(|_, f| Groups::serves("p", 6, 7, f)), ["G-6"]);
     }

@@ -1,19 +1,19 @@
-//! What must be true of a cluster at every moment, as functions over plain snapshots.
+//! Cluster invariants as functions over plain snapshots.
 //!
-//! The statements are those of `docs/reference/reliability.md`; each [`Violation`] carries the id of the one
-//! that is broken. Whoever can look at a cluster can ask: the simulator after every event, a tool
-//! on a live cluster.
+//! The invariants are listed in `docs/reference/reliability.md`, and each [`Violation`] carries the
+//! id of one. The simulator checks them after every event, and `ottla cluster debug-check` checks a
+//! live cluster.
 //!
-//! * [`check_replica`]: one replica by itself (R-9, R-16, R-17, S-1).
+//! * [`check_replica`]: a single replica (R-9, R-16, R-17, S-1).
 //! * [`check_pair`]: two replicas of one partition.
-//! * [`check_compacted_batches`], [`check_compacted_pair`]: the same for compacted logs (L-1 to L-3).
-//! * [`Committed`]: what has been committed, against every replica that must hold it.
-//! * [`Watch`]: what may not happen from one moment to the next.
-//! * [`Promises`]: what clients were told, against what is read (P-2, P-3, P-6, P-8, P-40 to P-42).
-//! * [`Groups`]: what members of groups were told, against the internal topic (G-1 to G-4, G-6, G-8,
-//!   P-44).
+//! * [`check_compacted_batches`], [`check_compacted_pair`]: the same for compacted logs (L-1 to
+//!   L-3).
+//! * [`Committed`]: the leader and the ISR hold all committed batches.
+//! * [`Watch`]: legal state transitions of a replica.
+//! * [`Promises`]: consumed records match produce responses (P-2, P-3, P-6, P-8, P-40 to P-42).
+//! * [`Groups`]: coordinator responses match `__consumer_offsets` (G-1 to G-4, G-6, G-8, P-44).
 //!
-//! Nothing here reads a clock, a file or a socket.
+//! This crate does no I/O and reads no clock.
 
 mod batch;
 mod committed;
@@ -33,17 +33,17 @@ pub use promises::{Promises, Value};
 pub use replica::{ReplicaFacts, check_batches, check_marks, check_pair, check_replica};
 pub use watch::Watch;
 
-/// A statement that does not hold.
+/// A violated invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// Its id in `docs/reference/reliability.md`.
+    /// The invariant's id in `docs/reference/reliability.md`.
     pub id: &'static str,
-    /// What is wrong, with the numbers.
+    /// A description of the violation, with the values involved.
     pub what: String,
 }
 
 impl Violation {
-    /// A violation of the statement with this id.
+    /// Creates a violation of invariant `id`.
     #[must_use]
     pub fn new(id: &'static str, what: impl Into<String>) -> Violation {
         let what = what.into();

@@ -1,4 +1,4 @@
-//! What clients were told, against what is read.
+//! Checks the responses that clients received against the records that are later consumed.
 
 use std::collections::BTreeMap;
 
@@ -6,33 +6,33 @@ use ottla_types::PartitionId;
 
 use crate::{BatchFacts, Violation};
 
-/// A batch as its producer names it: producer id, producer epoch, first sequence.
+/// Identifies a produced batch by producer id, producer epoch and base sequence.
 pub type Value = (i64, i16, i32);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Told {
-    /// So many attempts may have stored it: on their way, or nobody knows. With none, all were
-    /// refused for certain.
+enum Outcome {
+    /// Number of produce attempts that are in flight or have an unknown outcome. Zero means that
+    /// all were definitely rejected.
     Possible(u32),
-    /// Stored at this offset, on every in-sync replica.
+    /// The batch was acknowledged at this offset with `acks=all`.
     Acked(i64),
 }
 
 #[derive(Clone, Debug, Default)]
 struct Partition {
-    told: BTreeMap<Value, Told>,
-    /// What was read, by offset.
+    outcomes: BTreeMap<Value, Outcome>,
+    /// The consumed batches, by base offset.
     read: BTreeMap<i64, BatchFacts>,
     at: BTreeMap<Value, i64>,
-    /// The highest end that somebody was told.
+    /// The highest end offset returned to any client.
     end: i64,
-    /// All below may be gone.
+    /// The highest offset requested in DeleteRecords. Records below it may be deleted.
     deleted: i64,
-    /// All below is gone: somebody was told.
-    gone: i64,
+    /// The highest offset acknowledged by DeleteRecords. Records below it must stay deleted.
+    deletion_acked: i64,
 }
 
-/// The clients' side of every partition.
+/// The results that clients have observed, per partition.
 #[derive(Clone, Debug, Default)]
 pub struct Promises {
     partitions: BTreeMap<PartitionId, Partition>,
@@ -43,68 +43,72 @@ fn value_of(batch: &BatchFacts) -> Value {
 }
 
 impl Promises {
-    /// An attempt to store a batch is made; until it is refused for certain it may succeed.
+    /// Records a produce attempt, which may succeed unless it is definitely rejected.
     pub fn sent(&mut self, id: PartitionId, value: Value) {
-        let told = &mut self.partitions.entry(id).or_default().told;
-        if let Told::Possible(attempts) = told.entry(value).or_insert(Told::Possible(0)) {
+        let outcome = &mut self.partitions.entry(id).or_default().outcomes;
+        if let Outcome::Possible(attempts) = outcome.entry(value).or_insert(Outcome::Possible(0)) {
             *attempts += 1;
         }
     }
 
-    /// One attempt was refused in a way that says that it wrote nothing (P-6).
-    pub fn refused(&mut self, id: PartitionId, value: Value, found: &mut Vec<Violation>) {
+    /// Records that one produce attempt failed with an error that guarantees nothing was written
+    /// (P-6).
+    pub fn refused(&mut self, id: PartitionId, value: Value, violations: &mut Vec<Violation>) {
         let partition = self.partitions.entry(id).or_default();
-        let Some(Told::Possible(attempts)) = partition.told.get_mut(&value) else {
+        let Some(Outcome::Possible(attempts)) = partition.outcomes.get_mut(&value) else {
             return;
         };
         *attempts = attempts.saturating_sub(1);
         if let Some(at) = partition.at.get(&value).filter(|_| *attempts == 0) {
-            found.push(Violation::new(
+            violations.push(Violation::new(
                 "P-6",
-                format!("{id}: {value:?} was refused for certain and has been read at {at}"),
+                format!("{id}: {value:?} was definitely rejected but had been read at {at}"),
             ));
         }
     }
 
-    /// Whether every attempt to store it was refused for certain.
+    /// Returns whether every attempt to produce the batch was definitely rejected.
     #[must_use]
     pub fn is_refused(&self, id: PartitionId, value: Value) -> bool {
         let partition = self.partitions.get(&id);
-        let told = partition.and_then(|partition| partition.told.get(&value));
-        told.is_none_or(|told| *told == Told::Possible(0))
+        let outcome = partition.and_then(|partition| partition.outcomes.get(&value));
+        outcome.is_none_or(|outcome| *outcome == Outcome::Possible(0))
     }
 
-    /// It was acknowledged by all that count (P-1), at this offset.
+    /// Records an `acks=all` acknowledgement at `offset` (P-1), and checks that the offset is
+    /// consistent (P-3).
     pub fn acked(
         &mut self,
         id: PartitionId,
         value: Value,
         offset: i64,
-        found: &mut Vec<Violation>,
+        violations: &mut Vec<Violation>,
     ) {
         let partition = self.partitions.entry(id).or_default();
-        let told = partition.told.insert(value, Told::Acked(offset));
-        if let Some(Told::Acked(before)) = told.filter(|told| *told != Told::Acked(offset)) {
-            found.push(Violation::new(
+        let outcome = partition.outcomes.insert(value, Outcome::Acked(offset));
+        if let Some(Outcome::Acked(before)) =
+            outcome.filter(|outcome| *outcome != Outcome::Acked(offset))
+        {
+            violations.push(Violation::new(
                 "P-3",
                 format!("{id}: {value:?} acknowledged at {before} and at {offset}"),
             ));
         }
         if let Some(at) = partition.at.get(&value).filter(|at| **at != offset) {
-            found.push(Violation::new(
+            violations.push(Violation::new(
                 "P-3",
                 format!("{id}: {value:?} acknowledged at {offset}, read at {at}"),
             ));
         }
     }
 
-    /// Somebody read it.
-    pub fn read(&mut self, id: PartitionId, batch: &BatchFacts, found: &mut Vec<Violation>) {
+    /// Checks a consumed batch against earlier reads and produce responses.
+    pub fn read(&mut self, id: PartitionId, batch: &BatchFacts, violations: &mut Vec<Violation>) {
         let partition = self.partitions.entry(id).or_default();
         let value = value_of(batch);
         let known = partition.read.insert(batch.base, *batch);
         if let Some(known) = known.filter(|known| known != batch) {
-            found.push(Violation::new(
+            violations.push(Violation::new(
                 "P-40",
                 format!("{id}: offset {} was {known:?} and is {batch:?}", batch.base),
             ));
@@ -114,35 +118,37 @@ impl Promises {
         }
         let at = *partition.at.entry(value).or_insert(batch.base);
         if at != batch.base {
-            found.push(Violation::new(
+            violations.push(Violation::new(
                 "P-8",
-                format!("{id}: {value:?} stands at {at} and at {}", batch.base),
+                format!("{id}: {value:?} is stored at both {at} and {}", batch.base),
             ));
         }
-        match partition.told.get(&value) {
-            Some(Told::Acked(offset)) if *offset != batch.base => found.push(Violation::new(
-                "P-3",
-                format!(
-                    "{id}: {value:?} acknowledged at {offset}, read at {}",
-                    batch.base
-                ),
-            )),
-            Some(Told::Possible(0)) => found.push(Violation::new(
+        match partition.outcomes.get(&value) {
+            Some(Outcome::Acked(offset)) if *offset != batch.base => {
+                violations.push(Violation::new(
+                    "P-3",
+                    format!(
+                        "{id}: {value:?} acknowledged at {offset}, read at {}",
+                        batch.base
+                    ),
+                ))
+            }
+            Some(Outcome::Possible(0)) => violations.push(Violation::new(
                 "P-6",
                 format!(
-                    "{id}: {value:?} was refused for certain and is read at {}",
+                    "{id}: {value:?} was definitely rejected but was read at {}",
                     batch.base
                 ),
             )),
-            Some(Told::Acked(_) | Told::Possible(_)) => {}
-            None => found.push(Violation::new(
+            Some(Outcome::Acked(_) | Outcome::Possible(_)) => {}
+            None => violations.push(Violation::new(
                 "P-40",
-                format!("{id}: nobody sent {batch:?}"),
+                format!("{id}: no producer sent {batch:?}"),
             )),
         }
     }
 
-    /// The highest end told so far; whoever asks for the end from now on must hear no lower one.
+    /// Returns the highest end offset reported so far. Later requests must not return a lower one.
     #[must_use]
     pub fn end(&self, id: PartitionId) -> i64 {
         self.partitions
@@ -150,26 +156,32 @@ impl Promises {
             .map_or(0, |partition| partition.end)
     }
 
-    /// Somebody was told where the log ends; `before` is [`Promises::end`] when the question was
-    /// asked.
-    pub fn end_told(&mut self, id: PartitionId, end: i64, before: i64, found: &mut Vec<Violation>) {
+    /// Checks an end offset returned to a client (P-42). `before` is [`Promises::end`] from when
+    /// the request was sent.
+    pub fn end_told(
+        &mut self,
+        id: PartitionId,
+        end: i64,
+        before: i64,
+        violations: &mut Vec<Violation>,
+    ) {
         if end < before {
-            found.push(Violation::new(
+            violations.push(Violation::new(
                 "P-42",
-                format!("{id}: the end was told as {before}, later as {end}"),
+                format!("{id}: the end offset decreased from {before} to {end}"),
             ));
         }
         let partition = self.partitions.entry(id).or_default();
         partition.end = partition.end.max(end);
     }
 
-    /// Somebody asked that all below be deleted.
+    /// Records a DeleteRecords request for the offsets below `before`.
     pub fn deleting(&mut self, id: PartitionId, before: i64) {
         let partition = self.partitions.entry(id).or_default();
         partition.deleted = partition.deleted.max(before);
     }
 
-    /// Everything below may be gone.
+    /// Returns the offset below which records may have been deleted.
     #[must_use]
     pub fn deleted(&self, id: PartitionId) -> i64 {
         self.partitions
@@ -177,84 +189,93 @@ impl Promises {
             .map_or(0, |partition| partition.deleted)
     }
 
-    /// Somebody was told that all below is deleted.
+    /// Records a successful DeleteRecords response for the offsets under `below`.
     pub fn deletion_told(&mut self, id: PartitionId, below: i64) {
         let partition = self.partitions.entry(id).or_default();
-        partition.gone = partition.gone.max(below);
+        partition.deletion_acked = partition.deletion_acked.max(below);
     }
 
-    /// Who leads the partition has a log that starts here: what was told to be gone is gone.
-    pub fn led_from(&self, id: PartitionId, log_start: i64, found: &mut Vec<Violation>) {
-        let gone = self.partitions.get(&id).map_or(0, |it| it.gone);
-        if log_start < gone {
-            found.push(Violation::new(
+    /// Checks that a leader's log start offset is not below an acknowledged DeleteRecords offset
+    ///
+    pub fn led_from(&self, id: PartitionId, log_start: i64, violations: &mut Vec<Violation>) {
+        let deletion_acked = self
+            .partitions
+            .get(&id)
+            .map_or(0, |partition| partition.deletion_acked);
+        if log_start < deletion_acked {
+            violations.push(Violation::new(
                 "R-17",
-                format!("{id}: is led from {log_start} on, all below {gone} was told to be gone"),
+                format!("{id}: leader's log starts at {log_start}, below deleted offset {deletion_acked}"),
             ));
         }
     }
 
-    /// How many batches were acknowledged.
+    /// Returns the number of acknowledged batches.
     #[must_use]
     pub fn acked_count(&self) -> usize {
-        let told = self.partitions.values().flat_map(|p| p.told.values());
-        told.filter(|told| matches!(told, Told::Acked(_))).count()
+        let outcome = self.partitions.values().flat_map(|p| p.outcomes.values());
+        outcome
+            .filter(|outcome| matches!(outcome, Outcome::Acked(_)))
+            .count()
     }
 
-    /// Power was lost where only the page cache held it: nothing above is promised any more.
+    /// Stops expecting the records from `end` on, after a power loss of data that was acknowledged
+    /// without fsync.
     pub fn forget_above(&mut self, id: PartitionId, end: i64) {
         if let Some(partition) = self.partitions.get_mut(&id) {
             partition.read.split_off(&end);
             partition.at.retain(|_, at| *at < end);
             partition.end = partition.end.min(end);
-            // Whose log was the longest need not have heard of the last deletion.
-            partition.gone = 0;
-            for told in partition.told.values_mut() {
-                if matches!(told, Told::Acked(offset) if *offset >= end) {
-                    *told = Told::Possible(1);
+            // The surviving replica with the longest log may have missed the last DeleteRecords.
+            partition.deletion_acked = 0;
+            for outcome in partition.outcomes.values_mut() {
+                if matches!(outcome, Outcome::Acked(offset) if *offset >= end) {
+                    *outcome = Outcome::Possible(1);
                 }
             }
         }
     }
 
-    /// The whole log has been read, from `start` on: all that was acknowledged or read must be
-    /// there.
+    /// Checks the final log, read from `start`: it must contain every acknowledged or consumed
+    /// batch that was not deleted.
     pub fn finish(
         &mut self,
         id: PartitionId,
         start: i64,
         batches: &[BatchFacts],
-        found: &mut Vec<Violation>,
+        violations: &mut Vec<Violation>,
     ) {
         for batch in batches {
-            self.read(id, batch, found);
+            self.read(id, batch, violations);
         }
         let Some(partition) = self.partitions.get(&id) else {
             return;
         };
         if start > partition.deleted {
             let deleted = partition.deleted;
-            found.push(Violation::new(
+            violations.push(Violation::new(
                 "P-2",
-                format!("{id}: begins at {start}, deleted was up to {deleted}"),
+                format!("{id}: log starts at {start}, but deletion was requested up to {deleted}"),
             ));
         }
         let stored: BTreeMap<i64, &BatchFacts> = batches.iter().map(|b| (b.base, b)).collect();
-        for (value, told) in &partition.told {
-            let Told::Acked(offset) = *told else { continue };
-            let stands = stored.get(&offset).is_some_and(|b| value_of(b) == *value);
-            if offset >= partition.deleted.max(start) && !stands {
-                found.push(Violation::new(
+        for (value, outcome) in &partition.outcomes {
+            let Outcome::Acked(offset) = *outcome else {
+                continue;
+            };
+            let is_stored = stored.get(&offset).is_some_and(|b| value_of(b) == *value);
+            if offset >= partition.deleted.max(start) && !is_stored {
+                violations.push(Violation::new(
                     "P-2",
-                    format!("{id}: {value:?} was acknowledged at {offset} and is not there"),
+                    format!("{id}: {value:?} was acknowledged at {offset} but is missing"),
                 ));
             }
         }
         for (offset, seen) in &partition.read {
             if *offset >= start && stored.get(offset) != Some(&seen) {
-                found.push(Violation::new(
+                violations.push(Violation::new(
                     "P-40",
-                    format!("{id}: {seen:?} was read and is not there"),
+                    format!("{id}: {seen:?} was read but is missing"),
                 ));
             }
         }
@@ -287,33 +308,36 @@ mod tests {
     }
 
     fn ids(act: impl FnOnce(&mut Promises, &mut Vec<Violation>)) -> Vec<&'static str> {
-        let (mut promises, mut found) = (Promises::default(), Vec::new());
+        let (mut promises, mut violations) = (Promises::default(), Vec::new());
         promises.sent(id(), (9, 0, 0));
         promises.sent(id(), (9, 0, 1));
-        act(&mut promises, &mut found);
-        found.iter().map(|violation| violation.id).collect()
+        act(&mut promises, &mut violations);
+        violations.iter().map(|violation| violation.id).collect()
     }
 
     #[test]
-    fn p2_what_was_acknowledged_must_be_there_in_the_end() {
+    fn p2_acknowledged_batches_must_be_in_the_final_log() {
         let end = |batches: Vec<BatchFacts>| {
-            ids(|promises, found| {
-                promises.acked(id(), (9, 0, 0), 0, found);
-                promises.finish(id(), 0, &batches, found);
+            ids(|promises, violations| {
+                promises.acked(id(), (9, 0, 0), 0, violations);
+                promises.finish(id(), 0, &batches, violations);
             })
         };
         assert!(end(vec![batch(0, 0), batch(1, 1)]).is_empty());
-        assert!(end(vec![batch(0, 0)]).is_empty(), "unknown may be gone");
+        assert!(
+            end(vec![batch(0, 0)]).is_empty(),
+            "an unacknowledged batch may be missing"
+        );
         assert_eq!(end(vec![]), ["P-2"]);
     }
 
     #[test]
-    fn p6_p8_p40_refused_doubled_and_changed_values_are_found() {
+    fn p6_p8_p40_rejected_duplicated_and_changed_batches_are_detected() {
         let read = |batches: Vec<BatchFacts>| {
-            ids(|promises, found| {
-                promises.refused(id(), (9, 0, 1), found);
+            ids(|promises, violations| {
+                promises.refused(id(), (9, 0, 1), violations);
                 for batch in batches {
-                    promises.read(id(), &batch, found);
+                    promises.read(id(), &batch, violations);
                 }
             })
         };
@@ -321,9 +345,9 @@ mod tests {
         assert_eq!(read(vec![batch(0, 0), batch(3, 0)]), ["P-8"]);
         assert_eq!(read(vec![batch(0, 1)]), ["P-6"]);
         assert_eq!(read(vec![batch(0, 5)]), ["P-40"]);
-        let late = ids(|promises, found| {
-            promises.read(id(), &batch(0, 1), found);
-            promises.refused(id(), (9, 0, 1), found);
+        let late = ids(|promises, violations| {
+            promises.read(id(), &batch(0, 1), violations);
+            promises.refused(id(), (9, 0, 1), violations);
         });
         assert_eq!(late, ["P-6"]);
         let changed = BatchFacts {
@@ -334,11 +358,11 @@ mod tests {
     }
 
     #[test]
-    fn r17_what_was_told_to_be_gone_does_not_come_back() {
+    fn r17_deleted_records_must_not_reappear() {
         let led_from = |start| {
-            ids(|promises, found| {
+            ids(|promises, violations| {
                 promises.deletion_told(id(), 5);
-                promises.led_from(id(), start, found);
+                promises.led_from(id(), start, violations);
             })
         };
         assert!(led_from(5).is_empty());
@@ -346,16 +370,16 @@ mod tests {
     }
 
     #[test]
-    fn p42_the_end_does_not_go_back() {
-        let told = |ends: &[i64]| {
-            ids(|promises, found| {
+    fn p42_end_offset_never_decreases() {
+        let outcome = |ends: &[i64]| {
+            ids(|promises, violations| {
                 for end in ends {
                     let before = promises.end(id());
-                    promises.end_told(id(), *end, before, found);
+                    promises.end_told(id(), *end, before, violations);
                 }
             })
         };
-        assert!(told(&[3, 3, 4]).is_empty());
-        assert_eq!(told(&[3, 2]), ["P-42"]);
+        assert!(outcome(&[3, 3, 4]).is_empty());
+        assert_eq!(outcome(&[3, 2]), ["P-42"]);
     }
 }

@@ -1,4 +1,4 @@
-//! One replica by itself, and two of them side by side.
+//! Consistency checks for one replica and for a pair of replicas.
 
 use std::collections::BTreeMap;
 
@@ -6,28 +6,29 @@ use ottla_types::{BrokerId, PartitionId};
 
 use crate::{BatchFacts, Violation};
 
-/// A replica at one moment. Offsets and epochs are plain numbers: they are compared, not used.
+/// A snapshot of one replica. Offsets and epochs are plain integers, because they are only
+/// compared.
 #[derive(Clone, Debug)]
 pub struct ReplicaFacts<'a> {
-    /// Whose replica.
+    /// The broker that hosts the replica.
     pub broker: BrokerId,
-    /// Of which partition.
+    /// The replica's partition.
     pub partition: PartitionId,
-    /// It leads.
+    /// Whether the replica is the leader.
     pub leads: bool,
-    /// The newest epoch in which it has a role.
+    /// The latest leader epoch in which the replica is leader or follower.
     pub leader_epoch: i32,
     /// First offset still readable.
     pub log_start: i64,
-    /// First offset not yet stable, where transactions are known; else the high watermark.
+    /// The last stable offset, or the high watermark if transaction state is unavailable.
     pub last_stable: i64,
     /// First offset not known to be committed.
     pub high_watermark: i64,
     /// The offset the next record gets.
     pub log_end: i64,
-    /// All below is on disk.
+    /// The offset below which all records are fsynced.
     pub flushed: i64,
-    /// Leader epochs with their start offsets, as the replica lists them.
+    /// The replica's leader epoch cache, as `(epoch, start offset)` pairs.
     pub epochs: &'a [(i32, i64)],
     /// All batches of the log, in order; the first may begin below `log_start`.
     pub batches: &'a [BatchFacts],
@@ -39,21 +40,22 @@ impl ReplicaFacts<'_> {
     }
 }
 
-/// What is wrong with a replica by itself.
-pub fn check_replica(replica: &ReplicaFacts<'_>, found: &mut Vec<Violation>) {
-    check_marks(replica, found);
-    check_batches(replica, found);
+/// Runs all single-replica checks.
+pub fn check_replica(replica: &ReplicaFacts<'_>, violations: &mut Vec<Violation>) {
+    check_marks(replica, violations);
+    check_batches(replica, violations);
 }
 
-/// What is wrong with its batches, whatever its marks say (S-1, R-9, R-16).
-pub fn check_batches(replica: &ReplicaFacts<'_>, found: &mut Vec<Violation>) {
-    check_contiguous(replica, found);
-    check_epochs(replica, found);
-    check_sequences(replica, found);
+/// Checks a replica's batches for contiguous offsets, leader epochs and producer sequences (S-1,
+///
+pub fn check_batches(replica: &ReplicaFacts<'_>, violations: &mut Vec<Violation>) {
+    check_contiguous(replica, violations);
+    check_epochs(replica, violations);
+    check_sequences(replica, violations);
 }
 
-/// What is wrong with its marks, whatever the log holds.
-pub fn check_marks(replica: &ReplicaFacts<'_>, found: &mut Vec<Violation>) {
+/// Checks that log start, last stable offset, high watermark and log end are in order.
+pub fn check_marks(replica: &ReplicaFacts<'_>, violations: &mut Vec<Violation>) {
     let marks = [
         replica.log_start,
         replica.last_stable,
@@ -62,19 +64,19 @@ pub fn check_marks(replica: &ReplicaFacts<'_>, found: &mut Vec<Violation>) {
     ];
     if !marks.is_sorted() || replica.flushed > replica.log_end {
         let (at, flushed) = (replica.at(), replica.flushed);
-        found.push(Violation::new(
+        violations.push(Violation::new(
             "R-17",
             format!("{at}: marks {marks:?}, flushed {flushed}"),
         ));
     }
 }
 
-fn check_contiguous(replica: &ReplicaFacts<'_>, found: &mut Vec<Violation>) {
+fn check_contiguous(replica: &ReplicaFacts<'_>, violations: &mut Vec<Violation>) {
     let mut next = None;
     for batch in replica.batches {
         if next.is_some_and(|next| next != batch.base) || batch.next <= batch.base {
             let at = replica.at();
-            found.push(Violation::new(
+            violations.push(Violation::new(
                 "S-1",
                 format!("{at}: a hole before {batch:?}, expected {next:?}"),
             ));
@@ -86,14 +88,14 @@ fn check_contiguous(replica: &ReplicaFacts<'_>, found: &mut Vec<Violation>) {
     if first > replica.log_start || last != replica.log_end {
         let at = replica.at();
         let (start, end) = (replica.log_start, replica.log_end);
-        found.push(Violation::new(
+        violations.push(Violation::new(
             "S-1",
-            format!("{at}: says {start}..{end}, batches are {first}..{last}"),
+            format!("{at}: reports {start}..{end}, batches are {first}..{last}"),
         ));
     }
 }
 
-/// The epochs that the batches show, with the offset at which each begins.
+/// Returns the leader epochs found in the batches, with their start offsets.
 fn scanned_epochs(batches: &[BatchFacts]) -> Vec<(i32, i64)> {
     let mut scanned: Vec<(i32, i64)> = Vec::new();
     for batch in batches {
@@ -107,14 +109,15 @@ fn scanned_epochs(batches: &[BatchFacts]) -> Vec<(i32, i64)> {
     scanned
 }
 
-fn check_epochs(replica: &ReplicaFacts<'_>, found: &mut Vec<Violation>) {
+fn check_epochs(replica: &ReplicaFacts<'_>, violations: &mut Vec<Violation>) {
     let listed = replica.epochs;
     let rises = listed
         .windows(2)
         .all(|pair| pair[0].0 < pair[1].0 && pair[0].1 <= pair[1].1);
     let scanned = scanned_epochs(replica.batches);
     let rising = scanned.windows(2).all(|pair| pair[0].0 < pair[1].0);
-    // Entries without batches: one at the end, and what deleted records leave at the start.
+    // The epoch cache may have entries without batches: one at the end, and those of deleted
+    // records.
     let with_batches = |(epoch, start): &&(i32, i64)| {
         *start < replica.log_end && scanned.iter().any(|(scanned, _)| scanned == epoch)
     };
@@ -127,22 +130,22 @@ fn check_epochs(replica: &ReplicaFacts<'_>, found: &mut Vec<Violation>) {
     let trailing = listed.iter().filter(|e| e.1 >= replica.log_end).count();
     if !(rises && rising && same && starts) || trailing > 1 {
         let at = replica.at();
-        found.push(Violation::new(
+        violations.push(Violation::new(
             "R-9",
             format!("{at}: epochs {listed:?}, the batches show {scanned:?}"),
         ));
     }
 }
 
-/// Sequences of each producer go on without a gap or a repeat.
-fn check_sequences(replica: &ReplicaFacts<'_>, found: &mut Vec<Violation>) {
+/// Checks that each producer's sequence numbers have no gaps or duplicates.
+fn check_sequences(replica: &ReplicaFacts<'_>, violations: &mut Vec<Violation>) {
     let mut next: BTreeMap<(i64, i16), i64> = BTreeMap::new();
     for batch in replica.batches.iter().filter(|b| b.sequence >= 0) {
         let key = (batch.producer_id, batch.producer_epoch);
         let sequence = i64::from(batch.sequence);
         if next.get(&key).is_some_and(|next| *next != sequence) {
             let (at, expected) = (replica.at(), next[&key]);
-            found.push(Violation::new(
+            violations.push(Violation::new(
                 "R-16",
                 format!("{at}: {batch:?}, sequence {expected} was next"),
             ));
@@ -151,14 +154,14 @@ fn check_sequences(replica: &ReplicaFacts<'_>, found: &mut Vec<Violation>) {
     }
 }
 
-/// What is wrong between two replicas of one partition: where both hold a batch with the same base
-/// offset and epoch, they agree there and on all below that both still have, down to `floor`, below
-/// which they are known to agree.
+/// Checks log matching: if two replicas have a batch with the same base offset and leader
+/// epoch, they must agree on it and on all earlier batches. Offsets below `floor` were checked
+/// earlier and are skipped.
 pub fn check_pair(
     one: &ReplicaFacts<'_>,
     other: &ReplicaFacts<'_>,
     floor: i64,
-    found: &mut Vec<Violation>,
+    violations: &mut Vec<Violation>,
 ) {
     let (mut left, mut right) = (one.batches.iter().rev(), other.batches.iter().rev());
     let (mut a, mut b) = (left.next(), right.next());
@@ -169,7 +172,7 @@ pub fn check_pair(
         }
         if x.base > y.base {
             if joined {
-                report(one, other, x, y, found);
+                report(one, other, x, y, violations);
                 return;
             }
             a = left.next();
@@ -177,7 +180,7 @@ pub fn check_pair(
         }
         if y.base > x.base {
             if joined {
-                report(one, other, x, y, found);
+                report(one, other, x, y, violations);
                 return;
             }
             b = right.next();
@@ -185,7 +188,7 @@ pub fn check_pair(
         }
         joined |= x.leader_epoch == y.leader_epoch;
         if joined && x != y {
-            report(one, other, x, y, found);
+            report(one, other, x, y, violations);
             return;
         }
         (a, b) = (left.next(), right.next());
@@ -197,10 +200,10 @@ fn report(
     other: &ReplicaFacts<'_>,
     x: &BatchFacts,
     y: &BatchFacts,
-    found: &mut Vec<Violation>,
+    violations: &mut Vec<Violation>,
 ) {
     let (a, b) = (one.at(), other.broker);
-    found.push(Violation::new(
+    violations.push(Violation::new(
         "R-2",
         format!("{a} has {x:?} where broker {b} has {y:?}"),
     ));
@@ -244,18 +247,18 @@ mod tests {
         }
     }
 
-    fn ids(found: &[Violation]) -> Vec<&'static str> {
-        found.iter().map(|violation| violation.id).collect()
+    fn ids(violations: &[Violation]) -> Vec<&'static str> {
+        violations.iter().map(|violation| violation.id).collect()
     }
 
     fn checked(replica: &ReplicaFacts<'_>) -> Vec<&'static str> {
-        let mut found = Vec::new();
-        check_replica(replica, &mut found);
-        ids(&found)
+        let mut violations = Vec::new();
+        check_replica(replica, &mut violations);
+        ids(&violations)
     }
 
     #[test]
-    fn a_sound_replica_passes_and_each_fault_is_named() {
+    fn valid_replica_passes_and_each_violation_is_identified() {
         let batches = [batch(0, 2, 1), batch(2, 3, 1), batch(3, 5, 3)];
         let epochs = [(1, 0), (3, 3), (4, 5)];
         assert!(checked(&replica(&epochs, &batches)).is_empty());
@@ -266,25 +269,29 @@ mod tests {
         assert_eq!(checked(&marks), ["R-17"]);
         let hole = [batch(0, 2, 1), batch(3, 5, 1)];
         assert_eq!(checked(&replica(&[(1, 0)], &hole)), ["S-1"]);
-        let of = |base, sequence| BatchFacts {
+        let with_sequence = |base, sequence| BatchFacts {
             producer_id: 9,
             sequence,
             ..batch(base, base + 1, 1)
         };
-        let repeated = [of(0, 0), of(1, 1), of(2, 1)];
+        let repeated = [
+            with_sequence(0, 0),
+            with_sequence(1, 1),
+            with_sequence(2, 1),
+        ];
         assert_eq!(checked(&replica(&[(1, 0)], &repeated)), ["R-16"]);
     }
 
     #[test]
-    fn r2_equal_epochs_mean_equal_pasts() {
+    fn r2_matching_batches_imply_matching_prefixes() {
         let check = |one: &[BatchFacts], other: &[BatchFacts]| {
-            let mut found = Vec::new();
-            check_pair(&replica(&[], one), &replica(&[], other), 0, &mut found);
-            ids(&found)
+            let mut violations = Vec::new();
+            check_pair(&replica(&[], one), &replica(&[], other), 0, &mut violations);
+            ids(&violations)
         };
         let left = [batch(0, 2, 1), batch(2, 3, 1), batch(3, 5, 3)];
         assert!(check(&left, &left[..2]).is_empty());
-        // A tail that was never committed may differ.
+        // Replicas may differ in an uncommitted tail.
         assert!(check(&left, &[batch(0, 2, 1), batch(2, 4, 2)]).is_empty());
         let mut other = left;
         other[1].crc = 8;

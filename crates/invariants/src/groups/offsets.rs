@@ -1,4 +1,4 @@
-//! Stored offsets: acknowledged ones stay until they expire or their topic goes.
+//! Checks that acknowledged offset commits persist until they expire or their topic is deleted.
 
 use ottla_types::TopicId;
 
@@ -10,26 +10,27 @@ use super::{Groups, Moment};
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Stored {
     offset: i64,
-    /// Which topic of that name: another one inherits nothing.
+    /// The topic id. A recreated topic does not inherit committed offsets.
     topic: Option<TopicId>,
-    /// The first and the last record of it, counted in the group's offset records.
+    /// Ordinals of the first and last commit record for this partition among the group's commit
+    /// records.
     first: u64,
     last: u64,
-    /// The highest that was acknowledged or told.
+    /// The highest offset acknowledged by OffsetCommit or returned by OffsetFetch.
     promised: Option<i64>,
-    /// It was removed though neither age nor the end of its topic was a reason.
-    without_reason: bool,
+    /// Whether the offset was removed although it had not expired and its topic still existed.
+    removed_early: bool,
 }
 
 impl Groups {
-    /// The committed offset that a question asked now must find, or a higher one (P-44).
+    /// Returns the minimum offset that an OffsetFetch sent now must return (P-44).
     #[must_use]
     pub fn promised(&self, group: &str, partition: i32) -> Option<i64> {
         let stored = self.groups.get(group)?.offsets.get(&partition)?;
         stored.promised.filter(|_| !self.is_deleted(stored))
     }
 
-    /// A topic is deleted: what was stored of it is worth nothing any more.
+    /// Records a topic deletion, which invalidates the topic's committed offsets.
     pub fn topic_deleted(&mut self, topic: TopicId) {
         self.deleted.insert(topic);
     }
@@ -40,7 +41,7 @@ impl Groups {
             .is_some_and(|topic| self.deleted.contains(&topic))
     }
 
-    /// An offset's record is committed.
+    /// Records an offset commit that was persisted in `__consumer_offsets`.
     pub fn offset_logged(
         &mut self,
         group: &str,
@@ -56,55 +57,55 @@ impl Groups {
             first: known.records,
             last: known.records,
             promised: None,
-            without_reason: false,
+            removed_early: false,
         };
         match known.offsets.remove(&partition) {
             Some(before) if before.topic == topic => {
                 (stored.first, stored.promised) = (before.first, before.promised);
             }
-            Some(before) => known.gone.push((partition, before)),
+            Some(before) => known.removed.push((partition, before)),
             None => {}
         }
         known.offsets.insert(partition, stored);
     }
 
-    /// The removal of an offset is committed: its topic must be gone, or its group have been without
-    /// members for the whole retention (G-8). Not so where nobody is ever told of the offset: a commit
-    /// that was given up in time may still come into the log, before the removal of what it replaced.
+    /// Checks a persisted offset tombstone. The topic must be deleted, or the group must have been
+    /// empty for the retention period (G-8).
+    ///
+    /// Offsets that no client has seen are exempt: a timed-out commit may still reach the log just
+    /// before the tombstone of its predecessor.
     pub fn offset_removed(
         &mut self,
         group: &str,
         partition: i32,
         now_ms: u64,
         retention_ms: u64,
-        found: &mut Vec<Violation>,
+        violations: &mut Vec<Violation>,
     ) {
         let known = self.group(group);
         let alive_ms = known.alive_ms;
         let Some(mut stored) = known.offsets.remove(&partition) else {
-            return; // It was removed before.
+            return; // The offset was already removed.
         };
         let idle = now_ms.saturating_sub(alive_ms);
-        stored.without_reason = idle < retention_ms && !self.is_deleted(&stored);
-        self.group(group).gone.push((partition, stored));
-        if stored.without_reason && stored.promised.is_some() {
-            found.push(Violation::new(
+        stored.removed_early = idle < retention_ms && !self.is_deleted(&stored);
+        self.group(group).removed.push((partition, stored));
+        if stored.removed_early && stored.promised.is_some() {
+            violations.push(Violation::new(
                 "G-8",
-                format!(
-                    "{group}-{partition}: its offset is removed {idle} ms after a sign of life"
-                ),
+                format!("{group}-{partition}: offset removed {idle} ms after the group was active"),
             ));
         }
     }
 
-    /// A commit was acknowledged: it must be in the log by now (G-1), or have been there since it was
-    /// asked for; `asked_at` is [`Groups::moment`] of then.
+    /// Checks that an acknowledged offset commit is persisted (G-1), or was at some point after the
+    /// request. `at_request` is the [`Groups::moment`] from when the request was sent.
     pub fn committed(
         &mut self,
         group: &str,
-        asked_at: Moment,
+        at_request: Moment,
         (partition, offset): (i32, i64),
-        found: &mut Vec<Violation>,
+        violations: &mut Vec<Violation>,
     ) {
         let known = self.group(group);
         if let Some(stored) = known.offsets.get_mut(&partition)
@@ -113,44 +114,46 @@ impl Groups {
             stored.promised = stored.promised.max(Some(offset));
             return;
         }
-        let was_there = |gone: &&(i32, Stored)| {
-            gone.0 == partition && gone.1.offset >= offset && gone.1.last > asked_at.records
+        let is_match = |removed: &&(i32, Stored)| {
+            removed.0 == partition
+                && removed.1.offset >= offset
+                && removed.1.last > at_request.records
         };
-        let mut were_there = known.gone.iter().filter(was_there).peekable();
-        if were_there.peek().is_none() {
+        let mut matching = known.removed.iter().filter(is_match).peekable();
+        if matching.peek().is_none() {
             let stored = known.offsets.get(&partition).map(|stored| stored.offset);
-            found.push(Violation::new(
+            violations.push(Violation::new(
                 "G-1",
                 format!("{group}-{partition}: {offset} was acknowledged, stored is {stored:?}"),
             ));
-        } else if were_there.all(|(_, gone)| gone.without_reason) {
-            found.push(Violation::new(
+        } else if matching.all(|(_, removed)| removed.removed_early) {
+            violations.push(Violation::new(
                 "G-8",
                 format!("{group}-{partition}: {offset} was acknowledged after it was removed"),
             ));
         }
     }
 
-    /// Somebody was told the stored offset; `asked_at` is [`Groups::moment`] when it asked, `before`
-    /// [`Groups::promised`] (P-44).
+    /// Checks an OffsetFetch response (P-44). `at_request` and `before` are the results of
+    /// [`Groups::moment`] and [`Groups::promised`] from when the request was sent.
     pub fn told(
         &mut self,
         group: &str,
         partition: i32,
-        (asked_at, before): (Moment, Option<i64>),
+        (at_request, before): (Moment, Option<i64>),
         offset: Option<i64>,
-        found: &mut Vec<Violation>,
+        violations: &mut Vec<Violation>,
     ) {
         let stored = self.group(group).offsets.get(&partition).copied();
-        // What expired or went with its topic meanwhile is promised no more.
-        let same = stored.filter(|stored| stored.first <= asked_at.records);
+        // Skip an offset that expired, or whose topic was deleted, during the request.
+        let same = stored.filter(|stored| stored.first <= at_request.records);
         let Some(mut stored) = same.filter(|stored| !self.is_deleted(stored)) else {
             return;
         };
         if offset < before {
-            found.push(Violation::new(
+            violations.push(Violation::new(
                 "P-44",
-                format!("{group}-{partition}: stored is {offset:?}, promised was {before:?}"),
+                format!("{group}-{partition}: fetched {offset:?}, expected at least {before:?}"),
             ));
         }
         stored.promised = stored.promised.max(offset);
@@ -163,12 +166,12 @@ mod tests {
     use super::*;
 
     fn ids(act: impl FnOnce(&mut Groups, &mut Vec<Violation>)) -> Vec<&'static str> {
-        let (mut groups, mut found) = (Groups::default(), Vec::new());
-        act(&mut groups, &mut found);
-        found.iter().map(|violation| violation.id).collect()
+        let (mut groups, mut violations) = (Groups::default(), Vec::new());
+        act(&mut groups, &mut violations);
+        violations.iter().map(|violation| violation.id).collect()
     }
 
-    /// The topic whose id ends in this digit.
+    /// Returns a topic id that ends in `digit`.
     fn topic(digit: char) -> Option<TopicId> {
         format!("AAAAAAAAAAAAAAAAAAAAA{digit}").parse().ok()
     }
@@ -192,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn r18_offsets_go_with_their_topic_and_no_others_do() {
+    fn r18_only_a_deleted_topics_offsets_may_disappear() {
         let acknowledged = |offset, is_late: bool| {
             ids(|g, f| {
                 let early = g.moment("g");
@@ -204,8 +207,12 @@ mod tests {
             })
         };
         assert!(acknowledged(5, false).is_empty());
-        assert_eq!(acknowledged(6, false), ["G-1"], "it never was there");
-        assert_eq!(acknowledged(5, true), ["G-1"], "another one was there");
+        assert_eq!(acknowledged(6, false), ["G-1"], "never persisted");
+        assert_eq!(
+            acknowledged(5, true),
+            ["G-1"],
+            "persisted before the request"
+        );
         let told = |deleted, next| {
             ids(|g, f| {
                 g.offset_logged("g", 0, topic('Q'), 5);
@@ -236,14 +243,14 @@ mod tests {
         };
         assert!(removed(1_500, true).is_empty());
         assert_eq!(removed(1_499, true), ["G-8"]);
-        assert!(removed(1_499, false).is_empty(), "nobody was told of it");
-        let told_late = ids(|g, f| {
-            let asked_at = g.moment("g");
+        assert!(removed(1_499, false).is_empty(), "never acknowledged");
+        let acked_late = ids(|g, f| {
+            let at_request = g.moment("g");
             g.offset_logged("g", 0, topic('Q'), 5);
             g.granted("g", "a", (3, Moment::default()), 1_000, f);
             g.offset_removed("g", 0, 1_499, 500, f);
-            g.committed("g", asked_at, (0, 5), f);
+            g.committed("g", at_request, (0, 5), f);
         });
-        assert_eq!(told_late, ["G-8"]);
+        assert_eq!(acked_late, ["G-8"]);
     }
 }
