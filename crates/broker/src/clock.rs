@@ -1,92 +1,162 @@
-//! The one place in this crate that reads clocks.
+//! The broker's source of time and timers: the system's in production, virtual in the simulator.
+//!
+//! Background tasks and request handlers must use [`Clock`] instead of `tokio::time`, because the
+//! simulator polls them without a tokio runtime.
 
 use std::{
+    future::poll_fn,
     sync::{
         Arc,
         atomic::{AtomicI64, AtomicU64, Ordering},
     },
-    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
+    task::{Context, Poll},
+    time::{Duration, SystemTime, UNIX_EPOCH},
 };
+
+use tokio::time::Instant;
 
 use ottla_types::{MonotonicMs, WallClockMs};
 
-/// A monotonic clock that starts near zero, and the wall clock for record timestamps.
+/// A monotonic clock with timers, and the wall clock.
 #[derive(Clone, Debug)]
 pub(crate) enum Clock {
-    /// The machine's, since the start.
-    Machine(Instant),
-    /// Somebody's who drives the broker.
+    /// The system's clocks, with the time at which the broker started.
+    System(Instant),
+    /// The simulator's virtual clocks.
     Driven(Arc<DrivenClock>),
 }
 
-/// A clock that stands still until it is set.
-#[derive(Debug, Default)]
-pub struct DrivenClock {
-    monotonic_ms: AtomicU64,
-    wall_ms: AtomicI64,
-}
-
-impl DrivenClock {
-    /// What both clocks say from now on.
-    pub fn set(&self, monotonic: MonotonicMs, wall: WallClockMs) {
-        self.monotonic_ms.store(monotonic.0, Ordering::Relaxed);
-        self.wall_ms.store(wall.0, Ordering::Relaxed);
-    }
-
-    /// What the monotonic clock says.
-    #[must_use]
-    pub fn now(&self) -> MonotonicMs {
-        MonotonicMs(self.monotonic_ms.load(Ordering::Relaxed))
-    }
-}
+/// The error returned when a deadline passes before a future completes.
+pub(crate) struct Elapsed;
 
 impl Clock {
-    #[allow(clippy::disallowed_methods, reason = "time is read here and passed on")]
     pub(crate) fn new() -> Clock {
-        Clock::Machine(Instant::now())
+        Clock::System(Instant::now())
     }
 
-    #[allow(clippy::disallowed_methods, reason = "time is read here and passed on")]
+    /// Returns the monotonic time in milliseconds.
     pub(crate) fn now(&self) -> MonotonicMs {
-        let start = match self {
-            Clock::Machine(start) => *start,
-            Clock::Driven(clock) => return clock.now(),
-        };
-        // One second ahead of zero, so that "long ago" has room.
-        let elapsed = Instant::now().saturating_duration_since(start);
-        MonotonicMs(
-            u64::try_from(elapsed.as_millis())
-                .unwrap_or(u64::MAX)
-                .saturating_add(1_000),
-        )
+        match self {
+            // Start at one second, so that zero can mean "long ago".
+            Clock::System(start) => MonotonicMs(1_000)
+                .plus_ms(u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX)),
+            Clock::Driven(clock) => clock.now(),
+        }
     }
 
-    /// Microseconds since some start; for durations.
-    #[allow(clippy::disallowed_methods, reason = "time is read here and passed on")]
+    /// Returns the monotonic time in microseconds, for measuring durations.
     pub(crate) fn micros(&self) -> u64 {
         match self {
-            Clock::Machine(start) => {
-                let elapsed = Instant::now().saturating_duration_since(*start);
-                u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX)
-            }
+            Clock::System(start) => u64::try_from(start.elapsed().as_micros()).unwrap_or(u64::MAX),
             Clock::Driven(clock) => clock.now().0.saturating_mul(1_000),
         }
     }
 
-    /// How long until `deadline`.
+    /// Returns the monotonic time as an `Instant`, for computing deadlines.
+    pub(crate) fn instant(&self) -> Instant {
+        match self {
+            Clock::System(_) => Instant::now(),
+            Clock::Driven(clock) => clock.instant_at(clock.now()),
+        }
+    }
+
+    /// Returns the time remaining until `deadline`.
     pub(crate) fn until(&self, deadline: MonotonicMs) -> Duration {
         Duration::from_millis(deadline.ms_since(self.now()))
     }
 
-    /// Only for record timestamps and retention (P-22).
-    #[allow(clippy::disallowed_methods, reason = "time is read here and passed on")]
+    /// Returns the wall clock time. It may jump, so no timeout may depend on it (P-22).
+    #[allow(clippy::disallowed_methods, reason = "this is the broker's clock")]
     pub(crate) fn wall(&self) -> WallClockMs {
         if let Clock::Driven(clock) = self {
-            return WallClockMs(clock.wall_ms.load(Ordering::Relaxed));
+            return clock.wall();
         }
         let since = SystemTime::now()
             .duration_since(UNIX_EPOCH)
             .unwrap_or_default();
         WallClockMs(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
+    }
+
+    pub(crate) async fn sleep(&self, duration: Duration) {
+        match self.instant().checked_add(duration) {
+            Some(deadline) => self.sleep_until(deadline).await,
+            None => std::future::pending().await,
+        }
+    }
+
+    /// Runs `future` until it completes or the deadline passes. The future is polled at least once.
+    pub(crate) async fn timeout_at<F: Future>(
+        &self,
+        deadline: Instant,
+        future: F,
+    ) -> Result<F::Output, Elapsed> {
+        tokio::select! {
+            biased;
+            output = future => Ok(output),
+            () = self.sleep_until(deadline) => Err(Elapsed),
+        }
+    }
+
+    async fn sleep_until(&self, deadline: Instant) {
+        match self {
+            Clock::System(_) => tokio::time::sleep_until(deadline).await,
+            Clock::Driven(clock) => poll_fn(|context| clock.poll_deadline(deadline, context)).await,
+        }
+    }
+}
+
+/// A virtual clock that advances only when the simulator sets it.
+#[derive(Debug)]
+pub struct DrivenClock {
+    origin: Instant,
+    monotonic_ms: AtomicU64,
+    wall_ms: AtomicI64,
+}
+
+impl Default for DrivenClock {
+    fn default() -> DrivenClock {
+        DrivenClock {
+            // Start a year ahead: a deadline mistakenly taken from the system clock has then always
+            // expired, instead of making the simulation depend on real time.
+            origin: Instant::now() + Duration::from_secs(365 * 86_400),
+            monotonic_ms: AtomicU64::new(0),
+            wall_ms: AtomicI64::new(0),
+        }
+    }
+}
+
+impl DrivenClock {
+    /// Sets the virtual monotonic time and wall clock time.
+    pub fn set(&self, monotonic: MonotonicMs, wall: WallClockMs) {
+        self.monotonic_ms.store(monotonic.0, Ordering::Relaxed);
+        self.wall_ms.store(wall.0, Ordering::Relaxed);
+    }
+
+    /// Returns the virtual monotonic time.
+    #[must_use]
+    pub fn now(&self) -> MonotonicMs {
+        MonotonicMs(self.monotonic_ms.load(Ordering::Relaxed))
+    }
+
+    /// Returns the virtual wall clock time.
+    #[must_use]
+    pub fn wall(&self) -> WallClockMs {
+        WallClockMs(self.wall_ms.load(Ordering::Relaxed))
+    }
+
+    /// Converts a virtual monotonic time into a deadline for a broker request.
+    #[must_use]
+    pub fn instant_at(&self, time: MonotonicMs) -> Instant {
+        self.origin + Duration::from_millis(time.0)
+    }
+
+    /// Polls a virtual timer. There is no timer queue: a pending timer wakes its task, so the
+    /// simulator's next poll checks it again.
+    pub(crate) fn poll_deadline(&self, deadline: Instant, context: &Context<'_>) -> Poll<()> {
+        if self.instant_at(self.now()) >= deadline {
+            return Poll::Ready(());
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
     }
 }

@@ -17,7 +17,10 @@ use std::{
 use parking_lot::Mutex;
 use tokio::time::{Instant, Sleep};
 
-use crate::api::{Acks, ProduceError, Produced};
+use crate::{
+    api::{Acks, ProduceError, Produced},
+    clock::Clock,
+};
 
 pub(crate) type ProduceResult = Result<Produced, ProduceError>;
 
@@ -69,6 +72,7 @@ impl Completion {
     }
 
     /// Takes the results if every batch has one.
+    #[cfg(test)]
     pub(crate) fn take_if_done(&self) -> Option<Vec<ProduceResult>> {
         let mut slots = self.slots.lock();
         if slots.missing > 0 {
@@ -105,14 +109,20 @@ impl Ticket {
 #[must_use = "await the future to get the produce results"]
 pub struct ProduceAnswer {
     completion: Arc<Completion>,
+    clock: Clock,
     deadline: Instant,
     sleep: Option<Pin<Box<Sleep>>>,
 }
 
 impl ProduceAnswer {
-    pub(crate) fn new(completion: Arc<Completion>, deadline: Instant) -> ProduceAnswer {
+    pub(crate) fn new(
+        completion: Arc<Completion>,
+        clock: Clock,
+        deadline: Instant,
+    ) -> ProduceAnswer {
         ProduceAnswer {
             completion,
+            clock,
             deadline,
             sleep: None,
         }
@@ -140,13 +150,13 @@ impl Future for ProduceAnswer {
         slots.waker = Some(context.waker().clone());
         drop(slots);
         let deadline = this.deadline;
-        let sleep = this
-            .sleep
-            .get_or_insert_with(|| Box::pin(tokio::time::sleep_until(deadline)));
-        match sleep.as_mut().poll(context) {
-            Poll::Pending => Poll::Pending,
-            Poll::Ready(()) => Poll::Ready(this.take(&ProduceError::TimedOut)),
-        }
+        let expired = if let Clock::Driven(clock) = &this.clock {
+            clock.poll_deadline(deadline, context)
+        } else {
+            let timer = || Box::pin(tokio::time::sleep_until(deadline));
+            this.sleep.get_or_insert_with(timer).as_mut().poll(context)
+        };
+        expired.map(|()| this.take(&ProduceError::TimedOut))
     }
 }
 
@@ -166,7 +176,7 @@ mod tests {
     async fn batches_without_a_result_time_out_at_the_deadline() {
         let completion = Completion::new(2);
         let deadline = Instant::now() + Duration::from_millis(20);
-        let result = ProduceAnswer::new(Arc::clone(&completion), deadline);
+        let result = ProduceAnswer::new(Arc::clone(&completion), Clock::new(), deadline);
         completion.complete(1, Err(ProduceError::NoSpace));
         completion.complete(1, Err(ProduceError::Storage));
         assert_eq!(

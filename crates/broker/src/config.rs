@@ -124,6 +124,8 @@ pub struct BrokerConfig {
     pub scrub_period_ms: u64,
     /// Maximum read rate of the scrubber.
     pub scrub_bytes_per_second_max: u64,
+    /// Size of the scrubber's read buffer.
+    pub scrub_buffer_bytes: usize,
 }
 
 impl BrokerConfig {
@@ -165,6 +167,7 @@ impl BrokerConfig {
             replication_free_bytes_min: 32 << 20,
             scrub_period_ms: 7 * 86_400_000,
             scrub_bytes_per_second_max: 16 << 20,
+            scrub_buffer_bytes: 1 << 20,
         }
     }
 

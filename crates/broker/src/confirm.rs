@@ -2,10 +2,7 @@
 
 use std::time::Duration;
 
-use tokio::{
-    sync::oneshot,
-    time::{Instant, timeout_at},
-};
+use tokio::{sync::oneshot, time::Instant};
 
 use ottla_types::{LeaderEpoch, PartitionId};
 
@@ -19,7 +16,7 @@ use crate::{
 pub const CONFIRMATION_WAIT: Duration = Duration::from_secs(5);
 
 /// How long the in-sync replicas are asked before the controller is.
-pub const ROUND_WAIT: Duration = Duration::from_secs(1);
+const ROUND_WAIT: Duration = Duration::from_secs(1);
 
 impl BrokerHandle {
     /// True if this broker led the partition in `leader_epoch` at some instant after the call: then
@@ -37,8 +34,8 @@ impl BrokerHandle {
             leader_epoch,
             reply,
         });
-        let round = deadline.min(Instant::now() + ROUND_WAIT);
-        match timeout_at(round, answer).await {
+        let round = deadline.min(self.shared.clock.instant() + ROUND_WAIT);
+        match self.shared.clock.timeout_at(round, answer).await {
             Ok(Ok(Confirmation::Leads)) => true,
             // A member that answers nothing, and lacks nothing, may stay in the ISR for long.
             Ok(Ok(Confirmation::AskController)) | Err(_) => {
@@ -54,7 +51,7 @@ impl BrokerHandle {
     /// so it is told only once the leadership has been confirmed: what is missing may be in the log of a
     /// later leader (P-8, P-29).
     pub async fn confirm_gap(&self, id: PartitionId) -> ProduceError {
-        let deadline = Instant::now() + CONFIRMATION_WAIT;
+        let deadline = self.shared.clock.instant() + CONFIRMATION_WAIT;
         if let Ok(view) = self.led_view(id, None)
             && self
                 .confirm_leadership(id, view.leader_epoch, deadline)

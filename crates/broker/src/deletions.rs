@@ -1,9 +1,6 @@
 //! DeleteRecords and DescribeProducers, which are forwarded to the partition's shard.
 
-use tokio::{
-    sync::oneshot,
-    time::{Instant, timeout_at},
-};
+use tokio::{sync::oneshot, time::Instant};
 
 use ottla_storage::ActiveProducer;
 use ottla_types::{Offset, PartitionId};
@@ -32,7 +29,7 @@ impl BrokerHandle {
         let (reply, response) = oneshot::channel();
         let input = DeleteRecordsInput { id, before, reply };
         self.shared.router.of(id).post(Input::DeleteRecords(input));
-        match timeout_at(deadline, response).await {
+        match self.shared.clock.timeout_at(deadline, response).await {
             Ok(Ok(response)) => response.map_err(|error| self.unless_removed(id, error)),
             // The shard dropped the request: it has stopped or no longer hosts the partition.
             Ok(Err(_)) => Err(self.not_hosted(id).into()),

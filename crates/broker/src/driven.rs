@@ -1,356 +1,216 @@
-//! A broker without threads, sockets and timers: whoever drives it decides what happens next.
+//! Runs a broker without threads, sockets or real time, for the deterministic simulator.
 //!
-//! It is the same code that [`crate::Broker`] runs: the shards' turns, their partitions, admission,
-//! replica streams with their frames and credit, proposals to the controller, the log
-//! directory.
-//! Only the carrying is left out: jobs for the disk wait to be taken and done, messages to other
-//! nodes wait to be taken and brought, and the clock stands still until it is set. The simulator
-//! drives brokers so; nothing here knows of it.
+//! The components, background tasks and [`BrokerHandle`] are the production ones (`assembly.rs`).
+//! The caller takes the place of the scheduler: it steps the shards, polls the futures, runs the
+//! queued disk jobs, delivers network messages and sets the clock.
 //!
 //! # Invariant
-//! Equal calls in equal order give equal answers.
+//! The same sequence of calls always gives the same results.
 
-mod clients;
-mod handle;
-mod regular;
 mod snapshot;
 mod streams;
 
 use std::sync::Arc;
 
+use futures::{FutureExt as _, future::BoxFuture};
 use tokio::sync::oneshot;
-use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use ottla_link::{Link, MetadataCache};
-use ottla_metadata::{Image, Registration};
-use ottla_storage::{LogDir, LogDirError, OpenedDir, PartitionMarks};
+use ottla_link::Link;
+use ottla_storage::LogDirError;
 use ottla_types::{BrokerEpoch, MonotonicMs};
 
 use crate::{
-    cleaner::Cleaner,
+    assembly::{Parts, Platform, StartError},
     clock::Clock,
     config::BrokerConfig,
-    disk::Disk,
-    env::{Env, Peers},
-    lifecycle::joining,
-    link_host::new_link,
-    mailbox::{Input, Mailbox, Router},
-    maintenance::Floors,
-    metrics::BrokerMetrics,
-    recovery,
-    replica_fetcher::Fetchers,
-    replica_stream::FollowerStreams,
+    handle::BrokerHandle,
+    recovery::Recovered,
     shard::Shard,
-    stall::Judge,
-    view::{PartitionHandle, PartitionRegistry},
-    worker_pool::{Job, WorkerPool},
+    worker_pool::WorkerPool,
 };
 
-pub use crate::clock::DrivenClock;
-pub use clients::{PendingConfirmation, PendingDeletion, PendingProduce};
-pub use handle::DrivenHandle;
-pub use regular::DiskState;
+pub use crate::{
+    clock::DrivenClock,
+    replica_fetcher::driven::{Call, Uplink},
+    worker_pool::Job,
+};
 pub use snapshot::ReplicaSnapshot;
-pub use streams::{DrivenCall, DrivenLane, DrivenUplink, ToSend};
+pub use streams::{Downlink, ToSend};
 
-/// Work that waits for the disk.
-pub struct DiskJob(Job);
-
-impl DiskJob {
-    /// Does it.
-    pub fn run(self) {
-        (self.0)();
-    }
-}
-
-/// A broker that is driven.
+/// A broker that makes progress only when its caller steps it. Dropping it simulates a crash.
 pub struct DrivenBroker {
-    config: Arc<BrokerConfig>,
-    clock: Clock,
-    opened: OpenedDir,
+    parts: Arc<Parts>,
     shards: Vec<Shard>,
-    router: Arc<Router>,
-    registry: Arc<PartitionRegistry>,
-    image: MetadataCache,
-    link: Link,
-    fetchers: Arc<Fetchers>,
-    streams: Arc<FollowerStreams>,
-    disk: Arc<Disk>,
-    metrics: Arc<BrokerMetrics>,
-    regular: regular::Regular,
+    tasks: Vec<(&'static str, BoxFuture<'static, ()>)>,
+    /// Passes the result of log recovery to the startup task.
+    recovered: Option<oneshot::Sender<Recovered>>,
 }
 
 impl DrivenBroker {
-    /// Opens the log directory and puts a broker around it, which is not registered yet.
-    ///
-    /// `first_subscription` must be above every subscription of an earlier life.
+    /// Opens the log directory and requests a registration. `incarnation` must increase with each
+    /// restart of the broker.
     ///
     /// # Errors
-    /// The directory cannot be opened.
+    /// See [`StartError`].
     pub fn open(
         config: BrokerConfig,
         clock: Arc<DrivenClock>,
-        first_subscription: u64,
-    ) -> Result<DrivenBroker, LogDirError> {
-        let (log_dir, opened) =
-            LogDir::open(&config.log_dir, config.broker_id, Arc::clone(&config.files))?;
-        let (config, log_dir) = (Arc::new(config), Arc::new(log_dir));
-        let clock = Clock::Driven(clock);
-        let mailbox = || Mailbox::new(config.admission_bytes_max, config.admission_entries_max);
-        let mailboxes = (0..config.shard_count()).map(|_| Arc::new(mailbox()));
-        let router = Arc::new(Router::new(mailboxes.collect()));
+        incarnation: u32,
+    ) -> Result<DrivenBroker, StartError> {
+        let (id, incarnation) = (
+            config.broker_id.get().unsigned_abs(),
+            u64::from(incarnation),
+        );
         let io_pool = Arc::new(WorkerPool::manual());
-        let link = new_link(&config, &router, &log_dir, &io_pool);
-        let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
-        let fetchers = Fetchers::new(
-            config.broker_id,
-            link.clone(),
-            Arc::clone(&router),
-            None,
-            tasks.clone(),
-            stop.clone(),
-        );
-        let streams = Arc::new(FollowerStreams::new(
-            config.broker_id,
-            Arc::clone(&router),
-            config.live_window_bytes,
-            config.catch_up_window_bytes,
-            link.metadata().clone(),
-            tasks,
-            stop,
-        ));
-        let metrics = Arc::new(BrokerMetrics::default());
-        let registry = Arc::new(PartitionRegistry::default());
-        let mut broker = DrivenBroker {
-            image: link.metadata().clone(),
-            link,
-            shards: Vec::new(),
-            registry,
-            disk: Arc::new(Disk::new(
-                log_dir,
-                Arc::new(WorkerPool::manual()),
-                io_pool,
-                Arc::clone(&router),
-                1,
-            )),
-            metrics,
-            regular: regular::Regular {
-                floors: Floors::default(),
-                judge: Judge::default(),
-                next_checkpoint: clock.now(),
-                written: Vec::new(),
-                failure_told: false,
-            },
-            config,
-            clock,
-            opened,
-            router,
-            fetchers,
-            streams,
+        let platform = Platform {
+            clock: Clock::Driven(clock),
+            flush_pool: Arc::new(WorkerPool::manual()),
+            cleaner_pool: Arc::clone(&io_pool),
+            io_pool,
+            runtime: None,
         };
-        broker.make_shards(first_subscription);
-        Ok(broker)
+        let parts = Parts::open(config, platform)?;
+        parts.register(Uuid::from_u64_pair(id.into(), incarnation));
+        let (recovered, recovery) = oneshot::channel();
+        Ok(DrivenBroker {
+            shards: parts.shards(incarnation << 32),
+            tasks: parts.background_tasks(recovery.map(Result::ok).boxed()),
+            recovered: Some(recovered),
+            parts,
+        })
     }
 
-    fn make_shards(&mut self, first_subscription: u64) {
-        let cleaner = Arc::new(Cleaner::new(
-            Arc::clone(&self.disk.io_pool),
-            Arc::clone(&self.router),
-        ));
-        let count = self.router.all().len();
-        for number in 0..count {
-            let env = Env {
-                config: Arc::clone(&self.config),
-                clock: self.clock.clone(),
-                metrics: Arc::clone(&self.metrics),
-                mailbox: Arc::clone(self.router.mailbox(number)),
-                disk: Arc::clone(&self.disk),
-                cleaner: Arc::clone(&cleaner),
-                peers: Peers {
-                    fetchers: Arc::clone(&self.fetchers),
-                    streams: Arc::clone(&self.streams),
-                },
-                link: self.link.clone(),
-            };
-            self.shards.push(Shard::new(
-                number,
-                count,
-                env,
-                Arc::clone(&self.registry),
-                first_subscription,
-            ));
-        }
-    }
-
-    /// How the directory was found.
+    /// Returns a request handle. Its futures need no runtime and use the virtual clock.
     #[must_use]
-    pub fn opened(&self) -> &OpenedDir {
-        &self.opened
+    pub fn handle(&self) -> BrokerHandle {
+        self.parts.handle()
     }
 
-    /// Recovers every log and gives it to its shard, as a start does before metadata counts; says
-    /// how many are damaged below what was durable.
-    ///
-    /// # Errors
-    /// The directory cannot be read.
-    pub fn recover(&self) -> Result<usize, LogDirError> {
-        // Stopped already, so that a log that lacks room is not waited for.
-        let stop = CancellationToken::new();
-        stop.cancel();
-        let recovered = recovery::recover(
-            &self.config,
-            &self.disk.log_dir,
-            &self.router,
-            &self.clock,
-            &stop,
-        )?;
-        self.link.reregister_with_damage(&recovered.damaged);
-        self.link.open_feed();
-        Ok(recovered.damaged.len())
-    }
-
-    /// Wants to be registered; the incarnation must be a fresh one.
-    pub fn want_registration(&self, incarnation: Uuid) {
-        let registration = Registration {
-            incarnation,
-            ..joining::registration(&self.config, &self.opened)
-        };
-        self.link.register(registration);
-    }
-
-    /// What is to be registered, while there is no registration.
-    #[must_use]
-    pub fn unregistered(&self) -> Option<Registration> {
-        let mut request = self.link.pending_registration()?;
-        request.offline_directories = self.offline_directories();
-        Some(request)
-    }
-
-    /// The controller has taken a registration.
-    pub fn registered(&self, incarnation: Uuid, broker_epoch: BrokerEpoch) {
-        let recorded = self.disk.log_dir.record_registration(broker_epoch);
-        self.link.on_registered(
-            incarnation,
-            broker_epoch,
-            recorded.map_err(|error| error.to_string()),
-        );
-    }
-
-    /// Returns the controller link, whose messages the driver carries.
+    /// Returns the controller link, whose messages the caller must deliver.
     #[must_use]
     pub fn link(&self) -> &Link {
-        &self.link
+        &self.parts.shared.link
     }
 
-    /// Metadata as far as it has come.
-    #[must_use]
-    pub fn image(&self) -> Arc<Image> {
-        self.image.load_full()
+    /// Recovers the logs without retries, which lets startup continue. Call it once. Returns the
+    /// number of logs that lost flushed records.
+    ///
+    /// # Errors
+    /// The log directory cannot be read.
+    pub fn recover(&mut self) -> Result<usize, LogDirError> {
+        let no_retries = CancellationToken::new();
+        no_retries.cancel();
+        let recovered = self.parts.recover(&no_retries)?;
+        let damaged = recovered.damaged.len();
+        if let Some(startup) = self.recovered.take() {
+            let _ = startup.send(recovered);
+        }
+        Ok(damaged)
     }
 
-    /// How many shards there are.
+    /// Persists the broker epoch of an accepted registration and passes it to the controller link.
+    pub fn on_registered(&self, incarnation: Uuid, epoch: BrokerEpoch) {
+        let persisted = self.parts.disk.log_dir.record_registration(epoch);
+        let persisted = persisted.map_err(|error| error.to_string());
+        self.link().on_registered(incarnation, epoch, persisted);
+    }
+
+    /// Polls each background task once. Call it after every event and as time passes.
+    pub fn poll_tasks(&mut self) {
+        self.tasks
+            .retain_mut(|(_, task)| task.now_or_never().is_none());
+    }
+
+    /// Returns the number of shards.
     #[must_use]
     pub fn shard_count(&self) -> usize {
         self.shards.len()
     }
 
-    /// When a shard wants a turn; at once if something has arrived.
+    /// Returns when a shard needs its next step: now if it has input, otherwise at its next timer.
     #[must_use]
-    pub fn next_turn(&self, shard: usize) -> MonotonicMs {
-        if self.router.mailbox(shard).is_empty() {
+    pub fn next_step(&self, shard: usize) -> MonotonicMs {
+        if self.parts.shared.router.mailbox(shard).is_empty() {
             self.shards[shard].next_tick()
         } else {
-            self.clock.now()
+            self.parts.shared.clock.now()
         }
     }
 
-    /// One turn of a shard, with all that has arrived.
-    pub fn turn(&mut self, shard: usize) {
-        let batch = self.router.mailbox(shard).take();
-        // Nobody here posts the inputs that end a shard.
-        let _ = self.shards[shard].step(batch);
+    /// Lets a shard process its mailbox and expired timers.
+    pub fn step(&mut self, shard: usize) {
+        // Only `stop` posts an input that ends a shard.
+        let _ = self.shards[shard].step(self.parts.shared.router.mailbox(shard).take());
     }
 
-    /// A flush that waits to be done.
+    /// Takes the next queued disk job. The stall watch sees a flush as in flight until it has run.
     #[must_use]
-    pub fn take_flush(&self) -> Option<DiskJob> {
-        self.disk.flush_pool.take().map(DiskJob)
+    pub fn take_job(&self) -> Option<Job> {
+        let disk = &self.parts.disk;
+        let Some(flush) = disk.flush_pool.take() else {
+            return disk.io_pool.take();
+        };
+        let flushes = Arc::clone(&disk.flushes);
+        let slot = flushes.begin(self.parts.shared.clock.now());
+        Some(Box::new(move || {
+            flush();
+            flushes.end(slot);
+        }))
     }
 
-    /// Other work that waits for the disk.
+    /// Starts a controlled shutdown, like [`crate::Broker::controlled_shutdown`].
     #[must_use]
-    pub fn take_io(&self) -> Option<DiskJob> {
-        self.disk.io_pool.take().map(DiskJob)
+    pub fn controlled_shutdown(&self) -> BoxFuture<'static, ()> {
+        let parts = Arc::clone(&self.parts);
+        async move { parts.hand_over().await }.boxed()
     }
 
-    /// Every replica here, as published.
-    #[must_use]
-    pub fn replicas(&self) -> Vec<ReplicaSnapshot> {
-        let all = self.registry.all();
-        let mut replicas: Vec<ReplicaSnapshot> = all
-            .values()
-            .map(|handle| {
-                let view = handle.view.load();
-                ReplicaSnapshot {
-                    id: handle.id,
-                    identity: Arc::<PartitionHandle>::downgrade(handle),
-                    leads: view.role == crate::ReplicaRole::Leader,
-                    failed: view.failed,
-                    leader_epoch: view.leader_epoch,
-                    log_start_offset: view.log_start_offset,
-                    high_watermark: view.high_watermark,
-                    log_end_offset: view.log_end_offset,
-                    flushed_offset: view.flushed_offset,
-                    epochs: Arc::clone(&view.epochs),
-                    isr: Arc::clone(&view.isr),
-                    partition_epoch: view.partition_epoch,
-                    reader: view.reader.clone(),
-                }
-            })
-            .collect();
-        replicas.sort_by_key(|replica| replica.id);
-        replicas
-    }
-
-    /// Ends cleanly: answers everybody, flushes and closes the logs, writes the marker.
+    /// Stops gracefully on the calling thread, like [`crate::Broker::stop`].
     ///
     /// # Errors
-    /// A log could not be closed, or the directory not be written: then there is no marker.
-    pub fn stop(mut self) -> Result<(), LogDirError> {
-        self.disk.flush_pool.run_inline();
-        self.disk.io_pool.run_inline();
-        let mut marks: Vec<PartitionMarks> = Vec::new();
-        for (number, shard) in std::mem::take(&mut self.shards).into_iter().enumerate() {
-            let (done, mut closed) = oneshot::channel();
-            let mailbox = Arc::clone(self.router.mailbox(number));
-            mailbox.post(Input::Close { done });
-            let mut shard = shard;
-            if let Some(end) = shard.step(mailbox.take()) {
-                shard.end(end);
-            }
-            marks.extend(closed.try_recv().unwrap_or_default());
-        }
-        self.disk.log_dir.write_checkpoints(&marks)?;
-        match self.link.broker_epoch() {
-            Some(epoch) if !self.disk.log_dir.failed() => {
-                self.disk.log_dir.mark_clean_shutdown(Some(epoch))
-            }
-            Some(_) | None => Ok(()),
-        }
+    /// A log could not be closed or the directory could not be written. No clean-shutdown marker
+    /// exists then.
+    pub fn stop(self) -> Result<(), LogDirError> {
+        self.parts.disk.flush_pool.run_inline();
+        self.parts.disk.io_pool.run_inline();
+        let closed = self.parts.close_shards();
+        self.shards.into_iter().for_each(Shard::run);
+        self.parts
+            .close_log_dir(&closed.now_or_never().unwrap_or_default())
     }
+}
 
-    /// The counters.
-    #[must_use]
-    pub fn metrics(&self) -> Arc<BrokerMetrics> {
-        Arc::clone(&self.metrics)
-    }
+#[cfg(test)]
+mod tests {
+    use ottla_link::ControllerError;
+    use ottla_storage::testing::MemFiles;
+    use ottla_types::{BrokerId, WallClockMs};
 
-    fn offline_directories(&self) -> Vec<Uuid> {
-        if self.disk.log_dir.failed() {
-            vec![self.opened.directory_id]
-        } else {
-            Vec::new()
-        }
+    use super::*;
+
+    #[test]
+    fn a_stuck_barrier_does_not_hold_other_callers_past_their_deadline() {
+        let mut config = BrokerConfig::new(BrokerId(1), "/data".into(), Vec::new(), String::new());
+        config.files = Arc::new(MemFiles::new());
+        let clock = Arc::new(DrivenClock::default());
+        let broker = DrivenBroker::open(config, Arc::clone(&clock), 1).unwrap();
+        broker
+            .link()
+            .set_transport(|_, _| std::future::pending().boxed());
+        let handle = broker.handle();
+        let barrier = |deadline| {
+            handle
+                .barrier(clock.instant_at(MonotonicMs(deadline)))
+                .boxed()
+        };
+        let mut calls = [60_000, 50].map(barrier);
+        let mut poll_at = |now| {
+            clock.set(MonotonicMs(now), WallClockMs(0));
+            calls.each_mut().map(|call| call.now_or_never())
+        };
+        assert_eq!(poll_at(49), [None, None]);
+        assert_eq!(poll_at(50), [None, Some(Err(ControllerError::TimedOut))]);
     }
 }

@@ -13,7 +13,6 @@ mod residency;
 use std::sync::{Arc, atomic::Ordering};
 
 use futures::future::join_all;
-use tokio::time::Instant;
 
 use ottla_metadata::Image;
 use ottla_mutants::{Mutant, active};
@@ -87,7 +86,7 @@ impl BrokerHandle {
             .collect();
         let may_wait = request.min_bytes > 0
             && !request.partitions.is_empty()
-            && request.deadline > Instant::now();
+            && request.deadline > self.shared.clock.instant();
         let (responses, done) = self.try_fetch(request, &handles).await;
         if done || !may_wait {
             return responses;
@@ -112,7 +111,10 @@ impl BrokerHandle {
                 return responses;
             }
             let woken = waiting.waiter.notify.notified();
-            if tokio::time::timeout_at(request.deadline, woken)
+            if self
+                .shared
+                .clock
+                .timeout_at(request.deadline, woken)
                 .await
                 .is_err()
             {
@@ -150,7 +152,7 @@ impl BrokerHandle {
         // Recheck the log end offset, so that it comes from the same view as the epoch being
         // confirmed.
         let view = handle.view.load_full();
-        let deadline = Instant::now() + CONFIRMATION_WAIT;
+        let deadline = self.shared.clock.instant() + CONFIRMATION_WAIT;
         partition.offset > view.log_end_offset
             && self
                 .confirm_leadership(partition.id, view.leader_epoch, deadline)
@@ -256,14 +258,6 @@ fn plan(request: &FetchRequest, partition: &FetchPartition, handle: &PartitionHa
         Err(error) => ReadPlan::Done(Err(error)),
         Ok(()) => plan_range(view, request, partition),
     }
-}
-
-/// Returns whether any requested partition has records or an error to return.
-pub(crate) fn has_answer(registry: &PartitionRegistry, request: &FetchRequest) -> bool {
-    request.partitions.iter().any(|partition| {
-        let handle = registry.get(partition.id);
-        handle.is_none_or(|handle| !matches!(plan(request, partition, &handle), ReadPlan::Empty(_)))
-    })
 }
 
 /// Reads one partition into memory on the calling thread, without waiting for new records.

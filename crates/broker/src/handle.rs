@@ -27,6 +27,7 @@ use crate::{
         ReplicaStatus,
     },
     cleaner::Cleaner,
+    clock::Clock,
     completion::ProduceAnswer,
     config::BrokerConfig,
     disk::Space,
@@ -34,7 +35,7 @@ use crate::{
     metrics::{BrokerMetrics, MetricsSnapshot},
     rejected::{BatchSequence, BatchTarget},
     replica_fetcher::Fetchers,
-    scrubber::{DamagedReplica, ScrubStatus, Scrubbing},
+    scrub_status::{DamagedReplica, ScrubStatus, Scrubbing},
     view::{PartitionRegistry, View},
     worker_pool::WorkerPool,
 };
@@ -42,6 +43,7 @@ use crate::{
 /// The state shared by all clones of a broker handle.
 pub(crate) struct Shared {
     pub(crate) config: Arc<BrokerConfig>,
+    pub(crate) clock: Clock,
     pub(crate) metrics: Arc<BrokerMetrics>,
     pub(crate) image: MetadataCache,
     pub(crate) state: AtomicU8,
@@ -240,7 +242,11 @@ impl BrokerHandle {
             router: &self.shared.router,
             metrics: &self.shared.metrics,
         };
-        ProduceAnswer::new(admission.admit(entries, acks), deadline)
+        ProduceAnswer::new(
+            admission.admit(entries, acks),
+            self.shared.clock.clone(),
+            deadline,
+        )
     }
 
     /// Sends a command to the active controller, retrying until the deadline.
@@ -267,7 +273,12 @@ impl BrokerHandle {
         predicate: impl FnMut(&Image) -> bool,
         deadline: Instant,
     ) -> bool {
-        self.shared.image.image_until(predicate, deadline).await
+        let matched = self.shared.image.until(predicate);
+        self.shared
+            .clock
+            .timeout_at(deadline, matched)
+            .await
+            .is_ok()
     }
 
     /// Waits until the image includes every metadata change committed before this call.
@@ -275,7 +286,9 @@ impl BrokerHandle {
     /// # Errors
     /// The controller could not confirm that before the deadline.
     pub async fn barrier(&self, deadline: Instant) -> Result<(), ControllerError> {
-        self.shared.link.barrier(deadline).await
+        let barrier = self.shared.link.barrier(deadline);
+        let result = self.shared.clock.timeout_at(deadline, barrier).await;
+        result.unwrap_or(Err(ControllerError::TimedOut))
     }
 
     /// Returns a new producer id that is unique in the cluster (C-11).
@@ -294,7 +307,7 @@ impl BrokerHandle {
     }
 
     async fn allocate_producer_ids(&self) -> Result<(i64, i64), ControllerError> {
-        let deadline = Instant::now() + Duration::from_secs(10);
+        let deadline = self.shared.clock.instant() + Duration::from_secs(10);
         loop {
             let Some(broker_epoch) = self.broker_epoch() else {
                 let reason = "this broker is not registered".to_owned();
@@ -309,10 +322,10 @@ impl BrokerHandle {
                     return Ok((first.get(), first.get().saturating_add(i64::from(count))));
                 }
                 (_, Outcome::Refused(CommandError::StaleBrokerEpoch)) => {
-                    if Instant::now() >= deadline {
+                    if self.shared.clock.instant() >= deadline {
                         return Err(ControllerError::TimedOut);
                     }
-                    tokio::time::sleep(Duration::from_millis(100)).await;
+                    self.shared.clock.sleep(Duration::from_millis(100)).await;
                 }
                 (_, outcome) => {
                     return Err(ControllerError::Unavailable(format!(

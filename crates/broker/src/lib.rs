@@ -12,6 +12,7 @@
 
 mod admission;
 mod api;
+mod assembly;
 mod cleaner;
 mod clock;
 mod completion;
@@ -36,6 +37,7 @@ mod rejected;
 mod replica_fetcher;
 mod replica_stream;
 mod retention_clock;
+mod scrub_status;
 mod scrubber;
 mod shard;
 mod stall;
@@ -53,19 +55,20 @@ pub use api::{
     Isolation, LeaderHint, ListOffsetsError, LogDirInfo, NotServed, OffsetQuery, ProduceEntry,
     ProduceError, Produced, Reader, ReplicaRole, ReplicaStatus,
 };
+pub use assembly::StartError;
 pub use completion::ProduceAnswer;
 pub use config::{
     BrokerConfig, CleanerSettings, CleanerSettingsOf, TopicSettings, TopicSettingsOf,
     default_threads,
 };
-pub use confirm::{CONFIRMATION_WAIT, ROUND_WAIT};
+pub use confirm::CONFIRMATION_WAIT;
 pub use handle::BrokerHandle;
-pub use lifecycle::{Broker, StartError};
+pub use lifecycle::Broker;
 pub use metrics::{BrokerMetrics, CleanerGauges, Counter, CounterValues, MetricsSnapshot};
 pub use ottla_link::{ControllerError, QuorumDescription, QuorumReplica, check_cluster};
 pub use ottla_storage::{ActiveProducer, LogConfig, LogSlice, Stray};
 pub use rejected::BatchTarget;
-pub use scrubber::{DamagedReplica, ScrubStatus};
+pub use scrub_status::{DamagedReplica, ScrubStatus};
 pub use strays::StrayError;
 pub use vital::vital;
 pub use worker_pool::panics_are_caught;

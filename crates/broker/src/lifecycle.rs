@@ -1,287 +1,184 @@
-//! A broker's life: start, registration while logs recover, controlled shutdown, the end.
-//!
-//! Shutdown is a protocol (M-22): hand leaderships over while still serving, stop accepting,
-//! answer and flush, write the clean marker, exit.
+//! Runs a broker in production: shards on threads, background tasks on tokio, replication over gRPC.
 
-pub(crate) mod joining;
-mod parts;
+use std::{io, sync::Arc, thread::JoinHandle, time::Duration};
 
-use std::{
-    sync::{Arc, atomic::Ordering},
-    thread::JoinHandle,
-    time::Duration,
-};
-
-use futures::Stream;
-use tokio::{net::TcpStream, sync::oneshot, time::Instant};
-use tokio_util::{sync::CancellationToken, task::TaskTracker};
-use tracing::{error, info, warn};
+use futures::{FutureExt as _, Stream, StreamExt as _};
+use tokio::{net::TcpStream, task::spawn_blocking};
+use tokio_util::sync::CancellationToken;
+use tracing::{error, info};
 use uuid::Uuid;
 
-use ottla_storage::{LogDir, LogDirError, OpenedDir, PartitionMarks};
-use ottla_types::BrokerId;
+use ottla_metadata::Image;
+use ottla_rpc::stream::{HTTP2_FRAME_BYTES_MAX, ReplicateService};
 
 use crate::{
-    api::BrokerState, clock::Clock, config::BrokerConfig, handle::BrokerHandle, mailbox::Input,
+    api::BrokerState,
+    assembly::{Parts, Platform, StartError},
+    clock::Clock,
+    config::BrokerConfig,
+    handle::BrokerHandle,
+    mailbox::Input,
+    recovery::Recovered,
+    replica_fetcher::HTTP2_WINDOW_BYTES,
+    replica_stream::{FOLLOWER_MESSAGE_BYTES_MAX, FollowerStreams, ReplicationService},
+    vital::vital,
     worker_pool::WorkerPool,
 };
 
-use parts::Parts;
-
-/// Why a broker did not start.
-#[derive(Debug, thiserror::Error)]
-pub enum StartError {
-    /// The log directory.
-    #[error("log directory")]
-    LogDir(#[from] LogDirError),
-    /// The log directory belongs to another cluster (S-10).
-    #[error("the log directory belongs to cluster {found:?}, `cluster.id` says {expected:?}")]
-    ClusterId {
-        /// As configured.
-        expected: String,
-        /// On disk.
-        found: String,
-    },
-    /// A thread or socket could not be had.
-    #[error("start threads")]
-    Io(#[from] std::io::Error),
-}
+const RECOVERY_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// A running broker.
 pub struct Broker {
-    handle: BrokerHandle,
-    log_dir: Arc<LogDir>,
-    directory_id: Uuid,
-    /// Ends tasks, streams and the link.
-    stop: CancellationToken,
-    /// Ends the link, last of all.
-    stop_link: CancellationToken,
-    tasks: TaskTracker,
+    parts: Arc<Parts>,
     shards: Vec<JoinHandle<()>>,
-    flush_pool: Arc<WorkerPool>,
+    /// Stops the controller link, which is the last step of a graceful shutdown.
+    stop_link: CancellationToken,
 }
 
 impl Broker {
-    /// Starts a broker. It registers at once and recovers its logs meanwhile, so its Kafka
-    /// listeners should be bound by now; `followers` yields the accepted replication connections.
+    /// Starts a broker. It registers immediately and recovers its logs in the background, so bind
+    /// the Kafka listeners first. `followers` yields the accepted replication connections.
     ///
     /// # Errors
-    /// See [`StartError`]. What goes wrong later is logged and seen in [`BrokerHandle::state`].
+    /// See [`StartError`]. Later failures are logged and show in [`BrokerHandle::state`].
     pub async fn start(
         config: BrokerConfig,
         followers: impl Stream<Item = TcpStream> + Send + 'static,
-        shutdown: CancellationToken,
     ) -> Result<Broker, StartError> {
-        let clock = Clock::new();
-        let (log_dir, opened) = open_log_dir(&config).await?;
-        let config = Arc::new(with_cluster_id(config, &opened)?);
-        let parts = Parts::new(Arc::clone(&config), log_dir, clock, &shutdown)?;
-        let shards = parts.start_shards()?;
-        parts.serve_replication(followers);
-        let handle = BrokerHandle {
-            shared: Arc::clone(&parts.shared),
+        let cleaner_threads = (config.cleaner_settings)(&Image::default()).threads;
+        let platform = Platform {
+            clock: Clock::new(),
+            flush_pool: Arc::new(WorkerPool::start("flush", config.flush_threads)?),
+            io_pool: Arc::new(WorkerPool::start("io", config.io_threads)?),
+            cleaner_pool: Arc::new(WorkerPool::start_in_background("cleaner", cleaner_threads)?),
+            runtime: Some(tokio::runtime::Handle::current()),
         };
-        parts.start_tasks(&opened);
+        let opening = spawn_blocking(|| Parts::open(config, platform));
+        let parts = opening.await.map_err(io::Error::from)??;
+
+        let first_subscription = parts.shared.clock.wall().0.unsigned_abs() << 20;
+        let mut shards = Vec::new();
+        for (number, shard) in parts.shards(first_subscription).into_iter().enumerate() {
+            let thread = std::thread::Builder::new().name(format!("shard-{number}"));
+            shards.push(thread.spawn(move || shard.run())?);
+        }
+        let stop_link = CancellationToken::new();
+        parts.register(Uuid::new_v4());
+        parts.shared.link.start(stop_link.clone())?;
+
+        let mut tasks = parts.background_tasks(recover_with_retries(Arc::clone(&parts)).boxed());
+        let listener = serve_replication(Arc::clone(&parts.peers.streams), followers);
+        tasks.push(("replication listener", listener.boxed()));
+        for (name, task) in tasks {
+            let stop = parts.stop.clone();
+            parts
+                .tasks
+                .spawn(stop.run_until_cancelled_owned(vital(name, task)));
+        }
         Ok(Broker {
-            handle,
-            log_dir: parts.log_dir,
-            directory_id: opened.directory_id,
-            stop: parts.stop,
-            stop_link: parts.stop_link,
-            tasks: parts.tasks,
+            parts,
             shards,
-            flush_pool: Arc::clone(&parts.disk.flush_pool),
+            stop_link,
         })
     }
 
-    /// A handle for everybody else.
+    /// Returns a cloneable handle for sending requests to the broker.
     #[must_use]
     pub fn handle(&self) -> BrokerHandle {
-        self.handle.clone()
+        self.parts.handle()
     }
 
-    /// Id of the log directory.
+    /// Returns the id of the log directory.
     #[must_use]
     pub fn directory_id(&self) -> Uuid {
-        self.directory_id
+        self.parts.opened.directory_id
     }
 
-    /// Hands every leadership over that somebody else can take, while still serving.
+    /// Moves this broker's leaderships to other brokers while it keeps serving.
     ///
-    /// Ends at once when nobody else can lead, soon without a quorum, and at the limit.
+    /// Returns immediately if no other broker can take over, after a few seconds if there is no
+    /// active controller, and at the latest after [`BrokerConfig::controlled_shutdown_ms_max`].
     pub async fn controlled_shutdown(&self) {
-        let shared = &self.handle.shared;
-        shared.state.store(
-            state_number(BrokerState::PendingControlledShutdown),
-            Ordering::SeqCst,
-        );
-        let mut session = shared.link.session();
-        // Without a connection, too: controllers that change their leader are back in a moment.
-        let unfenced = session.borrow().unfenced;
-        if !unfenced || !self.can_hand_over() {
-            info!("nothing to hand over, or nobody to hand it to");
-            return;
-        }
-        shared.link.want_shutdown();
-        let limit = Duration::from_millis(shared.config.controlled_shutdown_ms_max);
-        let deadline = Instant::now() + limit;
-        let begun = Instant::now();
-        loop {
-            let (may_shut_down, connected) = {
-                let state = session.borrow_and_update();
-                (state.may_shut_down, state.connected)
-            };
-            if may_shut_down {
-                info!(ms = begun.elapsed().as_millis(), "handed over");
-                return;
-            }
-            if !connected && begun.elapsed() > Duration::from_secs(3) {
-                warn!("no quorum: leaderships are not handed over");
-                return;
-            }
-            let turn = Duration::from_millis(50);
-            let changed = tokio::time::timeout(turn, session.changed()).await;
-            if matches!(changed, Ok(Err(_))) || Instant::now() >= deadline {
-                warn!("leaderships are not handed over");
-                return;
-            }
-            if !self.can_hand_over() && !self.leads_anything() {
-                // The controller moved what could be moved; its word that all know follows soon.
-                let quick = tokio::time::timeout(
-                    Duration::from_millis(500),
-                    session.wait_for(|state| state.may_shut_down),
-                );
-                let _ = quick.await;
-                return;
-            }
-        }
+        self.parts.hand_over().await;
     }
 
-    fn leads_anything(&self) -> bool {
-        let image = self.handle.image();
-        image
-            .partitions_led_by(self.handle.broker_id())
-            .next()
-            .is_some()
-    }
-
-    /// Some partition led here, or in whose ISR this broker is, has another live member.
-    fn can_hand_over(&self) -> bool {
-        let image = self.handle.image();
-        let me = self.handle.broker_id();
-        let live =
-            |id: &BrokerId| *id != me && image.brokers.get(id).is_some_and(|broker| !broker.fenced);
-        image.partitions().any(|(_, record)| {
-            record.isr.contains(&me) && record.isr.iter().chain(&record.elr).any(live)
-        })
-    }
-
-    /// Stops accepting, answers everybody, flushes and closes the logs, writes the clean marker.
-    pub async fn stop(self) {
-        let shared = Arc::clone(&self.handle.shared);
-        shared
-            .state
-            .store(state_number(BrokerState::ShuttingDown), Ordering::SeqCst);
-        let mut marks: Vec<PartitionMarks> = Vec::new();
-        let mut closing = Vec::new();
-        for mailbox in shared.router.all() {
-            let (done, closed) = oneshot::channel();
-            mailbox.post(Input::Close { done });
-            closing.push(closed);
-        }
-        for closed in closing {
-            marks.extend(closed.await.unwrap_or_default());
-        }
-        self.stop.cancel();
-        self.tasks.close();
-        self.tasks.wait().await;
-        let epoch = self.handle.broker_epoch();
-        let log_dir = self.log_dir;
-        let (shards, flush_pool) = (self.shards, self.flush_pool);
-        let io_pool = Arc::clone(&shared.io_pool);
-        let cleaner_pool = Arc::clone(&shared.cleaner.pool);
-        let closed = tokio::task::spawn_blocking(move || {
-            for shard in shards {
-                let _ = shard.join();
-            }
-            flush_pool.close();
-            io_pool.close();
-            cleaner_pool.close();
-            log_dir.write_checkpoints(&marks)?;
-            match epoch {
-                Some(epoch) if !log_dir.failed() => log_dir.mark_clean_shutdown(Some(epoch)),
-                Some(_) | None => Ok(()),
-            }
-        })
-        .await;
-        match closed {
+    /// Fails pending requests, flushes and closes the logs, and writes the clean-shutdown marker.
+    pub async fn stop(mut self) {
+        let marks = self.parts.close_shards().await;
+        self.join().await;
+        match spawn_blocking(move || self.parts.close_log_dir(&marks)).await {
             Ok(Ok(())) => info!("stopped"),
-            Ok(Err(error)) => error!(%error, "no clean shutdown marker"),
-            Err(error) => error!(%error, "closing the log directory"),
+            Ok(Err(error)) => error!(%error, "write clean shutdown marker"),
+            Err(error) => error!(%error, "close log directory"),
         }
         self.stop_link.cancel();
     }
 
-    /// Ends as a killed process would: nothing is flushed, marked or handed over. For tests.
-    pub async fn kill(self) {
-        let shared = Arc::clone(&self.handle.shared);
-        shared
-            .state
-            .store(state_number(BrokerState::ShuttingDown), Ordering::SeqCst);
+    /// Stops like a killed process, without flushing or handing over anything. For tests.
+    pub async fn kill(mut self) {
+        self.parts.advance_state(BrokerState::ShuttingDown);
         self.stop_link.cancel();
-        self.stop.cancel();
-        shared.router.post_all(|| Input::Kill);
-        self.tasks.close();
-        self.tasks.wait().await;
-        let (shards, flush_pool) = (self.shards, self.flush_pool);
-        let io_pool = Arc::clone(&shared.io_pool);
-        let cleaner_pool = Arc::clone(&shared.cleaner.pool);
-        let _ = tokio::task::spawn_blocking(move || {
+        self.parts.shared.router.post_all(|| Input::Kill);
+        self.join().await;
+    }
+
+    /// Cancels the background tasks and waits for them, the shards and the thread pools to finish.
+    async fn join(&mut self) {
+        let (parts, shards) = (Arc::clone(&self.parts), std::mem::take(&mut self.shards));
+        parts.stop.cancel();
+        parts.tasks.close();
+        parts.tasks.wait().await;
+        let joining = spawn_blocking(move || {
             for shard in shards {
                 let _ = shard.join();
             }
-            flush_pool.close();
-            io_pool.close();
-            cleaner_pool.close();
-        })
-        .await;
+            parts.disk.flush_pool.close();
+            parts.disk.io_pool.close();
+            parts.shared.cleaner.pool.close();
+        });
+        let _ = joining.await;
     }
 }
 
-fn state_number(state: BrokerState) -> u8 {
-    match state {
-        BrokerState::Starting => 0,
-        BrokerState::Recovering => 1,
-        BrokerState::Running => 2,
-        BrokerState::PendingControlledShutdown => 3,
-        BrokerState::ShuttingDown => 4,
-    }
-}
-
-async fn open_log_dir(config: &BrokerConfig) -> Result<(LogDir, OpenedDir), StartError> {
-    let (path, broker_id) = (config.log_dir.clone(), config.broker_id);
-    let files = Arc::clone(&config.files);
-    let opening = tokio::task::spawn_blocking(move || LogDir::open(&path, broker_id, files));
-    let opened = opening
-        .await
-        .map_err(|error| StartError::Io(error.into()))?;
-    Ok(opened?)
-}
-
-/// The cluster is the one on disk, if there is one there.
-fn with_cluster_id(
-    mut config: BrokerConfig,
-    opened: &OpenedDir,
-) -> Result<BrokerConfig, StartError> {
-    match (&config.cluster_id, &opened.cluster_id) {
-        (Some(expected), Some(found)) if expected != found => {
-            return Err(StartError::ClusterId {
-                expected: expected.clone(),
-                found: found.clone(),
-            });
+/// Recovers the logs on a blocking thread, retrying if the directory cannot be listed (P-11).
+/// Returns `None` if the broker is stopping or its log directory has failed.
+async fn recover_with_retries(parts: Arc<Parts>) -> Option<Recovered> {
+    loop {
+        let attempt = Arc::clone(&parts);
+        match spawn_blocking(move || attempt.recover(&attempt.stop)).await {
+            // Logs that were skipped because of the shutdown must not be reported as damaged.
+            Ok(_) if parts.stop.is_cancelled() => return None,
+            Ok(Ok(recovered)) => return Some(recovered),
+            Ok(Err(error)) => error!(%error, "recover logs"),
+            Err(error) => {
+                error!(%error, "log recovery panicked");
+                return None;
+            }
         }
-        (None, Some(found)) => config.cluster_id = Some(found.clone()),
-        _ => {}
+        if parts.disk.log_dir.failed() {
+            return None;
+        }
+        tokio::time::sleep(RECOVERY_RETRY_DELAY).await;
     }
-    Ok(config)
+}
+
+async fn serve_replication(
+    streams: Arc<FollowerStreams>,
+    followers: impl Stream<Item = TcpStream> + Send + 'static,
+) {
+    let service = ReplicateService::new(ReplicationService { streams }, FOLLOWER_MESSAGE_BYTES_MAX);
+    // The listener closes before the broker stops; open replica streams must outlive it.
+    let incoming = followers
+        .map(|stream| io::Result::Ok(ottla_rpc::Connection::from(stream)))
+        .chain(futures::stream::pending());
+    let server = tonic::transport::Server::builder()
+        .initial_stream_window_size(HTTP2_WINDOW_BYTES)
+        .initial_connection_window_size(HTTP2_WINDOW_BYTES)
+        .max_frame_size(HTTP2_FRAME_BYTES_MAX)
+        .http2_keepalive_interval(Some(Duration::from_secs(2)))
+        .http2_keepalive_timeout(Some(Duration::from_secs(2)))
+        .add_service(service);
+    if let Err(error) = server.serve_with_incoming(incoming).await {
+        error!(%error, "replication listener");
+    }
 }

@@ -1,158 +1,124 @@
-//! Regular work on the log directory: checkpoints, free space, files of deleted segments, and a
-//! look whether it has failed where no shard would notice.
+//! Periodic maintenance of the log directory: checkpoints, free space checks, removal of deleted
+//! segments, and reporting a failed disk.
 
 use std::{sync::Arc, time::Duration};
 
-use tokio::sync::Notify;
-use tokio_util::sync::CancellationToken;
-use tracing::{info, warn};
+use tracing::{error, info, warn};
+use uuid::Uuid;
 
-use ottla_storage::{LogDir, PartitionMarks};
+use ottla_storage::PartitionMarks;
 use ottla_types::MonotonicMs;
 
-use crate::{
-    clock::Clock,
-    disk::{Space, Trash},
-    handle::Shared,
-    mailbox::Input,
-    view::PartitionRegistry,
-};
+use crate::{disk::Disk, handle::Shared, mailbox::Input, view::PartitionRegistry};
 
-const TURN: Duration = Duration::from_millis(500);
-/// A disk that refused a write although it seems to have room is tried again after this long.
-const DENIED_MS: u64 = 10_000;
+const INTERVAL: Duration = Duration::from_millis(500);
+/// Delay before retrying writes on a disk that returned ENOSPC although it reports free space.
+const ENOSPC_RETRY_MS: u64 = 10_000;
 
-/// The regular work of one log directory.
-pub(crate) struct Maintenance {
-    pub(crate) shared: Arc<Shared>,
-    pub(crate) log_dir: Arc<LogDir>,
-    pub(crate) space: Arc<Space>,
-    pub(crate) trash: Arc<Trash>,
-    pub(crate) clock: Clock,
-    /// Told when the directory has failed.
-    pub(crate) directory_failed: Arc<Notify>,
-    pub(crate) shutdown: CancellationToken,
+/// Maintains the log directory until it fails, which is permanent for this process (S-6).
+pub(crate) async fn run(shared: Arc<Shared>, disk: Arc<Disk>) {
+    let clock = &shared.clock;
+    let interval_ms = shared.config.high_watermark_checkpoint_interval_ms;
+    let mut next_checkpoint = clock.now().plus_ms(interval_ms);
+    let mut written = Vec::new();
+    let mut limits = SpaceLimits::default();
+    while !disk.log_dir.failed() {
+        check_space(&shared, &disk, &mut limits).await;
+        let (trash, now) = (Arc::clone(&disk.trash), clock.now());
+        disk.io_pool.submit(move || trash.empty(now));
+        if now >= next_checkpoint {
+            next_checkpoint = now.plus_ms(interval_ms);
+            checkpoint(&shared, &disk, &mut written).await;
+            recount_strays(&disk);
+        }
+        let out_of_space = clock.timeout_at(clock.instant() + INTERVAL, disk.space.denied());
+        if out_of_space.await.is_ok() {
+            limits.on_write_rejected(clock.now());
+        }
+    }
+    disk.failed.notify_one();
 }
 
-impl Maintenance {
-    pub(crate) async fn run(self) {
-        let every_ms = self.shared.config.high_watermark_checkpoint_interval_ms;
-        let mut next_checkpoint = self.clock.now().plus_ms(every_ms);
-        let mut written = Vec::new();
-        let mut floors = Floors::default();
-        loop {
-            if self.log_dir.failed() {
-                // For good in this process: there is nothing left to do (S-6).
-                self.directory_failed.notify_one();
-                return;
-            }
-            self.check_space(&mut floors).await;
-            let (trash, now) = (Arc::clone(&self.trash), self.clock.now());
-            self.shared.io_pool.submit(move || trash.empty(now));
-            if now >= next_checkpoint {
-                next_checkpoint = now.plus_ms(every_ms);
-                self.checkpoint(&mut written).await;
-                self.recount_strays();
-            }
-            tokio::select! {
-                () = self.shutdown.cancelled() => return,
-                () = tokio::time::sleep(TURN) => {}
-                () = self.space.denied() => floors.denied(self.clock.now()),
-            }
-        }
-    }
+/// Waits for the log directory to fail, then notifies the controller and the shards.
+pub(crate) async fn report_failure(shared: Arc<Shared>, disk: Arc<Disk>, directory_id: Uuid) {
+    disk.failed.notified().await;
+    error!(%directory_id, "log directory failed");
+    shared.link.report_offline_directory(directory_id);
+    shared.router.post_all(|| Input::DirectoryFailed);
+}
 
-    /// Derived state, so late or lost is no harm; not written again where nothing moved (S-4).
-    async fn checkpoint(&self, written: &mut Vec<PartitionMarks>) {
-        let marks = published_marks(&self.shared.registry);
-        if marks == *written {
-            return;
-        }
-        let (log_dir, to_write) = (Arc::clone(&self.log_dir), marks.clone());
-        let outcome = self
-            .shared
-            .io_pool
-            .run(move || log_dir.write_checkpoints(&to_write))
-            .await;
-        match outcome {
-            Some(Ok(())) => *written = marks,
-            Some(Err(error)) => warn!(%error, "write checkpoints"),
-            None => {}
-        }
+/// Writes the offset checkpoints if they changed. A late or lost checkpoint is harmless (S-4).
+async fn checkpoint(shared: &Shared, disk: &Disk, written: &mut Vec<PartitionMarks>) {
+    let marks = published_marks(&shared.registry);
+    if marks == *written {
+        return;
     }
-
-    /// Lets the gauge fall when an operator removes strays by hand.
-    fn recount_strays(&self) {
-        if self.log_dir.stray_count() > 0 {
-            let log_dir = Arc::clone(&self.log_dir);
-            self.shared.io_pool.submit(move || {
-                if let Err(error) = log_dir.recount_strays() {
-                    warn!(%error, "count stray partitions");
-                }
-            });
-        }
+    let log_dir = Arc::clone(&disk.log_dir);
+    let write = move || log_dir.write_checkpoints(&marks).map(|()| marks);
+    match disk.io_pool.run(write).await {
+        Some(Ok(marks)) => *written = marks,
+        Some(Err(error)) => warn!(%error, "write checkpoints"),
+        None => {}
     }
+}
 
-    async fn check_space(&self, floors: &mut Floors) {
-        let log_dir = Arc::clone(&self.log_dir);
-        let Some(Ok(found)) = self.shared.io_pool.run(move || log_dir.space()).await else {
-            return;
-        };
-        let config = &self.shared.config;
-        *self.shared.space_bytes.lock() = Some((found.total_bytes, found.usable_bytes));
-        let minima = (
-            config.produce_free_bytes_min,
-            config.replication_free_bytes_min,
+/// Refreshes the stray partition gauge, in case an operator has removed such directories manually.
+fn recount_strays(disk: &Disk) {
+    if disk.log_dir.stray_count() > 0 {
+        let log_dir = Arc::clone(&disk.log_dir);
+        disk.io_pool.submit(move || {
+            if let Err(error) = log_dir.recount_strays() {
+                warn!(%error, "count stray partitions");
+            }
+        });
+    }
+}
+
+async fn check_space(shared: &Shared, disk: &Disk, limits: &mut SpaceLimits) {
+    let log_dir = Arc::clone(&disk.log_dir);
+    let Some(Ok(space)) = disk.io_pool.run(move || log_dir.space()).await else {
+        return;
+    };
+    let (config, usable_bytes) = (&shared.config, space.usable_bytes);
+    *shared.space_bytes.lock() = Some((space.total_bytes, usable_bytes));
+    let minima = (
+        config.produce_free_bytes_min,
+        config.replication_free_bytes_min,
+    );
+    let before = limits.blocked;
+    let (produce_blocked, replication_blocked) =
+        limits.update(usable_bytes, minima, shared.clock.now());
+    disk.space.set(produce_blocked, replication_blocked);
+    shared.link.set_no_space(produce_blocked);
+    if before != limits.blocked {
+        info!(
+            usable_bytes,
+            produce_blocked, replication_blocked, "free space"
         );
-        let before = floors.blocked;
-        let after = floors.judge(found.usable_bytes, minima, self.clock.now());
-        self.space.set(after.0, after.1);
-        self.shared.link.set_no_space(after.0);
-        if before != after {
-            info!(
-                usable_bytes = found.usable_bytes,
-                produce_blocked = after.0,
-                replication_blocked = after.1,
-                "free space"
-            );
-            self.shared.router.post_all(|| Input::SpaceChanged);
-        }
+        shared.router.post_all(|| Input::SpaceChanged);
     }
 }
 
-/// Whether there is room, with some slack between running out of it and having it again, so that
-/// a disk at the edge does not move leaderships to and fro.
+/// Decides when low disk space blocks writes. Unblocking needs 25% more than the minimum, so that a
+/// nearly full disk does not make leaderships flap.
 #[derive(Debug, Default)]
-pub(crate) struct Floors {
-    /// Produce, replication.
+struct SpaceLimits {
+    /// Whether produce and replication writes are blocked, in that order.
     blocked: (bool, bool),
-    /// A write was refused then, and what was usable when that was looked at.
+    /// When a write last failed with ENOSPC, and the free bytes at the first check afterwards.
     denied: Option<(MonotonicMs, Option<u64>)>,
 }
 
-impl Floors {
-    pub(crate) fn produce_blocked(&self) -> bool {
-        self.blocked.0
-    }
-
-    pub(crate) fn replication_blocked(&self) -> bool {
-        self.blocked.1
-    }
-
-    pub(crate) fn denied(&mut self, now: MonotonicMs) {
+impl SpaceLimits {
+    fn on_write_rejected(&mut self, now: MonotonicMs) {
         self.blocked = (true, true);
         self.denied = Some((now, None));
     }
 
-    pub(crate) fn judge(
-        &mut self,
-        usable_bytes: u64,
-        minima: (u64, u64),
-        now: MonotonicMs,
-    ) -> (bool, bool) {
+    fn update(&mut self, usable_bytes: u64, minima: (u64, u64), now: MonotonicMs) -> (bool, bool) {
         if let Some((since, seen)) = &mut self.denied {
             let seen = *seen.get_or_insert(usable_bytes);
-            if usable_bytes <= with_slack(seen) && now.ms_since(*since) < DENIED_MS {
+            if usable_bytes <= with_slack(seen) && now.ms_since(*since) < ENOSPC_RETRY_MS {
                 return self.blocked;
             }
             self.denied = None;
@@ -177,8 +143,8 @@ fn with_slack(bytes: u64) -> u64 {
     bytes.saturating_add(bytes / 4)
 }
 
-/// The marks of every healthy log, as published.
-pub(crate) fn published_marks(registry: &PartitionRegistry) -> Vec<PartitionMarks> {
+/// Returns the offsets to checkpoint for every open log, from the published partition views.
+fn published_marks(registry: &PartitionRegistry) -> Vec<PartitionMarks> {
     let all = registry.all();
     let mut marks: Vec<PartitionMarks> = all
         .values()
@@ -205,32 +171,32 @@ mod tests {
     const MINIMA: (u64, u64) = (1_000, 400);
 
     #[test]
-    fn produce_stops_before_replication_and_both_need_more_than_the_minimum_to_go_on() {
-        let mut floors = Floors::default();
-        let mut judge = |usable| floors.judge(usable, MINIMA, MonotonicMs(0));
-        assert_eq!(judge(1_000), (false, false));
-        assert_eq!(judge(999), (true, false));
-        assert_eq!(judge(399), (true, true));
-        assert_eq!(judge(499), (true, true));
-        assert_eq!(judge(500), (true, false));
-        assert_eq!(judge(1_249), (true, false));
-        assert_eq!(judge(1_250), (false, false));
-        assert_eq!(judge(1_000), (false, false));
+    fn produce_is_blocked_before_replication_and_both_resume_with_hysteresis() {
+        let mut limits = SpaceLimits::default();
+        let mut update = |usable| limits.update(usable, MINIMA, MonotonicMs(0));
+        assert_eq!(update(1_000), (false, false));
+        assert_eq!(update(999), (true, false));
+        assert_eq!(update(399), (true, true));
+        assert_eq!(update(499), (true, true));
+        assert_eq!(update(500), (true, false));
+        assert_eq!(update(1_249), (true, false));
+        assert_eq!(update(1_250), (false, false));
+        assert_eq!(update(1_000), (false, false));
     }
 
     #[test]
-    fn a_refused_write_blocks_until_there_is_more_room_or_it_is_time_to_try_again() {
-        let mut floors = Floors::default();
-        floors.denied(MonotonicMs(0));
-        let mut judge = |usable, at| floors.judge(usable, MINIMA, MonotonicMs(at));
-        // As a quota does it: the disk seems to have room.
-        assert_eq!(judge(4_000, 10), (true, true));
-        assert_eq!(judge(5_000, 500), (true, true));
-        assert_eq!(judge(5_001, 1_000), (false, false));
-        floors.denied(MonotonicMs(2_000));
-        let mut judge = |usable, at| floors.judge(usable, MINIMA, MonotonicMs(at));
-        assert_eq!(judge(4_000, 2_010), (true, true));
-        assert_eq!(judge(4_000, 11_999), (true, true));
-        assert_eq!(judge(4_000, 12_000), (false, false));
+    fn enospc_blocks_writes_until_space_grows_or_the_retry_delay_passes() {
+        let mut limits = SpaceLimits::default();
+        limits.on_write_rejected(MonotonicMs(0));
+        let mut update = |usable, at| limits.update(usable, MINIMA, MonotonicMs(at));
+        // As with a disk quota, the file system still reports free space.
+        assert_eq!(update(4_000, 10), (true, true));
+        assert_eq!(update(5_000, 500), (true, true));
+        assert_eq!(update(5_001, 1_000), (false, false));
+        limits.on_write_rejected(MonotonicMs(2_000));
+        let mut update = |usable, at| limits.update(usable, MINIMA, MonotonicMs(at));
+        assert_eq!(update(4_000, 2_010), (true, true));
+        assert_eq!(update(4_000, 11_999), (true, true));
+        assert_eq!(update(4_000, 12_000), (false, false));
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
 use ottla_replication::lineage;
 use ottla_types::{LeaderEpoch, Offset, PartitionId};
@@ -81,7 +81,7 @@ impl BrokerHandle {
             return Err(ListOffsetsError::Storage);
         };
         let permit = Arc::clone(&self.shared.lookup_turns).acquire_owned();
-        let Ok(permit) = timeout_at(deadline, permit).await else {
+        let Ok(permit) = self.shared.clock.timeout_at(deadline, permit).await else {
             return Err(ListOffsetsError::OffsetNotAvailable);
         };
         let job = move || {
@@ -118,7 +118,7 @@ impl BrokerHandle {
     ) -> Result<Option<(LeaderEpoch, Offset)>, ListOffsetsError> {
         let view = self.led_view(id, current_leader_epoch)?;
         let end = lineage::end_offset_for_epoch(&view.epochs, view.log_end_offset, requested);
-        let deadline = Instant::now() + CONFIRMATION_WAIT;
+        let deadline = self.shared.clock.instant() + CONFIRMATION_WAIT;
         if end.is_none() {
             self.confirm_view(id, &view, deadline).await?;
         }

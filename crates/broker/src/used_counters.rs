@@ -6,7 +6,6 @@
 
 use std::time::Duration;
 
-use tokio::time::Instant;
 use tracing::warn;
 
 use ottla_metadata::Command;
@@ -63,11 +62,11 @@ impl UsedCounters {
         let attempt = || {
             shared
                 .link
-                .execute(command.clone(), Instant::now() + ATTEMPT_TIMEOUT)
+                .execute(command.clone(), shared.clock.instant() + ATTEMPT_TIMEOUT)
         };
         while let Err(error) = attempt().await {
             warn!(%error, "advance counters, retrying");
-            tokio::time::sleep(RETRY).await;
+            shared.clock.sleep(RETRY).await;
         }
     }
 }

@@ -10,7 +10,7 @@
 use std::{
     cell::Cell,
     collections::VecDeque,
-    panic::{AssertUnwindSafe, catch_unwind},
+    panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering},
@@ -21,7 +21,7 @@ use std::{
 use parking_lot::{Condvar, Mutex};
 
 /// A unit of blocking work for a thread pool.
-pub(crate) type Job = Box<dyn FnOnce() + Send>;
+pub type Job = Box<dyn FnOnce() + Send>;
 
 thread_local! {
     static CAUGHT: Cell<bool> = const { Cell::new(false) };
@@ -51,6 +51,8 @@ struct Inner {
 pub(crate) struct WorkerPool {
     inner: Arc<Inner>,
     threads: Mutex<Vec<JoinHandle<()>>>,
+    /// False in the simulator, which reports every panic as a failure.
+    catches_panics: bool,
 }
 
 impl WorkerPool {
@@ -80,6 +82,7 @@ impl WorkerPool {
         Ok(WorkerPool {
             inner,
             threads: Mutex::new(started),
+            catches_panics: true,
         })
     }
 
@@ -88,6 +91,7 @@ impl WorkerPool {
         WorkerPool {
             inner: Arc::new(Inner::default()),
             threads: Mutex::new(Vec::new()),
+            catches_panics: false,
         }
     }
 
@@ -133,14 +137,17 @@ impl WorkerPool {
         job: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
         let (send, receive) = tokio::sync::oneshot::channel();
+        let catches_panics = self.catches_panics;
         self.submit(move || {
             CAUGHT.set(true);
             // Unwind-safe: the job's own state is dropped, and shared state is immutable or behind
             // non-poisoning locks.
             let result = catch_unwind(AssertUnwindSafe(job));
             CAUGHT.set(false);
-            if let Ok(result) = result {
-                let _ = send.send(result);
+            match result {
+                Ok(result) => drop(send.send(result)),
+                Err(panic) if !catches_panics => resume_unwind(panic),
+                Err(_) => {}
             }
         });
         receive.await.ok()

@@ -4,10 +4,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use tokio::{
-    sync::Mutex,
-    time::{Instant, timeout_at},
-};
+use tokio::sync::Mutex;
 
 use crate::api::ControllerError;
 
@@ -25,12 +22,11 @@ impl Barriers {
     /// no other caller's barrier qualifies.
     pub(crate) async fn index(
         &self,
-        deadline: Instant,
+
         commit: impl Future<Output = Result<u64, ControllerError>>,
     ) -> Result<u64, ControllerError> {
         let sent_before = self.sent.load(Ordering::SeqCst);
-        let last = timeout_at(deadline, self.last.lock()).await;
-        let mut last = last.map_err(|_| ControllerError::TimedOut)?;
+        let mut last = self.last.lock().await;
         if last.0 <= sent_before {
             let sequence = self.sent.fetch_add(1, Ordering::SeqCst) + 1;
             *last = (sequence, commit.await?);
@@ -41,7 +37,7 @@ impl Barriers {
 
 #[cfg(test)]
 mod tests {
-    use std::{future::pending, pin::pin, time::Duration};
+    use std::{future::pending, pin::pin};
 
     use futures::{future::join_all, poll};
     use tokio::sync::Notify;
@@ -51,9 +47,9 @@ mod tests {
     #[tokio::test]
     async fn callers_that_arrive_during_a_barrier_share_the_next_one() {
         let (barriers, sent, commit) = (Barriers::default(), AtomicU64::new(0), Notify::new());
-        let deadline = Instant::now() + Duration::from_secs(5);
+
         let call = || {
-            barriers.index(deadline, async {
+            barriers.index(async {
                 let index = sent.fetch_add(1, Ordering::SeqCst) + 1;
                 commit.notified().await;
                 Ok(index)
@@ -70,14 +66,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_stuck_barrier_does_not_hold_other_callers_past_their_deadline() {
+    async fn a_cancelled_barrier_lets_the_next_caller_send_its_own() {
         let barriers = Barriers::default();
-        let mut stuck = pin!(barriers.index(Instant::now() + Duration::from_secs(60), pending()));
+        let mut stuck = Box::pin(barriers.index(pending()));
         assert!(poll!(stuck.as_mut()).is_pending());
-        let deadline = Instant::now() + Duration::from_millis(50);
-        assert_eq!(
-            barriers.index(deadline, async { Ok(7) }).await,
-            Err(ControllerError::TimedOut)
-        );
+        let mut next = pin!(barriers.index(async { Ok(7) }));
+        assert!(poll!(next.as_mut()).is_pending());
+        drop(stuck);
+        assert_eq!(next.await, Ok(7));
     }
 }

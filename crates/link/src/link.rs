@@ -44,6 +44,8 @@ struct Inner {
     host: Box<dyn Host>,
     /// The runtime of the link's thread, once that is started.
     runtime: OnceLock<tokio::runtime::Handle>,
+    /// The simulator's replacement for sending commands over gRPC.
+    transport: OnceLock<thread::Transport>,
     controllers: Controllers,
     barriers: Barriers,
     registration: OwnRegistration,
@@ -90,6 +92,7 @@ impl Link {
             config,
             host: Box::new(host),
             runtime: OnceLock::new(),
+            transport: OnceLock::new(),
             barriers: Barriers::default(),
             registration: OwnRegistration::new(),
             metadata,

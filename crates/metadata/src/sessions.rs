@@ -71,7 +71,7 @@ pub struct Due {
 }
 
 /// One heartbeat.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Beat {
     /// Up to where the broker has folded the metadata.
     pub metadata_index: u64,

@@ -167,7 +167,7 @@ impl Node {
     ) -> Result<(), ExitReason> {
         let (replication, mut accepted) = mpsc::channel(FOLLOWERS_QUEUED_MAX);
         let followers = futures::stream::poll_fn(move |cx| accepted.poll_recv(cx));
-        let started = Broker::start(config, followers, CancellationToken::new()).await;
+        let started = Broker::start(config, followers).await;
         let broker = started.map_err(|error| ExitReason::Start(with_causes(&error)))?;
         let groups = Groups::start(
             Arc::new(broker.handle()),

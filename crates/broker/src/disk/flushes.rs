@@ -8,45 +8,47 @@ const IDLE: u64 = 0;
 
 /// Start times of the flushes in flight.
 pub(crate) struct Flushes {
-    begun_ms: Box<[AtomicU64]>,
+    started_ms: Box<[AtomicU64]>,
 }
 
 impl Flushes {
     /// Creates a tracker with a fixed number of slots. Further concurrent flushes are not tracked.
-    pub(crate) fn new(at_once: usize) -> Flushes {
+    pub(crate) fn new(slots: usize) -> Flushes {
         Flushes {
-            begun_ms: (0..at_once).map(|_| AtomicU64::new(IDLE)).collect(),
+            started_ms: (0..slots).map(|_| AtomicU64::new(IDLE)).collect(),
         }
     }
 
     /// Runs `flush` and tracks it while it is in flight.
     pub(crate) fn during<T>(&self, now: MonotonicMs, flush: impl FnOnce() -> T) -> T {
-        let begun = now.0.max(1);
-        let free = self.begun_ms.iter().find(|slot| {
-            slot.compare_exchange(IDLE, begun, Ordering::Relaxed, Ordering::Relaxed)
+        let slot = self.begin(now);
+        let result = flush();
+        self.end(slot);
+        result
+    }
+
+    /// Records the start of a flush. Returns its tracking slot, or `None` if all are in use.
+    pub(crate) fn begin(&self, now: MonotonicMs) -> Option<usize> {
+        self.started_ms.iter().position(|slot| {
+            slot.compare_exchange(IDLE, now.0.max(1), Ordering::Relaxed, Ordering::Relaxed)
                 .is_ok()
-        });
-        // Release the slot even on a panic, which would otherwise look like a permanent stall.
-        let _freed = free.map(Freed);
-        flush()
+        })
+    }
+
+    /// Records the end of a flush and frees its tracking slot.
+    pub(crate) fn end(&self, slot: Option<usize>) {
+        if let Some(slot) = slot {
+            self.started_ms[slot].store(IDLE, Ordering::Relaxed);
+        }
     }
 
     /// Returns the age of the oldest flush in flight, or zero if there is none.
     pub(crate) fn longest_ms(&self, now: MonotonicMs) -> u64 {
-        let begun = self
-            .begun_ms
+        let started = self
+            .started_ms
             .iter()
             .map(|slot| slot.load(Ordering::Relaxed));
-        let oldest = begun.filter(|begun| *begun != IDLE).min();
-        oldest.map_or(0, |begun| now.ms_since(MonotonicMs(begun)))
-    }
-}
-
-/// Releases a flush tracking slot on drop.
-struct Freed<'a>(&'a AtomicU64);
-
-impl Drop for Freed<'_> {
-    fn drop(&mut self) {
-        self.0.store(IDLE, Ordering::Relaxed);
+        let oldest = started.filter(|started| *started != IDLE).min();
+        oldest.map_or(0, |started| now.ms_since(MonotonicMs(started)))
     }
 }

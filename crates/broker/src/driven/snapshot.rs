@@ -1,4 +1,4 @@
-//! What is looked at after each step.
+//! Synchronous reads of a driven broker's replicas, for the simulator's checks and consumers.
 
 use std::{
     any::Any,
@@ -9,32 +9,96 @@ use ottla_replication::lineage::EpochStart;
 use ottla_storage::LogReader;
 use ottla_types::{BrokerId, LeaderEpoch, Offset, PartitionEpoch, PartitionId};
 
-/// A replica at one moment.
+use super::DrivenBroker;
+use crate::{
+    api::{
+        FetchError, FetchPartition, FetchRequest, FetchedPartition, Isolation, Reader, ReplicaRole,
+    },
+    fetch::fetch_at_once,
+    view::PartitionHandle,
+};
+
+/// The published state of one replica.
 pub struct ReplicaSnapshot {
-    /// The partition.
+    /// The topic id and partition index.
     pub id: PartitionId,
-    /// Another one once the replica was deleted and made anew.
+    /// Identifies the replica instance. It changes if the replica is deleted and created again.
     pub identity: Weak<dyn Any + Send + Sync>,
-    /// It leads, and takes appends.
+    /// Whether the replica is the leader.
     pub leads: bool,
-    /// Its log can no longer be used.
+    /// Whether the replica is offline because of a storage error.
     pub failed: bool,
-    /// The newest epoch it has a role in.
+    /// The latest leader epoch known to the replica.
     pub leader_epoch: LeaderEpoch,
-    /// First offset still readable.
+    /// The first offset that is still readable.
     pub log_start_offset: Offset,
-    /// First offset not known to be committed.
+    /// The first offset not known to be committed.
     pub high_watermark: Offset,
-    /// The offset the next record gets.
+    /// The offset of the next appended record.
     pub log_end_offset: Offset,
-    /// All below is on disk.
+    /// The offset below which all records are flushed to disk.
     pub flushed_offset: Offset,
-    /// Leader epochs and where they start.
+    /// Each leader epoch in the log with its start offset.
     pub epochs: Arc<[EpochStart]>,
-    /// As leader, the ISR it knows as committed.
+    /// The committed ISR, if this replica is the leader.
     pub isr: Arc<[BrokerId]>,
-    /// The version of the partition's record that this ISR is from.
+    /// The partition epoch of `isr`.
     pub partition_epoch: PartitionEpoch,
-    /// Reads the log; `None` once it failed.
+    /// A reader of the log; `None` if the replica is offline.
     pub reader: Option<LogReader>,
+}
+
+impl DrivenBroker {
+    /// Returns the published state of every local replica, ordered by partition.
+    #[must_use]
+    pub fn replicas(&self) -> Vec<ReplicaSnapshot> {
+        let all = self.parts.shared.registry.all();
+        let mut replicas: Vec<ReplicaSnapshot> = all
+            .values()
+            .map(|handle| {
+                let view = handle.view.load();
+                ReplicaSnapshot {
+                    id: handle.id,
+                    identity: Arc::<PartitionHandle>::downgrade(handle),
+                    leads: view.role == ReplicaRole::Leader,
+                    failed: view.failed,
+                    leader_epoch: view.leader_epoch,
+                    log_start_offset: view.log_start_offset,
+                    high_watermark: view.high_watermark,
+                    log_end_offset: view.log_end_offset,
+                    flushed_offset: view.flushed_offset,
+                    epochs: Arc::clone(&view.epochs),
+                    isr: Arc::clone(&view.isr),
+                    partition_epoch: view.partition_epoch,
+                    reader: view.reader.clone(),
+                }
+            })
+            .collect();
+        replicas.sort_by_key(|replica| replica.id);
+        replicas
+    }
+
+    /// Fetches one partition as a consumer, into memory and without waiting.
+    ///
+    /// Unlike [`crate::BrokerHandle::fetch`], this always verifies checksums, because the simulated
+    /// disk has no page cache that would keep serving a recent batch after it is corrupted on disk.
+    ///
+    /// # Errors
+    /// See [`FetchError`].
+    pub fn fetch(&self, partition: &FetchPartition) -> Result<FetchedPartition, FetchError> {
+        let request = FetchRequest {
+            partitions: Vec::new(),
+            max_bytes: partition.max_bytes,
+            min_bytes: 0,
+            deadline: self.parts.shared.clock.instant(),
+            isolation: Isolation::ReadUncommitted,
+            reader: Reader::Consumer { rack: None },
+        };
+        fetch_at_once(
+            &self.parts.shared.registry,
+            &self.parts.shared.image.load(),
+            &request,
+            partition,
+        )
+    }
 }

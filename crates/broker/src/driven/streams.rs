@@ -1,72 +1,34 @@
-//! Replica streams that somebody else carries, both ends of them.
+//! Replica streams of a driven broker, whose messages the simulator delivers instead of gRPC.
 
 use std::{sync::Arc, time::Instant};
 
-use ottla_rpc::replication::{FollowerMessage, Hello, LeaderMessage};
+use ottla_rpc::replication::{FollowerMessage, LeaderMessage};
 use ottla_types::BrokerId;
 
-use crate::{
-    lane::Lane,
-    replica_fetcher::driven::{Call, Uplink},
-    replica_stream::FollowerStreams,
-};
+use super::{Call, DrivenBroker, Uplink};
+use crate::{lane::Lane, replica_stream::FollowerStreams};
 
-use super::DrivenBroker;
-
-/// A stream that a follower has asked its leader for.
-pub struct DrivenCall(Call);
-
-impl DrivenCall {
-    /// Its first message.
-    #[must_use]
-    pub fn hello(&self) -> &Hello {
-        self.0.hello()
-    }
-}
-
-/// The follower's end of a stream; it is down once dropped.
-pub struct DrivenUplink(Uplink);
-
-impl DrivenUplink {
-    /// What is to be sent to the leader.
-    #[must_use]
-    pub fn take(&self) -> Option<FollowerMessage> {
-        self.0.take()
-    }
-
-    /// What the leader has sent.
-    pub fn receive(&self, message: LeaderMessage) {
-        self.0.receive(message);
-    }
-
-    /// Whether the stream should stay up.
-    #[must_use]
-    pub fn is_wanted(&self) -> bool {
-        self.0.is_wanted()
-    }
-}
-
-/// The leader's end of a stream; it is down once dropped.
-pub struct DrivenLane {
+/// The leader's end of a replica stream. Dropping it closes the stream.
+pub struct Downlink {
     streams: Arc<FollowerStreams>,
     lane: Arc<Lane>,
     kind: u32,
 }
 
-/// What a lane has to send.
+/// The result of polling a leader's replica stream for output.
 pub enum ToSend {
-    /// This, now.
+    /// A message to send now.
     Message(LeaderMessage),
-    /// Something, but not before this.
+    /// A message will be due at the given time.
     Later(Instant),
-    /// Nothing.
+    /// No output is pending.
     Nothing,
-    /// The leader has ended the stream.
+    /// The leader has closed the stream.
     Closed,
 }
 
-impl DrivenLane {
-    /// What is to be sent to the follower.
+impl Downlink {
+    /// Takes the next message for the follower, if one is due.
     #[must_use]
     pub fn take(&self, now: Instant) -> ToSend {
         match self.lane.take(now.into()) {
@@ -77,48 +39,47 @@ impl DrivenLane {
         }
     }
 
-    /// What the follower has sent.
+    /// Delivers a follower's message to the leader.
     pub fn receive(&self, message: FollowerMessage) {
         self.streams.receive(&self.lane, message);
     }
 }
 
-impl Drop for DrivenLane {
+impl Drop for Downlink {
     fn drop(&mut self) {
         self.streams.remove(self.kind, &self.lane);
     }
 }
 
 impl DrivenBroker {
-    /// Leaders that this broker wants streams to.
+    /// Returns the leaders that this broker needs replica streams to.
     #[must_use]
     pub fn wanted_leaders(&self) -> Vec<BrokerId> {
-        self.fetchers.wanted()
+        self.parts.peers.fetchers.wanted()
     }
 
-    /// Asks for a stream, `lane` 0 for live frames, 1 for catching up; `None` while the leader's
-    /// address or this broker's registration is unknown.
+    /// Starts opening a stream to a leader: `lane` 0 for new appends, 1 for catching up. Returns
+    /// `None` while the leader's address is unknown or this broker is unregistered.
     #[must_use]
-    pub fn call(&self, leader: BrokerId, lane: u32) -> Option<DrivenCall> {
-        self.fetchers.call(leader, lane).map(DrivenCall)
+    pub fn connect(&self, leader: BrokerId, lane: u32) -> Option<Call> {
+        self.parts.peers.fetchers.call(leader, lane)
     }
 
-    /// The leader has taken the call.
+    /// Handles a follower's handshake at the leader. Returns `None` if the leader rejects it.
     #[must_use]
-    pub fn up(&self, call: DrivenCall) -> DrivenUplink {
-        DrivenUplink(self.fetchers.up(call.0))
-    }
-
-    /// A follower calls.
-    ///
-    /// # Errors
-    /// Why it is refused.
-    pub fn accept(&self, hello: &Hello) -> Result<DrivenLane, String> {
-        let lane = self.streams.open(hello);
-        Ok(DrivenLane {
-            lane: lane.map_err(|status| status.message().to_owned())?,
-            streams: Arc::clone(&self.streams),
-            kind: hello.lane,
+    pub fn accept(&self, call: &Call) -> Option<Downlink> {
+        let streams = Arc::clone(&self.parts.peers.streams);
+        let lane = streams.open(call.hello()).ok()?;
+        Some(Downlink {
+            streams,
+            lane,
+            kind: call.hello().lane,
         })
+    }
+
+    /// Opens the follower's end of a stream that the leader has accepted.
+    #[must_use]
+    pub fn on_connected(&self, call: Call) -> Uplink {
+        self.parts.peers.fetchers.up(call)
     }
 }

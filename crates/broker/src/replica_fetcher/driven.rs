@@ -1,4 +1,4 @@
-//! Streams to leaders that somebody else carries: what goes out is taken, what comes in is given.
+//! The follower's end of replica streams in the simulator, without gRPC.
 
 use std::sync::{Arc, atomic::Ordering};
 
@@ -7,8 +7,8 @@ use ottla_types::BrokerId;
 
 use super::{Fetchers, Link, LinkSession, SendQueue, Target};
 
-/// A stream to a leader that has been asked for.
-pub(crate) struct Call {
+/// A follower's attempt to open a replica stream, which the leader has not accepted yet.
+pub struct Call {
     link: Arc<Link>,
     lane: u32,
     target: Target,
@@ -16,21 +16,21 @@ pub(crate) struct Call {
 }
 
 impl Call {
-    /// The first message.
+    /// Returns the stream's handshake message.
     pub(crate) fn hello(&self) -> &Hello {
         &self.hello
     }
 }
 
-/// A stream to a leader, up until it is dropped.
-pub(crate) struct Uplink {
+/// The follower's end of a replica stream. Dropping it closes the stream.
+pub struct Uplink {
     fetchers: Arc<Fetchers>,
     target: Target,
     session: LinkSession,
 }
 
 impl Fetchers {
-    /// Leaders that some partition here follows.
+    /// Returns the brokers that lead a partition followed by this broker.
     pub(crate) fn wanted(&self) -> Vec<BrokerId> {
         let links = self.links.lock();
         let wanted = links
@@ -41,7 +41,7 @@ impl Fetchers {
         wanted
     }
 
-    /// Begins a stream; `None` while the leader or this broker's registration is unknown.
+    /// Starts opening a stream. Returns `None` while the leader or this broker is unregistered.
     pub(crate) fn call(&self, leader: BrokerId, lane: u32) -> Option<Call> {
         let target = self.target(leader)?;
         Some(Call {
@@ -52,7 +52,7 @@ impl Fetchers {
         })
     }
 
-    /// The leader has taken the call.
+    /// Opens the follower's end of a stream that the leader has accepted.
     pub(crate) fn up(self: &Arc<Self>, call: Call) -> Uplink {
         let out = Arc::new(SendQueue::new(call.lane));
         Uplink {
@@ -64,19 +64,20 @@ impl Fetchers {
 }
 
 impl Uplink {
-    /// What is to be sent.
-    pub(crate) fn take(&self) -> Option<FollowerMessage> {
+    /// Takes the next message for the leader.
+    pub fn take(&self) -> Option<FollowerMessage> {
         self.session.out.take()
     }
 
-    /// What has come.
-    pub(crate) fn receive(&self, message: LeaderMessage) {
+    /// Delivers a leader's message to the follower.
+    pub fn receive(&self, message: LeaderMessage) {
         let (leader, out) = (self.session.link.leader, &self.session.out);
         self.fetchers.receive(leader, out, message);
     }
 
-    /// Whether it should go on: somebody follows that leader, and both sides are who they were.
-    pub(crate) fn is_wanted(&self) -> bool {
+    /// Returns whether to keep the stream open: a partition still follows that leader, and neither
+    /// broker has registered again.
+    pub fn is_wanted(&self) -> bool {
         let link = &self.session.link;
         link.wanted.load(Ordering::SeqCst) > 0
             && self.fetchers.target(link.leader).as_ref() == Some(&self.target)

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use futures::{StreamExt as _, stream::FuturesUnordered};
+use futures::{StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
@@ -17,7 +17,18 @@ use crate::{
     outbox::REQUEST_TIMEOUT_MS,
 };
 
+type PendingCommand = BoxFuture<'static, Result<(u64, Outcome), ControllerError>>;
+pub(super) type Transport = Box<dyn Fn(Command, Instant) -> PendingCommand + Send + Sync>;
+
 impl Link {
+    /// Routes [`Link::execute`] through `transport`. The simulator calls this instead of `start`.
+    pub fn set_transport(
+        &self,
+        transport: impl Fn(Command, Instant) -> PendingCommand + Send + Sync + 'static,
+    ) {
+        self.inner.transport.get_or_init(|| Box::new(transport));
+    }
+
     /// Spawns the thread that talks to the controllers until `shutdown`. Call it at most once.
     ///
     /// # Errors
@@ -54,6 +65,9 @@ impl Link {
         command: Command,
         deadline: Instant,
     ) -> Result<(u64, Outcome), ControllerError> {
+        if let Some(transport) = self.inner.transport.get() {
+            return transport(command, deadline).await;
+        }
         let inner = self.inner.clone();
         self.spawn(async move { inner.controllers.execute(command, deadline).await })
             .await
@@ -63,14 +77,13 @@ impl Link {
     /// Concurrent callers share one [`Command::Barrier`].
     ///
     /// # Errors
-    /// The barrier was not committed, or did not reach the image, before the deadline.
+    /// This caller's barrier was not committed before the deadline. Waiting for another caller's
+    /// barrier or for the image is unbounded, so wrap the call in a timeout.
     pub async fn barrier(&self, deadline: Instant) -> Result<(), ControllerError> {
         let commit = async { Ok(self.execute(Command::Barrier, deadline).await?.0) };
-        let index = self.inner.barriers.index(deadline, commit).await?;
-        let reached = self
-            .metadata()
-            .image_until(|image| image.index >= index, deadline);
-        reached.await.then_some(()).ok_or(ControllerError::TimedOut)
+        let index = self.inner.barriers.index(commit).await?;
+        self.metadata().until(|image| image.index >= index).await;
+        Ok(())
     }
 
     /// Returns the state of the controller quorum, as reported by its leader.

@@ -339,7 +339,7 @@ impl World {
         if asked == 0 {
             return;
         }
-        let known = !broker.disk_state().offline_directories.is_empty();
+        let known = broker.handle().log_dir_info().failed;
         let before = match at.asked_when_failed {
             None if self.params.groups.is_none() => 0,
             None if known => *at.asked_when_failed.insert(asked),

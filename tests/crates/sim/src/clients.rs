@@ -9,18 +9,17 @@ mod readers;
 
 use std::collections::BTreeMap;
 
-use ottla_broker::{
-    FetchError, ProduceError, Produced,
-    driven::{PendingConfirmation, PendingDeletion, PendingProduce},
-};
+use futures::{FutureExt as _, future::BoxFuture};
+
+use ottla_broker::{DeleteRecordsError, FetchError, ProduceError, Produced};
 use ottla_invariants::{BatchFacts, Promises};
 use ottla_metadata::Image;
-use ottla_types::PartitionId;
+use ottla_types::{Offset, PartitionId};
 
 use crate::{
     event::Event,
     net::Place,
-    params::{MS, Micros},
+    params::{Micros, SECOND},
     world::World,
 };
 
@@ -30,24 +29,25 @@ use producer_ids::ProducerIds;
 pub(crate) use producers::Producer;
 pub(crate) use readers::Reader;
 
+/// Broker-side timeout of produce and DeleteRecords requests.
+const BROKER_TIMEOUT: Micros = 30 * SECOND;
+
 /// A client request that a broker has not responded to yet.
 pub(crate) enum PendingRequest {
     Produce {
         client: usize,
         token: u64,
-        pending: PendingProduce,
+        pending: BoxFuture<'static, Vec<Result<Produced, ProduceError>>>,
     },
     End {
         id: PartitionId,
         told: Option<Asked>,
-        end: i64,
         before: i64,
-        asked: Micros,
-        pending: PendingConfirmation,
+        pending: BoxFuture<'static, Option<Offset>>,
     },
     Delete {
         id: PartitionId,
-        pending: PendingDeletion,
+        pending: BoxFuture<'static, Result<Offset, DeleteRecordsError>>,
     },
 }
 
@@ -178,7 +178,7 @@ impl World {
         let Some(broker) = &self.nodes[node].broker else {
             return;
         };
-        let image = broker.image();
+        let image = broker.handle().image();
         let Some((leader, epoch)) = leader_in(&image, id) else {
             return;
         };
@@ -195,75 +195,52 @@ impl World {
 
     /// Delivers the responses that a node's broker has completed.
     pub(crate) fn collect_answers(&mut self, node: usize) {
-        let requests = std::mem::take(&mut self.nodes[node].requests);
-        for request in requests {
-            if let Some(request) = self.collect(node, request) {
-                self.nodes[node].requests.push(request);
-            }
-        }
+        let mut requests = std::mem::take(&mut self.nodes[node].requests);
+        requests.retain_mut(|request| self.poll_request(node, request).is_none());
+        self.nodes[node].requests = requests;
     }
 
-    fn collect(&mut self, node: usize, request: PendingRequest) -> Option<PendingRequest> {
+    /// Delivers the response to a client request, or returns `None` while it is pending.
+    fn poll_request(&mut self, node: usize, request: &mut PendingRequest) -> Option<()> {
         match request {
             PendingRequest::Produce {
                 client,
                 token,
                 pending,
             } => {
-                let Some(mut results) = pending.take() else {
-                    return Some(PendingRequest::Produce {
-                        client,
-                        token,
-                        pending,
-                    });
-                };
-                if let Some(result) = results.pop() {
-                    let message = ClientMessage::Produced {
+                for result in pending.now_or_never()? {
+                    self.send_client(ClientMessage::Produced {
                         node,
-                        client,
-                        token,
+                        client: *client,
+                        token: *token,
                         result,
-                    };
-                    self.send_client(message);
+                    });
                 }
-                None
             }
             PendingRequest::End {
                 id,
                 told,
-                end,
                 before,
-                asked,
-                mut pending,
-            } => match pending.take() {
-                None if self.now < asked + 5_000 * MS => Some(PendingRequest::End {
-                    id,
-                    told,
-                    end,
-                    before,
-                    asked,
-                    pending,
-                }),
-                Some(Some(true)) => {
+                pending,
+            } => {
+                if let Some(end) = pending.now_or_never()?.map(Offset::get) {
                     let mut found = Vec::new();
                     self.trace
                         .reach("a latest offset was confirmed and returned");
-                    self.clients.journal.end_told(self.now, told, id, end);
-                    let promises = &mut self.clients.promises;
-                    promises.end_told(id, end, before, &mut found);
+                    self.clients
+                        .journal
+                        .end_told(self.now, told.take(), *id, end);
+                    self.clients
+                        .promises
+                        .end_told(*id, end, *before, &mut found);
                     self.found(found);
-                    None
                 }
-                _ => None,
-            },
-            PendingRequest::Delete { id, mut pending } => match pending.take() {
-                None => Some(PendingRequest::Delete { id, pending }),
-                Some(answer) => {
-                    self.deletion_answered(id, answer);
-                    None
-                }
-            },
+            }
+            PendingRequest::Delete { id, pending } => {
+                self.deletion_answered(*id, pending.now_or_never()?)
+            }
         }
+        Some(())
     }
 
     pub(crate) fn send_client(&mut self, message: ClientMessage) {

@@ -142,7 +142,7 @@ impl World {
             return false;
         };
         compaction.has_swapped = false;
-        let metrics = broker.metrics();
+        let metrics = broker.handle().metrics();
         let (passes, refills) = (metrics.cleaner_passes.get(), metrics.cleaner_refills.get());
         let before = compaction
             .counted

@@ -9,6 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use ottla_link::SessionState;
 use ottla_metadata::{
     ClusterState, Command, Image, Outcome, Record,
     sessions::{Action, Beat, Dial, Gone, Limits, Probe, Sessions},
@@ -159,7 +160,7 @@ impl World {
         let Some(broker) = &self.nodes[node].broker else {
             return;
         };
-        let known = broker.image().index;
+        let known = broker.handle().image().index;
         let mut same = true;
         if passes {
             if known == 0 || purged || known + 100 < index {
@@ -177,11 +178,11 @@ impl World {
                     }
                 }
             }
-            let image = broker.image();
+            let image = broker.handle().image();
             self.trace.mix(&[2, node as u64, image.index]);
             same = image.index != index || *image == *self.controllers.image();
         }
-        let behind = broker.image().index < index;
+        let behind = broker.handle().image().index < index;
         if !same {
             let what = format!("broker {node} has a diverged image at index {index}");
             self.violated("C-2", what);
@@ -299,10 +300,12 @@ impl World {
         }
         sessions.beat(id, epoch, beat, now);
         let may_shut_down = sessions.may_shut_down(id, epoch, leads, index);
-        let standing = Answer::Standing {
-            term,
+        let standing = Answer::Standing(SessionState {
+            connected: true,
+            unfenced: image.broker(id).is_some_and(|broker| !broker.fenced),
             may_shut_down,
-        };
+            term,
+        });
         self.answer(from, life, standing);
         self.look_at_sessions();
     }

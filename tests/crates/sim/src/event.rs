@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ottla_link::SessionState;
 use ottla_metadata::{Command, Outcome, sessions::Beat};
 use ottla_types::BrokerEpoch;
 
@@ -16,8 +17,6 @@ pub(crate) enum NodeEvent {
     Pump,
     /// A disk job completes.
     Disk { job: u64 },
-    /// The broker runs periodic maintenance.
-    Regular,
     /// The broker polls its replica streams and controller link.
     Tend,
     /// The broker recovers its logs.
@@ -26,8 +25,6 @@ pub(crate) enum NodeEvent {
     Metadata,
     /// The group coordinator runs one step.
     Groups,
-    /// The broker starts a scrub, which verifies the checksums of all its logs.
-    Scrub,
 }
 
 /// A simulation event.
@@ -100,7 +97,7 @@ pub(crate) enum Answer {
         decided: Option<(u64, Outcome)>,
     },
     /// The heartbeat was accepted.
-    Standing { term: u64, may_shut_down: bool },
+    Standing(SessionState),
     /// The heartbeat's broker epoch is stale.
     Stale { epoch: BrokerEpoch },
     /// The heartbeat reached a controller that is not active.

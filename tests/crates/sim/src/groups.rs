@@ -1,7 +1,7 @@
-//! Consumer groups in the world: an offsets topic, members as clients, and what is checked of them.
+//! Simulated consumer groups: the offsets topic, the members and the group invariants.
 //!
-//! Only some seeds have them. The coordinators are the brokers' own ([`ottla_coordinator_runtime::groups`]);
-//! members behave as Kafka's classic consumers do, and crash, fall silent and leave now and then.
+//! Only some seeds use groups. The coordinators are production code. Members follow Kafka's classic
+//! group protocol, and occasionally crash, pause or leave.
 
 mod answers;
 mod internal_topic;
@@ -107,8 +107,6 @@ pub(crate) struct Groups {
     pending: Vec<requests::Asked>,
     /// Time of the group coordinator's next step, by node and incarnation.
     turn_at: BTreeMap<(usize, u32), Micros>,
-    /// Token and send time of each node's in-flight leadership check with the controller.
-    questions: BTreeMap<usize, (u64, Micros)>,
     /// The offset up to which the checker has read each partition of the offsets topic.
     folded: BTreeMap<PartitionId, i64>,
     /// Coordinator activations observed so far: node, incarnation, partition and leader epoch.
@@ -148,7 +146,6 @@ impl World {
             return;
         }
         self.collect_group_answers(node);
-        self.ask_who_leads(node);
         let at = &mut self.nodes[node];
         let Some(groups) = &mut at.groups else { return };
         let next = groups.next_turn();

@@ -54,7 +54,7 @@ const WANTED: [&str; 50] = [
     "a coordinator began to serve",
     "a member contacted the wrong coordinator",
     "a coordinator was loading",
-    "a coordinator asked the controllers whether it leads",
+    "a leader checked its leadership with the controller",
     "a heartbeat reached a loading coordinator",
     "a group request timed out",
     "a member had expired",

@@ -10,6 +10,7 @@
 mod admins;
 mod check;
 mod clients;
+mod commands;
 mod compaction;
 mod controller;
 mod coordinator;

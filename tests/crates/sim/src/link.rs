@@ -2,7 +2,7 @@
 //! and reports.
 
 use ottla_link::Subject;
-use ottla_metadata::{Command, CommandError, Outcome, sessions::Beat};
+use ottla_metadata::{Command, CommandError, Outcome};
 use ottla_types::MonotonicMs;
 use uuid::Uuid;
 
@@ -38,7 +38,7 @@ impl World {
         let Some(broker) = &self.nodes[node].broker else {
             return;
         };
-        if let Some(registration) = broker.unregistered() {
+        if let Some(registration) = broker.link().pending_registration() {
             let link = &self.nodes[node].link;
             let waits = link.registering.is_some_and(|(_, incarnation, sent)| {
                 incarnation == registration.incarnation && now < sent + REGISTER_AGAIN
@@ -52,10 +52,6 @@ impl World {
             self.ask(node, Request::Execute { token, command });
             return;
         }
-        if self.nodes[node].recovered && broker.link().is_fed() && !self.nodes[node].link.ready {
-            broker.keep_cluster_id();
-            self.nodes[node].link.ready = true;
-        }
         self.heartbeat(node);
     }
 
@@ -65,27 +61,18 @@ impl World {
         let Some(epoch) = broker.link().broker_epoch() else {
             return;
         };
-        let disk = broker.disk_state();
-        let ready = at.link.ready && disk.offline_directories.is_empty();
-        let says = (broker.image().index, ready, disk.clone());
+        let beat = broker.link().heartbeat();
         let due = self.now >= at.link.last_beat + HEARTBEAT;
-        let news = at.link.said.as_ref() != Some(&says);
+        let news = at.link.said.as_ref() != Some(&beat);
         let elsewhere = at.link.term != self.controllers.term
             && self.now >= at.link.last_beat + 20 * MS
             && self.net.joins(Place::Broker(node), Place::Controllers);
         if !(due || news || elsewhere) {
             return;
         }
-        let beat = Beat {
-            metadata_index: says.0,
-            ready,
-            want_shutdown: at.link.want_shutdown,
-            offline_directories: disk.offline_directories,
-            no_space: disk.no_space,
-        };
         let link = &mut self.nodes[node].link;
         link.last_beat = self.now;
-        link.said = Some(says);
+        link.said = Some(beat.clone());
         self.ask(node, Request::Beat { epoch, beat });
     }
 
@@ -110,33 +97,28 @@ impl World {
         if !self.net.passes(Place::Controllers, Place::Broker(node)) {
             return;
         }
-        let now = self.now;
+        let Some(link) = self.nodes[node]
+            .broker
+            .as_ref()
+            .map(|broker| broker.link().clone())
+        else {
+            return;
+        };
         match answer {
             Answer::Executed { token, decided } => self.executed(node, token, decided),
-            Answer::Standing {
-                term,
-                may_shut_down,
-            } => {
-                let link = &mut self.nodes[node].link;
-                link.term = term;
-                if link.want_shutdown && may_shut_down {
-                    self.stop_now(node);
-                }
+            Answer::Standing(state) => {
+                self.nodes[node].link.term = state.term;
+                link.on_heartbeat_accepted(state);
             }
             Answer::Stale { epoch } => {
-                if let Some(broker) = &self.nodes[node].broker {
-                    broker.link().on_registration_stale(epoch);
-                    self.trace.reach("a registration was stale");
-                }
+                link.on_registration_stale(epoch);
+                self.trace.reach("a registration was stale");
             }
             Answer::NotActive => {
-                let link = &mut self.nodes[node].link;
-                link.last_beat = now.saturating_sub(HEARTBEAT - 30 * MS);
+                self.nodes[node].link.last_beat = self.now.saturating_sub(HEARTBEAT - 30 * MS);
             }
         }
-        if self.nodes[node].broker.is_some() {
-            self.pump_soon(node);
-        }
+        self.pump_soon(node);
     }
 
     fn executed(&mut self, node: usize, token: u64, decided: Option<(u64, Outcome)>) {
@@ -161,7 +143,7 @@ impl World {
                 .on_outbox_response(MonotonicMs(self.now / MS), id, decided);
             return;
         }
-        self.who_leads(node, token, decided);
+        at.link.commands.on_response(self.now, token, decided);
     }
 
     fn registered(&mut self, node: usize, incarnation: Uuid, decided: Option<(u64, Outcome)>) {
@@ -170,7 +152,7 @@ impl World {
         };
         match decided {
             Some((_, Outcome::Registered { broker_epoch })) => {
-                broker.registered(incarnation, broker_epoch);
+                broker.on_registered(incarnation, broker_epoch);
                 let id = self.nodes[node].id;
                 self.trace.line(self.now, || {
                     format!("broker {id} registered as {broker_epoch}")

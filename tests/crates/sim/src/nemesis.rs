@@ -68,7 +68,13 @@ impl World {
                 let calls_left = Some(rng.between(1, 40));
                 self.with_faults(node, |faults| faults.calls_left = calls_left);
             }
-            FaultKind::Stop => self.nodes[node].link.want_shutdown = true,
+            FaultKind::Stop => {
+                let at = &mut self.nodes[node];
+                if let Some(broker) = &at.broker {
+                    at.hand_over
+                        .get_or_insert_with(|| broker.controlled_shutdown());
+                }
+            }
             FaultKind::Pause => {
                 if self.nodes[node].broker.is_some() && self.nodes[node].paused.is_none() {
                     self.nodes[node].paused = Some(Vec::new());
@@ -390,6 +396,7 @@ impl World {
         at.dark = !tells;
         at.jobs.clear();
         at.requests.clear();
+        at.hand_over = None;
         at.groups = None;
         at.broker = None;
         // If this incarnation had not recovered its logs yet, the previous crash still determines
@@ -408,7 +415,7 @@ impl World {
     fn see_what_arrived(&mut self, node: usize) {
         if let Some(broker) = &mut self.nodes[node].broker {
             for shard in 0..broker.shard_count() {
-                broker.turn(shard);
+                broker.step(shard);
             }
         }
         self.as_written(node, |world| world.check_node(node));
@@ -424,6 +431,7 @@ impl World {
         let at = &mut self.nodes[node];
         at.jobs.clear();
         at.requests.clear();
+        at.hand_over = None;
         if let Some(groups) = at.groups.take() {
             groups.stop();
         }

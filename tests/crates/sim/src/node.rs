@@ -6,21 +6,26 @@ use std::{
     sync::Arc,
 };
 
+use futures::future::BoxFuture;
+use tokio::time::Instant;
+
 use ottla_broker::{
     BrokerConfig, LogConfig, TopicSettings,
-    driven::{DiskJob, DrivenBroker, DrivenClock},
+    driven::{DrivenBroker, DrivenClock, Job},
 };
 use ottla_coordinator::Coordinator;
 use ottla_coordinator_runtime::groups::OFFSETS_TOPIC;
 use ottla_link::{RequestId, Subject};
+use ottla_metadata::sessions::Beat;
 use ottla_storage::testing::{Faults, MemFiles};
 use ottla_types::{BrokerId, FlushMode, MonotonicMs, PartitionId, WallClockMs};
 
 use crate::{
     clients::PendingRequest,
+    commands::Commands,
     coordinator::DrivenCoordinator,
     event::Event,
-    params::{Micros, Params},
+    params::{MS, Micros, Params},
     rot::Rotten,
 };
 
@@ -34,9 +39,8 @@ pub(crate) struct Link {
     pub(crate) term: u64,
     pub(crate) last_beat: Micros,
     /// Contents of the last heartbeat sent.
-    pub(crate) said: Option<(u64, bool, ottla_broker::driven::DiskState)>,
-    pub(crate) ready: bool,
-    pub(crate) want_shutdown: bool,
+    pub(crate) said: Option<Beat>,
+    pub(crate) commands: Commands,
     /// The outbox requests that await a response, with their tokens.
     pub(crate) outbox: BTreeMap<Subject, (u64, RequestId)>,
     pub(crate) metadata_scheduled: bool,
@@ -61,7 +65,7 @@ pub(crate) struct Node {
     /// Scheduled steps of each shard: one for its timers, one for new input.
     pub(crate) turn_at: Vec<[Option<Micros>; 2]>,
     pub(crate) pump_at: Option<Micros>,
-    pub(crate) jobs: BTreeMap<u64, (DiskJob, Micros, bool)>,
+    pub(crate) jobs: BTreeMap<u64, Job>,
     pub(crate) stalled_until: Micros,
     pub(crate) link: Link,
     /// Connection ids of this node's streams to leaders, by leader and lane.
@@ -72,6 +76,8 @@ pub(crate) struct Node {
     pub(crate) requests: Vec<PendingRequest>,
     /// Whether a restart is scheduled.
     pub(crate) starting: bool,
+    /// The controlled shutdown in progress, after which the broker stops.
+    pub(crate) hand_over: Option<BoxFuture<'static, ()>>,
     /// Whether the machine is powered off, so connections time out instead of being refused.
     pub(crate) dark: bool,
     /// Whether the node lost data to a disk fault and has not fully caught up since.
@@ -115,6 +121,7 @@ impl Node {
             call_not_before: BTreeMap::new(),
             requests: Vec::new(),
             starting: false,
+            hand_over: None,
             dark: false,
             spoiled: false,
             asked_when_failed: None,
@@ -174,27 +181,28 @@ impl Node {
         self.pump_at = None;
         let config = config(self.id, &self.files, params);
         self.turn_at = vec![[None; 2]; config.shard_count()];
-        let first_subscription = u64::from(self.life) << 32;
-        let opened = DrivenBroker::open(config, Arc::clone(&self.clock), first_subscription);
-        self.broker = opened.ok();
-        let hosted = self.broker.as_ref().zip(params.groups.as_ref());
-        self.groups =
-            hosted.map(|(broker, groups)| DrivenCoordinator::new(broker.handle(), groups.config()));
-        if let Some(broker) = &self.broker {
-            let (id, life) = (
-                u64::try_from(self.id.get()).unwrap_or(0),
-                u64::from(self.life),
-            );
-            broker.want_registration(uuid::Uuid::from_u64_pair(id, life));
-        }
-        self.broker.is_some()
+        let Ok(broker) = DrivenBroker::open(config, Arc::clone(&self.clock), self.life) else {
+            return false;
+        };
+        self.link.commands = Commands::attach(broker.link());
+        self.groups = params.groups.as_ref().map(|groups| {
+            let (clock, files) = (Arc::clone(&self.clock), self.files.clone());
+            DrivenCoordinator::new(Arc::new(broker.handle()), clock, files, groups.config())
+        });
+        self.broker = Some(broker);
+        true
     }
 
-    /// Returns the age of the oldest running flush in milliseconds.
-    pub(crate) fn longest_flush_ms(&self, now: Micros) -> u64 {
-        let flushes = self.jobs.values().filter(|(_, _, flush)| *flush);
-        let oldest = flushes.map(|(_, began, _)| *began).min();
-        oldest.map_or(0, |began| (now - began) / 1_000)
+    /// Returns the request deadline that is `timeout` from now on the node's clock.
+    pub(crate) fn deadline(&self, timeout: Micros) -> Instant {
+        self.clock
+            .instant_at(self.clock.now().plus_ms(timeout / MS))
+    }
+
+    /// Takes the next disk job that the broker or its group coordinator has queued.
+    pub(crate) fn take_job(&mut self) -> Option<Job> {
+        let job = self.broker.as_ref()?.take_job();
+        job.or_else(|| self.groups.as_mut()?.jobs.pop_front())
     }
 }
 
@@ -211,6 +219,9 @@ fn config(id: BrokerId, files: &MemFiles, params: &Params) -> BrokerConfig {
     config.catch_up_window_bytes = params.window_bytes;
     config.produce_free_bytes_min = 40_000;
     config.replication_free_bytes_min = 20_000;
+    config.scrub_period_ms = params.scrub_every / MS;
+    // A small buffer makes batches span several scrub reads.
+    config.scrub_buffer_bytes = 3_000;
 
     let settings = TopicSettings {
         log: LogConfig {

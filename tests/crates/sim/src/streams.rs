@@ -5,7 +5,7 @@
 
 use std::{collections::VecDeque, time::Duration};
 
-use ottla_broker::driven::{DrivenCall, DrivenLane, DrivenUplink, ToSend};
+use ottla_broker::driven::{Call, Downlink, ToSend, Uplink};
 use ottla_rpc::replication::{FollowerMessage, LeaderMessage};
 
 use crate::{
@@ -41,9 +41,9 @@ pub(crate) struct Conn {
     pub(crate) leader: usize,
     lane: u32,
     began: Micros,
-    call: Option<DrivenCall>,
-    uplink: Option<DrivenUplink>,
-    downlink: Option<DrivenLane>,
+    call: Option<Call>,
+    uplink: Option<Uplink>,
+    downlink: Option<Downlink>,
     follower_gone: bool,
     leader_gone: bool,
     to_leader: VecDeque<ToLeader>,
@@ -99,7 +99,7 @@ impl World {
         let Some(broker) = &self.nodes[node].broker else {
             return;
         };
-        let Some(call) = broker.call(self.nodes[leader].id, lane) else {
+        let Some(call) = broker.connect(self.nodes[leader].id, lane) else {
             return;
         };
         let pause = self.rng.between(20, 100) * MS;
@@ -258,15 +258,15 @@ impl World {
             return;
         };
         let answer = match (&self.nodes[leader].broker, &stream.call) {
-            (Some(broker), Some(call)) => broker.accept(call.hello()),
-            _ => Err("connection refused".to_owned()),
+            (Some(broker), Some(call)) => broker.accept(call),
+            _ => None,
         };
         match answer {
-            Ok(lane) => {
+            Some(lane) => {
                 stream.downlink = Some(lane);
                 self.send_to_follower(conn, ToFollower::Accepted);
             }
-            Err(_) => {
+            None => {
                 stream.leader_gone = true;
                 self.send_to_follower(conn, ToFollower::Refused);
             }
@@ -303,7 +303,7 @@ impl World {
             ToFollower::Accepted => {
                 let call = stream.call.take();
                 if let (Some(call), Some(broker)) = (call, &self.nodes[follower].broker) {
-                    stream.uplink = Some(broker.up(call));
+                    stream.uplink = Some(broker.on_connected(call));
                 }
             }
             ToFollower::Refused | ToFollower::Closed => self.follower_leaves(conn, false),
@@ -437,7 +437,7 @@ impl World {
                 continue;
             };
             if stream.follower == node {
-                let message = stream.uplink.as_ref().and_then(DrivenUplink::take);
+                let message = stream.uplink.as_ref().and_then(Uplink::take);
                 if let Some(message) = message {
                     self.send_to_leader(conn, ToLeader::Data(message));
                 }

@@ -2,6 +2,8 @@
 
 use std::{collections::BTreeMap, time::Instant};
 
+use futures::FutureExt as _;
+
 use ottla_invariants::{Committed, Violation, Watch};
 use ottla_metadata::Command;
 use ottla_types::PartitionId;
@@ -28,6 +30,7 @@ use crate::{
 
 /// Event limit per run. Exceeding it indicates a livelock.
 const STEPS_MAX: u64 = 2_000_000;
+/// Interval at which an idle broker is polled, which bounds how late its task timers fire.
 const TEND_EVERY: Micros = 25 * MS;
 /// Maximum delay before a shard processes new input.
 const TURN_WITHIN: Micros = 60;
@@ -243,7 +246,7 @@ impl World {
                 };
                 *planned = None;
                 if let Some(broker) = &mut self.nodes[node].broker {
-                    broker.turn(shard);
+                    broker.step(shard);
                 }
                 self.pump(node);
             }
@@ -254,15 +257,11 @@ impl World {
                 }
             }
             NodeEvent::Disk { job } => self.disk_done(node, job),
-            NodeEvent::Regular => {
-                let longest = self.nodes[node].longest_flush_ms(self.now);
-                if let Some(broker) = &mut self.nodes[node].broker {
-                    broker.do_regular_work(longest);
-                }
-                self.node_later(node, 500 * MS, NodeEvent::Regular);
-                self.pump(node);
-            }
             NodeEvent::Tend => {
+                let hand_over = self.nodes[node].hand_over.as_mut();
+                if hand_over.is_some_and(|future| future.now_or_never().is_some()) {
+                    return self.stop_now(node);
+                }
                 self.tend_link(node);
                 self.tend_streams(node);
                 self.node_later(node, TEND_EVERY, NodeEvent::Tend);
@@ -271,13 +270,6 @@ impl World {
             NodeEvent::Recover => self.recover(node),
             NodeEvent::Metadata => self.metadata_arrives(node),
             NodeEvent::Groups => self.groups_turn(node),
-            NodeEvent::Scrub => {
-                if let Some(broker) = &self.nodes[node].broker {
-                    broker.scrub();
-                }
-                self.node_later(node, self.params.scrub_every, NodeEvent::Scrub);
-                self.pump(node);
-            }
         }
     }
 
@@ -293,8 +285,8 @@ impl World {
             self.node_later(node, until - self.now, NodeEvent::Disk { job });
             return;
         }
-        if let Some((job, _, _)) = self.nodes[node].jobs.remove(&job) {
-            job.run();
+        if let Some(job) = self.nodes[node].jobs.remove(&job) {
+            job();
         }
         self.pump(node);
     }
@@ -302,18 +294,23 @@ impl World {
     /// Collects a broker's outgoing messages, responses and disk jobs, and schedules its next shard
     /// steps.
     pub(crate) fn pump(&mut self, node: usize) {
-        self.poll_outbox(node);
-        self.take_jobs(node);
-        self.send_streams(node);
+        // Poll all futures first, because they may queue messages and disk jobs.
+        if let Some(broker) = &mut self.nodes[node].broker {
+            broker.poll_tasks();
+        }
         self.collect_answers(node);
         self.pump_groups(node);
+        self.poll_outbox(node);
+        self.send_commands(node);
+        self.take_jobs(node);
+        self.send_streams(node);
         let Some(broker) = &self.nodes[node].broker else {
             return;
         };
         for shard in 0..broker.shard_count() {
             let at = &self.nodes[node];
             let Some(broker) = &at.broker else { return };
-            let next = broker.next_turn(shard);
+            let next = broker.next_step(shard);
             // Each shard has one step scheduled for new input and one for its next timer.
             let arrived = next <= at.clock.now();
             let (when, late) = if arrived {
@@ -333,24 +330,13 @@ impl World {
     }
 
     fn take_jobs(&mut self, node: usize) {
-        loop {
-            let Some(broker) = &self.nodes[node].broker else {
-                return;
-            };
-            let (job, flush) = match broker.take_flush() {
-                Some(job) => (job, true),
-                None => match broker.take_io() {
-                    Some(job) => (job, false),
-                    None => return,
-                },
-            };
+        while let Some(job) = self.nodes[node].take_job() {
             let number = self.new_id();
             let took = match self.rng.below(100) {
                 0 => self.rng.between(10, 80) * MS,
                 _ => self.rng.between(60, 3_000),
             };
-            let began = self.now;
-            self.nodes[node].jobs.insert(number, (job, began, flush));
+            self.nodes[node].jobs.insert(number, job);
             self.node_later(node, took, NodeEvent::Disk { job: number });
         }
     }
@@ -373,9 +359,6 @@ impl World {
         let takes = self.rng.between(1, 300) * MS;
         self.node_later(node, takes, NodeEvent::Recover);
         self.node_later(node, MS, NodeEvent::Tend);
-        self.node_later(node, 500 * MS, NodeEvent::Regular);
-        let first_scrub = self.rng.between(1, self.params.scrub_every);
-        self.node_later(node, first_scrub, NodeEvent::Scrub);
         self.nodes[node].link.metadata_scheduled = true;
         self.node_later(node, 2 * MS, NodeEvent::Metadata);
     }
@@ -388,7 +371,7 @@ impl World {
             Ok(damaged) => {
                 // Let the shards take ownership of the recovered logs before any metadata arrives.
                 for shard in 0..broker.shard_count() {
-                    broker.turn(shard);
+                    broker.step(shard);
                 }
                 if damaged > 0 {
                     self.trace.reach("recovery found damage");

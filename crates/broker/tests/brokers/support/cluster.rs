@@ -8,7 +8,6 @@ use std::{
 };
 
 use tokio::{net::TcpListener, time::Instant};
-use tokio_util::sync::CancellationToken;
 
 use ottla_broker::{
     Acks, Broker, BrokerConfig, BrokerHandle, BrokerState, FetchPartition, FetchRequest,
@@ -133,9 +132,7 @@ impl Cluster {
             stream.set_nodelay(true).unwrap();
             Some((stream, listener))
         });
-        let broker = Broker::start(config, followers, CancellationToken::new())
-            .await
-            .unwrap();
+        let broker = Broker::start(config, followers).await.unwrap();
         self.brokers.insert(id, broker);
     }
 

@@ -3,7 +3,10 @@
 use ottla_broker::DeleteRecordsError;
 use ottla_types::{Offset, PartitionId};
 
-use crate::{clients::PendingRequest, world::World};
+use crate::{
+    clients::{BROKER_TIMEOUT, PendingRequest},
+    world::World,
+};
 
 impl World {
     /// Sends the leader a DeleteRecords request for a random prefix of the committed records.
@@ -23,7 +26,9 @@ impl World {
         let Some(broker) = &self.nodes[node].broker else {
             return;
         };
-        let pending = broker.delete_records(id, Some(Offset::saturating(before)));
+        let (broker, deadline) = (broker.handle(), self.nodes[node].deadline(BROKER_TIMEOUT));
+        let offset = Some(Offset::saturating(before));
+        let pending = Box::pin(async move { broker.delete_records(id, offset, deadline).await });
         self.clients.promises.deleting(id, before);
         self.trace.line(self.now, || {
             format!("delete records of {id} before {before}")

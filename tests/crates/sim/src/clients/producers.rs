@@ -8,7 +8,7 @@ use ottla_records::{BatchBuilder, BatchHeader};
 use ottla_types::{PartitionId, ProducerEpoch, ProducerId};
 
 use crate::{
-    clients::{ClientMessage, PendingRequest, journal::Asked},
+    clients::{BROKER_TIMEOUT, ClientMessage, PendingRequest, journal::Asked},
     event::Event,
     params::{MS, Micros, SECOND},
     world::World,
@@ -252,7 +252,8 @@ impl World {
         let Some(broker) = &self.nodes[node].broker else {
             return;
         };
-        let pending = broker.produce(vec![entry], acks);
+        let deadline = self.nodes[node].deadline(BROKER_TIMEOUT);
+        let pending = Box::pin(broker.handle().produce(vec![entry], acks, deadline));
         self.nodes[node].requests.push(PendingRequest::Produce {
             client,
             token,

@@ -1,6 +1,6 @@
 //! Simulated consumers and ListOffsets requests, checked against what producers had acknowledged.
 
-use ottla_broker::{FetchError, FetchPartition, FetchedRecords};
+use ottla_broker::{FetchError, FetchPartition, FetchedRecords, Isolation, OffsetQuery};
 use ottla_invariants::Violation;
 use ottla_records::check_crc;
 use ottla_types::{LeaderEpoch, Offset, PartitionId};
@@ -249,18 +249,26 @@ impl World {
         let Some(broker) = &self.nodes[node].broker else {
             return;
         };
-        let (Some(end), Some(pending)) = (broker.latest_offset(id), broker.confirm(id)) else {
+        let (broker, deadline) = (broker.handle(), self.nodes[node].deadline(5_000 * MS));
+        if !broker.leads(id) {
             return;
-        };
+        }
+        let pending = Box::pin(async move {
+            let latest = broker.list_offset(
+                id,
+                None,
+                OffsetQuery::Latest,
+                Isolation::ReadUncommitted,
+                deadline,
+            );
+            Some(latest.await.ok()??.offset)
+        });
         let before = self.clients.promises.end(id);
-        let asked = self.now;
-        let told = self.clients.journal.asks_end(asked, id);
+        let told = self.clients.journal.asks_end(self.now, id);
         self.nodes[node].requests.push(PendingRequest::End {
             id,
             told,
-            end: end.get(),
             before,
-            asked,
             pending,
         });
         self.pump_soon(node);

@@ -6,12 +6,11 @@ use ottla_coordinator_runtime::groups::{
     CommitRequest, CommittedTopic, FetchOffsetsRequest, FetchedTopic, GroupError, HeartbeatRequest,
     JoinGroup, JoinRequest, Joined, LeaveRequest, SyncRequest, Synced,
 };
-use ottla_metadata::Outcome;
 use ottla_types::PartitionId;
 
 use crate::{
     coordinator::DrivenCoordinator,
-    event::{Event, Request},
+    event::Event,
     net::Place,
     params::{MS, Micros, SECOND},
     world::World,
@@ -20,7 +19,6 @@ use crate::{
 /// Maximum wait time counted between two polls of a node. A longer gap means that the node was
 /// paused.
 const LOOK: Micros = 300 * MS;
-const QUESTION_LIMIT: Micros = 2 * SECOND;
 
 /// A group member's request to its coordinator.
 pub(crate) enum Question {
@@ -246,7 +244,7 @@ impl World {
         let (Some((id, served)), Some(broker)) = (grant.served, &self.nodes[node].broker) else {
             return;
         };
-        let image = broker.image();
+        let image = broker.handle().image();
         let epoch = image.partition(id).map(|record| record.leader_epoch.get());
         if epoch.is_some_and(|epoch| epoch < served) {
             let (broker, group) = (self.nodes[node].id, &grant.group);
@@ -264,40 +262,5 @@ impl World {
         let params = self.params.groups.as_ref();
         let ms = params.map_or(0, |p| p.session_ms + p.rebalance_ms + p.commit_timeout_ms);
         ms * MS + 7 * SECOND
-    }
-
-    /// Sends a coordinator's pending leadership check to the controller.
-    pub(super) fn ask_who_leads(&mut self, node: usize) {
-        let Some(groups) = &mut self.nodes[node].groups else {
-            return;
-        };
-        if let Some((_, sent)) = self.groups.questions.get(&node) {
-            if self.now < sent + QUESTION_LIMIT {
-                return;
-            }
-            self.groups.questions.remove(&node);
-            groups.on_barrier(None);
-        }
-        let Some(command) = groups.take_barrier() else {
-            return;
-        };
-        let (token, command) = (self.new_id(), Box::new(command));
-        self.groups.questions.insert(node, (token, self.now));
-        self.trace
-            .reach("a coordinator asked the controllers whether it leads");
-        self.ask(node, Request::Execute { token, command });
-    }
-
-    /// Completes a coordinator's leadership check if the controller response has its token.
-    pub(crate) fn who_leads(&mut self, node: usize, token: u64, decided: Option<(u64, Outcome)>) {
-        let asked = self.groups.questions.get(&node);
-        if asked.is_none_or(|(known, _)| *known != token) {
-            return;
-        }
-        self.groups.questions.remove(&node);
-        if let Some(groups) = &mut self.nodes[node].groups {
-            let index = decided.map(|(index, _)| index);
-            groups.on_barrier(index);
-        }
     }
 }

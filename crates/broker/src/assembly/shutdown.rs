@@ -1,0 +1,91 @@
+//! The steps of a graceful shutdown (M-22): hand over leaderships while still serving, close the
+//! logs, stop the background work, and write the clean-shutdown marker.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use tokio::sync::oneshot;
+use tracing::{info, warn};
+
+use ottla_metadata::Image;
+use ottla_storage::{LogDirError, PartitionMarks};
+use ottla_types::BrokerId;
+
+use super::Parts;
+use crate::{api::BrokerState, mailbox::Input};
+
+const HAND_OVER_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// How long a controlled shutdown waits for an active controller, for example during a failover.
+const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a broker that has handed over everything waits for the others to get the new metadata.
+const PROPAGATION_TIMEOUT: Duration = Duration::from_millis(500);
+
+impl Parts {
+    /// Requests a controlled shutdown and waits until the controller has moved the leaderships.
+    pub(crate) async fn hand_over(&self) {
+        self.advance_state(BrokerState::PendingControlledShutdown);
+        let (config, clock, link) = (&self.shared.config, &self.shared.clock, &self.shared.link);
+        let (broker_id, mut session) = (config.broker_id, link.session());
+        if !session.borrow().unfenced || !can_hand_over(&link.metadata().load(), broker_id) {
+            info!("skipping controlled shutdown: no other broker can take over");
+            return;
+        }
+        link.want_shutdown();
+        let started = clock.instant();
+        let mut has_moved_all = false;
+        loop {
+            let wait = if has_moved_all {
+                PROPAGATION_TIMEOUT
+            } else {
+                HAND_OVER_POLL_INTERVAL
+            };
+            let approved = async { session.wait_for(|state| state.may_shut_down).await.is_ok() };
+            let _ = clock.timeout_at(clock.instant() + wait, approved).await;
+            let (state, elapsed) = (*session.borrow(), clock.instant() - started);
+            if state.may_shut_down || has_moved_all {
+                return info!(ms = elapsed.as_millis(), "handed over leaderships");
+            }
+            if !state.connected && elapsed > CONTROLLER_TIMEOUT {
+                return warn!("controlled shutdown failed: no active controller");
+            }
+            if elapsed >= Duration::from_millis(config.controlled_shutdown_ms_max) {
+                return warn!("controlled shutdown timed out");
+            }
+            let image = link.metadata().load_full();
+            has_moved_all = !can_hand_over(&image, broker_id)
+                && image.partitions_led_by(broker_id).next().is_none();
+        }
+    }
+
+    /// Makes every shard fail its pending requests, then flush and close its logs. The returned
+    /// future yields the final offsets of the logs that closed cleanly.
+    pub(crate) fn close_shards(&self) -> impl Future<Output = Vec<PartitionMarks>> + use<> {
+        self.advance_state(BrokerState::ShuttingDown);
+        let closed = join_all(self.shared.router.all().iter().map(|mailbox| {
+            let (done, closed) = oneshot::channel();
+            mailbox.post(Input::Close { done });
+            closed
+        }));
+        async { closed.await.into_iter().flatten().flatten().collect() }
+    }
+
+    /// Writes the final checkpoints and, if the broker is registered and its disk is healthy, the
+    /// clean-shutdown marker (S-5). All other disk work must have stopped.
+    pub(crate) fn close_log_dir(&self, marks: &[PartitionMarks]) -> Result<(), LogDirError> {
+        let log_dir = &self.disk.log_dir;
+        log_dir.write_checkpoints(marks)?;
+        match self.shared.link.broker_epoch() {
+            Some(epoch) if !log_dir.failed() => log_dir.mark_clean_shutdown(Some(epoch)),
+            Some(_) | None => Ok(()),
+        }
+    }
+}
+
+/// Returns whether the broker is in the ISR of a partition that has another electable live replica.
+fn can_hand_over(image: &Image, broker_id: BrokerId) -> bool {
+    let is_live_peer =
+        |id: &BrokerId| *id != broker_id && image.broker(*id).is_some_and(|broker| !broker.fenced);
+    image.partitions().any(|(_, record)| {
+        record.isr.contains(&broker_id) && record.isr.iter().chain(&record.elr).any(is_live_peer)
+    })
+}

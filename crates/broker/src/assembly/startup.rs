@@ -1,0 +1,119 @@
+//! Broker startup: register, recover the logs, catch up with metadata, and wait to be unfenced.
+
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, atomic::Ordering::SeqCst},
+};
+
+use tokio_util::sync::CancellationToken;
+use tracing::{error, info, warn};
+use uuid::Uuid;
+
+use ottla_metadata::{DirectoryEpoch, Image, Registration};
+use ottla_storage::LogDirError;
+
+use super::Parts;
+use crate::{
+    api::BrokerState,
+    recovery::{self, Recovered},
+};
+
+impl Parts {
+    /// Requests a registration that reports whether the previous shutdown may have lost data.
+    pub(crate) fn register(&self, incarnation: Uuid) {
+        let (config, opened) = (&self.shared.config, &self.opened);
+        let default_mode = (config.topic_settings)(&Image::default(), "").flush_mode;
+        let power_cut = !opened.clean_shutdown && opened.boot_id_changed && !opened.new_directory;
+        self.shared.link.register(Registration {
+            broker_id: config.broker_id,
+            cluster_id: config.cluster_id.clone(),
+            formation_id: opened.formation_id,
+            incarnation,
+            replaces: opened.previous_broker_epoch,
+            directory_ids: vec![opened.directory_id],
+            endpoints: config.endpoints.clone(),
+            replication_address: config.replication_address.clone(),
+            rack: config.rack.clone(),
+            unclean: opened.new_directory,
+            damaged: BTreeSet::new(),
+            power_cut: power_cut.then_some(default_mode),
+            default_flush_mode: default_mode,
+            directory_epoch: DirectoryEpoch {
+                recorded: opened.recorded_broker_epoch,
+                will_record: true,
+                stale: false,
+            },
+            // The controller link fills this in for each attempt.
+            offline_directories: Vec::new(),
+            live: BTreeSet::new(),
+        });
+    }
+
+    /// Recovers all logs and hands them to the shards. Blocks, and retries transient errors until
+    /// `stop` is cancelled.
+    pub(crate) fn recover(&self, stop: &CancellationToken) -> Result<Recovered, LogDirError> {
+        let (shared, log_dir) = (&self.shared, &self.disk.log_dir);
+        recovery::recover(&shared.config, log_dir, &shared.router, &shared.clock, stop)
+    }
+
+    /// Takes the broker from `Starting` to `Running`.
+    pub(super) async fn start_up(
+        self: Arc<Self>,
+        recovery: impl Future<Output = Option<Recovered>>,
+    ) {
+        let link = &self.shared.link;
+        self.advance_state(BrokerState::Recovering);
+        let Some(recovered) = recovery.await else {
+            return;
+        };
+        link.reregister_with_damage(&recovered.damaged);
+        link.open_feed();
+        link.fed().await;
+        self.report_stale_directory();
+        self.persist_cluster_id().await;
+        recovered.counters.report(&self.shared).await;
+        link.set_ready();
+        let unfenced = link
+            .session()
+            .wait_for(|state| state.unfenced)
+            .await
+            .is_ok();
+        if unfenced && self.advance_state(BrokerState::Running) {
+            info!("running");
+        }
+    }
+
+    /// Moves the broker to a later lifecycle state. Returns `false` if it had already reached it.
+    pub(crate) fn advance_state(&self, state: BrokerState) -> bool {
+        self.shared.state.fetch_max(state as u8, SeqCst) < state as u8
+    }
+
+    /// Alerts the operator if the controller found the log directory to be an older copy.
+    fn report_stale_directory(&self) {
+        let image = self.shared.link.metadata().load();
+        let broker = image.broker(self.shared.config.broker_id);
+        if broker.is_some_and(|broker| broker.directory_epoch.stale) {
+            self.shared.metrics.stale_directories.one();
+            error!(path = %self.disk.log_dir.path().display(),
+                "log directory is an older copy: its replicas cannot lead until they have caught up");
+        }
+    }
+
+    /// Persists the cluster id (S-10) and the machine's boot id in the log directory.
+    async fn persist_cluster_id(&self) {
+        let image = self.shared.link.metadata().load_full();
+        let Some(cluster_id) = image.cluster_id.clone() else {
+            return;
+        };
+        let log_dir = Arc::clone(&self.disk.log_dir);
+        let write = self.disk.io_pool.run(move || {
+            log_dir.set_cluster(&cluster_id, image.formation_id)?;
+            // The old boot id is the evidence of a power failure. Replace it only now that the
+            // controller has accepted the registration.
+            log_dir.confirm_boot()
+        });
+        if let Some(Err(error)) = write.await {
+            warn!(%error, "persist cluster id and boot id");
+        }
+    }
+}
