@@ -3,6 +3,8 @@
 use hdrhistogram::Histogram;
 
 const DIGITS: u8 = 3;
+/// Points of the percentile curve per additional nine, such as from 99 % to 99.9 %.
+pub(crate) const POINTS_PER_NINE: u8 = 10;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Latencies {
@@ -39,8 +41,7 @@ impl Latencies {
 
     /// Percentiles with latencies: ten for each further nine, as far as there are records.
     pub(crate) fn curve(&self) -> Vec<(f64, f64)> {
-        const POINTS_A_NINE: f64 = 10.0;
-        let beyond = (0..).map(|point| 10_f64.powf(-f64::from(point) / POINTS_A_NINE));
+        let beyond = (0..).map(|point| 10_f64.powf(-f64::from(point) / f64::from(POINTS_PER_NINE)));
         let beyond = beyond.take_while(|beyond| beyond * self.count() as f64 >= 1.0);
         let points = beyond.map(|beyond| 100.0 * (1.0 - beyond));
         points.map(|at| (at, self.at_ms(at))).collect()

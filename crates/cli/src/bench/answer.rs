@@ -137,7 +137,7 @@ impl<'a> Answer<'a> {
     }
 
     pub(super) fn draw(&self, mut file: File) -> Outcome {
-        file.write_all(plot(&self.title(), self.report).as_bytes())?;
+        file.write_all(plot(&self.title(), self.report)?.as_bytes())?;
         Ok(())
     }
 }
