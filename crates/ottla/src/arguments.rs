@@ -1,4 +1,4 @@
-//! The command line.
+//! Command-line arguments of the `ottla` binary.
 
 use std::path::PathBuf;
 
@@ -7,19 +7,19 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 const EXAMPLES: &str = "\
 Examples:
   ottla dev
-      three nodes in this process, Kafka on localhost:9092, data thrown away at the end
+      run three nodes with temporary data; clients connect to localhost:9092
   ottla dev --brokers 1 --data-dir ./data --port 19092
-      one node that keeps its data
+      run one node and keep its data
   ottla server --config server.properties
-      one node of a cluster
+      run one node of a cluster
   ottla server --config server.properties --override num.partitions=12
-      the same with one key changed
+      override one key of the file
   KAFKA_NODE_ID=1 KAFKA_PROCESS_ROLES=broker,controller … ottla server
-      a node configured by its environment alone, as in containers
+      configure a node with environment variables only, as in containers
   ottla healthcheck --url http://127.0.0.1:8080/readyz
-      exit code 0 when the node serves
+      exit with code 0 if the node is ready
   ottla topic create orders && seq 9 | ottla produce orders && ottla consume orders --from-beginning --until-end
-      a client of the cluster on localhost:9092";
+      create a topic, produce to it and consume from it on localhost:9092";
 
 /// A Kafka-compatible, replicated event-streaming cluster.
 #[derive(Debug, Parser)]
@@ -31,10 +31,10 @@ pub(crate) struct Arguments {
     pub(crate) command: Command,
 }
 
-/// How the log looks.
+/// Logging options.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Logging {
-    /// Format of the log on standard error
+    /// Format of the log written to standard error
     #[arg(
         long,
         global = true,
@@ -43,7 +43,8 @@ pub(crate) struct Logging {
         help_heading = "Logging"
     )]
     pub(crate) log_format: LogFormat,
-    /// Levels by target, such as `info,ottla_broker=debug`; info for servers, warn for clients
+    /// Log levels by target, such as `info,ottla_broker=debug` (default: info for servers, warn for
+    /// clients)
     #[arg(
         long,
         global = true,
@@ -56,30 +57,30 @@ pub(crate) struct Logging {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum LogFormat {
-    /// A line for people
+    /// Human-readable lines
     Text,
-    /// An object a line
+    /// One JSON object per line
     Json,
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Runs one node of a cluster
+    /// Run one node of a cluster
     #[command(
         after_help = "Exit codes: 0 stopped by a signal, 1 a listener or directory could \
-        not be opened, 2 the configuration is not acceptable, 3 a role failed while running, \
-        4 the shutdown took too long, 143 a second signal."
+        not be opened, 2 invalid configuration, 3 a role failed while running, \
+        4 the shutdown timed out, 143 interrupted by a second signal."
     )]
     Server(ServerArguments),
-    /// Runs a whole cluster in this process, for development
+    /// Run a whole cluster in one process, for development
     Dev(DevArguments),
-    /// Prints the documentation of every configuration key as Markdown
+    /// Print the configuration reference as Markdown
     ConfigDocs,
-    /// Asks a node over HTTP; exit code 0 if it says 200
+    /// Check a node's health endpoint (exit code 0 on HTTP 200)
     Healthcheck(HealthcheckArguments),
     #[command(flatten)]
     Client(ottla_cli::Command),
-    /// Prints the completions of a shell
+    /// Print a shell completion script
     #[command(after_help = COMPLETION_EXAMPLES)]
     Completion(CompletionArguments),
 }
@@ -92,7 +93,7 @@ Examples:
 
 #[derive(Debug, Args)]
 pub(crate) struct CompletionArguments {
-    /// The shell
+    /// Shell to generate completions for
     #[arg(value_enum)]
     pub(crate) shell: clap_complete::Shell,
 }
@@ -102,36 +103,36 @@ pub(crate) struct ServerArguments {
     /// Properties file with Kafka's keys; without any configuration, runs a single node on localhost:9092
     #[arg(long, short, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
-    /// Replaces one key of file and environment; may be repeated
+    /// Set a config key, overriding the file and the environment (repeatable)
     #[arg(long = "override", value_name = "KEY=VALUE")]
     pub(crate) overrides: Vec<String>,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct DevArguments {
-    /// Number of nodes, each broker and controller
+    /// Number of combined broker and controller nodes
     #[arg(long, default_value_t = 3, value_name = "N")]
     pub(crate) brokers: u16,
-    /// Where the data goes; a temporary directory, removed at the end, if not given
+    /// Data directory (default: a temporary directory, deleted on exit)
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
-    /// Kafka port of the first node; controllers are 10 higher
+    /// Kafka port of the first node; its controller port is 10 higher
     #[arg(long, default_value_t = 9092)]
     pub(crate) port: u16,
     /// HTTP port of the first node
     #[arg(long, default_value_t = 8080)]
     pub(crate) http_port: u16,
-    /// Sets one key on every node; may be repeated
+    /// Set a config key on every node (repeatable)
     #[arg(long = "override", value_name = "KEY=VALUE")]
     pub(crate) overrides: Vec<String>,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct HealthcheckArguments {
-    /// What to ask
+    /// URL of the health endpoint
     #[arg(long, default_value = "http://127.0.0.1:8080/readyz")]
     pub(crate) url: String,
-    /// How long to wait for the answer
+    /// Request timeout in milliseconds
     #[arg(long, default_value_t = 2000, value_name = "MS")]
     pub(crate) timeout_ms: u64,
 }
@@ -148,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn overrides_repeat_and_the_log_format_may_stand_last() {
+    fn overrides_are_repeatable_and_log_format_is_global() {
         let line = [
             "ottla",
             "server",

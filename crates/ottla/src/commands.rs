@@ -1,4 +1,4 @@
-//! From a command to the library that does it, and to an exit code.
+//! Dispatches each subcommand to its implementation and converts the result to an exit code.
 
 use std::{io::Write as _, process::ExitCode, sync::Arc, time::Duration};
 
@@ -18,9 +18,9 @@ pub(crate) fn run(arguments: Arguments) -> ExitCode {
             Err(error) => exit(&ExitReason::Config(format!("{error:#}"))),
         },
         Command::Dev(dev) => {
-            let ran = logging::start(&arguments.logging)
+            let result = logging::start(&arguments.logging)
                 .and_then(|loggers| run_dev_cluster(dev, loggers));
-            exit(&ran.unwrap_or_else(|error| ExitReason::Start(format!("{error:#}"))))
+            exit(&result.unwrap_or_else(|error| ExitReason::Start(format!("{error:#}"))))
         }
         Command::ConfigDocs => {
             print!("{}", ottla_config::configuration_markdown());
@@ -39,7 +39,7 @@ fn print_completion(arguments: &CompletionArguments) -> ExitCode {
     let mut script = Vec::new();
     let mut command = Arguments::command();
     clap_complete::generate(arguments.shell, &mut command, "ottla", &mut script);
-    // Whoever reads it may have read enough.
+    // A broken pipe is not an error: a reader such as `head` may exit early.
     match std::io::stdout().write_all(&script) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => ExitCode::SUCCESS,
@@ -53,29 +53,30 @@ fn print_completion(arguments: &CompletionArguments) -> ExitCode {
 fn exit(reason: &ExitReason) -> ExitCode {
     match reason {
         ExitReason::Stopped => tracing::info!("stopped"),
-        // The log may be filtered or not running yet; what ends the process is always said.
+        // Print the exit reason directly to stderr, because logging may be filtered or not yet
+        // initialized.
         ExitReason::Config(_)
         | ExitReason::Start(_)
         | ExitReason::Fatal(_)
-        | ExitReason::ShutdownLimit
+        | ExitReason::ShutdownTimeout
         | ExitReason::SecondSignal => eprintln!("ottla: {reason}"),
     }
     reason.into()
 }
 
 fn run_dev_cluster(arguments: DevArguments, loggers: Arc<dyn Loggers>) -> Result<ExitReason> {
-    // Dropped, and with it removed, when the cluster has stopped.
+    // The temporary directory is deleted when its guard is dropped, after the cluster has stopped.
     let (data_dir, temporary) = match arguments.data_dir {
         Some(directory) => (directory, None),
         None => {
             let directory = tempfile::Builder::new()
                 .prefix("ottla-dev-")
                 .tempdir()
-                .context("make a temporary data directory")?;
+                .context("create a temporary data directory")?;
             (directory.path().to_owned(), Some(directory))
         }
     };
-    let shown = data_dir.display().to_string();
+    let path = data_dir.display().to_string();
     let kept = if temporary.is_some() {
         "removed at exit"
     } else {
@@ -92,7 +93,7 @@ fn run_dev_cluster(arguments: DevArguments, loggers: Arc<dyn Loggers>) -> Result
     let reason = run_dev(&options, loggers, &|bootstrap| {
         println!("bootstrap.servers={bootstrap}");
         println!("metrics: http://127.0.0.1:{http_port}/metrics");
-        println!("data: {shown} ({kept}); stop with ctrl-c");
+        println!("data: {path} ({kept}); stop with ctrl-c");
     });
     Ok(reason)
 }

@@ -1,7 +1,7 @@
-//! The levels of this process's log while it runs: what it was started with, and what was changed.
+//! Log levels that can be changed at run time, on top of the levels given at startup.
 //!
-//! A level is a directive of the filter, whose target is a prefix: `ottla_broker` is the whole
-//! crate, `ottla_broker::shard` one module of it.
+//! Each level is a `tracing` filter directive whose target is a prefix: `ottla_broker` matches the
+//! whole crate and `ottla_broker::shard` one module.
 
 use std::{
     collections::BTreeMap,
@@ -13,7 +13,7 @@ use std::{
 use ottla_server::{LogLevel, Loggers, ROOT_LOGGER};
 use tracing_subscriber::filter::LevelFilter;
 
-/// What logs here: our crates, and the libraries that say something worth reading.
+/// Logger names exposed to operators: Ottla's crates and the main libraries.
 const LOGGERS: [&str; 23] = [
     "h2",
     "hyper",
@@ -40,21 +40,21 @@ const LOGGERS: [&str; 23] = [
     "tonic",
 ];
 
-/// Puts directives in force.
+/// Callback that installs a new string of log filter directives.
 type Apply = Box<dyn Fn(&str) -> Result<(), String> + Send + Sync>;
 
 /// The loggers of this process.
 pub(crate) struct ProcessLoggers {
-    /// What the process was started with.
-    started_with: String,
+    /// Log filter directives given at startup.
+    initial_directives: String,
     changed: Mutex<BTreeMap<String, LogLevel>>,
     apply: Apply,
 }
 
 impl ProcessLoggers {
-    pub(crate) fn new(started_with: String, apply: Apply) -> ProcessLoggers {
+    pub(crate) fn new(initial_directives: String, apply: Apply) -> ProcessLoggers {
         ProcessLoggers {
-            started_with,
+            initial_directives,
             changed: Mutex::new(BTreeMap::new()),
             apply,
         }
@@ -64,10 +64,14 @@ impl ProcessLoggers {
         self.changed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Levels by target; the root's has none.
+    /// Returns the configured level of each log target. The root logger's target is the empty
+    /// string.
     fn by_target(&self) -> BTreeMap<String, LogLevel> {
-        let mut levels: BTreeMap<String, LogLevel> =
-            self.started_with.split(',').filter_map(directive).collect();
+        let mut levels: BTreeMap<String, LogLevel> = self
+            .initial_directives
+            .split(',')
+            .filter_map(directive)
+            .collect();
         for (name, level) in &*self.changed() {
             levels.insert(target(name).to_owned(), *level);
         }
@@ -83,12 +87,12 @@ impl Loggers for ProcessLoggers {
         names.sort_unstable();
         names.dedup();
         let level = |name: &str| {
-            // Of two prefixes of one name the longer is the greater.
-            let above = by_target
+            // Search in reverse sort order to find the longest matching target prefix.
+            let parent = by_target
                 .iter()
                 .rev()
                 .find(|(prefix, _)| name.starts_with(*prefix));
-            above.map_or(LogLevel::Fatal, |(_, level)| *level)
+            parent.map_or(LogLevel::Fatal, |(_, level)| *level)
         };
         let root = std::iter::once((ROOT_LOGGER.to_owned(), level("")));
         let named = names.into_iter().filter(|name| !name.is_empty());
@@ -97,11 +101,11 @@ impl Loggers for ProcessLoggers {
     }
 
     fn exists(&self, name: &str) -> bool {
-        let (top, below) = name.split_once("::").unwrap_or((name, "_"));
+        let (top, modules) = name.split_once("::").unwrap_or((name, "_"));
         let module = |part: &str| {
             !part.is_empty() && part.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
         };
-        name == ROOT_LOGGER || (LOGGERS.contains(&top) && below.split("::").all(module))
+        name == ROOT_LOGGER || (LOGGERS.contains(&top) && modules.split("::").all(module))
     }
 
     fn change(&self, changes: &[(String, Option<LogLevel>)]) -> Result<(), String> {
@@ -113,8 +117,8 @@ impl Loggers for ProcessLoggers {
                 None => after.remove(name),
             };
         }
-        // Of two directives for one target the later counts.
-        let mut directives = self.started_with.clone();
+        // Append the changes, because the last directive for a target wins.
+        let mut directives = self.initial_directives.clone();
         for (name, level) in &after {
             let level = filter(*level);
             match target(name) {
@@ -131,7 +135,7 @@ impl Loggers for ProcessLoggers {
 impl fmt::Debug for ProcessLoggers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ProcessLoggers")
-            .field("started_with", &self.started_with)
+            .field("started_with", &self.initial_directives)
             .field("changed", &*self.changed())
             .finish_non_exhaustive()
     }
@@ -141,7 +145,8 @@ fn target(name: &str) -> &str {
     if name == ROOT_LOGGER { "" } else { name }
 }
 
-/// `target=level`, `target` or `level`; what is about spans says nothing about a target.
+/// Parses a filter directive of the form `target=level`, `target` or `level`. Returns `None` for
+/// span directives.
 fn directive(text: &str) -> Option<(String, LogLevel)> {
     let text = text.trim();
     if text.is_empty() || text.contains('[') {
@@ -186,7 +191,7 @@ mod tests {
 
     use super::*;
 
-    fn loggers(started_with: &str) -> (ProcessLoggers, Arc<Mutex<String>>) {
+    fn loggers(initial_directives: &str) -> (ProcessLoggers, Arc<Mutex<String>>) {
         let applied = Arc::new(Mutex::new(String::new()));
         let seen = Arc::clone(&applied);
         let apply = move |directives: &str| {
@@ -194,7 +199,7 @@ mod tests {
             *seen.lock().unwrap() = directives.to_owned();
             Ok(())
         };
-        let loggers = ProcessLoggers::new(started_with.to_owned(), Box::new(apply));
+        let loggers = ProcessLoggers::new(initial_directives.to_owned(), Box::new(apply));
         (loggers, applied)
     }
 
@@ -218,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn the_nearest_level_above_a_logger_counts() {
+    fn a_logger_inherits_from_its_longest_configured_prefix() {
         let (loggers, _) = loggers("openraft=off,h2=warn,info,ottla_broker=debug,x[span]=trace");
         assert_eq!(level_of(&loggers, ROOT_LOGGER), LogLevel::Info);
         assert_eq!(level_of(&loggers, "openraft"), LogLevel::Fatal);
@@ -228,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_counts_until_it_is_taken_back() {
+    fn a_level_change_applies_until_it_is_removed() {
         let (loggers, applied) = loggers("info");
         let shard = "ottla_broker::shard";
         let change = |changes: &[(&str, Option<LogLevel>)]| {
@@ -252,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn a_logger_exists_where_something_logs() {
+    fn only_known_crates_and_their_modules_are_loggers() {
         let (loggers, _) = loggers("info");
         for name in ["root", "ottla_broker", "ottla_broker::shard::env"] {
             assert!(loggers.exists(name), "{name}");

@@ -1,8 +1,8 @@
-//! The log: standard error, so that standard output stays for answers.
+//! Sets up logging to standard error, leaving standard output for command results.
 //!
 //! # Invariant
-//! An event is one line of bounded length, whatever its fields hold: what would begin a line,
-//! move the cursor or colour the screen is escaped.
+//! Each event is one line of bounded length, whatever its fields contain. Newlines and
+//! terminal control characters are escaped.
 
 use std::{
     borrow::Cow,
@@ -21,30 +21,31 @@ use crate::{
     loggers::ProcessLoggers,
 };
 
-/// Libraries that talk more than an operator wants to read; a level given for them wins.
+/// Default log levels for verbose libraries. Levels given by the user override them.
 const QUIET: &str = "openraft=off,h2=warn,hyper=warn,tonic=warn";
 
-/// Starts logging for a server, panics included; the levels can be changed from then on.
+/// Initializes server logging and the panic hook. Returns a handle for changing log levels.
 pub(crate) fn start(logging: &Logging) -> Result<Arc<ProcessLoggers>> {
     let loggers = start_at(logging, "info")?;
-    crate::panics::end_the_process();
+    crate::panics::abort_on_panic();
     Ok(loggers)
 }
 
-/// Starts logging for a client, which says itself what concerns the person.
+/// Initializes logging for client commands, with `warn` as the default level.
 pub(crate) fn start_for_client(logging: &Logging) -> Result<()> {
     start_at(logging, "warn").map(|_| ())
 }
 
-fn start_at(logging: &Logging, usual: &str) -> Result<Arc<ProcessLoggers>> {
-    let level = logging.log_level.as_deref().unwrap_or(usual);
+fn start_at(logging: &Logging, default_level: &str) -> Result<Arc<ProcessLoggers>> {
+    let level = logging.log_level.as_deref().unwrap_or(default_level);
     let directives = format!("{QUIET},{level}");
     let filter =
-        EnvFilter::try_new(&directives).with_context(|| format!("read the log level {level:?}"))?;
+        EnvFilter::try_new(&directives).with_context(|| format!("invalid log level {level:?}"))?;
     let (filter, handle) = reload::Layer::new(filter);
     let lines = layer().with_writer(|| Lines(io::stderr()));
     let lines: Box<dyn Layer<Registry> + Send + Sync> = match logging.log_format {
-        // The colours of a terminal are our own escapes: there they are let through.
+        // Do not escape output on a terminal, because that would break the formatter's colour
+        // codes.
         LogFormat::Text if io::stderr().is_terminal() => {
             lines.with_ansi(true).with_writer(io::stderr).boxed()
         }
@@ -62,10 +63,10 @@ fn start_at(logging: &Logging, usual: &str) -> Result<Arc<ProcessLoggers>> {
     Ok(Arc::new(ProcessLoggers::new(directives, Box::new(apply))))
 }
 
-/// Longest line; what is beyond is cut.
+/// Maximum length of a log line in bytes; longer lines are truncated.
 const LINE_BYTES_MAX: usize = 16 << 10;
 
-/// Writes events, which come whole, as one line each.
+/// Writer that emits each log event as one line. Each `write` call must contain a whole event.
 struct Lines<W>(W);
 
 impl<W: Write> Write for Lines<W> {
@@ -94,7 +95,7 @@ fn one_line(event: &[u8]) -> Cow<'_, [u8]> {
         }
     }
     if text.len() > LINE_BYTES_MAX {
-        line.extend_from_slice(b" (cut)");
+        line.extend_from_slice(b" (truncated)");
     }
     line.push(b'\n');
     Cow::Owned(line)

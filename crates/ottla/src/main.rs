@@ -1,4 +1,5 @@
-//! `ottla`: arguments, logging, exit codes. What a command does is in the libraries.
+//! The `ottla` binary: argument parsing, logging and exit codes. Commands are implemented in the
+//! library crates.
 
 mod arguments;
 mod commands;
@@ -10,8 +11,8 @@ use std::process::ExitCode;
 
 use clap::Parser as _;
 
-/// Enough for the blocks that records pass through. Larger ones are better mapped: they grow without being
-/// copied, and are clear at once.
+/// Largest allocation that glibc should serve from its heap. This covers record buffers; larger
+/// ones benefit from `mmap`, which grows them without copying.
 const KEPT_BLOCK_BYTES: usize = 4 << 20;
 
 fn main() -> ExitCode {
@@ -20,9 +21,9 @@ fn main() -> ExitCode {
     commands::run(arguments)
 }
 
-/// Records pass through blocks of a megabyte. glibc gives memory back once twice the size of the largest
-/// block that it has ever unmapped is free, so that the kernel had to clear a fifth of their pages again and
-/// again: it is shown a larger one (mallopt(3), "dynamic mmap threshold").
+/// Allocates and frees one large block to raise glibc's dynamic mmap and trim thresholds (see
+/// mallopt(3)). Otherwise glibc keeps returning the 1 MiB record buffers to the kernel, which has
+/// to zero their pages again on reuse.
 fn keep_freed_memory() {
     drop(std::hint::black_box(Vec::<u8>::with_capacity(
         KEPT_BLOCK_BYTES,

@@ -1,14 +1,16 @@
-//! What a panic means: a bug, after which part of the process would be missing unseen.
+//! The server's panic hook.
 
 use tracing::error;
 
-/// Threads whose panics end one connection and nothing else.
+/// Name prefix of the threads on which a panic only closes one connection.
 const CONNECTION_THREADS: &str = "ottla-data";
 
-/// A panic on any thread but those of connections ends the process: a node without one of its
-/// shards, or without raft, would look alive and serve nothing. Its partitions fail over instead.
-/// A read that panics is answered as an error: it would panic on the next broker, too.
-pub(crate) fn end_the_process() {
+/// Installs a hook that aborts the process on a panic, so that its partitions fail over. A node
+/// that lost a shard or Raft thread would otherwise look alive while serving nothing.
+///
+/// Panics on connection threads and in log reads do not abort. A panicking read returns an error,
+/// because it would panic on the next leader too.
+pub(crate) fn abort_on_panic() {
     std::panic::set_hook(Box::new(|panic| {
         let thread = std::thread::current();
         let name = thread.name().unwrap_or("unnamed");

@@ -1,6 +1,7 @@
-//! `ottla dev`: the configurations of a whole cluster on one machine.
+//! Generates the node configurations for `ottla dev`, a whole cluster on one machine.
 //!
-//! They are files like an operator's and go the same way, so that a dev cluster is a real one.
+//! They are ordinary properties files and are loaded like an operator's, so a dev cluster behaves
+//! like a real one.
 
 use std::path::PathBuf;
 
@@ -8,32 +9,32 @@ use ottla_config::{ConfigFile, Sources};
 
 use crate::exit::ExitReason;
 
-/// What `ottla dev` was asked for.
+/// Options of `ottla dev`.
 #[derive(Clone, Debug)]
 pub struct DevOptions {
-    /// Number of nodes, each broker and controller.
+    /// Number of combined broker and controller nodes.
     pub brokers: u16,
-    /// Where their data goes.
+    /// Parent directory of the nodes' data directories.
     pub data_dir: PathBuf,
     /// Kafka port of the first node.
     pub port: u16,
     /// HTTP port of the first node.
     pub http_port: u16,
-    /// `key=value` for every node.
+    /// `key=value` config overrides applied to every node.
     pub overrides: Vec<String>,
 }
 
-/// How far the controller ports lie above the Kafka ports.
-const CONTROLLER_PORTS: u16 = 10;
+/// Offset from a node's Kafka port to its controller port.
+const CONTROLLER_PORT_OFFSET: u16 = 10;
 
-/// The configuration of each node.
+/// Returns the configuration of each dev node, or an error for an invalid node count or port.
 pub fn dev_sources(options: &DevOptions) -> Result<Vec<Sources>, ExitReason> {
     check(options)?;
     let voters: Vec<String> = (1..=options.brokers)
         .map(|node| {
             format!(
                 "{node}@127.0.0.1:{}",
-                options.port + CONTROLLER_PORTS + node - 1
+                options.port + CONTROLLER_PORT_OFFSET + node - 1
             )
         })
         .collect();
@@ -51,30 +52,32 @@ pub fn dev_sources(options: &DevOptions) -> Result<Vec<Sources>, ExitReason> {
         .collect())
 }
 
-/// Every port must exist, and the three ranges of them must not run into each other.
+/// Checks that the Kafka, controller and HTTP port ranges are valid and do not overlap.
 fn check(options: &DevOptions) -> Result<(), ExitReason> {
-    let refuse = |reason: String| Err(ExitReason::Config(reason));
+    let reject = |reason: String| Err(ExitReason::Config(reason));
     let count = options.brokers;
-    if count == 0 || count > CONTROLLER_PORTS {
-        return refuse(format!("--brokers {count}: from 1 to {CONTROLLER_PORTS}"));
+    if count == 0 || count > CONTROLLER_PORT_OFFSET {
+        return reject(format!(
+            "--brokers {count}: must be from 1 to {CONTROLLER_PORT_OFFSET}"
+        ));
     }
-    let highest = |first: u16, above: u16| first.checked_add(above + count - 1).is_some();
-    if options.port == 0 || !highest(options.port, CONTROLLER_PORTS) {
-        return refuse(format!(
-            "--port {}: the ports above it must exist",
+    let fits = |first: u16, offset: u16| first.checked_add(offset + count - 1).is_some();
+    if options.port == 0 || !fits(options.port, CONTROLLER_PORT_OFFSET) {
+        return reject(format!(
+            "--port {}: the nodes' ports must be in the range 1 to 65535",
             options.port
         ));
     }
-    if options.http_port == 0 || !highest(options.http_port, 0) {
-        return refuse(format!(
-            "--http-port {}: the ports above it must exist",
+    if options.http_port == 0 || !fits(options.http_port, 0) {
+        return reject(format!(
+            "--http-port {}: the nodes' ports must be in the range 1 to 65535",
             options.http_port
         ));
     }
-    for first in [0, CONTROLLER_PORTS].map(|above| options.port + above) {
+    for first in [0, CONTROLLER_PORT_OFFSET].map(|offset| options.port + offset) {
         if first < options.http_port + count && options.http_port < first + count {
-            return refuse(format!(
-                "--http-port {} is within --port's",
+            return reject(format!(
+                "--http-port {} overlaps the Kafka or controller ports derived from --port",
                 options.http_port
             ));
         }
@@ -84,9 +87,9 @@ fn check(options: &DevOptions) -> Result<(), ExitReason> {
 
 fn node_file(options: &DevOptions, node: u16, voters: &str) -> String {
     let kafka = options.port + node - 1;
-    let controller = kafka + CONTROLLER_PORTS;
+    let controller = kafka + CONTROLLER_PORT_OFFSET;
     let http = options.http_port + node - 1;
-    // Backslashes are escapes in this format.
+    // Backslashes in the path must be escaped in a properties file.
     let data = options.data_dir.join(format!("node-{node}"));
     let data = data.display().to_string().replace('\\', "\\\\");
     format!(
@@ -141,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn ports_that_do_not_exist_or_meet_are_refused() {
+    fn invalid_or_overlapping_ports_are_rejected() {
         assert!(dev_sources(&options(0, 9092)).is_err());
         assert!(dev_sources(&options(11, 9092)).is_err());
         assert!(dev_sources(&options(3, 65_530)).is_err());

@@ -1,32 +1,32 @@
-//! Why the process ends, and the code it ends with.
+//! Exit reasons of the server process and their exit codes.
 
 use std::process::ExitCode;
 
-/// Every way a server process ends; what it must not outlive has a name and a code of its own.
+/// The reason why a server process exits. Each variant has its own exit code.
 #[derive(Debug, thiserror::Error)]
 pub enum ExitReason {
-    /// A signal asked for it, and the shutdown went its whole way.
+    /// A signal triggered a graceful shutdown, which completed.
     #[error("stopped")]
     Stopped,
-    /// The configuration is not acceptable.
+    /// The configuration is invalid.
     #[error("{0}")]
     Config(String),
-    /// A listener could not be bound, a directory not opened, a role not started.
+    /// Startup failed while binding a listener, opening a directory or starting a role.
     #[error("{0}")]
     Start(String),
-    /// A role failed for good while running.
+    /// The running broker or controller failed permanently.
     #[error("{0}")]
     Fatal(String),
     /// The shutdown took longer than `ottla.shutdown.timeout.ms`.
-    #[error("the shutdown was not over within its limit")]
-    ShutdownLimit,
-    /// A second signal came before the shutdown was over.
-    #[error("a second signal ended the shutdown")]
+    #[error("shutdown did not finish within ottla.shutdown.timeout.ms")]
+    ShutdownTimeout,
+    /// A second signal interrupted the graceful shutdown.
+    #[error("a second signal interrupted the shutdown")]
     SecondSignal,
 }
 
 impl ExitReason {
-    /// The process's exit code.
+    /// Returns the process exit code.
     #[must_use]
     pub fn code(&self) -> u8 {
         match self {
@@ -34,8 +34,8 @@ impl ExitReason {
             ExitReason::Start(_) => 1,
             ExitReason::Config(_) => 2,
             ExitReason::Fatal(_) => 3,
-            ExitReason::ShutdownLimit => 4,
-            // As if SIGTERM had not been handled.
+            ExitReason::ShutdownTimeout => 4,
+            // 128 + 15, the conventional exit code of a process killed by SIGTERM.
             ExitReason::SecondSignal => 143,
         }
     }
@@ -47,7 +47,7 @@ impl From<&ExitReason> for ExitCode {
     }
 }
 
-/// An error with everything behind it, for the one line that an operator reads.
+/// Formats an error and its chain of causes as one line.
 pub(crate) fn with_causes(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();

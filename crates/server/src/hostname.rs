@@ -1,6 +1,6 @@
-//! This machine's name, advertised where a listener has no host.
+//! Looks up the host name to advertise for listeners that specify no host.
 
-/// The name, or `localhost` where the system does not say.
+/// Returns this machine's host name, or `localhost` if none is set.
 #[must_use]
 pub fn hostname() -> String {
     let name = rustix::system::uname()

@@ -1,8 +1,5 @@
-//! `/metrics`, `/healthz`, `/readyz`, `/scrub`, and the small client that a container's health check
-//! needs.
-//!
-//! Nothing here changes what the node holds: the one request that is more than a question has the
-//! broker read its logs, which it does now and then anyway and within its own limits.
+//! The HTTP accept loop with its connection limits, and the minimal client behind `ottla
+//! healthcheck`.
 
 use std::{
     collections::VecDeque,
@@ -21,15 +18,15 @@ use tokio::net::TcpListener;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tracing::{debug, warn};
 
-/// Connections at once; a further one takes the place of the oldest, so that whoever opens many and
-/// says nothing does not keep out a health check.
+/// Maximum number of open HTTP connections. A new connection evicts the oldest, so that idle
+/// connections cannot block a health check.
 const CONNECTIONS_MAX: usize = 64;
-/// A scraper that does not say what it wants within this time is dropped.
+/// Time within which a client must send its request headers before it is disconnected.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
-/// The longest life of one connection: a stuck reader must not keep a place for ever.
-const CONNECTION_LIFE: Duration = Duration::from_secs(60);
+/// Maximum connection age, so that a client that stops reading does not hold a slot forever.
+const CONNECTION_AGE_MAX: Duration = Duration::from_secs(60);
 
-/// Answers until it is told to stop.
+/// Accepts connections and serves them with `router` until `shutdown` is cancelled.
 pub(crate) async fn serve(
     listener: TcpListener,
     router: Router,
@@ -45,8 +42,9 @@ pub(crate) async fn serve(
         let stream = match accepted {
             Ok((stream, _)) => stream,
             Err(error) => {
-                // Out of file descriptors, mostly: it passes, and must not spin.
-                warn!(%error, "accept on the http listener");
+                // Accept usually fails because file descriptors ran out. Back off instead of
+                // spinning.
+                warn!(%error, "failed to accept an http connection");
                 tokio::time::sleep(Duration::from_millis(100)).await;
                 continue;
             }
@@ -61,7 +59,7 @@ pub(crate) async fn serve(
                 .max_buf_size(16 << 10)
                 .serve_connection(TokioIo::new(stream), service);
             tokio::select! {
-                result = tokio::time::timeout(CONNECTION_LIFE, connection) => {
+                result = tokio::time::timeout(CONNECTION_AGE_MAX, connection) => {
                     if let Ok(Err(error)) = result {
                         debug!(%error, "http connection ended");
                     }
@@ -93,7 +91,8 @@ impl Connections {
     }
 }
 
-/// `GET url`, for images without curl: the body where the status is 200, what is wrong otherwise.
+/// Sends `GET url` and returns the body on HTTP 200, or an error message otherwise. Used in
+/// container images that have no curl.
 pub fn healthcheck(url: &str, timeout: Duration) -> Result<String, String> {
     let rest = url
         .strip_prefix("http://")
@@ -110,14 +109,14 @@ pub fn healthcheck(url: &str, timeout: Duration) -> Result<String, String> {
     stream.set_write_timeout(Some(timeout)).map_err(failed)?;
     let request = format!("GET /{path} HTTP/1.1\r\nhost: {host}\r\nconnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).map_err(failed)?;
-    let mut answer = String::new();
+    let mut response = String::new();
     stream
         .take(1 << 20)
-        .read_to_string(&mut answer)
+        .read_to_string(&mut response)
         .map_err(failed)?;
-    let (head, body) = answer
+    let (head, body) = response
         .split_once("\r\n\r\n")
-        .unwrap_or((answer.as_str(), ""));
+        .unwrap_or((response.as_str(), ""));
     let status = head.split(' ').nth(1).unwrap_or("no status");
     if status == "200" {
         Ok(body.to_owned())

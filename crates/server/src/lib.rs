@@ -1,14 +1,14 @@
-//! Wiring of roles, listeners, signals and HTTP: what makes a process of the crates below.
+//! Assembles a server process from broker, controller, listeners, signal handling and HTTP.
 //!
-//! [`run_server`] runs one node until a signal, [`run_dev`] several nodes in one process. The roles
-//! of a node meet only through gRPC, also here: a combined node has no shortcut that a split
-//! cluster lacks.
+//! [`run_server`] runs one node and [`run_dev`] runs several in one process. A node's broker and
+//! controller always communicate over gRPC, even when they share a process.
 //!
 //! # Invariants
-//! * Every listener is bound before any role starts, so that a port in use stops the start before
-//!   anything was registered or written.
-//! * Shutdown is a protocol: hand leadership over while serving, stop accepting, drain, flush,
-//!   write the clean marker, exit 0 (M-22). A second signal, or the limit, ends the process at once.
+//! * All listeners are bound before any role starts, so a port conflict fails startup before
+//!   anything is registered or written.
+//! * Graceful shutdown runs in this order: transfer leadership while still serving, stop accepting,
+//!   drain, flush, write the clean-shutdown marker, exit 0 (M-22). A second signal or the shutdown
+//!   timeout exits immediately.
 
 mod dev;
 mod exit;

@@ -1,4 +1,4 @@
-//! Binding every listener before anything else happens.
+//! Binds all of a node's listeners before any role starts.
 
 use std::{
     io,
@@ -10,28 +10,26 @@ use socket2::{Domain, Protocol, Socket, Type};
 
 use crate::exit::ExitReason;
 
-/// A node's sockets, bound and, but for those of clients, listening.
+/// A node's bound sockets. All except the Kafka client sockets are already listening.
 pub(crate) struct BoundListeners {
-    /// Kafka protocol and replication; the gateway lets them listen.
+    /// Sockets for Kafka clients and replication. The gateway calls `listen` on them later.
     pub(crate) clients: Vec<Bound>,
-    /// Controller gRPC, on a controller.
+    /// Controller gRPC sockets; empty on a broker-only node.
     pub(crate) controllers: Vec<Bound>,
-    /// Metrics and health, unless turned off.
+    /// Socket for metrics and health checks; `None` if HTTP is disabled.
     pub(crate) http: Option<TcpListener>,
 }
 
-/// One listener with its socket.
+/// A named listener and its bound socket.
 pub(crate) struct Bound {
-    /// Its name.
     pub(crate) name: String,
-    /// The socket.
     pub(crate) socket: TcpListener,
-    /// What others connect to, if it is advertised.
+    /// Advertised host and port, if any.
     pub(crate) advertised: Option<(String, u16)>,
 }
 
 impl BoundListeners {
-    /// Binds all of them, or says which one cannot be.
+    /// Binds all configured listeners. The error names the listener that failed.
     pub(crate) fn bind(config: &ServerConfig) -> Result<BoundListeners, ExitReason> {
         let backlog = config.network.socket_listen_backlog_size;
         let bind = |listener: &Listener| bind_listener(listener, Some(backlog));
@@ -53,7 +51,8 @@ impl BoundListeners {
     }
 }
 
-/// A configuration written for Kafka does not expect the default HTTP port, so it may be taken.
+/// Binds the HTTP listener. Failing to bind the default port is only a warning, because a
+/// configuration written for Kafka does not reserve that port.
 fn bind_http(config: &ServerConfig, backlog: i32) -> Result<Option<TcpListener>, ExitReason> {
     let Some((host, port)) = &config.listeners.http else {
         return Ok(None);
@@ -74,7 +73,7 @@ fn bind_listener(listener: &Listener, backlog: Option<i32>) -> Result<Bound, Exi
     let bound_port = socket
         .local_addr()
         .map_or(listener.port, |address| address.port());
-    // Port 0 asks the system for one: others must be told which it was.
+    // With port 0 the OS picks a free port, so advertise the port that was actually bound.
     let advertised = listener.advertised.clone().map(|(host, port)| match port {
         0 => (host, bound_port),
         port => (host, port),
@@ -104,7 +103,7 @@ fn bind_address(host: &str, port: u16, backlog: Option<i32>) -> io::Result<TcpLi
     for address in addresses {
         match bind(address, backlog) {
             Ok(listener) => return Ok(listener),
-            // On the next address, two nodes would share one name and port.
+            // Do not try the host's next address, or two nodes could share one host name and port.
             Err(error) if error.kind() == io::ErrorKind::AddrInUse => return Err(error),
             Err(error) => last = error,
         }
@@ -139,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn port_zero_becomes_the_bound_port_in_what_is_advertised() {
+    fn port_zero_is_advertised_as_the_bound_port() {
         let listener = Listener {
             name: "PLAINTEXT".to_owned(),
             host: "127.0.0.1".to_owned(),
@@ -153,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_in_use_is_named() {
+    fn bind_error_names_the_listener_and_port() {
         let taken = bind_address("127.0.0.1", 0, Some(10)).unwrap();
         let port = taken.local_addr().unwrap().port();
         let listener = Listener {

@@ -1,7 +1,7 @@
-//! A controller's record of its cluster's members, readable without opening the store.
+//! A file in which a controller records its cluster's members, readable without opening RocksDB.
 //!
-//! It is used only when the configuration names no voters. A missing or damaged record makes a node
-//! repeat discovery or refuse to start; it never makes a node form a quorum over existing data.
+//! It is used only when the configuration lists no voters. If it is missing or corrupt, the node
+//! repeats discovery or fails to start; it never forms a new quorum over existing data.
 
 use std::{
     fs::{self, File},
@@ -19,7 +19,7 @@ const MAGIC: &str = "ottla-members-1";
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const RETRY_BACKOFF: Duration = Duration::from_secs(30);
 
-/// The contents of the record.
+/// Contents of the `ottla-members` file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Members {
     /// The voters that the controller last ran with.
@@ -28,12 +28,13 @@ pub(crate) struct Members {
     pub(crate) alone: bool,
 }
 
-/// The directory of the controller's store. The record is inside, so that both are removed together.
+/// Returns the directory of the controller's store. The members file is kept inside it, so that
+/// both are deleted together.
 pub(crate) fn store_directory(config: &ServerConfig) -> PathBuf {
     config.metadata_log_dir.join(STORE_DIRECTORY)
 }
 
-/// The value of `controller.quorum.voters` for these voters.
+/// Formats `voters` as a value of `controller.quorum.voters`.
 pub(crate) fn voter_list(voters: &[Voter]) -> String {
     let voters: Vec<String> = voters.iter().map(Voter::to_string).collect();
     voters.join(",")
@@ -55,7 +56,7 @@ impl Members {
         format!("{text} {:08x}\n", crc32c::crc32c(text.as_bytes()))
     }
 
-    /// Replaces the record atomically and durably.
+    /// Replaces the members file atomically and durably.
     pub(crate) async fn write(&self, directory: &Path) -> io::Result<()> {
         let (text, directory) = (self.encode(), directory.to_owned());
         let write = move || {
@@ -71,7 +72,7 @@ impl Members {
     }
 }
 
-/// Updates the record whenever the quorum has a leader and the members differ from it.
+/// Rewrites the members file whenever the membership has changed and the quorum has a leader.
 pub(crate) async fn keep_current(config: Arc<ServerConfig>, controller: ControllerHandle) {
     let directory = store_directory(&config);
     let mut recorded = Members::read(&directory);
@@ -86,7 +87,7 @@ pub(crate) async fn keep_current(config: Arc<ServerConfig>, controller: Controll
             match members.write(&directory).await {
                 Ok(()) => recorded = Some(members),
                 Err(error) => {
-                    tracing::warn!(%error, "record the cluster's members");
+                    tracing::warn!(%error, "failed to write the members file");
                     tokio::time::sleep(RETRY_BACKOFF).await;
                 }
             }

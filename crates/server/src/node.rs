@@ -1,4 +1,4 @@
-//! One node: its roles, from bound sockets to the last flush.
+//! Starts, monitors and stops the roles of one node.
 
 use std::{
     sync::Arc,
@@ -31,10 +31,10 @@ use crate::{
     scrub, wiring,
 };
 
-const REFUSAL_POLL: Duration = Duration::from_millis(250);
-/// What did start may take so long to stop where another part cannot start.
-const FAILED_START_LIMIT: Duration = Duration::from_secs(5);
-/// Replication connections on their way from the gateway to the broker.
+const REJECTION_POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Timeout for stopping the roles that are already running after another role fails to start.
+const FAILED_START_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum number of accepted replication connections queued between the gateway and the broker.
 const FOLLOWERS_QUEUED_MAX: usize = 64;
 
 /// A running node.
@@ -50,8 +50,8 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    /// Starts every role that the configuration names. HTTP answers first, so that a node which
-    /// waits for its quorum can say so. `stopping` ends that wait and leaves the broker unstarted.
+    /// Starts the configured roles. HTTP starts first, so that `/readyz` responds while the node
+    /// waits for the quorum. Cancelling `stopping` ends that wait without starting the broker.
     pub(crate) async fn start(
         config: Arc<ServerConfig>,
         bound: BoundListeners,
@@ -77,12 +77,13 @@ impl Node {
         {
             Ok(()) => Ok(node),
             Err(reason) => {
-                // The process ends next: threads of RocksDB that still ran then would abort it.
+                // Stop the started roles before exiting: RocksDB threads that are still running at
+                // exit abort the process.
                 let stop = async {
                     node.stop_broker(false).await;
                     node.stop_controller().await;
                 };
-                let _ = tokio::time::timeout(FAILED_START_LIMIT, stop).await;
+                let _ = tokio::time::timeout(FAILED_START_TIMEOUT, stop).await;
                 Err(reason)
             }
         }
@@ -116,10 +117,10 @@ impl Node {
             controllers,
             ..
         } = bound;
-        // A node has one controller listener; more names of it would be more sockets.
+        // Only the first controller listener is served.
         if let Some(Bound { socket, name, .. }) = controllers.into_iter().next() {
-            let address = shown(socket.local_addr());
-            info!(listener = name, %address, "controller starts");
+            let address = format_address(socket.local_addr());
+            info!(listener = name, %address, "starting controller");
             let mut controller_config = wiring::controller_config(&config);
             controller_config
                 .cluster_id
@@ -146,7 +147,7 @@ impl Node {
         if let Some(broker_config) = broker_config {
             info!(
                 inter_broker_listener = config.listeners.inter_broker,
-                "broker starts"
+                "starting broker"
             );
             self.start_broker(broker_config, clients, loggers).await?;
         }
@@ -197,11 +198,11 @@ impl Node {
         state: Arc<NodeState>,
         control: &Handle,
     ) -> Result<(), ExitReason> {
-        let address = shown(socket.local_addr());
-        let _inside = control.enter();
+        let address = format_address(socket.local_addr());
+        let _runtime = control.enter();
         let listener = TcpListener::from_std(socket)
             .map_err(|error| ExitReason::Start(format!("http.listener: {error}")))?;
-        info!(%address, "http listens");
+        info!(%address, "listening for http");
         let tasks = self.tasks.clone();
         let serve = http::serve(
             listener,
@@ -213,14 +214,15 @@ impl Node {
         Ok(())
     }
 
-    /// Waits until `/readyz` would say yes. Polled: what it depends on changes in three crates.
+    /// Waits until `/readyz` would return 200. Polls, because readiness depends on state in three
+    /// crates.
     pub(crate) async fn wait_ready(&self) {
         while self.state.not_ready_reason().is_some() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
 
-    /// Resolves when a role failed for good, with the reason.
+    /// Waits until the broker or controller fails permanently, and returns the reason.
     pub(crate) async fn failure(&self) -> String {
         let controller = async {
             match &self.controller {
@@ -230,18 +232,18 @@ impl Node {
         };
         let broker = async {
             match &self.broker {
-                Some(broker) => refusal(&broker.handle()).await,
+                Some(broker) => wait_for_rejection(&broker.handle()).await,
                 None => std::future::pending().await,
             }
         };
         tokio::select! {
             reason = controller => format!("the controller failed: {reason}"),
-            reason = broker => format!("the quorum refuses this broker: {reason}"),
+            reason = broker => format!("the quorum rejected this broker: {reason}"),
         }
     }
 
-    /// Hands leaderships over while serving, where that is wanted and configured, and closes what
-    /// clients and other brokers talk to: first their requests, then the logs.
+    /// Stops the gateway, the coordinators and the broker, in that order. If `hand_over` and
+    /// `controlled.shutdown.enable` are set, first transfers partition leadership to other brokers.
     pub(crate) async fn stop_broker(&mut self, hand_over: bool) {
         if let Some(broker) = &self.broker
             && hand_over
@@ -260,7 +262,8 @@ impl Node {
         }
     }
 
-    /// Stops the rest: the controller, which brokers need to the end, and HTTP.
+    /// Stops the controller and HTTP. Call this last, because brokers need the controller to shut
+    /// down.
     pub(crate) async fn stop_controller(&mut self) {
         if let Some(controller) = self.controller.take() {
             controller.stop().await;
@@ -271,18 +274,18 @@ impl Node {
     }
 }
 
-/// An address for the log.
-fn shown(address: std::io::Result<std::net::SocketAddr>) -> String {
+/// Formats a socket address for logging.
+fn format_address(address: std::io::Result<std::net::SocketAddr>) -> String {
     address.map_or_else(|error| error.to_string(), |address| address.to_string())
 }
 
-/// Waits until the quorum has refused a broker for good. Polled: nobody waits for it but the exit.
-async fn refusal(broker: &BrokerHandle) -> String {
+/// Polls until the controller quorum has permanently rejected the broker, and returns the reason.
+async fn wait_for_rejection(broker: &BrokerHandle) -> String {
     loop {
         if let Some(reason) = broker.refused() {
             return reason;
         }
-        tokio::time::sleep(REFUSAL_POLL).await;
+        tokio::time::sleep(REJECTION_POLL_INTERVAL).await;
     }
 }
 
@@ -296,11 +299,11 @@ fn start_gateway(
 ) -> Gateway {
     let mut listeners = Vec::with_capacity(clients.len());
     for bound in clients {
-        let address = shown(bound.socket.local_addr());
+        let address = format_address(bound.socket.local_addr());
         let advertised = bound.advertised.as_ref();
         let advertised =
             advertised.map_or_else(String::new, |(host, port)| format!("{host}:{port}"));
-        info!(listener = bound.name, %address, %advertised, "kafka listens once this broker is live");
+        info!(listener = bound.name, %address, %advertised, "bound kafka listener, which opens once the broker is live");
         let is_inter_broker = config.listeners.inter_broker.as_ref() == Some(&bound.name);
         listeners.push(GatewayListener {
             name: bound.name,
@@ -313,7 +316,7 @@ fn start_gateway(
     Gateway::start(broker, groups, config, listeners, CancellationToken::new())
 }
 
-/// What HTTP may look at, filled in as the roles come up.
+/// Handles used by the HTTP endpoints, set as each role starts.
 struct NodeState {
     has_broker: bool,
     started_at_seconds: f64,
@@ -343,7 +346,7 @@ impl NodeState {
         }
     }
 
-    fn missing_of_broker(&self) -> Option<String> {
+    fn broker_not_ready_reason(&self) -> Option<String> {
         let Some(broker) = self.broker.lock().clone() else {
             return Some("broker is starting and looking for the controller quorum".to_owned());
         };
@@ -358,7 +361,7 @@ impl NodeState {
                 "broker is recovering its logs or still fenced by the controller".to_owned()
             }
             BrokerState::Running => {
-                "broker is running and not ready: its metadata is behind, or a log directory failed"
+                "broker is running but not ready: its metadata is behind, or a log directory failed"
                     .to_owned()
             }
             BrokerState::PendingControlledShutdown | BrokerState::ShuttingDown => {
@@ -367,7 +370,7 @@ impl NodeState {
         })
     }
 
-    fn missing_of_controller(&self) -> Option<String> {
+    fn controller_not_ready_reason(&self) -> Option<String> {
         let Some(controller) = self.controller.lock().clone() else {
             return Some("controller is starting".to_owned());
         };
@@ -399,9 +402,9 @@ impl NodeStatus for NodeState {
         // A ready broker is in contact with the active controller, so a lagging controller role on
         // the same node does not make the node unready.
         if self.has_broker {
-            self.missing_of_broker()
+            self.broker_not_ready_reason()
         } else {
-            self.missing_of_controller()
+            self.controller_not_ready_reason()
         }
     }
 
@@ -415,7 +418,7 @@ impl NodeStatus for NodeState {
     }
 }
 
-/// The limit of a node's shutdown.
-pub(crate) fn shutdown_limit(config: &ServerConfig) -> Duration {
+/// Returns `ottla.shutdown.timeout.ms` as a duration.
+pub(crate) fn shutdown_timeout(config: &ServerConfig) -> Duration {
     Duration::from_millis(config.cluster.shutdown_timeout_ms)
 }

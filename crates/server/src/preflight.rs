@@ -1,7 +1,8 @@
-//! Every reason to refuse a node's directories, checked before anything is written to them (S-21).
+//! Validates a node's data directories before anything is written to them (S-21).
 //!
-//! Opening RocksDB rewrites its files, so the controller's store has a `meta.properties` of its own
-//! that can be read instead. The roles repeat these checks under their locks.
+//! Opening RocksDB rewrites its files, so the controller's store has its own `meta.properties`,
+//! which is read instead. The broker and controller repeat these checks once they hold the
+//! directory locks.
 
 use std::{
     fs::File,
@@ -23,10 +24,11 @@ use tracing::{info, warn};
 
 use crate::exit::{ExitReason, with_causes};
 
-/// What the directories of a node that may start say about it.
+/// Node and cluster identity read from data directories that passed the startup checks.
 #[derive(Clone)]
 pub(crate) struct Preflight {
-    /// From `cluster.id`, or else from a directory, such as one from `kafka-storage.sh format`.
+    /// Cluster id from `cluster.id`, or else from a `meta.properties`, such as one written by
+    /// `kafka-storage.sh format`.
     pub(crate) cluster_id: Option<String>,
     node_id: BrokerId,
     log_owner: Option<DirOwner>,
@@ -52,7 +54,8 @@ impl Preflight {
             return Ok(found);
         }
         found.store_owner = found.check_dir(&store, "LOCK")?;
-        // Once the store belongs to a cluster, what was formatted around it no longer matters.
+        // The `meta.properties` in `metadata.log.dir` matters only until the controller's store has
+        // its own cluster id.
         let is_new = !found.has_store();
         let unformed = found
             .store_owner
@@ -81,29 +84,33 @@ impl Preflight {
     }
 
     fn check_dir(&mut self, dir: &Path, lock: &str) -> Result<Option<DirOwner>, ExitReason> {
-        let refuse = |reason: String| {
+        let reject = |reason: String| {
             ExitReason::Start(format!(
                 "directory {} {reason}; nothing was changed",
                 dir.display()
             ))
         };
         let failed =
-            |error: LogDirError| refuse(format!("cannot be used: {}", with_causes(&error)));
+            |error: LogDirError| reject(format!("cannot be used: {}", with_causes(&error)));
         if is_locked(&dir.join(lock)) {
-            return Err(refuse("is locked by another process".to_owned()));
+            return Err(reject("is locked by another process".to_owned()));
         }
         if let Some(existing) = dir.ancestors().find(|path| path.exists()) {
             rustix::fs::access(existing, Access::WRITE_OK)
-                .map_err(|error| refuse(format!("is not writable: {error}")))?;
+                .map_err(|error| reject(format!("is not writable: {error}")))?;
         }
         let Some(owner) = DirOwner::read(&OsFiles, dir).map_err(failed)? else {
             return Ok(None);
         };
         if owner.used_by_kafka {
-            return Err(refuse("holds data of Apache Kafka, whose metadata Ottla cannot read: use an empty directory".to_owned()));
+            return Err(reject(
+                "holds data of Apache Kafka, whose metadata Ottla cannot read: use \
+                an empty directory"
+                    .to_owned(),
+            ));
         }
         if owner.node_id != self.node_id {
-            return Err(refuse(format!(
+            return Err(reject(format!(
                 "belongs to node {}, this is node {}",
                 owner.node_id, self.node_id
             )));
@@ -111,7 +118,7 @@ impl Preflight {
         if let Some(found) = &owner.cluster_id {
             let expected = self.cluster_id.get_or_insert_with(|| found.clone());
             if expected != found {
-                return Err(refuse(format!(
+                return Err(reject(format!(
                     "belongs to cluster {found:?}, this node's cluster.id is {expected:?}"
                 )));
             }
@@ -119,7 +126,7 @@ impl Preflight {
         Ok(Some(owner))
     }
 
-    /// Waits until the controllers confirm that the broker belongs to them.
+    /// Waits until the controllers confirm that the broker belongs to their cluster.
     pub(crate) async fn check_controllers(&self, config: &BrokerConfig) -> Result<(), ExitReason> {
         let Some(cluster_id) = &self.cluster_id else {
             return Ok(());
@@ -133,14 +140,16 @@ impl Preflight {
         checked.map_err(|error| rejected(&error))
     }
 
-    /// Labels a new store with its node, before the controller opens it.
+    /// Writes the node id to the `meta.properties` of a new controller store, before the store is
+    /// opened.
     pub(crate) async fn label_new_store(&self) {
         if !self.has_store() {
             self.label_store(None).await;
         }
     }
 
-    /// Labels the store with its cluster, once the controller belongs to one.
+    /// Adds the cluster id to the `meta.properties` of the controller store once the quorum has
+    /// formed.
     pub(crate) async fn label_formed_store(self, controller: ControllerHandle) {
         if self
             .store_owner
@@ -156,17 +165,17 @@ impl Preflight {
         let (store, node_id) = (self.store.clone(), self.node_id);
         let write = move || DirOwner::write(Arc::new(OsFiles), &store, node_id, cluster_id);
         if let Ok(Err(error)) = tokio::task::spawn_blocking(write).await {
-            warn!(%error, "write meta.properties of the controller's store");
+            warn!(%error, "failed to write meta.properties of the controller's store");
         }
     }
 }
 
 fn rejected(error: &dyn std::fmt::Display) -> ExitReason {
-    ExitReason::Fatal(format!("the quorum refuses this broker: {error}"))
+    ExitReason::Fatal(format!("the quorum rejected this broker: {error}"))
 }
 
-/// Tries both kinds of lock, which do not exclude each other: Ottla's log directory uses `flock`,
-/// RocksDB and Kafka use `fcntl`.
+/// Returns whether another process has locked `path`. Checks both `flock` (Ottla's log directory)
+/// and `fcntl` (RocksDB and Kafka), which do not exclude each other.
 fn is_locked(path: &Path) -> bool {
     let operation = FlockOperation::NonBlockingLockShared;
     File::open(path).is_ok_and(|file| {

@@ -1,9 +1,10 @@
 //! Determines a controller's voters when `controller.quorum.voters` is not set (ADR 12).
 //!
 //! # Invariants
-//! * Of nodes that each list only one bootstrap server, only node 1, or one formatted with
-//!   `--standalone`, forms a quorum. Node ids are unique, so they cannot form several clusters.
-//! * [`voters`], which makes every refusal, writes nothing.
+//! * A node that lists a single bootstrap server forms a quorum only if it is node 1 or was
+//!   formatted with `--standalone`. Node ids are unique, so copies of one configuration cannot form
+//!   several clusters.
+//! * [`voters`] performs all validation and writes nothing.
 
 use std::{collections::BTreeSet, net::TcpListener, path::Path};
 
@@ -20,10 +21,10 @@ use crate::{
 
 /// The snapshot in which `kafka-storage.sh format` stores the initial voters (KIP-853).
 const KAFKA_SNAPSHOT: &str = "__cluster_metadata-0/00000000000000000000-0000000000.checkpoint";
-/// The key of its KRAFT_VOTERS control record: version 0, type 6.
+/// Key of Kafka's KRAFT_VOTERS control record: version 0, type 6.
 const KAFKA_VOTERS_KEY: &[u8] = &[0, 0, 0, 6];
 
-/// The voters of the controller on `listener`. Waits for bootstrap servers whose ids are unknown.
+/// Returns the quorum's voters, waiting for bootstrap servers whose node ids are not yet known.
 pub(crate) async fn voters(
     config: &ServerConfig,
     listener: &TcpListener,
@@ -57,8 +58,8 @@ pub(crate) async fn voters(
     Ok(voters)
 }
 
-/// Records the voters before the store is created, or a crash in between would leave a directory
-/// that the next start refuses.
+/// Writes the members file before the controller's store is created. In the opposite order, a crash
+/// in between would leave a directory that the next startup rejects.
 pub(crate) async fn record_new(config: &ServerConfig) -> Result<(), ExitReason> {
     if has_store(config) {
         return Ok(());
@@ -80,7 +81,7 @@ fn has_store(config: &ServerConfig) -> bool {
     store_directory(config).join("CURRENT").exists()
 }
 
-/// Refuses to be the only voter if this node may be meant for a larger cluster.
+/// Rejects running as the only voter if this node may be intended for a larger cluster.
 fn check_sole_voter(config: &ServerConfig, recorded: Option<&Members>) -> Result<(), ExitReason> {
     let (id, directory) = (config.node_id, config.log_dir.display());
     let single_node = config.quorum == QuorumConfig::SingleNode;
@@ -110,7 +111,7 @@ fn check_sole_voter(config: &ServerConfig, recorded: Option<&Members>) -> Result
     )))
 }
 
-/// This node's entry in `controller.quorum.voters`, for messages.
+/// Returns this node's entry for `controller.quorum.voters`, as suggested in error messages.
 fn own_entry(config: &ServerConfig) -> Voter {
     let listener = config.listeners.controllers.first();
     let own = listener.map(|own| {
@@ -141,7 +142,7 @@ fn is_formatted_standalone(directory: &Path) -> bool {
         })
 }
 
-/// A checksum of the list that ignores its order.
+/// Returns an order-independent checksum of a bootstrap server list.
 fn checksum(servers: &[(String, u16)]) -> u32 {
     let mut list: Vec<String> = servers
         .iter()
@@ -151,7 +152,8 @@ fn checksum(servers: &[(String, u16)]) -> u32 {
     crc32c::crc32c(list.join(",").as_bytes())
 }
 
-/// The voter at each bootstrap server: from `known`, or else by asking it.
+/// Resolves each bootstrap server to a voter, using `known` or else querying the server for its
+/// node id.
 async fn identify(
     config: &ServerConfig,
     listener: &TcpListener,

@@ -1,4 +1,4 @@
-//! A process from its configuration to its exit code.
+//! Runs a server process: loads the configuration, starts the nodes and shuts them down.
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
@@ -12,13 +12,13 @@ use crate::{
     exit::ExitReason,
     hostname,
     listen::BoundListeners,
-    node::{Node, shutdown_limit},
+    node::{Node, shutdown_timeout},
     preflight::Preflight,
     signals::Signals,
     threads::{self, Runtimes},
 };
 
-/// `ottla server`: one node, until a signal or a failure ends it.
+/// Runs one node (`ottla server`) until a signal or a fatal error stops it.
 #[must_use]
 pub fn run_server(
     file: Option<PathBuf>,
@@ -32,8 +32,8 @@ pub fn run_server(
     }
 }
 
-/// `ottla dev`: several nodes in this process, until a signal or a failure ends them. `ready` is
-/// told the bootstrap servers once all of them serve.
+/// Runs several nodes in this process (`ottla dev`) until a signal or a fatal error stops them.
+/// Calls `ready` with the bootstrap servers once all nodes are ready.
 #[must_use]
 pub fn run_dev(
     options: &DevOptions,
@@ -60,7 +60,7 @@ fn read_sources(file: Option<PathBuf>, overrides: Vec<String>) -> Result<Sources
             Some(ConfigFile { name, text })
         }
     };
-    // Variables that are not text cannot be ours.
+    // Skip environment variables that are not valid UTF-8.
     let environment = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
     let environment = environment.collect();
@@ -73,9 +73,8 @@ fn read_sources(file: Option<PathBuf>, overrides: Vec<String>) -> Result<Sources
 }
 
 fn load(sources: &Sources) -> Result<Arc<ServerConfig>, ExitReason> {
-    let loaded = ServerConfig::load(sources).map_err(|errors| {
-        ExitReason::Config(format!("the configuration is not acceptable:\n{errors}"))
-    })?;
+    let loaded = ServerConfig::load(sources)
+        .map_err(|errors| ExitReason::Config(format!("invalid configuration:\n{errors}")))?;
     for warning in &loaded.warnings {
         warn!("{warning}");
     }
@@ -104,7 +103,7 @@ fn run_nodes(
             Ok(reason) | Err(reason) => reason,
         }
     });
-    // What still runs belongs to connections that are gone: it must not hold the exit up.
+    // Any remaining tasks belong to closed connections and must not delay the exit.
     runtimes.data.shutdown_timeout(Duration::from_millis(200));
     runtimes
         .control
@@ -119,7 +118,7 @@ async fn serve(
     ready: &dyn Fn(&str),
 ) -> Result<ExitReason, ExitReason> {
     let mut signals = Signals::listen()?;
-    let limits = configs.iter().map(|config| shutdown_limit(config));
+    let limits = configs.iter().map(|config| shutdown_timeout(config));
     let limit = limits.max().unwrap_or_default();
     let bound: Vec<BoundListeners> = configs
         .iter()
@@ -127,12 +126,12 @@ async fn serve(
         .collect::<Result<_, _>>()?;
     let bootstrap = bootstrap_servers(&bound);
     for config in &configs {
-        announce(config);
+        log_startup(config);
     }
     let checks = configs.iter().map(|config| Preflight::check(config));
     let preflights = checks.collect::<Result<Vec<_>, _>>()?;
     let stopping = CancellationToken::new();
-    // All at once: a quorum forms only when every voter is there.
+    // Start the nodes concurrently, because the quorum forms only when all voters are running.
     let starts =
         configs
             .into_iter()
@@ -152,12 +151,13 @@ async fn serve(
     let mut nodes = tokio::select! {
         nodes = &mut starting => nodes?,
         signal = signals.next() => {
-            info!(signal, "stopping before the start was over");
+            info!(signal, "stopping during startup");
             stopping.cancel();
-            // A store that is left while it opens would abort the process. Who insists need not wait.
+            // Let startup finish: exiting while RocksDB is opening aborts the process. A second
+            // signal skips the wait.
             let started = tokio::select! {
                 started = tokio::time::timeout(limit, starting) => started.ok(),
-                _ = signals.next() => end_now(&ExitReason::SecondSignal),
+                _ = signals.next() => exit_now(&ExitReason::SecondSignal),
             };
             if let Some(Ok(mut nodes)) = started {
                 stop(&mut nodes, &mut signals, limit).await;
@@ -166,7 +166,7 @@ async fn serve(
         }
     };
     info!(nodes = nodes.len(), "started");
-    let failed = until_the_end(&nodes, &mut signals, || ready(&bootstrap)).await;
+    let failed = wait_for_signal_or_failure(&nodes, &mut signals, || ready(&bootstrap)).await;
     stop(&mut nodes, &mut signals, limit).await;
     Ok(match failed {
         Some(failure) => ExitReason::Fatal(failure),
@@ -174,7 +174,7 @@ async fn serve(
     })
 }
 
-/// What clients connect to.
+/// Returns the advertised client addresses as a `bootstrap.servers` value.
 fn bootstrap_servers(bound: &[BoundListeners]) -> String {
     let listeners = bound.iter().flat_map(|bound| &bound.clients);
     let advertised = listeners.filter_map(|listener| listener.advertised.as_ref());
@@ -184,8 +184,9 @@ fn bootstrap_servers(bound: &[BoundListeners]) -> String {
     servers.join(",")
 }
 
-/// Serves until a signal, or until a role fails for good: then with the reason.
-async fn until_the_end(
+/// Waits for a shutdown signal (returns `None`) or for a role to fail permanently (returns the
+/// reason).
+async fn wait_for_signal_or_failure(
     nodes: &[Node],
     signals: &mut Signals,
     ready: impl FnOnce(),
@@ -210,9 +211,10 @@ async fn until_the_end(
     }
 }
 
-/// Stops every node within the limit; does not return if that fails.
+/// Stops all nodes gracefully. Exits the process if that exceeds `limit` or a second signal
+/// arrives.
 async fn stop(nodes: &mut [Node], signals: &mut Signals, limit: Duration) {
-    // Where every node stops there is nobody to hand leaderships to.
+    // When a whole dev cluster stops, no broker remains to take over leadership.
     let hand_over = nodes.len() == 1;
     let stop = async {
         futures::future::join_all(nodes.iter_mut().map(|node| node.stop_broker(hand_over))).await;
@@ -220,19 +222,18 @@ async fn stop(nodes: &mut [Node], signals: &mut Signals, limit: Duration) {
     };
     tokio::select! {
         () = stop => {}
-        () = tokio::time::sleep(limit) => end_now(&ExitReason::ShutdownLimit),
-        _ = signals.next() => end_now(&ExitReason::SecondSignal),
+        () = tokio::time::sleep(limit) => exit_now(&ExitReason::ShutdownTimeout),
+        _ = signals.next() => exit_now(&ExitReason::SecondSignal),
     }
 }
 
-/// Ends the process where it stands, without a clean marker: what still runs may be stuck, and
-/// nothing of it is waited for.
-fn end_now(reason: &ExitReason) -> ! {
-    error!(%reason, "ending at once");
+/// Exits immediately, without waiting for running tasks or writing the clean-shutdown marker.
+fn exit_now(reason: &ExitReason) -> ! {
+    error!(%reason, "exiting immediately");
     std::process::exit(reason.code().into())
 }
 
-fn announce(config: &ServerConfig) {
+fn log_startup(config: &ServerConfig) {
     let roles = match (config.roles.broker, config.roles.controller) {
         (true, true) => "broker,controller",
         (true, false) => "broker",
@@ -243,6 +244,6 @@ fn announce(config: &ServerConfig) {
         node_id = %config.node_id,
         roles,
         log_dir = %config.log_dir.display(),
-        "ottla starts"
+        "starting ottla"
     );
 }

@@ -1,9 +1,9 @@
-//! The page `/scrub`: how far the reading of all logs is, and what is damaged.
+//! The `/scrub` response: scrub progress and damaged replicas.
 
 use ottla_broker::{DamagedReplica, ScrubStatus};
 use serde_json::{Value, json};
 
-/// One JSON document; what `ottla scrub` reads.
+/// Formats the scrub status as the JSON document that `ottla scrub` reads.
 pub(crate) fn page(broker_id: i32, status: &ScrubStatus) -> String {
     let list = |replicas: &[DamagedReplica]| -> Vec<Value> {
         let rows = replicas.iter().map(|replica| {
@@ -35,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_page_names_what_is_damaged() {
+    fn the_page_lists_damaged_replicas() {
         let status = ScrubStatus {
             passes: 3,
             damaged: vec![DamagedReplica {

@@ -1,17 +1,18 @@
-//! SIGTERM and SIGINT, counted: the first asks, the second insists.
+//! Handles SIGTERM and SIGINT. The first signal starts a graceful shutdown; the second forces an
+//! exit.
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::exit::ExitReason;
 
-/// Both signals that stop a server.
+/// Streams of the SIGTERM and SIGINT signals.
 pub(crate) struct Signals {
     terminate: Signal,
     interrupt: Signal,
 }
 
 impl Signals {
-    /// From here on the signals no longer end the process by themselves.
+    /// Installs the signal handlers, replacing the default action of terminating the process.
     pub(crate) fn listen() -> Result<Signals, ExitReason> {
         let start = |kind| {
             signal(kind).map_err(|error| ExitReason::Start(format!("listen for signals: {error}")))
@@ -22,7 +23,7 @@ impl Signals {
         })
     }
 
-    /// Waits for the next one and names it.
+    /// Waits for the next signal and returns its name.
     pub(crate) async fn next(&mut self) -> &'static str {
         tokio::select! {
             _ = self.terminate.recv() => "SIGTERM",

@@ -1,18 +1,17 @@
-//! The async runtimes of a process: data and control never share a thread.
+//! The tokio runtimes of a server process.
 //!
-//! A process with gigabytes in flight must still answer a heartbeat within milliseconds, so
-//! whatever decides about liveness runs on threads of its own.
+//! Control tasks have their own threads, so that heavy data traffic cannot delay liveness checks.
 
 use ottla_config::ThreadConfig;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::exit::ExitReason;
 
-/// Both runtimes.
+/// The data and control runtimes.
 pub(crate) struct Runtimes {
-    /// Clients and replication.
+    /// Runs client connections and replication.
     pub(crate) data: Runtime,
-    /// Health, metrics and signals; the controller has threads of its own.
+    /// Runs the health and metrics endpoints. The controller has its own threads.
     pub(crate) control: Runtime,
 }
 
@@ -29,7 +28,8 @@ impl Runtimes {
     }
 }
 
-/// A broker has several files a partition and a socket a client: it takes what it may have.
+/// Raises the soft limit on open files to the hard limit. A broker needs several files per
+/// partition and one socket per client.
 pub(crate) fn raise_open_files_limit() {
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile);
     let raised = rustix::process::Rlimit {
@@ -37,15 +37,15 @@ pub(crate) fn raise_open_files_limit() {
         maximum: limit.maximum,
     };
     if let Err(error) = rustix::process::setrlimit(rustix::process::Resource::Nofile, raised) {
-        tracing::warn!(%error, current = ?limit.current, "raise the limit on open files");
+        tracing::warn!(%error, current = ?limit.current, "failed to raise the limit on open files");
     }
 }
 
 fn runtime(name: &str, threads: usize) -> Result<Runtime, ExitReason> {
     Builder::new_multi_thread()
         .worker_threads(threads)
-        // File I/O has pools of its own: this one is for name lookups and the like, and an idle
-        // thread of it goes away.
+        // The blocking pool can be small: it serves DNS lookups and similar work, while file I/O
+        // has dedicated pools.
         .max_blocking_threads(16)
         .thread_name(name)
         .enable_all()

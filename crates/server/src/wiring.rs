@@ -1,4 +1,4 @@
-//! From the node's configuration to each role's own: plain values, passed down once.
+//! Converts the node's configuration into the configuration of each role.
 
 mod broker;
 mod controller;

@@ -46,11 +46,13 @@ struct ProcessStats {
     threads: u64,
 }
 
-/// proc_pid_stat(5): the second field may hold blanks and brackets, so count from its end.
+/// Parses `/proc/self/stat`. The command name may contain spaces and parentheses, so fields are
+/// counted from its closing parenthesis.
 fn parse_stat(stat: &str, page_bytes: u64, ticks_per_second: f64) -> Option<ProcessStats> {
     let after_name = stat.rsplit_once(')').map_or("", |(_, rest)| rest);
     let fields: Vec<&str> = after_name.split_ascii_whitespace().collect();
-    // Field 3 of the manual is the first one here.
+    // `number` is the field number in proc_pid_stat(5); the first field after the command name is
+    // 3.
     let field = |number: usize| fields.get(number - 3)?.parse::<u64>().ok();
     Some(ProcessStats {
         resident_bytes: field(24)?.saturating_mul(page_bytes),

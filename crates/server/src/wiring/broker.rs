@@ -1,4 +1,4 @@
-//! What a broker is told at its start.
+//! Builds the broker and group coordinator configurations from the node's configuration.
 
 use std::sync::Arc;
 
@@ -16,10 +16,10 @@ use ottla_types::BrokerId;
 
 use crate::{exit::ExitReason, listen::BoundListeners};
 
-/// What waits in a shard at most where `queued.max.request.bytes` is off.
+/// Maximum bytes of produce requests queued per shard when `queued.max.request.bytes` is unlimited.
 const ADMISSION_BYTES_WITHOUT_BUDGET: usize = 1 << 30;
 
-/// The broker's part of a node's configuration; the listeners are already bound.
+/// Builds the broker configuration, using the advertised addresses of the bound listeners.
 pub(crate) fn broker_config(
     server: &Arc<ServerConfig>,
     bound: &BoundListeners,
@@ -58,8 +58,9 @@ pub(crate) fn broker_config(
         server.storage.log_flush_offset_checkpoint_interval_ms;
     config.retention_check_interval_ms = server.storage.log_retention_check_interval_ms;
     config.controlled_shutdown_ms_max = server.cluster.shutdown_timeout_ms;
-    // The gateway stops reading sockets when its budget is spent: one shard must be able to hold
-    // all of that, or produces would be refused before clients feel any back-pressure.
+    // The gateway stops reading sockets at `queued.max.request.bytes`. One shard must be able to
+    // queue that many bytes, or it would reject produce requests before back-pressure reaches the
+    // clients.
     config.admission_bytes_max = server
         .network
         .queued_max_request_bytes
@@ -99,18 +100,20 @@ fn endpoints(bound: &BoundListeners) -> Vec<Endpoint> {
     advertised.collect()
 }
 
-/// Resolves a topic's settings against the image that is current when it is asked.
+/// Returns a function that resolves a topic's effective settings from a metadata image.
 fn topic_settings(server: &Arc<ServerConfig>) -> TopicSettingsOf {
     let server = Arc::clone(server);
     let node_id: BrokerId = server.node_id;
     Arc::new(move |image, topic| {
-        let of_broker = image.configs_of(&ConfigResource::Broker(node_id));
-        let of_all = image.configs_of(&ConfigResource::ClusterDefault);
-        let of_topic = image.configs_of(&ConfigResource::Topic(topic.to_owned()));
-        let config = TopicConfig::resolve(of_topic, of_broker, of_all, &server);
-        let producer_id_expiration_ms = server.producer_id_expiration_ms(of_broker, of_all);
+        let broker_configs = image.configs_of(&ConfigResource::Broker(node_id));
+        let cluster_configs = image.configs_of(&ConfigResource::ClusterDefault);
+        let topic_configs = image.configs_of(&ConfigResource::Topic(topic.to_owned()));
+        let config = TopicConfig::resolve(topic_configs, broker_configs, cluster_configs, &server);
+        let producer_id_expiration_ms =
+            server.producer_id_expiration_ms(broker_configs, cluster_configs);
         let mut log = log_config(&config, producer_id_expiration_ms);
-        // Whatever its configs have become: an offset counts until its group lets it go (G-8).
+        // Never apply retention to `__consumer_offsets`, whatever its config: only the group
+        // coordinator may expire offsets (G-8).
         log.cleanup_delete &= topic != OFFSETS_TOPIC;
         TopicSettings {
             log,
@@ -122,9 +125,9 @@ fn topic_settings(server: &Arc<ServerConfig>) -> TopicSettingsOf {
 fn cleaner_settings(server: &Arc<ServerConfig>) -> CleanerSettingsOf {
     let server = Arc::clone(server);
     Arc::new(move |image| {
-        let of_broker = image.configs_of(&ConfigResource::Broker(server.node_id));
-        let of_all = image.configs_of(&ConfigResource::ClusterDefault);
-        let config = CleanerConfig::resolve(of_broker, of_all, &server);
+        let broker_configs = image.configs_of(&ConfigResource::Broker(server.node_id));
+        let cluster_configs = image.configs_of(&ConfigResource::ClusterDefault);
+        let config = CleanerConfig::resolve(broker_configs, cluster_configs, &server);
         CleanerSettings {
             threads: config.threads,
             backoff_ms: config.backoff_ms,
@@ -167,7 +170,7 @@ fn log_config(topic: &TopicConfig, producer_id_expiration_ms: u64) -> LogConfig 
 
 pub(crate) fn groups_config(server: &ServerConfig) -> GroupsConfig {
     let groups = &server.groups;
-    let of_topics = TopicConfig::resolve(None, None, None, server);
+    let topic_defaults = TopicConfig::resolve(None, None, None, server);
     GroupsConfig {
         session_timeout_min_ms: groups.group_min_session_timeout_ms,
         session_timeout_max_ms: groups.group_max_session_timeout_ms,
@@ -181,7 +184,8 @@ pub(crate) fn groups_config(server: &ServerConfig) -> GroupsConfig {
         offsets_topic_replication_factor: groups.offsets_topic_replication_factor,
         brokers_expected: controllers(server).len().min(3),
         offsets_topic_segment_bytes: groups.offsets_topic_segment_bytes.into(),
-        offsets_batch_bytes_max: usize::try_from(of_topics.max_message_bytes).unwrap_or(usize::MAX),
+        offsets_batch_bytes_max: usize::try_from(topic_defaults.max_message_bytes)
+            .unwrap_or(usize::MAX),
         ..GroupsConfig::default()
     }
 }

@@ -1,17 +1,16 @@
-//! What a controller is told at its start.
+//! Builds the controller configuration from the node's configuration.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use ottla_config::ServerConfig;
 use ottla_controller::{ControllerConfig, QuorumTiming, SnapshotPolicy, Voter};
 
-/// What the file says of it becomes the cluster's default when the quorum first forms: eligible
-/// leader replicas rest on one number that never differs between controllers.
+/// Static configs that become cluster-wide defaults when the quorum first forms. Eligible leader
+/// replicas (KIP-966) require all controllers to use the same `min.insync.replicas`.
 const FORMATION_KEYS: [&str; 1] = ["min.insync.replicas"];
-/// What the active controller's file says of it decides elections.
+/// Static configs whose value on the active controller applies to leader elections.
 const FILE_KEYS: [&str; 1] = ["unclean.leader.election.enable"];
 
-/// The controller's part of a node's configuration.
 pub(crate) fn controller_config(server: &ServerConfig) -> ControllerConfig {
     let voters = server.quorum.voters().iter().map(|voter| Voter {
         node_id: voter.id,
@@ -51,7 +50,7 @@ fn explicit(server: &ServerConfig, keys: &[&str]) -> BTreeMap<String, String> {
     explicit.collect()
 }
 
-/// An append must fail before a vote, and a vote before the lease that both serve is over.
+/// Derives the Raft timeouts so that append timeout < vote timeout < leader lease.
 fn quorum_timing(heartbeat_ms: u64, election_timeout_ms: u64) -> QuorumTiming {
     let lease = Duration::from_millis(election_timeout_ms);
     QuorumTiming {
@@ -73,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_shortest_accepted_timing_is_one_that_a_controller_accepts() {
+    fn controller_accepts_the_shortest_configurable_timeouts() {
         let voters = vec![Voter {
             node_id: BrokerId(1),
             host: "a".to_owned(),
@@ -87,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn the_default_timing_is_the_controllers_own() {
+    fn default_timeouts_match_the_controller_defaults() {
         assert_eq!(quorum_timing(75, 300), QuorumTiming::default());
     }
 }
