@@ -1,4 +1,4 @@
-//! Whether a config may be changed at run time, to a value that does what it says.
+//! Validates dynamic topic and broker config changes.
 
 use std::collections::BTreeMap;
 
@@ -9,30 +9,30 @@ use crate::{
     tables::{broker_key, nearest, topic_key, topic_keys},
 };
 
-/// The longest value that Kafka stores.
+/// Maximum length of a config value, as in Kafka.
 const VALUE_CHARACTERS_MAX: usize = 32_767;
 
-/// Which brokers a dynamic broker config is for.
+/// The brokers to which a dynamic broker config applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BrokerScope {
-    /// One of them.
+    /// A single broker.
     One,
-    /// All, as a default.
+    /// All brokers, as the cluster-wide default.
     All,
 }
 
-/// Why a dynamic broker config is refused; Kafka has two codes for it.
+/// Rejection of a dynamic broker config, by Kafka error code.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AlterBrokerError {
-    /// Read-only, or not an acceptable value: INVALID_REQUEST.
+    /// INVALID_REQUEST: the key is read-only or the value is invalid.
     #[error("{0}")]
     InvalidRequest(ConfigError),
-    /// Contradicts how eligible leader replicas work: INVALID_CONFIG.
+    /// INVALID_CONFIG: the value is too long, or conflicts with eligible leader replicas (KIP-966).
     #[error("{0}")]
     InvalidConfig(ConfigError),
 }
 
-/// Checks one config of a topic, as users may set it.
+/// Validates the name and value of one topic config.
 pub fn check_topic_config(name: &str, value: &str) -> Result<(), ConfigError> {
     check_length(name, value)?;
     match topic_key(name) {
@@ -45,7 +45,7 @@ pub fn check_topic_config(name: &str, value: &str) -> Result<(), ConfigError> {
     }
 }
 
-/// Checks all configs of a topic, alone and against each other.
+/// Validates a topic's configs, individually and in combination.
 pub fn check_topic_configs(configs: &BTreeMap<String, String>) -> Result<(), ConfigError> {
     for (name, value) in configs {
         check_topic_config(name, value)?;
@@ -65,8 +65,8 @@ pub fn check_topic_configs(configs: &BTreeMap<String, String>) -> Result<(), Con
     Ok(())
 }
 
-/// Checks a dynamic broker config. Keys that are neither Kafka's nor ours are stored as they are,
-/// as Kafka does for plug-ins.
+/// Validates a dynamic broker config. Unknown keys are accepted unchecked, as Kafka does for
+/// plug-ins.
 pub fn check_broker_config(
     name: &str,
     value: &str,
@@ -83,23 +83,23 @@ pub fn check_broker_config(
     };
     if name == "min.insync.replicas" && scope == BrokerScope::One {
         return Err(InvalidConfig(
-            key.refuse(value, MIN_ISR_PER_BROKER.to_owned()),
+            key.reject(value, MIN_ISR_PER_BROKER.to_owned()),
         ));
     }
     if name == "unclean.leader.election.enable" && scope == BrokerScope::One {
-        let reason = "elections see one value: set it for all brokers, or on topics";
-        return Err(InvalidRequest(key.refuse(value, reason.to_owned())));
+        let reason = "cannot be set per broker: set it for all brokers or per topic";
+        return Err(InvalidRequest(key.reject(value, reason.to_owned())));
     }
     check_dynamic(key, value, scope).map_err(InvalidRequest)
 }
 
-/// Checks the removal of a dynamic broker config. One that is not set, or could not be, may be
-/// removed, as in Kafka: it is gone already.
+/// Validates the removal of a dynamic broker config. As in Kafka, removing a key that is not set
+/// succeeds.
 pub fn check_broker_config_removal(name: &str, scope: BrokerScope) -> Result<(), AlterBrokerError> {
     if name == "min.insync.replicas" {
         let reason = match scope {
             BrokerScope::One => MIN_ISR_PER_BROKER,
-            BrokerScope::All => "with eligible leader replicas it can be set anew, not removed",
+            BrokerScope::All => "cannot be removed, because eligible leader replicas depend on it",
         };
         let error = ConfigError::without_value(name, reason);
         return Err(AlterBrokerError::InvalidConfig(error));
@@ -107,11 +107,11 @@ pub fn check_broker_config_removal(name: &str, scope: BrokerScope) -> Result<(),
     Ok(())
 }
 
-const READ_ONLY: &str = "read-only: it is set before the start and changed by a restart";
+const READ_ONLY: &str = "read-only: change it in the static configuration and restart";
 const MIN_ISR_PER_BROKER: &str =
-    "with eligible leader replicas it cannot differ from broker to broker";
+    "cannot be set per broker, because eligible leader replicas need one cluster-wide value";
 
-/// Set by Kafka's reassignment tool.
+/// Replication throttle keys that `kafka-reassign-partitions.sh` sets.
 const THROTTLE_RATES: [&str; 3] = [
     "leader.replication.throttled.rate",
     "follower.replication.throttled.rate",
@@ -119,27 +119,25 @@ const THROTTLE_RATES: [&str; 3] = [
 ];
 
 fn check_dynamic(key: &ConfigKey, value: &str, scope: BrokerScope) -> Result<(), ConfigError> {
-    let refuse = |reason: &str| Err(key.refuse(value, reason.to_owned()));
+    let reject = |reason: &str| Err(key.reject(value, reason.to_owned()));
     match key.dynamic {
-        Dynamic::ReadOnly => refuse(READ_ONLY),
-        Dynamic::PerBroker if scope == BrokerScope::All => {
-            refuse("it may be set for single brokers only")
-        }
-        Dynamic::PerBroker => refuse("it takes a restart here"),
+        Dynamic::ReadOnly => reject(READ_ONLY),
+        Dynamic::PerBroker if scope == BrokerScope::All => reject("can only be set per broker"),
+        Dynamic::PerBroker => reject("changing it requires a restart in Ottla"),
         Dynamic::ClusterWide if !changes_at_run_time(key.name) => {
-            refuse(&format!("changing it has no effect here: {}", key.doc))
+            reject(&format!("changing it has no effect in Ottla: {}", key.doc))
         }
         Dynamic::ClusterWide => {
             key.check(value)?;
             if key.name == "max.connections.per.ip.overrides" {
-                parse_overrides_per_ip(value).map_err(|reason| key.refuse(value, reason))?;
+                parse_overrides_per_ip(value).map_err(|reason| key.reject(value, reason))?;
             }
             Ok(())
         }
     }
 }
 
-/// Broker keys that are looked at again whenever dynamic configs change.
+/// Returns whether a dynamic change of this broker key takes effect without a restart.
 pub(crate) fn changes_at_run_time(name: &str) -> bool {
     use crate::key::Effect;
     name.starts_with("max.connection")
@@ -205,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_takes_effect_may_change_at_run_time() {
+    fn dynamic_changes_without_effect_are_rejected() {
         use AlterBrokerError::{InvalidConfig, InvalidRequest};
         use BrokerScope::{All, One};
         let check = check_broker_config;
@@ -223,17 +221,17 @@ mod tests {
                 ("leader.replication.throttled.rate", "5"),
                 ("max.connections.per.ip.overrides", "x"),
             ] {
-                let refused = check(name, value, scope);
+                let rejected = check(name, value, scope);
                 assert!(
-                    matches!(refused, Err(InvalidRequest(_))),
-                    "{name} {refused:?}"
+                    matches!(rejected, Err(InvalidRequest(_))),
+                    "{name} {rejected:?}"
                 );
             }
         }
         let unclean = "unclean.leader.election.enable";
         assert_eq!(check(unclean, "true", All), Ok(()));
-        let refused = check(unclean, "true", One);
-        assert!(matches!(refused, Err(InvalidRequest(_))), "{refused:?}");
+        let rejected = check(unclean, "true", One);
+        assert!(matches!(rejected, Err(InvalidRequest(_))), "{rejected:?}");
         assert_eq!(check("min.insync.replicas", "2", All), Ok(()));
         assert!(matches!(
             check("min.insync.replicas", "2", One),

@@ -1,10 +1,10 @@
-//! The `log.cleaner.*` keys that hold for a whole broker.
+//! The broker-wide `log.cleaner.*` settings.
 
 use std::collections::BTreeMap;
 
 use crate::{server::ServerConfig, text::parse_bool};
 
-/// The log cleaner's configuration after every level has been looked at.
+/// The effective log cleaner configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CleanerConfig {
     /// `log.cleaner.threads`, or 0 with `log.cleaner.enable=false`.
@@ -20,7 +20,7 @@ pub struct CleanerConfig {
 }
 
 impl CleanerConfig {
-    /// Broker over cluster default over file over default.
+    /// Resolves each key in order of precedence: dynamic broker, cluster-wide, static, default.
     #[must_use]
     pub fn resolve(
         dynamic_broker: Option<&BTreeMap<String, String>>,
@@ -44,7 +44,8 @@ impl CleanerConfig {
             backoff_ms: number("backoff.ms") as u64,
             dedupe_buffer_bytes: number("dedupe.buffer.size"),
             io_buffer_bytes: number("io.buffer.size"),
-            // The default, the largest double, does not fit and so means no limit.
+            // The default rate is the largest double, which overflows `u64` and so becomes "no
+            // limit".
             io_bytes_per_second_max: rate.and_then(|rate| format!("{rate:.0}").parse().ok()),
         }
     }

@@ -1,4 +1,4 @@
-//! Every config of a topic or broker with its value, where it comes from and what is behind it.
+//! Builds DescribeConfigs entries: the effective value, source and synonyms of each config.
 
 use std::collections::BTreeMap;
 
@@ -11,31 +11,31 @@ use crate::{
     topic::MinInsyncReplicas,
 };
 
-/// One config.
+/// One config, as DescribeConfigs reports it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigEntry {
-    /// The key.
+    /// Name of the config key.
     pub name: String,
-    /// Its effective value; `None` for null and for secrets.
+    /// Effective value; `None` if it is null or sensitive.
     pub value: Option<String>,
-    /// Where it comes from.
+    /// Source of the effective value.
     pub source: ConfigSource,
-    /// Every level at which it is set, the winning one first.
+    /// The config's values at every level, highest precedence first.
     pub synonyms: Vec<ConfigSynonym>,
-    /// Its type; `None` for a key that is stored without being known.
+    /// Value type; `None` for an unknown key.
     pub kind: Option<Kind>,
-    /// It cannot change at run time.
+    /// Whether changing the config requires a restart.
     pub read_only: bool,
-    /// Its value is secret.
+    /// Whether the value is a secret.
     pub sensitive: bool,
-    /// One sentence.
+    /// One-sentence documentation of the key.
     pub doc: &'static str,
 }
 
-/// What the defaults that are decided late depend on.
+/// Cluster state on which automatic defaults, such as the replication factor, depend.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClusterFacts {
-    /// How many brokers are registered.
+    /// Number of registered brokers.
     pub registered_brokers: usize,
 }
 
@@ -56,7 +56,7 @@ impl ClusterFacts {
     }
 }
 
-/// Every config of a topic whose partitions have `replication_factor` replicas.
+/// Describes all configs of a topic with the given replication factor.
 pub fn describe_topic<'a>(
     overrides: impl Into<Option<&'a BTreeMap<String, String>>>,
     dynamic_broker: impl Into<Option<&'a BTreeMap<String, String>>>,
@@ -91,7 +91,7 @@ fn topic_entry(
             source,
         };
         synonyms.insert(0, synonym);
-    } else if only_defaults_of_others(&synonyms, key.synonyms.first()) {
+    } else if only_fallback_defaults(&synonyms, key.synonyms.first()) {
         synonyms.clear();
     }
     ConfigEntry {
@@ -111,14 +111,15 @@ fn topic_entry(
     }
 }
 
-/// As Kafka, a key that is set nowhere does not name the default of another one.
-fn only_defaults_of_others(synonyms: &[ConfigSynonym], own: Option<&&str>) -> bool {
+/// Returns whether the only synonyms are defaults of fallback keys, such as `log.roll.hours`. Kafka
+/// lists no synonyms in that case.
+fn only_fallback_defaults(synonyms: &[ConfigSynonym], own: Option<&&str>) -> bool {
     synonyms.iter().all(|synonym| {
         synonym.source == ConfigSource::Default && Some(&synonym.name.as_str()) != own
     })
 }
 
-/// Every config of one broker: the table's keys, and what else was set.
+/// Describes all known broker configs, plus any unknown keys that are set.
 pub fn describe_broker<'a>(
     dynamic_broker: impl Into<Option<&'a BTreeMap<String, String>>>,
     dynamic_default: impl Into<Option<&'a BTreeMap<String, String>>>,
@@ -131,7 +132,7 @@ pub fn describe_broker<'a>(
         .map(|key| broker_entry(key, &layers, facts))
         .collect();
     for entry in &mut entries {
-        name_the_node(entry, server);
+        fill_node_id(entry, server);
     }
     let statics = server.statics().iter().map(|(name, _)| name);
     let dynamic = [layers.broker, layers.cluster].into_iter().flatten();
@@ -146,7 +147,7 @@ pub fn describe_broker<'a>(
     entries
 }
 
-/// What was set at run time as the default of all brokers.
+/// Describes the dynamic cluster-wide broker configs that are set.
 #[must_use]
 pub fn describe_cluster_default(dynamic_default: &BTreeMap<String, String>) -> Vec<ConfigEntry> {
     let source = ConfigSource::DynamicDefaultBroker;
@@ -175,7 +176,8 @@ pub fn describe_cluster_default(dynamic_default: &BTreeMap<String, String>) -> V
         .collect()
 }
 
-/// The value of a topic's list where the topic sets none: what APPEND and SUBTRACT start from.
+/// Returns the inherited value of a list-typed topic config, to which APPEND and SUBTRACT apply if
+/// the topic has no override.
 pub fn list_base<'a>(
     name: &str,
     dynamic_broker: impl Into<Option<&'a BTreeMap<String, String>>>,
@@ -217,8 +219,8 @@ fn broker_entry(key: &ConfigKey, layers: &Layers<'_>, facts: ClusterFacts) -> Co
     }
 }
 
-/// The node's number has two keys; whichever was set, both tell it.
-fn name_the_node(entry: &mut ConfigEntry, server: &ServerConfig) {
+/// Reports the node id under both `node.id` and `broker.id`, whichever was set.
+fn fill_node_id(entry: &mut ConfigEntry, server: &ServerConfig) {
     let source = ConfigSource::StaticBroker;
     if ["node.id", "broker.id"].contains(&entry.name.as_str()) && entry.source != source {
         let value = Some(server.node_id.to_string());
@@ -232,7 +234,7 @@ fn name_the_node(entry: &mut ConfigEntry, server: &ServerConfig) {
     }
 }
 
-/// As Kafka: nobody knows what it is, so it may be a secret.
+/// Describes an unknown key. As in Kafka, its value is hidden because it may be a secret.
 fn unknown_entry(name: &str, layers: &Layers<'_>) -> ConfigEntry {
     let levels = layers.synonyms(&[name], None);
     ConfigEntry {
@@ -254,7 +256,7 @@ mod tests {
     use super::*;
     use crate::server::tests::server_with;
 
-    fn one<'a>(entries: &'a [ConfigEntry], name: &str) -> &'a ConfigEntry {
+    fn find_entry<'a>(entries: &'a [ConfigEntry], name: &str) -> &'a ConfigEntry {
         entries.iter().find(|entry| entry.name == name).unwrap()
     }
 
@@ -268,7 +270,7 @@ mod tests {
         let topic = map("retention.ms", "1");
         let cluster = map("log.retention.ms", "2");
         let entries = describe_topic(&topic, None, &cluster, &server, 3);
-        let entry = one(&entries, "retention.ms");
+        let entry = find_entry(&entries, "retention.ms");
         assert_eq!(entry.value.as_deref(), Some("1"));
         assert_eq!(entry.source, ConfigSource::DynamicTopic);
         let synonyms: Vec<(&str, &str, ConfigSource)> = entry
@@ -294,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn an_untouched_topic_has_only_defaults_and_they_are_ours() {
+    fn a_topic_without_overrides_shows_ottla_defaults() {
         let server = server_with("");
         let entries = describe_topic(None, None, None, &server, 3);
         assert_eq!(entries.len(), 33);
@@ -302,22 +304,25 @@ mod tests {
             assert_eq!(entry.source, ConfigSource::Default, "{}", entry.name);
             assert!(entry.value.is_some(), "{}", entry.name);
         }
-        assert_eq!(one(&entries, "flush.messages").value.as_deref(), Some("1"));
         assert_eq!(
-            one(&entries, "min.insync.replicas").value.as_deref(),
+            find_entry(&entries, "flush.messages").value.as_deref(),
+            Some("1")
+        );
+        assert_eq!(
+            find_entry(&entries, "min.insync.replicas").value.as_deref(),
             Some("2")
         );
         assert_eq!(
-            one(&entries, "retention.ms").value.as_deref(),
+            find_entry(&entries, "retention.ms").value.as_deref(),
             Some("604800000")
         );
         assert_eq!(
-            one(&entries, "segment.ms").value.as_deref(),
+            find_entry(&entries, "segment.ms").value.as_deref(),
             Some("604800000")
         );
         let entries = describe_topic(None, None, None, &server, 1);
         assert_eq!(
-            one(&entries, "min.insync.replicas").value.as_deref(),
+            find_entry(&entries, "min.insync.replicas").value.as_deref(),
             Some("1")
         );
     }
@@ -326,33 +331,38 @@ mod tests {
     fn a_static_broker_value_shows_as_such_on_the_topic() {
         let server = server_with("log.segment.bytes=2000000\n");
         let entries = describe_topic(None, None, None, &server, 3);
-        let entry = one(&entries, "segment.bytes");
+        let entry = find_entry(&entries, "segment.bytes");
         assert_eq!(entry.source, ConfigSource::StaticBroker);
         assert_eq!(entry.value.as_deref(), Some("2000000"));
     }
 
     #[test]
-    fn brokers_show_decided_defaults_and_hide_secrets() {
+    fn brokers_show_automatic_defaults_and_hide_secrets() {
         let server = server_with("sasl.jaas.config=hunter2\nlistener.name.a.ssl.key.password=p\n");
         let facts = ClusterFacts {
             registered_brokers: 5,
         };
         let entries = describe_broker(None, None, &server, facts);
         assert_eq!(
-            one(&entries, "default.replication.factor").value.as_deref(),
+            find_entry(&entries, "default.replication.factor")
+                .value
+                .as_deref(),
             Some("3")
         );
         assert_eq!(
-            one(&entries, "min.insync.replicas").value.as_deref(),
+            find_entry(&entries, "min.insync.replicas").value.as_deref(),
             Some("2")
         );
-        assert_eq!(one(&entries, "node.id").value.as_deref(), Some("1"));
-        assert_eq!(one(&entries, "broker.id").value.as_deref(), Some("1"));
-        assert!(one(&entries, "node.id").read_only);
-        assert!(!one(&entries, "log.retention.ms").read_only);
-        assert_eq!(one(&entries, "log.retention.ms").value, None);
+        assert_eq!(find_entry(&entries, "node.id").value.as_deref(), Some("1"));
+        assert_eq!(
+            find_entry(&entries, "broker.id").value.as_deref(),
+            Some("1")
+        );
+        assert!(find_entry(&entries, "node.id").read_only);
+        assert!(!find_entry(&entries, "log.retention.ms").read_only);
+        assert_eq!(find_entry(&entries, "log.retention.ms").value, None);
         for secret in ["sasl.jaas.config", "listener.name.a.ssl.key.password"] {
-            let entry = one(&entries, secret);
+            let entry = find_entry(&entries, secret);
             assert!(entry.sensitive && entry.value.is_none());
             assert!(entry.synonyms.iter().all(|synonym| synonym.value.is_none()));
             assert_eq!(entry.source, ConfigSource::StaticBroker);
@@ -360,13 +370,13 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_is_set_nowhere_names_no_default_of_another() {
+    fn an_unset_key_omits_the_defaults_of_its_fallback_keys() {
         let server = server_with("log.retention.minutes=3\n");
         let facts = ClusterFacts {
             registered_brokers: 1,
         };
         let names = |entries: &[ConfigEntry], name: &str| -> Vec<String> {
-            let synonyms = one(entries, name).synonyms.iter();
+            let synonyms = find_entry(entries, name).synonyms.iter();
             synonyms.map(|synonym| synonym.name.clone()).collect()
         };
         let broker = describe_broker(None, None, &server, facts);
@@ -385,7 +395,7 @@ mod tests {
         assert!(names(&topic, "remote.storage.enable").is_empty());
         assert_eq!(names(&topic, "segment.bytes"), ["log.segment.bytes"]);
         assert_eq!(
-            one(&topic, "retention.ms").source,
+            find_entry(&topic, "retention.ms").source,
             ConfigSource::StaticBroker
         );
     }

@@ -1,8 +1,8 @@
-//! Environment variables to keys, as the Apache, Confluent and Bitnami images map them.
+//! Maps environment variables to config keys, as the Apache, Confluent and Bitnami images do.
 
 use crate::tables::{broker_key, is_open_ended};
 
-/// Variables of Kafka's scripts and image, which configure a JVM and not a server.
+/// `KAFKA_*` variables that configure Kafka's scripts or JVM rather than the broker.
 const EXEMPT: [&str; 11] = [
     "KAFKA_HOME",
     "KAFKA_OPTS",
@@ -24,14 +24,14 @@ const ALIASES: [(&str, &str); 3] = [
     ("KAFKA_INITIAL_CONTROLLERS", "controller.quorum.voters"),
 ];
 
-/// What a variable means.
+/// Classification of an environment variable.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Variable {
-    /// It sets this key.
+    /// The variable sets this config key.
     Sets(String),
-    /// It looks as if it should set this key, but there is none of the name.
+    /// The variable has the `KAFKA_` prefix but maps to this unknown key.
     Unknown(String),
-    /// It is not for us.
+    /// The variable is unrelated to the server configuration.
     Ignored,
 }
 
@@ -58,7 +58,7 @@ pub(crate) fn variable(name: &str, value: &str) -> Variable {
     }
 }
 
-/// `X_Y` → `x.y`, `__` → `_`, `___` → `-`.
+/// Converts a variable name to a config key: `X_Y` → `x.y`, `__` → `_`, `___` → `-`.
 fn key_of(rest: &str) -> String {
     let mut key = String::with_capacity(rest.len());
     let mut chars = rest.chars().peekable();
@@ -81,7 +81,7 @@ fn key_of(rest: &str) -> String {
     key
 }
 
-/// Kubernetes and Docker tell a container where a service named `kafka…` is:
+/// Recognizes the variables that Kubernetes and Docker inject for a service named `kafka…`:
 /// `KAFKA_SERVICE_HOST`, `KAFKA_PORT=tcp://…`, `KAFKA_PORT_9092_TCP_ADDR`, `KAFKA_ENV_…`.
 fn is_service_link(rest: &str, value: &str) -> bool {
     let words: Vec<&str> = rest.split('_').collect();
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_for_the_server_is_ignored() {
+    fn unrelated_variables_are_ignored() {
         for (name, value) in [
             ("PATH", "/bin"),
             ("KAFKA_HOME", "/opt/kafka"),

@@ -1,26 +1,26 @@
-//! Why a configuration is refused: always the key, the value, the reason and what would do.
+//! Configuration errors, which name the key, the value, the reason and the accepted values.
 
 use std::fmt;
 
-/// One key that is unknown, or whose value is not accepted.
+/// An unknown config key or an invalid value.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct ConfigError {
-    /// The key as it was written.
+    /// The key as the user wrote it.
     pub key: String,
-    /// The value; `None` where it is missing, or must not be shown.
+    /// The rejected value; `None` if it is missing or sensitive.
     pub value: Option<String>,
-    /// Where it stands: a line of the file, a variable, an override.
+    /// Where the key was set: a file line, an environment variable or `--override`.
     pub origin: Option<Box<str>>,
-    /// What is wrong.
+    /// Why the key or value was rejected.
     pub reason: String,
-    /// What is accepted instead.
+    /// Description of the accepted values.
     pub accepted: Option<Box<str>>,
-    /// The known key nearest to an unknown one.
+    /// The most similar known key, suggested for an unknown one.
     pub nearest: Option<&'static str>,
 }
 
 impl ConfigError {
-    /// A refusal of `value`.
+    /// Creates an error that shows up to 256 characters of `value`.
     pub(crate) fn new(key: &str, value: &str, reason: impl Into<String>) -> ConfigError {
         ConfigError {
             key: key.to_owned(),
@@ -32,7 +32,7 @@ impl ConfigError {
         }
     }
 
-    /// A refusal without a value: the key is missing, or the value is secret.
+    /// Creates an error that shows no value, for missing or sensitive settings.
     pub(crate) fn without_value(key: &str, reason: impl Into<String>) -> ConfigError {
         ConfigError {
             value: None,
@@ -71,7 +71,7 @@ impl fmt::Display for ConfigError {
     }
 }
 
-/// Everything that is wrong with a node's configuration; never empty.
+/// All errors in a node's configuration; never empty.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct ConfigErrors(pub Vec<ConfigError>);
 

@@ -44,7 +44,8 @@ pub(crate) fn single_node(statics: &mut StaticConfig) {
         .iter()
         .all(|key| statics.non_empty(key).is_none())
     {
-        // As Kafka's stock file: this works on the host and through a published container port.
+        // Advertise localhost like Kafka's stock configuration, which works on the host and through
+        // a published container port.
         statics.imply("advertised.listeners", "PLAINTEXT://localhost:9092");
     }
     for (key, value) in combined_node(statics, "127.0.0.1:0") {
@@ -52,7 +53,7 @@ pub(crate) fn single_node(statics: &mut StaticConfig) {
     }
 }
 
-/// `node.id`, else `broker.id`, else 1.
+/// Returns `node.id`, falling back to `broker.id` and then to 1.
 pub(crate) fn node_id(statics: &StaticConfig) -> &str {
     let broker_id = statics
         .non_empty("broker.id")
@@ -95,8 +96,8 @@ pub(crate) fn combined_node(statics: &StaticConfig, address: &str) -> Vec<(&'sta
     settings
 }
 
-/// An interval chosen for Kafka's 9 s default session would get the broker fenced under our shorter
-/// default. Replaces it with the default interval and returns a warning.
+/// Resets a heartbeat interval that is too long for Ottla's default session timeout, and returns a
+/// warning. An interval chosen for Kafka's 9 s session would get the broker fenced.
 pub(crate) fn heartbeat_interval(statics: &mut StaticConfig) -> Option<String> {
     const INTERVAL: &str = "broker.heartbeat.interval.ms";
     const SESSION: &str = "broker.session.timeout.ms";

@@ -1,4 +1,4 @@
-//! One row of a table of keys, and the check of a value against it.
+//! The definition of a config key, and validation of values against it.
 
 use crate::{
     error::ConfigError,
@@ -6,22 +6,22 @@ use crate::{
     valid::Valid,
 };
 
-/// The type of a value; the names are Kafka's, and so is their number on the wire.
+/// The type of a config value, as in Kafka's `ConfigDef.Type`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// `true` or `false`.
     Boolean,
-    /// Text.
+    /// A string.
     String,
-    /// A number of 32 bits.
+    /// A 32-bit integer.
     Int,
-    /// A number of 16 bits.
+    /// A 16-bit integer.
     Short,
-    /// A number of 64 bits.
+    /// A 64-bit integer.
     Long,
     /// A floating-point number.
     Double,
-    /// Texts, comma separated.
+    /// A comma-separated list of strings.
     List,
     /// The name of a Java class.
     Class,
@@ -30,7 +30,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// The name as Kafka's documentation writes it.
+    /// Returns the type name used in Kafka's documentation.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -47,92 +47,93 @@ impl Kind {
     }
 }
 
-/// How often a key matters to an operator.
+/// The importance of a key, as in Kafka's `ConfigDef.Importance`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Importance {
-    /// Most will look at it.
+    /// Most operators should review the key.
     High,
-    /// Some will.
+    /// Some deployments need to change the key.
     Medium,
-    /// Few will.
+    /// The key rarely needs changing.
     Low,
 }
 
-/// Whether a broker key can change while the broker runs.
+/// Kafka's dynamic update mode of a broker key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Dynamic {
-    /// Only by a restart.
+    /// Changing the key requires a restart.
     ReadOnly,
-    /// For one broker at a time.
+    /// The key can be updated for individual brokers.
     PerBroker,
-    /// For one broker or as the default of all.
+    /// The key can be updated per broker or as a cluster-wide default.
     ClusterWide,
 }
 
-/// What a key does here.
+/// The extent to which Ottla implements a config key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// What its documentation says.
+    /// The key works as documented.
     Used,
-    /// It is accepted, so that Kafka's files load, and changes nothing.
+    /// The key is accepted for compatibility with Kafka's files, but ignored.
     None,
-    /// What it turns on is not available: any value but the default is refused.
+    /// The key enables an unavailable feature, so only its default value is accepted.
     DefaultOnly,
 }
 
-/// The value of a key that is not set.
+/// The default value of a config key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DefaultValue {
-    /// None at all.
+    /// The default is null.
     Null,
-    /// It must be set.
+    /// The key has no default and must be set.
     Required,
-    /// Decided from the cluster when it is needed; the documentation says how.
+    /// The default is derived from the cluster state, as the key's documentation describes.
     Auto,
-    /// This.
+    /// A fixed default value.
     Value(&'static str),
 }
 
-/// One key.
+/// The definition of one config key.
 #[derive(Clone, Debug)]
 pub struct ConfigKey {
-    /// Its name.
+    /// Key name, such as `log.retention.ms`.
     pub name: &'static str,
-    /// The type of its value.
+    /// Value type.
     pub kind: Kind,
-    /// Its value when not set.
+    /// Default value.
     pub default: DefaultValue,
-    /// Kafka's default, where ours differs; `none` for keys of our own.
+    /// Kafka's default if Ottla's differs; the text `none` for Ottla-specific keys.
     pub kafka_default: Option<&'static str>,
-    /// What is accepted, for people; empty where the type says it all.
+    /// Human-readable constraint on the value; empty if every value of the type is valid.
     pub accepted: &'static str,
-    /// How much it matters.
+    /// Importance of the key to operators.
     pub importance: Importance,
     /// Whether a broker key can change at run time; topic keys always can.
     pub dynamic: Dynamic,
-    /// What it does here.
+    /// Whether Ottla implements, ignores or rejects the key.
     pub effect: Effect,
-    /// Broker keys behind a topic key, the winning one first; the last has a default.
+    /// Broker keys from which a topic key inherits, highest precedence first. The last one has a
+    /// default.
     pub synonyms: Vec<&'static str>,
-    /// One sentence.
+    /// One-sentence documentation of the key.
     pub doc: &'static str,
     pub(crate) valid: Valid,
 }
 
 impl ConfigKey {
-    /// Whether the key is one that Kafka does not have.
+    /// Returns whether the key is specific to Ottla.
     #[must_use]
     pub fn is_ours(&self) -> bool {
         self.kafka_default == Some("none")
     }
 
-    /// Whether the value must never be shown.
+    /// Returns whether the value is a secret that must never be shown.
     #[must_use]
     pub fn is_sensitive(&self) -> bool {
         self.kind == Kind::Password
     }
 
-    /// The default as text; `None` for null, required and decided ones.
+    /// Returns the fixed default, or `None` for null, required and automatic defaults.
     #[must_use]
     pub const fn default_text(&self) -> Option<&'static str> {
         match self.default {
@@ -141,7 +142,7 @@ impl ConfigKey {
         }
     }
 
-    /// Checks a value: its type, its range, and that what it asks for exists here.
+    /// Validates a value's type and range, and that it does not enable an unavailable feature.
     pub fn check(&self, value: &str) -> Result<(), ConfigError> {
         let value = value.trim();
         self.check_form(value)?;
@@ -149,7 +150,7 @@ impl ConfigKey {
             let default = self.default_text().unwrap_or("unset");
             let accepted = if default.is_empty() { "empty" } else { default };
             let reason = format!("not available: {}", self.doc);
-            let error = self.refuse(value, reason);
+            let error = self.reject(value, reason);
             return Err(error.accepted(accepted));
         }
         Ok(())
@@ -159,10 +160,10 @@ impl ConfigKey {
     pub(crate) fn check_form(&self, value: &str) -> Result<(), ConfigError> {
         self.check_kind(value)
             .and_then(|()| self.valid.check(value))
-            .map_err(|reason| self.refuse(value, reason).accepted(self.accepted_text()))
+            .map_err(|reason| self.reject(value, reason).accepted(self.accepted_text()))
     }
 
-    /// The value as Kafka describes it: a list without spaces and duplicates.
+    /// Removes spaces and duplicates from a list value, as Kafka does in DescribeConfigs.
     pub(crate) fn normalized(&self, value: String) -> String {
         if self.kind != Kind::List {
             return value;
@@ -174,8 +175,8 @@ impl ConfigKey {
         items.join(",")
     }
 
-    /// A refusal that does not repeat a secret.
-    pub(crate) fn refuse(&self, value: &str, reason: String) -> ConfigError {
+    /// Creates an error for this key, omitting the value if it is sensitive.
+    pub(crate) fn reject(&self, value: &str, reason: String) -> ConfigError {
         if self.is_sensitive() {
             ConfigError::without_value(self.name, reason)
         } else {
@@ -183,7 +184,7 @@ impl ConfigKey {
         }
     }
 
-    /// What is accepted, for people.
+    /// Returns a human-readable description of the accepted values.
     #[must_use]
     pub fn accepted_text(&self) -> String {
         if self.accepted.is_empty() {

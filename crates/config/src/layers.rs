@@ -1,4 +1,4 @@
-//! The levels at which a broker key, or the key behind a topic key, may be set.
+//! Resolves broker configs across the dynamic, static and default levels.
 
 use std::collections::BTreeMap;
 
@@ -8,48 +8,48 @@ use crate::{
     tables::broker_key,
 };
 
-/// Where a value comes from.
+/// The source of a config value, as in DescribeConfigs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConfigSource {
-    /// Set on the topic.
+    /// A topic-level override.
     DynamicTopic,
-    /// Set for one broker at run time.
+    /// A dynamic config of one broker.
     DynamicBroker,
-    /// Set for all brokers at run time.
+    /// A dynamic cluster-wide default.
     DynamicDefaultBroker,
-    /// Set before the start.
+    /// Static configuration from the file, the environment or the command line.
     StaticBroker,
-    /// Not set.
+    /// The built-in default.
     Default,
-    /// A log level of one process.
+    /// A log level set dynamically on one broker.
     DynamicBrokerLogger,
 }
 
-/// One level at which a value, or the one behind it, is set.
+/// A config's value at one precedence level, called a synonym in DescribeConfigs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigSynonym {
-    /// The key on that level.
+    /// Name of the key at this precedence level.
     pub name: String,
-    /// Its value there; `None` for secrets.
+    /// Value at this precedence level; `None` if it is sensitive.
     pub value: Option<String>,
-    /// The level.
+    /// The precedence level that sets the value.
     pub source: ConfigSource,
 }
 
-/// Dynamic broker values over static ones; the strongest level first.
+/// The levels of a broker's configuration, highest precedence first.
 #[derive(Clone, Copy)]
 pub(crate) struct Layers<'a> {
-    /// Set for this broker.
+    /// Dynamic configs of this broker.
     pub(crate) broker: Option<&'a BTreeMap<String, String>>,
-    /// Set for all brokers.
+    /// Dynamic cluster-wide defaults.
     pub(crate) cluster: Option<&'a BTreeMap<String, String>>,
-    /// Set before the start.
+    /// Static configuration from the file, the environment or the command line.
     pub(crate) statics: &'a StaticConfig,
 }
 
 impl Layers<'_> {
-    /// Every level at which one of `names` has a value, the winning one first. `auto` stands for
-    /// defaults that are decided when they are needed.
+    /// Returns the values of `names` at every level, highest precedence first. `auto` is the value
+    /// to use for automatic defaults.
     pub(crate) fn synonyms(&self, names: &[&str], auto: Option<&str>) -> Vec<ConfigSynonym> {
         let mut found = Vec::new();
         let mut add = |name: &str, value: Option<&str>, source| {
@@ -78,7 +78,8 @@ impl Layers<'_> {
             let setting = self
                 .statics
                 .explicit(name)
-                // An empty cleanup policy keeps everything; the default would delete.
+                // Empty values count as unset, except for the cleanup policy: an empty policy keeps
+                // all data, while the default deletes it.
                 .filter(|setting| !setting.value.is_empty() || *name == "log.cleanup.policy");
             let value = setting.map(|setting| setting.value.as_str());
             add(name, value, ConfigSource::StaticBroker);
@@ -94,15 +95,16 @@ impl Layers<'_> {
         found
     }
 
-    /// The value of a broker key.
+    /// Returns the effective value of a broker key.
     pub(crate) fn value(&self, name: &str) -> Option<String> {
         self.synonyms(&[name], None).into_iter().next()?.value
     }
 
-    /// The value of a topic key that has none of its own, in the topic key's unit.
+    /// Returns the value that a topic key inherits from the broker, converted to the topic key's
+    /// unit.
     pub(crate) fn topic_default(&self, key: &ConfigKey, auto: Option<&str>) -> Option<String> {
         let synonyms = self.synonyms(&key.synonyms, auto);
-        // A value that an older version stored and this one refuses falls through to the next.
+        // Skip invalid values, which an older version may have stored, in favour of the next level.
         let usable = synonyms
             .iter()
             .filter_map(|synonym| Some(in_topic_unit(&synonym.name, synonym.value.as_deref()?)))
@@ -115,7 +117,8 @@ impl Layers<'_> {
     }
 }
 
-/// Topic keys count in milliseconds where some broker keys behind them count in hours.
+/// Converts the value of a `.hours` or `.minutes` broker key to the milliseconds that topic keys
+/// use.
 fn in_topic_unit(broker_key: &str, value: &str) -> String {
     let factor = if broker_key.ends_with(".hours") {
         3_600_000
@@ -130,7 +133,8 @@ fn in_topic_unit(broker_key: &str, value: &str) -> String {
     }
 }
 
-/// A key and those it falls back on; none where it falls back on nothing.
+/// Returns `name` followed by its fallback keys, such as `log.roll.ms` and `log.roll.hours`. The
+/// result is empty for keys outside such a group.
 pub(crate) fn fallback_group(name: &str) -> &[&str] {
     const GROUPS: [&[&str]; 4] = [
         &[

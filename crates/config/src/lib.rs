@@ -1,21 +1,22 @@
-//! Every configuration key, its default, unit and check.
+//! Definitions, loading and validation of all config keys.
 //!
-//! The operator's keys are Kafka's. They stand once, as rows of `keys/broker.tsv` and
-//! `keys/topic.tsv`: type, default, Kafka's default where ours differs, what is accepted, whether
-//! it can change at run time, what it does here, and one sentence of documentation.
-//! `docs/reference/configuration.md` is generated from the same rows.
+//! Ottla uses Kafka's key names. Each key is one row of `keys/broker.tsv` or `keys/topic.tsv`, with
+//! its type, default, Kafka's default if different, constraint, update mode, effect and
+//! documentation. `docs/reference/configuration.md` is generated from these rows.
 //!
-//! What a key does is its row's `effect`. `used`: what its documentation says. `default`: what it
-//! would turn on cannot be had, so any other value is refused, for a setting that silently does
-//! nothing is worse than none. `none`: it only tunes what does not exist here, so it is checked,
-//! accepted, and named in one line of the log where it is set. A change at run time that would not
-//! act is refused ([`check_broker_config`]), whatever the effect.
+//! The `effect` column has three values:
+//! * `used`: the key works as documented.
+//! * `default`: the key enables an unavailable feature, so other values are rejected.
+//! * `none`: the key tunes something that Ottla lacks, so it is validated, ignored and listed in a
+//!   startup warning.
 //!
-//! Nothing is read globally: [`ServerConfig`] is built once from file, environment and overrides
-//! and passed down, so that several nodes can run in one process.
+//! A dynamic change that would have no effect is always rejected ([`check_broker_config`]).
+//!
+//! There is no global configuration. [`ServerConfig`] is built once and passed down, so several
+//! nodes can run in one process.
 //!
 //! # Invariants
-//! * A [`ServerConfig`] that exists is valid: every value was checked, alone and against others.
+//! * Every [`ServerConfig`] is valid: its values were checked individually and in combination.
 //! * No unknown key is ignored silently, and a misspelt `ottla.*` or security key is an error.
 
 mod alter;

@@ -1,7 +1,7 @@
-//! Which address speaks what: Kafka's listener keys and their rules.
+//! Parses and validates Kafka's listener keys.
 //!
-//! The listeners named in `controller.listener.names` speak controller gRPC and all others the
-//! Kafka protocol. The inter-broker listener also serves replication gRPC, on the same port.
+//! Listeners in `controller.listener.names` serve controller gRPC; all others serve the Kafka
+//! protocol. The inter-broker listener also serves replication gRPC on the same port.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,30 +9,29 @@ use crate::{error::ConfigError, roles::Roles, statics::StaticConfig, text::split
 
 const PROTOCOLS: [&str; 4] = ["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"];
 
-/// One address to listen on, and what others are told of it.
+/// A listener's bind address and advertised address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listener {
-    /// Its name, upper case.
+    /// Listener name in upper case.
     pub name: String,
     /// Host to bind; empty for every interface.
     pub host: String,
     /// Port to bind; 0 lets the system choose.
     pub port: u16,
-    /// Host and port that others connect to, where it is advertised; port 0 stands for the one
-    /// that was bound.
+    /// Advertised host and port, if any. Port 0 stands for the port that is actually bound.
     pub advertised: Option<(String, u16)>,
 }
 
-/// Every address of a node.
+/// All listeners of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Listeners {
-    /// Kafka protocol; empty on a pure controller.
+    /// Kafka protocol listeners; empty on a controller-only node.
     pub clients: Vec<Listener>,
-    /// Name of the client listener that also serves replication; `None` on a pure controller.
+    /// Name of the client listener that also serves replication; `None` on a controller-only node.
     pub inter_broker: Option<String>,
-    /// Controller gRPC; empty on a pure broker.
+    /// Controller gRPC listeners; empty on a broker-only node.
     pub controllers: Vec<Listener>,
-    /// Host and port of `/metrics`, `/healthz` and `/readyz`; `None` is off.
+    /// Host and port of the HTTP endpoints; `None` if HTTP is disabled.
     pub http: Option<(String, u16)>,
 }
 
@@ -82,7 +81,7 @@ impl Listeners {
     }
 }
 
-/// Name, host and port.
+/// A listener's name, host and port.
 type Bound = (String, String, u16);
 
 struct Keys<'a> {
@@ -123,7 +122,7 @@ impl Keys<'_> {
     fn bound(&self) -> Result<Vec<Bound>, ConfigError> {
         let bound = self.addresses("listeners")?;
         if bound.is_empty() {
-            return Err(self.error("listeners", "names no listener"));
+            return Err(self.error("listeners", "must not be empty"));
         }
         for (position, (name, host, port)) in bound.iter().enumerate() {
             for (other, other_host, other_port) in &bound[..position] {
@@ -143,22 +142,22 @@ impl Keys<'_> {
         roles: Roles,
     ) -> Result<(), ConfigError> {
         if controllers.is_empty() {
-            let reason = "must name the listener that speaks to controllers, such as CONTROLLER";
+            let reason = "must name the controller listener, such as CONTROLLER";
             return Err(self.error("controller.listener.names", reason));
         }
-        let of_controllers =
+        let is_controller =
             |(name, _, _): &&Bound| controllers.iter().any(|controller| controller == name);
-        let found = bound.iter().filter(of_controllers).count();
+        let found = bound.iter().filter(is_controller).count();
         let reason = match (roles.controller, roles.broker) {
             (true, _) if found == 0 => {
-                "a controller needs a listener in it that is named in \
+                "a controller needs a listener that is named in \
                                         controller.listener.names, such as CONTROLLER://:9093"
             }
             (true, false) if found < bound.len() => {
-                "a pure controller may only have listeners named in controller.listener.names"
+                "a controller-only node may only have listeners named in controller.listener.names"
             }
             (false, true) if found > 0 => {
-                "a pure broker may not listen on what controller.listener.names names"
+                "a broker-only node must not bind a listener named in controller.listener.names"
             }
             (_, true) if found == bound.len() => "a broker needs a listener for clients",
             _ => return Ok(()),
@@ -186,7 +185,7 @@ impl Keys<'_> {
             }
         }
         if self.statics.explicit(KEY).is_none() {
-            // As Kafka: without a map, controller listeners are plaintext.
+            // As in Kafka, controller listeners default to PLAINTEXT if no protocol map is set.
             for name in controllers {
                 protocols
                     .entry(name.clone())
@@ -199,17 +198,17 @@ impl Keys<'_> {
                 Some("PLAINTEXT") => {}
                 Some(protocol) => {
                     let reason = format!(
-                        "listener {name} asks for {protocol}: TLS and SASL are not available yet"
+                        "listener {name} uses {protocol}: TLS and SASL are not available yet"
                     );
                     return Err(self.error(KEY, reason).accepted("PLAINTEXT"));
                 }
-                None => return Err(self.error(KEY, format!("says nothing of listener {name}"))),
+                None => return Err(self.error(KEY, format!("has no entry for listener {name}"))),
             }
         }
         Ok(())
     }
 
-    /// What others are told, by listener name.
+    /// Returns the advertised host and port by listener name.
     fn advertised(
         &self,
         bound: &[Bound],
@@ -218,25 +217,26 @@ impl Keys<'_> {
         const KEY: &str = "advertised.listeners";
         let explicit = self.addresses(KEY)?;
         let is_explicit = !explicit.is_empty();
-        let of_clients = |(name, _, _): &Bound| !controllers.contains(name);
-        let told = if is_explicit {
+        let is_client = |(name, _, _): &Bound| !controllers.contains(name);
+        let addresses = if is_explicit {
             explicit
         } else {
             bound
                 .iter()
-                .filter(|bound| of_clients(bound))
+                .filter(|bound| is_client(bound))
                 .cloned()
                 .collect()
         };
         let bound_names: BTreeSet<&String> = bound.iter().map(|(name, _, _)| name).collect();
         let mut advertised = BTreeMap::new();
-        for (name, host, port) in told {
+        for (name, host, port) in addresses {
             if !bound_names.contains(&name) && !controllers.contains(&name) {
                 return Err(self.error(KEY, format!("{name} is not in listeners")));
             }
             if matches!(host.as_str(), "0.0.0.0" | "::") {
                 let reason = format!(
-                    "nobody can connect to {host}: advertise {name} under a host name or address"
+                    "clients cannot connect to {host}: advertise {name} under a host name or \
+                     address"
                 );
                 return Err(self
                     .error(KEY, reason)
@@ -252,7 +252,8 @@ impl Keys<'_> {
         Ok(advertised)
     }
 
-    /// The configured listener, else PLAINTEXT as in Kafka, else the first one.
+    /// Returns the name of the inter-broker listener: the configured one, else PLAINTEXT as in
+    /// Kafka, else the first client listener.
     fn inter_broker(&self, clients: &[Listener]) -> Result<String, ConfigError> {
         const KEY: &str = "inter.broker.listener.name";
         self.check_inter_broker_security()?;
@@ -301,20 +302,20 @@ impl Keys<'_> {
     }
 }
 
-/// Two hosts of which one is every interface, or which are the same.
+/// Returns whether two bind hosts conflict, because they are equal or one is a wildcard.
 fn overlap(a: &str, b: &str) -> bool {
-    let every = |host: &str| matches!(host, "" | "0.0.0.0" | "::");
-    every(a) || every(b) || a == b
+    let is_wildcard = |host: &str| matches!(host, "" | "0.0.0.0" | "::");
+    is_wildcard(a) || is_wildcard(b) || a == b
 }
 
-/// `NAME://host:port`; the host may be empty, an IPv6 address stands in brackets.
+/// Parses `NAME://host:port`. The host may be empty, and an IPv6 address must be in brackets.
 pub(crate) fn parse_listener(text: &str) -> Result<Bound, &'static str> {
     let (name, address) = text
         .split_once("://")
-        .ok_or("no :// after the listener's name")?;
+        .ok_or("missing :// after the listener name")?;
     let legal = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | '.');
     if name.is_empty() || !name.chars().all(legal) {
-        return Err("a listener's name is letters, digits, - . and _");
+        return Err("a listener name may only contain letters, digits, - . and _");
     }
     let (host, port) = parse_address(address)?;
     Ok((name.to_ascii_uppercase(), host, port))
@@ -330,15 +331,15 @@ pub fn address(host: &str, port: u16) -> String {
     }
 }
 
-/// `host:port`; the host may be empty.
+/// Parses `host:port`. The host may be empty.
 pub(crate) fn parse_address(text: &str) -> Result<(String, u16), &'static str> {
-    let (host, port) = text.trim().rsplit_once(':').ok_or("no :port at the end")?;
+    let (host, port) = text.trim().rsplit_once(':').ok_or("missing :port")?;
     let port = port
         .parse()
         .map_err(|_| "the port is not a number from 0 to 65535")?;
     let host = match host.strip_prefix('[') {
-        Some(rest) => rest.strip_suffix(']').ok_or("an opening [ without its ]")?,
-        None if host.contains(':') => return Err("an IPv6 address stands in [ ]"),
+        Some(rest) => rest.strip_suffix(']').ok_or("missing closing ]")?,
+        None if host.contains(':') => return Err("an IPv6 address must be in [ ]"),
         None => host,
     };
     let legal = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.' | '_' | ':' | '%');

@@ -1,4 +1,4 @@
-//! Claims about listeners.
+//! Tests of listener parsing and validation.
 
 use super::*;
 use crate::{
@@ -29,11 +29,11 @@ fn load(lines: &[&str]) -> Result<(Listeners, Vec<String>), ConfigError> {
     }
 }
 
-fn refused(lines: &[&str]) -> String {
+fn rejected(lines: &[&str]) -> String {
     load(lines).unwrap_err().to_string()
 }
 
-const OURS: [&str; 4] = [
+const THREE_LISTENERS: [&str; 4] = [
     "listeners=PLAINTEXT://0.0.0.0:9092,CONTROLLER://0.0.0.0:9093,REPLICATION://0.0.0.0:9094",
     "advertised.listeners=PLAINTEXT://broker-1:9092,REPLICATION://broker-1:9094",
     "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,REPLICATION:PLAINTEXT",
@@ -42,7 +42,7 @@ const OURS: [&str; 4] = [
 
 #[test]
 fn the_inter_broker_listener_is_a_client_listener_whatever_its_name() {
-    let (listeners, notes) = load(&OURS).unwrap();
+    let (listeners, notes) = load(&THREE_LISTENERS).unwrap();
     let advertised = listeners.clients.iter().map(|one| one.advertised.clone());
     assert!(advertised.eq([9092, 9094].map(|port| Some(("broker-1".to_owned(), port)))));
     assert_eq!(listeners.inter_broker.as_deref(), Some("REPLICATION"));
@@ -73,28 +73,31 @@ fn an_unset_host_is_advertised_as_this_machine_and_a_wildcard_is_not() {
         listeners.clients[0].advertised,
         Some(("here".to_owned(), 9092))
     );
-    let error = refused(&["listeners=PLAINTEXT://0.0.0.0:9092,CONTROLLER://:9093"]);
-    assert!(error.contains("nobody can connect to 0.0.0.0"), "{error}");
+    let error = rejected(&["listeners=PLAINTEXT://0.0.0.0:9092,CONTROLLER://:9093"]);
+    assert!(
+        error.contains("clients cannot connect to 0.0.0.0"),
+        "{error}"
+    );
 }
 
 #[test]
-fn security_that_is_not_available_is_refused() {
-    let error = refused(&[
+fn unavailable_security_protocols_are_rejected() {
+    let error = rejected(&[
         "listeners=SSL://a:9092,CONTROLLER://a:9093",
         "listener.security.protocol.map=SSL:SSL,CONTROLLER:PLAINTEXT",
     ]);
     assert!(error.contains("TLS and SASL are not available"), "{error}");
-    let error = refused(&[
+    let error = rejected(&[
         "listeners=A://a:9092,CONTROLLER://a:9093",
         "listener.security.protocol.map=A:X",
     ]);
     assert!(error.contains("not a security protocol"), "{error}");
-    let error = refused(&["listeners=A://a:9092,CONTROLLER://a:9093"]);
-    assert!(error.contains("says nothing of listener A"), "{error}");
+    let error = rejected(&["listeners=A://a:9092,CONTROLLER://a:9093"]);
+    assert!(error.contains("has no entry for listener A"), "{error}");
 }
 
 #[test]
-fn contradictions_are_refused_by_name() {
+fn inconsistent_listeners_are_rejected_with_the_reason() {
     for (lines, word) in [
         (vec!["listeners=PLAINTEXT://a:9092"], "CONTROLLER://:9093"),
         (
@@ -116,15 +119,20 @@ fn contradictions_are_refused_by_name() {
         ),
         (
             vec![
-                OURS[0],
-                OURS[2],
-                OURS[3],
+                THREE_LISTENERS[0],
+                THREE_LISTENERS[2],
+                THREE_LISTENERS[3],
                 "advertised.listeners=PLAINTEXT://b:1",
             ],
             "REPLICATION",
         ),
         (
-            vec![OURS[0], OURS[1], OURS[2], "inter.broker.listener.name=X"],
+            vec![
+                THREE_LISTENERS[0],
+                THREE_LISTENERS[1],
+                THREE_LISTENERS[2],
+                "inter.broker.listener.name=X",
+            ],
             "X is not in listeners",
         ),
         (
@@ -139,7 +147,7 @@ fn contradictions_are_refused_by_name() {
                 "process.roles=controller",
                 "listeners=PLAINTEXT://a:1,CONTROLLER://a:2",
             ],
-            "pure controller",
+            "controller-only",
         ),
         (
             vec![
@@ -147,7 +155,7 @@ fn contradictions_are_refused_by_name() {
                 "node.id=4",
                 "listeners=PLAINTEXT://a:1,CONTROLLER://a:2",
             ],
-            "pure broker",
+            "broker-only",
         ),
         (
             vec![
@@ -157,19 +165,19 @@ fn contradictions_are_refused_by_name() {
             "http.listener",
         ),
     ] {
-        let error = refused(&lines);
+        let error = rejected(&lines);
         assert!(error.contains(word), "{lines:?}: {error}");
     }
 }
 
 #[test]
-fn the_same_port_on_two_addresses_is_no_contradiction() {
+fn two_addresses_may_share_a_port() {
     let lines = ["listeners=PLAINTEXT://127.0.0.1:1,CONTROLLER://127.0.0.2:1"];
     assert_eq!(load(&lines).unwrap().0.clients.len(), 1);
 }
 
 #[test]
-fn pure_roles_have_only_their_listeners() {
+fn single_role_nodes_have_only_their_own_listeners() {
     let (listeners, _) =
         load(&["process.roles=controller", "listeners=CONTROLLER://a:9093"]).unwrap();
     assert!(listeners.clients.is_empty() && listeners.inter_broker.is_none());

@@ -1,7 +1,7 @@
-//! File, environment and overrides become one set of checked settings.
+//! Merges the config file, the environment and overrides into one validated configuration.
 //!
-//! Precedence: override, then environment, then file, then default. Unknown keys are warnings,
-//! with the exceptions in `unknown.rs`.
+//! The order of precedence is override, environment, file, default. Unknown keys cause warnings,
+//! except for the cases in `unknown.rs`.
 
 use std::collections::BTreeMap;
 
@@ -17,44 +17,45 @@ use crate::{
     unknown, zookeeper,
 };
 
-/// A configuration file, already read.
+/// The name and contents of a configuration file.
 #[derive(Clone, Debug, Default)]
 pub struct ConfigFile {
-    /// Its path, for messages.
+    /// Path of the file, used in messages.
     pub name: String,
-    /// Its text.
+    /// Contents of the file.
     pub text: String,
 }
 
-/// Everything a node's configuration is made of.
+/// The inputs from which a node's configuration is loaded.
 #[derive(Clone, Debug, Default)]
 pub struct Sources {
-    /// The file.
+    /// The properties file, if any.
     pub file: Option<ConfigFile>,
-    /// The environment.
+    /// Environment variables as `(name, value)` pairs.
     pub environment: Vec<(String, String)>,
-    /// `key=value` from the command line.
+    /// `key=value` overrides from the command line.
     pub overrides: Vec<String>,
-    /// This machine's name, advertised where a listener has no host.
+    /// Host name to advertise for listeners that specify no host.
     pub hostname: String,
 }
 
-/// A configuration that may start, and what the operator should know about it.
+/// A valid configuration, with messages to log at startup.
 #[derive(Clone, Debug)]
 pub struct Loaded {
-    /// The configuration.
+    /// The validated configuration.
     pub config: ServerConfig,
-    /// Oddities, one line each.
+    /// Warnings, such as unknown or ignored keys.
     pub warnings: Vec<String>,
-    /// Decisions taken for the operator, one line each.
+    /// Informational messages about settings that were chosen automatically.
     pub notes: Vec<String>,
 }
 
 impl ServerConfig {
-    /// Loads a node's configuration, or says everything that is wrong with it.
+    /// Loads and validates a node's configuration, collecting the errors of all keys.
     pub fn load(sources: &Sources) -> Result<Loaded, ConfigErrors> {
         let mut reader = Reader::default();
-        // From the weakest source to the strongest: later ones replace earlier ones.
+        // Read the sources from lowest to highest precedence, so that later values replace earlier
+        // ones.
         reader.read_file(sources.file.as_ref());
         reader.read_environment(&sources.environment);
         reader.read_overrides(&sources.overrides);
@@ -120,7 +121,7 @@ impl Reader {
             if self.settings.contains_key(&property.key) {
                 let (key, line) = (&property.key, property.line);
                 self.warnings
-                    .push(format!("{key} is set twice in {name}; line {line} counts"));
+                    .push(format!("{key} is set twice in {name}; using line {line}"));
             }
             let origin = Origin::File {
                 name: name.clone(),
@@ -158,10 +159,10 @@ impl Reader {
         let checked = match broker_key(key) {
             Some(known) if value.is_empty() && may_be_empty(known) => Ok(()),
             Some(known) => known.check(value),
-            None if is_limit_of_one_listener(key) => Err(ConfigError::new(
+            None if is_per_listener_limit(key) => Err(ConfigError::new(
                 key,
                 value,
-                "limits hold for all listeners together: set the key without its prefix",
+                "the limit applies to all listeners together: set the key without its prefix",
             )),
             None if is_open_ended(key) => Ok(()),
             None => {
@@ -183,24 +184,24 @@ impl Reader {
         }
     }
 
-    /// Kafka's files are full of keys that tune what does not exist here: one line names them.
+    /// Adds a single warning that lists all keys that are set but have no effect in Ottla.
     fn warn_of_keys_without_effect(&mut self) {
-        let idle = self
+        let ignored = self
             .settings
             .iter()
             .filter(|(key, setting)| match broker_key(key) {
                 Some(key) => key.effect == Effect::None && !key.is_default(&setting.value),
                 None => true,
             });
-        let idle: Vec<&str> = idle.map(|(key, _)| key.as_str()).collect();
-        if !idle.is_empty() {
+        let ignored: Vec<&str> = ignored.map(|(key, _)| key.as_str()).collect();
+        if !ignored.is_empty() {
             self.warnings
-                .push(format!("accepted without effect: {}", idle.join(", ")));
+                .push(format!("accepted without effect: {}", ignored.join(", ")));
         }
     }
 }
 
-/// An empty value of a key whose default is null or empty means "unset", as in Kafka's files.
+/// Returns whether an empty value is allowed and means "unset", as it does in Kafka's files.
 fn may_be_empty(key: &ConfigKey) -> bool {
     use crate::key::{DefaultValue, Kind};
     let text = matches!(
@@ -211,8 +212,9 @@ fn may_be_empty(key: &ConfigKey) -> bool {
         || key.name == "http.listener"
 }
 
-/// Limits that Kafka has for single listeners too: one that did nothing would be relied upon.
-fn is_limit_of_one_listener(key: &str) -> bool {
+/// Recognizes Kafka's per-listener connection limits. Ottla does not enforce them, so it rejects
+/// them.
+fn is_per_listener_limit(key: &str) -> bool {
     const LIMITS: [&str; 2] = [".max.connections", ".max.connection.creation.rate"];
     key.starts_with("listener.name.") && LIMITS.iter().any(|limit| key.ends_with(limit))
 }
@@ -268,7 +270,7 @@ controller.listener.names=CONTROLLER
     }
 
     #[test]
-    fn an_unknown_key_names_the_nearest_and_the_place() {
+    fn an_unknown_key_is_reported_with_its_origin_and_a_suggestion() {
         let loaded = ServerConfig::load(&load("log.retension.ms=5", &[], &[])).unwrap();
         assert_eq!(
             loaded.warnings,
@@ -280,7 +282,7 @@ controller.listener.names=CONTROLLER
     }
 
     #[test]
-    fn a_limit_of_one_listener_is_refused_rather_than_forgotten() {
+    fn per_listener_limits_are_rejected() {
         let error = errors(&load("listener.name.plaintext.max.connections=5", &[], &[])).remove(0);
         assert!(error.reason.contains("all listeners"), "{error}");
         let other = load("listener.name.plaintext.ssl.keystore.type=PEM", &[], &[]);
@@ -288,7 +290,7 @@ controller.listener.names=CONTROLLER
     }
 
     #[test]
-    fn an_invalid_value_names_what_is_accepted() {
+    fn an_invalid_value_is_reported_with_the_accepted_values() {
         let error = errors(&load("num.partitions=none", &[], &[])).remove(0);
         assert_eq!(
             error.to_string(),
@@ -317,7 +319,7 @@ controller.listener.names=CONTROLLER
     }
 
     #[test]
-    fn what_is_not_available_is_refused_with_the_reason() {
+    fn unavailable_features_are_rejected_with_the_reason() {
         for (line, word) in [
             (
                 "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",

@@ -129,12 +129,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_text_parses_or_is_refused_without_a_panic(text in "[\\\\ \t\na-d=:#!u0-9]{0,60}") {
+        fn arbitrary_text_never_panics(text in "[\\\\ \t\na-d=:#!u0-9]{0,60}") {
             let _ = parse_properties(&text);
         }
 
         #[test]
-        fn an_escaped_pair_comes_back(key in "[ -~]{1,20}", value in "[ -~]{0,20}") {
+        fn an_escaped_pair_round_trips(key in "[ -~]{1,20}", value in "[ -~]{0,20}") {
             let escape = |text: &str| -> String {
                 text.chars().flat_map(|c| ['\\', c]).collect::<String>()
             };

@@ -14,7 +14,7 @@ use crate::{
 pub(crate) const VOTERS: &str = "controller.quorum.voters";
 pub(crate) const BOOTSTRAP_SERVERS: &str = "controller.quorum.bootstrap.servers";
 
-/// What the configuration says about the controller quorum.
+/// The configured way of locating the controller quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum QuorumConfig {
     /// `controller.quorum.voters`, which takes precedence as in Kafka.
@@ -26,7 +26,7 @@ pub enum QuorumConfig {
 }
 
 impl QuorumConfig {
-    /// The voters; empty unless their node ids are known.
+    /// Returns the voters, or an empty list if their node ids are not known.
     #[must_use]
     pub fn voters(&self) -> &[Voter] {
         match self {
@@ -53,8 +53,8 @@ impl QuorumConfig {
             roles.controller,
             voters.iter().any(|voter| voter.id == node_id),
         ) {
-            (true, false) => "a controller and not among the voters",
-            (false, true) => "a voter and not a controller",
+            (true, false) => "a controller but not among the voters",
+            (false, true) => "a voter but not a controller",
             _ => return Ok(QuorumConfig::Voters(voters)),
         };
         Err(statics.error(VOTERS, format!("node.id={node_id} is {problem}")))

@@ -1,10 +1,10 @@
 //! The `process.roles` of a node.
 
-/// What a process is.
+/// The roles that a node runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Roles {
-    /// It holds partitions and serves clients.
+    /// Whether the node hosts partitions and serves clients.
     pub broker: bool,
-    /// It votes in the controller quorum.
+    /// Whether the node votes in the controller quorum.
     pub controller: bool,
 }

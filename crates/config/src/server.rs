@@ -1,7 +1,7 @@
-//! A node's configuration, typed: one field per key that the runtime uses.
+//! The typed node configuration, with one field per implemented key.
 //!
-//! Fields are named after their keys and grouped by who reads them. Durations are milliseconds
-//! unless the name says otherwise; "no limit" is `None`, never -1.
+//! Fields are named after their keys and grouped by subsystem. Durations are in milliseconds unless
+//! the name says otherwise. "No limit" is `None`, never -1.
 
 use std::{collections::BTreeMap, net::IpAddr, path::PathBuf};
 
@@ -19,7 +19,7 @@ pub struct ServerConfig {
     pub roles: Roles,
     /// `node.id`.
     pub node_id: BrokerId,
-    /// `cluster.id`, where the operator chose it.
+    /// `cluster.id`, if configured.
     pub cluster_id: Option<String>,
     /// `broker.rack`.
     pub broker_rack: Option<String>,
@@ -27,28 +27,28 @@ pub struct ServerConfig {
     pub log_dir: PathBuf,
     /// `metadata.log.dir`, or `log_dir`.
     pub metadata_log_dir: PathBuf,
-    /// Where the controllers are.
+    /// How to locate the controller quorum.
     pub quorum: QuorumConfig,
-    /// Every address.
+    /// Bind and advertised addresses.
     pub listeners: Listeners,
-    /// Controllers, broker sessions, elections.
+    /// Settings for the controller quorum, broker sessions and leader elections.
     pub cluster: ClusterConfig,
-    /// Connections and requests.
+    /// Settings for client connections and requests.
     pub network: NetworkConfig,
-    /// How topics come to be.
+    /// Settings for topic creation and deletion.
     pub topics: TopicCreationConfig,
-    /// Consumer groups.
+    /// Consumer group settings.
     pub groups: GroupConfig,
-    /// Logs on disk.
+    /// Log storage settings.
     pub storage: StorageConfig,
-    /// Streams between brokers.
+    /// Replication settings.
     pub replication: ReplicationConfig,
     /// Sizes of the thread pools.
     pub threads: ThreadConfig,
     pub(crate) statics: StaticConfig,
 }
 
-/// Controllers, broker sessions, elections.
+/// Settings for the controller quorum, broker sessions and leader elections.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ClusterConfig {
     /// `auto.leader.rebalance.enable`.
@@ -73,20 +73,20 @@ pub struct ClusterConfig {
     pub shutdown_timeout_ms: u64,
 }
 
-/// Connections and requests.
+/// Settings for client connections and requests.
 #[derive(Clone, Debug, PartialEq)]
 pub struct NetworkConfig {
     /// `socket.request.max.bytes`.
     pub socket_request_max_bytes: usize,
-    /// `socket.send.buffer.bytes`; `None` leaves it to the kernel.
+    /// `socket.send.buffer.bytes`; `None` uses the OS default.
     pub socket_send_buffer_bytes: Option<usize>,
-    /// `socket.receive.buffer.bytes`; `None` leaves it to the kernel.
+    /// `socket.receive.buffer.bytes`; `None` uses the OS default.
     pub socket_receive_buffer_bytes: Option<usize>,
     /// `socket.listen.backlog.size`.
     pub socket_listen_backlog_size: i32,
-    /// `connections.max.idle.ms`; `None` is for ever.
+    /// `connections.max.idle.ms`; `None` is no limit.
     pub connections_max_idle_ms: Option<u64>,
-    /// `max.connections`, per address and overall, and how many a second.
+    /// Static limits on the number and creation rate of connections.
     pub connection_limits: ConnectionLimits,
     /// `queued.max.request.bytes`; `None` is no limit.
     pub queued_max_request_bytes: Option<usize>,
@@ -102,7 +102,7 @@ pub struct NetworkConfig {
     pub request_timeout_ms: u64,
 }
 
-/// How many client connections there may be.
+/// Limits on client connections.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConnectionLimits {
     /// `max.connections`.
@@ -111,11 +111,11 @@ pub struct ConnectionLimits {
     pub max_connections_per_ip: usize,
     /// `max.connections.per.ip.overrides`.
     pub max_connections_per_ip_overrides: BTreeMap<IpAddr, usize>,
-    /// `max.connection.creation.rate`, a second.
+    /// `max.connection.creation.rate`, in connections per second.
     pub max_connection_creation_rate: usize,
 }
 
-/// How topics come to be.
+/// Settings for topic creation and deletion.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TopicCreationConfig {
     /// `auto.create.topics.enable`.
@@ -128,7 +128,7 @@ pub struct TopicCreationConfig {
     pub default_replication_factor: Option<i16>,
 }
 
-/// Consumer groups.
+/// Consumer group settings.
 #[derive(Clone, Debug, PartialEq)]
 pub struct GroupConfig {
     /// `group.initial.rebalance.delay.ms`.
@@ -155,7 +155,7 @@ pub struct GroupConfig {
     pub offsets_topic_segment_bytes: u32,
 }
 
-/// Logs on disk.
+/// Log storage settings.
 #[derive(Clone, Debug, PartialEq)]
 pub struct StorageConfig {
     /// `log.retention.check.interval.ms`.
@@ -178,7 +178,7 @@ pub struct StorageConfig {
     pub producer_id_expiration_ms: u64,
 }
 
-/// Streams between brokers.
+/// Replication settings.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ReplicationConfig {
     /// `replica.lag.time.max.ms`.
@@ -187,7 +187,7 @@ pub struct ReplicationConfig {
     pub replication_window_bytes: usize,
 }
 
-/// Sizes of the thread pools; zero where the server decides by the number of cores.
+/// Thread pool sizes. Zero derives the size from the number of cores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ThreadConfig {
     /// `ottla.shards`.
@@ -203,13 +203,13 @@ pub struct ThreadConfig {
 }
 
 impl ServerConfig {
-    /// What was set before the start, key by key.
+    /// Returns the static configs by key.
     #[must_use]
     pub fn statics(&self) -> &StaticConfig {
         &self.statics
     }
 
-    /// The limits on connections after dynamic broker configs.
+    /// Returns the effective connection limits, taking dynamic configs into account.
     #[must_use]
     pub fn connection_limits<'a>(
         &'a self,
@@ -220,7 +220,7 @@ impl ServerConfig {
         ConnectionLimits::read(|key| layers.value(key).unwrap_or_default())
     }
 
-    /// `producer.id.expiration.ms` after dynamic broker configs.
+    /// Returns the effective `producer.id.expiration.ms`, taking dynamic configs into account.
     #[must_use]
     pub fn producer_id_expiration_ms<'a>(
         &'a self,
@@ -262,7 +262,7 @@ impl ConnectionLimits {
     }
 }
 
-/// `address:count`, comma separated.
+/// Parses `max.connections.per.ip.overrides`, a comma-separated list of `address:count`.
 pub(crate) fn parse_overrides_per_ip(text: &str) -> Result<BTreeMap<IpAddr, usize>, String> {
     split_list(text)
         .map(|item| {

@@ -1,10 +1,10 @@
-//! Claims about a node's configuration as a whole.
+//! Tests of loading a complete node configuration.
 
 use super::*;
 use crate::error::{ConfigError, ConfigErrors};
 use crate::load::{ConfigFile, Sources};
 
-/// A minimal combined node with more lines.
+/// Loads the configuration of a minimal combined node with `lines` appended.
 pub(crate) fn server_with(lines: &str) -> ServerConfig {
     load(lines).unwrap()
 }
@@ -27,12 +27,12 @@ fn load(lines: &str) -> Result<ServerConfig, ConfigErrors> {
     ServerConfig::load(&sources).map(|loaded| loaded.config)
 }
 
-fn refused(lines: &str) -> ConfigError {
+fn rejected(lines: &str) -> ConfigError {
     load(lines).unwrap_err().0.remove(0)
 }
 
 #[test]
-fn the_defaults_that_differ_from_kafka_are_ours() {
+fn ottla_defaults_replace_kafka_defaults() {
     let config = server_with("");
     assert_eq!(config.cluster.broker_session_timeout_ms, 2000);
     assert_eq!(config.cluster.broker_heartbeat_interval_ms, 500);
@@ -57,7 +57,7 @@ fn no_limit_is_none() {
 
 #[test]
 fn node_id_and_its_older_name_agree() {
-    assert_eq!(refused("broker.id=2").key, "broker.id");
+    assert_eq!(rejected("broker.id=2").key, "broker.id");
     assert_eq!(server_with("broker.id=1").node_id, BrokerId(1));
 }
 
@@ -77,28 +77,32 @@ fn the_directories_default_to_each_other() {
 
 #[test]
 fn voters_and_roles_agree() {
-    assert!(refused("node.id=2").reason.contains("not among the voters"));
-    let broker = "process.roles=broker\nlisteners=PLAINTEXT://a:9092\n";
-    assert!(refused(broker).reason.contains("not a controller"));
     assert!(
-        refused("process.roles=broker,broker")
+        rejected("node.id=2")
+            .reason
+            .contains("not among the voters")
+    );
+    let broker = "process.roles=broker\nlisteners=PLAINTEXT://a:9092\n";
+    assert!(rejected(broker).reason.contains("not a controller"));
+    assert!(
+        rejected("process.roles=broker,broker")
             .accepted
             .unwrap()
             .contains("both")
     );
     assert!(
-        refused("controller.quorum.voters=")
+        rejected("controller.quorum.voters=")
             .reason
             .contains("must name")
     );
 }
 
 #[test]
-fn an_interval_is_not_longer_than_the_timeout_it_serves() {
-    let error = refused("broker.heartbeat.interval.ms=3000\nbroker.session.timeout.ms=2000");
+fn an_interval_longer_than_its_timeout_is_rejected() {
+    let error = rejected("broker.heartbeat.interval.ms=3000\nbroker.session.timeout.ms=2000");
     assert_eq!(error.key, "broker.heartbeat.interval.ms");
     assert_eq!(
-        refused("group.min.session.timeout.ms=2000000").key,
+        rejected("group.min.session.timeout.ms=2000000").key,
         "group.min.session.timeout.ms"
     );
 }
@@ -112,7 +116,7 @@ fn limits_per_address_are_read_and_checked() {
         .max_connections_per_ip_overrides;
     assert_eq!(overrides.values().copied().collect::<Vec<_>>(), [5, 6]);
     assert!(
-        refused("max.connections.per.ip.overrides=a:b")
+        rejected("max.connections.per.ip.overrides=a:b")
             .reason
             .contains("address:count")
     );
@@ -149,7 +153,7 @@ fn the_example_of_the_manual_starts() {
 }
 
 #[test]
-fn a_dynamic_value_of_a_broker_key_goes_before_the_file() {
+fn dynamic_broker_configs_override_the_file() {
     let server = server_with("producer.id.expiration.ms=7000\n");
     let set = |value: &str| {
         std::collections::BTreeMap::from([(

@@ -4,20 +4,20 @@ use std::{collections::BTreeMap, fmt};
 
 use crate::{error::ConfigError, tables::broker_key};
 
-/// Where a setting comes from.
+/// The place where a static config value was set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Origin {
     /// Derived from other settings, or from their absence.
     Implied,
-    /// The command line.
+    /// An `--override` argument.
     Override,
-    /// This variable.
+    /// The environment variable with this name.
     Environment(String),
-    /// A line of the file.
+    /// A line of the properties file.
     File {
         /// The file's path.
         name: String,
-        /// The line, from 1.
+        /// Line number, counted from 1.
         line: usize,
     },
 }
@@ -33,29 +33,29 @@ impl fmt::Display for Origin {
     }
 }
 
-/// A value that was set.
+/// A static config value and its origin.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Setting {
-    /// The value, without blanks around it.
+    /// The value, with surrounding whitespace removed.
     pub value: String,
-    /// Where it was set.
+    /// Where the value was set.
     pub origin: Origin,
 }
 
-/// The broker keys as they were set before the start; each value has been checked by itself.
+/// The static broker configs. Each value has been validated individually.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StaticConfig {
     pub(crate) settings: BTreeMap<String, Setting>,
 }
 
 impl StaticConfig {
-    /// What was set for this key.
+    /// Returns the setting of a key, or `None` if the key was not set.
     #[must_use]
     pub fn explicit(&self, name: &str) -> Option<&Setting> {
         self.settings.get(name)
     }
 
-    /// What was set for this key, or its default.
+    /// Returns the configured value of a key, or its default.
     #[must_use]
     pub fn value(&self, name: &str) -> Option<&str> {
         match self.settings.get(name) {
@@ -64,14 +64,14 @@ impl StaticConfig {
         }
     }
 
-    /// Every setting, by key.
+    /// Iterates over the settings in key order.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &Setting)> {
         self.settings
             .iter()
             .map(|(key, setting)| (key.as_str(), setting))
     }
 
-    /// The value that was set for this key, unless it is empty.
+    /// Returns the configured value of a key, unless it is unset or empty.
     pub(crate) fn non_empty(&self, key: &str) -> Option<&str> {
         let value = self.explicit(key)?.value.as_str();
         (!value.is_empty()).then_some(value)
@@ -84,7 +84,7 @@ impl StaticConfig {
             .insert(key.to_owned(), Setting { value, origin });
     }
 
-    /// An error about this key that says where its value stands.
+    /// Creates an error for `key` that includes its value and origin.
     pub(crate) fn error(&self, key: &str, reason: impl Into<String>) -> ConfigError {
         match self.settings.get(key) {
             Some(setting) => ConfigError::new(key, &setting.value, reason).at(&setting.origin),

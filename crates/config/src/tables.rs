@@ -1,4 +1,4 @@
-//! The two tables of keys, read once from the rows compiled into the binary.
+//! The broker and topic key tables, parsed once from the embedded TSV files.
 
 use std::sync::LazyLock;
 
@@ -12,31 +12,31 @@ static BROKER: LazyLock<Vec<ConfigKey>> =
 static TOPIC: LazyLock<Vec<ConfigKey>> =
     LazyLock::new(|| rows(include_str!("keys/topic.tsv"), true));
 
-/// Every broker key, sorted by name.
+/// Returns all broker keys, sorted by name.
 #[must_use]
 pub fn broker_keys() -> &'static [ConfigKey] {
     &BROKER
 }
 
-/// Every topic key, sorted by name.
+/// Returns all topic keys, sorted by name.
 #[must_use]
 pub fn topic_keys() -> &'static [ConfigKey] {
     &TOPIC
 }
 
-/// The broker key of this name.
+/// Looks up a broker key by name.
 #[must_use]
 pub fn broker_key(name: &str) -> Option<&'static ConfigKey> {
     find(&BROKER, name)
 }
 
-/// The topic key of this name.
+/// Looks up a topic key by name.
 #[must_use]
 pub fn topic_key(name: &str) -> Option<&'static ConfigKey> {
     find(&TOPIC, name)
 }
 
-/// Keys whose names are not fixed: per listener, or of plug-ins that Kafka hands them to.
+/// Recognizes valid keys that are not in the table: per-listener keys and those of Kafka plug-ins.
 pub(crate) fn is_open_ended(key: &str) -> bool {
     const PREFIXES: [&str; 4] = [
         "listener.name.",
@@ -44,8 +44,8 @@ pub(crate) fn is_open_ended(key: &str) -> bool {
         "rlmm.config.",
         "rsm.config.",
     ];
-    const OF_THE_AUTHORIZER: [&str; 2] = ["super.users", "allow.everyone.if.no.acl.found"];
-    PREFIXES.iter().any(|prefix| key.starts_with(prefix)) || OF_THE_AUTHORIZER.contains(&key)
+    const AUTHORIZER_KEYS: [&str; 2] = ["super.users", "allow.everyone.if.no.acl.found"];
+    PREFIXES.iter().any(|prefix| key.starts_with(prefix)) || AUTHORIZER_KEYS.contains(&key)
 }
 
 fn find(table: &'static [ConfigKey], name: &str) -> Option<&'static ConfigKey> {
@@ -55,22 +55,22 @@ fn find(table: &'static [ConfigKey], name: &str) -> Option<&'static ConfigKey> {
         .map(|position| &table[position])
 }
 
-/// The known key that is written most like `name`, if any is near.
+/// Returns the known key whose spelling is closest to `name`, if any is similar enough.
 pub(crate) fn nearest(name: &str, known: &'static [ConfigKey]) -> Option<&'static str> {
     known
         .iter()
         .map(|key| (strsim::jaro_winkler(name, key.name), key.name))
-        .filter(|(likeness, _)| *likeness > 0.8)
+        .filter(|(similarity, _)| *similarity > 0.8)
         .max_by(|a, b| a.0.total_cmp(&b.0))
         .map(|(_, name)| name)
 }
 
-fn rows(table: &'static str, of_topics: bool) -> Vec<ConfigKey> {
-    let row = |line| row(line, of_topics).expect("the tests read every row of the tables");
+fn rows(table: &'static str, is_topic_table: bool) -> Vec<ConfigKey> {
+    let row = |line| row(line, is_topic_table).expect("the tests read every row of the tables");
     table.lines().skip(1).map(row).collect()
 }
 
-fn row(line: &'static str, of_topics: bool) -> Option<ConfigKey> {
+fn row(line: &'static str, is_topic_table: bool) -> Option<ConfigKey> {
     let mut columns = line.split('\t');
     let mut next = || columns.next();
     let (name, kind, default, kafka_default) = (next()?, next()?, next()?, next()?);
@@ -78,18 +78,18 @@ fn row(line: &'static str, of_topics: bool) -> Option<ConfigKey> {
     let (effect, doc) = (next()?, next()?);
     Some(ConfigKey {
         name,
-        kind: kind_of(kind)?,
-        default: default_of(default),
+        kind: parse_kind(kind)?,
+        default: parse_default(default),
         kafka_default: (!kafka_default.is_empty()).then_some(kafka_default),
         accepted: valid,
-        importance: importance_of(importance)?,
-        dynamic: if of_topics {
+        importance: parse_importance(importance)?,
+        dynamic: if is_topic_table {
             Dynamic::ClusterWide
         } else {
-            dynamic_of(dynamic_or_synonyms)?
+            parse_dynamic(dynamic_or_synonyms)?
         },
-        effect: effect_of(effect)?,
-        synonyms: if of_topics {
+        effect: parse_effect(effect)?,
+        synonyms: if is_topic_table {
             dynamic_or_synonyms
                 .split(',')
                 .filter(|name| !name.is_empty())
@@ -102,7 +102,7 @@ fn row(line: &'static str, of_topics: bool) -> Option<ConfigKey> {
     })
 }
 
-fn kind_of(text: &str) -> Option<Kind> {
+fn parse_kind(text: &str) -> Option<Kind> {
     Some(match text {
         "boolean" => Kind::Boolean,
         "string" => Kind::String,
@@ -117,7 +117,7 @@ fn kind_of(text: &str) -> Option<Kind> {
     })
 }
 
-fn default_of(text: &'static str) -> DefaultValue {
+fn parse_default(text: &'static str) -> DefaultValue {
     match text {
         "null" => DefaultValue::Null,
         "required" => DefaultValue::Required,
@@ -126,7 +126,7 @@ fn default_of(text: &'static str) -> DefaultValue {
     }
 }
 
-fn importance_of(text: &str) -> Option<Importance> {
+fn parse_importance(text: &str) -> Option<Importance> {
     Some(match text {
         "high" => Importance::High,
         "medium" => Importance::Medium,
@@ -135,7 +135,7 @@ fn importance_of(text: &str) -> Option<Importance> {
     })
 }
 
-fn dynamic_of(text: &str) -> Option<Dynamic> {
+fn parse_dynamic(text: &str) -> Option<Dynamic> {
     Some(match text {
         "read-only" => Dynamic::ReadOnly,
         "per-broker" => Dynamic::PerBroker,
@@ -144,7 +144,7 @@ fn dynamic_of(text: &str) -> Option<Dynamic> {
     })
 }
 
-fn effect_of(text: &str) -> Option<Effect> {
+fn parse_effect(text: &str) -> Option<Effect> {
     Some(match text {
         "used" => Effect::Used,
         "none" => Effect::None,
@@ -184,11 +184,11 @@ mod tests {
     }
 
     #[test]
-    fn the_broker_keys_behind_a_topic_key_exist() {
+    fn topic_key_synonyms_are_broker_keys() {
         for key in topic_keys() {
             for synonym in &key.synonyms {
-                let behind = broker_key(synonym).unwrap_or_else(|| panic!("{synonym}"));
-                assert_eq!(behind.effect, key.effect, "{synonym}");
+                let inherited = broker_key(synonym).unwrap_or_else(|| panic!("{synonym}"));
+                assert_eq!(inherited.effect, key.effect, "{synonym}");
             }
             // The last synonym, or the topic key itself, supplies the value when nothing is set.
             let last = key
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_of_our_own_are_recognizable() {
+    fn ottla_specific_keys_have_the_ottla_prefix() {
         for key in broker_keys().iter().filter(|key| key.is_ours()) {
             let named = key.name.starts_with("ottla.");
             assert!(

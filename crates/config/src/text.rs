@@ -1,6 +1,6 @@
 //! Parsers for boolean and list values.
 
-/// Kafka accepts any case.
+/// Parses a boolean case-insensitively, as Kafka does.
 pub(crate) fn parse_bool(text: &str) -> Option<bool> {
     if text.eq_ignore_ascii_case("true") {
         Some(true)
@@ -11,7 +11,7 @@ pub(crate) fn parse_bool(text: &str) -> Option<bool> {
     }
 }
 
-/// The elements of a list.
+/// Splits a comma-separated list into its trimmed, non-empty items.
 pub(crate) fn split_list(text: &str) -> impl Iterator<Item = &str> {
     text.split(',')
         .map(str::trim)

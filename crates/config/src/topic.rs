@@ -1,4 +1,4 @@
-//! The configuration of one topic, typed, as logs and replicas use it.
+//! The typed, effective configuration of a topic.
 
 use std::collections::BTreeMap;
 
@@ -12,21 +12,21 @@ use crate::{
     text::{parse_bool, split_list},
 };
 
-/// What happens to old segments.
+/// The parsed `cleanup.policy`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CleanupPolicy {
-    /// Segments past the retention are deleted.
+    /// Whether segments beyond the retention limits are deleted.
     pub delete: bool,
-    /// Older records of a key are removed.
+    /// Whether the log is compacted.
     pub compact: bool,
 }
 
 /// `compression.type`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Compression {
-    /// As the producer sent it.
+    /// Keep the codec that the producer used.
     Producer,
-    /// Not at all.
+    /// Store batches uncompressed.
     Uncompressed,
     /// gzip.
     Gzip,
@@ -41,24 +41,24 @@ pub enum Compression {
 /// `message.timestamp.type`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TimestampType {
-    /// The producer's clock.
+    /// Keep the timestamp set by the producer.
     CreateTime,
-    /// The leader's clock at the append.
+    /// Use the leader's clock at append time.
     LogAppendTime,
 }
 
-/// `min.insync.replicas`, where it may not be set.
+/// `min.insync.replicas`, either configured or automatic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MinInsyncReplicas {
-    /// Set on some level.
+    /// The value configured for the topic, broker or cluster.
     Set(usize),
-    /// Not set: 2 where there are three or more replicas, else 1.
+    /// The automatic default: 2 with three or more replicas, otherwise 1.
     ByReplicationFactor,
 }
 
 impl MinInsyncReplicas {
-    /// How many in-sync replicas a partition with that many replicas needs. Never more than it
-    /// has: as Kafka, a topic of one replica under a broker default of 2 stays writable.
+    /// Returns the minimum ISR size, capped at `replication_factor`. As in Kafka, a single-replica
+    /// topic stays writable when the broker default is 2.
     #[must_use]
     pub fn required(self, replication_factor: usize) -> usize {
         match self {
@@ -69,12 +69,12 @@ impl MinInsyncReplicas {
     }
 }
 
-/// A topic's configuration after every level has been looked at.
+/// The effective configuration of a topic.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TopicConfig {
     /// `cleanup.policy`.
     pub cleanup_policy: CleanupPolicy,
-    /// `compression.gzip.level`; `None` is the codec's own.
+    /// `compression.gzip.level`; `None` uses the codec's default.
     pub compression_gzip_level: Option<i32>,
     /// `compression.type`.
     pub compression_type: Compression,
@@ -84,7 +84,7 @@ pub struct TopicConfig {
     pub delete_retention_ms: u64,
     /// `file.delete.delay.ms`.
     pub file_delete_delay_ms: u64,
-    /// `flush.messages`; 1 is mode `ack`.
+    /// `flush.messages`; 1 means fsync before acknowledging (flush mode `ack`).
     pub flush_messages: u64,
     /// `flush.ms`.
     pub flush_ms: u64,
@@ -110,7 +110,7 @@ pub struct TopicConfig {
     pub preallocate: bool,
     /// `retention.bytes`; `None` is no limit.
     pub retention_bytes: Option<u64>,
-    /// `retention.ms`; `None` is for ever.
+    /// `retention.ms`; `None` is no limit.
     pub retention_ms: Option<u64>,
     /// `segment.bytes`.
     pub segment_bytes: u32,
@@ -125,7 +125,8 @@ pub struct TopicConfig {
 }
 
 impl TopicConfig {
-    /// Topic over broker over cluster default over file over default.
+    /// Resolves each key in order of precedence: topic, dynamic broker, cluster-wide, static,
+    /// default.
     pub fn resolve<'a>(
         topic: impl Into<Option<&'a BTreeMap<String, String>>>,
         dynamic_broker: impl Into<Option<&'a BTreeMap<String, String>>>,
@@ -176,7 +177,7 @@ impl TopicConfig {
         }
     }
 
-    /// When a replica of this topic may report an offset as stored.
+    /// Returns whether replicas acknowledge records after fsync or after writing to the page cache.
     #[must_use]
     pub fn flush_mode(&self) -> FlushMode {
         if self.flush_messages == 1 {
@@ -193,7 +194,8 @@ struct Values<'a> {
 }
 
 impl Values<'_> {
-    /// The effective value; only of keys whose type it fits, so that parsing it succeeds.
+    /// Returns the effective value of a topic key, skipping malformed values so that the result
+    /// always parses.
     fn find(&self, name: &str) -> Option<String> {
         let key = topic_key(name)?;
         let own = self
@@ -222,7 +224,7 @@ impl Values<'_> {
         self.text(name).parse().unwrap_or_default()
     }
 
-    /// A number, or `None` for -1.
+    /// Parses a limit, returning `None` for -1 (unlimited).
     fn limit(&self, name: &str) -> Option<u64> {
         self.text(name).parse().ok()
     }
@@ -263,7 +265,8 @@ impl Values<'_> {
 }
 
 impl ConfigKey {
-    /// Whether a value has the key's type and range; it may still ask for what is not available.
+    /// Returns whether a value has the key's type and range, even if it enables an unavailable
+    /// feature.
     pub(crate) fn is_well_formed(&self, value: &str) -> bool {
         self.check_form(value).is_ok()
     }
@@ -282,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn defaults_are_ours() {
+    fn unset_keys_use_ottla_defaults() {
         let server = server_with("");
         let topic = TopicConfig::resolve(None, None, None, &server);
         assert_eq!(topic.flush_mode(), FlushMode::Ack);
@@ -306,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn the_nearer_level_wins_and_hours_become_milliseconds() {
+    fn the_most_specific_level_wins_and_hours_become_milliseconds() {
         let server = server_with("log.retention.hours=2\nmin.insync.replicas=2\n");
         let (topic, broker, cluster) = (
             map(&[("retention.ms", "-1")]),
@@ -350,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stored_value_that_is_refused_now_falls_through() {
+    fn an_invalid_stored_value_falls_back_to_the_next_level() {
         let server = server_with("");
         let cluster = map(&[("log.segment.bytes", "3")]);
         let topic = map(&[("segment.bytes", "x")]);

@@ -29,7 +29,7 @@ const SECURITY_PREFIXES: [&str; 5] = [
     "ssl.",
 ];
 
-/// Keys of Kafka 3 that old files still carry.
+/// Keys removed in Kafka 4 that old files still contain, each with an explanation.
 const REMOVED: [(&str, &str); 7] = [
     (
         "inter.broker.protocol.version",
@@ -58,7 +58,7 @@ const REMOVED: [(&str, &str); 7] = [
     ),
 ];
 
-/// The warning for an unknown key, or the error if it must not be ignored.
+/// Returns a warning for an unknown key, or an error if ignoring the key would be unsafe.
 pub(crate) fn check(key: &str, origin: &Origin, single_node: bool) -> Result<String, ConfigError> {
     let report = |reason: &str, nearest| ConfigError {
         nearest,
@@ -112,13 +112,13 @@ fn similar_security_key(key: &str) -> Option<&'static str> {
         })
 }
 
-/// At most two edits apart, ignoring case and the kind of separator.
+/// Returns whether two keys are at most two edits apart, ignoring case and separator style.
 fn is_typo(key: &str, known: &str) -> bool {
     key.len().abs_diff(known.len()) <= 2
         && strsim::osa_distance(&key.to_ascii_lowercase().replace(['_', '-'], "."), known) <= 2
 }
 
-/// The words of `known` in any order, of which one may be missing.
+/// Returns whether `key` consists of the words of `known` in any order, with at most one missing.
 fn is_reworded(key: &str, known: &str) -> bool {
     let count = |name: &str| name.split('.').count();
     count(key) >= (count(known) - 1).max(2)

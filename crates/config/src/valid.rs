@@ -1,33 +1,34 @@
-//! What a value may be, beyond its type: the `valid` column of the tables.
+//! Constraints on config values, from the `valid` column of the key tables.
 
 use crate::text::split_list;
 
-/// A rule on a value that already has the right type.
+/// A constraint on a config value that already has the correct type.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Valid {
-    /// No rule.
+    /// No constraint.
     Any,
-    /// `min..max`, both included, or one more value.
+    /// An inclusive range, plus an optional special value such as -1.
     Range {
         min: f64,
         max: Option<f64>,
         or: Option<f64>,
     },
-    /// One of these, or of these in any case.
+    /// One of `items`, compared case-insensitively if `any_case` is set.
     OneOf {
         items: Vec<&'static str>,
         any_case: bool,
     },
-    /// A list of some of these.
+    /// A list whose items all come from this set.
     SomeOf(Vec<&'static str>),
-    /// Not the empty text.
+    /// Any non-empty string.
     NotEmpty,
     /// `partition:broker` pairs, or `*`.
     ThrottledReplicas,
 }
 
 impl Valid {
-    /// Reads the column: `1..17`, `1..9 or -1`, `one of: a|b`, `some of: a|b`, `not empty`.
+    /// Parses a constraint such as `1..17`, `1..9 or -1`, `one of: a|b`, `some of: a|b` or `not
+    /// empty`.
     pub(crate) fn parse(text: &'static str) -> Option<Valid> {
         if text.is_empty() {
             return Some(Valid::Any);
@@ -75,8 +76,8 @@ impl Valid {
         match self {
             Valid::Any => Ok(()),
             Valid::Range { min, max, or } => {
-                // Every bound in the tables is small enough to be exact as a float, and rounding
-                // a value near 2^63 keeps it on its side of them.
+                // Comparing as floats is safe: all range bounds are small enough to be exact, so
+                // rounding a value near 2^63 cannot move it across a bound.
                 let number: f64 = value.parse().map_err(|_| "not a number".to_owned())?;
                 if *or == Some(number) {
                     Ok(())
@@ -102,7 +103,7 @@ impl Valid {
                 Some(item) => Err(format!("{item:?} is not a known value")),
                 None => Ok(()),
             },
-            Valid::NotEmpty if value.is_empty() => Err("empty".to_owned()),
+            Valid::NotEmpty if value.is_empty() => Err("must not be empty".to_owned()),
             Valid::NotEmpty => Ok(()),
             Valid::ThrottledReplicas => {
                 let number = |text: &str| text.parse::<u32>().is_ok();
@@ -113,7 +114,7 @@ impl Valid {
                 if value == "*" || split_list(value).all(pair) {
                     Ok(())
                 } else {
-                    Err("not a list of partition:broker, nor *".to_owned())
+                    Err("expected * or a list of partition:broker".to_owned())
                 }
             }
         }
@@ -125,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ranges_include_their_bounds_and_the_odd_one_out() {
+    fn ranges_include_their_bounds_and_special_value() {
         let valid = Valid::parse("1..9 or -1").unwrap();
         for good in ["1", "9", "-1"] {
             assert_eq!(valid.check(good), Ok(()), "{good}");

@@ -1,4 +1,5 @@
-//! Reading checked settings as typed values, and checking them against each other.
+//! Builds the typed node configuration from validated settings, and checks constraints between
+//! keys.
 
 use std::{collections::BTreeSet, path::PathBuf};
 
@@ -52,7 +53,7 @@ impl ServerConfig {
                 auto_create_topics_enable: values.flag("auto.create.topics.enable"),
                 delete_topic_enable: values.flag("delete.topic.enable"),
                 num_partitions: values.number("num.partitions"),
-                default_replication_factor: values.decided("default.replication.factor"),
+                default_replication_factor: values.optional("default.replication.factor"),
             },
             groups: values.groups(),
             storage: StorageConfig {
@@ -85,7 +86,7 @@ impl ServerConfig {
     }
 }
 
-/// Reads checked values as their types.
+/// Typed accessors for validated static settings.
 pub(crate) struct Values<'a>(pub(crate) &'a StaticConfig);
 
 impl Values<'_> {
@@ -100,19 +101,19 @@ impl Values<'_> {
         parse_bool(self.0.value(key).unwrap_or_default()).unwrap_or_default()
     }
 
-    /// A number whose row in the table fits the field's type.
+    /// Parses a numeric setting. Panics unless the key's range in the table fits into `T`.
     pub(crate) fn number<T: std::str::FromStr>(&self, key: &str) -> T {
         let parsed = self.0.value(key).and_then(|value| value.parse().ok());
         parsed.expect("the value was checked against the key's range when it was loaded")
     }
 
-    /// A number, or `None` for -1.
+    /// Parses a limit into an unsigned type, returning `None` for -1 (unlimited).
     pub(crate) fn limit<T: std::str::FromStr>(&self, key: &str) -> Option<T> {
         self.0.value(key)?.parse().ok()
     }
 
-    /// A number, or `None` where it is decided later.
-    pub(crate) fn decided<T: std::str::FromStr>(&self, key: &str) -> Option<T> {
+    /// Parses a numeric setting, returning `None` if it is left at its automatic default.
+    pub(crate) fn optional<T: std::str::FromStr>(&self, key: &str) -> Option<T> {
         self.0.value(key)?.parse().ok()
     }
 
@@ -122,7 +123,7 @@ impl Values<'_> {
         let roles: Vec<&str> = split_list(&text).collect();
         let distinct: BTreeSet<&&str> = roles.iter().collect();
         if roles.is_empty() || distinct.len() < roles.len() {
-            let error = self.0.error(KEY, "must say what this process is");
+            let error = self.0.error(KEY, "must list each role of this node once");
             return Err(error.accepted("broker, controller, or both"));
         }
         Ok(Roles {
@@ -141,7 +142,7 @@ impl Values<'_> {
             (Some(id), _) | (None, Some(id)) => Ok(BrokerId(id)),
             (None, None) => {
                 let error = self.0.error("node.id", "must be set");
-                Err(error.accepted("a number of 0 or more, unique in the cluster"))
+                Err(error.accepted("a non-negative integer, unique in the cluster"))
             }
         }
     }
@@ -171,15 +172,15 @@ impl Values<'_> {
             [directory] => Ok(PathBuf::from(directory)),
             [] => Err(self.0.error(key, "must name a directory")),
             _ => {
-                let reason = "several log directories are not available yet: one directory per \
-                              broker, on a RAID or volume group where it must span disks";
+                let reason = "several log directories are not available yet: use one directory \
+                    per broker, with RAID or LVM to span several disks";
                 Err(self.0.error(key, reason).accepted("one directory"))
             }
         }
     }
 
     pub(crate) fn check_pairs(&self) -> Result<(), ConfigError> {
-        // The last column: how often the first must fit into the second.
+        // Each entry `(a, b, factor)` requires `a * factor <= b`.
         let pairs = [
             (
                 "broker.heartbeat.interval.ms",
@@ -202,15 +203,17 @@ impl Values<'_> {
                 1,
             ),
         ];
-        for (smaller, larger, times) in pairs {
+        for (smaller, larger, factor) in pairs {
             let (a, b): (u64, u64) = (self.number(smaller), self.number(larger));
-            if a.saturating_mul(times) > b {
-                let much = if times == 1 {
+            if a.saturating_mul(factor) > b {
+                let relation = if factor == 1 {
                     "more than"
                 } else {
                     "more than half of"
                 };
-                return Err(self.0.error(smaller, format!("{a} is {much} {larger}={b}")));
+                return Err(self
+                    .0
+                    .error(smaller, format!("{a} is {relation} {larger}={b}")));
             }
         }
         Ok(())
@@ -270,7 +273,7 @@ impl Values<'_> {
             offsets_retention_ms: minutes.saturating_mul(60_000),
             offsets_retention_check_interval_ms: self.number("offsets.retention.check.interval.ms"),
             offsets_topic_num_partitions: self.number("offsets.topic.num.partitions"),
-            offsets_topic_replication_factor: self.decided("offsets.topic.replication.factor"),
+            offsets_topic_replication_factor: self.optional("offsets.topic.replication.factor"),
             offsets_topic_segment_bytes: self.number("offsets.topic.segment.bytes"),
         }
     }

@@ -1,4 +1,4 @@
-//! `controller.quorum.voters`: who votes, and where they are reached.
+//! Parses `controller.quorum.voters`.
 
 use std::{collections::BTreeSet, fmt};
 
@@ -10,14 +10,14 @@ use crate::{
     text::split_list,
 };
 
-/// One controller that votes.
+/// A voting member of the controller quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Voter {
-    /// Its `node.id`.
+    /// The voter's `node.id`.
     pub id: BrokerId,
     /// Host name or address.
     pub host: String,
-    /// Port of its controller listener.
+    /// Port of the voter's controller listener.
     pub port: u16,
 }
 
@@ -38,19 +38,19 @@ pub fn parse_voters(text: &str) -> Result<Vec<Voter>, ConfigError> {
         let error = |reason: String| ConfigError::new(KEY, item, reason).accepted(ACCEPTED);
         let (id, address) = item
             .split_once('@')
-            .ok_or_else(|| error("no @ after the node id".to_owned()))?;
+            .ok_or_else(|| error("missing @ after the node id".to_owned()))?;
         let id = id.trim().parse().ok().and_then(BrokerId::new);
-        let id = id.ok_or_else(|| error("the node id is not a number of 0 or more".to_owned()))?;
+        let id = id.ok_or_else(|| error("the node id is not a non-negative integer".to_owned()))?;
         let address = match address.rsplit_once(':') {
             Some((address, directory_id)) if directory_id.len() >= 22 => address,
             _ => address,
         };
         let (host, port) = parse_address(address).map_err(|reason| error(reason.to_owned()))?;
         if host.is_empty() || host == "0.0.0.0" || host == "::" {
-            return Err(error("others cannot connect to this host".to_owned()));
+            return Err(error("other nodes cannot connect to this host".to_owned()));
         }
         if port == 0 {
-            return Err(error("others cannot connect to port 0".to_owned()));
+            return Err(error("other nodes cannot connect to port 0".to_owned()));
         }
         if !ids.insert(id) {
             return Err(error(format!("node id {id} occurs twice")));
@@ -58,7 +58,7 @@ pub fn parse_voters(text: &str) -> Result<Vec<Voter>, ConfigError> {
         voters.push(Voter { id, host, port });
     }
     if voters.is_empty() {
-        let reason = "must name the controllers that vote";
+        let reason = "must name at least one voter";
         return Err(ConfigError::without_value(KEY, reason).accepted(ACCEPTED));
     }
     Ok(voters)
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn voters_nobody_can_reach_are_refused() {
+    fn malformed_or_unreachable_voters_are_rejected() {
         for bad in [
             "",
             "a:9093",

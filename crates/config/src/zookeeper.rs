@@ -1,7 +1,7 @@
-//! Rejects a ZooKeeper-era configuration with the lines that convert it.
+//! Rejects a ZooKeeper-mode configuration and suggests the settings that replace it.
 //!
-//! It cannot be converted silently: it does not name the other brokers, so each broker would become
-//! a cluster of its own.
+//! Automatic conversion is unsafe: such a file does not list the other brokers, so each broker
+//! would form its own cluster.
 
 use crate::{
     error::ConfigError,
@@ -12,8 +12,8 @@ use crate::{
     text::split_list,
 };
 
-/// Fails if `unknown` has a ZooKeeper key and no roles are set. Next to roles such a key is a
-/// leftover, which Kafka 4 ignores too.
+/// Fails if a `zookeeper.*` key is set without `process.roles`. With roles set, the key is ignored,
+/// as in Kafka 4.
 pub(crate) fn check(statics: &StaticConfig, unknown: &StaticConfig) -> Result<(), ConfigError> {
     let found = unknown
         .iter()
@@ -69,7 +69,8 @@ fn controller_address(statics: &StaticConfig) -> (String, u16) {
     (String::new(), free.unwrap_or(9193))
 }
 
-/// A key as it is written in the source of the ZooKeeper setting.
+/// Formats `key` as a property or as an environment variable, matching how the ZooKeeper setting
+/// was given.
 fn spell(key: &str, origin: &Origin) -> String {
     let Origin::Environment(variable) = origin else {
         return key.to_owned();
