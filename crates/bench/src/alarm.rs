@@ -1,5 +1,5 @@
-//! Wakes tasks on time. Timers of tokio are late by up to two milliseconds, which is more than many
-//! latencies that are to be measured; those of the system by less than a tenth of one.
+//! Precise timers for pacing benchmark clients. Tokio's timers can fire 2 ms late, which exceeds
+//! many of the measured latencies; OS timers are accurate to about 0.1 ms.
 
 use std::{
     collections::BTreeMap,
@@ -13,29 +13,29 @@ use std::{
 
 use tokio::{sync::Notify, time::Instant};
 
-struct Ask {
+struct WakeRequest {
     at: Instant,
     client: u32,
     wake: Arc<Notify>,
 }
 
-/// One client's alarm.
+/// A precise timer for one benchmark client.
 pub(crate) struct Alarm {
     client: u32,
-    asks: SyncSender<Ask>,
+    requests: SyncSender<WakeRequest>,
     wake: Arc<Notify>,
 }
 
-/// Alarms for so many clients, rung by one thread, which ends with the last of them.
+/// Creates one timer per client. They share a thread, which exits when the last timer is dropped.
 pub(crate) fn alarms(clients: u32) -> io::Result<Vec<Alarm>> {
-    // Each client waits for one moment at a time: there is always room.
-    let (sender, asks) = sync_channel(usize::try_from(clients).unwrap_or(usize::MAX));
+    // Each client has at most one pending wake-up, so sending on this channel never blocks.
+    let (sender, requests) = sync_channel(usize::try_from(clients).unwrap_or(usize::MAX));
     thread::Builder::new()
         .name("alarms".to_owned())
-        .spawn(move || ring(&asks))?;
+        .spawn(move || run_timers(&requests))?;
     let alarm = |client| Alarm {
         client,
-        asks: sender.clone(),
+        requests: sender.clone(),
         wake: Arc::default(),
     };
     Ok((0..clients).map(alarm).collect())
@@ -43,19 +43,19 @@ pub(crate) fn alarms(clients: u32) -> io::Result<Vec<Alarm>> {
 
 impl Alarm {
     pub(crate) async fn wait_until(&self, at: Instant) {
-        let ask = Ask {
+        let request = WakeRequest {
             at,
             client: self.client,
             wake: Arc::clone(&self.wake),
         };
-        // The thread lives as long as the alarm.
-        if self.asks.send(ask).is_ok() {
+        // Sending cannot fail, because the timer thread runs as long as any `Alarm` exists.
+        if self.requests.send(request).is_ok() {
             self.wake.notified().await;
         }
     }
 }
 
-fn ring(asks: &Receiver<Ask>) {
+fn run_timers(requests: &Receiver<WakeRequest>) {
     let mut waiting: BTreeMap<(Instant, u32), Arc<Notify>> = BTreeMap::new();
     loop {
         let now = Instant::now();
@@ -64,13 +64,13 @@ fn ring(asks: &Receiver<Ask>) {
         {
             first.remove().notify_one();
         }
-        let asked = match waiting.first_key_value() {
-            Some(((at, _), _)) => asks.recv_timeout(*at - now),
-            None => asks.recv().map_err(RecvTimeoutError::from),
+        let received = match waiting.first_key_value() {
+            Some(((at, _), _)) => requests.recv_timeout(*at - now),
+            None => requests.recv().map_err(RecvTimeoutError::from),
         };
-        match asked {
-            Ok(ask) => {
-                waiting.insert((ask.at, ask.client), ask.wake);
+        match received {
+            Ok(request) => {
+                waiting.insert((request.at, request.client), request.wake);
             }
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return,

@@ -1,5 +1,5 @@
-//! From a plan to a report: clients are made ready, work at the same time, and what they have seen
-//! is put together.
+//! Runs a benchmark plan: prepares the clients, runs them concurrently and merges their
+//! measurements.
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 
 use crate::{
     alarm::{Alarm, alarms},
-    measured::Measured,
+    measured::Measurements,
     pace::{Pace, Schedule},
     payload::{Payload, Stamps},
     plan::{Plan, Workload},
@@ -19,35 +19,35 @@ use crate::{
     writer::Writer,
 };
 
-/// Why there is no report.
+/// An error that prevents a benchmark from producing a report.
 #[derive(Debug, thiserror::Error)]
 pub enum BenchError {
-    /// Settings of the clients contradict each other.
+    /// The client configuration is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// A record was not taken.
-    #[error("write: {0}")]
+    /// The producer rejected a record.
+    #[error("produce: {0}")]
     Send(#[from] SendError),
-    /// What is to be read could not be written.
-    #[error("write what is to be read: {0}")]
+    /// Prefilling the topic for a consume benchmark failed.
+    #[error("prefill the topic: {0}")]
     Fill(String),
-    /// A consumer cannot go on.
-    #[error("read: {0}")]
+    /// A consumer failed.
+    #[error("consume: {0}")]
     Read(#[from] ConsumerError),
-    /// There is nothing to read.
+    /// The topic has no records to consume.
     #[error("topic {0} has no records")]
     Empty(Arc<str>),
-    /// The run ended before anything counted.
-    #[error("the run ended before its warm-up")]
+    /// The run ended during the warm-up, so nothing was measured.
+    #[error("the run ended during the warm-up")]
     NothingMeasured,
-    /// The thread that keeps time.
+    /// The timer thread could not be started.
     #[error("start a thread: {0}")]
     Thread(#[from] io::Error),
 }
 
-type Task = Result<Measured, BenchError>;
+type Task = Result<Measurements, BenchError>;
 
-/// Clients that are ready to begin.
+/// A prepared benchmark that has not started yet.
 pub struct Bench {
     plan: Plan,
     payload: Payload,
@@ -56,7 +56,7 @@ pub struct Bench {
     receivers: Vec<Receiver>,
 }
 
-/// Clients at work. Dropping it ends them.
+/// A running benchmark. Dropping it aborts its clients.
 pub struct Running {
     run: Arc<Run>,
     writers: JoinSet<Task>,
@@ -64,10 +64,11 @@ pub struct Running {
 }
 
 impl Bench {
-    /// Makes the clients ready; writes what is to be read.
+    /// Creates the consumers, and prefills the topic if the plan requires it.
     ///
     /// # Errors
-    /// Settings, or a cluster, that do not allow it.
+    /// Fails if the client configuration is invalid, a request fails, or there are no records to
+    /// consume.
     pub async fn prepare(plan: Plan) -> Result<Bench, BenchError> {
         let mut bench = Bench {
             payload: Payload::new(plan.record_bytes),
@@ -80,7 +81,7 @@ impl Bench {
             bench.fill().await?;
         }
         for client in 0..bench.plan.clients {
-            let partitions = bench.plan.partitions_of(client);
+            let partitions = bench.plan.assignment(client);
             let config = bench.plan.consumer.clone();
             match (bench.plan.workload, &bench.stamps) {
                 (Workload::Produce, _) => {}
@@ -105,7 +106,7 @@ impl Bench {
 
     async fn fill(&self) -> Result<(), BenchError> {
         let run = Run::new(Duration::ZERO, Duration::MAX, self.plan.fill_bytes);
-        let writer = self.writer(0, &Arc::new(run), Pace::AsItGoes)?;
+        let writer = self.writer(0, &Arc::new(run), Pace::Unthrottled)?;
         match writer.write().await?.failure {
             None => Ok(()),
             Some(failure) => Err(BenchError::Fill(failure)),
@@ -118,16 +119,16 @@ impl Bench {
             producer: Producer::new(self.plan.producer.clone())?,
             topic: Arc::clone(&self.plan.topic),
             pace,
-            payload: self.payload.of_client(client),
+            payload: self.payload.for_client(client),
             in_flight_max: self.plan.in_flight_max,
             stamps: self.stamps.clone(),
         })
     }
 
-    /// Begins now.
+    /// Starts all clients.
     ///
     /// # Errors
-    /// Settings of the producers, or a thread that cannot be started.
+    /// Fails if the producer configuration is invalid or the timer thread cannot be started.
     pub fn start(mut self) -> Result<Running, BenchError> {
         let plan = &self.plan;
         let run = Arc::new(Run::new(
@@ -138,7 +139,7 @@ impl Bench {
         let (mut writers, mut readers) = (JoinSet::new(), JoinSet::new());
         for receiver in self.receivers.drain(..) {
             let receiving = receiver.receive(Arc::clone(&run));
-            readers.spawn(ending(Arc::clone(&run), receiving));
+            readers.spawn(stop_on_error(Arc::clone(&run), receiving));
         }
         let paced = match plan.workload {
             Workload::Consume => u32::try_from(self.readers.len()).unwrap_or(u32::MAX),
@@ -150,11 +151,11 @@ impl Bench {
             match reading.next() {
                 Some(reader) => {
                     let reading = reader.read(Arc::clone(&run), pace);
-                    readers.spawn(ending(Arc::clone(&run), reading));
+                    readers.spawn(stop_on_error(Arc::clone(&run), reading));
                 }
                 None => {
                     let writing = self.writer(client, &run, pace)?.write();
-                    writers.spawn(ending(Arc::clone(&run), writing));
+                    writers.spawn(stop_on_error(Arc::clone(&run), writing));
                 }
             }
         }
@@ -169,7 +170,7 @@ impl Bench {
 impl Plan {
     fn pace(&self, client: u32, clients: u32, alarm: Alarm) -> Pace {
         match self.rate {
-            None => Pace::AsItGoes,
+            None => Pace::Unthrottled,
             Some(rate) => {
                 let schedule = Schedule {
                     rate,
@@ -181,21 +182,22 @@ impl Plan {
         }
     }
 
-    /// What one reader reads: each partition has a reader, and each reader a partition.
-    fn partitions_of(&self, client: u32) -> Vec<TopicPartition> {
+    /// Returns the partitions assigned to one consumer. Every partition gets at least one consumer,
+    /// and every consumer at least one partition.
+    fn assignment(&self, client: u32) -> Vec<TopicPartition> {
         let count = u32::try_from(self.partitions).unwrap_or(0).max(1);
         (0..self.partitions)
             .zip(0_u32..)
-            .filter(|(_, place)| place % self.clients == client % count)
+            .filter(|(_, index)| index % self.clients == client % count)
             .map(|(partition, _)| TopicPartition::new(Arc::clone(&self.topic), partition))
             .collect()
     }
 }
 
-/// One client's work; if it fails, the others need not go on.
-async fn ending<E: Into<BenchError>>(
+/// Runs one client's task, and stops the whole run if it fails.
+async fn stop_on_error<E: Into<BenchError>>(
     run: Arc<Run>,
-    work: impl Future<Output = Result<Measured, E>>,
+    work: impl Future<Output = Result<Measurements, E>>,
 ) -> Task {
     let result = work.await;
     if result.is_err() {
@@ -205,29 +207,29 @@ async fn ending<E: Into<BenchError>>(
 }
 
 impl Running {
-    /// The run as it goes.
+    /// Returns the shared run state, for showing progress or stopping early.
     #[must_use]
     pub fn run(&self) -> Arc<Run> {
         Arc::clone(&self.run)
     }
 
-    /// Waits for the end, and for the answers that are still missing then.
+    /// Waits for the run to end and for outstanding responses, then builds the report.
     ///
     /// # Errors
-    /// A client that could not go on, or nothing to report.
+    /// Fails if a client failed or the run ended during the warm-up.
     pub async fn finish(mut self) -> Result<Report, BenchError> {
-        let mut measured = Measured::new();
+        let mut measured = Measurements::new();
         gather(&mut self.writers, &mut measured).await?;
         self.run.end_writing();
         gather(&mut self.readers, &mut measured).await?;
-        if self.run.counted_ns() == 0 {
+        if self.run.window_ns() == 0 {
             return Err(BenchError::NothingMeasured);
         }
         Ok(Report::new(&self.run, measured))
     }
 }
 
-async fn gather(tasks: &mut JoinSet<Task>, measured: &mut Measured) -> Result<(), BenchError> {
+async fn gather(tasks: &mut JoinSet<Task>, measured: &mut Measurements) -> Result<(), BenchError> {
     while let Some(joined) = tasks.join_next().await {
         match joined {
             Ok(result) => measured.merge(result?),

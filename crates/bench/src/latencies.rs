@@ -1,4 +1,4 @@
-//! Latencies, counted in microseconds to three digits, and their percentiles.
+//! A latency histogram in microseconds, with three significant digits.
 
 use hdrhistogram::Histogram;
 
@@ -19,7 +19,7 @@ impl Latencies {
     }
 
     pub(crate) fn add_ns(&mut self, latency_ns: u64, count: u64) {
-        // It grows with what it has to hold: there is room for every latency.
+        // Recording cannot fail, because the histogram resizes automatically.
         let _ = self.micros.record_n(latency_ns / 1000, count);
     }
 
@@ -39,11 +39,12 @@ impl Latencies {
         self.micros.value_at_quantile(percentile / 100.0) as f64 / 1000.0
     }
 
-    /// Percentiles with latencies: ten for each further nine, as far as there are records.
+    /// Returns `(percentile, latency in ms)` pairs on a logarithmic scale, up to the highest
+    /// percentile that the sample count supports.
     pub(crate) fn curve(&self) -> Vec<(f64, f64)> {
-        let beyond = (0..).map(|point| 10_f64.powf(-f64::from(point) / f64::from(POINTS_PER_NINE)));
-        let beyond = beyond.take_while(|beyond| beyond * self.count() as f64 >= 1.0);
-        let points = beyond.map(|beyond| 100.0 * (1.0 - beyond));
+        let tail = (0..).map(|point| 10_f64.powf(-f64::from(point) / f64::from(POINTS_PER_NINE)));
+        let tail = tail.take_while(|tail| tail * self.count() as f64 >= 1.0);
+        let points = tail.map(|tail| 100.0 * (1.0 - tail));
         points.map(|at| (at, self.at_ms(at))).collect()
     }
 }
@@ -79,14 +80,14 @@ mod tests {
     }
 
     #[test]
-    fn an_hour_is_not_cut() {
+    fn a_latency_of_one_hour_is_not_clamped() {
         let mut latencies = uniform(1, 1000);
         latencies.add_ns(3_600_000_000_000, 1);
         assert_near(latencies.max_ms(), 3_600_000.0);
     }
 
     #[test]
-    fn the_curve_ends_where_single_records_are_left() {
+    fn the_curve_ends_at_the_resolution_of_the_sample_count() {
         let curve = uniform(1, 1001).curve();
         assert_eq!(curve.len(), 31);
         let (last, ms) = curve[30];

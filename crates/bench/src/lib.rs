@@ -1,12 +1,14 @@
-//! Measures a Kafka cluster as its clients see it: how much it takes or gives, and how fast.
+//! Measures the throughput and latency of a Kafka cluster from the client side.
 //!
-//! A [`Plan`] comes in, a [`Report`] goes out; arguments and terminals are the command line's.
+//! Takes a [`Plan`] and produces a [`Report`]. Argument parsing and terminal output are in
+//! `ottla-cli`.
 //!
 //! # Invariants
-//! * With a rate, a record's latency counts from when it was due, however late it was sent: a
-//!   cluster that stalls does not choose what is measured.
-//! * What was due in the measured time counts, even if its answer comes later or it was never sent.
-//! * For a record nothing is allocated but what the client itself needs.
+//! * At a fixed rate, latency is measured from a record's scheduled send time, which avoids
+//!   coordinated omission.
+//! * Every record scheduled in the measurement window counts, even if it completes later or is
+//!   never sent.
+//! * The benchmark adds no per-record allocation to those of the client library.
 //!
 //! Start with [`Bench::prepare`].
 
@@ -27,5 +29,5 @@ mod writer;
 pub use bench::{Bench, BenchError, Running};
 pub use plan::{Plan, Workload};
 pub use plot::plot;
-pub use report::{Moment, Percentile, Report};
+pub use report::{Percentile, Report, ThroughputSample};
 pub use run::Run;

@@ -1,8 +1,8 @@
-//! What one client has seen; that of all clients adds up.
+//! Per-client benchmark measurements, which are merged at the end of a run.
 
 use crate::{latencies::Latencies, pace::Schedule, run::Run};
 
-/// Records of one stretch of time.
+/// A number of records and the total size of their values.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Amount {
     pub(crate) records: u64,
@@ -10,53 +10,53 @@ pub(crate) struct Amount {
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Measured {
-    /// Of records due in the time that counts.
+pub(crate) struct Measurements {
+    /// Latencies of the records scheduled in the measurement window.
     pub(crate) latencies: Latencies,
-    /// What was done in each stretch of that time.
-    pub(crate) stretches: Vec<Amount>,
+    /// Records completed in each interval of the measurement window.
+    pub(crate) intervals: Vec<Amount>,
     pub(crate) failed: u64,
-    /// Why the first of them failed.
+    /// Error message of the first failed record.
     pub(crate) failure: Option<String>,
-    /// Records that were due and not done at the end.
+    /// Number of records that were scheduled but not sent before the run ended.
     pub(crate) missed: u64,
 }
 
-impl Measured {
-    pub(crate) fn new() -> Measured {
-        Measured {
+impl Measurements {
+    pub(crate) fn new() -> Measurements {
+        Measurements {
             latencies: Latencies::new(),
-            stretches: Vec::new(),
+            intervals: Vec::new(),
             failed: 0,
             failure: None,
             missed: 0,
         }
     }
 
-    /// Records that were due and done at these times.
+    /// Adds records that were scheduled for `due_ns` and completed at `done_ns`.
     pub(crate) fn add(&mut self, run: &Run, due_ns: u64, done_ns: u64, amount: Amount) {
-        if run.counted_at(due_ns).is_some() {
+        if run.offset_in_window(due_ns).is_some() {
             let latency_ns = done_ns.saturating_sub(due_ns);
             self.latencies.add_ns(latency_ns, amount.records);
         }
-        if let Some(since_ns) = run.counted_at(done_ns) {
-            let stretch = usize::try_from(since_ns / run.stretch_ns()).unwrap_or(usize::MAX);
-            if stretch >= self.stretches.len() {
-                self.stretches.resize(stretch + 1, Amount::default());
+        if let Some(since_ns) = run.offset_in_window(done_ns) {
+            let interval = usize::try_from(since_ns / run.interval_ns()).unwrap_or(usize::MAX);
+            if interval >= self.intervals.len() {
+                self.intervals.resize(interval + 1, Amount::default());
             }
-            self.stretches[stretch] += amount;
+            self.intervals[interval] += amount;
         }
     }
 
-    pub(crate) fn add_failure(&mut self, count: u64, why: &impl ToString) {
+    pub(crate) fn add_failure(&mut self, count: u64, error: &impl ToString) {
         self.failed += count;
-        self.failure.get_or_insert_with(|| why.to_string());
+        self.failure.get_or_insert_with(|| error.to_string());
     }
 
-    /// Records from `number` on were due before the end, and not even begun. They would have taken
-    /// at least until then: without them, a cluster would look the faster the more it refuses.
+    /// Adds the scheduled records from index `number` on that were never sent, as if they had
+    /// completed at the end of the run. Omitting them would make an overloaded cluster look faster.
     pub(crate) fn add_missed(&mut self, run: &Run, schedule: Schedule, number: u64) {
-        /// More would not change a percentile.
+        /// Limit on the histogram samples for unsent records; more would not change any percentile.
         const SAMPLES: u64 = 100_000;
         let end_ns = run.end_ns();
         let end = schedule.due_before(end_ns);
@@ -65,7 +65,7 @@ impl Measured {
         while next < end {
             let count = step.min(end - next);
             let due_ns = schedule.due_ns(next);
-            if run.counted_at(due_ns).is_some() {
+            if run.offset_in_window(due_ns).is_some() {
                 self.latencies.add_ns(end_ns - due_ns, count);
                 self.missed += count;
             }
@@ -73,11 +73,11 @@ impl Measured {
         }
     }
 
-    pub(crate) fn merge(&mut self, other: Measured) {
+    pub(crate) fn merge(&mut self, other: Measurements) {
         self.latencies.merge(&other.latencies);
-        let longer = self.stretches.len().max(other.stretches.len());
-        self.stretches.resize(longer, Amount::default());
-        for (own, others) in self.stretches.iter_mut().zip(other.stretches) {
+        let longer = self.intervals.len().max(other.intervals.len());
+        self.intervals.resize(longer, Amount::default());
+        for (own, others) in self.intervals.iter_mut().zip(other.intervals) {
             *own += others;
         }
         self.failed += other.failed;
@@ -110,27 +110,27 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_late_answer_counts_as_latency_and_not_as_throughput() {
-        let (run, mut measured) = (run(), Measured::new());
-        measured.add(&run, SECOND / 2, SECOND * 3 / 2, records(1)); // Due in the warm-up.
+    async fn a_late_response_counts_for_latency_but_not_throughput() {
+        let (run, mut measured) = (run(), Measurements::new());
+        measured.add(&run, SECOND / 2, SECOND * 3 / 2, records(1)); // Scheduled during the warm-up.
         measured.add(&run, 2 * SECOND, 2 * SECOND, records(2));
-        measured.add(&run, 10 * SECOND, 15 * SECOND, records(4)); // Answered after the end.
+        measured.add(&run, 10 * SECOND, 15 * SECOND, records(4)); // Completed after the run ended.
         assert_eq!(measured.latencies.count(), 6);
         assert!((measured.latencies.max_ms() / 5000.0 - 1.0).abs() < 0.001);
-        let done: u64 = measured.stretches.iter().map(|amount| amount.records).sum();
+        let done: u64 = measured.intervals.iter().map(|amount| amount.records).sum();
         assert_eq!(done, 3);
-        assert_eq!(measured.stretches[5], records(1));
+        assert_eq!(measured.intervals[5], records(1));
     }
 
     #[tokio::test]
-    async fn records_that_were_never_sent_took_until_the_end() {
-        let (run, mut measured) = (run(), Measured::new());
+    async fn unsent_records_count_as_delayed_until_the_end() {
+        let (run, mut measured) = (run(), Measurements::new());
         let schedule = Schedule {
             rate: NonZeroU64::new(1_000_000).unwrap(),
             clients: 1,
             client: 0,
         };
-        // Nothing went from second 6 on: half of what was due.
+        // Sending stops at second 6, so half of the scheduled records are never sent.
         for number in (1_000_000..6_000_000).step_by(1000) {
             let due_ns = schedule.due_ns(number);
             measured.add(&run, due_ns, due_ns + 1_000_000, records(1000));

@@ -1,4 +1,4 @@
-//! When the next record is due: at once, or by a schedule that does not wait for the cluster.
+//! Decides when a client sends its next record: immediately, or on a fixed schedule.
 
 use std::{num::NonZeroU64, time::Duration};
 
@@ -7,20 +7,20 @@ use crate::{
     run::{Run, nanos},
 };
 
-/// Longest wait before looking whether the run was ended.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// Maximum sleep between checks of whether the run was stopped.
+const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const SECOND_NS: u128 = 1_000_000_000;
 
 pub(crate) enum Pace {
-    /// The next record is due once the client is ready for it.
-    AsItGoes,
-    /// Open loop.
+    /// Closed loop: send the next record as soon as the client is ready.
+    Unthrottled,
+    /// Open loop: send on a fixed schedule, regardless of how fast the cluster responds.
     Fixed(Schedule, Alarm),
 }
 
 impl Pace {
-    /// Waits until record `number` of this client is due, and returns when that was; `None` once
-    /// the run is over.
+    /// Waits until this client's record `number` is due and returns its scheduled time, or `None`
+    /// if the run has ended.
     pub(crate) async fn next(&self, run: &Run, number: u64) -> Option<u64> {
         let Pace::Fixed(schedule, alarm) = self else {
             let now_ns = run.now_ns();
@@ -35,20 +35,21 @@ impl Pace {
             if due_ns <= now_ns {
                 return Some(due_ns);
             }
-            let look_ns = now_ns + nanos(LOOK_EVERY);
-            alarm.wait_until(run.instant(due_ns.min(look_ns))).await;
+            let check_ns = now_ns + nanos(STOP_CHECK_INTERVAL);
+            alarm.wait_until(run.instant(due_ns.min(check_ns))).await;
         }
     }
 
     pub(crate) fn schedule(&self) -> Option<Schedule> {
         match self {
-            Pace::AsItGoes => None,
+            Pace::Unthrottled => None,
             Pace::Fixed(schedule, _) => Some(*schedule),
         }
     }
 }
 
-/// Due times of one client's records: those of all clients together are evenly spread.
+/// One client's send schedule, interleaved with those of the other clients to give an even total
+/// rate.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Schedule {
     pub(crate) rate: NonZeroU64,
@@ -58,14 +59,14 @@ pub(crate) struct Schedule {
 
 impl Schedule {
     pub(crate) fn due_ns(self, number: u64) -> u64 {
-        let place = u128::from(number) * u128::from(self.clients) + u128::from(self.client);
-        u64::try_from(place * SECOND_NS / u128::from(self.rate.get())).unwrap_or(u64::MAX)
+        let slot = u128::from(number) * u128::from(self.clients) + u128::from(self.client);
+        u64::try_from(slot * SECOND_NS / u128::from(self.rate.get())).unwrap_or(u64::MAX)
     }
 
-    /// How many are due before this.
+    /// Returns how many of this client's records are scheduled before `at_ns`.
     pub(crate) fn due_before(self, at_ns: u64) -> u64 {
-        let places = (u128::from(at_ns) * u128::from(self.rate.get())).div_ceil(SECOND_NS);
-        let own = places.saturating_sub(u128::from(self.client));
+        let slots = (u128::from(at_ns) * u128::from(self.rate.get())).div_ceil(SECOND_NS);
+        let own = slots.saturating_sub(u128::from(self.client));
         u64::try_from(own.div_ceil(u128::from(self.clients))).unwrap_or(u64::MAX)
     }
 }
@@ -95,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_due_before_a_moment_is_counted() {
+    fn due_before_counts_the_scheduled_records() {
         for (rate, client) in [(1, 0), (7, 2), (1000, 1), (3_000_000, 2)] {
             let schedule = schedule(rate, 3, client);
             for at_ns in [0, 1, 333_333_333, 1_000_000_000, 77_777_777_777] {
@@ -108,18 +109,18 @@ mod tests {
 
     #[test]
     fn due_times_do_not_drift() {
-        // A third of a second each, for a year.
+        // Three records per second for a year must not accumulate rounding errors.
         let year_s = 365 * 86_400;
         assert_eq!(schedule(3, 1, 0).due_ns(3 * year_s), year_s * 1_000_000_000);
     }
 
     #[tokio::test]
-    async fn a_record_that_is_late_is_still_due_when_it_was() {
+    async fn an_overdue_record_keeps_its_scheduled_time() {
         let run = Run::new(Duration::ZERO, Duration::from_secs(60), u64::MAX);
         let alarm = alarms(1).unwrap().remove(0);
         let pace = Pace::Fixed(schedule(1000, 1, 0), alarm);
         assert_eq!(pace.next(&run, 20).await, Some(20_000_000));
-        // By now these are late.
+        // Record 3 is overdue by now, but keeps its original scheduled time.
         assert_eq!(pace.next(&run, 3).await, Some(3_000_000));
         assert!(run.now_ns() >= 20_000_000);
         run.stop();

@@ -1,28 +1,29 @@
-//! Values of records, and marks that tell a reader when a record was due.
+//! Generates record values, and keys that carry each record's scheduled send time.
 
 use std::hash::{BuildHasher as _, Hasher as _, RandomState};
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 
-/// Text that is cut into values: more than a batch holds, so that none repeats itself.
+/// Size of the random text from which values are sliced. It exceeds the batch size, so values do
+/// not repeat within a batch.
 const TEXT_BYTES: usize = 4 << 20;
 const STAMP_BYTES: usize = 16;
-/// Stamps that share one allocation.
+/// Number of timestamp keys allocated together.
 const STAMPS: usize = 1024;
 
-/// Values of capital letters at random: they compress a little, as those of Kafka's own tool do.
+/// Generator of random upper-case values, which compress like those of `kafka-producer-perf-test`.
 #[derive(Clone, Debug)]
 pub(crate) struct Payload {
     text: Bytes,
     size: usize,
-    at: usize,
+    position: usize,
 }
 
 impl Payload {
     pub(crate) fn new(size: usize) -> Payload {
         let mut random = 0x2545_f491_4f6c_dd1d_u64;
         let letter = |_| {
-            // Xorshift: the same text in every run.
+            // Xorshift with a fixed seed generates the same text in every run.
             random ^= random << 13;
             random ^= random >> 7;
             random ^= random << 17;
@@ -31,58 +32,61 @@ impl Payload {
         Payload {
             text: (0..TEXT_BYTES.max(size)).map(letter).collect(),
             size,
-            at: 0,
+            position: 0,
         }
     }
 
-    /// The same text, beginning elsewhere.
-    pub(crate) fn of_client(&self, client: u32) -> Payload {
-        let places = (self.text.len() - self.size).max(1);
-        let at = usize::try_from(client).unwrap_or(0).wrapping_mul(65_537) % places;
-        Payload { at, ..self.clone() }
+    /// Returns a generator that shares this text but starts at a client-specific position.
+    pub(crate) fn for_client(&self, client: u32) -> Payload {
+        let positions = (self.text.len() - self.size).max(1);
+        let position = usize::try_from(client).unwrap_or(0).wrapping_mul(65_537) % positions;
+        Payload {
+            position,
+            ..self.clone()
+        }
     }
 
-    /// Size of every value.
+    /// Returns the size of each value in bytes.
     pub(crate) fn size(&self) -> usize {
         self.size
     }
 
     pub(crate) fn next(&mut self) -> Bytes {
-        if self.at + self.size > self.text.len() {
-            self.at = 0;
+        if self.position + self.size > self.text.len() {
+            self.position = 0;
         }
-        let value = self.text.slice(self.at..self.at + self.size);
-        self.at += self.size;
+        let value = self.text.slice(self.position..self.position + self.size);
+        self.position += self.size;
         value
     }
 }
 
-/// Keys that say which run a record belongs to, and when it was due.
+/// Encodes and decodes record keys that hold a run id and the record's scheduled send time.
 #[derive(Clone, Debug)]
 pub(crate) struct Stamps {
     run: u64,
-    room: BytesMut,
+    buffer: BytesMut,
 }
 
 impl Stamps {
     pub(crate) fn new() -> Stamps {
         Stamps {
-            // Seeded at random: others may write to the topic, too.
+            // A random run id distinguishes this run's records from others in the topic.
             run: RandomState::new().build_hasher().finish(),
-            room: BytesMut::new(),
+            buffer: BytesMut::new(),
         }
     }
 
     pub(crate) fn stamp(&mut self, due_ns: u64) -> Bytes {
-        if self.room.capacity() < STAMP_BYTES {
-            self.room = BytesMut::with_capacity(STAMPS * STAMP_BYTES);
+        if self.buffer.capacity() < STAMP_BYTES {
+            self.buffer = BytesMut::with_capacity(STAMPS * STAMP_BYTES);
         }
-        self.room.put_u64(self.run);
-        self.room.put_u64(due_ns);
-        self.room.split().freeze()
+        self.buffer.put_u64(self.run);
+        self.buffer.put_u64(due_ns);
+        self.buffer.split().freeze()
     }
 
-    /// When the record was due; `None` if it is not one of this run.
+    /// Returns the scheduled send time in `key`, or `None` if the record is not from this run.
     pub(crate) fn due_ns(&self, key: Option<&Bytes>) -> Option<u64> {
         let due = key?.strip_prefix(&self.run.to_be_bytes())?;
         Some(u64::from_be_bytes(due.try_into().ok()?))
@@ -96,12 +100,12 @@ mod tests {
     #[test]
     fn values_have_their_size_and_differ() {
         for size in [0, 1, 1000, TEXT_BYTES - 1, TEXT_BYTES + 1] {
-            let mut payload = Payload::new(size).of_client(3);
+            let mut payload = Payload::new(size).for_client(3);
             assert!((0..10).all(|_| payload.next().len() == size));
         }
         let mut payload = Payload::new(100);
         assert_ne!(payload.next(), payload.next());
-        assert_ne!(payload.of_client(1).next(), payload.of_client(2).next());
+        assert_ne!(payload.for_client(1).next(), payload.for_client(2).next());
     }
 
     #[test]

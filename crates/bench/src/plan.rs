@@ -1,47 +1,48 @@
-//! What is to be measured, and how.
+//! Parameters of a benchmark run.
 
 use std::{num::NonZeroU64, sync::Arc, time::Duration};
 
 use ottla_client::{ConsumerConfig, ProducerConfig};
 
-/// What clients do, and what a latency is.
+/// The kind of load, which also defines what latency means.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Workload {
-    /// They write: from sending a record to its acknowledgement.
+    /// Produce only. Latency is the time from sending a record to its acknowledgement.
     Produce,
-    /// They read what is there, again and again: the wait for the poll that brings a record.
+    /// Consume the existing records repeatedly. Latency is the wait for the poll that returns a
+    /// record.
     Consume,
-    /// They write and read at once: from sending a record to having read it.
+    /// Produce and consume concurrently. Latency is the time from sending a record to consuming it.
     EndToEnd,
 }
 
-/// One run.
+/// Parameters of one benchmark run.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// What clients do.
+    /// The kind of load to generate.
     pub workload: Workload,
-    /// The topic, which exists.
+    /// Name of the topic, which must already exist.
     pub topic: Arc<str>,
-    /// Its partitions.
+    /// Number of partitions of the topic.
     pub partitions: i32,
-    /// Producers, consumers, or pairs of both, each with connections of its own.
+    /// Number of producers, consumers or producer-consumer pairs, each with its own connections.
     pub clients: u32,
-    /// How producers are set.
+    /// Producer configuration.
     pub producer: ProducerConfig,
-    /// How consumers are set.
+    /// Consumer configuration.
     pub consumer: ConsumerConfig,
-    /// Size of each record's value.
+    /// Size of each record value in bytes.
     pub record_bytes: usize,
-    /// Records a second of all clients together; as many as go if not given.
+    /// Target records per second across all clients; `None` is unthrottled.
     pub rate: Option<NonZeroU64>,
-    /// Records of one producer that are not acknowledged yet.
+    /// Maximum number of unacknowledged records per producer.
     pub in_flight_max: usize,
-    /// Nothing counts before this.
+    /// Initial period that is excluded from the measurements.
     pub warm_up: Duration,
-    /// Time that counts.
+    /// Length of the measurement window that follows the warm-up.
     pub duration: Duration,
-    /// Values written, in total; the run ends early there.
+    /// Total value bytes produced after which the run stops early.
     pub written_bytes_max: u64,
-    /// Values written beforehand, for readers.
+    /// Value bytes to produce before a consume benchmark starts.
     pub fill_bytes: u64,
 }

@@ -94,7 +94,7 @@ mod tests {
 
     use super::*;
     use crate::{
-        measured::{Amount, Measured},
+        measured::{Amount, Measurements},
         run::Run,
     };
 
@@ -113,7 +113,7 @@ mod tests {
     #[tokio::test]
     async fn curves_stay_within_their_panels() {
         let run = Run::new(Duration::ZERO, Duration::from_secs(3), u64::MAX);
-        let mut measured = Measured::new();
+        let mut measured = Measurements::new();
         for due_ns in (0..3_000_000_000).step_by(1_000_000) {
             let amount = Amount {
                 records: 7,
@@ -139,7 +139,7 @@ mod tests {
     #[tokio::test]
     async fn a_run_without_records_is_drawn_too() {
         let run = Run::new(Duration::ZERO, Duration::from_secs(1), u64::MAX);
-        let svg = plot("", &Report::new(&run, Measured::new())).unwrap();
+        let svg = plot("", &Report::new(&run, Measurements::new())).unwrap();
         assert!(!svg.contains("NaN") && !svg.contains("inf"));
     }
 }

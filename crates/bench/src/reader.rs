@@ -1,4 +1,4 @@
-//! One consumer that reads what is there, again and again.
+//! The consumer of the consume benchmark, which reads the existing records in a loop.
 
 use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
 
@@ -9,19 +9,20 @@ use tokio::time::Instant;
 
 use crate::{
     bench::BenchError,
-    measured::{Amount, Measured},
+    measured::{Amount, Measurements},
     pace::Pace,
     run::Run,
 };
 
-/// Longest wait of one poll.
-pub(crate) const POLL: Duration = Duration::from_millis(100);
+/// Timeout of one consumer poll.
+pub(crate) const POLL_TIMEOUT: Duration = Duration::from_millis(100);
 
 pub(crate) struct Reader {
     consumer: Consumer,
-    /// What there was when it began: at its end a partition is read from its beginning again.
-    there: BTreeMap<TopicPartition, Range<i64>>,
-    patience: Duration,
+    /// Offset range of each partition when the run started. The consumer rewinds at the end of the
+    /// range.
+    ranges: BTreeMap<TopicPartition, Range<i64>>,
+    timeout: Duration,
 }
 
 impl Reader {
@@ -29,39 +30,40 @@ impl Reader {
         mut config: ConsumerConfig,
         partitions: Vec<TopicPartition>,
     ) -> Result<Reader, BenchError> {
-        let patience = config.client.request_timeout;
-        // The client asks for more before it is sent back to the beginning.
+        let timeout = config.client.request_timeout;
+        // The consumer prefetches at the log end before it is rewound, so keep that fetch from
+        // waiting.
         config.fetch_wait_max = Duration::from_millis(1);
         let mut consumer = Consumer::new(config)?;
-        let first = offsets(&consumer, &partitions, OffsetSpec::Earliest, patience).await?;
-        let end = offsets(&consumer, &partitions, OffsetSpec::Latest, patience).await?;
-        let there = first.into_iter().zip(end.into_values());
-        let there = there.map(|((partition, first), end)| (partition, first..end));
-        let there: BTreeMap<_, _> = there.filter(|(_, offsets)| !offsets.is_empty()).collect();
-        consumer.assign(there.keys().cloned()).await;
-        for (partition, offsets) in &there {
+        let first = offsets(&consumer, &partitions, OffsetSpec::Earliest, timeout).await?;
+        let end = offsets(&consumer, &partitions, OffsetSpec::Latest, timeout).await?;
+        let ranges = first.into_iter().zip(end.into_values());
+        let ranges = ranges.map(|((partition, first), end)| (partition, first..end));
+        let ranges: BTreeMap<_, _> = ranges.filter(|(_, offsets)| !offsets.is_empty()).collect();
+        consumer.assign(ranges.keys().cloned()).await;
+        for (partition, offsets) in &ranges {
             consumer.seek(partition, offsets.start)?;
         }
         Ok(Reader {
             consumer,
-            there,
-            patience,
+            ranges,
+            timeout,
         })
     }
 
     pub(crate) fn has_records(&self) -> bool {
-        !self.there.is_empty()
+        !self.ranges.is_empty()
     }
 
     pub(crate) async fn read(
         mut self,
         run: Arc<Run>,
         pace: Pace,
-    ) -> Result<Measured, ConsumerError> {
-        let mut measured = Measured::new();
+    ) -> Result<Measurements, ConsumerError> {
+        let mut measured = Measurements::new();
         let mut number = 0;
         while let Some(due_ns) = pace.next(&run, number).await {
-            let records = self.some().await?;
+            let records = self.next_records().await?;
             let done_ns = run.now_ns();
             let values = records.iter().filter_map(|record| record.value.as_ref());
             let amount = Amount {
@@ -69,7 +71,7 @@ impl Reader {
                 bytes: values.map(|value| value.len() as u64).sum(),
             };
             if amount.records == 0 {
-                measured.add_failure(1, &format!("nothing to read for {:?}", self.patience));
+                measured.add_failure(1, &format!("no records received within {:?}", self.timeout));
                 break;
             }
             measured.add(&run, due_ns, done_ns, amount);
@@ -83,31 +85,32 @@ impl Reader {
         Ok(measured)
     }
 
-    /// The next records; none if there are none for too long.
-    async fn some(&mut self) -> Result<Vec<ConsumerRecord>, ConsumerError> {
-        let give_up = Instant::now() + self.patience;
+    /// Returns the next records, or an empty list if none arrive within the timeout.
+    async fn next_records(&mut self) -> Result<Vec<ConsumerRecord>, ConsumerError> {
+        let deadline = Instant::now() + self.timeout;
         loop {
-            let records = self.consumer.poll(POLL).await?.records;
+            let records = self.consumer.poll(POLL_TIMEOUT).await?.records;
             let partition = |record: &ConsumerRecord| record.partition.partition;
             for same in records.chunk_by(|one, next| partition(one) == partition(next)) {
-                self.start_over(same.iter().map(|record| &record.partition).take(1))?;
+                self.rewind_finished(same.iter().map(|record| &record.partition).take(1))?;
             }
-            if !records.is_empty() || Instant::now() >= give_up {
+            if !records.is_empty() || Instant::now() >= deadline {
                 return Ok(records);
             }
-            // What a log ends with need not be records.
-            let all: Vec<TopicPartition> = self.there.keys().cloned().collect();
-            self.start_over(&all)?;
+            // A log may end in offsets without records, such as transaction markers, so an empty
+            // poll can also mean that a partition needs rewinding.
+            let all: Vec<TopicPartition> = self.ranges.keys().cloned().collect();
+            self.rewind_finished(&all)?;
         }
     }
 
-    /// Goes back to the beginning of those that are read to their end.
-    fn start_over<'a>(
+    /// Rewinds each of `partitions` that has been read to the end of its range.
+    fn rewind_finished<'a>(
         &mut self,
         partitions: impl IntoIterator<Item = &'a TopicPartition>,
     ) -> Result<(), ConsumerError> {
         for partition in partitions {
-            if let Some(offsets) = self.there.get(partition)
+            if let Some(offsets) = self.ranges.get(partition)
                 && self.consumer.position(partition) >= Some(offsets.end)
             {
                 self.consumer.seek(partition, offsets.start)?;
@@ -120,12 +123,10 @@ impl Reader {
 pub(crate) async fn offsets(
     consumer: &Consumer,
     partitions: &[TopicPartition],
-    which: OffsetSpec,
+    spec: OffsetSpec,
     timeout: Duration,
 ) -> Result<BTreeMap<TopicPartition, i64>, ConsumerError> {
-    let wanted = partitions
-        .iter()
-        .map(|partition| (partition.clone(), which));
+    let wanted = partitions.iter().map(|partition| (partition.clone(), spec));
     let listed = consumer.list_offsets(wanted.collect(), timeout).await?;
     let known = listed.into_iter();
     Ok(known

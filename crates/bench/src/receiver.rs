@@ -1,4 +1,4 @@
-//! One consumer that waits for what the writers of the same run send.
+//! The consumer of the end-to-end benchmark, which reads the records produced during the run.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -7,9 +7,9 @@ use tokio::time::Instant;
 
 use crate::{
     bench::BenchError,
-    measured::{Amount, Measured},
+    measured::{Amount, Measurements},
     payload::Stamps,
-    reader::{POLL, offsets},
+    reader::{POLL_TIMEOUT, offsets},
     run::Run,
 };
 
@@ -17,19 +17,19 @@ pub(crate) struct Receiver {
     consumer: Consumer,
     partitions: Vec<TopicPartition>,
     stamps: Stamps,
-    patience: Duration,
+    timeout: Duration,
 }
 
 impl Receiver {
-    /// Reads from the end on.
+    /// Creates a consumer positioned at the end of each partition.
     pub(crate) async fn open(
         config: ConsumerConfig,
         partitions: Vec<TopicPartition>,
         stamps: Stamps,
     ) -> Result<Receiver, BenchError> {
-        let patience = config.client.request_timeout;
+        let timeout = config.client.request_timeout;
         let mut consumer = Consumer::new(config)?;
-        let ends = offsets(&consumer, &partitions, OffsetSpec::Latest, patience).await?;
+        let ends = offsets(&consumer, &partitions, OffsetSpec::Latest, timeout).await?;
         consumer.assign(partitions.iter().cloned()).await;
         for (partition, end) in &ends {
             consumer.seek(partition, *end)?;
@@ -38,13 +38,13 @@ impl Receiver {
             consumer,
             partitions,
             stamps,
-            patience,
+            timeout,
         })
     }
 
-    /// Reads until everything that was written has come.
-    pub(crate) async fn receive(mut self, run: Arc<Run>) -> Result<Measured, ConsumerError> {
-        let mut measured = Measured::new();
+    /// Consumes until the producers have finished and all their records have arrived or timed out.
+    pub(crate) async fn receive(mut self, run: Arc<Run>) -> Result<Measurements, ConsumerError> {
+        let mut measured = Measurements::new();
         while !run.is_written() {
             self.poll(&run, &mut measured).await?;
         }
@@ -52,23 +52,23 @@ impl Receiver {
             &self.consumer,
             &self.partitions,
             OffsetSpec::Latest,
-            self.patience,
+            self.timeout,
         );
         let ends = ends.await?;
-        let give_up = Instant::now() + self.patience;
-        while self.left(&ends) > 0 && Instant::now() < give_up {
+        let deadline = Instant::now() + self.timeout;
+        while self.lag(&ends) > 0 && Instant::now() < deadline {
             self.poll(&run, &mut measured).await?;
         }
-        let left = self.left(&ends);
-        if left > 0 {
-            measured.add_failure(left, &format!("not read for {:?}", self.patience));
+        let lag = self.lag(&ends);
+        if lag > 0 {
+            measured.add_failure(lag, &format!("not consumed within {:?}", self.timeout));
         }
         self.consumer.close(Duration::ZERO).await;
         Ok(measured)
     }
 
-    async fn poll(&mut self, run: &Run, measured: &mut Measured) -> Result<(), ConsumerError> {
-        let records = self.consumer.poll(POLL).await?.records;
+    async fn poll(&mut self, run: &Run, measured: &mut Measurements) -> Result<(), ConsumerError> {
+        let records = self.consumer.poll(POLL_TIMEOUT).await?.records;
         let done_ns = run.now_ns();
         for record in records {
             if let Some(due_ns) = self.stamps.due_ns(record.key.as_ref()) {
@@ -79,12 +79,12 @@ impl Receiver {
         Ok(())
     }
 
-    /// Offsets below these ends that have not been read.
-    fn left(&self, ends: &BTreeMap<TopicPartition, i64>) -> u64 {
-        let left = ends.iter().map(|(partition, end)| {
+    /// Returns the consumer's total lag behind the end offsets in `ends`.
+    fn lag(&self, ends: &BTreeMap<TopicPartition, i64>) -> u64 {
+        let lag = ends.iter().map(|(partition, end)| {
             let position = self.consumer.position(partition).unwrap_or(0);
             u64::try_from(end - position).unwrap_or(0)
         });
-        left.sum()
+        lag.sum()
     }
 }

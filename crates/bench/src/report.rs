@@ -1,67 +1,68 @@
-//! What a run has shown.
+//! The results of a benchmark run.
 
 use serde::Serialize;
 
-use crate::{measured::Measured, run::Run};
+use crate::{measured::Measurements, run::Run};
 
-/// What a run has shown; of the time that counts only. MB are millions of bytes of values.
+/// Results for the measurement window, which excludes the warm-up. One MB is 1,000,000 bytes of
+/// record values.
 #[derive(Clone, Debug, Serialize)]
 pub struct Report {
-    /// How long was measured.
+    /// Length of the measurement window in seconds.
     pub seconds: f64,
-    /// Records acknowledged, or read, in this time.
+    /// Records acknowledged or consumed in the measurement window.
     pub records: u64,
-    /// The same a second.
+    /// Throughput in records per second.
     pub records_per_s: f64,
-    /// The same in MB.
+    /// Throughput in MB per second.
     pub mb_per_s: f64,
     /// Median latency.
     pub p50_ms: f64,
-    /// 90 % took at most this long.
+    /// 90th percentile latency.
     pub p90_ms: f64,
-    /// 99 % did.
+    /// 99th percentile latency.
     pub p99_ms: f64,
-    /// 99.9 % did.
+    /// 99.9th percentile latency.
     pub p99_9_ms: f64,
-    /// Longest latency.
+    /// Maximum latency.
     pub max_ms: f64,
-    /// Records that were not delivered or not read, those of the warm-up included.
+    /// Records that could not be produced or consumed, including during the warm-up.
     pub failed: u64,
-    /// Why the first of them failed.
+    /// Error message of the first failed record.
     pub failure: Option<String>,
-    /// Records due at the given rate that were not begun at the end: it was too much.
+    /// Records that were scheduled but never sent, because the target rate was too high.
     pub missed: u64,
     /// Latency by percentile.
     pub percentiles: Vec<Percentile>,
     /// Throughput over time.
-    pub timeline: Vec<Moment>,
+    pub timeline: Vec<ThroughputSample>,
 }
 
-/// So many records of a hundred took at most this long.
+/// One point of the latency distribution.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Percentile {
-    /// From 0 to 100.
+    /// Percentile, from 0 to 100.
     pub percentile: f64,
-    /// Latency.
+    /// Latency in milliseconds.
     pub ms: f64,
 }
 
-/// A stretch of the measured time.
+/// Throughput in one interval of the measurement window.
 #[derive(Clone, Copy, Debug, Serialize)]
-pub struct Moment {
-    /// Where it ended.
+pub struct ThroughputSample {
+    /// End of the interval, in seconds since measurement began.
     pub seconds: f64,
-    /// What was acknowledged, or read, in it.
+    /// Records acknowledged or consumed per second.
     pub records_per_s: f64,
-    /// The same in MB.
+    /// Throughput in MB per second.
     pub mb_per_s: f64,
 }
 
 impl Report {
-    pub(crate) fn new(run: &Run, measured: Measured) -> Report {
-        let seconds = seconds(run.counted_ns());
+    pub(crate) fn new(run: &Run, measured: Measurements) -> Report {
+        let seconds = seconds(run.window_ns());
         let sum = measured
-            .stretches
+            .intervals
             .iter()
             .fold((0, 0), |sum, one| (sum.0 + one.records, sum.1 + one.bytes));
         let latencies = &measured.latencies;
@@ -87,18 +88,18 @@ impl Report {
     }
 }
 
-/// The stretches that were measured as a whole, those without a record included.
-fn timeline(run: &Run, measured: &Measured) -> Vec<Moment> {
-    let stretch_s = seconds(run.stretch_ns());
-    let whole = run.counted_ns() / run.stretch_ns();
-    let amounts = measured.stretches.iter().copied();
+/// Returns the throughput of every complete interval, including those without records.
+fn timeline(run: &Run, measured: &Measurements) -> Vec<ThroughputSample> {
+    let interval_s = seconds(run.interval_ns());
+    let whole = run.window_ns() / run.interval_ns();
+    let amounts = measured.intervals.iter().copied();
     let amounts = amounts.chain(std::iter::repeat_with(Default::default));
     (1..=whole)
         .zip(amounts)
-        .map(|(number, amount)| Moment {
-            seconds: number as f64 * stretch_s,
-            records_per_s: amount.records as f64 / stretch_s,
-            mb_per_s: amount.bytes as f64 / 1e6 / stretch_s,
+        .map(|(number, amount)| ThroughputSample {
+            seconds: number as f64 * interval_s,
+            records_per_s: amount.records as f64 / interval_s,
+            mb_per_s: amount.bytes as f64 / 1e6 / interval_s,
         })
         .collect()
 }
@@ -115,9 +116,9 @@ mod tests {
     use crate::measured::Amount;
 
     #[tokio::test]
-    async fn a_standstill_is_part_of_the_timeline() {
+    async fn the_timeline_includes_intervals_without_records() {
         let run = Run::new(Duration::ZERO, Duration::from_secs(1), u64::MAX);
-        let mut measured = Measured::new();
+        let mut measured = Measurements::new();
         let amount = Amount {
             records: 10,
             bytes: 5_000_000,

@@ -1,6 +1,6 @@
-//! One run: its clock, the part of it that counts, and how far it has come.
+//! The clock, measurement window and progress of a benchmark run.
 //!
-//! Times are nanoseconds since the run began.
+//! Times are nanoseconds since the start of the run.
 
 use std::{
     sync::atomic::{AtomicBool, AtomicU64, Ordering},
@@ -9,18 +9,18 @@ use std::{
 
 use tokio::time::Instant;
 
-/// A run is cut into so many stretches, to show how it went.
-const STRETCHES: u64 = 100;
-/// Shorter ones would only show batches.
-const STRETCH_MIN: Duration = Duration::from_millis(100);
+/// Number of intervals in the throughput timeline.
+const INTERVALS: u64 = 100;
+/// Minimum length of a timeline interval. Shorter intervals would only show batching noise.
+const INTERVAL_MIN: Duration = Duration::from_millis(100);
 
-/// A run while it goes; shared by all of its clients.
+/// State of a running benchmark, shared by all its clients.
 #[derive(Debug)]
 pub struct Run {
     began: Instant,
-    counts_from_ns: u64,
+    window_start_ns: u64,
     end_ns: AtomicU64,
-    stretch_ns: u64,
+    interval_ns: u64,
     written_bytes_max: u64,
     is_written: AtomicBool,
     records: AtomicU64,
@@ -28,14 +28,13 @@ pub struct Run {
 }
 
 impl Run {
-    /// Begins now.
     pub(crate) fn new(warm_up: Duration, duration: Duration, written_bytes_max: u64) -> Run {
-        let stretch = Duration::from_nanos(nanos(duration) / STRETCHES);
+        let interval = Duration::from_nanos(nanos(duration) / INTERVALS);
         Run {
             began: Instant::now(),
-            counts_from_ns: nanos(warm_up),
+            window_start_ns: nanos(warm_up),
             end_ns: AtomicU64::new(nanos(warm_up.saturating_add(duration))),
-            stretch_ns: nanos(stretch.max(STRETCH_MIN)),
+            interval_ns: nanos(interval.max(INTERVAL_MIN)),
             written_bytes_max,
             is_written: AtomicBool::new(false),
             records: AtomicU64::new(0),
@@ -43,18 +42,18 @@ impl Run {
         }
     }
 
-    /// Ends it now; what was measured so far counts.
+    /// Ends the run now, keeping the measurements so far.
     pub fn stop(&self) {
         self.end_ns.fetch_min(self.now_ns(), Ordering::Relaxed);
     }
 
-    /// Time since it began.
+    /// Returns the time since the run started.
     #[must_use]
     pub fn elapsed(&self) -> Duration {
         self.began.elapsed()
     }
 
-    /// Records sent or read so far, those of the warm-up included.
+    /// Returns the number of records sent or consumed so far, including the warm-up.
     #[must_use]
     pub fn records(&self) -> u64 {
         self.records.load(Ordering::Relaxed)
@@ -76,27 +75,27 @@ impl Run {
         self.end_ns.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn stretch_ns(&self) -> u64 {
-        self.stretch_ns
+    pub(crate) fn interval_ns(&self) -> u64 {
+        self.interval_ns
     }
 
-    /// How much time counts.
-    pub(crate) fn counted_ns(&self) -> u64 {
-        self.end_ns().saturating_sub(self.counts_from_ns)
+    /// Returns the length of the measurement window.
+    pub(crate) fn window_ns(&self) -> u64 {
+        self.end_ns().saturating_sub(self.window_start_ns)
     }
 
-    /// How far into the time that counts this is; `None` outside of it.
-    pub(crate) fn counted_at(&self, at_ns: u64) -> Option<u64> {
-        let since = at_ns.checked_sub(self.counts_from_ns)?;
+    /// Returns `at_ns` relative to the start of the measurement window, or `None` if it is outside
+    /// the window.
+    pub(crate) fn offset_in_window(&self, at_ns: u64) -> Option<u64> {
+        let since = at_ns.checked_sub(self.window_start_ns)?;
         (at_ns < self.end_ns()).then_some(since)
     }
 
-    /// Counts what was read.
     pub(crate) fn add_read(&self, records: u64) {
         self.records.fetch_add(records, Ordering::Relaxed);
     }
 
-    /// Counts what was sent, and ends the run where that is enough.
+    /// Counts produced records, and stops the run when the byte limit is reached.
     pub(crate) fn add_written(&self, records: u64, bytes: u64) {
         self.records.fetch_add(records, Ordering::Relaxed);
         let before = self.bytes.fetch_add(bytes, Ordering::Relaxed);
@@ -105,7 +104,7 @@ impl Run {
         }
     }
 
-    /// Nothing more will be written.
+    /// Signals to the consumers that all producers have finished.
     pub(crate) fn end_writing(&self) {
         self.is_written.store(true, Ordering::Release);
     }
@@ -126,9 +125,9 @@ mod tests {
     #[tokio::test]
     async fn only_the_time_between_warm_up_and_end_counts() {
         let run = Run::new(Duration::from_nanos(10), Duration::from_nanos(90), u64::MAX);
-        let counted = [9, 10, 99, 100].map(|at| run.counted_at(at));
+        let counted = [9, 10, 99, 100].map(|at| run.offset_in_window(at));
         assert_eq!(counted, [None, Some(0), Some(89), None]);
-        assert_eq!(run.counted_ns(), 90);
+        assert_eq!(run.window_ns(), 90);
     }
 
     #[tokio::test]

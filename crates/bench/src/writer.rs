@@ -1,4 +1,4 @@
-//! One producer at work.
+//! The producer of the produce and end-to-end benchmarks.
 
 use std::{
     collections::VecDeque,
@@ -11,24 +11,25 @@ use std::{
 use ottla_client::{Delivery, DeliveryError, Producer, ProducerRecord, RecordMetadata, SendError};
 
 use crate::{
-    measured::{Amount, Measured},
+    measured::{Amount, Measurements},
     pace::Pace,
     payload::{Payload, Stamps},
     run::Run,
 };
 
-/// Counters that all clients share are touched once for so many records.
+/// Number of records between updates of the shared progress counters, to limit contention.
 const COUNT_EVERY: u64 = 16;
 
-/// A record that is not known to be acknowledged yet.
-struct UnderWay {
+/// A sent record whose delivery result has not been collected yet.
+struct InFlight {
     due_ns: u64,
     delivery: Delivery,
 }
 
-impl UnderWay {
-    /// Nobody is woken by the answer: the next record looks again.
-    fn look(&mut self) -> Poll<Result<RecordMetadata, DeliveryError>> {
+impl InFlight {
+    /// Checks for the delivery result without registering a waker; the caller checks again after
+    /// its next send.
+    fn poll_now(&mut self) -> Poll<Result<RecordMetadata, DeliveryError>> {
         Pin::new(&mut self.delivery).poll(&mut Context::from_waker(Waker::noop()))
     }
 }
@@ -40,33 +41,34 @@ pub(crate) struct Writer {
     pub(crate) pace: Pace,
     pub(crate) payload: Payload,
     pub(crate) in_flight_max: usize,
-    /// Where a reader measures: each record tells it when it was due.
+    /// Generator of timestamp keys. Set in end-to-end runs, where the consumer measures latency.
     pub(crate) stamps: Option<Stamps>,
 }
 
 impl Writer {
-    /// Writes until the run is over, and waits for what is under way then.
-    pub(crate) async fn write(mut self) -> Result<Measured, SendError> {
-        let mut measured = Measured::new();
-        // In the order of sending. An acknowledgement knows its own time, so it may wait here.
-        let mut under_way = VecDeque::new();
+    /// Produces until the run ends, then waits for the records in flight.
+    pub(crate) async fn write(mut self) -> Result<Measurements, SendError> {
+        let mut measured = Measurements::new();
+        // Records in send order. Each acknowledgement carries its own timestamp, so collecting it
+        // late does not inflate latency.
+        let mut in_flight = VecDeque::new();
         let mut number = 0;
         while let Some(due_ns) = self.pace.next(&self.run, number).await {
             let record = self.record(due_ns);
             let delivery = self.producer.send(record).await?;
-            under_way.push_back(UnderWay { due_ns, delivery });
+            in_flight.push_back(InFlight { due_ns, delivery });
             number += 1;
             if number.is_multiple_of(COUNT_EVERY) {
                 self.run.add_written(COUNT_EVERY, COUNT_EVERY * self.size());
             }
-            self.settle(&mut under_way, &mut measured).await;
+            self.collect_deliveries(&mut in_flight, &mut measured).await;
         }
         if let Some(schedule) = self.pace.schedule() {
             measured.add_missed(&self.run, schedule, number);
         }
-        for UnderWay { due_ns, delivery } in under_way {
+        for InFlight { due_ns, delivery } in in_flight {
             let result = delivery.await;
-            self.settled(due_ns, result, &mut measured);
+            self.on_delivery(due_ns, result, &mut measured);
         }
         self.producer.close(Duration::ZERO).await;
         Ok(measured)
@@ -83,29 +85,33 @@ impl Writer {
         }
     }
 
-    /// Takes the acknowledgements that are there, and waits for one if too many are missing.
-    async fn settle(&self, under_way: &mut VecDeque<UnderWay>, measured: &mut Measured) {
+    /// Collects the completed deliveries, and waits while the in-flight limit is reached.
+    async fn collect_deliveries(
+        &self,
+        in_flight: &mut VecDeque<InFlight>,
+        measured: &mut Measurements,
+    ) {
         loop {
-            let is_full = under_way.len() >= self.in_flight_max;
-            let Some(first) = under_way.front_mut() else {
+            let is_full = in_flight.len() >= self.in_flight_max;
+            let Some(first) = in_flight.front_mut() else {
                 break;
             };
             let due_ns = first.due_ns;
-            let result = match first.look() {
+            let result = match first.poll_now() {
                 Poll::Ready(result) => result,
                 Poll::Pending if is_full => (&mut first.delivery).await,
                 Poll::Pending => break,
             };
-            under_way.pop_front();
-            self.settled(due_ns, result, measured);
+            in_flight.pop_front();
+            self.on_delivery(due_ns, result, measured);
         }
     }
 
-    fn settled(
+    fn on_delivery(
         &self,
         due_ns: u64,
         result: Result<RecordMetadata, DeliveryError>,
-        measured: &mut Measured,
+        measured: &mut Measurements,
     ) {
         match result {
             Ok(_) if self.stamps.is_some() => {}
