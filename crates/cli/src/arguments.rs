@@ -2,44 +2,14 @@
 
 use std::time::Duration;
 
-use clap::{Args, Subcommand, ValueEnum};
+use clap::{Args, ValueEnum};
 
-use crate::{
-    bench::BenchArguments, cluster::ClusterArguments, config::ConfigArguments,
-    consume::ConsumeArguments, dump_log::DumpLogArguments, group::GroupArguments,
-    produce::ProduceArguments, scrub::ScrubArguments, stray::StrayArguments, topic::TopicArguments,
-    when::parse_duration,
-};
+use crate::when::parse_duration;
 
 /// What the exit codes of all commands mean, for the end of each help page.
 pub const EXIT_CODES: &str = "\
 Exit codes: 0 done, 1 failed, 2 the command line is not acceptable, 3 what was named does not exist \
 or nothing matched, 4 done in part: the message says which items failed.";
-
-/// The commands of a client.
-#[derive(Debug, Subcommand)]
-pub enum Command {
-    /// Topics: list, describe, create, delete, grow, move, trim
-    Topic(TopicArguments),
-    /// Writes records, one a line, from standard input or from files
-    Produce(Box<ProduceArguments>),
-    /// Reads records, and follows what comes
-    Consume(Box<ConsumeArguments>),
-    /// Consumer groups: list, describe, reset offsets, delete
-    Group(GroupArguments),
-    /// Configs of topics, brokers, the cluster and groups
-    Config(ConfigArguments),
-    /// The cluster itself: brokers, quorum, disks, versions, features
-    Cluster(ClusterArguments),
-    /// Measures throughput and latency
-    Bench(Box<BenchArguments>),
-    /// Shows what is in the files of a partition's log, and checks them
-    DumpLog(DumpLogArguments),
-    /// Reads all logs of brokers, or of a directory, to find damage
-    Scrub(ScrubArguments),
-    /// List, import or purge partitions that the controllers do not know (Ottla only)
-    Stray(StrayArguments),
-}
 
 /// How the cluster is reached.
 #[derive(Clone, Debug, Args)]

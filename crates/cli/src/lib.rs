@@ -35,5 +35,5 @@ mod text;
 mod topic;
 mod when;
 
-pub use arguments::{Command, EXIT_CODES};
-pub use run::run;
+pub use arguments::EXIT_CODES;
+pub use run::{Command, run};

@@ -2,7 +2,7 @@
 
 use clap::{CommandFactory as _, Parser};
 
-use crate::arguments::{Command, EXIT_CODES};
+use crate::{arguments::EXIT_CODES, run::Command};
 
 const HEAD: &str = "\
 <!-- Made from the commands themselves: `OTTLA_WRITE_DOCS=1 cargo test -p ottla-cli manual`. -->

@@ -2,12 +2,38 @@
 
 use std::process::ExitCode;
 
+use clap::Subcommand;
+
 use crate::{
-    arguments::Command,
     bench, cluster, config, consume, dump_log,
     failure::{Failure, Outcome},
     group, produce, scrub, stray, topic,
 };
+
+/// The commands of a client.
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Topics: list, describe, create, delete, grow, move, trim
+    Topic(topic::TopicArguments),
+    /// Writes records, one a line, from standard input or from files
+    Produce(Box<produce::ProduceArguments>),
+    /// Reads records, and follows what comes
+    Consume(Box<consume::ConsumeArguments>),
+    /// Consumer groups: list, describe, reset offsets, delete
+    Group(group::GroupArguments),
+    /// Configs of topics, brokers, the cluster and groups
+    Config(config::ConfigArguments),
+    /// The cluster itself: brokers, quorum, disks, versions, features
+    Cluster(cluster::ClusterArguments),
+    /// Measures throughput and latency
+    Bench(Box<bench::BenchArguments>),
+    /// Shows what is in the files of a partition's log, and checks them
+    DumpLog(dump_log::DumpLogArguments),
+    /// Reads all logs of brokers, or of a directory, to find damage
+    Scrub(scrub::ScrubArguments),
+    /// List, import or purge partitions that the controllers do not know (Ottla only)
+    Stray(stray::StrayArguments),
+}
 
 /// Threads of the runtime: one writes and decides, the others talk to brokers.
 const WORKERS: usize = 2;
