@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 
 use crate::{
     alarm::{Alarm, alarms},
-    measured::Measurements,
+    measurements::Measurements,
     pace::{Pace, Schedule},
     payload::{Payload, Stamps},
     plan::{Plan, Workload},

@@ -15,7 +15,7 @@
 mod alarm;
 mod bench;
 mod latencies;
-mod measured;
+mod measurements;
 mod pace;
 mod payload;
 mod plan;

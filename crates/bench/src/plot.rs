@@ -94,7 +94,7 @@ mod tests {
 
     use super::*;
     use crate::{
-        measured::{Amount, Measurements},
+        measurements::{Amount, Measurements},
         run::Run,
     };
 

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use crate::{
     bench::BenchError,
-    measured::{Amount, Measurements},
+    measurements::{Amount, Measurements},
     pace::Pace,
     run::Run,
 };

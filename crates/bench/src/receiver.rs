@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use crate::{
     bench::BenchError,
-    measured::{Amount, Measurements},
+    measurements::{Amount, Measurements},
     payload::Stamps,
     reader::{POLL_TIMEOUT, offsets},
     run::Run,

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use crate::{measured::Measurements, run::Run};
+use crate::{measurements::Measurements, run::Run};
 
 /// Results for the measurement window, which excludes the warm-up. One MB is 1,000,000 bytes of
 /// record values.
@@ -113,7 +113,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::measured::Amount;
+    use crate::measurements::Amount;
 
     #[tokio::test]
     async fn the_timeline_includes_intervals_without_records() {

@@ -11,7 +11,7 @@ use std::{
 use ottla_client::{Delivery, DeliveryError, Producer, ProducerRecord, RecordMetadata, SendError};
 
 use crate::{
-    measured::{Amount, Measurements},
+    measurements::{Amount, Measurements},
     pace::Pace,
     payload::{Payload, Stamps},
     run::Run,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 
-use crate::when::parse_duration;
+use crate::time::parse_duration;
 
 /// What the exit codes of all commands mean, for the end of each help page.
 pub const EXIT_CODES: &str = "\

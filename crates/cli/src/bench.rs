@@ -1,7 +1,7 @@
 //! `ottla bench`: a measurement of the cluster by `ottla-bench`, on a topic of its own.
 
-mod answer;
 mod progress;
+mod summary;
 mod topic;
 
 use std::{fs::File, num::NonZeroU64, path::PathBuf, sync::Arc, thread, time::Duration};
@@ -10,7 +10,7 @@ use clap::{Args, ValueEnum};
 use ottla_bench::{Bench, BenchError, Plan, Report};
 use ottla_client::{ConsumerConfig, ProducerConfig};
 
-use self::{answer::Answer, progress::Progress, topic::BenchTopic};
+use self::{progress::Progress, summary::Answer, topic::BenchTopic};
 use crate::{
     arguments::{Common, EXIT_CODES},
     batching::Batching,
@@ -19,7 +19,7 @@ use crate::{
     produce::not_taken,
     session::{Session, client_config},
     signals::Signals,
-    when::parse_duration,
+    time::parse_duration,
 };
 
 const EXAMPLES: &str = "\

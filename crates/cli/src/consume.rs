@@ -25,7 +25,7 @@ use crate::{
     session::{Session, client_config},
     signals::Signals,
     text::parse_separator,
-    when::{parse_duration, parse_moment_or_ago},
+    time::{parse_duration, parse_moment_or_ago},
 };
 
 const EXAMPLES: &str = "\

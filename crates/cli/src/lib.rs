@@ -32,8 +32,8 @@ mod session;
 mod signals;
 mod stray;
 mod text;
+mod time;
 mod topic;
-mod when;
 
 pub use arguments::EXIT_CODES;
 pub use run::{Command, run};

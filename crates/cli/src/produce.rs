@@ -26,8 +26,8 @@ use crate::{
     session::{Session, client_config},
     signals::Signals,
     text::{parse_separator, show_bytes},
+    time::parse_duration,
     topic::named_topics,
-    when::parse_duration,
 };
 
 const EXAMPLES: &str = "\

@@ -24,8 +24,8 @@ use crate::{
     pattern::Pattern,
     session::Session,
     text::one_line,
+    time::parse_duration,
     topic::{compacted_topics, describe_partitions, matching_topics},
-    when::parse_duration,
 };
 
 const EXAMPLES: &str = "\

@@ -9,7 +9,7 @@ use crate::{
     items::or_dash,
     output::{Columns, print, print_json},
     session::Session,
-    when::show_timestamp,
+    time::show_timestamp,
 };
 
 #[derive(Serialize)]

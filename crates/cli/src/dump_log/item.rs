@@ -4,7 +4,7 @@ use std::io::{self, Write};
 
 use serde::Serialize;
 
-use crate::{items::or_dash, text::one_line, when::show_timestamp};
+use crate::{items::or_dash, text::one_line, time::show_timestamp};
 
 #[derive(Debug, Serialize)]
 #[serde(tag = "type", rename_all = "snake_case")]

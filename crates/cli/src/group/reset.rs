@@ -13,8 +13,8 @@ use crate::{
     items::{TopicSlice, or_dash},
     output::{Columns, print_json},
     session::Session,
+    time::{parse_duration, parse_moment},
     topic::{offsets_of, partitions_of},
-    when::{parse_duration, parse_moment},
 };
 
 const EXAMPLES: &str = "\

@@ -11,7 +11,7 @@ use super::{Input, ProduceArguments};
 use crate::{
     failure::{Failure, Outcome},
     text::from_base64,
-    when::parse_moment,
+    time::parse_moment,
 };
 
 /// How lines become records.

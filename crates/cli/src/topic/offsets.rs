@@ -13,7 +13,7 @@ use crate::{
     items::{TopicSlice, or_dash},
     output::{Columns, print_json},
     session::Session,
-    when::{parse_moment_or_ago, show_timestamp},
+    time::{parse_moment_or_ago, show_timestamp},
 };
 
 const EXAMPLES: &str = "\

@@ -14,7 +14,7 @@ use crate::{
     items::{TopicSlice, numbers, parse_broker, parse_placement, show_ids},
     output::{Columns, Report, print, print_json},
     session::Session,
-    when::parse_duration,
+    time::parse_duration,
 };
 
 pub(crate) const EXAMPLES: &str = "\

@@ -11,7 +11,7 @@ use crate::{
     items::TopicSlice,
     output::Report,
     session::Session,
-    when::parse_moment_or_ago,
+    time::parse_moment_or_ago,
 };
 
 const EXAMPLES: &str = "\
