@@ -1,1 +1,1 @@
-"""The command line of `ottla` against a real cluster: Ottla's own, or Apache Kafka."""
+"""Tests of the `ottla` client commands against Ottla and Apache Kafka clusters."""

@@ -1,4 +1,4 @@
-"""`ottla cluster`."""
+"""Tests of `ottla cluster`."""
 
 import pytest
 
@@ -27,7 +27,7 @@ def test_the_quorum_has_a_leader_and_voters_that_follow(world: World) -> None:
     contains(world.run("cluster", "describe-quorum").out, ["leader ", "high watermark", "voter"], "the table")
 
 
-def test_disks_are_shown_with_what_is_on_them(world: World) -> None:
+def test_log_dirs_lists_partitions_and_sizes(world: World) -> None:
     topic = world.topic("disk", 2)
     world.fill(topic, 100)
     dirs = world.json("cluster", "log-dirs", "--topic", topic)
@@ -49,10 +49,10 @@ def test_requests_are_listed_with_their_versions(world: World) -> None:
         equal(fetch["name"], "Fetch", "name")
         equal(fetch["min_version"] <= fetch["max_version"], True, "range")
     rows = {row["API"]: row for row in world.run("cluster", "api-versions").rows}
-    equal(rows["Metadata"]["BROKERS"], ",".join(map(str, world.cluster.broker_ids)), "who serves it")
+    equal(rows["Metadata"]["BROKERS"], ",".join(map(str, world.cluster.broker_ids)), "supporting brokers")
 
 
-def test_features_are_shown_and_a_level_that_nobody_supports_is_refused(world: World) -> None:
+def test_features_are_shown_and_an_unsupported_level_is_rejected(world: World) -> None:
     features = {feature["feature"]: feature for feature in world.json("cluster", "features")}
     if not world.serves("UpdateFeatures"):
         world.not_served("UpdateFeatures", "cluster", "features", "--upgrade", "metadata.version=9999")

@@ -1,4 +1,4 @@
-"""`ottla config`."""
+"""Tests of `ottla config`."""
 
 import pytest
 
@@ -15,8 +15,7 @@ def _configs(world: World, resource: str, *arguments: object) -> dict[str, dict]
 
 
 def _value(world: World, resource: str, key: str, value: str | None) -> dict | None:
-    """Waits until a config that was set has this value (none: nobody set it): any broker may be asked, and each hears
-    of a change in its own time."""
+    """Waits until a config has `value` (None for unset), because changes reach brokers asynchronously."""
     def settled() -> bool:
         return _configs(world, resource).get(key, {}).get("value") == value
 
@@ -24,7 +23,7 @@ def _value(world: World, resource: str, key: str, value: str | None) -> dict | N
     return _configs(world, resource).get(key)
 
 
-def test_a_topics_configs_are_set_and_taken_back(world: World) -> None:
+def test_topic_configs_are_set_and_unset(world: World) -> None:
     topic = world.topic("config")
     resource = f"topic/{topic}"
     world.run("config", "set", resource, "retention.ms=7200000", "max.message.bytes=2000000")
@@ -38,11 +37,11 @@ def test_a_topics_configs_are_set_and_taken_back(world: World) -> None:
     world.run("config", "describe", resource, "--key", "no.such.*", exit=3)
 
 
-def test_lists_grow_and_shrink(world: World) -> None:
+def test_list_configs_support_append_and_subtract(world: World) -> None:
     topic = world.topic("list")
     resource, key = f"topic/{topic}", "leader.replication.throttled.replicas"
     if key not in _configs(world, resource, "--all"):
-        print(f"     {world.cluster.name} has no config that is a list of more than one", flush=True)
+        print(f"     {world.cluster.name} has no config that accepts several items", flush=True)
         world.run("config", "append", resource, "cleanup.policy=delete")
         equal(_configs(world, resource, "--all")["cleanup.policy"]["value"], "delete", "appended twice")
         return
@@ -55,7 +54,7 @@ def test_lists_grow_and_shrink(world: World) -> None:
     _value(world, resource, key, "0:2")
 
 
-def test_wrong_configs_are_refused_with_the_key(world: World) -> None:
+def test_invalid_configs_are_rejected_with_the_key(world: World) -> None:
     topic = world.topic("wrong")
     for pair in ("retention.ms=soon", "no.such.key=1"):
         done = world.run("config", "set", f"topic/{topic}", pair, exit=1)
@@ -65,7 +64,7 @@ def test_wrong_configs_are_refused_with_the_key(world: World) -> None:
     world.run("config", "describe", f"topic/{fresh('none')}", exit=3)
 
 
-def test_brokers_show_what_they_run_with(world: World) -> None:
+def test_static_broker_configs_are_described(world: World) -> None:
     broker = world.cluster.broker_ids[0]
     found = _configs(world, f"broker/{broker}", "--all")
     equal(found["node.id"]["value"], str(broker), "node.id")
@@ -77,10 +76,10 @@ def test_brokers_show_what_they_run_with(world: World) -> None:
     contains(done.err, ["broker 99 is not up", "ottla cluster describe"], str(done))
 
 
-def test_the_default_of_all_brokers_is_set_and_taken_back(world: World) -> None:
+def test_cluster_wide_defaults_are_set_and_unset(world: World) -> None:
     key = "log.retention.ms"
     if not world.is_kafka:
-        print("     dynamic configs of brokers are only looked at on Apache Kafka", flush=True)
+        print("     dynamic configs of brokers are only tested on Apache Kafka", flush=True)
         world.run("config", "describe", "brokers")
         return
     world.run("config", "set", "brokers", f"{key}=86400000", "--dry-run")

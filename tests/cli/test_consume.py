@@ -1,4 +1,4 @@
-"""`ottla consume`."""
+"""Tests of `ottla consume`."""
 
 import json
 import os
@@ -21,10 +21,10 @@ def test_everything_up_to_the_end_is_read_once(world: World) -> None:
     world.run("consume", fresh("none"), "--until-end", exit=3)
 
 
-def test_reading_begins_where_it_is_asked_to(world: World) -> None:
+def test_start_position_options(world: World) -> None:
     topic = world.topic("from", 1)
     world.fill(topic, 10)
-    asked = {
+    cases = {
         ("--offset", 7): ["line 7", "line 8", "line 9"],
         ("--last", 2): ["line 8", "line 9"],
         ("--last", 99): [f"line {n}" for n in range(10)],
@@ -33,7 +33,7 @@ def test_reading_begins_where_it_is_asked_to(world: World) -> None:
         ("--since", "2100-01-01"): [],
         (): [],
     }
-    for arguments, expected in asked.items():
+    for arguments, expected in cases.items():
         found = world.run("consume", topic, "--until-end", *arguments).out.splitlines()
         equal(found, expected, f"{arguments}")
     done = world.run("consume", topic, "--until-end", "--offset", 11, exit=3)
@@ -48,7 +48,7 @@ def test_partitions_are_chosen(world: World) -> None:
     world.run("consume", topic, "-p", 3, "--until-end", exit=3)
 
 
-def test_records_are_printed_as_asked(world: World) -> None:
+def test_output_format_options(world: World) -> None:
     topic = world.topic("print", 1)
     world.run("produce", topic, "-k", ":", "-H", "a=1", "--null", "-", stdin="k:v\n-:-\n")
     equal(world.lines(topic, "-o", "key-value", "-k", "=", "--null", "nothing"), ["k=v", "nothing=nothing"], "pairs")
@@ -61,7 +61,7 @@ def test_records_are_printed_as_asked(world: World) -> None:
     equal((second["key"], second["value"], second["offset"]), (None, None, 1), "nulls")
 
 
-def test_it_follows_until_a_signal(world: World) -> None:
+def test_consume_runs_until_a_signal(world: World) -> None:
     topic = world.topic("follow", 1)
     running = world.start("consume", topic, "--from-beginning")
     assert running.stdout is not None
@@ -72,7 +72,7 @@ def test_it_follows_until_a_signal(world: World) -> None:
     equal((running.wait(10), running.stdout.read()), (0, b""), "the end")
 
 
-def test_it_ends_when_nothing_comes(world: World) -> None:
+def test_consume_exits_after_the_idle_timeout(world: World) -> None:
     topic = world.topic("idle", 1)
     world.fill(topic, 5)
     began = time.monotonic()
@@ -80,7 +80,7 @@ def test_it_ends_when_nothing_comes(world: World) -> None:
     equal(0.6 < time.monotonic() - began < 10, True, "time")
 
 
-def test_a_reader_that_leaves_ends_it_well(world: World) -> None:
+def test_a_broken_pipe_exits_cleanly_without_skipping_records(world: World) -> None:
     topic = world.topic("pipe", 1)
     world.fill(topic, 20_000)
     group = fresh("pipe")
@@ -93,13 +93,13 @@ def test_a_reader_that_leaves_ends_it_well(world: World) -> None:
     )
     equal((done.returncode, done.stderr), (0, ""), "exit code and standard error")
     equal(done.stdout.splitlines(), ["line 0", "line 1", "line 2"], "lines")
-    # At least once: nothing that was not printed may count as read.
+    # At-least-once delivery: only printed records may have been committed.
     rest = world.run("consume", topic, "--group", group, "--from-beginning", "--until-end").out.splitlines()
     equal(rest[-1], "line 19999", "the rest")
     equal(rest == [f"line {n}" for n in range(20_000 - len(rest), 20_000)], True, "without a hole")
 
 
-def test_a_group_goes_on_where_it_stopped(world: World) -> None:
+def test_a_group_resumes_from_its_committed_offsets(world: World) -> None:
     topic, group = world.topic("resume", 2), fresh("resume")
     lines = world.fill(topic, 100)
     both = ("--group", group, "--from-beginning")
@@ -127,7 +127,7 @@ def test_members_share_the_partitions(world: World) -> None:
             time.sleep(0.2)
         lines = world.fill(topic, 200)
     finally:
-        time.sleep(1)  # Both print what they have.
+        time.sleep(1)  # Let both members print their records.
         for member in members:
             member.send_signal(signal.SIGTERM)
     printed = [line for member in members for line in member.communicate(timeout=15)[0].decode().splitlines()]

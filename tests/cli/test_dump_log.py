@@ -15,7 +15,7 @@ pytestmark = pytest.mark.targets("kafka")
 
 
 def _directory(world: World, topic: str) -> Path:
-    """A copy of partition 0 of a topic as it is on some node's disk."""
+    """Copies a topic's partition 0 from a broker's data directory and returns the path of the copy."""
     assert isinstance(world.cluster, LocalCluster)
     for node in world.cluster.broker_ids:
         found = list(world.cluster.data_dir(node).rglob(f"{topic}-0"))
@@ -33,7 +33,7 @@ def _items(world: World, *arguments: object, exit: int = 0) -> list[dict]:
 
 def test_every_record_is_found_in_the_files(world: World) -> None:
     if not isinstance(world.cluster, LocalCluster):
-        print("     SKIPPED: the nodes' disks cannot be seen from here", flush=True)
+        print("     SKIPPED: the nodes' data directories are not accessible", flush=True)
         return
     topic = world.topic("dump", 1, segment_bytes=1048576, index_interval_bytes=10000)
     padding = ("-H", f"padding={'x' * 1500}")
@@ -49,23 +49,23 @@ def test_every_record_is_found_in_the_files(world: World) -> None:
     equal(len([item for item in items if item["type"] == "summary"]), len(segments), "summaries")
     equal(len(segments) > 1, True, "more than one segment")
     text = world.run("dump-log", *sorted(directory.glob("*"))[:1], directory / "leader-epoch-checkpoint").out
-    contains(text, ["epoch 0 from offset 0", "sound"], "text")
+    contains(text, ["epoch 0 from offset 0", "valid"], "text")
     kinds = {item["type"] for item in _items(world, "--deep", *directory.iterdir())}
     equal({"batch", "offset_entry", "time_entry"} <= kinds, True, f"{kinds}")
 
 
-def test_damage_is_told_and_ends_with_its_own_exit_code(world: World) -> None:
+def test_corruption_is_reported_with_an_exit_code(world: World) -> None:
     if not isinstance(world.cluster, LocalCluster):
-        print("     SKIPPED: the nodes' disks cannot be seen from here", flush=True)
+        print("     SKIPPED: the nodes' data directories are not accessible", flush=True)
         return
     topic = world.topic("damage", 1)
     world.fill(topic, 300, "--batch-bytes", 1000)
     directory = _directory(world, topic)
     (segment,) = directory.glob("*.log")
-    sound = segment.read_bytes()
+    valid = segment.read_bytes()
     flipped, torn = directory / f"1{segment.name}", directory / f"2{segment.name}"
-    flipped.write_bytes(sound[:100] + bytes([sound[100] ^ 1]) + sound[101:])
-    torn.write_bytes(sound[:-10])
+    flipped.write_bytes(valid[:100] + bytes([valid[100] ^ 1]) + valid[101:])
+    torn.write_bytes(valid[:-10])
     items = _items(world, flipped, exit=1)
     equal(sum(not item["crc_ok"] for item in items if item["type"] == "batch"), 1, "one batch is damaged")
     contains(world.run("dump-log", "-q", torn, exit=1).out, ["DAMAGED", "ends after"], "a torn end")
@@ -76,4 +76,4 @@ def test_damage_is_told_and_ends_with_its_own_exit_code(world: World) -> None:
         ["bash", "-c", f"{world.binary} dump-log --print-records {segment} | head -n 1; exit ${{PIPESTATUS[0]}}"],
         capture_output=True, text=True, check=False,
     )
-    equal((shortened.returncode, shortened.stderr), (0, ""), "a reader that leaves")
+    equal((shortened.returncode, shortened.stderr), (0, ""), "broken pipe")

@@ -1,4 +1,4 @@
-"""A broker dies under a command: whoever runs it does not notice."""
+"""The client commands keep working when a broker is killed."""
 
 import subprocess
 import threading
@@ -20,7 +20,7 @@ _SECONDS = 5.0
 
 @pytest.fixture
 def world(cluster: Cluster, binary: Path, target: str) -> World:
-    """On a cluster of its own, because a kill moves the leaders of other tests' topics."""
+    """Uses a separate cluster, because killing a broker would move the leaders of other tests' topics."""
     return World(cluster, binary, is_kafka=target == "kafka")
 
 
@@ -48,7 +48,7 @@ def test_a_killed_broker_is_invisible_to_produce_and_consume(world: World) -> No
     reading.start()
     writing.start()
     victim = world.json("topic", "describe-partition", topic, 0)["leader"]
-    time.sleep(1.0)  # Both are in their steady state.
+    time.sleep(1.0)  # Let the producer and consumer reach a steady state.
     world.cluster.kill(victim)
     writing.join(_SECONDS + 60)
     sent = sender.wait(60)
@@ -57,7 +57,7 @@ def test_a_killed_broker_is_invisible_to_produce_and_consume(world: World) -> No
     equal(sent, 0, f"exit code of produce: {report}")
     contains(report, [f"{_LINES} records", "0 failed"], "the report")
     try:
-        # Meanwhile the commands see what is wrong.
+        # While the broker is down, the admin commands report it.
         seen = ("topic", "list", "--topic", topic, "--under-replicated", "-o", "json")
         rows = until("the dead broker out of the ISRs", 30, lambda: world.attempt(*seen).json, poll_s=0.3)
         equal([(row["topic"], row["unavailable"]) for row in rows], [(topic, 0)], "under-replicated")
@@ -75,4 +75,4 @@ def test_a_killed_broker_is_invisible_to_produce_and_consume(world: World) -> No
     finally:
         world.cluster.restart(victim)
     wait_in_sync(world.cluster, topic)
-    equal(world.json("topic", "list", "--topic", topic, "--under-replicated", exit=3), [], "whole again")
+    equal(world.json("topic", "list", "--topic", topic, "--under-replicated", exit=3), [], "fully replicated again")

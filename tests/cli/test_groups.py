@@ -1,4 +1,4 @@
-"""`ottla group`."""
+"""Tests of `ottla group`."""
 
 import signal
 import time
@@ -11,7 +11,7 @@ pytestmark = pytest.mark.targets("kafka")
 
 
 def _group(world: World, count: int = 10, partitions: int = 1) -> tuple[str, str]:
-    """A topic with records, and a group that has read them all and has no members any more."""
+    """Creates a topic and an empty group that has committed all of its records."""
     topic, group = world.topic("group", partitions), fresh("group")
     world.fill(topic, count)
     world.run("consume", topic, "--group", group, "--from-beginning", "--until-end")
@@ -51,7 +51,7 @@ def test_members_are_shown_and_removed(world: World) -> None:
         equal([member["assignment"] for member in members], [{topic: [0, 1, 2]}], "the assignment")
         contains(world.run("group", "members", group).out, [f"{topic}:0,1,2", "ottla-cli"], "the table")
         (described,) = world.json("group", "describe", group)
-        equal({row["member_id"] for row in described["partitions"]}, {members[0]["member_id"]}, "who reads")
+        equal({row["member_id"] for row in described["partitions"]}, {members[0]["member_id"]}, "assigned member")
         world.run("group", "delete", group, exit=1)
         done = world.run("group", "reset-offsets", group, "--topic", topic, "--to-earliest", "--execute", exit=1)
         contains(done.out + done.err, ["UNKNOWN_MEMBER_ID"], str(done))
@@ -66,18 +66,18 @@ def test_members_are_shown_and_removed(world: World) -> None:
 def test_offsets_are_reset_in_every_way(world: World) -> None:
     topic, group = _group(world, 20)
     reset = ("group", "reset-offsets", group)
-    asked = {
+    cases = {
         ("--to-earliest",): 0, ("--to-latest",): 20, ("--to-offset", 7): 7, ("--shift-by", -3): 4,
         ("--shift-by", 2): 6, ("--to-current",): 6, ("--to-datetime", "2000-01-01"): 0,
         ("--to-datetime", "2100-01-01"): 20, ("--by-duration", "1h"): 0, ("--to-offset", 99): 20,
     }
-    for how, expected in asked.items():
+    for options, expected in cases.items():
         before = _committed(world, group)
-        plan = world.json(*reset, "--topic", topic, *how)
-        equal((plan["executed"], plan["partitions"][0]["new_offset"]), (False, expected), f"{how}")
+        plan = world.json(*reset, "--topic", topic, *options)
+        equal((plan["executed"], plan["partitions"][0]["new_offset"]), (False, expected), f"{options}")
         equal(_committed(world, group), before, "a dry run changes nothing")
-        world.run(*reset, "--all-topics", *how, "--execute")
-        equal(_committed(world, group), {0: expected}, f"{how}")
+        world.run(*reset, "--all-topics", *options, "--execute")
+        equal(_committed(world, group), {0: expected}, f"{options}")
     done = world.run(*reset, "--topic", topic, "--to-earliest")
     contains(done.err, ["nothing was changed", "--execute"], str(done))
     equal(done.rows[0]["NEW"], "0", "the table")
@@ -89,7 +89,7 @@ def test_offsets_are_reset_in_every_way(world: World) -> None:
     equal(_committed(world, started), {0: 5}, "a group that did not exist")
 
 
-def test_what_was_reset_is_read_again(world: World) -> None:
+def test_records_are_consumed_again_after_a_reset(world: World) -> None:
     topic, group = _group(world, 10)
     world.run("group", "reset-offsets", group, "--topic", topic, "--shift-by", -4, "--execute")
     found = world.run("consume", topic, "--group", group, "--until-end").out.splitlines()

@@ -1,4 +1,4 @@
-"""`ottla produce`."""
+"""Tests of `ottla produce`."""
 
 import json
 import os
@@ -78,17 +78,17 @@ def test_binary_records_survive_base64_and_json(world: World) -> None:
     equal(content(copied)[1]["timestamp"], 1_600_000_000_123, "timestamp")
 
 
-def test_a_line_that_is_no_record_ends_the_run_where_it_stands(world: World) -> None:
+def test_a_malformed_line_stops_the_command(world: World) -> None:
     topic = world.topic("broken", 1)
     done = world.run("produce", topic, "-i", "json", stdin='{"value":"a"}\n{"vlaue":"b"}\n{"value":"c"}\n', exit=1)
     contains(done.err, ["line 2 of standard input", "vlaue"], "the message")
     equal(world.lines(topic), ["a"], "what came before was delivered")
 
 
-def test_what_the_brokers_refuse_is_counted_and_told(world: World) -> None:
+def test_rejected_records_are_counted_and_reported(world: World) -> None:
     topic = world.topic("small", 1, max_message_bytes=1000)
     report = world.json("produce", topic, stdin=f"small\n{'x' * 5000}\n", exit=1)
-    # One batch may hold both: then the small one is refused, too, or sent again on its own.
+    # If both records share a batch, the small one may be rejected too, or retried separately.
     equal((report["delivered"] + report["failed"], report["failed"] >= 1), (2, True), f"{report}")
     done = world.run("produce", topic, "--max-record-bytes", 1000, stdin="x" * 2000, exit=1)
     contains(done.err, ["line 1 of standard input", "--max-record-bytes"], "the client's own limit")
@@ -96,7 +96,7 @@ def test_what_the_brokers_refuse_is_counted_and_told(world: World) -> None:
     contains(done.err, ["ottla topic create"], "a topic that does not exist is not created")
 
 
-def test_an_interrupt_delivers_what_was_read(world: World) -> None:
+def test_an_interrupt_flushes_the_lines_read_so_far(world: World) -> None:
     topic = world.topic("interrupt", 1)
     running = world.start("produce", topic, stdin=subprocess.PIPE)
     assert running.stdin is not None
@@ -122,7 +122,7 @@ def test_a_long_run_shows_its_progress_on_a_terminal_only(world: World) -> None:
     for _ in range(8):
         running.stdin.write(b"x\n" * 200)
         running.stdin.flush()
-        time.sleep(0.2)  # Long enough for a person to wonder.
+        time.sleep(0.2)  # Run long enough for the progress bar to appear.
     running.stdin.close()
     shown = b""
     while True:

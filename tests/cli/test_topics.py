@@ -1,4 +1,4 @@
-"""`ottla topic`."""
+"""Tests of `ottla topic`."""
 
 import json
 import tempfile
@@ -34,7 +34,7 @@ def test_topics_are_created_listed_described_grown_and_deleted(world: World) -> 
     world.run("topic", "list", "--topic", one, exit=3)
 
 
-def test_exit_codes_tell_what_became_of_each_topic(world: World) -> None:
+def test_exit_codes_reflect_per_topic_results(world: World) -> None:
     name, missing = fresh("code"), fresh("missing")
     world.run("topic", "create", name, "--dry-run")
     world.run("topic", "describe", name, exit=3)
@@ -53,21 +53,21 @@ def test_exit_codes_tell_what_became_of_each_topic(world: World) -> None:
     world.run("topic", "create", fresh("code"), "-c", "no.such.key=1", exit=1)
 
 
-def test_topics_are_filtered_by_pattern_and_by_what_ails_them(world: World) -> None:
+def test_topics_are_filtered_by_pattern_and_replication_state(world: World) -> None:
     names = {fresh("filter-a"), fresh("filter-b")}
     world.run("topic", "create", *names)
     found = {row["topic"] for row in world.json("topic", "list", "--topic", "filter-?-*")}
     equal(found, names, "glob")
     found = {row["topic"] for row in world.json("topic", "list", "--topic", "/filter-[a].*/")}
     equal(found, {name for name in names if name.startswith("filter-a")}, "regular expression")
-    for ailing in ("--under-replicated", "--unavailable", "--under-min-isr"):
-        equal(world.json("topic", "list", "--topic", "filter-*", ailing, exit=3), [], ailing)
-        equal(world.json("topic", "describe", "filter-*", ailing, exit=3), [], ailing)
+    for flag in ("--under-replicated", "--unavailable", "--under-min-isr"):
+        equal(world.json("topic", "list", "--topic", "filter-*", flag, exit=3), [], flag)
+        equal(world.json("topic", "describe", "filter-*", flag, exit=3), [], flag)
     internal = {row["topic"] for row in world.json("topic", "list", "--exclude-internal")}
     equal([name for name in internal if name.startswith("__")], [], "internal topics")
 
 
-def test_replicas_may_be_named(world: World) -> None:
+def test_replicas_can_be_assigned_explicitly(world: World) -> None:
     name = fresh("placed")
     world.run("topic", "create", name, "--replicas", "1,2,3", "--replicas", "3,1,2")
     (described,) = world.json("topic", "describe", name)
@@ -75,7 +75,7 @@ def test_replicas_may_be_named(world: World) -> None:
     equal([row["leader"] for row in described["partitions"]], [1, 3], "leaders")
 
 
-def test_one_partition_is_shown_down_to_each_replicas_log(world: World) -> None:
+def test_describe_partition_shows_each_replica(world: World) -> None:
     topic = world.topic("deep", 2)
     world.fill(topic, 25, "--partition", 1)
     shown = world.json("topic", "describe-partition", topic, 1)
@@ -101,9 +101,9 @@ def test_offsets_are_found_by_end_and_by_time(world: World) -> None:
     world.run("produce", topic, "--input", "json", stdin=records)
     (row,) = world.json("topic", "offsets", topic)
     equal((row["earliest"], row["latest"], row["records"]), (0, 3, 3), f"{row}")
-    for asked, offset in (("2020-09-13T12:26:41Z", 1), ("1600000120000", 2), ("1600000120001", None)):
-        (row,) = world.json("topic", "offsets", f"{topic}:0", "--at", asked)
-        equal(row["offset"], offset, asked)
+    for timestamp, offset in (("2020-09-13T12:26:41Z", 1), ("1600000120000", 2), ("1600000120001", None)):
+        (row,) = world.json("topic", "offsets", f"{topic}:0", "--at", timestamp)
+        equal(row["offset"], offset, timestamp)
     (row,) = world.json("topic", "offsets", topic, "--spec", "max-timestamp")
     equal((row["offset"], row["timestamp"]), (2, times[2]), f"{row}")
     equal(world.run("topic", "offsets", topic).rows[0]["LATEST"], "3", "the table")
@@ -129,12 +129,12 @@ def test_preferred_leaders_are_elected(world: World) -> None:
     command = ("topic", "elect-leaders", topic)
     if world.not_served("ElectLeaders", *command):
         return
-    contains(world.run(*command).out, ["has that leader already"], "nothing to do")
+    contains(world.run(*command).out, ["needs no election"], "nothing to do")
     world.run("topic", "elect-leaders", "--all")
 
 
 def _verified(world: World, *plan: object) -> None:
-    """Any broker may be asked, and each hears of the end a moment later."""
+    """Retries `reassign verify`, because the finished reassignment reaches brokers asynchronously."""
 
     def done() -> bool:
         return world.attempt("topic", "reassign", "verify", *plan).code == 0

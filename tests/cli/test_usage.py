@@ -1,4 +1,4 @@
-"""The command line as such: help, usage errors, brokers that are not there, completions."""
+"""Tests of help, usage errors, connection failures and shell completion."""
 
 import os
 import resource
@@ -23,7 +23,7 @@ COMMANDS = (
 )
 
 
-def test_help_comes_at_once(world: World) -> None:
+def test_help_is_fast(world: World) -> None:
     wall, cpu = [], []
     for _ in range(10):
         began, before = time.monotonic(), resource.getrusage(resource.RUSAGE_CHILDREN)
@@ -31,8 +31,8 @@ def test_help_comes_at_once(world: World) -> None:
         after = resource.getrusage(resource.RUSAGE_CHILDREN)
         wall.append((time.monotonic() - began) * 1000)
         cpu.append((after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime) * 1000)
-    print(f"     --help: {min(wall):.0f} ms, of them {min(cpu):.0f} ms at work (best of {len(wall)})", flush=True)
-    # What the program takes itself: the machine may be busy with other things.
+    print(f"     --help: {min(wall):.0f} ms, {min(cpu):.0f} ms of CPU (best of {len(wall)})", flush=True)
+    # Limit CPU time rather than wall time, because the machine may be busy.
     equal(min(cpu) < 50, True, f"--help within 50 ms of work: {cpu}")
 
 
@@ -42,12 +42,12 @@ def test_every_command_explains_itself_with_an_example(world: World) -> None:
         contains(text, ["Usage: ottla " + command, "Examples:"], command)
 
 
-def test_changes_that_examples_show_are_accepted(world: World) -> None:
+def test_examples_in_the_help_are_accepted(world: World) -> None:
     topic = world.topic("example")
     shown = [world.run(*command.split(), "--help").out for command in ("config", *COMMANDS)]
     lines = {line.strip() for text in shown for line in text.splitlines()}
     changes = ["ottla config set ", "ottla config append "]
-    if not world.is_kafka:  # Its levels are others.
+    if not world.is_kafka:  # Kafka has different feature levels.
         changes.append("ottla cluster features --")
     examples = sorted(line for line in lines if line.startswith(tuple(changes)))
     equal(len(examples) >= 5, True, f"examples: {examples}")
@@ -56,7 +56,7 @@ def test_changes_that_examples_show_are_accepted(world: World) -> None:
         world.run(*words, *([] if "--dry-run" in words else ["--dry-run"]))
 
 
-def test_what_cannot_be_meant_is_a_usage_error(world: World) -> None:
+def test_invalid_arguments_are_usage_errors(world: World) -> None:
     for line in (
         "nonsense", "topic", "topic create", "topic create t -p 0", "topic describe-partition t x",
         "group reset-offsets g --topic t", "group reset-offsets g --to-latest",
@@ -69,12 +69,12 @@ def test_what_cannot_be_meant_is_a_usage_error(world: World) -> None:
         equal(done.out, "", f"{line}: standard output")
 
 
-def test_tls_and_sasl_are_refused_with_the_reason(world: World) -> None:
+def test_tls_and_sasl_are_rejected_with_the_reason(world: World) -> None:
     done = world.run("topic", "list", "-b", "SASL_SSL://localhost:9093", exit=2)
     contains(done.err, ["TLS", "SASL", "PLAINTEXT"], str(done))
 
 
-def test_brokers_that_are_not_there_are_told_soon(world: World) -> None:
+def test_unreachable_brokers_are_reported_quickly(world: World) -> None:
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
         address = f"127.0.0.1:{closed.getsockname()[1]}"
@@ -85,15 +85,15 @@ def test_brokers_that_are_not_there_are_told_soon(world: World) -> None:
     equal(time.monotonic() - began < 15, True, "soon")
 
 
-def test_a_server_that_does_not_speak_kafka_is_told_too(world: World) -> None:
+def test_an_unresponsive_server_is_reported(world: World) -> None:
     with socket.socket() as silent:
         silent.bind(("127.0.0.1", 0))
         silent.listen()
         done = world.run("topic", "list", "-b", f"127.0.0.1:{silent.getsockname()[1]}", "--timeout", "2s", exit=1)
-        contains(done.err, ["no broker answers"], str(done))
+        contains(done.err, ["no broker responded"], str(done))
 
 
-def test_shells_are_told_how_to_complete(world: World) -> None:
+def test_completion_scripts_are_generated(world: World) -> None:
     for shell in ("bash", "zsh", "fish", "elvish", "powershell"):
         script = world.run("completion", shell).out
         contains(script, ["describe-partition", "bootstrap-server"], shell)
@@ -102,7 +102,7 @@ def test_shells_are_told_how_to_complete(world: World) -> None:
     contains(done.stdout, ["ottla"], done.stderr)
 
 
-def test_one_bootstrap_broker_is_enough_and_a_dead_one_among_them_is_no_harm(world: World) -> None:
+def test_one_live_bootstrap_broker_is_enough(world: World) -> None:
     first = world.cluster.bootstrap.split(",")[0]
     identities = {
         world.run("cluster", "id", "-b", brokers).out
@@ -111,7 +111,7 @@ def test_one_bootstrap_broker_is_enough_and_a_dead_one_among_them_is_no_harm(wor
     equal(len(identities), 1, f"{identities}")
 
 
-def test_who_reads_no_further_is_no_error(world: World) -> None:
+def test_a_broken_pipe_is_not_an_error(world: World) -> None:
     command = f"{world.binary} cluster api-versions | head -n 1; exit ${{PIPESTATUS[0]}}"
     done = subprocess.run(
         ["bash", "-c", command], capture_output=True, text=True, check=False,

@@ -1,4 +1,4 @@
-"""What a case is given: the cluster, and the command line as a script uses it."""
+"""Helpers for running `ottla` commands against a test cluster."""
 
 import json
 import os
@@ -14,8 +14,8 @@ LIMIT_S = 40.0
 
 
 @dataclass(frozen=True)
-class Done:
-    """A command that has ended."""
+class CommandResult:
+    """The exit code and output of a finished command."""
 
     arguments: tuple[str, ...]
     code: int
@@ -27,7 +27,7 @@ class Done:
 
     @property
     def json(self) -> object:
-        """Standard output, which must be one JSON document."""
+        """Parses standard output as one JSON document."""
         try:
             return json.loads(self.out)
         except ValueError as error:
@@ -35,12 +35,12 @@ class Done:
 
     @property
     def rows(self) -> list[dict[str, str]]:
-        """Standard output, which must be one table."""
+        """Parses standard output as one table."""
         return table(self.out)
 
 
 def table(text: str) -> list[dict[str, str]]:
-    """The rows of a table: columns begin where at least two blanks are above and below each other."""
+    """Parses a table whose columns are separated by at least two spaces in every line."""
     lines = text.rstrip("\n").split("\n")
     width = max(map(len, lines))
     padded = [line.ljust(width) for line in lines]
@@ -52,7 +52,7 @@ def table(text: str) -> list[dict[str, str]]:
 
 @dataclass
 class World:
-    """What a case runs against."""
+    """A cluster and the `ottla` binary to run against it."""
 
     cluster: Cluster
     binary: Path
@@ -62,24 +62,24 @@ class World:
 
     def run(
         self, *arguments: object, exit: int = 0, stdin: str | bytes | None = None, limit_s: float = LIMIT_S
-    ) -> Done:
-        """Runs one command, which must end with this code."""
+    ) -> CommandResult:
+        """Runs a command and asserts its exit code."""
         done = self.attempt(*arguments, stdin=stdin, limit_s=limit_s)
         if done.code != exit:
             raise AssertionError(f"expected exit {exit}: {done}")
         return done
 
-    def attempt(self, *arguments: object, stdin: str | bytes | None = None, limit_s: float = LIMIT_S) -> Done:
-        """Runs one command, however it ends."""
+    def attempt(self, *arguments: object, stdin: str | bytes | None = None, limit_s: float = LIMIT_S) -> CommandResult:
+        """Runs a command without checking its exit code."""
         command = [str(self.binary), *map(str, arguments)]
         data = stdin.encode() if isinstance(stdin, str) else stdin
         ended = subprocess.run(
             command, input=data or b"", capture_output=True, timeout=limit_s, env=self.environment(), check=False
         )
-        return Done(tuple(map(str, arguments)), ended.returncode, ended.stdout.decode(), ended.stderr.decode())
+        return CommandResult(tuple(map(str, arguments)), ended.returncode, ended.stdout.decode(), ended.stderr.decode())
 
     def start(self, *arguments: object, stdin: int | None = subprocess.DEVNULL) -> subprocess.Popen[bytes]:
-        """Starts one command that the case ends; standard error is kept in a file."""
+        """Starts a command in the background, with standard error redirected to a file. The test must stop it."""
         command = [str(self.binary), *map(str, arguments)]
         err = tempfile.TemporaryFile()
         started = subprocess.Popen(command, stdin=stdin, stdout=subprocess.PIPE, stderr=err, env=self.environment())
@@ -87,22 +87,22 @@ class World:
         return started
 
     def environment(self) -> dict[str, str]:
-        """Every command finds the cluster by its environment."""
+        """Returns the environment with OTTLA_BOOTSTRAP set to this cluster."""
         return {**os.environ, "OTTLA_BOOTSTRAP": self.cluster.bootstrap}
 
-    def json(self, *arguments: object, **how: object) -> object:
-        """What a command answers in JSON."""
-        return self.run(*arguments, "-o", "json", **how).json  # type: ignore[arg-type]
+    def json(self, *arguments: object, **options: object) -> object:
+        """Runs a command with `-o json` and parses its output."""
+        return self.run(*arguments, "-o", "json", **options).json  # type: ignore[arg-type]
 
     def serves(self, *apis: str) -> bool:
-        """Whether the brokers serve these requests."""
+        """Returns whether the brokers support all of these APIs."""
         if not self.served:
             for broker in self.json("cluster", "api-versions"):  # type: ignore[attr-defined]
                 self.served |= {api["name"] for api in broker["apis"]}
         return set(apis) <= self.served
 
     def not_served(self, api: str, *arguments: object) -> bool:
-        """Where the brokers lack a request: whether the command says so. False where they have it."""
+        """Returns whether the brokers lack `api`, and if so asserts that the command reports it."""
         if self.serves(api):
             return False
         done = self.run(*arguments, exit=1)
@@ -111,7 +111,7 @@ class World:
         return True
 
     def topic(self, prefix: str, partitions: int = 3, **config: object) -> str:
-        """A new topic with three replicas."""
+        """Creates a topic with three replicas and returns its name."""
         name = fresh(prefix)
         pairs = [part for key, value in config.items() for part in ("--config", f"{key.replace('_', '.')}={value}")]
         self.run("topic", "create", name, "-p", partitions, "-r", 3, *pairs)
@@ -124,7 +124,7 @@ class World:
         return lines
 
     def lines(self, topic: str, *arguments: object) -> list[str]:
-        """All that is in a topic now."""
+        """Returns the values of all records in a topic."""
         return self.run("consume", topic, "--from-beginning", "--until-end", *arguments).out.splitlines()
 
 
@@ -132,18 +132,18 @@ _names = iter(range(1_000_000))
 
 
 def fresh(prefix: str) -> str:
-    """A name nobody has used."""
+    """Returns a unique name."""
     return f"{prefix}-{os.getpid()}-{next(_names)}"
 
 
 def equal(actual: object, expected: object, what: str) -> None:
-    """An assertion that shows both sides."""
+    """Asserts equality, showing both values on failure."""
     if actual != expected:
         raise AssertionError(f"{what}: expected {expected!r}, got {actual!r}")
 
 
 def contains(text: str, parts: Iterable[str], what: str) -> None:
-    """An assertion that every part is somewhere in the text."""
+    """Asserts that `text` contains every part."""
     for part in parts:
         if part not in text:
             raise AssertionError(f"{what}: {part!r} is not in\n{text}")

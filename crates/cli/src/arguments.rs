@@ -1,4 +1,4 @@
-//! What every command has in common: how a cluster is named, how answers look, how a command ends.
+//! Connection and output options shared by the client commands.
 
 use std::time::Duration;
 
@@ -6,15 +6,15 @@ use clap::{Args, ValueEnum};
 
 use crate::time::parse_duration;
 
-/// What the exit codes of all commands mean, for the end of each help page.
+/// Description of the exit codes, appended to each command's help.
 pub const EXIT_CODES: &str = "\
-Exit codes: 0 done, 1 failed, 2 the command line is not acceptable, 3 what was named does not exist \
-or nothing matched, 4 done in part: the message says which items failed.";
+Exit codes: 0 success, 1 failure, 2 invalid arguments, 3 not found or no match, \
+4 partial success (the failed items are listed).";
 
-/// How the cluster is reached.
+/// Options for connecting to the cluster.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Connection {
-    /// Brokers to begin with, `HOST:PORT` separated by commas; any one that answers names the rest
+    /// Comma-separated `HOST:PORT` list of bootstrap brokers
     #[arg(
         long,
         short = 'b',
@@ -25,7 +25,7 @@ pub(crate) struct Connection {
         help_heading = "Connection"
     )]
     pub(crate) bootstrap_server: String,
-    /// Longest wait for one answer of the cluster, such as `10s` or `2m`
+    /// Request timeout, such as `10s` or `2m`
     #[arg(
         long,
         value_name = "DURATION",
@@ -37,12 +37,12 @@ pub(crate) struct Connection {
     pub(crate) timeout: Duration,
 }
 
-/// How the cluster is reached, and how its answers look.
+/// Connection and output options.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Common {
     #[command(flatten)]
     pub(crate) connection: Connection,
-    /// How answers look
+    /// Output format
     #[arg(
         long,
         short = 'o',
@@ -54,10 +54,10 @@ pub(crate) struct Common {
     pub(crate) output: Format,
 }
 
-/// How answers look.
+/// Output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
-    /// Columns for people
+    /// Human-readable table
     Table,
     /// One JSON document for scripts
     Json,

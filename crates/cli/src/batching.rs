@@ -1,30 +1,30 @@
-//! What a producer waits for and how it batches: options of every command that writes.
+//! Producer options shared by `ottla produce` and `ottla bench`.
 
 use clap::{Args, ValueEnum};
 use ottla_client::{Acks, ClientConfig, Codec, ProducerConfig};
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Batching {
-    /// Who must have a record before it counts
+    /// Acknowledgements required for each write
     #[arg(long, short = 'a', value_enum, default_value_t = AcksArgument::All)]
     pub(crate) acks: AcksArgument,
-    /// How batches are compressed
+    /// Compression codec
     #[arg(long, short = 'z', value_enum, default_value_t = Compression::None)]
     pub(crate) compression: Compression,
-    /// Size of a batch before it is sent without waiting, before compression
+    /// Uncompressed batch size at which a batch is sent immediately
     #[arg(long, value_name = "BYTES", default_value_t = 16 * 1024)]
     pub(crate) batch_bytes: usize,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub(crate) enum AcksArgument {
-    /// Nobody: sent and forgotten
+    /// Do not wait for an acknowledgement
     #[value(name = "0")]
     None,
-    /// The leader
+    /// Wait for the leader
     #[value(name = "1")]
     Leader,
-    /// Every replica in sync
+    /// Wait for all in-sync replicas
     #[value(alias = "-1")]
     All,
 }
@@ -39,7 +39,7 @@ pub(crate) enum Compression {
 }
 
 impl Batching {
-    /// The client's defaults otherwise.
+    /// Builds a producer config from these options and the client's defaults.
     pub(crate) fn config(&self, client: ClientConfig) -> ProducerConfig {
         let acks = match self.acks {
             AcksArgument::None => Acks::None,

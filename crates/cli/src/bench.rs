@@ -1,4 +1,4 @@
-//! `ottla bench`: a measurement of the cluster by `ottla-bench`, on a topic of its own.
+//! `ottla bench`: runs an `ottla-bench` workload, by default on a temporary topic.
 
 mod progress;
 mod summary;
@@ -10,13 +10,13 @@ use clap::{Args, ValueEnum};
 use ottla_bench::{Bench, BenchError, Plan, Report};
 use ottla_client::{ConsumerConfig, ProducerConfig};
 
-use self::{progress::Progress, summary::Answer, topic::BenchTopic};
+use self::{progress::Progress, summary::Summary, topic::BenchTopic};
 use crate::{
     arguments::{Common, EXIT_CODES},
     batching::Batching,
     failure::{Exit, Failure, Outcome},
     items::parse_pair,
-    produce::not_taken,
+    produce::send_failure,
     session::{Session, client_config},
     signals::Signals,
     time::parse_duration,
@@ -25,102 +25,101 @@ use crate::{
 const EXAMPLES: &str = "\
 Examples:
   ottla bench produce
-      as much as one client can write, to a topic that is created for it and deleted
+      maximum throughput of one producer, on a temporary topic
   ottla bench produce --rate 20000 --plot latency.svg
-      latency under a steady load: a record that is sent late counts from when it was due
+      latency at a fixed rate, measured from each record's scheduled send time
   ottla bench e2e --rate 1000 --linger 0ms --acks 1
-      from sending a record to having read it
+      end-to-end latency from producer to consumer
   ottla bench consume --clients 4 -o json
   ottla bench produce --clients 500 --partitions 1000 --rate 50000 --record-bytes 100
       many connections, many partitions
   ottla bench produce --config flush.messages=1
-      with every write on disk before it is acknowledged
+      fsync every write before acknowledging it
 
-A latency goes from sending a record to its acknowledgement (produce), or to having read it (e2e), \
-or it is the wait for the next records (consume).
+Latency is send to acknowledgement (produce), send to receipt (e2e) or poll time (consume).
 
-Without --rate each client sends as soon as it may: throughput is the result, and latency is mostly \
-the wait in its own queue. With --rate latency is the result.
+Use --rate to measure latency. Without it, latency is mostly queueing time in the client.
 
-Exit code 1 also if any record failed; 130 after an interrupt, which ends the run early and shows \
-what was measured.";
+The exit code is 1 if any record failed. Ctrl-C prints the results so far and exits with 130.";
 
-/// Latency is told apart from standstill by so many records under way, at a given rate.
+/// Default in-flight limit with `--rate`, high enough that a slow cluster does not hold back the
+/// send schedule.
 const IN_FLIGHT_AT_RATE: usize = 1_000_000;
 const IN_FLIGHT: usize = 50_000;
-/// Read again and again, this is enough; on all replicas.
+/// Bytes written across all replicas to prefill the topic of a consume benchmark.
 const FILL_BYTES: u64 = 1 << 30;
 
-/// A measurement.
+/// Arguments of `ottla bench`.
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES, after_long_help = format!("{EXAMPLES}\n\n{EXIT_CODES}"))]
 pub struct BenchArguments {
     #[command(flatten)]
     common: Common,
-    /// What the clients do
+    /// Workload to run
     #[arg(value_enum)]
     workload: Workload,
-    /// Producers, consumers, or pairs of both; each has connections of its own
+    /// Number of producers, consumers or producer-consumer pairs, each with its own connections
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     clients: u32,
-    /// Threads that the clients share; as many as there are cores if not given
+    /// Number of threads shared by the clients (default: one per core)
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     threads: Option<u16>,
-    /// Records a second, of all clients together; as many as go if not given
+    /// Target records per second across all clients (default: unthrottled)
     #[arg(long, value_name = "N")]
     rate: Option<NonZeroU64>,
-    /// Time that is measured
+    /// Duration of the measurement
     #[arg(long, short = 'd', value_name = "DURATION", default_value = "30s", value_parser = parse_duration)]
     duration: Duration,
-    /// Time before that, which does not count
+    /// Duration of the unmeasured warm-up
     #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = parse_duration)]
     warm_up: Duration,
-    /// Size of a record's value
+    /// Size of each record value
     #[arg(long, short = 's', value_name = "BYTES", default_value_t = 1024)]
     record_bytes: usize,
     #[command(flatten)]
     batching: Batching,
-    /// How long a batch waits to become full
+    /// Maximum time to wait for a batch to fill
     #[arg(long, value_name = "DURATION", default_value = "5ms", value_parser = parse_duration)]
     linger: Duration,
-    /// Retries may double records, and reorder them
+    /// Disable idempotence; retries may duplicate or reorder records
     #[arg(long)]
     no_idempotence: bool,
-    /// Records that a producer sends ahead of their acknowledgements; 50000 if not given, for e2e 1
+    /// Maximum unacknowledged records per producer (default: 1000000 with --rate, otherwise 50000,
+    /// or 1 for e2e)
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     in_flight: Option<u32>,
-    /// An existing topic, which is kept, and may get records
+    /// Use this existing topic instead of a temporary one; produce and e2e add records to it
     #[arg(long, value_name = "TOPIC", conflicts_with_all = ["partitions", "replication_factor", "config"])]
     topic: Option<String>,
-    /// Partitions of the topic that is created
+    /// Number of partitions of the temporary topic
     #[arg(long, short = 'p', value_name = "N", default_value_t = 12, value_parser = clap::value_parser!(i32).range(1..))]
     partitions: i32,
-    /// Its replicas; the brokers' default if not given
+    /// Replication factor of the temporary topic (default: the broker's)
     #[arg(long, short = 'r', value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
     replication_factor: Option<i16>,
-    /// A config of it that differs from the default; may be repeated
+    /// Config of the temporary topic (repeatable)
     #[arg(long, short = 'c', value_name = "KEY=VALUE", value_parser = parse_pair)]
     config: Vec<(String, String)>,
-    /// The run ends early once it has written so much, on all replicas together
+    /// Stop early after writing this much data, counting all replicas
     #[arg(long, value_name = "MIB", default_value_t = 10 * 1024, value_parser = clap::value_parser!(u64).range(1..))]
     disk_mib: u64,
-    /// Draws latency by percentile, and throughput over time
+    /// Write charts of latency percentiles and throughput to this file
     #[arg(long, value_name = "FILE.svg")]
     plot: Option<PathBuf>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Workload {
-    /// Write; latency is from sending a record to its acknowledgement
+    /// Produce; latency is the time from send to acknowledgement
     Produce,
-    /// Read what was written before, again and again; latency is the wait for the next records
+    /// Consume existing records in a loop; latency is the wait for the next records
     Consume,
-    /// Write and read at once; latency is from sending a record to having read it
+    /// Produce and consume concurrently; latency is the time from send to receipt
     E2e,
 }
 
 impl BenchArguments {
-    /// Threads of the runtime.
+    /// Returns the number of tokio worker threads for the benchmark.
     pub(crate) fn threads(&self) -> usize {
         let cores = || thread::available_parallelism().map_or(1, usize::from);
         self.threads.map_or_else(cores, usize::from)
@@ -161,12 +160,12 @@ impl BenchArguments {
     }
 
     fn producer_config(&self) -> Outcome<ProducerConfig> {
-        /// More than a record takes besides its value.
-        const HEAD_BYTES: usize = 1024;
+        /// Upper bound on a record's overhead in addition to its value.
+        const OVERHEAD_BYTES: usize = 1024;
         let mut config = self
             .batching
             .config(client_config(&self.common.connection)?);
-        let request_bytes = self.record_bytes.saturating_add(HEAD_BYTES);
+        let request_bytes = self.record_bytes.saturating_add(OVERHEAD_BYTES);
         config.idempotent &= !self.no_idempotence;
         config.linger = self.linger;
         config.request_bytes_max = config.request_bytes_max.max(request_bytes);
@@ -180,32 +179,31 @@ impl BenchArguments {
 
 pub(crate) async fn run(arguments: BenchArguments) -> Outcome {
     let session = Session::open(&arguments.common).await?;
-    // A run must not end with a file that cannot be written.
-    let plot = arguments
-        .plot
-        .as_ref()
-        .map(|path| File::create(path).map_err(|error| Failure::from(error).about(path.display())));
+    // Create the plot file first, so that a bad path fails before the benchmark runs.
+    let plot = arguments.plot.as_ref().map(|path| {
+        File::create(path).map_err(|error| Failure::from(error).context(path.display()))
+    });
     let plot = plot.transpose()?;
     let mut signals = Signals::new()?;
     let topic = BenchTopic::open(&session, &arguments).await?;
     let measured = measure(&arguments, &topic, &mut signals).await;
     let deleted = topic.close(&session).await;
     let (report, is_interrupted) = measured?;
-    let answer = Answer::new(&arguments, &topic, &report);
-    answer.print()?;
-    answer.complain(is_interrupted);
+    let summary = Summary::new(&arguments, &topic, &report);
+    summary.print()?;
+    summary.print_warnings(is_interrupted);
     if let Some(file) = plot {
-        answer.draw(file)?;
+        summary.draw(file)?;
     }
     deleted?;
     match (is_interrupted, report.failed) {
-        (true, _) => Err(Failure::said(Exit::Interrupted)),
+        (true, _) => Err(Failure::already_reported(Exit::Interrupted)),
         (false, 0) => Ok(()),
-        (false, _) => Err(Failure::said(Exit::Failed)),
+        (false, _) => Err(Failure::already_reported(Exit::Failed)),
     }
 }
 
-/// The report, and whether a signal ended the run early.
+/// Runs the benchmark. Returns the report and whether a signal stopped the run early.
 async fn measure(
     arguments: &BenchArguments,
     topic: &BenchTopic,
@@ -233,7 +231,7 @@ async fn measure(
             () = progress.tick(&run) => {}
             () = signals.next() => {
                 if is_interrupted {
-                    return Err(Failure::new(Exit::Interrupted, "interrupted twice: nothing is shown"));
+                    return Err(Failure::new(Exit::Interrupted, "interrupted twice: results discarded"));
                 }
                 is_interrupted = true;
                 run.stop();
@@ -251,12 +249,11 @@ fn failure(error: BenchError) -> Failure {
     let failure = Failure::failed(error.to_string());
     match error {
         BenchError::Config(_) => Failure::usage(error.to_string()),
-        BenchError::Send(error) => not_taken(&error),
-        BenchError::Empty(_) => Failure::not_found(error.to_string()).hint(
-            "`ottla produce` writes some; without --topic, a topic is created and filled first",
-        ),
+        BenchError::Send(error) => send_failure(&error),
+        BenchError::Empty(_) => Failure::not_found(error.to_string())
+            .hint("add records with `ottla produce`, or omit --topic to use a prefilled topic"),
         BenchError::NothingMeasured => {
-            failure.hint("a shorter --warm-up, a lower --rate or more --disk-mib leave time for it")
+            failure.hint("use a shorter --warm-up, a lower --rate or a larger --disk-mib")
         }
         BenchError::Fill(_) | BenchError::Read(_) => {
             failure.hint("`ottla cluster describe` shows which brokers are up")

@@ -1,11 +1,11 @@
-//! The one place of the command line that reads the wall clock.
+//! The only place where the CLI reads the wall clock.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// Milliseconds since 1970, now.
+/// Returns the current time in milliseconds since the Unix epoch.
 #[allow(
     clippy::disallowed_methods,
-    reason = "time is read at the edge, here, once a command"
+    reason = "the CLI reads the wall clock only here"
 )]
 pub(crate) fn wall_clock_ms() -> i64 {
     let since = SystemTime::now()

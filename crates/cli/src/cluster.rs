@@ -25,7 +25,7 @@ Examples:
   ottla cluster debug-check --topic orders
   ottla cluster id";
 
-/// The cluster.
+/// Arguments of `ottla cluster`.
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES, after_long_help = format!("{EXAMPLES}\n\n{EXIT_CODES}"))]
 pub struct ClusterArguments {
@@ -37,23 +37,23 @@ pub struct ClusterArguments {
 
 #[derive(Debug, Subcommand)]
 enum ClusterCommand {
-    /// Shows the live brokers and who stands for the controller
+    /// Show the cluster id, the live brokers and the controller id
     #[command(after_help = "Examples:\n  ottla cluster describe -b kafka-1:9092")]
     Describe,
-    /// Shows the controllers' quorum: leader, voters, how far each is
+    /// Show the controller quorum's leader, voters and replication lag
     #[command(after_help = "Examples:\n  ottla cluster describe-quorum")]
     DescribeQuorum,
-    /// Shows the directories of the brokers' logs
+    /// Show log directories and their disk usage
     LogDirs(brokers::LogDirsArguments),
-    /// Shows which requests brokers serve, in which versions
+    /// Show the API versions that each broker supports
     ApiVersions(brokers::ApiVersionsArguments),
-    /// Shows the features that the cluster has agreed on, or changes their levels
+    /// Show or change finalized feature levels
     Features(features::FeaturesArguments),
-    /// Forgets a broker that is shut down for good
+    /// Unregister a permanently removed broker
     UnregisterBroker(brokers::UnregisterArguments),
-    /// Checks that replicas agree and hold what was committed
+    /// Check that replicas are consistent and contain all committed records
     DebugCheck(debug_check::DebugCheckArguments),
-    /// Prints the cluster's id
+    /// Print the cluster id
     #[command(after_help = "Examples:\n  ottla cluster id")]
     Id,
 }

@@ -28,12 +28,12 @@ Examples:
 
 RESOURCE is topic/NAME, broker/ID, brokers (the default of all brokers) or group/NAME.";
 
-/// Kafka's number for a value that was set for the topic.
+/// The DescribeConfigs source `DYNAMIC_TOPIC_CONFIG`.
 pub(crate) const SOURCE_TOPIC: i8 = 1;
-/// Kafka's number for a value that nobody set.
+/// The DescribeConfigs source `DEFAULT_CONFIG`.
 pub(crate) const SOURCE_DEFAULT: i8 = 5;
 
-/// Configs.
+/// Arguments of `ottla config`.
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES, after_long_help = format!("{EXAMPLES}\n\n{EXIT_CODES}"))]
 pub struct ConfigArguments {
@@ -45,24 +45,24 @@ pub struct ConfigArguments {
 
 #[derive(Debug, Subcommand)]
 enum ConfigCommand {
-    /// Lists the resources that have configs
+    /// List the resources that have configs
     List(ListArguments),
-    /// Shows what is set for resources
+    /// Show the configs of resources
     Describe(DescribeArguments),
-    /// Sets configs
+    /// Set configs
     Set(PairsArguments),
-    /// Takes configs back, so that the default is in force
+    /// Remove configs, restoring their defaults
     Unset(UnsetArguments),
-    /// Adds to configs that are lists
+    /// Add items to list-valued configs
     Append(PairsArguments),
-    /// Takes from configs that are lists
+    /// Remove items from list-valued configs
     Subtract(PairsArguments),
 }
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  ottla config list\n  ottla config list --kind topic")]
 struct ListArguments {
-    /// Only resources of this kind
+    /// List only resources of this kind
     #[arg(long, value_enum)]
     kind: Option<Kind>,
 }
@@ -82,13 +82,13 @@ struct DescribeArguments {
     /// topic/NAME, broker/ID, brokers or group/NAME
     #[arg(required = true, value_name = "RESOURCE")]
     resources: Vec<Resource>,
-    /// With all that nobody has set
+    /// Include configs that have their default value
     #[arg(long)]
     all: bool,
-    /// Only keys that match; may be repeated
+    /// Show only matching keys (repeatable)
     #[arg(long = "key", value_name = "PATTERN")]
     keys: Vec<Pattern>,
-    /// With what each key means, and where else it was set
+    /// Include each key's documentation and synonyms
     #[arg(long)]
     docs: bool,
 }
@@ -104,10 +104,10 @@ struct PairsArguments {
     /// topic/NAME, broker/ID, brokers or group/NAME
     #[arg(value_name = "RESOURCE")]
     resource: Resource,
-    /// Configs
+    /// Config keys and values
     #[arg(required = true, value_name = "KEY=VALUE", value_parser = parse_pair)]
     pairs: Vec<(String, String)>,
-    /// Only asks the cluster whether it would
+    /// Validate the change without applying it
     #[arg(long)]
     dry_run: bool,
 }
@@ -118,15 +118,15 @@ struct UnsetArguments {
     /// topic/NAME, broker/ID, brokers or group/NAME
     #[arg(value_name = "RESOURCE")]
     resource: Resource,
-    /// Keys
+    /// Config keys to remove
     #[arg(required = true, value_name = "KEY")]
     keys: Vec<String>,
-    /// Only asks the cluster whether it would
+    /// Validate the change without applying it
     #[arg(long)]
     dry_run: bool,
 }
 
-/// Whose configs, as they are named on the command line.
+/// A config resource in command-line syntax, such as `topic/orders`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Resource(ConfigResource);
 
@@ -313,7 +313,7 @@ async fn describe(session: &Session, arguments: DescribeArguments) -> Outcome {
         .all(|described| described.configs.is_empty());
     if is_empty && !arguments.keys.is_empty() {
         return Err(Failure::not_found("no key matches")
-            .hint("--all looks at the keys that nobody has set, too"));
+            .hint("use --all to include keys that have their default value"));
     }
     Ok(())
 }
@@ -323,16 +323,16 @@ async fn configs_of(
     resource: &Resource,
     docs: bool,
 ) -> Outcome<BTreeMap<String, ConfigEntry>> {
-    let about = |failure: Failure| failure.about(resource);
+    let context = |failure: Failure| failure.context(resource);
     let mut described = session
         .admin
         .describe_configs_of(std::slice::from_ref(&resource.0), None, docs)
         .await
-        .map_err(|error| about(error.into()))?;
+        .map_err(|error| context(error.into()))?;
     match described.remove(&resource.0) {
         Some(Ok(configs)) => Ok(configs),
-        Some(Err(refusal)) => Err(about(refusal.into())),
-        None => Err(about(Failure::failed("the brokers do not answer for it"))),
+        Some(Err(rejection)) => Err(context(rejection.into())),
+        None => Err(context(Failure::failed("missing from the response"))),
     }
 }
 
@@ -353,7 +353,7 @@ fn row(key: String, entry: ConfigEntry, docs: bool) -> Row {
     }
 }
 
-/// Where a value was set, by Kafka's number.
+/// Returns the display name of a DescribeConfigs source code.
 const fn source(number: i8) -> &'static str {
     match number {
         SOURCE_TOPIC => "topic",
@@ -431,7 +431,7 @@ mod tests {
         ] {
             assert_eq!(name.parse::<Resource>().unwrap().to_string(), name);
         }
-        for wrong in [
+        for invalid in [
             "",
             "topic",
             "topic/",
@@ -440,7 +440,7 @@ mod tests {
             "user/u",
             "brokers/1",
         ] {
-            assert!(wrong.parse::<Resource>().is_err(), "{wrong}");
+            assert!(invalid.parse::<Resource>().is_err(), "{invalid}");
         }
     }
 }

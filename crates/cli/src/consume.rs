@@ -1,4 +1,4 @@
-//! `ottla consume`: records to standard output, from a place that is asked for or for a group.
+//! `ottla consume`: prints records, starting at a given position or at a group's committed offsets.
 
 mod format;
 mod progress;
@@ -25,57 +25,57 @@ use crate::{
     session::{Session, client_config},
     signals::Signals,
     text::parse_separator,
-    time::{parse_duration, parse_moment_or_ago},
+    time::{parse_duration, parse_timestamp_or_age},
 };
 
 const EXAMPLES: &str = "\
 Examples:
   ottla consume orders
-      what comes from now on, until ctrl-c
+      print new records until Ctrl-C
   ottla consume orders --from-beginning --until-end
   ottla consume orders --last 10 --until-end -o key-value --key-separator ': '
   ottla consume orders --since 2h -o json
   ottla consume orders --partition 0 --offset 1000 -n 1
   ottla consume orders payments --group billing
-      shares the partitions with the group's other members, and commits what was printed
+      consume as a member of a group, and commit the printed records
 
-Exit code 0 also after ctrl-c, and when whoever reads the output leaves.";
+The exit code is also 0 after Ctrl-C or when the output pipe is closed.";
 
-/// Longest wait of one poll: how late an idle timeout may be noticed.
-const POLL: Duration = Duration::from_millis(200);
-/// What was printed is committed this often.
-const COMMIT_EVERY: Duration = Duration::from_secs(5);
-/// Records of one poll.
+/// Timeout of one poll, which bounds how late `--idle-timeout` is detected.
+const POLL_TIMEOUT: Duration = Duration::from_millis(200);
+/// Interval between offset commits.
+const COMMIT_INTERVAL: Duration = Duration::from_secs(5);
+/// Maximum number of records per poll.
 const POLL_RECORDS_MAX: usize = 500;
-/// Time to leave the group at the end.
-const LEAVE: Duration = Duration::from_secs(5);
+/// Timeout for leaving the consumer group on exit.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Reading.
+/// Arguments of `ottla consume`.
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES, after_long_help = format!("{EXAMPLES}\n\n{EXIT_CODES}"))]
 #[command(group = clap::ArgGroup::new("from"))]
 pub struct ConsumeArguments {
     #[command(flatten)]
     connection: Connection,
-    /// The topics
+    /// Topics to consume
     #[arg(required = true, value_name = "TOPIC")]
     topics: Vec<String>,
-    /// From the first record; with --group, where the group has no offset
+    /// Start at the earliest offset; with --group, only for partitions without a committed offset
     #[arg(long, group = "from")]
     from_beginning: bool,
-    /// From this offset of each partition
+    /// Start at this offset in each partition
     #[arg(long, value_name = "OFFSET", group = "from", value_parser = clap::value_parser!(i64).range(0..))]
     offset: Option<i64>,
-    /// From the first record of this time (or so long ago) or later
-    #[arg(long, value_name = "TIME", group = "from", value_parser = parse_moment_or_ago)]
+    /// Start at this time, given as a timestamp or as an age such as `2h`
+    #[arg(long, value_name = "TIME", group = "from", value_parser = parse_timestamp_or_age)]
     since: Option<i64>,
-    /// The last N offsets of each partition
+    /// Start N offsets before the end of each partition
     #[arg(long, value_name = "N", group = "from", value_parser = clap::value_parser!(i64).range(1..))]
     last: Option<i64>,
-    /// Only these partitions
+    /// Consume only these partitions
     #[arg(long, short = 'p', value_name = "N", value_delimiter = ',', value_parser = parse_partition)]
     partition: Vec<i32>,
-    /// As a member of this group: its offsets are used, and committed as records are printed
+    /// Join this consumer group, resume from its offsets and commit the printed records
     #[arg(
         long,
         short = 'g',
@@ -83,34 +83,34 @@ pub struct ConsumeArguments {
         conflicts_with_all = ["partition", "offset", "since", "last"]
     )]
     group: Option<String>,
-    /// Commits nothing
+    /// Do not commit offsets
     #[arg(long, requires = "group")]
     no_commit: bool,
-    /// Ends after so many records
+    /// Exit after this many records
     #[arg(long, short = 'n', value_name = "N")]
     max_messages: Option<u64>,
-    /// Ends where the partitions ended when it began
+    /// Exit on reaching the end offsets that the partitions had at startup
     #[arg(long, short = 'e')]
     until_end: bool,
-    /// Ends when nothing has come for this long
+    /// Exit when no record has arrived for this long
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     idle_timeout: Option<Duration>,
-    /// Only records of committed transactions
+    /// Skip aborted and open transactions (isolation.level=read_committed)
     #[arg(long)]
     read_committed: bool,
-    /// What is printed of a record
+    /// Output format of each record
     #[arg(long, short = 'o', value_enum, default_value_t = Output::Value)]
     output: Output,
-    /// Between key and value; `\t` is a tab
+    /// Separator between key and value; `\t` is a tab
     #[arg(long, short = 'k', value_name = "TEXT", default_value = "\\t", value_parser = parse_separator)]
     key_separator: String,
-    /// After each record; `\n` is a line end, `\0` a zero byte
+    /// Separator after each record; `\n` is a newline, `\0` a zero byte
     #[arg(long, value_name = "TEXT", default_value = "\\n", value_parser = parse_separator)]
     record_separator: String,
-    /// Stands for a key or value that is null
+    /// Text to print for a null key or value
     #[arg(long, value_name = "TEXT", default_value = "")]
     null: String,
-    /// Keys, values and headers as base64
+    /// Encode keys, values and headers as base64
     #[arg(long)]
     base64: bool,
 }
@@ -121,7 +121,7 @@ enum Output {
     Value,
     /// Key and value
     KeyValue,
-    /// A JSON object a line, with all there is: `produce --input json` reads it
+    /// One JSON object per record, with all fields; readable by `produce --input json`
     Json,
 }
 
@@ -143,12 +143,12 @@ pub(crate) async fn run(arguments: ConsumeArguments) -> Outcome {
     let mut consumer = Consumer::new(consumer_config(&arguments)?)
         .map_err(|error| Failure::usage(error.to_string()))?;
     begin(&mut consumer, &arguments, &plan).await?;
-    let mut reading = Reading {
+    let mut reading = ConsumeLoop {
         format: RecordFormat::new(&arguments),
         printed: Printed::default(),
-        left: arguments.max_messages,
+        remaining: arguments.max_messages,
         last_record: Instant::now(),
-        next_commit: Instant::now() + COMMIT_EVERY,
+        next_commit: Instant::now() + COMMIT_INTERVAL,
         commits: arguments.group.is_some() && !arguments.no_commit,
         consumer,
         plan,
@@ -161,12 +161,13 @@ pub(crate) async fn run(arguments: ConsumeArguments) -> Outcome {
     };
     let ended = tokio::select! {
         ended = reading.end() => ended,
-        // A second signal: nothing more is committed.
-        () = signals.next() => Err(Failure::said(Exit::Interrupted)),
+        // Another signal aborts the final offset commit.
+        () = signals.next() => Err(Failure::already_reported(Exit::Interrupted)),
     };
-    // Why the reading ended is told before what went wrong in the end.
+    // A consume error takes precedence over an error of the final commit, unless it is only a
+    // broken pipe.
     match read {
-        Err(failure) if failure.exit == Exit::ReaderGone => ended.and(Err(failure)),
+        Err(failure) if failure.exit == Exit::BrokenPipe => ended.and(Err(failure)),
         read => read.and(ended),
     }
 }
@@ -175,12 +176,13 @@ fn consumer_config(arguments: &ConsumeArguments) -> Outcome<ConsumerConfig> {
     let mut config = ConsumerConfig::new(client_config(&arguments.connection)?);
     config.group_id.clone_from(&arguments.group);
     config.isolation = arguments.isolation();
-    // Only what has been printed counts as read.
+    // Commit manually, so that only printed records are committed.
     config.auto_commit = None;
     config.offset_reset = match (&arguments.group, arguments.from_beginning) {
         (Some(_), false) => OffsetReset::Latest,
         (Some(_), true) => OffsetReset::Earliest,
-        // An offset that was asked for must exist; others may be overtaken by deletions.
+        // An explicit `--offset` must exist. Other start offsets may be deleted by retention, and
+        // then reset to the earliest.
         (None, _) if arguments.offset.is_some() => OffsetReset::None,
         (None, _) => OffsetReset::Earliest,
     };
@@ -203,31 +205,32 @@ async fn begin(consumer: &mut Consumer, arguments: &ConsumeArguments, plan: &Pla
     Ok(())
 }
 
-struct Reading {
+struct ConsumeLoop {
     arguments: ConsumeArguments,
     consumer: Consumer,
     plan: Plan,
     format: RecordFormat,
     printed: Printed,
-    /// How many more records are wanted.
-    left: Option<u64>,
+    /// Records remaining until `--max-messages` is reached.
+    remaining: Option<u64>,
     last_record: Instant,
     next_commit: Instant,
     commits: bool,
 }
 
-impl Reading {
+impl ConsumeLoop {
     async fn all(&mut self) -> Outcome {
         let mut bytes = Vec::new();
         while !self.is_done() {
-            let polled = self.consumer.poll(POLL).await.map_err(failure)?;
-            self.note_beginnings(&polled.records);
+            let polled = self.consumer.poll(POLL_TIMEOUT).await.map_err(failure)?;
+            self.record_start_offsets(&polled.records);
             self.print(&polled, &mut bytes)?;
-            // With records left over, the positions are past what was printed.
-            if self.commits && self.left != Some(0) {
+            // After `--max-messages` is reached, the consumer's positions may be past unprinted
+            // records and must not be committed.
+            if self.commits && self.remaining != Some(0) {
                 self.printed.skip_to(self.consumer.positions());
             }
-            self.heed(&polled.events).await?;
+            self.handle_rebalance(&polled.events).await?;
             if Instant::now() >= self.next_commit {
                 self.commit().await?;
             }
@@ -236,7 +239,7 @@ impl Reading {
     }
 
     fn is_done(&self) -> bool {
-        if self.left == Some(0) {
+        if self.remaining == Some(0) {
             return true;
         }
         let idle = self.last_record.elapsed();
@@ -252,24 +255,28 @@ impl Reading {
                 let position = self.consumer.position(partition);
                 *end == 0 || position.is_some_and(|position| position >= *end)
             }
-            None => true, // It came later than the beginning.
+            None => true, // The partition was created after the command started.
         };
         !assigned.is_empty() && assigned.iter().all(is_at_end)
     }
 
-    /// Where nothing was printed yet the group goes on from where this member began: whoever comes
-    /// after it would begin at an end that has moved on.
-    fn note_beginnings(&mut self, records: &[ConsumerRecord]) {
-        if self.printed.lacks_beginnings()
-            && self.printed.begin_at(records, self.consumer.positions())
+    /// Schedules a commit of the start offsets of newly assigned partitions. Otherwise the next
+    /// owner of an idle partition would reset to a later log end and skip records.
+    fn record_start_offsets(&mut self, records: &[ConsumerRecord]) {
+        if self.printed.has_unresolved_starts()
+            && self
+                .printed
+                .resolve_starts(records, self.consumer.positions())
         {
             self.next_commit = Instant::now();
         }
     }
 
-    /// Prints records, and takes note of them once they are out.
+    /// Prints records, and marks them as committable after the output has been flushed.
     fn print(&mut self, polled: &Polled, bytes: &mut Vec<u8>) -> Outcome {
-        let wanted = self.left.and_then(|left| usize::try_from(left).ok());
+        let wanted = self
+            .remaining
+            .and_then(|remaining| usize::try_from(remaining).ok());
         let count = wanted.unwrap_or(usize::MAX).min(polled.records.len());
         let records: &[ConsumerRecord] = polled.records.get(..count).unwrap_or_default();
         if records.is_empty() {
@@ -286,15 +293,17 @@ impl Reading {
         for record in records {
             self.printed.record(record);
         }
-        self.left = self.left.map(|left| left.saturating_sub(count as u64));
+        self.remaining = self
+            .remaining
+            .map(|remaining| remaining.saturating_sub(count as u64));
         Ok(())
     }
 
-    async fn heed(&mut self, events: &[RebalanceEvent]) -> Outcome {
+    async fn handle_rebalance(&mut self, events: &[RebalanceEvent]) -> Outcome {
         for event in events {
             match event {
-                RebalanceEvent::Assigned(partitions) => self.printed.begin_with(partitions),
-                // Until the next poll they can be committed.
+                RebalanceEvent::Assigned(partitions) => self.printed.on_assigned(partitions),
+                // Offsets of revoked partitions can still be committed until the next poll.
                 RebalanceEvent::Revoked(partitions) => {
                     self.commit().await?;
                     self.printed.forget(partitions);
@@ -306,7 +315,7 @@ impl Reading {
     }
 
     async fn commit(&mut self) -> Outcome {
-        self.next_commit = Instant::now() + COMMIT_EVERY;
+        self.next_commit = Instant::now() + COMMIT_INTERVAL;
         let offsets = self.printed.uncommitted();
         if !self.commits || offsets.is_empty() {
             return Ok(());
@@ -316,7 +325,7 @@ impl Reading {
                 self.printed.committed();
                 Ok(())
             }
-            // Another member reads on from the last commit.
+            // The partitions' new owner resumes from the last successful commit.
             Err(ConsumerError::NotAMember) => {
                 eprintln!(
                     "ottla: no longer a member of the group: the last records were not committed"
@@ -328,12 +337,13 @@ impl Reading {
         }
     }
 
-    /// Commits what was printed and leaves.
+    /// Commits the printed records and leaves the group.
     async fn end(mut self) -> Outcome {
-        // A poll that was broken off has found positions, and handed out no records.
-        self.note_beginnings(&[]);
+        // A cancelled poll may have resolved start offsets without returning records; commit those
+        // too.
+        self.record_start_offsets(&[]);
         let committed = self.commit().await;
-        self.consumer.close(LEAVE).await;
+        self.consumer.close(LEAVE_TIMEOUT).await;
         committed
     }
 }
@@ -353,10 +363,10 @@ fn failure(error: ConsumerError) -> Failure {
             exit: Exit::NotFound,
             ..failure
         }
-        .hint("`ottla topic list` shows what there is"),
+        .hint("`ottla topic list` lists the topics"),
         ConsumerError::Corrupt { partition, .. } => {
             let hint = format!(
-                "--offset goes on behind it: `ottla consume {} --partition {} --offset N`",
+                "to skip the corrupt batch: `ottla consume {} --partition {} --offset N`",
                 partition.topic, partition.partition
             );
             failure.hint(hint)

@@ -1,7 +1,7 @@
-//! `ottla dump-log`: what is in the files of a partition's log. No cluster is asked.
+//! `ottla dump-log`: prints and verifies a partition's files without contacting a cluster.
 //!
-//! Files are read front to back in pieces; of a batch no more is held than the batch itself, and
-//! of a damaged one nothing is believed.
+//! Files are streamed, with at most one batch in memory. The records of a batch with a bad CRC are
+//! not decoded.
 
 mod entries;
 mod item;
@@ -24,52 +24,52 @@ Examples:
   ottla dump-log data/orders-0/00000000000000000000.log
   ottla dump-log --print-records --base64 data/orders-0/*.log
   ottla dump-log --deep data/orders-0/*
-      decodes every record, and compares the indexes with their segment
+      decode every record, and verify the indexes against their segment
   ottla dump-log -o json data/orders-0/leader-epoch-checkpoint
 
 Files are recognized by their names: .log, .index, .timeindex, .txnindex, .snapshot, \
 leader-epoch-checkpoint; others are skipped.
 
-Exit codes: 0 all sound, 1 damaged or not readable, 2 the command line is not acceptable, 3 no such \
-file, 4 some files are damaged or not readable.";
+Exit codes: 0 all files are valid, 1 all are damaged or unreadable, 2 invalid arguments, \
+3 no such file, 4 some files are damaged or unreadable.";
 
-/// The files.
+/// Arguments of `ottla dump-log`.
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct DumpLogArguments {
-    /// Files of a partition's directory
+    /// Files from a partition directory
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
-    /// With the records of each batch
+    /// Print the records of each batch
     #[arg(long)]
     print_records: bool,
-    /// Decodes all records, and compares indexes with their segment
+    /// Decode all records, and verify indexes against their segment
     #[arg(long)]
     deep: bool,
-    /// Keys and values of records as base64
+    /// Encode record keys and values as base64
     #[arg(long, requires = "print_records")]
     base64: bool,
-    /// Only damages and the summary of each file
+    /// Print only problems and a summary of each file
     #[arg(long, short = 'q')]
     quiet: bool,
-    /// How the contents look
+    /// Output format
     #[arg(long, short = 'o', value_enum, default_value_t = Output::Text)]
     output: Output,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Output {
-    /// Lines for people
+    /// Human-readable lines
     Text,
-    /// A JSON object a line
+    /// One JSON object per line
     Json,
 }
 
-/// Where the contents go; counts what is wrong.
+/// Writes the dump output and counts the problems found.
 struct Dump<'a> {
     arguments: &'a DumpLogArguments,
     out: &'a mut dyn Write,
-    /// Of the file at hand.
+    /// Number of problems in the current file.
     problems: u64,
 }
 
@@ -107,12 +107,12 @@ impl Dump<'_> {
 
 pub(crate) fn run(arguments: &DumpLogArguments) -> Outcome {
     let mut out = BufWriter::new(std::io::stdout().lock());
-    let dumped = all(arguments, &mut out);
+    let dumped = dump_files(arguments, &mut out);
     out.flush()?;
     dumped
 }
 
-fn all(arguments: &DumpLogArguments, out: &mut dyn Write) -> Outcome {
+fn dump_files(arguments: &DumpLogArguments, out: &mut dyn Write) -> Outcome {
     let mut dump = Dump {
         arguments,
         out,
@@ -121,11 +121,11 @@ fn all(arguments: &DumpLogArguments, out: &mut dyn Write) -> Outcome {
     let (mut damaged, mut missing, mut skipped) = (0, 0, 0);
     for path in &arguments.files {
         dump.problems = 0;
-        match one(&mut dump, path) {
+        match dump_file(&mut dump, path) {
             Ok(()) if dump.problems == 0 => {}
             Ok(()) => damaged += 1,
-            Err(failure) if failure.exit == Exit::ReaderGone => return Err(failure),
-            // A directory holds other files, too.
+            Err(failure) if failure.exit == Exit::BrokenPipe => return Err(failure),
+            // Skip unrecognized files, which a shell glob over a partition directory will include.
             Err(failure) if failure.exit == Exit::Usage => {
                 skipped += 1;
                 dump.out.flush()?;
@@ -142,14 +142,14 @@ fn all(arguments: &DumpLogArguments, out: &mut dyn Write) -> Outcome {
     let exit = match damaged {
         0 if skipped == arguments.files.len() => Exit::Usage,
         0 => return Ok(()),
-        _ if damaged + skipped < arguments.files.len() => Exit::Partly,
+        _ if damaged + skipped < arguments.files.len() => Exit::Partial,
         _ if missing == damaged => Exit::NotFound,
         _ => Exit::Failed,
     };
-    Err(Failure::said(exit))
+    Err(Failure::already_reported(exit))
 }
 
-/// What a file is, by its name.
+/// The type of a log file, derived from its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     Segment,
@@ -160,18 +160,18 @@ enum Kind {
     Epochs,
 }
 
-/// What becomes of files: the name goes on behind it.
-const SET_ASIDE: &[&str] = &[".deleted", ".cleaned", ".swap", ".damaged", ".lost"];
+/// Suffixes that a broker appends to a file during deletion, compaction or quarantine.
+const RENAME_SUFFIXES: &[&str] = &[".deleted", ".cleaned", ".swap", ".damaged", ".lost"];
 
 fn kind(name: &str) -> Option<Kind> {
-    let name = SET_ASIDE.iter().fold(name, |name, suffix| {
+    let name = RENAME_SUFFIXES.iter().fold(name, |name, suffix| {
         name.strip_suffix(suffix).unwrap_or(name)
     });
     if name == "leader-epoch-checkpoint" {
         return Some(Kind::Epochs);
     }
     match name.rsplit_once('.')?.1 {
-        // The controllers' snapshots of Kafka are batches, too.
+        // Kafka's KRaft snapshots (`.checkpoint`) also consist of record batches.
         "log" | "checkpoint" => Some(Kind::Segment),
         "index" => Some(Kind::OffsetIndex),
         "timeindex" => Some(Kind::TimeIndex),
@@ -181,19 +181,19 @@ fn kind(name: &str) -> Option<Kind> {
     }
 }
 
-/// The base offset that a file's name begins with.
+/// Parses the base offset from the start of a file name.
 fn base_offset(name: &str) -> Option<i64> {
     name.split(['.', '-']).next()?.parse().ok()
 }
 
-fn one(dump: &mut Dump<'_>, path: &Path) -> Outcome {
+fn dump_file(dump: &mut Dump<'_>, path: &Path) -> Outcome {
     let shown = path.display().to_string();
     let name = path.file_name().and_then(|name| name.to_str());
     let name = name.unwrap_or_default();
     let Some(kind) = kind(name) else {
-        let message = format!("{shown} is skipped: by its name it is not a file of a log");
+        let message = format!("skipping {shown}: unrecognized file type");
         return Err(Failure::usage(message).hint(
-            "known are .log, .index, .timeindex, .txnindex, .snapshot and leader-epoch-checkpoint",
+            "supported: .log, .index, .timeindex, .txnindex, .snapshot and leader-epoch-checkpoint",
         ));
     };
     dump.item(&Item::File { path: &shown })?;
@@ -207,8 +207,8 @@ fn one(dump: &mut Dump<'_>, path: &Path) -> Outcome {
         Kind::Epochs => state::epochs(dump, path),
     };
     let contents = dumped.map_err(|failure| match failure.exit {
-        Exit::ReaderGone => failure,
-        _ => failure.about(&shown),
+        Exit::BrokenPipe => failure,
+        _ => failure.context(&shown),
     })?;
     let problems = dump.problems;
     dump.item(&Item::Summary {

@@ -1,50 +1,50 @@
-//! How a command ends that did not do all it was asked: words for a person, a number for a script.
+//! Command failures: an error message, an optional hint and an exit code.
 
 use std::{fmt, io, process::ExitCode};
 
 use ottla_client::{AdminError, ErrorCode, Refusal, RequestError};
 
-/// Why the process ends, as its exit code says it.
+/// The category of a failure, which determines the exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Exit {
-    /// It failed.
+    /// The command failed.
     Failed,
-    /// The command line is not acceptable.
+    /// The arguments are invalid.
     Usage,
-    /// What was named does not exist, or nothing matched.
+    /// A named resource does not exist, or a filter matched nothing.
     NotFound,
-    /// Some items were done, others were not.
-    Partly,
-    /// Whoever read the output has left: no reason to complain.
-    ReaderGone,
-    /// A signal ended it before everything was done.
+    /// Some items succeeded and others failed.
+    Partial,
+    /// Standard output was closed by its reader, which is not treated as an error.
+    BrokenPipe,
+    /// A signal interrupted the command.
     Interrupted,
 }
 
 impl Exit {
     const fn code(self) -> u8 {
         match self {
-            Exit::ReaderGone => 0,
+            Exit::BrokenPipe => 0,
             Exit::Failed => 1,
             Exit::Usage => 2,
             Exit::NotFound => 3,
-            Exit::Partly => 4,
+            Exit::Partial => 4,
             Exit::Interrupted => 130,
         }
     }
 }
 
-/// Why a command did not do all that it was asked.
+/// The error that ends a CLI command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Failure {
     pub(crate) exit: Exit,
-    /// What went wrong; empty if it has been said already.
+    /// Error message; empty if the error has already been printed.
     pub(crate) message: String,
-    /// What to do next.
+    /// A suggestion of what the user can do next.
     pub(crate) hint: Option<String>,
 }
 
-/// What a command comes to.
+/// The result of a CLI command.
 pub(crate) type Outcome<T = ()> = Result<T, Failure>;
 
 impl Failure {
@@ -68,8 +68,8 @@ impl Failure {
         Failure::new(Exit::NotFound, message)
     }
 
-    /// Ends with this code; what went wrong has been said.
-    pub(crate) fn said(exit: Exit) -> Failure {
+    /// Creates a failure without a message, for errors that have already been printed.
+    pub(crate) fn already_reported(exit: Exit) -> Failure {
         Failure::new(exit, "")
     }
 
@@ -78,15 +78,15 @@ impl Failure {
         self
     }
 
-    /// With what it was about in front.
-    pub(crate) fn about(mut self, what: impl fmt::Display) -> Failure {
+    /// Prefixes the message with the resource or action that failed.
+    pub(crate) fn context(mut self, subject: impl fmt::Display) -> Failure {
         if !self.message.is_empty() {
-            self.message = format!("{what}: {}", self.message);
+            self.message = format!("{subject}: {}", self.message);
         }
         self
     }
 
-    /// Says it on standard error.
+    /// Prints the message and hint to standard error, and returns the exit code.
     pub(crate) fn report(&self) -> ExitCode {
         if !self.message.is_empty() {
             eprintln!("ottla: {}", self.message);
@@ -111,15 +111,15 @@ impl fmt::Display for Failure {
 impl From<io::Error> for Failure {
     fn from(error: io::Error) -> Failure {
         if error.kind() == io::ErrorKind::BrokenPipe {
-            return Failure::said(Exit::ReaderGone);
+            return Failure::already_reported(Exit::BrokenPipe);
         }
         Failure::failed(error.to_string())
     }
 }
 
 impl From<Refusal> for Failure {
-    fn from(refusal: Refusal) -> Failure {
-        let exit = match refusal.code {
+    fn from(rejection: Refusal) -> Failure {
+        let exit = match rejection.code {
             ErrorCode::UnknownTopicOrPartition
             | ErrorCode::UnknownTopicId
             | ErrorCode::GroupIdNotFound
@@ -127,8 +127,8 @@ impl From<Refusal> for Failure {
             | ErrorCode::BrokerIdNotRegistered => Exit::NotFound,
             _ => Exit::Failed,
         };
-        let mut failure = Failure::new(exit, refusal.to_string());
-        failure.hint = hint_for(refusal.code).map(str::to_owned);
+        let mut failure = Failure::new(exit, rejection.to_string());
+        failure.hint = hint_for(rejection.code).map(str::to_owned);
         failure
     }
 }
@@ -136,14 +136,13 @@ impl From<Refusal> for Failure {
 impl From<AdminError> for Failure {
     fn from(error: AdminError) -> Failure {
         match error {
-            AdminError::Refused(refusal) => refusal.into(),
+            AdminError::Refused(rejection) => rejection.into(),
             AdminError::Request(error) => error.into(),
             AdminError::NotInTime(last) => {
-                let last = last.map(|last| format!("; last: {last}"));
-                let message = format!("not done in time{}", last.unwrap_or_default());
-                Failure::failed(message).hint(
-                    "`ottla cluster describe` shows which brokers are up; --timeout waits longer",
-                )
+                let last = last.map(|last| format!("; last error: {last}"));
+                let message = format!("timed out{}", last.unwrap_or_default());
+                Failure::failed(message)
+                    .hint("check the brokers with `ottla cluster describe`, or raise --timeout")
             }
         }
     }
@@ -160,29 +159,29 @@ impl From<RequestError> for Failure {
             }
             RequestError::UnsupportedVersion { api, address } => {
                 Failure::failed(format!("the broker at {address} does not serve {api}"))
-                    .hint("`ottla cluster api-versions` lists what it serves")
+                    .hint("`ottla cluster api-versions` lists the supported APIs")
             }
             _ if may_have_happened => {
-                failure.hint("it may have been carried out all the same: look before trying again")
+                failure.hint("the request may still have been applied: check before retrying")
             }
             _ => failure,
         }
     }
 }
 
-/// What to do about an error that only has a code.
+/// Returns a hint for the user about a Kafka error code.
 const fn hint_for(code: ErrorCode) -> Option<&'static str> {
     Some(match code {
-        ErrorCode::UnknownTopicOrPartition => "`ottla topic list` shows what there is",
-        ErrorCode::GroupIdNotFound => "`ottla group list` shows what there is",
+        ErrorCode::UnknownTopicOrPartition => "`ottla topic list` lists the topics",
+        ErrorCode::GroupIdNotFound => "`ottla group list` lists the groups",
         ErrorCode::TopicAlreadyExists => {
-            "`ottla topic describe` shows it; --if-not-exists takes it as it is"
+            "inspect it with `ottla topic describe`, or use --if-not-exists"
         }
         ErrorCode::InvalidReplicationFactor => {
             "`ottla cluster describe` shows how many brokers are up"
         }
         ErrorCode::NonEmptyGroup | ErrorCode::GroupSubscribedToTopic => {
-            "stop its members first: `ottla group members` shows them"
+            "stop the group's consumers first: `ottla group members` shows them"
         }
         ErrorCode::UnknownMemberId => {
             "the group has members: stop them first, `ottla group members` shows them"
@@ -197,7 +196,7 @@ const fn hint_for(code: ErrorCode) -> Option<&'static str> {
 mod tests {
     use super::*;
 
-    fn refused(code: ErrorCode) -> Failure {
+    fn rejected(code: ErrorCode) -> Failure {
         Refusal {
             code,
             message: None,
@@ -206,18 +205,18 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_exist_has_an_exit_code_of_its_own() {
+    fn missing_resources_exit_with_code_3() {
         assert_eq!(
-            refused(ErrorCode::UnknownTopicOrPartition).exit.code(),
+            rejected(ErrorCode::UnknownTopicOrPartition).exit.code(),
             3,
             "unknown topic"
         );
-        assert_eq!(refused(ErrorCode::InvalidConfig).exit.code(), 1);
+        assert_eq!(rejected(ErrorCode::InvalidConfig).exit.code(), 1);
         assert_eq!(Failure::usage("x").exit.code(), 2);
     }
 
     #[test]
-    fn a_broker_that_is_not_up_does_not_exist() {
+    fn an_offline_broker_is_reported_as_not_found() {
         let unknown = RequestError::UnknownBroker(ottla_client::BrokerId(9));
         let failure = Failure::from(AdminError::Request(unknown));
         assert_eq!(failure.exit.code(), 3);
@@ -240,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_that_left_is_no_failure() {
+    fn a_broken_pipe_exits_successfully() {
         let error = io::Error::from(io::ErrorKind::BrokenPipe);
         assert_eq!(Failure::from(error).exit.code(), 0);
     }

@@ -1,4 +1,4 @@
-//! `ottla group`: one file a command.
+//! `ottla group` and the dispatch of its subcommands.
 
 mod describe;
 mod list;
@@ -17,13 +17,13 @@ const EXAMPLES: &str = "\
 Examples:
   ottla group list
   ottla group describe billing
-      how far each partition is read, and by whom
+      show the committed offset, lag and consumer of each partition
   ottla group reset-offsets billing --topic orders --to-datetime 2026-01-31T10:00:00Z
-      shows what would change; --execute does it
+      preview the new offsets; add --execute to apply them
   ottla group remove-member billing --all
   ottla group delete billing";
 
-/// Groups.
+/// Arguments of `ottla group`.
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES, after_long_help = format!("{EXAMPLES}\n\n{EXIT_CODES}"))]
 pub struct GroupArguments {
@@ -35,19 +35,19 @@ pub struct GroupArguments {
 
 #[derive(Debug, Subcommand)]
 enum GroupCommand {
-    /// Lists groups
+    /// List consumer groups
     List(list::ListArguments),
-    /// Shows committed offsets, lag, and who reads what
+    /// Show committed offsets, lag and partition assignments
     Describe(describe::DescribeArguments),
-    /// Shows the members of a group
+    /// Show the members of a group
     Members(describe::MembersArguments),
-    /// Sets committed offsets; shows what would change unless --execute is given
+    /// Reset committed offsets; a dry run without --execute
     ResetOffsets(reset::ResetArguments),
-    /// Deletes groups without members, and their offsets
+    /// Delete empty groups and their offsets
     Delete(remove::DeleteArguments),
-    /// Deletes committed offsets of topics that nobody in the group reads
+    /// Delete committed offsets of topics that the group is not subscribed to
     DeleteOffsets(remove::DeleteOffsetsArguments),
-    /// Takes members out of a group; they may join again
+    /// Remove members from a group; they may rejoin
     RemoveMember(remove::RemoveArguments),
 }
 

@@ -1,14 +1,14 @@
-//! Small things that stand on the command line: partitions of a topic, replicas, keys with values.
+//! Parses and formats small command-line values: partitions, replica lists and key-value pairs.
 
 use std::{collections::BTreeMap, str::FromStr};
 
 use ottla_client::{BrokerId, TopicPartition};
 
-/// `TOPIC`, or `TOPIC:0,1,2`.
+/// A topic or some of its partitions, written `TOPIC` or `TOPIC:0,1,2`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct TopicSlice {
     pub(crate) topic: String,
-    /// `None`: all of them.
+    /// Selected partitions; `None` selects all.
     pub(crate) partitions: Option<Vec<i32>>,
 }
 
@@ -21,7 +21,7 @@ impl FromStr for TopicSlice {
             Some((topic, list)) => (topic, Some(parse_partitions(list)?)),
         };
         if topic.is_empty() {
-            return Err(format!("{text:?} names no topic"));
+            return Err(format!("{text:?} has an empty topic name"));
         }
         Ok(TopicSlice {
             topic: topic.to_owned(),
@@ -36,34 +36,33 @@ fn parse_partitions(list: &str) -> Result<Vec<i32>, String> {
         .collect()
 }
 
-/// The number of a partition.
+/// Parses a non-negative partition number.
 pub(crate) fn parse_partition(text: &str) -> Result<i32, String> {
     match text.parse() {
         Ok(number) if number >= 0 => Ok(number),
-        _ => Err(format!("{text:?} is not a partition's number")),
+        _ => Err(format!("{text:?} is not a partition number")),
     }
 }
 
-/// The id of a broker.
 pub(crate) fn parse_broker(text: &str) -> Result<BrokerId, String> {
     let id = text.trim().parse().ok().and_then(BrokerId::new);
-    id.ok_or_else(|| format!("{text:?} is not a broker's id"))
+    id.ok_or_else(|| format!("{text:?} is not a broker id"))
 }
 
-/// `1,2,3`: the first one is the preferred leader.
+/// Parses a replica list such as `1,2,3`, whose first broker is the preferred leader.
 pub(crate) fn parse_replicas(text: &str) -> Result<Vec<BrokerId>, String> {
     text.split(',').map(parse_broker).collect()
 }
 
-/// `TOPIC:PARTITION=1,2,3`.
+/// Parses a replica assignment written `TOPIC:PARTITION=1,2,3`.
 pub(crate) fn parse_placement(text: &str) -> Result<(TopicPartition, Vec<BrokerId>), String> {
-    let (place, replicas) = text
+    let (partition, replicas) = text
         .split_once('=')
         .ok_or_else(|| format!("{text:?} is not TOPIC:PARTITION=BROKER,BROKER,…"))?;
-    Ok((parse_one_partition(place)?, parse_replicas(replicas)?))
+    Ok((parse_one_partition(partition)?, parse_replicas(replicas)?))
 }
 
-/// `TOPIC:PARTITION`.
+/// Parses `TOPIC:PARTITION`.
 pub(crate) fn parse_one_partition(text: &str) -> Result<TopicPartition, String> {
     let (topic, partition) = text
         .rsplit_once(':')
@@ -72,7 +71,7 @@ pub(crate) fn parse_one_partition(text: &str) -> Result<TopicPartition, String> 
     Ok(TopicPartition::new(topic, parse_partition(partition)?))
 }
 
-/// `KEY=VALUE`; the value may be empty and may hold further equals signs.
+/// Parses `KEY=VALUE`. The value may be empty or contain further equals signs.
 pub(crate) fn parse_pair(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((key, value)) if !key.trim().is_empty() => {
@@ -82,23 +81,23 @@ pub(crate) fn parse_pair(text: &str) -> Result<(String, String), String> {
     }
 }
 
-/// Ids as they stand in a table.
+/// Formats broker ids as a comma-separated list.
 pub(crate) fn show_ids(ids: &[BrokerId]) -> String {
     let ids: Vec<String> = ids.iter().map(ToString::to_string).collect();
     ids.join(",")
 }
 
-/// Ids as they stand in JSON.
+/// Converts broker ids to plain integers for JSON output.
 pub(crate) fn numbers(ids: &[BrokerId]) -> Vec<i32> {
     ids.iter().map(|id| id.get()).collect()
 }
 
-/// A table's cell of something that may not be there.
+/// Formats an optional table cell, using `-` for `None`.
 pub(crate) fn or_dash<T: ToString>(value: Option<T>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
 
-/// Pairs that were given one after another; a key given twice is a mistake.
+/// Collects key-value arguments into a map, rejecting duplicate keys.
 pub(crate) fn unique_pairs(
     pairs: &[(String, String)],
 ) -> Result<BTreeMap<String, String>, crate::failure::Failure> {
@@ -122,8 +121,8 @@ mod tests {
         let slice = |text: &str| text.parse::<TopicSlice>();
         assert_eq!(slice("t").unwrap().partitions, None);
         assert_eq!(slice("t:0,2").unwrap().partitions, Some(vec![0, 2]));
-        for wrong in ["", ":1", "t:", "t:x", "t:-1", "t:1,"] {
-            assert!(slice(wrong).is_err(), "{wrong}");
+        for invalid in ["", ":1", "t:", "t:x", "t:-1", "t:1,"] {
+            assert!(slice(invalid).is_err(), "{invalid}");
         }
     }
 
@@ -132,8 +131,8 @@ mod tests {
         let (partition, replicas) = parse_placement("a.b:3=2,1").unwrap();
         assert_eq!(partition, TopicPartition::new("a.b", 3));
         assert_eq!(replicas, [BrokerId(2), BrokerId(1)]);
-        for wrong in ["t=1", "t:1", "t:1=", "t:x=1", ":1=1", "t:1=-1"] {
-            assert!(parse_placement(wrong).is_err(), "{wrong}");
+        for invalid in ["t=1", "t:1", "t:1=", "t:x=1", ":1=1", "t:1=-1"] {
+            assert!(parse_placement(invalid).is_err(), "{invalid}");
         }
     }
 

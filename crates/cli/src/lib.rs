@@ -1,12 +1,11 @@
-//! The command line of a client: what an operator or a script asks of a cluster, and of its files.
+//! The client and admin commands of the `ottla` binary.
 //!
-//! Everything that reaches the cluster goes through `ottla-client`; nothing here knows the server.
+//! Kafka requests go through `ottla-client`; this crate does not depend on the server.
 //!
 //! # Invariants
-//! * Standard output carries answers and nothing else; what concerns the person goes to standard
-//!   error.
-//! * An exit code says the same as the words: see [`EXIT_CODES`].
-//! * Memory is bounded, however long the input, the topic or the file is.
+//! * Standard output carries only results. Progress, warnings and errors go to standard error.
+//! * Exit codes are consistent across commands: see [`EXIT_CODES`].
+//! * Memory use is bounded regardless of the size of the input, topic or file.
 //!
 //! Start with [`Command`], then [`run`].
 

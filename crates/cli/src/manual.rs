@@ -1,18 +1,18 @@
-//! The commands as a page of Markdown, `docs/reference/cli.md`, so that the page says what `--help` says.
+//! Generates `docs/reference/cli.md` from the `--help` output.
 
 use clap::{CommandFactory as _, Parser};
 
 use crate::{arguments::EXIT_CODES, run::Command};
 
 const HEAD: &str = "\
-<!-- Made from the commands themselves: `OTTLA_WRITE_DOCS=1 cargo test -p ottla-cli manual`. -->
+<!-- Generated from the --help output: `OTTLA_WRITE_DOCS=1 cargo test -p ottla-cli manual`. -->
 
 # Command line
 
-`ottla` is the server and its client in one binary. These are the commands of the client; they work \
-with every cluster that speaks Kafka's protocol over PLAINTEXT listeners. `-b` names brokers to begin \
-with, or the environment variable `OTTLA_BOOTSTRAP`. Answers are tables, or JSON with `-o json`; \
-messages go to standard error.
+The `ottla` binary contains both the server and the client commands described here. The commands \
+work with any Kafka-compatible cluster over a PLAINTEXT listener. Set the bootstrap brokers with \
+`-b` or `OTTLA_BOOTSTRAP`. Results are printed as tables, or as JSON with `-o json`; messages go \
+to standard error.
 
 ";
 
@@ -23,7 +23,7 @@ struct Page {
     _command: Command,
 }
 
-/// `docs/reference/cli.md`.
+/// Returns the contents of `docs/reference/cli.md`.
 fn manual() -> String {
     let mut page = format!("{HEAD}{EXIT_CODES}\n");
     let mut root = Page::command().term_width(96);
@@ -85,11 +85,11 @@ mod tests {
         if std::env::var_os("OTTLA_WRITE_DOCS").is_some() {
             std::fs::write(path, manual()).unwrap();
         }
-        let there = std::fs::read_to_string(path).unwrap_or_default();
-        let how = "run `OTTLA_WRITE_DOCS=1 cargo test -p ottla-cli manual`";
+        let committed = std::fs::read_to_string(path).unwrap_or_default();
+        let hint = "run `OTTLA_WRITE_DOCS=1 cargo test -p ottla-cli manual`";
         assert!(
-            there == manual(),
-            "docs/reference/cli.md is not up to date: {how}"
+            committed == manual(),
+            "docs/reference/cli.md is not up to date: {hint}"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! Answers on standard output: tables for people, JSON for scripts, and how each item fared.
+//! Prints command results as tables or JSON.
 
 use std::io::{self, Write as _};
 
@@ -10,7 +10,7 @@ use crate::{
     failure::{Exit, Failure, Outcome},
 };
 
-/// Writes text as it is; whoever reads it may have left.
+/// Writes text to standard output. Unlike `print!`, returns an error on a broken pipe.
 pub(crate) fn print(text: &str) -> Outcome {
     let mut out = io::stdout().lock();
     out.write_all(text.as_bytes())?;
@@ -25,14 +25,14 @@ pub(crate) fn print_json(value: &impl Serialize) -> Outcome {
     print(&format!("{text}\n"))
 }
 
-/// Rows under a head, the columns aligned.
+/// A table with a header and aligned columns.
 pub(crate) struct Columns {
     table: Table,
     count: usize,
 }
 
 impl Columns {
-    /// A column whose name ends with `#` holds numbers, and is aligned to the right.
+    /// Creates a table. A column name ending in `#` marks a right-aligned numeric column.
     pub(crate) fn new(names: &[&str]) -> Columns {
         let mut table = Table::new();
         table
@@ -51,7 +51,7 @@ impl Columns {
     }
 
     pub(crate) fn row(&mut self, cells: impl IntoIterator<Item = String>) {
-        // What comes from the cluster must not move the cursor of whoever reads the table.
+        // Escape control characters, so that text from the cluster cannot manipulate the terminal.
         let cells = cells.into_iter().map(|cell| crate::text::one_line(&cell));
         self.table.add_row(cells);
         self.count += 1;
@@ -71,7 +71,7 @@ impl Columns {
     }
 }
 
-/// How each item of a change fared.
+/// Per-item results of a command that changes several resources.
 pub(crate) struct Report {
     format: Format,
     rows: Vec<ReportRow>,
@@ -97,7 +97,7 @@ impl Report {
         }
     }
 
-    /// `done`: what happened to the item, such as "created".
+    /// Adds one item's result. `done` describes success, such as "created".
     pub(crate) fn add(
         &mut self,
         item: impl Into<String>,
@@ -114,7 +114,8 @@ impl Report {
         });
     }
 
-    /// Says how everything fared: what was done on standard output, what failed on standard error.
+    /// Prints successes to standard output and failures to standard error, and returns the overall
+    /// result.
     pub(crate) fn end(self) -> Outcome {
         match self.format {
             Format::Json => print_json(&self.rows)?,
@@ -128,16 +129,16 @@ impl Report {
         }
         let failures = self.rows.iter().filter_map(|row| {
             let failure = row.failure.clone()?;
-            Some(failure.about(&row.item))
+            Some(failure.context(&row.item))
         });
         let mut failures: Vec<Failure> = failures.collect();
-        let is_partly = failures.len() < self.rows.len();
+        let is_partial = failures.len() < self.rows.len();
         let Some(last) = failures.pop() else {
             return Ok(());
         };
         let is_missing = |failure: &Failure| failure.exit == Exit::NotFound;
-        let exit = if is_partly {
-            Exit::Partly
+        let exit = if is_partial {
+            Exit::Partial
         } else if is_missing(&last) && failures.iter().all(is_missing) {
             Exit::NotFound
         } else {
@@ -182,10 +183,10 @@ mod tests {
     }
 
     #[test]
-    fn the_exit_code_tells_all_from_some_from_none() {
+    fn the_exit_code_distinguishes_full_partial_and_no_success() {
         let exit = |results: &[_]| report(results).err().map(|failure| failure.exit);
         assert_eq!(exit(&[Ok(()), Ok(())]), None);
-        assert_eq!(exit(&[Ok(()), Err(Exit::NotFound)]), Some(Exit::Partly));
+        assert_eq!(exit(&[Ok(()), Err(Exit::NotFound)]), Some(Exit::Partial));
         assert_eq!(exit(&[Err(Exit::NotFound); 2]), Some(Exit::NotFound));
         let mixed = [Err(Exit::Failed), Err(Exit::NotFound)];
         assert_eq!(exit(&mixed), Some(Exit::Failed));

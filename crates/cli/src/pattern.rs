@@ -1,17 +1,17 @@
-//! Names chosen by pattern: a glob, or a regular expression between slashes.
+//! Name filters: a literal name, a glob, or a regular expression between slashes.
 
 use std::str::FromStr;
 
 use regex::Regex;
 
-/// Compiled expressions stay below this: a pattern is a line that somebody typed.
+/// Size limit of a compiled regular expression.
 const REGEX_BYTES_MAX: usize = 1 << 20;
 
-/// Chooses names.
+/// A filter for topic, group or config names.
 #[derive(Clone, Debug)]
 pub(crate) struct Pattern {
     text: String,
-    /// `None`: exactly the text.
+    /// Compiled glob or regex; `None` if the pattern is a literal name.
     expression: Option<Regex>,
 }
 
@@ -23,7 +23,7 @@ impl Pattern {
         }
     }
 
-    /// The name, if only that one can match.
+    /// Returns the name if the pattern is a literal.
     pub(crate) fn literal(&self) -> Option<&str> {
         self.expression.is_none().then_some(self.text.as_str())
     }
@@ -58,12 +58,12 @@ impl FromStr for Pattern {
     }
 }
 
-/// Whether one of the patterns matches; all names do where there are none.
+/// Returns whether any pattern matches `name`. An empty list matches everything.
 pub(crate) fn any_matches(patterns: &[Pattern], name: &str) -> bool {
     patterns.is_empty() || patterns.iter().any(|pattern| pattern.matches(name))
 }
 
-/// The regular expression of a glob: `*` is any text, `?` any character.
+/// Converts a glob to a regular expression: `*` matches any text and `?` any character.
 fn glob(text: &str) -> String {
     let mut expression = String::from("^");
     for character in text.chars() {

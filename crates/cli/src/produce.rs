@@ -1,4 +1,4 @@
-//! `ottla produce`: lines become records, and each one's delivery is accounted for.
+//! `ottla produce`: sends input lines as records and reports their delivery.
 
 mod deliveries;
 mod input;
@@ -12,10 +12,10 @@ use ottla_client::{ErrorCode, Producer, ProducerConfig, ProducerRecord, SendErro
 use tokio::{sync::mpsc, time::Instant};
 
 use self::{
-    deliveries::{Tally, UnderWay},
+    deliveries::{DeliveryStats, InFlight},
     input::Line,
     progress::Progress,
-    record::Recipe,
+    record::LineParser,
 };
 use crate::{
     arguments::{Common, EXIT_CODES, Format},
@@ -38,61 +38,61 @@ Examples:
   ottla produce orders --input json <<< '{\"key\":\"k\",\"value\":\"v\",\"headers\":{\"h\":\"x\"}}'
   ottla consume orders -o json --from-beginning --until-end | ottla produce copy --input json
 
-JSON input has one object a line: key, value (or key_base64, value_base64), headers, partition, \
-timestamp (milliseconds since 1970, or a date with a time). null is no key, or a tombstone.
+JSON input has one object per line: key, value (or key_base64, value_base64), headers, partition, \
+timestamp (milliseconds since 1970, or a date with a time). A null value is a tombstone.
 
 Exit code 1 if any record was not acknowledged; 130 after an interrupt.";
 
-/// Largest record of the defaults of clients and brokers.
+/// Default maximum record size, matching the client and broker defaults.
 const RECORD_BYTES_MAX: usize = 1 << 20;
-/// Records whose delivery is waited for at once.
-const UNDER_WAY_MAX: usize = 50_000;
+/// Maximum number of records awaiting a delivery result.
+const IN_FLIGHT_MAX: usize = 50_000;
 
-/// Records.
+/// Arguments of `ottla produce`.
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES, after_long_help = format!("{EXAMPLES}\n\n{EXIT_CODES}"))]
 pub struct ProduceArguments {
     #[command(flatten)]
     common: Common,
-    /// The topic
+    /// Topic to produce to
     #[arg(value_name = "TOPIC")]
     topic: String,
-    /// What to read instead of standard input; `-` is standard input
+    /// Files to read instead of standard input; `-` is standard input
     #[arg(value_name = "FILE")]
     files: Vec<PathBuf>,
-    /// What a line is
+    /// Format of each input line
     #[arg(long, short = 'i', value_enum, default_value_t = Input::Value)]
     input: Input,
-    /// Parts a line into key and value, at its first place; `\t` is a tab
+    /// Split each line into key and value at the first occurrence of this text; `\t` is a tab
     #[arg(long, short = 'k', value_name = "TEXT", value_parser = parse_separator)]
     key_separator: Option<String>,
-    /// The key of every record
+    /// Use this key for every record
     #[arg(long, conflicts_with = "key_separator")]
     key: Option<String>,
-    /// A header of every record; may be repeated
+    /// Add this header to every record (repeatable)
     #[arg(long = "header", short = 'H', value_name = "KEY=VALUE", value_parser = parse_pair)]
     headers: Vec<(String, String)>,
-    /// The partition of every record; by key, or spread, if not given
+    /// Send every record to this partition (default: by key hash, or spread if there is no key)
     #[arg(long, short = 'p', value_name = "N", value_parser = clap::value_parser!(i32).range(0..))]
     partition: Option<i32>,
-    /// Partitions that stand in JSON input are not heeded
+    /// Ignore the partition field of JSON input
     #[arg(long)]
     repartition: bool,
-    /// Keys and values of lines are base64
+    /// Decode keys and values from base64
     #[arg(long)]
     base64: bool,
-    /// A key or a value of this text is null
+    /// Treat a key or value equal to this text as null
     #[arg(long, value_name = "TEXT")]
     null: Option<String>,
     #[command(flatten)]
     batching: Batching,
-    /// Largest record
+    /// Maximum record size
     #[arg(long, value_name = "BYTES", default_value_t = RECORD_BYTES_MAX)]
     max_record_bytes: usize,
-    /// How long a record may take, retries included, before it has failed
+    /// Timeout for delivering a record, including retries
     #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = parse_duration)]
     delivery_timeout: Duration,
-    /// Neither progress nor report
+    /// Do not print progress or a summary
     #[arg(long, short = 'q')]
     quiet: bool,
 }
@@ -107,7 +107,7 @@ enum Input {
 
 pub(crate) async fn run(arguments: ProduceArguments) -> Outcome {
     let session = Session::open(&arguments.common).await?;
-    // A mistyped name should not become a topic, even where brokers create what is asked for.
+    // Check that the topic exists, so that a typo does not auto-create one.
     named_topics(&session, &[&arguments.topic])
         .await
         .map_err(|failure| {
@@ -121,97 +121,100 @@ pub(crate) async fn run(arguments: ProduceArguments) -> Outcome {
     let producer = Producer::new(producer_config(&arguments)?)
         .map_err(|error| Failure::usage(error.to_string()))?;
     let mut signals = Signals::new()?;
-    let recipe = Recipe::new(&arguments)?;
+    let parser = LineParser::new(&arguments)?;
     let mut input = input::start(&arguments.files, arguments.max_record_bytes)?;
     let began = Instant::now();
-    let (accepted, mut deliveries) = mpsc::channel(UNDER_WAY_MAX);
+    let (accepted, mut deliveries) = mpsc::channel(IN_FLIGHT_MAX);
     let progress = Progress::new(input.size_bytes, arguments.quiet);
-    let tally = Tally::default();
+    let stats = DeliveryStats::default();
     let feeding = async {
         let mut feed = Feed {
             producer: &producer,
-            recipe: &recipe,
+            parser: &parser,
             accepted,
-            tally: &tally,
+            stats: &stats,
             progress: &progress,
         };
         let fed = tokio::select! {
-            fed = feed.all(&mut input.lines) => fed,
+            fed = feed.send_all(&mut input.lines) => fed,
             () = signals.next() => Err(Failure::new(
                 Exit::Interrupted,
-                "interrupted: what had been read was delivered, the rest was not read",
+                "interrupted: only the input read so far was sent",
             )),
         };
         drop(feed);
         tokio::select! {
             () = producer.flush() => fed,
             () = signals.next() => {
-                // What is under way fails now, and is counted.
+                // Closing without a timeout fails the records in flight, which are then counted as
+                // failed.
                 producer.close(Duration::ZERO).await;
-                Err(Failure::new(Exit::Interrupted, "interrupted twice: not all was delivered"))
+                Err(Failure::new(Exit::Interrupted, "interrupted twice: some records were not delivered"))
             }
         }
     };
-    let counting = deliveries::count(&mut deliveries, &tally);
+    let counting = deliveries::count(&mut deliveries, &stats);
     let (fed, ()) = tokio::join!(feeding, counting);
     producer.close(Duration::from_secs(1)).await;
     progress.end();
-    report(&arguments, &tally, began.elapsed())?;
+    report(&arguments, &stats, began.elapsed())?;
     fed?;
-    match tally.failed() {
+    match stats.failed() {
         0 => Ok(()),
-        _ => Err(Failure::said(Exit::Failed)),
+        _ => Err(Failure::already_reported(Exit::Failed)),
     }
 }
 
-/// Takes lines and hands them to the producer.
+/// Converts input lines to records and sends them to the producer.
 struct Feed<'a> {
     producer: &'a Producer,
-    recipe: &'a Recipe,
-    accepted: mpsc::Sender<UnderWay>,
-    tally: &'a Tally,
+    parser: &'a LineParser,
+    accepted: mpsc::Sender<InFlight>,
+    stats: &'a DeliveryStats,
     progress: &'a Progress,
 }
 
 impl Feed<'_> {
-    async fn all(&mut self, lines: &mut mpsc::Receiver<input::Chunk>) -> Outcome {
+    async fn send_all(&mut self, lines: &mut mpsc::Receiver<input::Chunk>) -> Outcome {
         while let Some(chunk) = lines.recv().await {
             let chunk = chunk?;
             for line in chunk.lines {
-                self.one(line).await?;
+                self.send_line(line).await?;
             }
-            self.progress.advance(chunk.bytes_read, self.tally);
+            self.progress.advance(chunk.bytes_read, self.stats);
         }
         Ok(())
     }
 
-    /// One record. A line that is not one ends the run: what follows is as likely not meant so.
-    async fn one(&mut self, line: Line) -> Outcome {
-        let place = line.place;
-        let record = self.recipe.record(&line.bytes).map_err(|why| {
-            Failure::failed(format!("{place}: {why}")).hint("the lines before it were delivered")
+    /// Sends one line. A parse error stops the command, because the remaining lines are probably
+    /// malformed too.
+    async fn send_line(&mut self, line: Line) -> Outcome {
+        let location = line.location;
+        let record = self.parser.record(&line.bytes).map_err(|reason| {
+            Failure::failed(format!("{location}: {reason}"))
+                .hint("the lines before it were delivered")
         })?;
         let bytes = size(&record);
         match self.producer.send(record).await {
             Ok(delivery) => {
-                let under_way = UnderWay {
-                    place,
+                let in_flight = InFlight {
+                    location,
                     bytes,
                     delivery,
                 };
-                // The counting goes on as long as there is something to count.
-                let _ = self.accepted.send(under_way).await;
+                // The delivery counter runs until this sender is dropped, so the send cannot fail.
+                let _ = self.accepted.send(in_flight).await;
                 Ok(())
             }
             Err(SendError::TooLarge { bytes, limit_bytes }) => {
-                let why = format!(
+                let reason = format!(
                     "a record of {bytes} bytes is over the limit of {limit_bytes}: \
                      --max-record-bytes raises it, and the topic's max.message.bytes must allow it"
                 );
-                self.tally.refused(&place, &why);
+                self.stats.record_failure(&location, &reason);
                 Ok(())
             }
-            Err(error) => Err(not_taken(&error).about(place)),
+            Err(error) => Err(send_failure(&error).context(location)),
         }
     }
 }
@@ -221,8 +224,8 @@ fn size(record: &ProducerRecord) -> u64 {
     (length(&record.key) + length(&record.value)) as u64
 }
 
-/// Why a record was not taken, and what to do.
-pub(crate) fn not_taken(error: &SendError) -> Failure {
+/// Converts a producer send error to a failure with a hint.
+pub(crate) fn send_failure(error: &SendError) -> Failure {
     let failure = Failure::failed(error.to_string());
     match error {
         SendError::Topic {
@@ -232,7 +235,7 @@ pub(crate) fn not_taken(error: &SendError) -> Failure {
         SendError::NoSuchPartition(_) => Failure::not_found(error.to_string())
             .hint("`ottla topic describe` shows the partitions"),
         SendError::BufferFull => {
-            failure.hint("the cluster takes nothing: `ottla cluster describe`")
+            failure.hint("the send buffer is not draining: check `ottla cluster describe`")
         }
         SendError::Topic { .. } | SendError::TooLarge { .. } | SendError::Closed => failure,
     }
@@ -254,22 +257,22 @@ struct Report<'a> {
     topic: &'a str,
     delivered: u64,
     failed: u64,
-    /// Of those that failed: it may be in the log all the same.
+    /// Number of failed records that may nevertheless have been written.
     maybe_written: u64,
     bytes: u64,
     seconds: f64,
 }
 
-fn report(arguments: &ProduceArguments, tally: &Tally, took: Duration) -> Outcome {
-    let (delivered, failed) = (tally.delivered(), tally.failed());
-    let seconds = took.as_secs_f64();
+fn report(arguments: &ProduceArguments, stats: &DeliveryStats, elapsed: Duration) -> Outcome {
+    let (delivered, failed) = (stats.delivered(), stats.failed());
+    let seconds = elapsed.as_secs_f64();
     if arguments.common.output == Format::Json {
         return print_json(&Report {
             topic: &arguments.topic,
             delivered,
             failed,
-            maybe_written: tally.maybe_written(),
-            bytes: tally.bytes(),
+            maybe_written: stats.maybe_written(),
+            bytes: stats.bytes(),
             seconds,
         });
     }
@@ -277,13 +280,13 @@ fn report(arguments: &ProduceArguments, tally: &Tally, took: Duration) -> Outcom
         return Ok(());
     }
     let topic = &arguments.topic;
-    let bytes = show_bytes(tally.bytes());
+    let bytes = show_bytes(stats.bytes());
     eprintln!(
         "{delivered} records ({bytes}) delivered to {topic} in {seconds:.1} s, {failed} failed"
     );
-    if tally.maybe_written() > 0 {
-        let count = tally.maybe_written();
-        eprintln!("  {count} of those that failed may have been written all the same");
+    if stats.maybe_written() > 0 {
+        let count = stats.maybe_written();
+        eprintln!("  {count} of the failed records may still have been written");
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! From a command to its exit code.
+//! The list of client commands and their dispatch.
 
 use std::process::ExitCode;
 
@@ -10,44 +10,45 @@ use crate::{
     group, produce, scrub, stray, topic,
 };
 
-/// The commands of a client.
+/// The client commands of `ottla`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Topics: list, describe, create, delete, grow, move, trim
+    /// Create, inspect, alter, reassign and delete topics
     Topic(topic::TopicArguments),
-    /// Writes records, one a line, from standard input or from files
+    /// Produce records from standard input or files, one per line
     Produce(Box<produce::ProduceArguments>),
-    /// Reads records, and follows what comes
+    /// Consume records from topics
     Consume(Box<consume::ConsumeArguments>),
-    /// Consumer groups: list, describe, reset offsets, delete
+    /// Inspect and delete consumer groups, and reset their offsets
     Group(group::GroupArguments),
-    /// Configs of topics, brokers, the cluster and groups
+    /// Show and change topic, broker and group configs
     Config(config::ConfigArguments),
-    /// The cluster itself: brokers, quorum, disks, versions, features
+    /// Inspect brokers, the controller quorum, log directories and features
     Cluster(cluster::ClusterArguments),
-    /// Measures throughput and latency
+    /// Measure throughput and latency
     Bench(Box<bench::BenchArguments>),
-    /// Shows what is in the files of a partition's log, and checks them
+    /// Print and verify log segments, indexes and snapshots
     DumpLog(dump_log::DumpLogArguments),
-    /// Reads all logs of brokers, or of a directory, to find damage
+    /// Check the logs of running brokers or of a data directory for corruption
     Scrub(scrub::ScrubArguments),
     /// List, import or purge partitions that the controllers do not know (Ottla only)
     Stray(stray::StrayArguments),
 }
 
-/// Threads of the runtime: one writes and decides, the others talk to brokers.
+/// Number of tokio worker threads for broker connections. The command itself runs on the main
+/// thread.
 const WORKERS: usize = 2;
 
-/// Carries out one command.
+/// Runs a command, prints any error and returns the exit code.
 #[must_use]
 pub fn run(command: Command) -> ExitCode {
-    match carry_out(command) {
+    match execute(command) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => failure.report(),
     }
 }
 
-fn carry_out(command: Command) -> Outcome {
+fn execute(command: Command) -> Outcome {
     let command = match command {
         Command::DumpLog(arguments) => return dump_log::run(&arguments),
         Command::Scrub(arguments) => return scrub::run(&arguments),
@@ -61,7 +62,7 @@ fn carry_out(command: Command) -> Outcome {
         .worker_threads(workers)
         .enable_all()
         .build()
-        .map_err(|error| Failure::from(error).about("start the runtime"))?;
+        .map_err(|error| Failure::from(error).context("start the runtime"))?;
     let outcome = runtime.block_on(async {
         match command {
             Command::Topic(arguments) => topic::run(arguments).await,
@@ -76,7 +77,7 @@ fn carry_out(command: Command) -> Outcome {
             Command::Scrub(arguments) => scrub::run(&arguments),
         }
     });
-    // A thread may still wait for standard input: nobody waits for it.
+    // Do not wait for background work, which may be blocked reading standard input.
     runtime.shutdown_background();
     outcome
 }

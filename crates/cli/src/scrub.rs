@@ -1,7 +1,7 @@
-//! `ottla scrub`: reads logs byte by byte to find what is not what was written.
+//! `ottla scrub`: verifies the checksums of all log data.
 //!
-//! Of a live cluster the brokers do that themselves, over HTTP they are asked to and tell; a data
-//! directory is read here, and no cluster is asked.
+//! Running brokers scrub their own logs and are triggered and polled over HTTP. With `--data-dir`,
+//! the command reads the files itself.
 
 mod directory;
 mod http;
@@ -20,23 +20,23 @@ use crate::{
 const EXAMPLES: &str = "\
 Examples:
   ottla scrub --http kafka-1:8080,kafka-2:8080,kafka-3:8080
-      has three brokers read all of their logs, and waits for them
+      scrub all logs of three brokers and wait for the result
   ottla scrub --status -o json
-      what the broker on this machine knows
+      show the scrub status of the local broker
   ottla scrub --data-dir /var/lib/ottla
-      reads the logs of a broker that is stopped
+      scrub the logs of a stopped broker
 
-A broker also reads its logs by itself, within `ottla.scrub.period.ms`. A replica that is damaged is \
-filled again from one that is not; where no other has the records, what is sound stays readable.
+Brokers also scrub their logs once per `ottla.scrub.period.ms`. A damaged replica is repaired \
+from a healthy one. If there is none, its undamaged records remain readable.
 
-Exit codes: 0 all sound, 1 damage was found, 2 the command line is not acceptable, 3 no such \
-directory, 4 no damage was found, but not all could be read.";
+Exit codes: 0 no damage, 1 damage found, 2 invalid arguments, 3 no such directory, \
+4 no damage found, but some logs could not be read.";
 
-/// What is read.
+/// Arguments of `ottla scrub`.
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct ScrubArguments {
-    /// HTTP listeners of the brokers, `HOST:PORT` separated by commas
+    /// Comma-separated `HOST:PORT` list of the brokers' HTTP listeners
     #[arg(
         long,
         env = "OTTLA_HTTP",
@@ -45,13 +45,13 @@ pub struct ScrubArguments {
         value_delimiter = ','
     )]
     http: Vec<String>,
-    /// Only tells what is known; no broker begins to read
+    /// Show the current status without starting a scrub
     #[arg(long)]
     status: bool,
-    /// Reads the partitions in this directory instead, here and now
+    /// Scrub this local data directory instead of contacting brokers
     #[arg(long, value_name = "DIR", conflicts_with = "status")]
     data_dir: Option<PathBuf>,
-    /// How the answer looks
+    /// Output format
     #[arg(long, short = 'o', value_enum, default_value_t = Format::Table)]
     output: Format,
 }
@@ -63,7 +63,7 @@ pub(crate) fn run(arguments: &ScrubArguments) -> Outcome {
     }
 }
 
-/// A bar for a person who waits; nothing where standard error is no terminal.
+/// Creates a progress bar, which is hidden if standard error is not a terminal.
 fn bar(total_bytes: u64) -> ProgressBar {
     let bar = ProgressBar::new(total_bytes);
     match ProgressStyle::with_template("{wide_bar} {bytes}/{total_bytes} {bytes_per_sec} {eta}") {
@@ -72,12 +72,12 @@ fn bar(total_bytes: u64) -> ProgressBar {
     }
 }
 
-/// What it comes to, once all has been said.
+/// Returns the command's result, given the numbers of damaged and unreadable items.
 fn verdict(damaged: usize, unread: usize, reason: &str) -> Outcome {
     use crate::failure::Exit;
     match (damaged, unread) {
         (0, 0) => Ok(()),
-        (0, _) => Err(Failure::new(Exit::Partly, reason)),
-        _ => Err(Failure::said(Exit::Failed)),
+        (0, _) => Err(Failure::new(Exit::Partial, reason)),
+        _ => Err(Failure::already_reported(Exit::Failed)),
     }
 }

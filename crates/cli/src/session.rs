@@ -1,4 +1,4 @@
-//! One conversation with a cluster: the brokers to begin with, and an admin that has found them.
+//! Parses the bootstrap list and connects an admin client.
 
 use std::time::Duration;
 
@@ -9,11 +9,11 @@ use crate::{
     failure::{Failure, Outcome},
 };
 
-/// Longest wait for the first broker to answer: a person waits for this one.
-const FIRST_ANSWER: Duration = Duration::from_secs(6);
+/// Timeout for the initial connection. It is short so that a wrong address fails quickly.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(6);
 const DEFAULT_PORT: u16 = 9092;
 
-/// An admin that has found the cluster.
+/// A connected admin client and the command's output options.
 pub(crate) struct Session {
     pub(crate) admin: Admin,
     pub(crate) format: Format,
@@ -36,23 +36,23 @@ impl Session {
             timeout: connection.timeout,
             bootstrap,
         };
-        session.find().await?;
+        session.connect().await?;
         Ok(session)
     }
 
-    async fn find(&self) -> Outcome {
-        let found = self.admin.connect(FIRST_ANSWER).await;
+    async fn connect(&self) -> Outcome {
+        let found = self.admin.connect(CONNECT_TIMEOUT).await;
         found.map_err(|error| {
-            let message = format!("no broker answers at {}: {error}", self.bootstrap);
+            let message = format!("no broker responded at {}: {error}", self.bootstrap);
             Failure::failed(message).hint(
-                "is the cluster up? -b HOST:PORT or OTTLA_BOOTSTRAP names another one; the \
+                "is the cluster up? Set its address with -b HOST:PORT or OTTLA_BOOTSTRAP; the \
                  listener must be PLAINTEXT: TLS and SASL are not supported yet",
             )
         })
     }
 }
 
-/// What every client of this connection shares.
+/// Builds the client config shared by admin clients, producers and consumers.
 pub(crate) fn client_config(connection: &Connection) -> Outcome<ClientConfig> {
     let mut config = ClientConfig::new(brokers(&connection.bootstrap_server)?);
     config.client_id = "ottla-cli".to_owned();
@@ -61,19 +61,21 @@ pub(crate) fn client_config(connection: &Connection) -> Outcome<ClientConfig> {
     Ok(config)
 }
 
-/// `HOST:PORT` entries of a list; the port may be left out.
+/// Parses a comma-separated `HOST[:PORT]` list. The default port is 9092.
 fn brokers(list: &str) -> Outcome<Vec<String>> {
     let entries = list.split(',').map(str::trim);
     let entries: Vec<&str> = entries.filter(|entry| !entry.is_empty()).collect();
     if entries.is_empty() {
-        return Err(Failure::usage("no brokers are named").hint("for example -b localhost:9092"));
+        return Err(
+            Failure::usage("the bootstrap list is empty").hint("for example -b localhost:9092")
+        );
     }
     entries.into_iter().map(broker).collect()
 }
 
 fn broker(entry: &str) -> Outcome<String> {
-    let wrong = |why: &str| {
-        Failure::usage(format!("{entry:?} does not name a broker: {why}"))
+    let invalid = |reason: &str| {
+        Failure::usage(format!("invalid broker address {entry:?}: {reason}"))
             .hint("HOST:PORT, for example localhost:9092 or [::1]:9092")
     };
     let address = match entry.split_once("://") {
@@ -85,24 +87,24 @@ fn broker(entry: &str) -> Outcome<String> {
                 "{entry}: {protocol} is not supported, only PLAINTEXT; there is no TLS and no \
                  SASL yet"
             ))
-            .hint("name a PLAINTEXT listener, without a protocol: HOST:PORT"));
+            .hint("use the HOST:PORT of a PLAINTEXT listener"));
         }
     };
     if address.contains(['/', '@', ' ']) {
-        return Err(wrong("it has characters that no address has"));
+        return Err(invalid("it contains invalid characters"));
     }
-    // An IPv6 address has colons of its own and stands in brackets where a port follows.
+    // An IPv6 address contains colons, so it has a port only if it is in brackets.
     let (host, port) = match address.rsplit_once(':') {
         Some((host, port)) if !host.contains(':') || host.ends_with(']') => (host, Some(port)),
         _ => (address, None),
     };
     if host.is_empty() {
-        return Err(wrong("the host is missing"));
+        return Err(invalid("the host is missing"));
     }
     let port = match port {
         None => DEFAULT_PORT,
         Some(port) => match port.parse() {
-            Ok(0) | Err(_) => return Err(wrong("the port must be a number from 1 to 65535")),
+            Ok(0) | Err(_) => return Err(invalid("the port must be a number from 1 to 65535")),
             Ok(port) => port,
         },
     };
@@ -122,13 +124,13 @@ mod tests {
     fn brokers_are_hosts_with_ports() {
         let parsed = brokers("a:1, b ,[::1]:3,::1,PLAINTEXT://c:4,").unwrap();
         assert_eq!(parsed, ["a:1", "b:9092", "[::1]:3", "[::1]:9092", "c:4"]);
-        for wrong in ["", ",", ":9092", "a:b", "a:0", "a:99999", "a/b", "u@h:1"] {
-            assert!(brokers(wrong).is_err(), "{wrong}");
+        for invalid in ["", ",", ":9092", "a:b", "a:0", "a:99999", "a/b", "u@h:1"] {
+            assert!(brokers(invalid).is_err(), "{invalid}");
         }
     }
 
     #[test]
-    fn tls_and_sasl_are_refused_by_name() {
+    fn tls_and_sasl_addresses_are_rejected() {
         for listener in ["SSL://h:9093", "sasl_ssl://h:9093", "https://h"] {
             let failure = brokers(listener).unwrap_err();
             assert!(failure.message.contains("TLS"), "{failure}");

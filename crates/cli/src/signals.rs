@@ -1,10 +1,10 @@
-//! The signals that ask a command to come to its end.
+//! Handles the signals that interrupt a client command.
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::failure::{Failure, Outcome};
 
-/// SIGINT and SIGTERM.
+/// Streams of the SIGINT and SIGTERM signals.
 pub(crate) struct Signals {
     interrupt: Signal,
     terminate: Signal,
@@ -13,14 +13,14 @@ pub(crate) struct Signals {
 impl Signals {
     pub(crate) fn new() -> Outcome<Signals> {
         let listen =
-            |kind| signal(kind).map_err(|error| Failure::from(error).about("listen for signals"));
+            |kind| signal(kind).map_err(|error| Failure::from(error).context("listen for signals"));
         Ok(Signals {
             interrupt: listen(SignalKind::interrupt())?,
             terminate: listen(SignalKind::terminate())?,
         })
     }
 
-    /// Waits for the next of them.
+    /// Waits for the next SIGINT or SIGTERM.
     pub(crate) async fn next(&mut self) {
         tokio::select! {
             _ = self.interrupt.recv() => {}

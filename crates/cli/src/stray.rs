@@ -27,10 +27,10 @@ Examples:
 const PURGE_EXAMPLES: &str = "\
 Examples:
   ottla stray purge orders
-      shows what would be deleted
+      show what would be deleted
   ottla stray purge --all --broker 2 --execute";
 
-/// Stray partitions.
+/// Arguments of `ottla stray`.
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES, after_long_help = format!("{EXAMPLES}\n\n{EXIT_CODES}"))]
 pub struct StrayArguments {
@@ -47,7 +47,7 @@ enum StrayCommand {
     List(Selection),
     /// Serve a topic's strays again, at their original offsets; a dry run without --execute
     Import(import::ImportArguments),
-    /// Delete strays for good; a dry run without --execute
+    /// Delete strays permanently; a dry run without --execute
     Purge(PurgeArguments),
 }
 
@@ -72,10 +72,10 @@ struct Selection {
 struct PurgeArguments {
     #[command(flatten)]
     selection: Selection,
-    /// The strays of every topic
+    /// Purge the strays of all topics
     #[arg(long, conflicts_with = "topic", required_unless_present = "topic")]
     all: bool,
-    /// Delete them
+    /// Delete the strays instead of listing them
     #[arg(long)]
     execute: bool,
 }
@@ -87,7 +87,7 @@ pub(crate) async fn run(arguments: StrayArguments) -> Outcome {
             let (strays, complete) = selection.query(&session).await?;
             show(&strays, session.format)?;
             complete.map_err(|failure| Failure {
-                exit: Exit::Partly,
+                exit: Exit::Partial,
                 ..failure
             })
         }
@@ -97,7 +97,7 @@ pub(crate) async fn run(arguments: StrayArguments) -> Outcome {
 }
 
 impl Selection {
-    /// The matching strays, and a failure if some broker could not be asked.
+    /// Returns the matching stray partitions, and an error if some broker could not be queried.
     async fn query(&self, session: &Session) -> Outcome<(Vec<StrayPartition>, Outcome)> {
         let (mut strays, mut errors) = (Vec::new(), Vec::new());
         let mut brokers: Vec<BrokerId> = self.broker.iter().copied().map(BrokerId).collect();
@@ -118,11 +118,12 @@ impl Selection {
             return Ok((strays, Ok(())));
         }
         let failure = Failure::failed(errors.join("; "))
-            .hint("there may be more strays; --broker names the brokers to ask");
+            .hint("there may be more strays; select the brokers to query with --broker");
         Ok((strays, Err(failure)))
     }
 
-    /// The matching strays of all selected brokers: at least one.
+    /// Returns the matching stray partitions. Fails if there are none or a broker could not be
+    /// queried.
     async fn require(&self, session: &Session) -> Outcome<Vec<StrayPartition>> {
         let (strays, complete) = self.query(session).await?;
         complete?;

@@ -1,8 +1,8 @@
-//! Bytes of records as text, and text that is safe to show on a terminal.
+//! Text helpers: escaping, base64, separators and byte sizes.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 
-/// Without characters that control a terminal or end a line.
+/// Escapes newlines and other control characters.
 pub(crate) fn one_line(text: &str) -> String {
     if !text.contains(char::is_control) {
         return text.to_owned();
@@ -28,7 +28,7 @@ pub(crate) fn from_base64(text: &[u8]) -> Result<Vec<u8>, String> {
         .map_err(|error| format!("not base64: {error}"))
 }
 
-/// A separator as it is typed: `\t`, `\n`, `\r`, `\0` and `\\` stand for one character each.
+/// Parses a separator argument, expanding the escapes `\t`, `\n`, `\r`, `\0` and `\\`.
 pub(crate) fn parse_separator(text: &str) -> Result<String, String> {
     let mut parsed = String::new();
     let mut characters = text.chars();
@@ -46,7 +46,7 @@ pub(crate) fn parse_separator(text: &str) -> Result<String, String> {
             other => {
                 let other = other.map(String::from).unwrap_or_default();
                 return Err(format!(
-                    "\\{other} stands for nothing: use \\t, \\n, \\r, \\0 or \\\\"
+                    "unknown escape \\{other}: use \\t, \\n, \\r, \\0 or \\\\"
                 ));
             }
         }
@@ -57,7 +57,7 @@ pub(crate) fn parse_separator(text: &str) -> Result<String, String> {
     Ok(parsed)
 }
 
-/// A size for people.
+/// Formats a byte count with a binary unit, such as `1.5 KiB`.
 pub(crate) fn show_bytes(bytes: u64) -> String {
     const UNITS: &[(&str, u64)] = &[
         ("TiB", 1 << 40),
@@ -82,20 +82,20 @@ mod tests {
     fn separators_may_be_escaped() {
         assert_eq!(parse_separator("\\t"), Ok("\t".to_owned()));
         assert_eq!(parse_separator("a\\\\b"), Ok("a\\b".to_owned()));
-        for wrong in ["", "\\", "\\x"] {
-            assert!(parse_separator(wrong).is_err(), "{wrong}");
+        for invalid in ["", "\\", "\\x"] {
+            assert!(parse_separator(invalid).is_err(), "{invalid}");
         }
     }
 
     #[test]
-    fn sizes_are_cut_to_tenths() {
+    fn sizes_are_rounded_down_to_tenths() {
         assert_eq!(show_bytes(0), "0 B");
         assert_eq!(show_bytes(1536), "1.5 KiB");
         assert_eq!(show_bytes(u64::MAX), "16777215.9 TiB");
     }
 
     #[test]
-    fn base64_is_read_with_its_line_end() {
+    fn base64_input_may_end_in_a_newline() {
         assert_eq!(from_base64(b"AP8=\r\n"), Ok(vec![0, 255]));
         assert!(from_base64(b"A?").is_err());
         assert_eq!(to_base64(&[0, 255]), "AP8=");

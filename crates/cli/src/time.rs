@@ -1,4 +1,4 @@
-//! Durations and moments, as people and scripts write them, and timestamps as they are shown.
+//! Parses durations and timestamps in arguments, and formats timestamps for output.
 
 use std::time::Duration;
 
@@ -13,16 +13,17 @@ const UNITS: &[(&str, u64)] = &[
     ("w", 604_800_000),
 ];
 
-/// `90s`, `1h30m`, `7d`, `500ms`; or ISO 8601: `PT1H30M`, `P7D`.
+/// Parses a duration such as `90s`, `1h30m`, `7d` or `500ms`, or ISO 8601 such as `PT1H30M` or
+/// `P7D`.
 pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
-    let wrong = || {
+    let invalid = || {
         format!("{text:?} is not a duration: use a number with ms, s, m, h, d or w, such as 90s")
     };
     let parsed = match text.strip_prefix(['P', 'p']) {
         Some(iso) => iso_duration(iso),
         None => plain_duration(text),
     };
-    parsed.map(Duration::from_millis).ok_or_else(wrong)
+    parsed.map(Duration::from_millis).ok_or_else(invalid)
 }
 
 fn plain_duration(text: &str) -> Option<u64> {
@@ -42,7 +43,7 @@ fn plain_duration(text: &str) -> Option<u64> {
     Some(total)
 }
 
-/// What follows the `P`: days and weeks, then after a `T` hours, minutes and seconds.
+/// Parses the part of an ISO 8601 duration after the `P` into milliseconds.
 fn iso_duration(text: &str) -> Option<u64> {
     let text = text.to_ascii_uppercase();
     let (days, time) = text.split_once('T').unwrap_or((text.as_str(), ""));
@@ -72,24 +73,24 @@ fn number(text: &str) -> Option<(u64, &str)> {
     Some((digits.parse().ok()?, rest))
 }
 
-/// A moment in milliseconds since 1970: that number itself, or a date or a date with a time, in UTC
-/// unless it names its offset.
-pub(crate) fn parse_moment(text: &str) -> Result<i64, String> {
+/// Parses epoch milliseconds, a date or a date-time into epoch milliseconds. The default time zone
+/// is UTC.
+pub(crate) fn parse_timestamp(text: &str) -> Result<i64, String> {
     let text = text.trim();
     if let Ok(millis) = text.parse::<i64>() {
         return if millis >= 0 {
             Ok(millis)
         } else {
-            Err(format!("{text} lies before 1970"))
+            Err(format!("{text} is before 1970"))
         };
     }
     let parsed = DateTime::parse_from_rfc3339(text)
-        .map(|moment| moment.timestamp_millis())
+        .map(|timestamp| timestamp.timestamp_millis())
         .ok()
         .or_else(|| naive(text));
     parsed.ok_or_else(|| {
         format!(
-            "{text:?} is not a moment: use 2026-01-31T10:00:00Z, 2026-01-31T10:00:00 (UTC), \
+            "{text:?} is not a timestamp: use 2026-01-31T10:00:00Z, 2026-01-31T10:00:00 (UTC), \
              2026-01-31 or milliseconds since 1970"
         )
     })
@@ -112,10 +113,10 @@ fn naive(text: &str) -> Option<i64> {
     Some(time?.and_utc().timestamp_millis())
 }
 
-/// A moment, or how long ago it was.
-pub(crate) fn parse_moment_or_ago(text: &str) -> Result<i64, String> {
-    match parse_moment(text) {
-        Ok(moment) => Ok(moment),
+/// Parses a timestamp, or a duration that is subtracted from the current time.
+pub(crate) fn parse_timestamp_or_age(text: &str) -> Result<i64, String> {
+    match parse_timestamp(text) {
+        Ok(timestamp) => Ok(timestamp),
         Err(error) => match parse_duration(text) {
             Ok(ago) => {
                 let ago = i64::try_from(ago.as_millis()).map_err(|_| error)?;
@@ -128,11 +129,10 @@ pub(crate) fn parse_moment_or_ago(text: &str) -> Result<i64, String> {
     }
 }
 
-/// Milliseconds since 1970 as a date and time in UTC; the number itself where there is no such
-/// date.
+/// Formats epoch milliseconds as RFC 3339 in UTC, or as a plain number if out of range.
 pub(crate) fn show_timestamp(millis: i64) -> String {
     match DateTime::from_timestamp_millis(millis) {
-        Some(moment) => moment.to_rfc3339_opts(SecondsFormat::Millis, true),
+        Some(timestamp) => timestamp.to_rfc3339_opts(SecondsFormat::Millis, true),
         None => millis.to_string(),
     }
 }
@@ -151,7 +151,7 @@ mod tests {
         assert_eq!(millis("PT1H30M"), Some(5_400_000));
         assert_eq!(millis("P7D"), Some(604_800_000));
         assert_eq!(millis("P1DT1S"), Some(86_401_000));
-        for wrong in [
+        for invalid in [
             "",
             "5",
             "s",
@@ -164,14 +164,14 @@ mod tests {
             "1h 5",
             "99999999999999999w",
         ] {
-            assert_eq!(millis(wrong), None, "{wrong}");
+            assert_eq!(millis(invalid), None, "{invalid}");
         }
     }
 
     #[test]
-    fn moments_are_utc_unless_they_say_otherwise() {
-        assert_eq!(parse_moment("0"), Ok(0));
-        assert_eq!(parse_moment("1700000000123"), Ok(1_700_000_000_123));
+    fn timestamps_default_to_utc() {
+        assert_eq!(parse_timestamp("0"), Ok(0));
+        assert_eq!(parse_timestamp("1700000000123"), Ok(1_700_000_000_123));
         for same in [
             "2023-11-14T22:13:20Z",
             "2023-11-14T22:13:20",
@@ -179,22 +179,22 @@ mod tests {
             "2023-11-14 22:13:20",
             "2023-11-15T00:13:20+02:00",
         ] {
-            assert_eq!(parse_moment(same), Ok(1_700_000_000_000), "{same}");
+            assert_eq!(parse_timestamp(same), Ok(1_700_000_000_000), "{same}");
         }
-        assert_eq!(parse_moment("1970-01-02"), Ok(86_400_000));
-        for wrong in ["", "-1", "yesterday", "2023-13-01", "2023-11-14T25:00:00"] {
-            assert!(parse_moment(wrong).is_err(), "{wrong}");
+        assert_eq!(parse_timestamp("1970-01-02"), Ok(86_400_000));
+        for invalid in ["", "-1", "yesterday", "2023-13-01", "2023-11-14T25:00:00"] {
+            assert!(parse_timestamp(invalid).is_err(), "{invalid}");
         }
     }
 
     #[test]
-    fn timestamps_are_shown_as_they_are_read() {
+    fn formatted_timestamps_round_trip() {
         assert_eq!(
             show_timestamp(1_700_000_000_123),
             "2023-11-14T22:13:20.123Z"
         );
         assert_eq!(
-            parse_moment(&show_timestamp(1_700_000_000_123)),
+            parse_timestamp(&show_timestamp(1_700_000_000_123)),
             Ok(1_700_000_000_123)
         );
         assert_eq!(show_timestamp(i64::MAX), i64::MAX.to_string());
@@ -203,8 +203,8 @@ mod tests {
     #[test]
     fn ago_counts_back_from_now() {
         let now = crate::clock::wall_clock_ms();
-        let hour_ago = parse_moment_or_ago("1h").unwrap();
+        let hour_ago = parse_timestamp_or_age("1h").unwrap();
         assert!((now - 3_600_000 - hour_ago).abs() < 60_000);
-        assert!(parse_moment_or_ago("whenever").is_err());
+        assert!(parse_timestamp_or_age("whenever").is_err());
     }
 }

@@ -1,4 +1,4 @@
-//! `ottla topic`: one file a command.
+//! `ottla topic` and the dispatch of its subcommands.
 
 mod alter;
 mod create;
@@ -36,7 +36,7 @@ Examples:
   ottla topic alter orders --partitions 12
   ottla topic delete orders";
 
-/// Topics.
+/// Arguments of `ottla topic`.
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES, after_long_help = format!("{EXAMPLES}\n\n{EXIT_CODES}"))]
 pub struct TopicArguments {
@@ -48,26 +48,26 @@ pub struct TopicArguments {
 
 #[derive(Debug, Subcommand)]
 enum TopicCommand {
-    /// Lists topics, one a line
+    /// List topics
     List(list::ListArguments),
-    /// Shows topics with their partitions and configs
+    /// Show the partitions and configs of topics
     Describe(describe::DescribeArguments),
-    /// Creates topics
+    /// Create topics
     Create(create::CreateArguments),
-    /// Deletes topics and all their records
+    /// Delete topics and all their records
     Delete(create::DeleteArguments),
-    /// Gives a topic more partitions
+    /// Increase the partition count of topics
     Alter(alter::AlterArguments),
-    /// Shows all that is known of one partition
+    /// Show one partition's leader, ISR, offsets and replica logs
     DescribePartition(partition::PartitionArguments),
-    /// Deletes the oldest records of a topic
+    /// Delete records before an offset or a time
     DeleteRecords(records::DeleteRecordsArguments),
-    /// Shows offsets: first, last, by time
+    /// Show earliest and latest offsets, or look up offsets by time
     Offsets(offsets::OffsetsArguments),
-    /// Moves partitions to other brokers
+    /// Move partitions to other brokers
     #[command(subcommand, after_help = reassign::EXAMPLES)]
     Reassign(reassign::ReassignCommand),
-    /// Elects leaders: the preferred ones, or any replica
+    /// Run a preferred or unclean leader election
     ElectLeaders(elect::ElectArguments),
 }
 

@@ -1,17 +1,17 @@
-//! A bar for a person who waits.
+//! The progress bar of `ottla bench`.
 
 use std::{cell::Cell, io::IsTerminal as _, time::Duration};
 
 use indicatif::{ProgressBar, ProgressStyle};
 use ottla_bench::Run;
 
-const EVERY: Duration = Duration::from_millis(500);
+const UPDATE_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Shown on a terminal only.
+/// A progress bar that is shown only if standard error is a terminal.
 pub(super) struct Progress {
     bar: ProgressBar,
     warm_up: Duration,
-    /// At the last tick.
+    /// Record count at the previous update, for computing the current rate.
     records: Cell<u64>,
 }
 
@@ -26,7 +26,7 @@ impl Progress {
         if let Ok(style) = ProgressStyle::with_template("{wide_bar} {elapsed} {msg}") {
             bar.set_style(style);
         }
-        bar.set_message("getting ready");
+        bar.set_message("preparing");
         Progress {
             bar,
             warm_up,
@@ -34,20 +34,21 @@ impl Progress {
         }
     }
 
-    /// Waits a moment, and shows how far the run has come.
+    /// Sleeps for one update interval, then updates the progress bar.
     pub(super) async fn tick(&self, run: &Run) {
-        tokio::time::sleep(EVERY).await;
+        tokio::time::sleep(UPDATE_INTERVAL).await;
         let elapsed = run.elapsed();
         let millis = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
         let records = run.records();
-        let rate = (records - self.records.replace(records)) as f64 / EVERY.as_secs_f64();
-        let what = if elapsed < self.warm_up {
+        let rate = (records - self.records.replace(records)) as f64 / UPDATE_INTERVAL.as_secs_f64();
+        let phase = if elapsed < self.warm_up {
             "warming up"
         } else {
             "measuring"
         };
         self.bar.set_position(millis);
-        self.bar.set_message(format!("{what}, {rate:.0} records/s"));
+        self.bar
+            .set_message(format!("{phase}, {rate:.0} records/s"));
     }
 }
 

@@ -1,4 +1,4 @@
-//! What a measurement says: a table, JSON, a picture, and what spoils it.
+//! Prints benchmark results as a table, JSON or a plot.
 
 use std::{fs::File, io::Write as _};
 
@@ -13,12 +13,12 @@ use crate::{
     output::{Columns, print_json},
 };
 
-/// Part of the records that may be late at the end without a word: the last ones always are.
+/// Fraction of records that may remain unsent without a warning. The last few are always late.
 const MISSED_MAX: f64 = 0.01;
 
-/// The report with what it was measured with.
+/// A benchmark report together with the parameters of the run.
 #[derive(Serialize)]
-pub(super) struct Answer<'a> {
+pub(super) struct Summary<'a> {
     workload: String,
     topic: &'a str,
     partitions: i32,
@@ -36,13 +36,13 @@ pub(super) struct Answer<'a> {
     arguments: &'a BenchArguments,
 }
 
-impl<'a> Answer<'a> {
+impl<'a> Summary<'a> {
     pub(super) fn new(
         arguments: &'a BenchArguments,
         topic: &'a BenchTopic,
         report: &'a Report,
-    ) -> Answer<'a> {
-        Answer {
+    ) -> Summary<'a> {
+        Summary {
             workload: name(arguments.workload),
             topic: &topic.name,
             partitions: topic.partitions,
@@ -90,11 +90,11 @@ impl<'a> Answer<'a> {
         columns.print()
     }
 
-    /// What was measured, in a line.
+    /// Returns a one-line description of the benchmark parameters.
     fn title(&self) -> String {
         let rate = match self.rate {
-            Some(rate) => format!("{rate} records/s due"),
-            None => "as fast as it goes".to_owned(),
+            Some(rate) => format!("target {rate} records/s"),
+            None => "unthrottled".to_owned(),
         };
         let writing = format!("{}-byte records, acks {}, ", self.record_bytes, self.acks);
         format!(
@@ -112,25 +112,25 @@ impl<'a> Answer<'a> {
         )
     }
 
-    /// Says what the numbers do not.
-    pub(super) fn complain(&self, is_interrupted: bool) {
+    /// Warns about failed records, a missed target rate or an early stop.
+    pub(super) fn print_warnings(&self, is_interrupted: bool) {
         let (report, arguments) = (self.report, self.arguments);
         if let Some(failure) = &report.failure {
             eprintln!(
-                "ottla: {} records failed, the first: {failure}",
+                "ottla: {} records failed; first error: {failure}",
                 report.failed
             );
         }
         if report.missed as f64 > MISSED_MAX * (report.missed + report.records) as f64 {
             eprintln!(
-                "ottla: {} records were due and not begun at the end: the cluster, or this machine, \
-                 does not keep up with --rate\n  latencies are lower bounds",
+                "ottla: {} records were scheduled but never sent: the cluster or this machine \
+                 cannot keep up with --rate\n  latencies are lower bounds",
                 report.missed
             );
         }
         if !is_interrupted && report.seconds < arguments.duration.as_secs_f64() {
             eprintln!(
-                "ottla: ended early, with {} MiB written\n  --disk-mib allows more",
+                "ottla: stopped early after writing {} MiB\n  raise --disk-mib to run longer",
                 arguments.disk_mib
             );
         }
@@ -142,7 +142,7 @@ impl<'a> Answer<'a> {
     }
 }
 
-/// As it is typed.
+/// Returns an enum value's name on the command line.
 fn name(value: impl ValueEnum) -> String {
     let possible = value.to_possible_value();
     possible.map_or_else(String::new, |possible| possible.get_name().to_owned())

@@ -1,4 +1,4 @@
-//! The topic of a measurement: one that is there, or one that is created and deleted.
+//! The benchmark topic: either an existing topic or a temporary one.
 
 use std::sync::Arc;
 
@@ -13,14 +13,14 @@ use crate::{
     topic::named_topics,
 };
 
-/// How often its deletion is tried while the controllers are busy with an election.
+/// Maximum attempts to delete the temporary topic, which can time out during a controller election.
 const DELETE_ATTEMPTS: u32 = 5;
 
 pub(super) struct BenchTopic {
     pub(super) name: Arc<str>,
     pub(super) partitions: i32,
     pub(super) replicas: u64,
-    is_ours: bool,
+    is_temporary: bool,
 }
 
 impl BenchTopic {
@@ -36,9 +36,9 @@ impl BenchTopic {
             configs: unique_pairs(&arguments.config)?,
             ..NewTopic::new(&name)
         };
-        let about = |failure: Failure| failure.about(format!("create topic {name}"));
+        let context = |failure: Failure| failure.context(format!("create topic {name}"));
         let created = session.admin.create_topic(topic).await;
-        created.map_err(|error| about(error.into()))?;
+        created.map_err(|error| context(error.into()))?;
         let ready = session.admin.wait_for_leaders(&name).await;
         let known = ready
             .as_ref()
@@ -49,12 +49,12 @@ impl BenchTopic {
             Ok(_) => Ok(topic),
             Err(error) => {
                 topic.close(session).await?;
-                Err(about(error.into()))
+                Err(context(error.into()))
             }
         }
     }
 
-    fn new(name: &str, topic: Option<&Topic>, is_ours: bool) -> BenchTopic {
+    fn new(name: &str, topic: Option<&Topic>, is_temporary: bool) -> BenchTopic {
         let partitions = topic.map(|topic| &topic.partitions);
         let count = partitions.map_or(0, |partitions| partitions.len());
         let replicas = partitions.and_then(|partitions| {
@@ -67,32 +67,33 @@ impl BenchTopic {
             name: name.into(),
             partitions: i32::try_from(count).unwrap_or(i32::MAX),
             replicas: replicas.unwrap_or(1).max(1) as u64,
-            is_ours,
+            is_temporary,
         }
     }
 
-    /// Deletes it if it was created here.
+    /// Deletes the topic if the benchmark created it.
     pub(super) async fn close(&self, session: &Session) -> Outcome {
-        if !self.is_ours {
+        if !self.is_temporary {
             return Ok(());
         }
         self.delete(session).await.map_err(|failure| {
             let hint = format!("`ottla topic delete {}` frees its space", self.name);
-            failure.about("the topic was not deleted").hint(hint)
+            failure.context("the topic was not deleted").hint(hint)
         })
     }
 
-    /// Again where nobody knows whether it was: then it may be gone already.
+    /// Deletes the topic, retrying on timeouts. "Unknown topic" on a retry means that an earlier
+    /// attempt succeeded.
     async fn delete(&self, session: &Session) -> Outcome {
         for attempt in 1.. {
             let results = session.admin.delete_topics(&[&self.name]).await?;
-            let Some(refusal) = results.into_values().find_map(Result::err) else {
+            let Some(rejection) = results.into_values().find_map(Result::err) else {
                 break;
             };
-            match refusal.code {
+            match rejection.code {
                 ErrorCode::UnknownTopicOrPartition if attempt > 1 => break,
                 ErrorCode::RequestTimedOut if attempt < DELETE_ATTEMPTS => {}
-                _ => return Err(refusal.into()),
+                _ => return Err(rejection.into()),
             }
         }
         Ok(())

@@ -1,4 +1,4 @@
-//! Brokers: who is up, their disks, what they speak, and forgetting one.
+//! The `ottla cluster` commands `describe`, `log-dirs`, `api-versions` and `unregister-broker`.
 
 use std::collections::BTreeMap;
 
@@ -62,8 +62,9 @@ pub(crate) async fn describe(session: &Session) -> Outcome {
     columns.print()
 }
 
-/// The brokers that a command names, or all live ones.
-async fn chosen(session: &Session, named: &[BrokerId]) -> Outcome<Vec<BrokerId>> {
+/// Returns the `named` brokers, or all live brokers if none is named. Fails if a named broker is
+/// down.
+async fn select_brokers(session: &Session, named: &[BrokerId]) -> Outcome<Vec<BrokerId>> {
     let mut live = session.admin.broker_ids().await?;
     live.sort_unstable();
     for broker in named {
@@ -82,13 +83,13 @@ async fn chosen(session: &Session, named: &[BrokerId]) -> Outcome<Vec<BrokerId>>
 #[command(after_help = "Examples:\n  ottla cluster log-dirs\n  \
     ottla cluster log-dirs --broker 1 --partitions -o json")]
 pub(crate) struct LogDirsArguments {
-    /// Only these brokers
+    /// Query only these brokers
     #[arg(long = "broker", value_name = "ID", value_delimiter = ',', value_parser = parse_broker)]
     brokers: Vec<BrokerId>,
-    /// With every partition's size and lag
+    /// Also show each partition's size and lag
     #[arg(long)]
     partitions: bool,
-    /// Only this topic; implies --partitions; may be repeated
+    /// Show only matching topics; implies --partitions (repeatable)
     #[arg(long = "topic", value_name = "PATTERN")]
     topics: Vec<crate::pattern::Pattern>,
 }
@@ -116,9 +117,9 @@ struct ReplicaOnDisk {
 
 pub(crate) async fn log_dirs(session: &Session, arguments: &LogDirsArguments) -> Outcome {
     let mut dirs = Vec::new();
-    for broker in chosen(session, &arguments.brokers).await? {
+    for broker in select_brokers(session, &arguments.brokers).await? {
         for dir in session.admin.describe_log_dirs(broker).await? {
-            dirs.push(shown(broker, dir, arguments));
+            dirs.push(dir_row(broker, dir, arguments));
         }
     }
     if session.format == Format::Json {
@@ -166,7 +167,7 @@ pub(crate) async fn log_dirs(session: &Session, arguments: &LogDirsArguments) ->
     columns.print()
 }
 
-fn shown(broker: BrokerId, dir: LogDir, arguments: &LogDirsArguments) -> Dir {
+fn dir_row(broker: BrokerId, dir: LogDir, arguments: &LogDirsArguments) -> Dir {
     let with_partitions = arguments.partitions || !arguments.topics.is_empty();
     let partitions = dir
         .replicas
@@ -195,7 +196,7 @@ fn shown(broker: BrokerId, dir: LogDir, arguments: &LogDirsArguments) -> Dir {
 #[command(after_help = "Examples:\n  ottla cluster api-versions\n  \
     ottla cluster api-versions --broker 2 -o json")]
 pub(crate) struct ApiVersionsArguments {
-    /// Only these brokers
+    /// Query only these brokers
     #[arg(long = "broker", value_name = "ID", value_delimiter = ',', value_parser = parse_broker)]
     brokers: Vec<BrokerId>,
 }
@@ -216,7 +217,7 @@ struct Api {
 
 pub(crate) async fn api_versions(session: &Session, arguments: &ApiVersionsArguments) -> Outcome {
     let mut served = Vec::new();
-    for broker in chosen(session, &arguments.brokers).await? {
+    for broker in select_brokers(session, &arguments.brokers).await? {
         let versions = session.admin.broker_versions(broker).await?;
         let apis = versions.apis.into_iter().map(|(key, range)| Api {
             key,
@@ -232,17 +233,17 @@ pub(crate) async fn api_versions(session: &Session, arguments: &ApiVersionsArgum
     if session.format == Format::Json {
         return print_json(&served);
     }
-    // Brokers of one release say the same: each answer is shown once, with who gave it.
-    let mut by_answer: BTreeMap<(i16, String, String), Vec<i32>> = BTreeMap::new();
-    for of in &served {
-        for api in &of.apis {
+    // Brokers of the same release support the same versions, so group the brokers by version range.
+    let mut by_range: BTreeMap<(i16, String, String), Vec<i32>> = BTreeMap::new();
+    for entry in &served {
+        for api in &entry.apis {
             let versions = format!("{}-{}", api.min_version, api.max_version);
-            let answer = (api.key, or_dash(api.name.as_ref()), versions);
-            by_answer.entry(answer).or_default().push(of.broker);
+            let range = (api.key, or_dash(api.name.as_ref()), versions);
+            by_range.entry(range).or_default().push(entry.broker);
         }
     }
     let mut columns = Columns::new(&["KEY#", "API", "VERSIONS", "BROKERS"]);
-    for ((key, name, versions), brokers) in by_answer {
+    for ((key, name, versions), brokers) in by_range {
         let brokers: Vec<String> = brokers.iter().map(ToString::to_string).collect();
         columns.row([key.to_string(), name, versions, brokers.join(",")]);
     }
@@ -255,7 +256,7 @@ pub(crate) async fn api_versions(session: &Session, arguments: &ApiVersionsArgum
     shut down, and its partitions moved away first: `ottla topic reassign`."
 )]
 pub(crate) struct UnregisterArguments {
-    /// The broker's id
+    /// Id of the broker to unregister
     #[arg(value_name = "ID", value_parser = parse_broker)]
     broker: BrokerId,
 }

@@ -1,9 +1,8 @@
-//! `cluster debug-check`: whether the statements about replicas hold on a live cluster.
+//! `cluster debug-check`: verifies the replication invariants on a live cluster.
 //!
-//! It asks with Kafka's own requests, as a debugger that any replica answers. So it needs no
-//! interface of its own on the brokers, sees nothing that a client may not see, and works on every
-//! cluster that speaks the protocol. What is found is judged by `ottla-invariants`, which judges the
-//! simulator's clusters too.
+//! It uses ordinary Kafka requests with the debugging replica id, which followers also serve, so it
+//! works with any Kafka-compatible cluster. The checks are those of `ottla-invariants`, which the
+//! simulator also uses.
 
 mod partition;
 mod reading;
@@ -16,7 +15,7 @@ use ottla_invariants::Violation;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
-use self::partition::{Asked, Checked};
+use self::partition::{CheckResult, PartitionCheck};
 use crate::{
     arguments::Format,
     failure::{Exit, Failure, Outcome},
@@ -34,47 +33,46 @@ Examples:
   ottla cluster debug-check --topic 'orders-*' --last 100000
   ottla cluster debug-check --patience 2m -o json
 
-Checked are, by their ids in docs/reference/reliability.md:
+Checks, with their ids in docs/reference/reliability.md:
   R-1   no two brokers name different leaders for one leader epoch
   R-2   replicas with a batch of equal offset and epoch are equal up to it
   R-4   every in-sync replica holds what was committed when the check began
-  R-6   no leader's high watermark falls from one look to the next
+  R-6   no leader's high watermark decreases between two reads
   R-9   leader epochs rise along each log
   R-16  sequences of each producer have no gap and no repeat
   R-17  log start, last stable offset, high watermark and log end are in order
-  R-19  every partition is led, and all of its replicas are in sync
-  S-1   no log has a hole (compacted topics: no batches overlap)
+  R-19  every partition has a leader, and all of its replicas are in sync
+  S-1   no log has an offset gap (compacted topics: no batches overlap)
   L-1   compacted replicas agree on every record that both have
   L-2   compacted replicas agree on the latest value of every key
   L-3   no replica keeps a value without the tombstone that another one has for it
-  P-28  every batch of every replica has its checksum
-  C-7   leader, ISR, ELR and replicas fit together
+  P-28  every batch of every replica has a valid checksum
+  C-7   leader, ISR, ELR and replicas are consistent
 
-A cluster moves while it is looked at. What does not hold is looked at again, and counts once it still \
-does not hold when the patience is over. What clients were told, what is on disk but not served, and \
-what the controllers keep to themselves cannot be asked: that is left to the tests.
+A failed check is retried, and reported only if it still fails after --patience.
+Acknowledgements to clients, unserved data on disk and controller internals are not checked.
 
-Exit codes: 0 all hold, 1 some do not, 2 the command line is not acceptable, 3 no such topic, 4 none \
-is violated, but not every replica could be asked.";
+Exit codes: 0 all checks passed, 1 violations found, 2 invalid arguments, 3 no such topic, \
+4 no violations, but some replicas could not be queried.";
 
-/// Between two looks at what does not hold.
-const PAUSE: Duration = Duration::from_millis(500);
+/// Delay before rechecking the partitions that failed a check.
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct DebugCheckArguments {
-    /// Only topics of this name; a glob such as 'orders-*' or a '/regular expression/' chooses
-    /// several; may be repeated
+    /// Check only topics matching this name, glob ('orders-*') or '/regex/' (repeatable)
     #[arg(long = "topic", value_name = "PATTERN")]
     topics: Vec<Pattern>,
-    /// Treats these topics as compacted although their cleanup.policy no longer says so; may be repeated
+    /// Treat matching topics as compacted, even if their cleanup.policy has since changed
+    /// (repeatable)
     #[arg(long, value_name = "PATTERN")]
     once_compacted: Vec<Pattern>,
-    /// Compares so many of the newest records of each partition
+    /// Number of most recent records to compare per partition
     #[arg(long, value_name = "RECORDS", default_value_t = 1_000_000,
         value_parser = clap::value_parser!(i64).range(1..))]
     last: i64,
-    /// How long the cluster may take to settle
+    /// How long to retry failed checks while the cluster converges
     #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = parse_duration)]
     patience: Duration,
 }
@@ -85,7 +83,7 @@ struct Report {
     replicas: usize,
     batches: u64,
     violations: Vec<Row>,
-    /// Replicas that could not be asked.
+    /// Replicas that could not be queried.
     unchecked: Vec<Row>,
 }
 
@@ -100,43 +98,43 @@ struct Row {
 
 pub(crate) async fn run(session: &Session, arguments: &DebugCheckArguments) -> Outcome {
     let deadline = Instant::now() + arguments.patience;
-    let mut checked: BTreeMap<TopicPartition, Checked> = BTreeMap::new();
+    let mut checked: BTreeMap<TopicPartition, CheckResult> = BTreeMap::new();
     loop {
         let round = round(session, arguments, &checked).await?;
-        checked.retain(|partition, found| found.is_sound() || round.contains_key(partition));
+        checked.retain(|partition, found| found.passed() || round.contains_key(partition));
         checked.extend(round);
-        let is_done = checked.values().all(Checked::is_sound);
+        let is_done = checked.values().all(CheckResult::passed);
         if is_done || Instant::now() >= deadline {
-            look_again(session, arguments, &mut checked).await?;
-            return tell(session.format, checked);
+            recheck_offsets(session, arguments, &mut checked).await?;
+            return print_report(session.format, checked);
         }
-        sleep(PAUSE).await;
+        sleep(RETRY_INTERVAL).await;
     }
 }
 
-/// Looks at every partition that was not found sound yet.
+/// Checks every partition that has not passed yet.
 async fn round(
     session: &Session,
     arguments: &DebugCheckArguments,
-    known: &BTreeMap<TopicPartition, Checked>,
-) -> Outcome<BTreeMap<TopicPartition, Checked>> {
+    known: &BTreeMap<TopicPartition, CheckResult>,
+) -> Outcome<BTreeMap<TopicPartition, CheckResult>> {
     let topics = matching_topics(session, &arguments.topics).await?;
     let (partitions, _) = describe_partitions(session, &topics).await?;
     let names: Vec<&str> = topics.keys().map(|name| &**name).collect();
     let compacted = compacted_topics(session, &topics).await?;
     let mut views = Vec::new();
     for broker in session.admin.broker_ids().await? {
-        // One that does not answer has no view to contradict.
+        // Skip brokers that do not respond: they have no metadata to compare.
         if let Ok(view) = session.admin.describe_topics_of(broker, Some(&names)).await {
             views.push(view);
         }
     }
     let mut round = BTreeMap::new();
     for (partition, description) in partitions {
-        if known.get(&partition).is_some_and(Checked::is_sound) {
+        if known.get(&partition).is_some_and(CheckResult::passed) {
             continue;
         }
-        let asked = Asked {
+        let check = PartitionCheck {
             id: topic_id(&topics, &partition),
             partition: &partition,
             description: &description,
@@ -147,32 +145,35 @@ async fn round(
                     .iter()
                     .any(|pattern| pattern.matches(&partition.topic)),
         };
-        let found = asked.check(&session.admin, &views).await;
+        let found = check.check(&session.admin, &views).await;
         round.insert(partition, found);
     }
     Ok(round)
 }
 
-/// What may not go back is looked at twice; a partition that got another leader meanwhile, or is gone,
-/// is left out.
-async fn look_again(
+/// Reads every replica's offsets again to verify that none moved backwards. Skips partitions that
+/// were deleted or changed leader in between.
+async fn recheck_offsets(
     session: &Session,
     arguments: &DebugCheckArguments,
-    checked: &mut BTreeMap<TopicPartition, Checked>,
+    checked: &mut BTreeMap<TopicPartition, CheckResult>,
 ) -> Outcome {
     let topics = matching_topics(session, &arguments.topics).await?;
     let (partitions, _) = describe_partitions(session, &topics).await?;
     let mut found = Vec::new();
     for (partition, description) in &partitions {
         if let Some(known) = checked.get(partition) {
-            let asked = Asked {
+            let check = PartitionCheck {
                 id: topic_id(&topics, partition),
                 partition,
                 description,
                 last: 0,
                 is_compacted: false,
             };
-            found.push((partition, asked.look_again(&session.admin, known).await));
+            found.push((
+                partition,
+                check.recheck_offsets(&session.admin, known).await,
+            ));
         }
     }
     if found.iter().all(|(_, violations)| violations.is_empty()) {
@@ -180,7 +181,8 @@ async fn look_again(
     }
     let (after, _) = describe_partitions(session, &topics).await?;
     for (partition, violations) in found {
-        let epoch = |of: &BTreeMap<_, PartitionDescription>| of.get(partition)?.leader_epoch;
+        let epoch =
+            |described: &BTreeMap<_, PartitionDescription>| described.get(partition)?.leader_epoch;
         if epoch(&partitions) == epoch(&after)
             && let Some(known) = checked.get_mut(partition)
         {
@@ -197,7 +199,7 @@ fn topic_id(
     topics.get(&partition.topic)?.id
 }
 
-fn tell(format: Format, checked: BTreeMap<TopicPartition, Checked>) -> Outcome {
+fn print_report(format: Format, checked: BTreeMap<TopicPartition, CheckResult>) -> Outcome {
     let mut report = Report::default();
     for (partition, found) in checked {
         let row = |id, what| Row {
@@ -225,8 +227,8 @@ fn tell(format: Format, checked: BTreeMap<TopicPartition, Checked>) -> Outcome {
     match (report.violations.len(), report.unchecked.len()) {
         (0, 0) => Ok(()),
         (0, _) => Err(Failure::new(
-            Exit::Partly,
-            "not every replica could be asked",
+            Exit::Partial,
+            "some replicas could not be queried",
         )),
         (count, _) => Err(Failure::failed(format!("{count} violations"))),
     }

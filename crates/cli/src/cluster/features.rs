@@ -1,4 +1,4 @@
-//! Features that all brokers have agreed on.
+//! `cluster features`: shows and updates finalized feature levels (KIP-584).
 
 use std::collections::BTreeMap;
 
@@ -18,26 +18,26 @@ use crate::{
 #[command(after_help = "Examples:\n  ottla cluster features\n  \
     ottla cluster features --upgrade metadata.version=27 --dry-run")]
 pub(crate) struct FeaturesArguments {
-    /// Raises a feature to this level; may be repeated
+    /// Upgrade a feature to this level (repeatable)
     #[arg(long, value_name = "FEATURE=LEVEL", value_parser = parse_level)]
     upgrade: Vec<(String, i16)>,
-    /// Lowers a feature to this level, 0 turns it off; may be repeated
+    /// Downgrade a feature to this level; 0 disables it (repeatable)
     #[arg(long, value_name = "FEATURE=LEVEL", value_parser = parse_level)]
     downgrade: Vec<(String, i16)>,
-    /// Lowers even where metadata is lost by it
+    /// Allow a downgrade that loses metadata
     #[arg(long, requires = "downgrade")]
     lossy: bool,
-    /// Only asks the cluster whether it would
+    /// Validate the change without applying it
     #[arg(long)]
     dry_run: bool,
 }
 
 fn parse_level(text: &str) -> Result<(String, i16), String> {
-    let wrong = || format!("{text:?} is not FEATURE=LEVEL");
-    let (feature, level) = text.split_once('=').ok_or_else(wrong)?;
+    let invalid = || format!("{text:?} is not FEATURE=LEVEL");
+    let (feature, level) = text.split_once('=').ok_or_else(invalid)?;
     match level.parse() {
         Ok(level) if level >= 0 && !feature.is_empty() => Ok((feature.to_owned(), level)),
-        _ => Err(wrong()),
+        _ => Err(invalid()),
     }
 }
 
@@ -88,7 +88,7 @@ pub(crate) async fn run(session: &Session, arguments: FeaturesArguments) -> Outc
     report.end()
 }
 
-/// What all brokers support: the narrowest of their ranges.
+/// Prints each feature's finalized level and the range of levels that all brokers support.
 async fn describe(session: &Session) -> Outcome {
     let mut rows: BTreeMap<String, Row> = BTreeMap::new();
     for broker in session.admin.broker_ids().await? {
@@ -145,8 +145,8 @@ mod tests {
     #[test]
     fn levels_are_small_numbers() {
         assert_eq!(parse_level("a.b=3"), Ok(("a.b".to_owned(), 3)));
-        for wrong in ["a", "a=", "=1", "a=-1", "a=99999"] {
-            assert!(parse_level(wrong).is_err(), "{wrong}");
+        for invalid in ["a", "a=", "=1", "a=-1", "a=99999"] {
+            assert!(parse_level(invalid).is_err(), "{invalid}");
         }
     }
 }

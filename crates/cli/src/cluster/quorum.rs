@@ -1,4 +1,4 @@
-//! The controllers' quorum.
+//! `cluster describe-quorum`.
 
 use ottla_client::{BrokerId, QuorumReplica};
 use serde::Serialize;
@@ -91,7 +91,7 @@ fn row(replica: &QuorumReplica, end: Option<i64>) -> Replica {
         id: replica.id.get(),
         directory_id: replica.directory_id.map(|id| id.to_string()),
         log_end_offset: replica.log_end_offset,
-        // Observers that the leader has not heard of yet have no offset.
+        // A negative offset means that the leader does not know the replica's position yet.
         lag: end
             .filter(|_| replica.log_end_offset >= 0)
             .map(|end| end.saturating_sub(replica.log_end_offset).max(0)),

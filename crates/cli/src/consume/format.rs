@@ -1,4 +1,4 @@
-//! A record as it is printed.
+//! Formats consumed records for output.
 
 use std::io::Write as _;
 
@@ -12,7 +12,7 @@ use crate::{
     text::to_base64,
 };
 
-/// How records are printed.
+/// Output options for consumed records.
 #[derive(Debug)]
 pub(super) struct RecordFormat {
     output: Output,
@@ -22,7 +22,7 @@ pub(super) struct RecordFormat {
     is_base64: bool,
 }
 
-/// What `produce --input json` reads.
+/// A record in the JSON format that `produce --input json` also reads.
 #[derive(Serialize)]
 struct JsonRecord<'a> {
     topic: &'a str,
@@ -112,7 +112,8 @@ impl RecordFormat {
             .map_err(|error| Failure::failed(format!("write JSON: {error}")))
     }
 
-    /// A field as text if it is text, else as base64.
+    /// Returns `(text, base64)` with exactly one set: base64 if it was requested or the field is
+    /// not valid UTF-8.
     fn text_or_base64<'a>(
         &self,
         field: Option<&'a Bytes>,
@@ -162,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn text_is_printed_as_it_is_and_null_by_name() {
+    fn text_is_printed_verbatim_and_null_as_a_placeholder() {
         assert_eq!(
             text(&format(Output::Value), &record(None, Some(b"v"))),
             "v\n"
@@ -180,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn json_tells_null_from_text_from_bytes() {
+    fn json_distinguishes_null_text_and_binary() {
         let json = format(Output::Json);
         assert_eq!(
             text(&json, &record(None, Some(b"\xff"))),

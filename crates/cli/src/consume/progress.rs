@@ -1,49 +1,48 @@
-//! How far each partition has been printed.
+//! Tracks which offsets `ottla consume` has printed and may commit.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_client::{CommittedOffset, ConsumerRecord, TopicPartition};
 
-/// The next offset of each partition to be printed, and whether it is committed.
+/// The next offset to print in each partition, and whether a commit is pending.
 #[derive(Debug, Default)]
 pub(super) struct Printed {
     next: BTreeMap<TopicPartition, CommittedOffset>,
-    /// Where these begin is being looked for.
-    beginning: BTreeSet<TopicPartition>,
+    /// Assigned partitions whose start offset is not known yet.
+    unresolved: BTreeSet<TopicPartition>,
     is_dirty: bool,
 }
 
 impl Printed {
-    /// These are read from now on.
-    pub(super) fn begin_with(&mut self, partitions: &[TopicPartition]) {
-        self.beginning.extend(partitions.iter().cloned());
+    /// Registers newly assigned partitions.
+    pub(super) fn on_assigned(&mut self, partitions: &[TopicPartition]) {
+        self.unresolved.extend(partitions.iter().cloned());
     }
 
-    pub(super) fn lacks_beginnings(&self) -> bool {
-        !self.beginning.is_empty()
+    pub(super) fn has_unresolved_starts(&self) -> bool {
+        !self.unresolved.is_empty()
     }
 
-    /// Notes where partitions begin, as far as that is known: at the first of these records, which
-    /// are about to be printed and which the positions are past, or else at the position. True if
-    /// there is anything new to commit.
-    pub(super) fn begin_at(
+    /// Records the start offsets of newly assigned partitions: the offset of their first record in
+    /// `records`, or else the consumer's position. Returns whether there are new offsets to commit.
+    pub(super) fn resolve_starts(
         &mut self,
         records: &[ConsumerRecord],
         mut positions: BTreeMap<TopicPartition, CommittedOffset>,
     ) -> bool {
-        let before = self.beginning.len();
+        let before = self.unresolved.len();
         for record in records.iter().rev() {
             let first = CommittedOffset::new(record.offset);
             positions.insert(record.partition.clone(), first);
         }
-        self.beginning.retain(|partition| {
+        self.unresolved.retain(|partition| {
             let Some(position) = positions.remove(partition) else {
                 return true;
             };
             self.next.insert(partition.clone(), position);
             false
         });
-        let any = self.beginning.len() < before;
+        let any = self.unresolved.len() < before;
         self.is_dirty |= any;
         any
     }
@@ -74,7 +73,7 @@ impl Printed {
         }
     }
 
-    /// What is to be committed; nothing if nothing is new.
+    /// Returns the offsets to commit, or an empty map if none changed since the last commit.
     pub(super) fn uncommitted(&self) -> BTreeMap<TopicPartition, CommittedOffset> {
         match self.is_dirty {
             true => self.next.clone(),
@@ -86,11 +85,11 @@ impl Printed {
         self.is_dirty = false;
     }
 
-    /// Others commit for these from now on.
+    /// Stops tracking partitions that were revoked or lost.
     pub(super) fn forget(&mut self, partitions: &[TopicPartition]) {
         for partition in partitions {
             self.next.remove(partition);
-            self.beginning.remove(partition);
+            self.unresolved.remove(partition);
         }
     }
 }
@@ -129,15 +128,16 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_of_which_nothing_was_printed_is_committed_where_it_began() {
+    fn an_idle_partition_is_committed_at_its_start_offset() {
         let mut printed = Printed::default();
         let partitions = [0, 1, 2].map(|partition| TopicPartition::new("t", partition));
-        printed.begin_with(&partitions);
-        // The first is quiet, of the second records have come, the third is not known yet.
+        printed.on_assigned(&partitions);
+        // Partition 0 is idle, partition 1 has returned records, and partition 2 has no position
+        // yet.
         let [quiet, busy, _] = partitions.clone();
         let position = |offset| CommittedOffset::new(offset);
         let positions = BTreeMap::from([(quiet, position(50)), (busy, position(9))]);
-        assert!(printed.begin_at(&[record(1, 7), record(1, 8)], positions));
+        assert!(printed.resolve_starts(&[record(1, 7), record(1, 8)], positions));
         let offsets = |printed: &Printed| -> Vec<i64> {
             let uncommitted = printed.uncommitted();
             uncommitted.values().map(|next| next.offset).collect()
@@ -145,14 +145,14 @@ mod tests {
         assert_eq!(offsets(&printed), [50, 7]);
         printed.record(&record(1, 7));
         printed.committed();
-        assert!(!printed.begin_at(&[], BTreeMap::new()));
+        assert!(!printed.resolve_starts(&[], BTreeMap::new()));
         assert!(printed.uncommitted().is_empty());
         printed.forget(&partitions);
-        assert!(!printed.lacks_beginnings());
+        assert!(!printed.has_unresolved_starts());
     }
 
     #[test]
-    fn what_was_given_up_is_not_committed_any_more() {
+    fn revoked_partitions_are_not_committed() {
         let mut printed = Printed::default();
         printed.record(&record(0, 5));
         printed.record(&record(1, 5));

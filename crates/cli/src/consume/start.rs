@@ -1,4 +1,4 @@
-//! Where reading begins, and where it ends if it does.
+//! Resolves the start and end offsets for `ottla consume`.
 
 use std::collections::BTreeMap;
 
@@ -12,11 +12,11 @@ use crate::{
     topic::{offsets_of, partitions_of},
 };
 
-/// Offsets of the partitions that are read.
+/// Start and end offsets of the partitions to consume.
 pub(super) struct Plan {
-    /// The first offset to read; empty for a group, which knows its own.
+    /// Start offsets; empty with `--group`, which uses the committed offsets.
     pub(super) begin: BTreeMap<TopicPartition, i64>,
-    /// Where each partition ends now; empty if nobody wants to know.
+    /// End offsets at startup; empty without `--until-end`.
     pub(super) ends: BTreeMap<TopicPartition, i64>,
 }
 
@@ -32,7 +32,7 @@ pub(super) async fn plan(session: &Session, arguments: &ConsumeArguments) -> Out
     let partitions = partitions_of(session, &slices).await?;
     let isolation = arguments.isolation();
     let ends = match arguments.until_end {
-        true => listed(session, &partitions, OffsetSpec::Latest, isolation).await?,
+        true => query_offsets(session, &partitions, OffsetSpec::Latest, isolation).await?,
         false => BTreeMap::new(),
     };
     let begin = match arguments.group {
@@ -49,24 +49,24 @@ async fn begin(
 ) -> Outcome<BTreeMap<TopicPartition, i64>> {
     let isolation = arguments.isolation();
     if let Some(offset) = arguments.offset {
-        return at(session, partitions, offset, isolation).await;
+        return fixed_offset(session, partitions, offset, isolation).await;
     }
     if arguments.from_beginning {
-        return listed(session, partitions, OffsetSpec::Earliest, isolation).await;
+        return query_offsets(session, partitions, OffsetSpec::Earliest, isolation).await;
     }
-    let mut begin = listed(session, partitions, OffsetSpec::Latest, isolation).await?;
+    let mut begin = query_offsets(session, partitions, OffsetSpec::Latest, isolation).await?;
     if let Some(last) = arguments.last {
-        let first = listed(session, partitions, OffsetSpec::Earliest, isolation).await?;
+        let first = query_offsets(session, partitions, OffsetSpec::Earliest, isolation).await?;
         for (partition, offset) in &mut begin {
             let first = first.get(partition).copied().unwrap_or(0);
             *offset = offset.saturating_sub(last).max(first);
         }
     }
-    if let Some(moment) = arguments.since {
-        let spec = OffsetSpec::Timestamp(moment);
+    if let Some(timestamp) = arguments.since {
+        let spec = OffsetSpec::Timestamp(timestamp);
         let found = offsets_of(session, partitions, spec, isolation).await?;
         for (partition, found) in found {
-            // Where no record is that late, reading begins with the next one.
+            // If no record is at or after the timestamp, start at the log end.
             if let Some(offset) = found.offset {
                 begin.insert(partition, offset);
             }
@@ -75,31 +75,32 @@ async fn begin(
     Ok(begin)
 }
 
-/// One offset of every partition; each must have it, or end there.
-async fn at(
+/// Returns `offset` for every partition, or an error if it is out of range for any of them.
+async fn fixed_offset(
     session: &Session,
     partitions: &[TopicPartition],
     offset: i64,
     isolation: IsolationLevel,
 ) -> Outcome<BTreeMap<TopicPartition, i64>> {
-    let first = listed(session, partitions, OffsetSpec::Earliest, isolation).await?;
-    let end = listed(session, partitions, OffsetSpec::Latest, isolation).await?;
+    let first = query_offsets(session, partitions, OffsetSpec::Earliest, isolation).await?;
+    let end = query_offsets(session, partitions, OffsetSpec::Latest, isolation).await?;
     for partition in partitions {
         let (first, end) = (first.get(partition), end.get(partition));
-        let is_there =
+        let in_range =
             first.is_none_or(|first| *first <= offset) && end.is_none_or(|end| offset <= *end);
-        if !is_there {
+        if !in_range {
             let (first, end) = (or_dash(first), or_dash(end));
             return Err(Failure::not_found(format!(
-                "offset {offset} of {partition} is out of range: {first} is the first, {end} the next"
+                "offset {offset} of {partition} is out of range: earliest is {first}, latest is \
+                 {end}"
             ))
-            .hint("--partition chooses partitions, `ottla topic offsets` shows which offsets exist"));
+            .hint("see `ottla topic offsets`, or select partitions with --partition"));
         }
     }
     Ok(partitions.iter().map(|p| (p.clone(), offset)).collect())
 }
 
-async fn listed(
+async fn query_offsets(
     session: &Session,
     partitions: &[TopicPartition],
     spec: OffsetSpec,

@@ -1,4 +1,4 @@
-//! Indexes: files of entries of one size, which rise.
+//! Dumps offset, time and transaction indexes, which consist of fixed-size entries.
 
 use std::{fs::File, os::unix::fs::FileExt as _, path::Path};
 
@@ -16,8 +16,8 @@ const OFFSET_ENTRY: usize = 8;
 const TIME_ENTRY: usize = 12;
 const TXN_ENTRY: usize = 34;
 
-/// Calls `each` with every entry and its position, up to where only zeros follow: files of active
-/// segments are made at their full size.
+/// Calls `each` with every index entry and its file position. Trailing zeros are skipped, because
+/// the indexes of active segments are preallocated.
 fn entries<const SIZE: usize>(
     dump: &mut Dump<'_>,
     path: &Path,
@@ -64,7 +64,7 @@ pub(super) fn offset_index(
         let offset = base.saturating_add(i64::from(relative));
         dump.item(&Item::OffsetEntry { offset, position })?;
         if last.is_some_and(|last| relative <= last.0 || position <= last.1) {
-            dump.problem(at, "the entry does not rise")?;
+            dump.problem(at, "index entry is out of order")?;
         }
         last = Some((relative, position));
         match &segment {
@@ -74,7 +74,7 @@ pub(super) fn offset_index(
     })
 }
 
-/// The segment beside an index, if it is to be compared.
+/// Opens the segment that belongs to an index, if `--deep` is set.
 fn segment_of(dump: &mut Dump<'_>, path: &Path) -> Outcome<Option<File>> {
     if !dump.arguments.deep {
         return Ok(None);
@@ -82,13 +82,13 @@ fn segment_of(dump: &mut Dump<'_>, path: &Path) -> Outcome<Option<File>> {
     match open(&path.with_extension("log")) {
         Ok(file) => Ok(Some(file)),
         Err(failure) => {
-            dump.problem(0, format!("the segment of this index: {failure}"))?;
+            dump.problem(0, format!("cannot open this index's segment: {failure}"))?;
             Ok(None)
         }
     }
 }
 
-/// Whether the batch that ends with `offset` begins at `position` of the segment.
+/// Verifies that the batch at `position` in the segment has `offset` as its last offset.
 fn check(dump: &mut Dump<'_>, segment: &File, at: u64, offset: i64, position: u32) -> Outcome {
     let mut head = [0; BATCH_OVERHEAD];
     let read = segment.read_exact_at(&mut head, u64::from(position));
@@ -105,7 +105,10 @@ fn check(dump: &mut Dump<'_>, segment: &File, at: u64, offset: i64, position: u3
                 format!("the batch at {position} ends with {last}, not {offset}"),
             )
         }
-        Err(why) => dump.problem(at, format!("no batch at {position} of the segment: {why}")),
+        Err(reason) => dump.problem(
+            at,
+            format!("no batch at {position} of the segment: {reason}"),
+        ),
     }
 }
 
@@ -118,7 +121,7 @@ pub(super) fn time_index(dump: &mut Dump<'_>, path: &Path, base: Option<i64>) ->
         let offset = base.saturating_add(i64::from(relative));
         dump.item(&Item::TimeEntry { timestamp, offset })?;
         if last.is_some_and(|last| timestamp <= last.0 || relative <= last.1) {
-            dump.problem(at, "the entry does not rise")?;
+            dump.problem(at, "index entry is out of order")?;
         }
         last = Some((timestamp, relative));
         Ok(())
@@ -130,7 +133,7 @@ pub(super) fn txn_index(dump: &mut Dump<'_>, path: &Path) -> Outcome<Contents> {
         let mut bytes = &entry[..];
         let version = bytes.get_i16();
         if version != 0 {
-            return dump.problem(at, format!("version {version} is not known"));
+            return dump.problem(at, format!("unknown version {version}"));
         }
         dump.item(&Item::AbortedTransaction {
             producer_id: bytes.get_i64(),

@@ -1,4 +1,4 @@
-//! One thing found in a file, as text and as JSON.
+//! The items that `dump-log` prints, in text and JSON form.
 
 use std::io::{self, Write};
 
@@ -33,7 +33,7 @@ pub(super) enum Item<'a> {
         epoch: i32,
         start_offset: i64,
     },
-    /// What is wrong, and where.
+    /// A corruption or inconsistency, and its position in the file.
     Problem {
         position: u64,
         message: String,
@@ -62,7 +62,8 @@ pub(super) struct Batch {
     pub(super) base_sequence: Option<i32>,
     pub(super) transactional: bool,
     pub(super) control: bool,
-    /// When compaction may remove its tombstones, in milliseconds since 1970 (KIP-534).
+    /// Time after which compaction may remove the batch's tombstones, in epoch milliseconds
+    /// (KIP-534).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) delete_horizon: Option<i64>,
     pub(super) crc: u32,
@@ -77,7 +78,7 @@ pub(super) struct Record {
     pub(super) value: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) headers: Vec<(String, Option<String>)>,
-    /// What a control record says.
+    /// Type of the control record, such as `commit` or `abort`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) control: Option<String>,
 }
@@ -94,10 +95,10 @@ pub(super) struct Producer {
     pub(super) transaction_start_offset: Option<i64>,
 }
 
-/// What a file holds in all.
+/// Totals for one dumped file.
 #[derive(Debug, Default, PartialEq, Eq, Serialize)]
 pub(super) struct Contents {
-    /// Batches, entries, producers or epochs.
+    /// Number of batches, index entries, producers or leader epochs in the file.
     pub(super) items: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) records: Option<u64>,
@@ -105,7 +106,7 @@ pub(super) struct Contents {
     pub(super) first_offset: Option<i64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) last_offset: Option<i64>,
-    /// Bytes at the end that are set aside and not used yet.
+    /// Preallocated bytes at the end of the file that are still unused.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) unused_bytes: Option<u64>,
 }
@@ -158,8 +159,8 @@ impl Item<'_> {
                     write!(out, ", {unused} bytes not used yet")?;
                 }
                 match problems {
-                    0 => writeln!(out, ", sound"),
-                    _ => writeln!(out, ", {problems} DAMAGES"),
+                    0 => writeln!(out, ", valid"),
+                    _ => writeln!(out, ", {problems} PROBLEMS"),
                 }
             }
         }

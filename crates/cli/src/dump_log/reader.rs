@@ -1,4 +1,4 @@
-//! A file, read front to back in pieces of bounded size.
+//! Sequential file reading with bounded memory.
 
 use std::{
     fs::File,
@@ -13,7 +13,7 @@ const BUFFER_BYTES: usize = 256 * 1024;
 pub(super) struct Reader {
     file: BufReader<File>,
     pub(super) position: u64,
-    /// As it was at the beginning: a log that grows meanwhile is read up to there.
+    /// File size when it was opened. Data appended later is not dumped.
     pub(super) size: u64,
 }
 
@@ -22,9 +22,7 @@ impl Reader {
         let file = open(path)?;
         let metadata = file.metadata().map_err(Failure::from)?;
         if !metadata.is_file() {
-            return Err(
-                Failure::failed("not a file").hint("name the files of a directory: DIRECTORY/*")
-            );
+            return Err(Failure::failed("not a file").hint("to dump a directory, use DIRECTORY/*"));
         }
         Ok(Reader {
             file: BufReader::with_capacity(BUFFER_BYTES, file),
@@ -37,7 +35,7 @@ impl Reader {
         self.size.saturating_sub(self.position)
     }
 
-    /// Fills the buffer as far as the file goes.
+    /// Reads until `buffer` is full or the file ends, and returns the number of bytes read.
     pub(super) fn fill(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let mut read = 0;
         while let Some(rest) = buffer.get_mut(read..).filter(|rest| !rest.is_empty()) {
@@ -52,8 +50,12 @@ impl Reader {
         Ok(read)
     }
 
-    /// Hands `count` bytes over piece by piece; false if the file ends before.
-    pub(super) fn pieces(&mut self, count: usize, mut each: impl FnMut(&[u8])) -> io::Result<bool> {
+    /// Passes the next `count` bytes to `each` in chunks. Returns false if the file ends first.
+    pub(super) fn read_chunks(
+        &mut self,
+        count: usize,
+        mut each: impl FnMut(&[u8]),
+    ) -> io::Result<bool> {
         let mut buffer = vec![0; count.min(BUFFER_BYTES)];
         let mut left = count;
         while left > 0 {
@@ -70,7 +72,7 @@ impl Reader {
     }
 }
 
-/// Opens a file; one that is missing has an exit code of its own.
+/// Opens a file, mapping a missing file to the "not found" exit code.
 pub(super) fn open(path: &Path) -> Outcome<File> {
     File::open(path).map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => Failure::not_found("no such file"),
@@ -78,7 +80,7 @@ pub(super) fn open(path: &Path) -> Outcome<File> {
     })
 }
 
-/// Reads a small file whole; `None` if it is not small.
+/// Reads a whole file, or returns `None` if it is larger than `bytes_max`.
 pub(super) fn read_small(path: &Path, bytes_max: u64) -> Outcome<Option<Vec<u8>>> {
     let mut bytes = Vec::new();
     let read = open(path)?

@@ -1,4 +1,4 @@
-//! `.log`: batches one after another.
+//! Dumps the record batches of a `.log` segment.
 
 use std::path::Path;
 
@@ -11,9 +11,9 @@ use super::{
 };
 use crate::{failure::Outcome, text::to_base64};
 
-/// A batch whose records take more than this is not decoded, compressed or not.
+/// Maximum size of a batch to decode, both before and after decompression.
 const BATCH_BYTES_MAX: usize = 128 << 20;
-/// Where the bytes begin that the CRC covers.
+/// Position in the batch header of the first byte covered by the CRC.
 const CRC_FROM: usize = 21;
 
 pub(super) fn dump(dump: &mut Dump<'_>, path: &Path, base: Option<i64>) -> Outcome<Contents> {
@@ -34,7 +34,7 @@ pub(super) fn dump(dump: &mut Dump<'_>, path: &Path, base: Option<i64>) -> Outco
         }
         let header = match BatchHeader::parse(head) {
             Ok(header) => header,
-            // Where the next batch begins is not known any more.
+            // Stop: without a valid header, the position of the next batch is unknown.
             Err(error) => {
                 let left = reader.size.saturating_sub(position);
                 let message = format!("{error}; the last {left} bytes are not read");
@@ -63,15 +63,15 @@ pub(super) fn dump(dump: &mut Dump<'_>, path: &Path, base: Option<i64>) -> Outco
         contents.records = contents
             .records
             .map(|records| records.saturating_add(count));
-        if !one(dump, &mut reader, &header, head, position, body)? {
+        if !dump_batch(dump, &mut reader, &header, head, position, body)? {
             break;
         }
     }
     Ok(contents)
 }
 
-/// The body of a batch; false if the file ended inside it.
-fn one(
+/// Reads, verifies and prints one batch. Returns false if the file ends within it.
+fn dump_batch(
     dump: &mut Dump<'_>,
     reader: &mut Reader,
     header: &BatchHeader,
@@ -80,30 +80,33 @@ fn one(
     body_bytes: usize,
 ) -> Outcome<bool> {
     let decodes = dump.arguments.deep || (dump.arguments.print_records && !dump.arguments.quiet);
-    let is_held = decodes && body_bytes <= BATCH_BYTES_MAX;
+    let is_buffered = decodes && body_bytes <= BATCH_BYTES_MAX;
     let mut body = Vec::new();
     let mut crc = crc32c::crc32c(head.get(CRC_FROM..).unwrap_or_default());
-    let is_whole = reader.pieces(body_bytes, |piece| {
+    let is_whole = reader.read_chunks(body_bytes, |piece| {
         crc = crc32c::crc32c_append(crc, piece);
-        if is_held {
+        if is_buffered {
             body.extend_from_slice(piece);
         }
     })?;
     let crc_ok = crc == header.crc;
     dump.item(&Item::Batch(batch(header, position, crc_ok)))?;
     if !is_whole {
-        dump.problem(position, "the file was cut while it was read")?;
+        dump.problem(position, "the file was truncated while being read")?;
         return Ok(false);
     }
     if !crc_ok {
-        let message = format!("the crc is {:#010x} and should be {crc:#010x}", header.crc);
+        let message = format!(
+            "crc mismatch: stored {:#010x}, computed {crc:#010x}",
+            header.crc
+        );
         dump.problem(position, message)?;
         return Ok(true);
     }
-    if decodes && !is_held {
+    if decodes && !is_buffered {
         dump.problem(
             position,
-            format!("{body_bytes} bytes are too many to decode"),
+            format!("a batch of {body_bytes} bytes is too large to decode"),
         )?;
     } else if decodes {
         records(dump, header, &body, position)?;
@@ -135,19 +138,26 @@ fn records(dump: &mut Dump<'_>, header: &BatchHeader, body: &[u8], position: u64
             dump.problem(position, message)?;
         }
         if record.timestamp > header.max_timestamp {
-            let message = format!("offset {} is later than its batch", record.offset);
+            let message = format!(
+                "the timestamp of offset {} exceeds the batch's maximum",
+                record.offset
+            );
             dump.problem(position, message)?;
         }
         last = record.offset;
         if dump.arguments.print_records && !dump.arguments.quiet {
-            let shown = shown(&record, header, dump.arguments.base64);
-            dump.item(&Item::Record(shown))?;
+            let record_item = record_item(&record, header, dump.arguments.base64);
+            dump.item(&Item::Record(record_item))?;
         }
     }
     Ok(())
 }
 
-fn shown(record: &ottla_records::Record<'_>, header: &BatchHeader, is_base64: bool) -> Record {
+fn record_item(
+    record: &ottla_records::Record<'_>,
+    header: &BatchHeader,
+    is_base64: bool,
+) -> Record {
     let field = |bytes: &[u8]| match is_base64 {
         true => to_base64(bytes),
         false => String::from_utf8_lossy(bytes).into_owned(),
@@ -169,7 +179,7 @@ fn shown(record: &ottla_records::Record<'_>, header: &BatchHeader, is_base64: bo
     }
 }
 
-/// What a control record says, by the number in its key.
+/// Returns the name of a control record's type, which is encoded in its key.
 fn control(key: &[u8]) -> String {
     let number = key.get(2..4).and_then(|bytes| bytes.first_chunk());
     match number.map(|bytes| i16::from_be_bytes(*bytes)) {

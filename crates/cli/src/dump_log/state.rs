@@ -1,4 +1,4 @@
-//! `.snapshot` (producers) and `leader-epoch-checkpoint`: small files, read whole.
+//! Dumps producer state snapshots and `leader-epoch-checkpoint` files.
 
 use std::path::Path;
 
@@ -11,7 +11,7 @@ use super::{
 };
 use crate::failure::Outcome;
 
-/// Largest file that is read: room for a million producers.
+/// Maximum file size to read; enough for a snapshot of a million producers.
 const FILE_BYTES_MAX: u64 = 64 << 20;
 const SNAPSHOT_VERSION: i16 = 1;
 const SNAPSHOT_HEAD: usize = 10;
@@ -25,12 +25,12 @@ pub(super) fn snapshot(dump: &mut Dump<'_>, path: &Path) -> Outcome<Contents> {
     };
     let mut rest = &bytes[..];
     if rest.len() < SNAPSHOT_HEAD {
-        dump.problem(0, format!("{} bytes are too few", rest.len()))?;
+        dump.problem(0, format!("file too short: {} bytes", rest.len()))?;
         return Ok(contents);
     }
     let version = rest.get_i16();
     if version != SNAPSHOT_VERSION {
-        dump.problem(0, format!("version {version} is not known"))?;
+        dump.problem(0, format!("unknown version {version}"))?;
         return Ok(contents);
     }
     let crc = rest.get_u32();
@@ -85,7 +85,7 @@ pub(super) fn epochs(dump: &mut Dump<'_>, path: &Path) -> Outcome<Contents> {
             continue;
         };
         if last.is_some_and(|last| epoch <= last.0 || start_offset <= last.1) {
-            dump.problem(number, format!("line {number} does not rise"))?;
+            dump.problem(number, format!("line {number} is out of order"))?;
         }
         last = Some((epoch, start_offset));
         contents.items += 1;
@@ -96,7 +96,7 @@ pub(super) fn epochs(dump: &mut Dump<'_>, path: &Path) -> Outcome<Contents> {
     }
     if announced != Some(contents.items) {
         let announced = crate::items::or_dash(announced);
-        let message = format!("{announced} entries announced, {} there", contents.items);
+        let message = format!("expected {announced} entries, found {}", contents.items);
         dump.problem(2, message)?;
     }
     Ok(contents)

@@ -1,4 +1,4 @@
-//! Sound files, and the same files damaged in every way.
+//! Tests of `dump-log` on valid and corrupted files.
 
 use ottla_client::Codec;
 use ottla_records::{BatchBuilder, stamp};
@@ -40,7 +40,7 @@ fn arguments(files: Vec<PathBuf>) -> DumpLogArguments {
     }
 }
 
-/// Writes the files, dumps the first, and gives its items and the exit.
+/// Writes the files and dumps the first. Returns the printed items and the exit status.
 fn dumped(files: &[(&str, &[u8])]) -> (Vec<Value>, Option<Exit>) {
     let directory = tempfile::tempdir().unwrap();
     for (name, bytes) in files {
@@ -48,7 +48,9 @@ fn dumped(files: &[(&str, &[u8])]) -> (Vec<Value>, Option<Exit>) {
     }
     let arguments = arguments(vec![directory.path().join(files[0].0)]);
     let mut out = Vec::new();
-    let exit = all(&arguments, &mut out).err().map(|failure| failure.exit);
+    let exit = dump_files(&arguments, &mut out)
+        .err()
+        .map(|failure| failure.exit);
     let text = String::from_utf8(out).unwrap();
     let items = text.lines().map(|line| serde_json::from_str(line).unwrap());
     (items.collect(), exit)
@@ -62,7 +64,7 @@ const LOG: &str = "00000000000000000000.log";
 const INDEX: &str = "00000000000000000000.index";
 
 #[test]
-fn a_sound_segment_shows_every_record() {
+fn a_valid_segment_shows_every_record() {
     let (items, exit) = dumped(&[(LOG, &segment())]);
     assert_eq!(exit, None);
     let batches = of_type(&items, "batch");
@@ -87,7 +89,7 @@ fn a_sound_segment_shows_every_record() {
 #[test]
 fn one_damaged_batch_does_not_hide_the_next() {
     let mut bytes = segment();
-    bytes[70] ^= 1; // In the records of the first batch.
+    bytes[70] ^= 1; // Corrupt the records of the first batch.
     let (items, exit) = dumped(&[(LOG, &bytes)]);
     assert_eq!(exit, Some(Exit::Failed));
     assert_eq!(of_type(&items, "batch").len(), 3);
@@ -97,7 +99,7 @@ fn one_damaged_batch_does_not_hide_the_next() {
 }
 
 #[test]
-fn a_torn_end_zeros_and_a_gap_are_told() {
+fn torn_writes_zeros_and_offset_errors_are_reported() {
     let bytes = segment();
     for end in [bytes.len() - 1, bytes.len() - 80] {
         let (items, exit) = dumped(&[(LOG, &bytes[..end])]);
@@ -130,22 +132,22 @@ fn index_entry(relative: u32, position: u32) -> Vec<u8> {
 fn an_index_is_compared_with_its_segment() {
     let segment = segment();
     let second = u32::try_from(BatchSize::of(&segment)).unwrap();
-    let sound = [index_entry(7, second), vec![0; 16]].concat();
-    let (items, exit) = dumped(&[(INDEX, &sound), (LOG, &segment)]);
+    let valid = [index_entry(7, second), vec![0; 16]].concat();
+    let (items, exit) = dumped(&[(INDEX, &valid), (LOG, &segment)]);
     assert_eq!(exit, None, "{items:?}");
     assert_eq!(of_type(&items, "offset_entry").len(), 1);
     assert_eq!(of_type(&items, "summary")[0]["unused_bytes"], 16);
-    let wrong = index_entry(6, second);
-    let (items, exit) = dumped(&[(INDEX, &wrong), (LOG, &segment)]);
+    let invalid = index_entry(6, second);
+    let (items, exit) = dumped(&[(INDEX, &invalid), (LOG, &segment)]);
     assert_eq!(exit, Some(Exit::Failed));
     let message = of_type(&items, "problem")[0]["message"].as_str().unwrap();
     assert!(message.contains("ends with 7, not 6"), "{message}");
     let falling = [index_entry(7, second), index_entry(3, 0)].concat();
     let (items, _) = dumped(&[(INDEX, &falling), (LOG, &segment)]);
     assert_eq!(of_type(&items, "problem").len(), 1);
-    let (_, exit) = dumped(&[(INDEX, &sound)]);
+    let (_, exit) = dumped(&[(INDEX, &valid)]);
     assert_eq!(exit, Some(Exit::Failed), "the segment is missing");
-    let torn = &sound[..sound.len() - 3];
+    let torn = &valid[..valid.len() - 3];
     assert_eq!(
         dumped(&[(INDEX, torn), (LOG, &segment)]).1,
         Some(Exit::Failed)
@@ -164,7 +166,7 @@ impl BatchSize {
 }
 
 #[test]
-fn epochs_must_rise_and_be_as_many_as_announced() {
+fn epochs_must_increase_and_match_the_entry_count() {
     let name = "leader-epoch-checkpoint";
     let (items, exit) = dumped(&[(name, b"0\n2\n0 0\n3 17\n")]);
     assert_eq!(exit, None);
@@ -184,9 +186,9 @@ fn epochs_must_rise_and_be_as_many_as_announced() {
 
 fn snapshot() -> Vec<u8> {
     let mut body = 1i32.to_be_bytes().to_vec();
-    body.extend(7i64.to_be_bytes()); // Producer.
+    body.extend(7i64.to_be_bytes()); // Producer id.
     body.extend(2i16.to_be_bytes());
-    body.extend(9i32.to_be_bytes()); // Sequence.
+    body.extend(9i32.to_be_bytes()); // Last sequence number.
     body.extend(11i64.to_be_bytes());
     body.extend(3i32.to_be_bytes());
     body.extend(1000i64.to_be_bytes());
@@ -214,7 +216,7 @@ fn a_snapshot_shows_its_producers() {
 }
 
 #[test]
-fn names_tell_what_a_file_is() {
+fn the_file_type_is_derived_from_the_name() {
     assert_eq!(kind(LOG), Some(Kind::Segment));
     assert_eq!(
         kind("00000000000000000000.index.deleted"),
@@ -226,25 +228,25 @@ fn names_tell_what_a_file_is() {
 }
 
 #[test]
-fn missing_files_and_sound_ones_beside_them_have_codes_of_their_own() {
+fn exit_codes_distinguish_missing_and_valid_files() {
     let directory = tempfile::tempdir().unwrap();
-    let (sound, missing) = (directory.path().join(LOG), directory.path().join("1.log"));
-    std::fs::write(&sound, segment()).unwrap();
+    let (valid, missing) = (directory.path().join(LOG), directory.path().join("1.log"));
+    std::fs::write(&valid, segment()).unwrap();
     let exit = |files: Vec<PathBuf>| {
-        let done = all(&arguments(files), &mut Vec::new());
+        let done = dump_files(&arguments(files), &mut Vec::new());
         done.err().map(|failure| failure.exit)
     };
     assert_eq!(exit(vec![missing.clone()]), Some(Exit::NotFound));
-    assert_eq!(exit(vec![sound.clone(), missing]), Some(Exit::Partly));
+    assert_eq!(exit(vec![valid.clone(), missing]), Some(Exit::Partial));
     let notes = directory.path().join("notes.txt");
     assert_eq!(exit(vec![notes.clone()]), Some(Exit::Usage));
-    assert_eq!(exit(vec![notes, sound.clone()]), None);
-    assert_eq!(exit(vec![sound]), None);
+    assert_eq!(exit(vec![notes, valid.clone()]), None);
+    assert_eq!(exit(vec![valid]), None);
 }
 
 proptest! {
     #[test]
-    fn no_file_makes_it_panic(
+    fn arbitrary_files_never_panic(
         bytes in prop::collection::vec(any::<u8>(), 0..300),
         name in prop::sample::select(vec![
             LOG, INDEX, "0.timeindex", "0.txnindex", "0.snapshot", "leader-epoch-checkpoint",
@@ -254,7 +256,7 @@ proptest! {
     }
 
     #[test]
-    fn no_damage_of_a_segment_makes_it_panic_and_what_the_crc_covers_is_told(
+    fn bit_flips_never_panic_and_are_detected_by_the_crc(
         at in 0usize..400,
         bit in 0u8..8,
     ) {

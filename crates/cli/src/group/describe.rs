@@ -1,4 +1,4 @@
-//! `group describe` and `group members`: offsets with their lag, and who reads what.
+//! `group describe` and `group members`: committed offsets, lag and assignments.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +19,7 @@ use crate::{
 #[command(after_help = "Examples:\n  ottla group describe billing\n  \
     ottla group describe billing shipping -o json")]
 pub(crate) struct DescribeArguments {
-    /// The groups
+    /// Groups to describe
     #[arg(required = true, value_name = "GROUP")]
     groups: Vec<String>,
 }
@@ -27,7 +27,7 @@ pub(crate) struct DescribeArguments {
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  ottla group members billing")]
 pub(crate) struct MembersArguments {
-    /// The group
+    /// Group id
     #[arg(value_name = "GROUP")]
     group: String,
 }
@@ -106,14 +106,14 @@ pub(crate) async fn run(session: &Session, arguments: &DescribeArguments) -> Out
     Ok(())
 }
 
-/// A group that exists; brokers describe one that does not as dead.
+/// Describes a group, or fails if it does not exist. Brokers report an unknown group as `Dead`.
 pub(crate) async fn existing(session: &Session, name: &str) -> Outcome<GroupDescription> {
     let described = session.admin.describe_group(name).await;
     let described =
-        described.map_err(|error| Failure::from(error).about(format!("group {name}")))?;
+        described.map_err(|error| Failure::from(error).context(format!("group {name}")))?;
     if described.state == "Dead" && described.members.is_empty() {
         return Err(Failure::not_found(format!("there is no group {name}"))
-            .hint("`ottla group list` shows what there is"));
+            .hint("`ottla group list` lists the groups"));
     }
     Ok(described)
 }
@@ -175,7 +175,7 @@ async fn describe(session: &Session, name: &str) -> Outcome<Described> {
     })
 }
 
-/// Where partitions end, of those that still exist and have a leader.
+/// Returns the latest offsets of the partitions that still exist and have a leader.
 async fn ends(
     session: &Session,
     partitions: &BTreeSet<TopicPartition>,
@@ -195,10 +195,10 @@ async fn ends(
         .map(|partition| (partition.clone(), OffsetSpec::Latest))
         .collect();
     let isolation = IsolationLevel::ReadUncommitted;
-    let answers = session.admin.list_offsets(wanted, isolation).await;
-    let ends = answers
+    let responses = session.admin.list_offsets(wanted, isolation).await;
+    let ends = responses
         .into_iter()
-        .filter_map(|(partition, answer)| Some((partition, answer.ok()?.offset?)));
+        .filter_map(|(partition, response)| Some((partition, response.ok()?.offset?)));
     Ok(ends.collect())
 }
 
@@ -219,8 +219,8 @@ pub(crate) async fn members(session: &Session, arguments: &MembersArguments) -> 
         .map(|member| {
             let mut assignment: BTreeMap<String, Vec<i32>> = BTreeMap::new();
             for partition in member.assignment {
-                let of_topic = assignment.entry(partition.topic.to_string()).or_default();
-                of_topic.push(partition.partition);
+                let numbers = assignment.entry(partition.topic.to_string()).or_default();
+                numbers.push(partition.partition);
             }
             Member {
                 member_id: member.member_id,

@@ -15,10 +15,10 @@ use crate::{
 #[command(after_help = "Examples:\n  ottla group list\n  \
     ottla group list --group 'billing-*' --state empty")]
 pub(crate) struct ListArguments {
-    /// Only groups of this name; a glob or a '/regular expression/' chooses several
+    /// List only groups matching this name, glob or '/regex/'
     #[arg(long = "group", value_name = "PATTERN")]
     groups: Vec<Pattern>,
-    /// Only groups in this state, such as stable or empty; may be repeated
+    /// List only groups in this state, such as stable or empty (repeatable)
     #[arg(long = "state", value_name = "STATE")]
     states: Vec<String>,
 }

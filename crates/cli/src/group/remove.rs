@@ -16,7 +16,7 @@ use crate::{
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  ottla group delete billing shipping")]
 pub(crate) struct DeleteArguments {
-    /// The groups
+    /// Groups to delete
     #[arg(required = true, value_name = "GROUP")]
     groups: Vec<String>,
 }
@@ -36,17 +36,18 @@ pub(crate) async fn delete(session: &Session, arguments: &DeleteArguments) -> Ou
     ottla group delete-offsets billing orders:0,1"
 )]
 pub(crate) struct DeleteOffsetsArguments {
-    /// The group
+    /// Group id
     #[arg(value_name = "GROUP")]
     group: String,
-    /// Topics, or some of their partitions: TOPIC or TOPIC:0,1
+    /// Topics or partitions, as TOPIC or TOPIC:0,1
     #[arg(required = true, value_name = "TOPIC[:PARTITIONS]")]
     slices: Vec<TopicSlice>,
 }
 
 pub(crate) async fn offsets(session: &Session, arguments: &DeleteOffsetsArguments) -> Outcome {
     let group = arguments.group.as_str();
-    // By what is committed, not by what exists: offsets of a deleted topic can be deleted too.
+    // Select partitions from the committed offsets rather than from metadata, so that offsets of
+    // deleted topics can be removed too.
     let committed = session.admin.group_offsets(group, None).await?;
     let mut partitions = BTreeSet::new();
     for slice in &arguments.slices {
@@ -65,18 +66,20 @@ pub(crate) async fn offsets(session: &Session, arguments: &DeleteOffsetsArgument
         }
     }
     if partitions.is_empty() {
-        return Err(Failure::not_found(format!("{group} has no offsets there"))
-            .hint(format!("`ottla group describe {group}` shows its offsets")));
+        return Err(
+            Failure::not_found(format!("{group} has no offsets for these topics"))
+                .hint(format!("`ottla group describe {group}` shows its offsets")),
+        );
     }
     let partitions: Vec<TopicPartition> = partitions.into_iter().collect();
     let results = session
         .admin
         .delete_group_offsets(group, &partitions)
         .await
-        .map_err(|error| Failure::from(error).about(format!("group {group}")))?;
+        .map_err(|error| Failure::from(error).context(format!("group {group}")))?;
     let mut report = Report::new(session.format);
     for (partition, result) in results {
-        report.add(partition.to_string(), "has no offset any more", result);
+        report.add(partition.to_string(), "offset deleted", result);
     }
     report.end()
 }
@@ -88,19 +91,19 @@ pub(crate) async fn offsets(session: &Session, arguments: &DeleteOffsetsArgument
 )]
 #[command(group = clap::ArgGroup::new("who").required(true).multiple(true))]
 pub(crate) struct RemoveArguments {
-    /// The group
+    /// Group id
     #[arg(value_name = "GROUP")]
     group: String,
-    /// A member, by its id; may be repeated
+    /// Remove the member with this member id (repeatable)
     #[arg(long = "member", value_name = "ID", group = "who")]
     members: Vec<String>,
-    /// A static member, by its group.instance.id; may be repeated
+    /// Remove the static member with this group.instance.id (repeatable)
     #[arg(long = "instance", value_name = "ID", group = "who")]
     instances: Vec<String>,
-    /// All members
+    /// Remove all members
     #[arg(long, group = "who")]
     all: bool,
-    /// What the brokers' logs and the members are told
+    /// Reason to send to the group coordinator
     #[arg(long, value_name = "TEXT", default_value = "removed by an operator")]
     reason: String,
 }
@@ -135,17 +138,18 @@ pub(crate) async fn members(session: &Session, arguments: RemoveArguments) -> Ou
         .admin
         .remove_members(group, &wanted, &arguments.reason)
         .await
-        .map_err(|error| Failure::from(error).about(format!("group {group}")))?;
+        .map_err(|error| Failure::from(error).context(format!("group {group}")))?;
     let mut report = Report::new(session.format);
     for (member, result) in results {
         let name = match member {
             MemberToRemove::Member(id) => id,
             MemberToRemove::Instance(id) => id,
         };
-        // There is nothing to stop: it is gone.
-        let result = result.map_err(|refusal| match refusal.code {
+        // Replace the usual hint for UNKNOWN_MEMBER_ID: here it only means that the member is
+        // already gone.
+        let result = result.map_err(|rejection| match rejection.code {
             ottla_client::ErrorCode::UnknownMemberId => Failure::not_found("not in the group"),
-            _ => refusal.into(),
+            _ => rejection.into(),
         });
         report.add(name, "removed", result);
     }

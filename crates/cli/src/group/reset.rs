@@ -1,4 +1,4 @@
-//! `group reset-offsets`: where a group goes on reading.
+//! `group reset-offsets`: changes a group's committed offsets.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -13,14 +13,14 @@ use crate::{
     items::{TopicSlice, or_dash},
     output::{Columns, print_json},
     session::Session,
-    time::{parse_duration, parse_moment},
+    time::{parse_duration, parse_timestamp},
     topic::{offsets_of, partitions_of},
 };
 
 const EXAMPLES: &str = "\
 Examples:
   ottla group reset-offsets billing --topic orders --to-earliest
-      shows what would change, and changes nothing
+      preview the new offsets without applying them
   ottla group reset-offsets billing --topic orders:0,1 --to-offset 1000 --execute
   ottla group reset-offsets billing --all-topics --to-datetime 2026-01-31T10:00:00Z --execute
   ottla group reset-offsets billing --all-topics --by-duration 2h --execute
@@ -33,42 +33,42 @@ The group must have no members: stop them first.";
 #[command(group = clap::ArgGroup::new("to").required(true))]
 #[command(group = clap::ArgGroup::new("of").required(true).multiple(true))]
 pub(crate) struct ResetArguments {
-    /// The group; it need not exist yet
+    /// Group id; the group need not exist yet
     #[arg(value_name = "GROUP")]
     group: String,
-    /// A topic, or some of its partitions: TOPIC or TOPIC:0,1; may be repeated
+    /// Topic or partitions to reset, as TOPIC or TOPIC:0,1 (repeatable)
     #[arg(long = "topic", value_name = "TOPIC[:PARTITIONS]", group = "of")]
     slices: Vec<TopicSlice>,
-    /// All partitions that the group has an offset of
+    /// Reset all partitions for which the group has a committed offset
     #[arg(long, group = "of")]
     all_topics: bool,
-    /// To the first record
+    /// Reset to the earliest offset
     #[arg(long, group = "to")]
     to_earliest: bool,
-    /// To the end
+    /// Reset to the latest offset
     #[arg(long, group = "to")]
     to_latest: bool,
-    /// To where the group is now, or the end where it has no offset
+    /// Keep the committed offset, or use the latest offset if there is none
     #[arg(long, group = "to")]
     to_current: bool,
-    /// To this offset
+    /// Reset to this offset
     #[arg(long, value_name = "OFFSET", group = "to", value_parser = clap::value_parser!(i64).range(0..))]
     to_offset: Option<i64>,
-    /// To the first record of this time or later
-    #[arg(long, value_name = "TIME", group = "to", value_parser = parse_moment)]
+    /// Reset to the first record at or after this time
+    #[arg(long, value_name = "TIME", group = "to", value_parser = parse_timestamp)]
     to_datetime: Option<i64>,
-    /// To the first record that is not older than this
+    /// Reset to the first record that is no older than this
     #[arg(long, value_name = "DURATION", group = "to", value_parser = parse_duration)]
     by_duration: Option<Duration>,
-    /// So many offsets forward, or back if negative
+    /// Move the committed offset by N, backwards if negative
     #[arg(long, value_name = "N", group = "to", allow_negative_numbers = true)]
     shift_by: Option<i64>,
-    /// Does it
+    /// Apply the reset instead of previewing it
     #[arg(long)]
     execute: bool,
 }
 
-/// Where to.
+/// The position to which offsets are reset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Target {
     Earliest,
@@ -94,43 +94,46 @@ impl ResetArguments {
             self.shift_by.map(Target::Shift),
         ];
         let given = options.into_iter().flatten().next();
-        given.unwrap_or(Target::Latest) // One of them is required.
+        given.unwrap_or(Target::Latest) // clap requires one target, so this is `--to-latest`.
     }
 }
 
-/// What is known of one partition.
+/// The offsets of one partition from which its new committed offset is computed.
 #[derive(Clone, Copy, Debug)]
-struct Known {
+struct PartitionOffsets {
     current: Option<i64>,
     earliest: i64,
     latest: i64,
     by_time: Option<i64>,
 }
 
-/// Where the group goes on, and why that is not quite what was asked.
-fn new_offset(target: Target, known: Known) -> Result<(i64, Option<&'static str>), &'static str> {
+/// Returns the new committed offset, with a note if it was clamped or a fallback was used.
+fn new_offset(
+    target: Target,
+    known: PartitionOffsets,
+) -> Result<(i64, Option<&'static str>), &'static str> {
     let wanted = match target {
         Target::Earliest => known.earliest,
         Target::Latest => known.latest,
         Target::Offset(offset) => offset,
         Target::Time(_) => match known.by_time {
             Some(offset) => offset,
-            None => return Ok((known.latest, Some("no record is that late: the end"))),
+            None => return Ok((known.latest, Some("no newer record: using latest"))),
         },
         Target::Current => match known.current {
             Some(offset) => offset,
-            None => return Ok((known.latest, Some("it had no offset: the end"))),
+            None => return Ok((known.latest, Some("no committed offset: using latest"))),
         },
         Target::Shift(by) => match known.current {
             Some(offset) => offset.saturating_add(by),
-            None => return Err("it has no offset to shift"),
+            None => return Err("no committed offset to shift"),
         },
     };
     if wanted < known.earliest {
-        return Ok((known.earliest, Some("earlier than the first: the first")));
+        return Ok((known.earliest, Some("out of range: using earliest")));
     }
     if wanted > known.latest {
-        return Ok((known.latest, Some("later than the end: the end")));
+        return Ok((known.latest, Some("out of range: using latest")));
     }
     Ok((wanted, None))
 }
@@ -157,7 +160,7 @@ pub(crate) async fn run(session: &Session, arguments: &ResetArguments) -> Outcom
     let known = known(session, arguments, target).await?;
     if known.is_empty() {
         return Err(Failure::not_found("the group has no offsets")
-            .hint("--topic TOPIC chooses the partitions of a topic"));
+            .hint("select partitions with --topic TOPIC"));
     }
     let mut offsets = BTreeMap::new();
     let mut rows = Vec::new();
@@ -183,10 +186,10 @@ pub(crate) async fn run(session: &Session, arguments: &ResetArguments) -> Outcom
     match failed {
         0 => Ok(()),
         _ if failed == rows.len() => {
-            Err(Failure::failed("no offset was reset").hint("the ERROR column says why"))
+            Err(Failure::failed("no offset was reset").hint("see the ERROR column"))
         }
         _ => Err(Failure::new(
-            Exit::Partly,
+            Exit::Partial,
             format!("{failed} of {} partitions were not reset", rows.len()),
         )),
     }
@@ -196,7 +199,7 @@ async fn known(
     session: &Session,
     arguments: &ResetArguments,
     target: Target,
-) -> Outcome<BTreeMap<TopicPartition, Known>> {
+) -> Outcome<BTreeMap<TopicPartition, PartitionOffsets>> {
     let committed = session.admin.group_offsets(&arguments.group, None).await?;
     let mut partitions = partitions_of(session, &arguments.slices).await?;
     if arguments.all_topics {
@@ -208,11 +211,11 @@ async fn known(
     let earliest = offsets_of(session, &partitions, OffsetSpec::Earliest, isolation).await?;
     let latest = offsets_of(session, &partitions, OffsetSpec::Latest, isolation).await?;
     let by_time = match target {
-        Target::Time(moment) => {
+        Target::Time(timestamp) => {
             offsets_of(
                 session,
                 &partitions,
-                OffsetSpec::Timestamp(moment),
+                OffsetSpec::Timestamp(timestamp),
                 isolation,
             )
             .await?
@@ -223,7 +226,7 @@ async fn known(
         offsets.get(partition).and_then(|found| found.offset)
     };
     let known = partitions.into_iter().map(|partition| {
-        let known = Known {
+        let known = PartitionOffsets {
             current: committed.get(&partition).map(|committed| committed.offset),
             earliest: at(&earliest, &partition).unwrap_or(0),
             latest: at(&latest, &partition).unwrap_or(0),
@@ -244,11 +247,11 @@ async fn execute(
         .admin
         .alter_group_offsets(group, offsets)
         .await
-        .map_err(|error| Failure::from(error).about(format!("group {group}")))?;
+        .map_err(|error| Failure::from(error).context(format!("group {group}")))?;
     for row in rows {
         let partition = TopicPartition::new(row.topic.as_str(), row.partition);
-        if let Some(Err(refusal)) = results.get(&partition) {
-            row.error = Some(refusal.to_string());
+        if let Some(Err(rejection)) = results.get(&partition) {
+            row.error = Some(rejection.to_string());
         }
     }
     Ok(())
@@ -275,7 +278,7 @@ fn show(session: &Session, arguments: &ResetArguments, rows: &[Row]) -> Outcome 
     }
     columns.print()?;
     if !arguments.execute {
-        eprintln!("nothing was changed: --execute does it");
+        eprintln!("nothing was changed: add --execute to apply the reset");
     }
     Ok(())
 }
@@ -284,7 +287,7 @@ fn show(session: &Session, arguments: &ResetArguments, rows: &[Row]) -> Outcome 
 mod tests {
     use super::*;
 
-    const KNOWN: Known = Known {
+    const OFFSETS: PartitionOffsets = PartitionOffsets {
         current: Some(50),
         earliest: 10,
         latest: 100,
@@ -292,8 +295,8 @@ mod tests {
     };
 
     #[test]
-    fn every_target_names_an_offset_that_exists() {
-        let plain = |target| new_offset(target, KNOWN).unwrap();
+    fn every_target_resolves_to_an_offset_in_range() {
+        let plain = |target| new_offset(target, OFFSETS).unwrap();
         assert_eq!(plain(Target::Earliest), (10, None));
         assert_eq!(plain(Target::Latest), (100, None));
         assert_eq!(plain(Target::Current), (50, None));
@@ -306,11 +309,11 @@ mod tests {
     }
 
     #[test]
-    fn without_an_offset_there_is_nothing_to_shift_and_the_end_stands_for_the_rest() {
-        let known = Known {
+    fn without_a_commit_shift_fails_and_other_targets_use_latest() {
+        let known = PartitionOffsets {
             current: None,
             by_time: None,
-            ..KNOWN
+            ..OFFSETS
         };
         assert_eq!(new_offset(Target::Current, known).unwrap().0, 100);
         assert_eq!(new_offset(Target::Time(1), known).unwrap().0, 100);

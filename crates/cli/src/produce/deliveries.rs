@@ -1,31 +1,31 @@
-//! What became of each record.
+//! Counts the delivery results of produced records.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use ottla_client::Delivery;
 use tokio::sync::mpsc;
 
-/// Failures that are told one by one; the rest is counted.
-const TOLD_MAX: u64 = 5;
+/// Number of failures that are printed individually; later ones are only counted.
+const PRINTED_FAILURES_MAX: u64 = 5;
 
-/// A record that the producer has taken.
-pub(super) struct UnderWay {
-    /// Where it came from, for messages.
-    pub(super) place: String,
+/// A record that the producer has accepted and whose delivery is pending.
+pub(super) struct InFlight {
+    /// Input file and line of the record, for error messages.
+    pub(super) location: String,
     pub(super) bytes: u64,
     pub(super) delivery: Delivery,
 }
 
-/// Counts, read while they grow.
+/// Delivery counters, which the progress bar reads concurrently.
 #[derive(Debug, Default)]
-pub(super) struct Tally {
+pub(super) struct DeliveryStats {
     delivered: AtomicU64,
     failed: AtomicU64,
     maybe_written: AtomicU64,
     bytes: AtomicU64,
 }
 
-impl Tally {
+impl DeliveryStats {
     pub(super) fn delivered(&self) -> u64 {
         self.delivered.load(Ordering::Relaxed)
     }
@@ -42,30 +42,30 @@ impl Tally {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    /// A record that was not written, and why.
-    pub(super) fn refused(&self, place: &str, why: &str) {
+    /// Counts a failed record, and prints the error if it is one of the first few.
+    pub(super) fn record_failure(&self, location: &str, reason: &str) {
         let before = self.failed.fetch_add(1, Ordering::Relaxed);
-        if before < TOLD_MAX {
-            eprintln!("ottla: {place}: {why}");
-        } else if before == TOLD_MAX {
+        if before < PRINTED_FAILURES_MAX {
+            eprintln!("ottla: {location}: {reason}");
+        } else if before == PRINTED_FAILURES_MAX {
             eprintln!("ottla: further failures are only counted");
         }
     }
 }
 
-/// Waits for each delivery in turn, until no more are coming.
-pub(super) async fn count(under_way: &mut mpsc::Receiver<UnderWay>, tally: &Tally) {
-    while let Some(record) = under_way.recv().await {
+/// Awaits and counts each delivery in order until the channel is closed.
+pub(super) async fn count(in_flight: &mut mpsc::Receiver<InFlight>, stats: &DeliveryStats) {
+    while let Some(record) = in_flight.recv().await {
         match record.delivery.await {
             Ok(_) => {
-                tally.delivered.fetch_add(1, Ordering::Relaxed);
-                tally.bytes.fetch_add(record.bytes, Ordering::Relaxed);
+                stats.delivered.fetch_add(1, Ordering::Relaxed);
+                stats.bytes.fetch_add(record.bytes, Ordering::Relaxed);
             }
             Err(error) => {
                 if error.may_have_happened() {
-                    tally.maybe_written.fetch_add(1, Ordering::Relaxed);
+                    stats.maybe_written.fetch_add(1, Ordering::Relaxed);
                 }
-                tally.refused(&record.place, &error.to_string());
+                stats.record_failure(&record.location, &error.to_string());
             }
         }
     }

@@ -1,4 +1,5 @@
-//! Lines from files or standard input, read by a thread of their own: a read may wait for a person.
+//! Reads lines from files or standard input on a dedicated thread, because reads can block
+//! indefinitely.
 
 use std::{
     fs::File,
@@ -12,35 +13,35 @@ use tokio::sync::mpsc;
 
 use crate::failure::{Failure, Outcome};
 
-/// Lines are handed over in chunks of about this size.
+/// Approximate size of the chunks of lines that the input thread passes to the producer.
 const CHUNK_BYTES: usize = 64 * 1024;
 const CHUNK_LINES: usize = 512;
-/// Chunks that may wait to be sent.
+/// Maximum number of chunks queued between the input thread and the producer.
 const CHUNKS_MAX: usize = 8;
 const BUFFER_BYTES: usize = 256 * 1024;
-/// A line of JSON or base64 is longer than the record that it stands for: at most by this factor
-/// (a control character takes six bytes), and the rest of the object.
+/// Maximum ratio of a JSON or base64 line's size to its record's size: an escaped control character
+/// takes six bytes. `ENCODED_EXTRA` covers the other JSON fields.
 const ENCODED_FACTOR: usize = 6;
 const ENCODED_EXTRA: usize = 64 * 1024;
 
-/// A line, and where it stood.
+/// An input line and its location, for error messages.
 pub(super) struct Line {
-    pub(super) place: String,
+    pub(super) location: String,
     pub(super) bytes: Bytes,
 }
 
-/// Lines that were read together; or why no more can be read.
+/// A group of input lines, or the error that stopped reading.
 pub(super) type Chunk = Result<Lines, Failure>;
 
 pub(super) struct Lines {
     pub(super) lines: Vec<Line>,
-    /// Of all input, up to here.
+    /// Total input bytes read so far.
     pub(super) bytes_read: u64,
 }
 
 pub(super) struct Input {
     pub(super) lines: mpsc::Receiver<Chunk>,
-    /// Size of all input, if that is known.
+    /// Total input size; `None` unless all inputs are regular files.
     pub(super) size_bytes: Option<u64>,
 }
 
@@ -49,8 +50,7 @@ struct Source {
     file: File,
 }
 
-/// Opens everything, so that a missing file is known before the first record is sent, and starts
-/// reading.
+/// Opens all inputs and starts the reader thread. A missing file fails before any record is sent.
 pub(super) fn start(files: &[PathBuf], record_bytes_max: usize) -> Outcome<Input> {
     let mut sources = Vec::new();
     if files.is_empty() {
@@ -71,13 +71,13 @@ pub(super) fn start(files: &[PathBuf], record_bytes_max: usize) -> Outcome<Input
     std::thread::Builder::new()
         .name("ottla-input".to_owned())
         .spawn(move || read_all(sources, line_bytes_max, &sender))
-        .map_err(|error| Failure::from(error).about("start reading"))?;
+        .map_err(|error| Failure::from(error).context("start reading"))?;
     Ok(Input { lines, size_bytes })
 }
 
 fn standard_input() -> Outcome<Source> {
     let owned = std::io::stdin().as_fd().try_clone_to_owned();
-    let owned = owned.map_err(|error| Failure::from(error).about("open standard input"))?;
+    let owned = owned.map_err(|error| Failure::from(error).context("open standard input"))?;
     Ok(Source {
         name: "standard input".to_owned(),
         file: File::from(owned),
@@ -89,15 +89,15 @@ fn open(path: &Path) -> Outcome<Source> {
         return standard_input();
     }
     let name = path.display().to_string();
-    let about = |error: std::io::Error| {
+    let context = |error: std::io::Error| {
         let missing = error.kind() == std::io::ErrorKind::NotFound;
-        let failure = Failure::from(error).about(format!("open {name}"));
+        let failure = Failure::from(error).context(format!("open {name}"));
         if missing {
             return Failure::not_found(failure.message);
         }
         failure
     };
-    let file = File::open(path).map_err(about)?;
+    let file = File::open(path).map_err(context)?;
     Ok(Source { name, file })
 }
 
@@ -116,7 +116,7 @@ fn read_all(sources: Vec<Source>, line_bytes_max: usize, sender: &mpsc::Sender<C
                 Ok(lines) => {
                     let lines = Lines { lines, bytes_read };
                     if sender.blocking_send(Ok(lines)).is_err() {
-                        return; // Nobody wants more.
+                        return; // The producer has stopped receiving input.
                     }
                 }
                 Err(failure) => {
@@ -136,7 +136,8 @@ struct Reader<R> {
 }
 
 impl<R: Read> Reader<R> {
-    /// Some lines, as many as are there without waiting; none at the end.
+    /// Reads at least one line, plus further buffered lines up to the chunk size. Returns no lines
+    /// at end of file.
     fn chunk(&mut self, bytes_read: &mut u64) -> Outcome<Vec<Line>> {
         let mut lines = Vec::new();
         let mut bytes = 0;
@@ -155,28 +156,28 @@ impl<R: Read> Reader<R> {
 
     fn line(&mut self, bytes_read: &mut u64) -> Outcome<Option<Line>> {
         let mut bytes = Vec::new();
-        // One more than allowed, and the end of the line.
+        // Read up to two extra bytes: one to detect an overlong line and one for the newline.
         let limit = u64::try_from(self.line_bytes_max).unwrap_or(u64::MAX);
         let mut reader: Take<&mut BufReader<R>> =
             Read::take(&mut self.reader, limit.saturating_add(2));
         let read = reader.read_until(b'\n', &mut bytes).map_err(|error| {
-            Failure::failed(error.to_string()).about(format!("read {}", self.name))
+            Failure::failed(error.to_string()).context(format!("read {}", self.name))
         })?;
         if read == 0 {
             return Ok(None);
         }
         self.number += 1;
         *bytes_read += read as u64;
-        let place = format!("line {} of {}", self.number, self.name);
+        let location = format!("line {} of {}", self.number, self.name);
         if bytes.last() == Some(&b'\n') {
             bytes.pop();
         }
         if bytes.len() > self.line_bytes_max {
-            return Err(Failure::failed(format!("{place} is too long"))
-                .hint("--max-record-bytes allows longer ones"));
+            return Err(Failure::failed(format!("{location} is too long"))
+                .hint("raise --max-record-bytes to allow longer lines"));
         }
         Ok(Some(Line {
-            place,
+            location,
             bytes: bytes.into(),
         }))
     }
@@ -205,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn every_line_is_a_record_with_or_without_its_end() {
+    fn the_final_newline_is_optional() {
         assert_eq!(lines(b"", 9).unwrap(), Vec::<Vec<u8>>::new());
         assert_eq!(
             lines(b"a\n\nb", 9).unwrap(),
@@ -217,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_without_end_takes_no_more_memory_than_allowed() {
+    fn overlong_lines_are_rejected() {
         assert!(lines(b"123456789\n", 9).is_ok());
         let failure = lines(b"ok\n1234567890\n", 9).unwrap_err();
         assert!(failure.message.contains("line 2 of test"), "{failure}");

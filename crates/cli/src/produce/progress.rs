@@ -1,14 +1,14 @@
-//! A bar for a person who waits.
+//! The progress bar of `ottla produce`.
 
 use std::{cell::OnceCell, io::IsTerminal as _, time::Duration};
 
 use indicatif::{ProgressBar, ProgressStyle};
 use tokio::time::Instant;
 
-use super::deliveries::Tally;
+use super::deliveries::DeliveryStats;
 
-/// Nothing is shown of a run that is over sooner.
-const LONG: Duration = Duration::from_secs(1);
+/// Delay before the progress bar appears, so that short runs show none.
+const SHOW_AFTER: Duration = Duration::from_secs(1);
 
 pub(super) struct Progress {
     is_wanted: bool,
@@ -18,7 +18,8 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    /// Shown on a terminal only, unless the person types the input there.
+    /// Creates a progress bar that is shown only on a terminal, and not while input is typed
+    /// interactively.
     pub(super) fn new(size_bytes: Option<u64>, is_quiet: bool) -> Progress {
         let is_typed = size_bytes.is_none() && std::io::stdin().is_terminal();
         Progress {
@@ -29,18 +30,18 @@ impl Progress {
         }
     }
 
-    pub(super) fn advance(&self, bytes_read: u64, tally: &Tally) {
-        if !self.is_wanted || self.began.elapsed() < LONG {
+    pub(super) fn advance(&self, bytes_read: u64, stats: &DeliveryStats) {
+        if !self.is_wanted || self.began.elapsed() < SHOW_AFTER {
             return;
         }
         let bar = self.bar.get_or_init(|| bar(self.size_bytes));
         bar.set_position(bytes_read);
-        let failed = tally.failed();
+        let failed = stats.failed();
         let failed = match failed {
             0 => String::new(),
             _ => format!(", {failed} failed"),
         };
-        bar.set_message(format!("{} records{failed}", tally.delivered()));
+        bar.set_message(format!("{} records{failed}", stats.delivered()));
     }
 
     pub(super) fn end(&self) {

@@ -1,4 +1,4 @@
-//! From a line to a record.
+//! Parses input lines into producer records.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -11,12 +11,12 @@ use super::{Input, ProduceArguments};
 use crate::{
     failure::{Failure, Outcome},
     text::from_base64,
-    time::parse_moment,
+    time::parse_timestamp,
 };
 
-/// How lines become records.
+/// Options for converting an input line to a record.
 #[derive(Clone, Debug)]
-pub(super) struct Recipe {
+pub(super) struct LineParser {
     topic: Arc<str>,
     partition: Option<i32>,
     key: Option<Bytes>,
@@ -28,20 +28,20 @@ pub(super) struct Recipe {
     repartition: bool,
 }
 
-impl Recipe {
-    pub(super) fn new(arguments: &ProduceArguments) -> Outcome<Recipe> {
+impl LineParser {
+    pub(super) fn new(arguments: &ProduceArguments) -> Outcome<LineParser> {
         let is_json = arguments.input == Input::Json;
-        let is_of_lines =
+        let has_text_options =
             arguments.base64 || arguments.key_separator.is_some() || arguments.null.is_some();
-        if is_json && is_of_lines {
+        if is_json && has_text_options {
             return Err(Failure::usage(
-                "--key-separator, --base64 and --null are not for JSON input",
+                "--key-separator, --base64 and --null cannot be used with JSON input",
             )
-            .hint("JSON has key, value, key_base64, value_base64 and null"));
+            .hint("use the JSON fields key, value, key_base64 and value_base64"));
         }
         let headers = arguments.headers.iter();
         let headers = headers.map(|(key, value)| (key.clone(), Some(Bytes::from(value.clone()))));
-        Ok(Recipe {
+        Ok(LineParser {
             topic: arguments.topic.as_str().into(),
             partition: arguments.partition,
             key: arguments.key.clone().map(Bytes::from),
@@ -54,7 +54,7 @@ impl Recipe {
         })
     }
 
-    /// The record of one line.
+    /// Parses one input line into a record.
     pub(super) fn record(&self, line: &Bytes) -> Result<ProducerRecord, String> {
         let mut record = ProducerRecord::to(Arc::clone(&self.topic));
         record.partition = self.partition;
@@ -73,7 +73,7 @@ impl Recipe {
             None => line.clone(),
             Some(separator) => {
                 let at = find(line, separator.as_bytes())
-                    .ok_or_else(|| format!("it has no {separator:?}"))?;
+                    .ok_or_else(|| format!("missing key separator {separator:?}"))?;
                 record.key = self.field(line.slice(..at), "key")?;
                 line.slice(at + separator.len()..)
             }
@@ -82,7 +82,7 @@ impl Recipe {
         Ok(())
     }
 
-    fn field(&self, bytes: Bytes, what: &str) -> Result<Option<Bytes>, String> {
+    fn field(&self, bytes: Bytes, name: &str) -> Result<Option<Bytes>, String> {
         if self
             .null
             .as_ref()
@@ -91,7 +91,7 @@ impl Recipe {
             return Ok(None);
         }
         if self.is_base64 {
-            let decoded = from_base64(&bytes).map_err(|why| format!("{what}: {why}"))?;
+            let decoded = from_base64(&bytes).map_err(|reason| format!("{name}: {reason}"))?;
             return Ok(Some(decoded.into()));
         }
         Ok(Some(bytes))
@@ -99,12 +99,12 @@ impl Recipe {
 
     fn read_json(&self, line: &Bytes, record: &mut ProducerRecord) -> Result<(), String> {
         let object: Object = serde_json::from_slice(line).map_err(|error| error.to_string())?;
-        // Otherwise that of the command line, if there is one.
-        if let Some(key) = one_of(object.key, object.key_base64.as_deref(), "key")? {
+        // A key in the JSON object overrides `--key`.
+        if let Some(key) = decode_field(object.key, object.key_base64.as_deref(), "key")? {
             record.key = key;
         }
-        let value = one_of(object.value, object.value_base64.as_deref(), "value")?;
-        record.value = value.ok_or("it has no value: null is a tombstone")?;
+        let value = decode_field(object.value, object.value_base64.as_deref(), "value")?;
+        record.value = value.ok_or("missing value; use null for a tombstone")?;
         for (key, value) in object
             .headers
             .map(Headers::into_pairs)
@@ -121,13 +121,13 @@ impl Recipe {
         record.timestamp = match object.timestamp {
             None => None,
             Some(Timestamp::Millis(millis)) => Some(millis),
-            Some(Timestamp::Text(text)) => Some(parse_moment(&text)?),
+            Some(Timestamp::Text(text)) => Some(parse_timestamp(&text)?),
         };
         Ok(())
     }
 }
 
-/// A record as `consume -o json` writes it; where it stood is not heeded.
+/// A record as printed by `consume -o json`. Its topic, offset and leader epoch are ignored.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Object {
@@ -148,7 +148,8 @@ struct Object {
     _leader_epoch: Option<IgnoredAny>,
 }
 
-/// `null` is something else than nothing.
+/// Deserializes an explicit JSON `null` as `Some(Value::Null)`, to distinguish it from a missing
+/// field.
 fn present<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Value>, D::Error> {
     Value::deserialize(deserializer).map(Some)
 }
@@ -187,7 +188,7 @@ impl Headers {
                 .into_iter()
                 .map(|header| {
                     let encoded = header.value_base64.as_deref();
-                    let value = one_of(header.value, encoded, "header")?;
+                    let value = decode_field(header.value, encoded, "header")?;
                     Ok((header.key, value.flatten()))
                 })
                 .collect(),
@@ -195,25 +196,25 @@ impl Headers {
     }
 }
 
-/// A field that is given as text or as base64; `None` if as neither.
-fn one_of(
+/// Decodes a field given either as JSON or as base64. Returns `None` if both are absent.
+fn decode_field(
     text: Option<Value>,
     encoded: Option<&str>,
-    what: &str,
+    name: &str,
 ) -> Result<Option<Option<Bytes>>, String> {
     match (text, encoded) {
-        (Some(_), Some(_)) => Err(format!("{what} and {what}_base64 exclude each other")),
+        (Some(_), Some(_)) => Err(format!("{name} and {name}_base64 are mutually exclusive")),
         (Some(value), None) => Ok(Some(json_bytes(value))),
         (None, Some(encoded)) => {
             let decoded = from_base64(encoded.as_bytes());
-            let decoded = decoded.map_err(|why| format!("{what}_base64: {why}"))?;
+            let decoded = decoded.map_err(|reason| format!("{name}_base64: {reason}"))?;
             Ok(Some(Some(decoded.into())))
         }
         (None, None) => Ok(None),
     }
 }
 
-/// A text as it is, null as nothing; anything else as JSON without blanks.
+/// Converts a JSON value to bytes: strings verbatim, null to `None`, anything else to compact JSON.
 fn json_bytes(value: Value) -> Option<Bytes> {
     match value {
         Value::Null => None,
@@ -231,8 +232,8 @@ fn find(line: &[u8], separator: &[u8]) -> Option<usize> {
 mod tests {
     use super::*;
 
-    fn recipe() -> Recipe {
-        Recipe {
+    fn parser() -> LineParser {
+        LineParser {
             topic: "t".into(),
             partition: None,
             key: None,
@@ -245,25 +246,25 @@ mod tests {
         }
     }
 
-    fn json() -> Recipe {
-        Recipe {
+    fn json() -> LineParser {
+        LineParser {
             is_json: true,
-            ..recipe()
+            ..parser()
         }
     }
 
-    fn read(recipe: &Recipe, line: &'static str) -> Result<ProducerRecord, String> {
-        recipe.record(&Bytes::from_static(line.as_bytes()))
+    fn read(parser: &LineParser, line: &'static str) -> Result<ProducerRecord, String> {
+        parser.record(&Bytes::from_static(line.as_bytes()))
     }
 
     #[test]
     fn a_line_is_a_value_or_a_key_and_a_value() {
-        let record = read(&recipe(), "a:b").unwrap();
+        let record = read(&parser(), "a:b").unwrap();
         assert_eq!((record.key, record.value), (None, Some("a:b".into())));
-        let with_key = Recipe {
+        let with_key = LineParser {
             key_separator: Some("::".to_owned()),
             null: Some("NULL".to_owned()),
-            ..recipe()
+            ..parser()
         };
         let record = read(&with_key, "a::b::c").unwrap();
         assert_eq!(record.key, Some("a".into()));
@@ -275,13 +276,13 @@ mod tests {
 
     #[test]
     fn base64_carries_any_byte() {
-        let recipe = Recipe {
+        let parser = LineParser {
             is_base64: true,
-            ..recipe()
+            ..parser()
         };
-        let record = read(&recipe, "AAr/").unwrap();
+        let record = read(&parser, "AAr/").unwrap();
         assert_eq!(record.value.as_deref(), Some(&[0, 10, 255][..]));
-        assert!(read(&recipe, "?").is_err());
+        assert!(read(&parser, "?").is_err());
     }
 
     #[test]
@@ -309,8 +310,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_a_record_is_an_error() {
-        for wrong in [
+    fn malformed_json_records_are_rejected() {
+        for invalid in [
             "",
             "[]",
             "{}",
@@ -320,19 +321,19 @@ mod tests {
             r#"{"value":"v","timestamp":"soon"}"#,
             r#"{"value":"v","partition":"one"}"#,
         ] {
-            assert!(read(&json(), wrong).is_err(), "{wrong}");
+            assert!(read(&json(), invalid).is_err(), "{invalid}");
         }
     }
 
     #[test]
     fn the_command_line_wins_over_the_partition_of_json() {
         let line = r#"{"value":"v","partition":2}"#;
-        let fixed = Recipe {
+        let fixed = LineParser {
             partition: Some(1),
             ..json()
         };
         assert_eq!(read(&fixed, line).unwrap().partition, Some(1));
-        let spread = Recipe {
+        let spread = LineParser {
             repartition: true,
             ..json()
         };

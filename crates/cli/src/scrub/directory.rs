@@ -1,4 +1,4 @@
-//! The logs of a data directory, read where they lie.
+//! Scrubs the log segments in a local data directory.
 
 use std::{
     fs::{self, File},
@@ -19,17 +19,17 @@ use crate::{
 };
 
 const BUFFER_BYTES: usize = 1 << 20;
-/// Digits of an offset in a file's name.
+/// Number of digits of the base offset in a segment's file name.
 const DIGITS: usize = 20;
 
-/// A segment, by its place in the directory.
+/// A segment file to verify.
 struct Segment {
     path: PathBuf,
     base_offset: i64,
     size: u64,
-    /// Where the next one begins.
+    /// Base offset of the partition's next segment, if any.
     end_offset: Option<i64>,
-    /// The newest of its partition: it may end inside a batch, where the broker died.
+    /// Whether this is the active segment, which may end in a partial batch after a crash.
     is_last: bool,
 }
 
@@ -38,11 +38,11 @@ struct Report {
     segments: usize,
     bytes: u64,
     batches: u64,
-    /// What is not what was written.
+    /// Corrupt batches.
     damaged: Vec<Finding>,
-    /// Ends of newest segments that are not whole batches: the next start cuts them off.
+    /// Partial batches at the end of active segments, which the broker truncates at startup.
     torn: Vec<Finding>,
-    /// Segments that a broker has set aside because they were damaged.
+    /// Damaged segments that a broker has quarantined.
     set_aside: Vec<PathBuf>,
     unread: Vec<Unread>,
 }
@@ -51,7 +51,7 @@ struct Report {
 struct Finding {
     path: PathBuf,
     position: u64,
-    /// The first offset that is lost.
+    /// First offset affected by the damage.
     offset: i64,
     error: String,
 }
@@ -67,7 +67,7 @@ pub(super) fn scrub(directory: &Path, format: Format) -> Outcome {
     let segments = find(directory, &mut report)?;
     if segments.is_empty() && report.set_aside.is_empty() {
         let message = format!("{} holds no logs", directory.display());
-        return Err(Failure::not_found(message).hint("name the directory of `log.dirs`"));
+        return Err(Failure::not_found(message).hint("pass the directory configured in `log.dirs`"));
     }
     let bar = bar(segments.iter().map(|segment| segment.size).sum());
     for segment in &segments {
@@ -88,20 +88,21 @@ pub(super) fn scrub(directory: &Path, format: Format) -> Outcome {
     )
 }
 
-/// Every segment below the directory, which may be that of one partition.
+/// Lists the segments in a log directory or in a single partition directory.
 fn find(directory: &Path, report: &mut Report) -> Outcome<Vec<Segment>> {
     let entries = fs::read_dir(directory).map_err(|error| {
         let failure = match error.kind() {
             io::ErrorKind::NotFound => Failure::not_found("no such directory"),
             _ => Failure::failed(error.to_string()),
         };
-        failure.about(directory.display())
+        failure.context(directory.display())
     })?;
     let mut partitions = vec![directory.to_owned()];
     for entry in entries {
         let entry = entry?;
         let name = entry.file_name();
-        // Deleted partitions end otherwise, and the controllers' own log is none of ours.
+        // Only names ending in `-<number>` are live partitions. This excludes deleted partitions
+        // and the controller's store.
         let is_partition = name.to_string_lossy().rsplit_once('-').is_some_and(|name| {
             !name.1.is_empty() && name.1.bytes().all(|byte| byte.is_ascii_digit())
         });
@@ -194,10 +195,10 @@ fn finding(segment: &Segment, bad: &BadBatch) -> Finding {
 fn text(report: &Report) -> String {
     let mut text = String::new();
     let shown = |path: &Path| one_line(&path.display().to_string());
-    for (what, findings) in [("damaged", &report.damaged), ("torn end", &report.torn)] {
+    for (kind, findings) in [("damaged", &report.damaged), ("torn end", &report.torn)] {
         for finding in findings {
             text.push_str(&format!(
-                "{}: {what} at byte {}, from offset {}: {}\n",
+                "{}: {kind} at byte {}, from offset {}: {}\n",
                 shown(&finding.path),
                 finding.position,
                 finding.offset,
@@ -209,7 +210,7 @@ fn text(report: &Report) -> String {
         text.push_str(&format!("{}: {}\n", shown(&unread.path), unread.error));
     }
     for path in &report.set_aside {
-        text.push_str(&format!("{}: set aside as damaged\n", shown(path)));
+        text.push_str(&format!("{}: quarantined as damaged\n", shown(path)));
     }
     let (segments, damaged) = (report.segments, report.damaged.len());
     text.push_str(&format!(
@@ -253,14 +254,14 @@ mod tests {
     }
 
     #[test]
-    fn damage_a_torn_end_and_nothing_at_all_are_told_apart() {
+    fn corruption_torn_writes_and_missing_logs_are_distinguished() {
         let root = tempfile::tempdir().unwrap();
         assert_eq!(exit(root.path()), Some(Exit::NotFound));
         assert_eq!(exit(&root.path().join("no")), Some(Exit::NotFound));
         let partition = root.path().join("t-0");
         let (first, last) = (segment(&partition, 0), segment(&partition, 6));
         segment(&root.path().join("t-1"), 0);
-        // Neither is a log that is served.
+        // Deleted partitions and unrelated files are ignored.
         fs::create_dir(root.path().join("t-0.0123-delete")).unwrap();
         fs::write(partition.join("notes"), "x").unwrap();
         assert_eq!(exit(root.path()), None);
@@ -268,7 +269,7 @@ mod tests {
         let mut bytes = fs::read(&last).unwrap();
         bytes.truncate(bytes.len() - 3);
         fs::write(&last, &bytes).unwrap();
-        assert_eq!(exit(root.path()), None, "the next start cuts it");
+        assert_eq!(exit(root.path()), None, "a torn write is not damage");
         let mut report = Report::default();
         let segments = find(root.path(), &mut report).unwrap();
         let mut bytes = fs::read(&first).unwrap();

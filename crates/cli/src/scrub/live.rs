@@ -1,10 +1,10 @@
-//! Brokers that read their own logs: asked to, waited for, and what they found.
+//! Starts a scrub on running brokers, waits for it and prints the results.
 
 use std::{thread::sleep, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
-use super::{bar, http::ask, verdict};
+use super::{bar, http::request_json, verdict};
 use crate::{
     arguments::Format,
     failure::{Failure, Outcome},
@@ -12,12 +12,12 @@ use crate::{
     text::show_bytes,
 };
 
-/// Between two looks at how far the brokers are.
-const POLL: Duration = Duration::from_millis(500);
-/// A broker that stays silent for so many looks is given up.
-const SILENT_MAX: u32 = 20;
+/// Interval between polls of the scrub status.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Number of consecutive failed polls after which the command stops waiting for a broker.
+const FAILED_POLLS_MAX: u32 = 20;
 
-/// `/scrub` of one broker.
+/// One broker's `/scrub` response.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 struct Status {
     broker: i32,
@@ -27,9 +27,9 @@ struct Status {
     passes: u64,
     last_end_ms: Option<i64>,
     unread_logs: u64,
-    /// What the scrub came upon, healed since or not.
+    /// Damaged replicas that the scrub found, including those repaired since.
     found: Vec<Damaged>,
-    /// What is damaged at this moment.
+    /// Replicas that are currently damaged.
     damaged: Vec<Damaged>,
 }
 
@@ -38,7 +38,7 @@ struct Damaged {
     topic: String,
     partition: i32,
     offset: i64,
-    /// No other replica is known to have it.
+    /// Whether no other replica is known to have the damaged records.
     lost: bool,
 }
 
@@ -57,8 +57,8 @@ struct Row {
     error: Option<String>,
 }
 
-pub(super) fn scrub(nodes: &[String], begins: bool, format: Format) -> Outcome {
-    let method = if begins { "POST" } else { "GET" };
+pub(super) fn scrub(nodes: &[String], start: bool, format: Format) -> Outcome {
+    let method = if start { "POST" } else { "GET" };
     let mut rows: Vec<Row> = nodes
         .iter()
         .map(|node| {
@@ -67,21 +67,18 @@ pub(super) fn scrub(nodes: &[String], begins: bool, format: Format) -> Outcome {
                 status: None,
                 error: None,
             };
-            row.take(ask(node, method, "/scrub"));
+            row.update(request_json(node, method, "/scrub"));
             row
         })
         .collect();
-    if begins {
+    if start {
         wait(&mut rows);
     }
     if rows.iter().all(|row| row.error.is_some()) {
         let reason = rows.iter().find_map(|row| row.error.clone());
         let reason = reason.unwrap_or_default();
-        return Err(
-            Failure::failed(format!("no broker answers: {reason}")).hint(
-                "--http names the listeners that `http.listener` of each broker says, HOST:PORT",
-            ),
-        );
+        return Err(Failure::failed(format!("no broker responded: {reason}"))
+            .hint("set --http to the HOST:PORT of each broker's `http.listener`"));
     }
     match format {
         Format::Json => print_json(&rows)?,
@@ -98,10 +95,10 @@ pub(super) fn scrub(nodes: &[String], begins: bool, format: Format) -> Outcome {
 }
 
 impl Row {
-    fn take(&mut self, answer: Result<Status, String>) {
-        match answer {
+    fn update(&mut self, response: Result<Status, String>) {
+        match response {
             Ok(mut status) => {
-                // A reader may have come upon it before.
+                // Include damage that a fetch detected before the scrub reached it.
                 for damaged in &status.damaged {
                     if !status.found.iter().any(|known| known.is_same(damaged)) {
                         status.found.push(damaged.clone());
@@ -119,19 +116,23 @@ impl Row {
     }
 }
 
-/// Looks again and again until every broker that began has come to the end.
+/// Polls the brokers until each has finished its scrub or stopped responding.
 fn wait(rows: &mut [Row]) {
     let bar = bar(0);
-    let mut silent = vec![0; rows.len()];
+    let mut failures = vec![0; rows.len()];
     while rows.iter().any(Row::is_reading) {
-        sleep(POLL);
-        for (row, silent) in rows.iter_mut().zip(&mut silent) {
+        sleep(POLL_INTERVAL);
+        for (row, failures) in rows.iter_mut().zip(&mut failures) {
             if !row.is_reading() {
                 continue;
             }
-            row.take(ask(&row.node, "GET", "/scrub"));
-            *silent = if row.error.is_some() { *silent + 1 } else { 0 };
-            if *silent >= SILENT_MAX {
+            row.update(request_json(&row.node, "GET", "/scrub"));
+            *failures = if row.error.is_some() {
+                *failures + 1
+            } else {
+                0
+            };
+            if *failures >= FAILED_POLLS_MAX {
                 row.status = None;
             }
         }
@@ -143,7 +144,7 @@ fn wait(rows: &mut [Row]) {
 }
 
 fn print_table(rows: &[Row]) -> Outcome {
-    let mut columns = Columns::new(&["BROKER", "READ#", "OF#", "PASSES#", "DAMAGED#"]);
+    let mut columns = Columns::new(&["BROKER", "READ#", "TOTAL#", "PASSES#", "DAMAGED#"]);
     for row in rows {
         let Some(status) = &row.status else { continue };
         columns.row([
@@ -164,8 +165,8 @@ fn print_table(rows: &[Row]) -> Outcome {
             let (topic, partition) = (&damaged.topic, damaged.partition);
             let now = status.damaged.iter().find(|now| now.is_same(damaged));
             let state = match now {
-                None => "being filled again from another replica, or whole by now",
-                Some(now) if now.lost => "LOST: no other replica in sync has the records",
+                None => "repaired, or being repaired from another replica",
+                Some(now) if now.lost => "LOST: no other in-sync replica has the records",
                 Some(_) => "damaged, another replica takes over",
             };
             let (broker, offset) = (status.broker, damaged.offset);

@@ -15,7 +15,7 @@ use crate::{
 const EXAMPLES: &str = "\
 Examples:
   ottla stray import orders
-      shows which copy of each partition would be used
+      show which copy of each partition would be used
   ottla stray import orders -r 3 --config min.insync.replicas=2 --execute
   ottla stray import orders --as orders-recovered --execute
 
@@ -33,13 +33,13 @@ pub(super) struct ImportArguments {
     /// The topic's partition count afterwards; new partitions without a stray start empty
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i32).range(1..))]
     partition_count: Option<i32>,
-    /// Number of replicas of a new topic; the brokers' default if not given
+    /// Replication factor of a new topic (default: the broker's)
     #[arg(long, short = 'r', value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
     replication_factor: Option<i16>,
-    /// A config of a new topic; may be repeated
+    /// Config of a new topic (repeatable)
     #[arg(long, short = 'c', value_name = "KEY=VALUE", value_parser = parse_pair)]
     config: Vec<(String, String)>,
-    /// Import them
+    /// Perform the import instead of previewing it
     #[arg(long)]
     execute: bool,
 }
@@ -56,7 +56,7 @@ pub(super) async fn run(session: &Session, arguments: &ImportArguments) -> Outco
         .and_then(|topic| topic.partitions.keys().last());
     let existing = last.map_or(0, |last| last.saturating_add(1));
     let count = partition_count(&chosen, existing, arguments.partition_count)
-        .map_err(|failure| failure.about(name))?;
+        .map_err(|failure| failure.context(name))?;
     if existing > 0 && (arguments.replication_factor.is_some() || !arguments.config.is_empty()) {
         return Err(Failure::usage(format!(
             "{name} exists: added partitions take its replication factor and configs"
@@ -94,7 +94,8 @@ pub(super) async fn run(session: &Session, arguments: &ImportArguments) -> Outco
     Ok(())
 }
 
-/// For each partition, in order, the copy with the latest leader epoch and then the highest offset.
+/// Selects the best copy of each stray partition: the latest leader epoch, then the highest log end
+/// offset.
 fn choose(mut strays: Vec<StrayPartition>) -> Outcome<Vec<StrayPartition>> {
     let ids: BTreeSet<_> = strays.iter().map(|stray| &stray.topic_id).collect();
     if ids.len() > 1 {
@@ -128,8 +129,13 @@ fn choose(mut strays: Vec<StrayPartition>) -> Outcome<Vec<StrayPartition>> {
     Ok(best.into_values().collect())
 }
 
-/// How many partitions the topic has after the import; it has `existing` now.
-fn partition_count(chosen: &[StrayPartition], existing: i32, asked: Option<i32>) -> Outcome<i32> {
+/// Returns the topic's partition count after the import, given that it has `existing` partitions
+/// now.
+fn partition_count(
+    chosen: &[StrayPartition],
+    existing: i32,
+    requested: Option<i32>,
+) -> Outcome<i32> {
     let mut next = existing;
     for stray in chosen {
         if stray.partition < existing {
@@ -139,17 +145,17 @@ fn partition_count(chosen: &[StrayPartition], existing: i32, asked: Option<i32>)
             ))
             .hint("--as imports under another name; --partition selects other partitions"));
         }
-        if stray.partition > next && asked.is_none() {
+        if stray.partition > next && requested.is_none() {
             return Err(Failure::failed(format!("partition {next} has no stray"))
                 .hint("with --partition-count, partitions without a stray start empty"));
         }
         next = stray.partition.saturating_add(1);
     }
-    match asked {
+    match requested {
         Some(count) if count < next => Err(Failure::usage(format!(
             "--partition-count must be at least {next}"
         ))),
-        asked => Ok(asked.unwrap_or(next)),
+        requested => Ok(requested.unwrap_or(next)),
     }
 }
 
@@ -187,8 +193,8 @@ mod tests {
         let chosen = [copy(2, 1, 0, 1)];
         assert_eq!(partition_count(&chosen, 2, None), Ok(3));
         assert_eq!(partition_count(&chosen, 0, Some(4)), Ok(4));
-        for (existing, asked) in [(0, None), (3, Some(4)), (0, Some(2))] {
-            assert!(partition_count(&chosen, existing, asked).is_err());
+        for (existing, requested) in [(0, None), (3, Some(4)), (0, Some(2))] {
+            assert!(partition_count(&chosen, existing, requested).is_err());
         }
     }
 }

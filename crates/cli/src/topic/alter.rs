@@ -1,4 +1,4 @@
-//! `topic alter`: more partitions.
+//! `topic alter`: increases a topic's partition count.
 
 use std::collections::BTreeMap;
 
@@ -11,8 +11,8 @@ Examples:
   ottla topic alter orders --partitions 12
   ottla topic alter orders --partitions 12 --dry-run
 
-Keys of records go to other partitions afterwards. Configs are changed by `ottla config set`, \
-replicas by `ottla topic reassign`.";
+Adding partitions changes which partition a key maps to. To change configs, use \
+`ottla config set`; to change replicas, use `ottla topic reassign`.";
 
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
@@ -20,10 +20,10 @@ pub(crate) struct AlterArguments {
     /// Names of the topics
     #[arg(required = true, value_name = "TOPIC")]
     names: Vec<String>,
-    /// How many partitions each is to have in all: more than now
+    /// New total number of partitions; must exceed the current number
     #[arg(long, short = 'p', value_name = "N", value_parser = clap::value_parser!(i32).range(1..))]
     partitions: i32,
-    /// Only asks the cluster whether it would
+    /// Validate the change without applying it
     #[arg(long)]
     dry_run: bool,
 }

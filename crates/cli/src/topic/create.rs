@@ -27,13 +27,13 @@ pub(crate) struct CreateArguments {
     /// Names of the new topics
     #[arg(required = true, value_name = "TOPIC")]
     names: Vec<String>,
-    /// Number of partitions; the brokers' default if not given
+    /// Number of partitions (default: the broker's)
     #[arg(long, short = 'p', value_name = "N", value_parser = clap::value_parser!(i32).range(1..))]
     partitions: Option<i32>,
-    /// Number of replicas; the brokers' default if not given
+    /// Replication factor (default: the broker's)
     #[arg(long, short = 'r', value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
     replication_factor: Option<i16>,
-    /// Brokers of the next partition, instead of numbers; once for each partition
+    /// Comma-separated replica list of one partition; repeat for each partition
     #[arg(
         long,
         value_name = "BROKERS",
@@ -41,13 +41,13 @@ pub(crate) struct CreateArguments {
         conflicts_with_all = ["partitions", "replication_factor"]
     )]
     replicas: Vec<Vec<BrokerId>>,
-    /// A config that differs from the default; may be repeated
+    /// Topic config (repeatable)
     #[arg(long, short = 'c', value_name = "KEY=VALUE", value_parser = parse_pair)]
     config: Vec<(String, String)>,
-    /// A topic that exists already is left as it is, and counts as done
+    /// Succeed without changes if the topic already exists
     #[arg(long)]
     if_not_exists: bool,
-    /// Only asks the cluster whether it would
+    /// Validate the request without creating anything
     #[arg(long)]
     dry_run: bool,
 }
@@ -73,9 +73,9 @@ pub(crate) async fn run(session: &Session, arguments: CreateArguments) -> Outcom
     let mut report = Report::new(session.format);
     for (name, result) in results {
         let exists =
-            matches!(&result, Err(refusal) if refusal.code == ErrorCode::TopicAlreadyExists);
+            matches!(&result, Err(rejection) if rejection.code == ErrorCode::TopicAlreadyExists);
         if exists && arguments.if_not_exists {
-            report.add(name, "exists already", Ok::<(), Failure>(()));
+            report.add(name, "already exists", Ok::<(), Failure>(()));
             continue;
         }
         let done = if arguments.dry_run {
@@ -96,10 +96,10 @@ Examples:
 #[derive(Debug, Args)]
 #[command(after_help = DELETE_EXAMPLES)]
 pub(crate) struct DeleteArguments {
-    /// Names of the topics, in full
+    /// Exact names of the topics; patterns are not supported
     #[arg(required = true, value_name = "TOPIC")]
     names: Vec<String>,
-    /// A topic that does not exist counts as done
+    /// Succeed if the topic does not exist
     #[arg(long)]
     if_exists: bool,
 }
@@ -109,8 +109,7 @@ pub(crate) async fn delete(session: &Session, arguments: &DeleteArguments) -> Ou
     let results = session.admin.delete_topics(&names).await?;
     let mut report = Report::new(session.format);
     for (name, result) in results {
-        let missing =
-            matches!(&result, Err(refusal) if refusal.code == ErrorCode::UnknownTopicOrPartition);
+        let missing = matches!(&result, Err(rejection) if rejection.code == ErrorCode::UnknownTopicOrPartition);
         if missing && arguments.if_exists {
             report.add(name, "does not exist", Ok::<(), Failure>(()));
             continue;

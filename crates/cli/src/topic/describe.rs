@@ -27,7 +27,7 @@ Examples:
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct DescribeArguments {
-    /// Names, globs or '/regular expressions/'; all topics if none is given
+    /// Topic names, globs or '/regexes/' (default: all topics)
     #[arg(value_name = "TOPIC")]
     names: Vec<Pattern>,
     #[command(flatten)]
@@ -54,14 +54,14 @@ struct Row {
     last_known_elr: Option<Vec<i32>>,
     offline_replicas: Vec<i32>,
     #[serde(skip)]
-    shown: Vec<String>,
+    cells: Vec<String>,
 }
 
 pub(crate) async fn run(session: &Session, arguments: &DescribeArguments) -> Outcome {
     let mut filters = arguments.filters.clone();
     filters.topics.extend(arguments.names.iter().cloned());
     let topics = filters.topics(session).await?;
-    let (partitions, is_whole) = select::describe_partitions(session, &topics).await?;
+    let (partitions, has_elr) = select::describe_partitions(session, &topics).await?;
     let min_isr = if filters.under_min_isr {
         select::min_isr(session, &topics).await?
     } else {
@@ -71,15 +71,15 @@ pub(crate) async fn run(session: &Session, arguments: &DescribeArguments) -> Out
     for (partition, description) in &partitions {
         let min = min_isr.get(&partition.topic).copied();
         if filters.keeps(description, min) {
-            let of_topic = rows.entry(Arc::clone(&partition.topic)).or_default();
-            of_topic.push(row(partition, description, is_whole));
+            let topic_rows = rows.entry(Arc::clone(&partition.topic)).or_default();
+            topic_rows.push(row(partition, description, has_elr));
         }
     }
-    let mut configs = own_configs(session, &topics).await?;
+    let mut configs = config_overrides(session, &topics).await?;
     let mut described = Vec::new();
     for (name, topic) in &topics {
         let partitions = rows.remove(name).unwrap_or_default();
-        if partitions.is_empty() && filters.is_about_partitions() {
+        if partitions.is_empty() && filters.filters_partitions() {
             continue;
         }
         described.push(Described {
@@ -97,8 +97,8 @@ pub(crate) async fn run(session: &Session, arguments: &DescribeArguments) -> Out
     Ok(())
 }
 
-/// The configs that were set for the topics themselves.
-async fn own_configs(
+/// Returns the topic-level config overrides of each topic.
+async fn config_overrides(
     session: &Session,
     topics: &BTreeMap<Arc<str>, Topic>,
 ) -> Outcome<BTreeMap<String, BTreeMap<String, Option<String>>>> {
@@ -116,7 +116,7 @@ async fn own_configs(
             let ConfigResource::Topic(name) = resource else {
                 continue;
             };
-            // A topic may go while it is described.
+            // The topic may have been deleted since it was listed.
             let Ok(configs) = configs else { continue };
             let own = configs
                 .into_iter()
@@ -128,36 +128,37 @@ async fn own_configs(
     Ok(found)
 }
 
-fn row(partition: &TopicPartition, of: &PartitionDescription, is_whole: bool) -> Row {
+fn row(partition: &TopicPartition, description: &PartitionDescription, has_elr: bool) -> Row {
     let candidates = |ids: &[ottla_client::BrokerId]| match ids {
-        _ if !is_whole => "?".to_owned(),
+        _ if !has_elr => "?".to_owned(),
         [] => "-".to_owned(),
         ids => show_ids(ids),
     };
-    let shown = vec![
+    let cells = vec![
         partition.partition.to_string(),
-        of.leader
+        description
+            .leader
             .map_or_else(|| "none".to_owned(), |id| id.to_string()),
-        or_dash(of.leader_epoch),
-        show_ids(&of.replicas),
-        show_ids(&of.isr),
-        candidates(&of.eligible_leader_replicas),
-        candidates(&of.last_known_elr),
-        match &of.offline_replicas[..] {
+        or_dash(description.leader_epoch),
+        show_ids(&description.replicas),
+        show_ids(&description.isr),
+        candidates(&description.eligible_leader_replicas),
+        candidates(&description.last_known_elr),
+        match &description.offline_replicas[..] {
             [] => "-".to_owned(),
             offline => show_ids(offline),
         },
     ];
     Row {
         partition: partition.partition,
-        leader: of.leader.map(ottla_client::BrokerId::get),
-        leader_epoch: of.leader_epoch,
-        replicas: numbers(&of.replicas),
-        isr: numbers(&of.isr),
-        elr: is_whole.then(|| numbers(&of.eligible_leader_replicas)),
-        last_known_elr: is_whole.then(|| numbers(&of.last_known_elr)),
-        offline_replicas: numbers(&of.offline_replicas),
-        shown,
+        leader: description.leader.map(ottla_client::BrokerId::get),
+        leader_epoch: description.leader_epoch,
+        replicas: numbers(&description.replicas),
+        isr: numbers(&description.isr),
+        elr: has_elr.then(|| numbers(&description.eligible_leader_replicas)),
+        last_known_elr: has_elr.then(|| numbers(&description.last_known_elr)),
+        offline_replicas: numbers(&description.offline_replicas),
+        cells,
     }
 }
 
@@ -192,7 +193,7 @@ fn show(session: &Session, described: &[Described]) -> Outcome {
             "OFFLINE",
         ]);
         for row in &topic.partitions {
-            columns.row(row.shown.iter().cloned());
+            columns.row(row.cells.iter().cloned());
         }
         columns.print()?;
     }

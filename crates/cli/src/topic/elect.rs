@@ -14,25 +14,25 @@ use crate::{
 const EXAMPLES: &str = "\
 Examples:
   ottla topic elect-leaders --all
-      every partition goes back to its preferred leader, where that one is in sync
+      move each partition's leadership to its preferred replica, if that replica is in sync
   ottla topic elect-leaders orders:0,1
   ottla topic elect-leaders orders:0 --unclean
-      without a leader, elect the longest running log: records only on other replicas are lost";
+      if there is no leader, elect the live replica with the longest log; may lose records";
 
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct ElectArguments {
-    /// Topics, or some of their partitions: TOPIC or TOPIC:0,1
+    /// Topics or partitions, as TOPIC or TOPIC:0,1
     #[arg(
         value_name = "TOPIC[:PARTITIONS]",
         required_unless_present = "all",
         conflicts_with = "all"
     )]
     slices: Vec<TopicSlice>,
-    /// All partitions that need it
+    /// Run the election for all partitions that need one
     #[arg(long)]
     all: bool,
-    /// Any replica may lead where no replica in sync is up: records may be lost
+    /// Elect an out-of-sync replica if no in-sync replica is available; may lose records
     #[arg(long)]
     unclean: bool,
 }
@@ -53,11 +53,11 @@ pub(crate) async fn run(session: &Session, arguments: &ElectArguments) -> Outcom
     let mut report = Report::new(session.format);
     for (partition, result) in results {
         let needless =
-            matches!(&result, Err(refusal) if refusal.code == ErrorCode::ElectionNotNeeded);
+            matches!(&result, Err(rejection) if rejection.code == ErrorCode::ElectionNotNeeded);
         if needless {
             report.add(
                 partition.to_string(),
-                "has that leader already",
+                "needs no election",
                 Ok::<(), Failure>(()),
             );
             continue;

@@ -1,4 +1,4 @@
-//! `topic list`: one line a topic.
+//! `topic list`: prints one summary row per topic.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ Examples:
   ottla topic list
   ottla topic list --topic 'orders-*' --exclude-internal
   ottla topic list --under-replicated -o json
-      exit code 3 when there is none";
+      exits with code 3 if no topic is under-replicated";
 
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
@@ -57,7 +57,7 @@ pub(crate) async fn run(session: &Session, arguments: &ListArguments) -> Outcome
         let own = by_topic.get(name).map_or(&[][..], Vec::as_slice);
         let min = min_isr.get(name).copied();
         let is_kept = own.iter().any(|partition| filters.keeps(partition, min));
-        if filters.is_about_partitions() && !is_kept {
+        if filters.filters_partitions() && !is_kept {
             continue;
         }
         let count = |holds: fn(&PartitionDescription) -> bool| {

@@ -1,4 +1,4 @@
-//! `topic offsets`: where partitions begin and end, and where a time stands.
+//! `topic offsets`: shows earliest and latest offsets, or looks up offsets by timestamp.
 
 use std::collections::BTreeMap;
 
@@ -13,43 +13,43 @@ use crate::{
     items::{TopicSlice, or_dash},
     output::{Columns, print_json},
     session::Session,
-    time::{parse_moment_or_ago, show_timestamp},
+    time::{parse_timestamp_or_age, show_timestamp},
 };
 
 const EXAMPLES: &str = "\
 Examples:
   ottla topic offsets orders
-      first and next offset of each partition, and how many lie between
+      earliest and latest offset of each partition, and their difference
   ottla topic offsets orders:0,1 --at 2026-01-31T10:00:00Z
-      the first offset of that time or later
+      the first offset at or after that time
   ottla topic offsets orders --at 2h
-      the same, of two hours ago
+      the first offset within the last two hours
   ottla topic offsets orders --spec max-timestamp";
 
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct OffsetsArguments {
-    /// Topics, or some of their partitions: TOPIC or TOPIC:0,1
+    /// Topics or partitions, as TOPIC or TOPIC:0,1
     #[arg(required = true, value_name = "TOPIC[:PARTITIONS]")]
     slices: Vec<TopicSlice>,
-    /// Only this offset
+    /// Show only this kind of offset
     #[arg(long, value_enum, conflicts_with = "at")]
     spec: Option<Spec>,
-    /// The first offset of this time (or so long ago) or later
-    #[arg(long, value_name = "TIME", value_parser = parse_moment_or_ago)]
+    /// Show the first offset at or after this time, given as a timestamp or as an age such as `2h`
+    #[arg(long, value_name = "TIME", value_parser = parse_timestamp_or_age)]
     at: Option<i64>,
-    /// The end as readers of committed records see it
+    /// Use the last stable offset as the latest offset
     #[arg(long)]
     read_committed: bool,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum Spec {
-    /// The first that can be read
+    /// The log start offset
     Earliest,
-    /// The one that the next record will get, as far as readers may go
+    /// The high watermark, or the last stable offset with --read-committed
     Latest,
-    /// That of the record with the greatest timestamp
+    /// The offset of the record with the highest timestamp
     MaxTimestamp,
 }
 
@@ -75,19 +75,19 @@ pub(crate) async fn run(session: &Session, arguments: &OffsetsArguments) -> Outc
         false => IsolationLevel::ReadUncommitted,
     };
     let spec = match (arguments.spec, arguments.at) {
-        (_, Some(moment)) => Some(OffsetSpec::Timestamp(moment)),
+        (_, Some(timestamp)) => Some(OffsetSpec::Timestamp(timestamp)),
         (Some(Spec::Earliest), None) => Some(OffsetSpec::Earliest),
         (Some(Spec::Latest), None) => Some(OffsetSpec::Latest),
         (Some(Spec::MaxTimestamp), None) => Some(OffsetSpec::MaxTimestamp),
         (None, None) => None,
     };
     match spec {
-        Some(spec) => one(session, &partitions, spec, isolation).await,
-        None => range(session, &partitions, isolation).await,
+        Some(spec) => print_offsets(session, &partitions, spec, isolation).await,
+        None => print_ranges(session, &partitions, isolation).await,
     }
 }
 
-/// Offsets of all partitions, and how many could not be asked.
+/// Lists an offset for each partition. Fails if any partition cannot be queried.
 pub(crate) async fn list(
     session: &Session,
     partitions: &[TopicPartition],
@@ -98,16 +98,16 @@ pub(crate) async fn list(
         .iter()
         .map(|partition| (partition.clone(), spec))
         .collect();
-    let answers = session.admin.list_offsets(wanted, isolation).await;
-    let count = answers.len();
+    let responses = session.admin.list_offsets(wanted, isolation).await;
+    let count = responses.len();
     let mut found = BTreeMap::new();
     let mut failures = Vec::new();
-    for (partition, answer) in answers {
-        match answer {
+    for (partition, response) in responses {
+        match response {
             Ok(offset) => {
                 found.insert(partition, offset);
             }
-            Err(error) => failures.push(Failure::from(error).about(partition)),
+            Err(error) => failures.push(Failure::from(error).context(partition)),
         }
     }
     match failures.into_iter().next() {
@@ -124,7 +124,7 @@ pub(crate) async fn list(
     }
 }
 
-async fn one(
+async fn print_offsets(
     session: &Session,
     partitions: &[TopicPartition],
     spec: OffsetSpec,
@@ -160,7 +160,7 @@ async fn one(
     columns.print()
 }
 
-async fn range(
+async fn print_ranges(
     session: &Session,
     partitions: &[TopicPartition],
     isolation: IsolationLevel,

@@ -1,5 +1,5 @@
-//! `topic describe-partition`: all that is known of one partition, from the controller, the leader
-//! and every replica.
+//! `topic describe-partition`: combines a partition's metadata, the leader's offsets and each
+//! replica's log state.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -24,16 +24,16 @@ Examples:
   ottla topic describe-partition orders 0
   ottla topic describe-partition orders 0 -o json";
 
-/// Longest wait for one replica's own words: it may be down.
+/// Timeout for querying one replica. It is short because the broker may be down.
 const REPLICA_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct PartitionArguments {
-    /// The topic
+    /// Topic name
     #[arg(value_name = "TOPIC")]
     topic: String,
-    /// The partition's number
+    /// Partition number
     #[arg(value_name = "PARTITION", value_parser = clap::value_parser!(i32).range(0..))]
     partition: i32,
 }
@@ -62,7 +62,7 @@ struct ReplicaLog {
     role: &'static str,
     in_sync: bool,
     log_end_offset: Option<i64>,
-    /// How far it is behind the high watermark.
+    /// Number of offsets by which the replica is behind the high watermark.
     lag: Option<i64>,
     size_bytes: Option<i64>,
     log_dir: Option<String>,
@@ -73,43 +73,43 @@ pub(crate) async fn run(session: &Session, arguments: &PartitionArguments) -> Ou
     let name = arguments.topic.as_str();
     let topics = select::named(session, &[name]).await?;
     let id = topics.get(name).and_then(|topic| topic.id);
-    let (partitions, is_whole) = select::describe_partitions(session, &topics).await?;
+    let (partitions, has_elr) = select::describe_partitions(session, &topics).await?;
     let partition = TopicPartition::new(name, arguments.partition);
-    let Some(known) = partitions.get(&partition) else {
+    let Some(description) = partitions.get(&partition) else {
         let count = partitions.len();
         return Err(Failure::not_found(format!(
-            "{name} has no partition {}: it has {count}",
+            "{name} has no partition {}: the partition count is {count}",
             arguments.partition
         )));
     };
     let (offsets, replica_logs) = tokio::join!(
-        offsets(session, &partition, known),
-        replica_logs(session, &partition, known)
+        offsets(session, &partition, description),
+        replica_logs(session, &partition, description)
     );
     let mut replica_logs = replica_logs;
-    // A leader's lag is none; a follower's is what it lacks of what is committed.
+    // Compute lag from the high watermark if possible; otherwise keep the lag from DescribeLogDirs.
     for replica in &mut replica_logs {
         let lag = offsets.high_watermark.zip(replica.log_end_offset);
-        let told = lag.map(|(high_watermark, end)| high_watermark.saturating_sub(end).max(0));
-        replica.lag = told.or(replica.lag);
+        let computed = lag.map(|(high_watermark, end)| high_watermark.saturating_sub(end).max(0));
+        replica.lag = computed.or(replica.lag);
     }
     let described = Described {
         topic: name.to_owned(),
         id: id.map(|id| id.to_string()),
         partition: arguments.partition,
-        leader: known.leader.map(BrokerId::get),
-        leader_epoch: known.leader_epoch,
-        replicas: numbers(&known.replicas),
-        isr: numbers(&known.isr),
-        elr: is_whole.then(|| numbers(&known.eligible_leader_replicas)),
-        last_known_elr: is_whole.then(|| numbers(&known.last_known_elr)),
-        offline_replicas: numbers(&known.offline_replicas),
+        leader: description.leader.map(BrokerId::get),
+        leader_epoch: description.leader_epoch,
+        replicas: numbers(&description.replicas),
+        isr: numbers(&description.isr),
+        elr: has_elr.then(|| numbers(&description.eligible_leader_replicas)),
+        last_known_elr: has_elr.then(|| numbers(&description.last_known_elr)),
+        offline_replicas: numbers(&description.offline_replicas),
         log_start_offset: offsets.log_start_offset,
         last_stable_offset: offsets.last_stable_offset,
         high_watermark: offsets.high_watermark,
         replica_logs,
     };
-    show(session, &described, known, is_whole)
+    show(session, &described, description, has_elr)
 }
 
 #[derive(Default)]
@@ -119,25 +119,25 @@ struct Offsets {
     high_watermark: Option<i64>,
 }
 
-/// What the leader says; nothing without a leader.
+/// Queries the leader for the partition's offsets. All are `None` if there is no leader.
 async fn offsets(
     session: &Session,
     partition: &TopicPartition,
-    known: &PartitionDescription,
+    description: &PartitionDescription,
 ) -> Offsets {
-    if known.leader.is_none() {
+    if description.leader.is_none() {
         return Offsets::default();
     }
-    let ask = async |spec, isolation| {
+    let query = async |spec, isolation| {
         let wanted = BTreeMap::from([(partition.clone(), spec)]);
-        let mut answers = session.admin.list_offsets(wanted, isolation).await;
-        answers.remove(partition)?.ok()?.offset
+        let mut responses = session.admin.list_offsets(wanted, isolation).await;
+        responses.remove(partition)?.ok()?.offset
     };
     let uncommitted = IsolationLevel::ReadUncommitted;
     let (log_start_offset, last_stable_offset, high_watermark) = tokio::join!(
-        ask(OffsetSpec::Earliest, uncommitted),
-        ask(OffsetSpec::Latest, IsolationLevel::ReadCommitted),
-        ask(OffsetSpec::Latest, uncommitted)
+        query(OffsetSpec::Earliest, uncommitted),
+        query(OffsetSpec::Latest, IsolationLevel::ReadCommitted),
+        query(OffsetSpec::Latest, uncommitted)
     );
     Offsets {
         log_start_offset,
@@ -146,32 +146,33 @@ async fn offsets(
     }
 }
 
-/// Each replica's log, in the words of its own broker.
+/// Queries each replica's broker for its log end offset, size and directory.
 async fn replica_logs(
     session: &Session,
     partition: &TopicPartition,
-    known: &PartitionDescription,
+    description: &PartitionDescription,
 ) -> Vec<ReplicaLog> {
-    let impatient = session
+    let admin = session
         .admin
         .clone()
         .timeout(REPLICA_TIMEOUT.min(session.timeout));
-    let mut ends = impatient
-        .replica_end_offsets(partition, &known.replicas)
+    let mut ends = admin
+        .replica_end_offsets(partition, &description.replicas)
         .await;
     let mut logs = Vec::new();
-    for broker in &known.replicas {
-        let mut log = on_disk(&impatient, *broker, partition).await;
-        log.role = match known.leader {
+    for broker in &description.replicas {
+        let mut log = on_disk(&admin, *broker, partition).await;
+        log.role = match description.leader {
             Some(leader) if leader == *broker => "leader",
             _ => "follower",
         };
-        log.in_sync = known.isr.contains(broker);
+        log.in_sync = description.isr.contains(broker);
         match ends.remove(broker) {
             Some(Ok(end)) => log.log_end_offset = Some(end),
-            // It speaks only of what it leads: its lag, if it said that, tells as much.
-            Some(Err(ottla_client::AdminError::Refused(refusal)))
-                if refusal.code == ErrorCode::NotLeaderOrFollower => {}
+            // This broker serves offsets only as leader. The lag from DescribeLogDirs is shown
+            // instead.
+            Some(Err(ottla_client::AdminError::Refused(rejection)))
+                if rejection.code == ErrorCode::NotLeaderOrFollower => {}
             Some(Err(error)) => log.error = log.error.or(Some(error.to_string())),
             None => {}
         }
@@ -209,14 +210,14 @@ async fn on_disk(admin: &Admin, broker: BrokerId, partition: &TopicPartition) ->
 fn show(
     session: &Session,
     described: &Described,
-    known: &PartitionDescription,
-    is_whole: bool,
+    description: &PartitionDescription,
+    has_elr: bool,
 ) -> Outcome {
     if session.format == Format::Json {
         return print_json(described);
     }
     let candidates = |ids: &[BrokerId]| match ids {
-        _ if !is_whole => "not told by the brokers".to_owned(),
+        _ if !has_elr => "not reported by the brokers".to_owned(),
         [] => "-".to_owned(),
         ids => show_ids(ids),
     };
@@ -224,10 +225,10 @@ fn show(
         ("topic id", or_dash(described.id.as_ref())),
         ("leader", or_dash(described.leader)),
         ("leader epoch", or_dash(described.leader_epoch)),
-        ("replicas", show_ids(&known.replicas)),
-        ("isr", show_ids(&known.isr)),
-        ("elr", candidates(&known.eligible_leader_replicas)),
-        ("last known elr", candidates(&known.last_known_elr)),
+        ("replicas", show_ids(&description.replicas)),
+        ("isr", show_ids(&description.isr)),
+        ("elr", candidates(&description.eligible_leader_replicas)),
+        ("last known elr", candidates(&description.last_known_elr)),
         ("log start offset", or_dash(described.log_start_offset)),
         ("last stable offset", or_dash(described.last_stable_offset)),
         ("high watermark", or_dash(described.high_watermark)),

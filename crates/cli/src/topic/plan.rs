@@ -1,4 +1,5 @@
-//! Plans of where partitions are to be: made, written and read in the JSON of Kafka's own tool.
+//! Generates, writes and reads reassignment plans in the JSON format of
+//! `kafka-reassign-partitions.sh`.
 
 use std::{collections::BTreeMap, fs::File, io::Read as _, path::Path};
 
@@ -7,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::failure::{Failure, Outcome};
 
-/// Largest plan that is read: room for about a million partitions.
+/// Maximum size of a plan file; enough for about a million partitions.
 const PLAN_BYTES_MAX: u64 = 128 << 20;
 
 #[derive(Deserialize, Serialize)]
@@ -23,7 +24,7 @@ struct Placement {
     replicas: Vec<i32>,
 }
 
-/// A plan as text.
+/// Serializes a reassignment plan as JSON.
 pub(crate) fn encode(placements: &BTreeMap<TopicPartition, Vec<BrokerId>>) -> Outcome<String> {
     let plan = Plan {
         version: 1,
@@ -41,27 +42,27 @@ pub(crate) fn encode(placements: &BTreeMap<TopicPartition, Vec<BrokerId>>) -> Ou
     Ok(format!("{text}\n"))
 }
 
-/// A plan from a file.
+/// Reads a reassignment plan from a JSON file.
 pub(crate) fn read(path: &Path) -> Outcome<Vec<(TopicPartition, Vec<BrokerId>)>> {
-    let about = |error: std::io::Error| {
-        Failure::usage(error.to_string()).about(format!("read {}", path.display()))
+    let context = |error: std::io::Error| {
+        Failure::usage(error.to_string()).context(format!("read {}", path.display()))
     };
     let mut text = String::new();
-    let file = File::open(path).map_err(about)?;
+    let file = File::open(path).map_err(context)?;
     file.take(PLAN_BYTES_MAX)
         .read_to_string(&mut text)
-        .map_err(about)?;
-    decode(&text).map_err(|failure| failure.about(path.display()))
+        .map_err(context)?;
+    decode(&text).map_err(|failure| failure.context(path.display()))
 }
 
 fn decode(text: &str) -> Outcome<Vec<(TopicPartition, Vec<BrokerId>)>> {
     let plan: Plan = serde_json::from_str(text).map_err(|error| {
-        Failure::usage(format!("not a plan: {error}"))
+        Failure::usage(format!("invalid reassignment plan: {error}"))
             .hint("`ottla topic reassign plan TOPIC` prints one")
     })?;
     if plan.version != 1 {
         return Err(Failure::usage(format!(
-            "version {} is not known",
+            "unknown plan version {}",
             plan.version
         )));
     }
@@ -70,15 +71,16 @@ fn decode(text: &str) -> Outcome<Vec<(TopicPartition, Vec<BrokerId>)>> {
         let replicas = placement.replicas.iter().map(|id| BrokerId::new(*id));
         match replicas.collect::<Option<Vec<BrokerId>>>() {
             Some(replicas) if partition.partition >= 0 => Ok((partition, replicas)),
-            _ => Err(Failure::usage(format!("{partition} has a negative number"))),
+            _ => Err(Failure::usage(format!(
+                "{partition} has a negative partition or broker id"
+            ))),
         }
     });
     placements.collect()
 }
 
-/// Spreads partitions over brokers: each partition begins one broker further, and every round over
-/// all brokers its followers stand one broker further apart, so that leaders and followers of a
-/// broker that fails are spread too. Racks are not looked at.
+/// Assigns leaders round-robin and shifts the followers by one broker after each round, so that a
+/// failed broker's load is spread over the others. Ignores racks.
 pub(crate) fn spread(
     wanted: &BTreeMap<TopicPartition, usize>,
     brokers: &[BrokerId],
@@ -88,7 +90,7 @@ pub(crate) fn spread(
     for (index, (partition, factor)) in wanted.iter().enumerate() {
         if *factor > count || count == 0 {
             return Err(Failure::usage(format!(
-                "{partition} is to have {factor} replicas and there are {count} brokers"
+                "{partition} needs {factor} replicas but there are only {count} brokers"
             )));
         }
         let (first, round) = (index % count, index / count);
@@ -129,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn plans_are_read_as_they_are_written_and_as_kafka_writes_them() {
+    fn plans_round_trip_and_kafka_plans_are_accepted() {
         let placements = BTreeMap::from([
             (TopicPartition::new("a", 0), vec![BrokerId(2), BrokerId(1)]),
             (TopicPartition::new("b", 3), vec![BrokerId(1)]),
@@ -142,13 +144,13 @@ mod tests {
         let kafka = r#"{"version":1,"partitions":[{"topic":"t","partition":0,"replicas":[1,2],
             "log_dirs":["any","any"]}]}"#;
         assert_eq!(decode(kafka).unwrap().len(), 1);
-        for wrong in [
+        for invalid in [
             "",
             "{}",
             r#"{"version":2,"partitions":[]}"#,
             r#"{"version":1,"partitions":[{"topic":"t","partition":0,"replicas":[-1]}]}"#,
         ] {
-            assert!(decode(wrong).is_err(), "{wrong}");
+            assert!(decode(invalid).is_err(), "{invalid}");
         }
     }
 }

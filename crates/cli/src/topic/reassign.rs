@@ -1,4 +1,4 @@
-//! `topic reassign`: partitions move to other brokers.
+//! `topic reassign`: moves partition replicas between brokers (KIP-455).
 
 use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
@@ -26,37 +26,37 @@ Examples:
   ottla topic reassign verify --file plan.json
   ottla topic reassign cancel orders:0";
 
-/// Pause between two looks at what is moving.
-const LOOK_AGAIN: Duration = Duration::from_millis(500);
+/// Interval between polls while waiting for reassignments to finish.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ReassignCommand {
-    /// Lists the partitions on the move
+    /// List the reassignments in progress
     #[command(after_help = EXAMPLES)]
     List,
-    /// Prints a plan that spreads topics over brokers, as JSON, and changes nothing
+    /// Print a JSON plan that spreads topics over brokers, without applying it
     #[command(after_help = EXAMPLES)]
     Plan(PlanArguments),
-    /// Moves partitions
+    /// Start reassignments
     #[command(after_help = EXAMPLES)]
     Execute(ExecuteArguments),
-    /// Calls moves off: partitions go back to where they were
+    /// Cancel reassignments and restore the original replicas
     #[command(after_help = EXAMPLES)]
     Cancel(CancelArguments),
-    /// Says whether partitions are where they should be; exit code 1 if one is not
+    /// Check that partitions have their target replicas (non-zero exit code if not)
     #[command(after_help = EXAMPLES)]
     Verify(PlacementArguments),
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct PlanArguments {
-    /// The topics
+    /// Topics to include in the plan
     #[arg(required = true, value_name = "TOPIC")]
     topics: Vec<String>,
-    /// The brokers that may have replicas; all live ones if not given
+    /// Brokers to place replicas on (default: all live brokers)
     #[arg(long, value_name = "BROKERS", value_delimiter = ',', value_parser = parse_broker)]
     brokers: Vec<BrokerId>,
-    /// Number of replicas; as many as now if not given
+    /// Replication factor (default: unchanged)
     #[arg(long, short = 'r', value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     replication_factor: Option<u16>,
 }
@@ -64,11 +64,10 @@ pub(crate) struct PlanArguments {
 #[derive(Debug, Args)]
 #[group(required = true, multiple = true)]
 pub(crate) struct PlacementArguments {
-    /// Where a partition is to be: TOPIC:PARTITION=BROKER,BROKER,…; the first one is its preferred
-    /// leader
+    /// Target replicas, as TOPIC:PARTITION=BROKER,BROKER,…; the first is the preferred leader
     #[arg(value_name = "PLACEMENT", value_parser = parse_placement)]
     placements: Vec<(TopicPartition, Vec<BrokerId>)>,
-    /// A plan, as `plan` and Kafka's own tool write it
+    /// JSON plan from `reassign plan` or kafka-reassign-partitions.sh
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
 }
@@ -77,21 +76,21 @@ pub(crate) struct PlacementArguments {
 pub(crate) struct ExecuteArguments {
     #[command(flatten)]
     placement: PlacementArguments,
-    /// Waits until all have arrived, for at most this long
+    /// Wait up to this long for the reassignments to finish
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     wait: Option<Duration>,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct CancelArguments {
-    /// Topics, or some of their partitions: TOPIC or TOPIC:0,1
+    /// Topics or partitions, as TOPIC or TOPIC:0,1
     #[arg(
         value_name = "TOPIC[:PARTITIONS]",
         required_unless_present = "all",
         conflicts_with = "all"
     )]
     slices: Vec<TopicSlice>,
-    /// All that are on the move
+    /// Cancel all reassignments in progress
     #[arg(long)]
     all: bool,
 }
@@ -118,23 +117,23 @@ struct Moving {
 async fn list(session: &Session) -> Outcome {
     let moving = session.admin.list_reassignments().await?;
     if session.format == Format::Json {
-        let rows = moving.iter().map(|(partition, of)| Moving {
+        let rows = moving.iter().map(|(partition, reassignment)| Moving {
             topic: partition.topic.to_string(),
             partition: partition.partition,
-            replicas: numbers(&of.replicas),
-            adding: numbers(&of.adding),
-            removing: numbers(&of.removing),
+            replicas: numbers(&reassignment.replicas),
+            adding: numbers(&reassignment.adding),
+            removing: numbers(&reassignment.removing),
         });
         return print_json(&rows.collect::<Vec<_>>());
     }
     let mut columns = Columns::new(&["TOPIC", "PARTITION#", "REPLICAS", "ADDING", "REMOVING"]);
-    for (partition, of) in &moving {
+    for (partition, reassignment) in &moving {
         columns.row([
             partition.topic.to_string(),
             partition.partition.to_string(),
-            show_ids(&of.replicas),
-            show_ids(&of.adding),
-            show_ids(&of.removing),
+            show_ids(&reassignment.replicas),
+            show_ids(&reassignment.adding),
+            show_ids(&reassignment.removing),
         ]);
     }
     columns.print()
@@ -170,7 +169,7 @@ fn placements(arguments: PlacementArguments) -> Outcome<BTreeMap<TopicPartition,
     };
     for (partition, replicas) in from_file.into_iter().chain(arguments.placements) {
         if all.insert(partition.clone(), replicas).is_some() {
-            return Err(Failure::usage(format!("{partition} is placed twice")));
+            return Err(Failure::usage(format!("{partition} is listed twice")));
         }
     }
     Ok(all)
@@ -186,23 +185,23 @@ async fn execute(session: &Session, arguments: ExecuteArguments) -> Outcome {
     let mut report = Report::new(session.format);
     for (partition, result) in results {
         let to = wanted.get(&partition).map_or(&[][..], Vec::as_slice);
-        let done = format!("moves to {}", show_ids(to));
+        let done = format!("is moving to {}", show_ids(to));
         report.add(partition.to_string(), done, result);
     }
     report.end()?;
     match arguments.wait {
-        Some(patience) => arrive(session, &wanted, patience).await,
+        Some(timeout) => wait_for_completion(session, &wanted, timeout).await,
         None => Ok(()),
     }
 }
 
-/// Waits until none of these partitions is on the move.
-async fn arrive(
+/// Waits until none of the `wanted` partitions is being reassigned, or fails after the timeout.
+async fn wait_for_completion(
     session: &Session,
     wanted: &BTreeMap<TopicPartition, Vec<BrokerId>>,
-    patience: Duration,
+    timeout: Duration,
 ) -> Outcome {
-    let deadline = Instant::now() + patience;
+    let deadline = Instant::now() + timeout;
     loop {
         let moving = session.admin.list_reassignments().await?;
         let left = wanted
@@ -214,11 +213,11 @@ async fn arrive(
         }
         if Instant::now() >= deadline {
             return Err(
-                Failure::failed(format!("{left} partitions are still on the move"))
-                    .hint("they go on moving: `ottla topic reassign list` shows them"),
+                Failure::failed(format!("{left} partitions are still being reassigned"))
+                    .hint("the reassignments continue: see `ottla topic reassign list`"),
             );
         }
-        sleep(LOOK_AGAIN).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -229,7 +228,7 @@ async fn cancel(session: &Session, arguments: &CancelArguments) -> Outcome {
         false => select::partitions_of(session, &arguments.slices).await?,
     };
     if partitions.is_empty() {
-        return Err(Failure::not_found("nothing is on the move"));
+        return Err(Failure::not_found("no reassignment in progress"));
     }
     let moves = partitions
         .into_iter()
@@ -238,11 +237,11 @@ async fn cancel(session: &Session, arguments: &CancelArguments) -> Outcome {
     let results = session.admin.alter_reassignments(&moves).await?;
     let mut report = Report::new(session.format);
     for (partition, result) in results {
-        let result = result.map_err(|refusal| match refusal.code {
-            ErrorCode::NoReassignmentInProgress => Failure::not_found("it is not on the move"),
-            _ => refusal.into(),
+        let result = result.map_err(|rejection| match rejection.code {
+            ErrorCode::NoReassignmentInProgress => Failure::not_found("not being reassigned"),
+            _ => rejection.into(),
         });
-        report.add(partition.to_string(), "stays where it was", result);
+        report.add(partition.to_string(), "reassignment cancelled", result);
     }
     report.end()
 }
@@ -259,25 +258,25 @@ async fn verify(session: &Session, arguments: PlacementArguments) -> Outcome {
     for (partition, replicas) in &wanted {
         let state = match now.get(partition) {
             None => Err(Failure::not_found("there is no such partition")),
-            Some(known) => placed(moving.get(partition), &known.replicas, replicas),
+            Some(known) => check_placement(moving.get(partition), &known.replicas, replicas),
         };
         report.add(partition.to_string(), "is in place", state);
     }
     report.end()
 }
 
-fn placed(
+fn check_placement(
     moving: Option<&Reassignment>,
     now: &[BrokerId],
     wanted: &[BrokerId],
 ) -> Result<(), Failure> {
     match moving {
-        Some(of) => Err(Failure::new(
+        Some(reassignment) => Err(Failure::new(
             Exit::Failed,
             format!(
-                "on the move: {} to come, {} to go",
-                show_ids(&of.adding),
-                show_ids(&of.removing)
+                "reassignment in progress: adding {}, removing {}",
+                show_ids(&reassignment.adding),
+                show_ids(&reassignment.removing)
             ),
         )),
         None if now == wanted => Ok(()),

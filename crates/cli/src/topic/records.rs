@@ -1,4 +1,4 @@
-//! `topic delete-records`: the oldest records go.
+//! `topic delete-records`: advances the log start offset of partitions.
 
 use std::collections::BTreeMap;
 
@@ -11,31 +11,31 @@ use crate::{
     items::TopicSlice,
     output::Report,
     session::Session,
-    time::parse_moment_or_ago,
+    time::parse_timestamp_or_age,
 };
 
 const EXAMPLES: &str = "\
 Examples:
   ottla topic delete-records orders:0 --before-offset 1000
-      offset 1000 becomes the first of partition 0
+      set the log start offset of partition 0 to 1000
   ottla topic delete-records orders --before-time 7d
-      what is older than a week goes; a partition without younger records is left as it is
+      delete records older than a week; partitions without any newer record are skipped
   ottla topic delete-records orders --all";
 
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 #[command(group = clap::ArgGroup::new("until").required(true))]
 pub(crate) struct DeleteRecordsArguments {
-    /// Topics, or some of their partitions: TOPIC or TOPIC:0,1
+    /// Topics or partitions, as TOPIC or TOPIC:0,1
     #[arg(required = true, value_name = "TOPIC[:PARTITIONS]")]
     slices: Vec<TopicSlice>,
-    /// Everything below this offset, in each partition
+    /// Delete the records below this offset in each partition
     #[arg(long, value_name = "OFFSET", group = "until", value_parser = clap::value_parser!(i64).range(0..))]
     before_offset: Option<i64>,
-    /// Everything before the first record of this time (or so long ago) or later
-    #[arg(long, value_name = "TIME", group = "until", value_parser = parse_moment_or_ago)]
+    /// Delete the records before this time, given as a timestamp or as an age such as `7d`
+    #[arg(long, value_name = "TIME", group = "until", value_parser = parse_timestamp_or_age)]
     before_time: Option<i64>,
-    /// Everything there is now
+    /// Delete all existing records
     #[arg(long, group = "until")]
     all: bool,
 }
@@ -47,8 +47,8 @@ pub(crate) async fn run(session: &Session, arguments: &DeleteRecordsArguments) -
             .into_iter()
             .map(|partition| (partition, arguments.before_offset))
             .collect(),
-        Some(moment) => {
-            let spec = OffsetSpec::Timestamp(moment);
+        Some(timestamp) => {
+            let spec = OffsetSpec::Timestamp(timestamp);
             let isolation = IsolationLevel::ReadUncommitted;
             let found = offsets::list(session, &partitions, spec, isolation).await?;
             let known = found.into_iter();
@@ -59,8 +59,8 @@ pub(crate) async fn run(session: &Session, arguments: &DeleteRecordsArguments) -
     };
     if before.is_empty() {
         return Err(
-            Failure::not_found("no partition has a record of that time or later")
-                .hint("--all deletes everything there is"),
+            Failure::not_found("no partition has a record at or after that time")
+                .hint("use --all to delete all records"),
         );
     }
     let mut report = Report::new(session.format);

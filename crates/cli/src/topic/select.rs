@@ -1,4 +1,4 @@
-//! Which topics and partitions a command is about.
+//! Resolves topic and partition arguments against the cluster's metadata.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,52 +20,51 @@ use crate::{
     session::Session,
 };
 
-/// Topics described in one request.
-const TOPICS_A_REQUEST: usize = 500;
+/// Maximum number of topics per describe request.
+const TOPICS_PER_REQUEST: usize = 500;
 
-/// How long a topic may be missing before there is none: brokers hear of a new one one after the
-/// other, and scripts use it at once.
-const NEWS_MAX: Duration = Duration::from_secs(1);
-const NEWS_PAUSE: Duration = Duration::from_millis(50);
+/// How long to retry before reporting a topic as missing. A new topic takes time to reach every
+/// broker, and scripts use it immediately.
+const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Conditions that partitions must meet.
+/// Filters for topics and partitions.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Filters {
-    /// Only topics of this name; a glob such as 'orders-*' or a '/regular expression/' chooses
-    /// several; may be repeated
+    /// Show only topics matching this name, glob ('orders-*') or '/regex/' (repeatable)
     #[arg(long = "topic", value_name = "PATTERN")]
     pub(crate) topics: Vec<Pattern>,
-    /// Without the topics that the brokers keep for themselves
+    /// Hide internal topics such as `__consumer_offsets`
     #[arg(long)]
     pub(crate) exclude_internal: bool,
-    /// Only partitions with fewer replicas in sync than there are
+    /// Show only under-replicated partitions
     #[arg(long)]
     pub(crate) under_replicated: bool,
-    /// Only partitions without a leader
+    /// Show only partitions without a leader
     #[arg(long)]
     pub(crate) unavailable: bool,
-    /// Only partitions with fewer replicas in sync than min.insync.replicas
+    /// Show only partitions whose ISR is smaller than min.insync.replicas
     #[arg(long)]
     pub(crate) under_min_isr: bool,
 }
 
 impl Filters {
-    /// Whether anything is filtered, so that an empty answer means that nothing matched.
+    /// Returns whether any filter is set, in which case an empty result is a "no match" error.
     pub(crate) fn is_any(&self) -> bool {
-        !self.topics.is_empty() || self.is_about_partitions()
+        !self.topics.is_empty() || self.filters_partitions()
     }
 
-    pub(crate) fn is_about_partitions(&self) -> bool {
+    pub(crate) fn filters_partitions(&self) -> bool {
         self.under_replicated || self.unavailable || self.under_min_isr
     }
 
-    /// The topics whose names match; those named in full must exist.
+    /// Returns the topics that match the name filters. Fails if a literal name does not exist.
     pub(crate) async fn topics(&self, session: &Session) -> Outcome<BTreeMap<Arc<str>, Topic>> {
-        let metadata = all_with(session, &self.topics).await?;
-        chosen(metadata, &self.topics, self.exclude_internal)
+        let metadata = all_metadata(session, &self.topics).await?;
+        filter_topics(metadata, &self.topics, self.exclude_internal)
     }
 
-    /// Whether a partition meets the conditions.
+    /// Returns whether a partition passes the filters.
     pub(crate) fn keeps(&self, partition: &PartitionDescription, min_isr: Option<usize>) -> bool {
         let is_under_min = || min_isr.is_some_and(|min| partition.isr.len() < min);
         (!self.under_replicated || partition.isr.len() < partition.replicas.len())
@@ -74,30 +73,34 @@ impl Filters {
     }
 }
 
-/// The topics whose names match, internal ones too; those named in full must exist.
+/// Returns the matching topics, including internal ones. Fails if a literal name does not exist.
 pub(crate) async fn matching(
     session: &Session,
     patterns: &[Pattern],
 ) -> Outcome<BTreeMap<Arc<str>, Topic>> {
-    chosen(all_with(session, patterns).await?, patterns, false)
+    filter_topics(all_metadata(session, patterns).await?, patterns, false)
 }
 
-/// All topics, among them those that are named in full, if they exist.
-async fn all_with(session: &Session, patterns: &[Pattern]) -> Outcome<Metadata> {
+/// Fetches the metadata of all topics, briefly waiting for literally named topics to appear.
+async fn all_metadata(session: &Session, patterns: &[Pattern]) -> Outcome<Metadata> {
     let named: Vec<&str> = patterns.iter().filter_map(Pattern::literal).collect();
-    heard_of(session, None, &named).await
+    await_metadata(session, None, &named).await
 }
 
-/// What the brokers say of these topics, or of all, once it has all that is `needed`, or nobody
-/// has heard of it for a while.
-async fn heard_of(session: &Session, asked: Option<&[&str]>, needed: &[&str]) -> Outcome<Metadata> {
-    let end = Instant::now() + NEWS_MAX;
+/// Fetches the metadata of `requested` (or of all topics), retrying briefly until it contains every
+/// topic in `needed`.
+async fn await_metadata(
+    session: &Session,
+    requested: Option<&[&str]>,
+    needed: &[&str],
+) -> Outcome<Metadata> {
+    let end = Instant::now() + PROPAGATION_TIMEOUT;
     loop {
-        let metadata = session.admin.describe_topics(asked).await?;
+        let metadata = session.admin.describe_topics(requested).await?;
         if needed.iter().all(|name| is_known(&metadata, name)) || Instant::now() >= end {
             return Ok(metadata);
         }
-        sleep(NEWS_PAUSE).await;
+        sleep(RETRY_INTERVAL).await;
     }
 }
 
@@ -106,7 +109,7 @@ fn is_known(metadata: &Metadata, name: &str) -> bool {
     topic.is_some_and(|topic| topic.error != Some(ErrorCode::UnknownTopicOrPartition))
 }
 
-fn chosen(
+fn filter_topics(
     metadata: Metadata,
     patterns: &[Pattern],
     exclude_internal: bool,
@@ -124,24 +127,24 @@ fn chosen(
 
 pub(crate) fn unknown_topic(name: &str) -> Failure {
     Failure::not_found(format!("there is no topic {name}"))
-        .hint("`ottla topic list` shows what there is")
+        .hint("`ottla topic list` lists the topics")
 }
 
-/// The topics of these names; one that does not exist is an error.
+/// Returns the metadata of the named topics. Fails if one does not exist.
 pub(crate) async fn named(session: &Session, names: &[&str]) -> Outcome<BTreeMap<Arc<str>, Topic>> {
-    let metadata = heard_of(session, Some(names), names).await?;
+    let metadata = await_metadata(session, Some(names), names).await?;
     for name in names {
         if !is_known(&metadata, name) {
             return Err(unknown_topic(name));
         }
         if let Some(error) = metadata.topics.get(*name).and_then(|topic| topic.error) {
-            return Err(Failure::failed(error.to_string()).about(name));
+            return Err(Failure::failed(error.to_string()).context(name));
         }
     }
     Ok(metadata.topics)
 }
 
-/// The partitions that slices of topics stand for; one that does not exist is an error.
+/// Expands `TOPIC[:PARTITIONS]` arguments into partitions. Fails if one does not exist.
 pub(crate) async fn partitions_of(
     session: &Session,
     slices: &[TopicSlice],
@@ -161,7 +164,7 @@ pub(crate) async fn partitions_of(
             if !topic.partitions.contains_key(&number) {
                 let count = topic.partitions.len();
                 return Err(Failure::not_found(format!(
-                    "{name} has no partition {number}: it has {count}"
+                    "{name} has no partition {number}: the partition count is {count}"
                 )));
             }
             partitions.insert(TopicPartition::new(Arc::clone(name), number));
@@ -170,18 +173,18 @@ pub(crate) async fn partitions_of(
     Ok(partitions.into_iter().collect())
 }
 
-/// Partitions with what the controller knows of them; from a broker that does not serve that, what
-/// every broker knows. The second part: whether it is the whole.
+/// Describes partitions with DescribeTopicPartitions, falling back to Metadata. The flag tells
+/// whether the result includes eligible leader replicas.
 pub(crate) async fn describe_partitions(
     session: &Session,
     topics: &BTreeMap<Arc<str>, Topic>,
 ) -> Outcome<(BTreeMap<TopicPartition, PartitionDescription>, bool)> {
     let names: Vec<&str> = topics.keys().map(|name| &**name).collect();
     let mut described = BTreeMap::new();
-    for names in names.chunks(TOPICS_A_REQUEST) {
+    for names in names.chunks(TOPICS_PER_REQUEST) {
         match session.admin.describe_partitions(names).await {
             Ok(partitions) => described.extend(partitions),
-            // Deleted since it was listed: what is left is told by the metadata.
+            // The broker does not support DescribeTopicPartitions, so use the Metadata response.
             Err(AdminError::Request(RequestError::UnsupportedVersion { .. })) => {
                 return Ok((from_metadata(topics), false));
             }
@@ -211,7 +214,7 @@ pub(crate) fn from_metadata(
     partitions.collect()
 }
 
-/// `min.insync.replicas` of each topic.
+/// Returns `min.insync.replicas` for each topic.
 pub(crate) async fn min_isr(
     session: &Session,
     topics: &BTreeMap<Arc<str>, Topic>,
@@ -223,7 +226,7 @@ pub(crate) async fn min_isr(
     Ok(numbers.collect())
 }
 
-/// The topics that are compacted, whose logs have holes.
+/// Returns the compacted topics, whose logs may have offset gaps.
 pub(crate) async fn compacted(
     session: &Session,
     topics: &BTreeMap<Arc<str>, Topic>,
@@ -235,7 +238,7 @@ pub(crate) async fn compacted(
     Ok(compacted.map(|(name, _)| name).collect())
 }
 
-/// What one config says for each topic.
+/// Returns the value of config `key` for each topic.
 async fn config_values(
     session: &Session,
     topics: &BTreeMap<Arc<str>, Topic>,
@@ -243,7 +246,7 @@ async fn config_values(
 ) -> Outcome<BTreeMap<Arc<str>, String>> {
     let mut found = BTreeMap::new();
     let names: Vec<&Arc<str>> = topics.keys().collect();
-    for names in names.chunks(TOPICS_A_REQUEST) {
+    for names in names.chunks(TOPICS_PER_REQUEST) {
         let resources: Vec<ConfigResource> = names
             .iter()
             .map(|name| ConfigResource::Topic(name.to_string()))
@@ -293,14 +296,14 @@ mod tests {
     }
 
     #[test]
-    fn partitions_are_kept_by_what_ails_them() {
-        let (well, ailing, dead) = (
+    fn partitions_are_filtered_by_replication_state() {
+        let (healthy, degraded, offline) = (
             partition(Some(1), &[1, 2, 3]),
             partition(Some(1), &[1]),
             partition(None, &[]),
         );
         let kept = |filters: &Filters| {
-            [&well, &ailing, &dead].map(|partition| filters.keeps(partition, Some(2)))
+            [&healthy, &degraded, &offline].map(|partition| filters.keeps(partition, Some(2)))
         };
         assert_eq!(kept(&filters()), [true, true, true]);
         let under_replicated = Filters {
@@ -318,14 +321,14 @@ mod tests {
             ..filters()
         };
         assert_eq!(kept(&under_min_isr), [false, true, true]);
-        assert!(!under_min_isr.keeps(&ailing, None));
+        assert!(!under_min_isr.keeps(&degraded, None));
     }
 
     #[test]
-    fn a_topic_named_in_full_must_exist_and_a_glob_may_match_nothing() {
+    fn a_literal_name_must_exist_but_a_glob_may_match_nothing() {
         let parse = |text: &str| text.parse::<Pattern>().unwrap();
-        let missing = chosen(Metadata::default(), &[parse("t")], false);
+        let missing = filter_topics(Metadata::default(), &[parse("t")], false);
         assert_eq!(missing.unwrap_err().exit, crate::failure::Exit::NotFound);
-        assert!(chosen(Metadata::default(), &[parse("t*")], false).is_ok());
+        assert!(filter_topics(Metadata::default(), &[parse("t*")], false).is_ok());
     }
 }

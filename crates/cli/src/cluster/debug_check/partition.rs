@@ -1,4 +1,4 @@
-//! One partition: all of its replicas, side by side.
+//! Compares the replicas of one partition.
 
 use std::collections::BTreeSet;
 
@@ -9,13 +9,13 @@ use ottla_invariants::{
 };
 use ottla_types::{PartitionId, PartitionIndex};
 
-use super::reading::{NotRead, Read, marks};
+use super::reading::{ReadError, ReplicaSnapshot, read_offsets};
 use crate::items::show_ids;
 
-/// What one look came to.
+/// The result of checking one partition.
 #[derive(Default)]
-pub(super) struct Checked {
-    /// What the next look is compared with.
+pub(super) struct CheckResult {
+    /// Observed leaders and offsets, against which the second read is compared.
     watch: Watch,
     topic_id: Option<TopicId>,
     leader_epoch: Option<i32>,
@@ -25,8 +25,8 @@ pub(super) struct Checked {
     pub(super) unchecked: Vec<String>,
 }
 
-impl Checked {
-    pub(super) fn is_sound(&self) -> bool {
+impl CheckResult {
+    pub(super) fn passed(&self) -> bool {
         self.violations.is_empty() && self.unchecked.is_empty()
     }
 
@@ -35,22 +35,22 @@ impl Checked {
     }
 }
 
-/// What is looked at.
-pub(super) struct Asked<'a> {
+/// A partition to check, and the parameters of the check.
+pub(super) struct PartitionCheck<'a> {
     pub(super) id: Option<TopicId>,
     pub(super) partition: &'a TopicPartition,
     pub(super) description: &'a PartitionDescription,
-    /// So many of the newest records are compared.
+    /// Number of most recent records to compare.
     pub(super) last: i64,
     pub(super) is_compacted: bool,
 }
 
-impl Asked<'_> {
-    /// `views`: the partition in the words of each broker.
-    pub(super) async fn check(&self, admin: &Admin, views: &[Metadata]) -> Checked {
-        let mut checked = Checked {
+impl PartitionCheck<'_> {
+    /// Reads and compares all replicas. `views` holds each broker's Metadata response.
+    pub(super) async fn check(&self, admin: &Admin, views: &[Metadata]) -> CheckResult {
+        let mut checked = CheckResult {
             topic_id: self.id,
-            ..Checked::default()
+            ..CheckResult::default()
         };
         self.check_placement(&mut checked);
         self.check_leaders(views, &mut checked);
@@ -61,9 +61,13 @@ impl Asked<'_> {
         if self.description.isr.len() < self.description.replicas.len() {
             let isr = show_ids(&self.description.isr);
             let replicas = show_ids(&self.description.replicas);
-            checked.violated("R-19", format!("in sync are {isr} of {replicas}"));
+            checked.violated(
+                "R-19",
+                format!("under-replicated: ISR {isr}, replicas {replicas}"),
+            );
         }
-        // The leader first: what it calls committed by now is on every member read after it.
+        // Read the leader first: everything below its high watermark must be on every ISR member
+        // that is read later.
         let others = self.description.replicas.iter().copied();
         let replicas = [leader]
             .into_iter()
@@ -71,21 +75,21 @@ impl Asked<'_> {
         let (mut read, mut from) = (Vec::new(), 0);
         for broker in replicas {
             let found = async {
-                let mut found = marks(admin, self.partition, broker).await?;
+                let mut found = read_offsets(admin, self.partition, broker).await?;
                 if broker == leader {
                     from = found.high_watermark.saturating_sub(self.last).max(0);
                 }
                 found
                     .fill(admin, self.partition, from, self.is_compacted)
                     .await?;
-                Ok::<Read, NotRead>(found)
+                Ok::<ReplicaSnapshot, ReadError>(found)
             };
             match found.await {
                 Ok(found) => read.push(found),
-                Err(NotRead::Damaged(why)) => {
-                    checked.violated("P-28", format!("the replica of broker {broker} {why}"));
+                Err(ReadError::Damaged(reason)) => {
+                    checked.violated("P-28", format!("the replica of broker {broker} {reason}"));
                 }
-                Err(NotRead::Failed(error)) => {
+                Err(ReadError::Failed(error)) => {
                     checked.unchecked.push(format!("broker {broker}: {error}"));
                 }
             }
@@ -94,8 +98,8 @@ impl Asked<'_> {
         checked
     }
 
-    /// C-7, as far as clients are told.
-    fn check_placement(&self, checked: &mut Checked) {
+    /// Checks that the leader, ISR, ELR and replica list are consistent (C-7).
+    fn check_placement(&self, checked: &mut CheckResult) {
         let known = self.description;
         let set = |ids: &[BrokerId]| ids.iter().copied().collect::<BTreeSet<_>>();
         let (replicas, isr) = (set(&known.replicas), set(&known.isr));
@@ -112,14 +116,14 @@ impl Asked<'_> {
 
     fn partition_id(&self) -> Option<PartitionId> {
         Some(PartitionId {
-            // Clusters without topic ids have one topic of a name, too.
+            // Use a placeholder id for clusters that have no topic ids.
             topic_id: self.id.or_else(|| "AAAAAAAAAAAAAAAAAAAAAQ".parse().ok())?,
             partition: PartitionIndex(self.partition.partition),
         })
     }
 
-    /// who leads in an epoch is the same whoever is asked.
-    fn check_leaders(&self, views: &[Metadata], checked: &mut Checked) {
+    /// Checks that all brokers report the same leader for a given leader epoch.
+    fn check_leaders(&self, views: &[Metadata], checked: &mut CheckResult) {
         let Some(id) = self.partition_id() else {
             return;
         };
@@ -135,7 +139,13 @@ impl Asked<'_> {
         }
     }
 
-    fn check_logs(&self, leader: BrokerId, read: &[Read], from: i64, checked: &mut Checked) {
+    fn check_logs(
+        &self,
+        leader: BrokerId,
+        read: &[ReplicaSnapshot],
+        from: i64,
+        checked: &mut CheckResult,
+    ) {
         let Some(partition) = self.partition_id() else {
             return;
         };
@@ -150,27 +160,28 @@ impl Asked<'_> {
         }
         checked.leader_epoch = epoch;
         let mut committed = Committed::default();
-        for (place, replica) in all.iter().enumerate() {
+        for (index, replica) in all.iter().enumerate() {
             check_marks(replica, found);
             if self.is_compacted {
                 check_compacted_batches(replica, found);
-                for (other, theirs) in all[..place].iter().zip(read) {
+                for (other, theirs) in all[..index].iter().zip(read) {
                     check_compacted_pair(
-                        [(replica, &read[place].records), (other, &theirs.records)],
+                        [(replica, &read[index].records), (other, &theirs.records)],
                         from,
                         found,
                     );
                 }
             } else {
                 Self::check_own_batches(replica, found);
-                for other in &all[..place] {
+                for other in &all[..index] {
                     check_pair(replica, other, from, found);
                 }
             }
             if replica.leads {
                 committed.observe(replica, found);
             } else if self.description.isr.contains(&replica.broker) {
-                // Of a compacted log only the end is compared here; its records were compared above.
+                // For a compacted log, check only the log end offset; its records were already
+                // compared.
                 let floor = if self.is_compacted { i64::MAX } else { from };
                 committed.check_holds("R-4", replica, floor, found);
             }
@@ -186,9 +197,9 @@ impl Asked<'_> {
         &self,
         partition: PartitionId,
         leader: BrokerId,
-        read: &'a [Read],
+        read: &'a [ReplicaSnapshot],
     ) -> Vec<ReplicaFacts<'a>> {
-        let facts = |replica: &'a Read| ReplicaFacts {
+        let facts = |replica: &'a ReplicaSnapshot| ReplicaFacts {
             broker: replica.broker,
             partition,
             leads: replica.broker == leader,
@@ -204,9 +215,13 @@ impl Asked<'_> {
         read.iter().map(facts).collect()
     }
 
-    /// A look at the marks alone, some time after `checked`: none of them may have gone back (R-6,
-    /// Gives what it found, which counts if the leader is still the same afterwards.
-    pub(super) async fn look_again(&self, admin: &Admin, checked: &Checked) -> Vec<Violation> {
+    /// Checks that no replica's offsets have moved backwards since `checked`. The
+    /// returned violations are valid only if the leader epoch is unchanged afterwards.
+    pub(super) async fn recheck_offsets(
+        &self,
+        admin: &Admin,
+        checked: &CheckResult,
+    ) -> Vec<Violation> {
         let mut found = Vec::new();
         let (Some(partition), Some(leader)) = (self.partition_id(), self.description.leader) else {
             return found;
@@ -217,9 +232,9 @@ impl Asked<'_> {
         }
         let mut read = Vec::new();
         for broker in &self.description.replicas {
-            // Who is gone by now has nothing to compare.
-            if let Ok(marks) = marks(admin, self.partition, *broker).await {
-                read.push(marks);
+            // Skip replicas that are no longer reachable.
+            if let Ok(offsets) = read_offsets(admin, self.partition, *broker).await {
+                read.push(offsets);
             }
         }
         let mut watch = checked.watch.clone();
@@ -229,7 +244,8 @@ impl Asked<'_> {
         found
     }
 
-    /// Each replica by itself, of the part that was read.
+    /// Checks offsets, leader epochs and producer sequences within the batches read from one
+    /// replica.
     fn check_own_batches(replica: &ReplicaFacts<'_>, found: &mut Vec<Violation>) {
         let (Some(first), Some(last)) = (replica.batches.first(), replica.batches.last()) else {
             return;

@@ -1,57 +1,58 @@
-//! What one replica says of itself: its marks, and a fact for each batch.
+//! Reads one replica's offsets and batch summaries.
 
 use ottla_client::{Admin, AdminError, BrokerId, ErrorCode, TopicPartition};
 use ottla_invariants::{BatchFacts, RecordFacts, batch_facts, record_facts};
 use ottla_records::{batches, check_crc};
 
-/// Bytes asked for at a time.
+/// Maximum bytes per fetch request.
 const PAGE_BYTES: i32 = 4 << 20;
 
-/// A replica at about one moment.
-pub(super) struct Read {
+/// A replica's offsets and batches, read over several requests.
+pub(super) struct ReplicaSnapshot {
     pub(super) broker: BrokerId,
     pub(super) log_start: i64,
     pub(super) last_stable: i64,
     pub(super) high_watermark: i64,
     pub(super) log_end: i64,
     pub(super) batches: Vec<BatchFacts>,
-    /// Filled only for a compacted topic.
+    /// Record summaries; collected only for compacted topics.
     pub(super) records: Vec<RecordFacts>,
 }
 
-/// Why there is nothing to compare.
-pub(super) enum NotRead {
-    /// It is not what was written.
+/// The reason why a replica could not be read.
+pub(super) enum ReadError {
+    /// The replica's data is corrupt.
     Damaged(String),
-    /// The broker does not tell, or not now.
+    /// The request to the broker failed.
     Failed(AdminError),
 }
 
-impl From<AdminError> for NotRead {
-    fn from(error: AdminError) -> NotRead {
+impl From<AdminError> for ReadError {
+    fn from(error: AdminError) -> ReadError {
         match error {
-            AdminError::Refused(refusal)
+            AdminError::Refused(rejection)
                 if matches!(
-                    refusal.code,
+                    rejection.code,
                     ErrorCode::CorruptMessage | ErrorCode::KafkaStorageError
                 ) =>
             {
-                NotRead::Damaged(format!("cannot be read: {refusal}"))
+                ReadError::Damaged(format!("cannot be read: {rejection}"))
             }
-            error => NotRead::Failed(error),
+            error => ReadError::Failed(error),
         }
     }
 }
 
-/// The marks first, the log's end after them: it can only have grown meanwhile.
-pub(super) async fn marks(
+/// Reads a replica's offsets. The log end offset is read last, so that concurrent appends cannot
+/// make it appear below the high watermark.
+pub(super) async fn read_offsets(
     admin: &Admin,
     partition: &TopicPartition,
     broker: BrokerId,
-) -> Result<Read, NotRead> {
+) -> Result<ReplicaSnapshot, ReadError> {
     let at = end(admin, partition, broker).await?;
     let found = admin.read_replica(partition, broker, at, 1).await?;
-    Ok(Read {
+    Ok(ReplicaSnapshot {
         broker,
         log_start: found.log_start_offset,
         last_stable: found.last_stable_offset,
@@ -72,22 +73,22 @@ async fn end(
         .unwrap_or(Err(AdminError::NotInTime(None)))
 }
 
-impl Read {
-    /// Reads the batches from an offset up to the log's end.
+impl ReplicaSnapshot {
+    /// Reads the replica's batches from offset `from` to its log end offset.
     pub(super) async fn fill(
         &mut self,
         admin: &Admin,
         partition: &TopicPartition,
         from: i64,
         is_compacted: bool,
-    ) -> Result<(), NotRead> {
+    ) -> Result<(), ReadError> {
         let mut next = from.max(self.log_start);
         while next < self.log_end {
             let page = admin
                 .read_replica(partition, self.broker, next, PAGE_BYTES)
                 .await?;
             let damaged = |error: &dyn std::fmt::Display| {
-                NotRead::Damaged(format!("at offset {next} or later: {error}"))
+                ReadError::Damaged(format!("at offset {next} or later: {error}"))
             };
             for batch in batches(&page.records) {
                 let (_, batch) = batch.map_err(|error| damaged(&error))?;
@@ -101,7 +102,7 @@ impl Read {
             }
             let reached = self.batches.last().map_or(next, |batch| batch.next);
             if reached <= next {
-                // It was cut meanwhile: the next look tells more.
+                // The log was truncated concurrently, so there is nothing more to read.
                 break;
             }
             next = reached;
