@@ -1,4 +1,4 @@
-# The table of contents of what can be done with this tree; CI runs the same lines.
+# Common development tasks. CI runs the same commands.
 
 export CARGO_TARGET_DIR := env("CARGO_TARGET_DIR", env("XDG_CACHE_HOME", env("HOME") / ".cache") / "ottla-target")
 
@@ -18,19 +18,19 @@ up:
 down:
     {{ compose }} down --volumes
 
-# A self-contained release archive, in DIRECTORY or in the target directory.
+# Builds a self-contained release archive, in DIRECTORY or in the target directory.
 dist *DIRECTORY:
     deploy/dist.sh {{ DIRECTORY }}
 
-# Unit, scenario and property tests.
+# Runs the unit, scenario and property tests.
 test:
     bash tests/run.sh unit
 
-# Formatting, clippy, ruff, rustdoc, the crate map and the generated documentation.
+# Checks formatting, clippy, ruff, rustdoc, crate dependencies and the generated documentation.
 lint:
     bash tests/run.sh lint
 
-# Repairs what can be repaired without thinking.
+# Applies automatic clippy and formatting fixes, and regenerates the configuration reference.
 fix:
     {{ cargo }} clippy --workspace --all-targets --fix --allow-dirty --allow-staged
     {{ cargo }} fmt --all
@@ -41,11 +41,11 @@ docs:
     {{ cargo }} xtask docs
     {{ cargo }} doc --workspace --no-deps
 
-# The quick tier of the tests, as CI runs it; `just ci --full` runs everything.
+# Runs the quick test tier, as CI does; `just ci --full` runs everything.
 ci *ARGUMENTS:
     .ci/run {{ ARGUMENTS }}
 
-# The same clients on Ottla and on the Apache Kafka of KAFKA_HOME, in turn: docs/reference/benchmarks.md.
+# Benchmarks Ottla against the Apache Kafka in KAFKA_HOME and updates docs/reference/benchmarks.md.
 bench:
     {{ cargo }} build --release --package ottla
     tests/python.sh -m bench --page docs/reference/benchmarks.md
@@ -53,50 +53,50 @@ bench:
     tests/python.sh -m bench.curves --page docs/reference/benchmarks.md
     tests/python.sh -m bench.compaction --page docs/reference/benchmarks.md
 
-# Whether this build is faster than BINARY, an older one.
+# Benchmarks this build against another Ottla BINARY.
 bench-against BINARY *ARGUMENTS:
     {{ cargo }} build --release --package ottla
     tests/python.sh -m bench --baseline {{ BINARY }} {{ ARGUMENTS }}
 
-# Instructions of the hot paths next to docs/internals/costs.tsv; with --write it is brought up to date: docs/internals/performance.md.
+# Compares hot-path instruction counts with docs/internals/costs.tsv; --write updates that file.
 costs *ARGUMENTS:
     {{ cargo }} run --release --package ottla-costs -- count {{ ARGUMENTS }}
 
-# The verdict on the history of a run: docs/internals/verifier.md.
+# Checks a recorded history for lost, duplicated or reordered records (docs/internals/verifier.md).
 verify HISTORY:
     {{ cargo }} run --release --package ottla-verifier -- {{ HISTORY }}
 
-# Faults at random on three nodes under load, judged by the history (docs/internals/chaos.md); a line goes into its ledger.
+# Injects random faults into three nodes under load, verifies the history and records the result.
 chaos MINUTES="10" *ARGUMENTS="":
     {{ cargo }} build --release --package ottla --package ottla-verifier --package ottla-chaos
     tests/python.sh -m chaos --minutes {{ MINUTES }} --ledger docs/internals/chaos.md {{ ARGUMENTS }}
 
-# All three nodes lose power at once under load, so many times, on file systems of their own.
+# Simulates ROUNDS simultaneous power failures of three nodes under load.
 power ROUNDS="20" *ARGUMENTS="":
     {{ cargo }} build --release --package ottla --package ottla-verifier
     tests/python.sh -m chaos.power --rounds {{ ROUNDS }} {{ ARGUMENTS }}
 
-# One simulated cluster from one seed.
+# Replays one simulation seed.
 sim SEED:
     {{ cargo }} run --release --package ottla-sim -- replay {{ SEED }}
 
-# Seeds at random for so many minutes.
+# Runs the simulator with random seeds for MINUTES.
 sim-hunt MINUTES:
     {{ cargo }} run --release --package ottla-sim -- hunt {{ MINUTES }}
 
-# Every interleaving of one partition's replication, for example `just model ack --crashes 1`.
+# Model-checks the replication of one partition, for example `just model ack --crashes 1`.
 model *BOUNDS:
     {{ cargo }} run --release --package ottla-model -- {{ BOUNDS }}
 
-# Bugs planted on purpose, each of which a test must find: docs/internals/mutants.md.
+# Checks that the tests detect each injected bug (docs/internals/mutants.md).
 mutants *ARGUMENTS:
     {{ cargo }} build --release --package ottla-verifier
     tests/python.sh -m mutants {{ ARGUMENTS }}
 
-# One decoder of outside bytes under random input, until Ctrl-C or MINUTES; needs cargo-fuzz and nightly.
+# Fuzzes one decoder until Ctrl-C or for MINUTES; needs cargo-fuzz and nightly Rust.
 fuzz TARGET MINUTES="0":
     tests/fuzz/fuzz.sh {{ TARGET }} {{ MINUTES }}
 
-# The same decoders on stable: seeds, damaged seeds, and what once found something.
+# Runs the fuzz targets on stable Rust with seeds, mutated seeds and regression inputs.
 fuzz-corpus:
     {{ cargo }} test --locked --package ottla-fuzz

@@ -1,12 +1,10 @@
-# Two ways to an image, both small, both as an unprivileged user:
+# Builds an image that runs Ottla as an unprivileged user, in one of two ways:
 #
-#   docker build -f deploy/Dockerfile -t ottla .
-#       compiles inside (needs a registry for the Rust image);
-#   deploy/build-image.sh path/to/ottla
-#       takes a binary built on the host (stage `runtime-host`).
+#     docker build -f deploy/Dockerfile -t ottla .    compiles in the Rust image
+#     deploy/build-image.sh path/to/ottla             uses a binary built on the host
 #
-# No BuildKit syntax: the classic builder reads it too. It builds every stage above the one it is
-# asked for, so the stage that takes the host's binary stands above the one that compiles.
+# This file also works without BuildKit. The classic builder builds all stages before the target, so `runtime-host` must
+# come before the compile stage.
 ARG BASE_IMAGE=debian:bookworm-slim
 ARG RUST_IMAGE=rust:1-bookworm
 
@@ -20,7 +18,7 @@ ENV KAFKA_LOG_DIRS=/var/lib/ottla
 VOLUME /var/lib/ottla
 EXPOSE 9092 9093 8080
 USER ottla
-# SIGTERM hands leadership over first: give it longer than ottla.shutdown.timeout.ms.
+# SIGTERM starts a graceful shutdown. Set the stop timeout higher than ottla.shutdown.timeout.ms.
 STOPSIGNAL SIGTERM
 ENTRYPOINT ["/usr/local/bin/ottla"]
 CMD ["server"]

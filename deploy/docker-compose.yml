@@ -15,7 +15,7 @@ x-node: &node
   read_only: true
   cap_drop: ["ALL"]
   security_opt: ["no-new-privileges:true"]
-  # Longer than ottla.shutdown.timeout.ms: leadership is handed over before the process ends.
+  # Longer than ottla.shutdown.timeout.ms, so that the graceful shutdown can finish.
   stop_grace_period: 45s
   healthcheck:
     test: ["CMD", "/usr/local/bin/ottla", "healthcheck", "--url", "http://127.0.0.1:8080/readyz"]

@@ -9,7 +9,7 @@ set -euo pipefail
 
 tag=${1:-ottla-base:bookworm}
 suite=bookworm
-# The mirror that apt uses here; debootstrap's own default where none is found.
+# Use the same mirror as apt, or else debootstrap's default.
 mirror=${DEBIAN_MIRROR:-$(cat /etc/apt/sources.list /etc/apt/sources.list.d/* 2>/dev/null |
     grep --extended-regexp '^(deb |URIs:)' | grep --only-matching --max-count=1 'https\?://[^ ]*/debian\b' || true)}
 
@@ -25,7 +25,7 @@ fi
 echo "make-base-image: NO IMAGE REGISTRY IS USED; making $tag from Debian packages ($suite) with debootstrap"
 root=$(mktemp -d)
 trap 'rm -rf "$root"' EXIT
-# The binary links the C and C++ runtimes; everything else of it is inside. curl is for people and health checks.
+# Ottla needs only the C and C++ runtime libraries. curl is included for debugging and health checks.
 debootstrap --variant=minbase --include=ca-certificates,libstdc++6,curl \
     "$suite" "$root/fs" ${mirror:+"$mirror"} >"$root/debootstrap.log" 2>&1 || {
     tail -n 30 "$root/debootstrap.log" >&2

@@ -1,16 +1,16 @@
-//! Counting a path's instructions.
+//! Counts the instructions of a hot path with callgrind.
 
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
-/// Enough that what happens now and then, such as an index entry, counts for its part.
-const TIMES: u64 = 256;
+/// Iterations per measurement; enough to amortize occasional work such as writing an index entry.
+const ITERATIONS: u64 = 256;
 
-/// Instructions that one pass takes.
+/// Returns the number of instructions per iteration of a hot path.
 pub(crate) fn count(path: &str) -> Result<u64> {
-    let (once, twice) = (total(path, TIMES)?, total(path, 2 * TIMES)?);
-    Ok(twice.saturating_sub(once) / TIMES)
+    let (once, twice) = (total(path, ITERATIONS)?, total(path, 2 * ITERATIONS)?);
+    Ok(twice.saturating_sub(once) / ITERATIONS)
 }
 
 fn total(path: &str, times: u64) -> Result<u64> {
@@ -20,12 +20,12 @@ fn total(path: &str, times: u64) -> Result<u64> {
         .arg(program)
         .args(["run", path, &times.to_string()])
         .output()
-        .context("run valgrind, of the package of that name")?;
-    let said = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "valgrind: {said}");
-    let collected = said
+        .context("run valgrind (is it installed?)")?;
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success(), "valgrind: {stderr}");
+    let collected = stderr
         .lines()
         .find_map(|line| line.split_once("Collected : "));
-    let (_, number) = collected.with_context(|| format!("no count in: {said}"))?;
-    number.trim().parse().context("a count")
+    let (_, number) = collected.with_context(|| format!("no count in: {stderr}"))?;
+    number.trim().parse().context("parse the instruction count")
 }

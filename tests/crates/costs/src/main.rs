@@ -1,8 +1,7 @@
-//! What the hot paths cost, in instructions: a number that does not depend on the machine's mood.
+//! Measures hot paths in instructions, which unlike time does not depend on machine load.
 //!
-//! `count` runs each path under callgrind, so many times and twice as often; the difference is the path's
-//! own cost, without that of its preparation. The numbers of the last commit that changed them are in
-//! `docs/internals/costs.tsv`.
+//! `count` runs each path under callgrind for N and 2N iterations; the difference excludes the
+//! setup cost. The baseline is `docs/internals/costs.tsv`.
 
 mod callgrind;
 mod paths;
@@ -17,7 +16,7 @@ use paths::PATHS;
 use table::Table;
 
 #[derive(Parser)]
-#[command(about = "What the hot paths cost, in instructions")]
+#[command(about = "Count the instructions of the hot paths")]
 struct Arguments {
     #[command(subcommand)]
     command: Command,
@@ -25,20 +24,20 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Counts all paths and compares them with a table.
+    /// Count the instructions of all paths and compare them with a baseline.
     Count {
-        /// The table.
+        /// Baseline file.
         #[arg(default_value = "docs/internals/costs.tsv")]
         table: PathBuf,
-        /// Brings it up to date.
+        /// Update the baseline instead of comparing.
         #[arg(long)]
         write: bool,
     },
-    /// Runs one path, to be looked at with callgrind or perf.
+    /// Run one path, for profiling with callgrind or perf.
     Run {
-        /// As in the table.
+        /// Name of the path, as in the baseline file.
         path: String,
-        /// How often.
+        /// Number of iterations.
         times: u64,
     },
 }
@@ -61,7 +60,7 @@ fn run(name: &str, times: u64) -> Result<()> {
     let path = PATHS.iter().find(|path| path.name == name);
     let path = path.with_context(|| {
         let names: Vec<_> = PATHS.iter().map(|path| path.name).collect();
-        format!("no path {name}; there are {}", names.join(", "))
+        format!("unknown path {name}; available: {}", names.join(", "))
     })?;
     let mut once = (path.prepare)()?;
     for _ in 0..times {
@@ -74,7 +73,7 @@ fn count(file: &std::path::Path, write: bool) -> Result<()> {
     let mut counted = Table::default();
     for path in PATHS {
         let instructions = callgrind::count(path.name)?;
-        println!("{:<18} {instructions:>9}  {}", path.name, path.what);
+        println!("{:<18} {instructions:>9}  {}", path.name, path.description);
         counted.set(path.name, instructions);
     }
     if write {
@@ -86,7 +85,7 @@ fn count(file: &std::path::Path, write: bool) -> Result<()> {
     }
     ensure!(
         changes.is_empty(),
-        "{} paths cost what {} does not say; if that is meant: ottla-costs count --write",
+        "{} paths differ from {}; if that is intended, run: ottla-costs count --write",
         changes.len(),
         file.display()
     );

@@ -1,4 +1,4 @@
-//! The paths that are counted.
+//! The list of measured hot paths.
 
 mod groups;
 mod log;
@@ -9,72 +9,72 @@ use anyhow::Result;
 
 use ottla_records::Codec;
 
-/// One pass over a path.
-pub(crate) type Once = Box<dyn FnMut() -> Result<()>>;
+/// One iteration of a hot path.
+pub(crate) type Iteration = Box<dyn FnMut() -> Result<()>>;
 
-/// Something that every request, batch or heartbeat does.
+/// A code path that runs for every request, batch or heartbeat.
 pub(crate) struct Path {
     pub(crate) name: &'static str,
-    /// One pass, in words.
-    pub(crate) what: &'static str,
-    pub(crate) prepare: fn() -> Result<Once>,
+    /// Description of one iteration.
+    pub(crate) description: &'static str,
+    pub(crate) prepare: fn() -> Result<Iteration>,
 }
 
-/// In the order in which a record meets them.
+/// The hot paths, in the order in which a record passes through them.
 pub(crate) const PATHS: &[Path] = &[
     Path {
         name: "decode-produce",
-        what: "take a Produce request with four batches off a connection's buffer",
+        description: "decode a Produce request with four batches from a connection's buffer",
         prepare: produce::decode,
     },
     Path {
         name: "validate-batch",
-        what: "check a batch of 100 records of 100 B as a client sent it",
+        description: "check a batch of 100 records of 100 B as a client sent it",
         prepare: produce::validate,
     },
     Path {
         name: "validate-gzip",
-        what: "decompress and check a batch of 10 JSON records of 100 B",
+        description: "decompress and check a batch of 10 JSON records of 100 B",
         prepare: || produce::validate_compressed(Codec::Gzip),
     },
     Path {
         name: "validate-snappy",
-        what: "decompress and check a batch of 10 JSON records of 100 B",
+        description: "decompress and check a batch of 10 JSON records of 100 B",
         prepare: || produce::validate_compressed(Codec::Snappy),
     },
     Path {
         name: "validate-lz4",
-        what: "decompress and check a batch of 10 JSON records of 100 B",
+        description: "decompress and check a batch of 10 JSON records of 100 B",
         prepare: || produce::validate_compressed(Codec::Lz4),
     },
     Path {
         name: "validate-zstd",
-        what: "decompress and check a batch of 10 JSON records of 100 B",
+        description: "decompress and check a batch of 10 JSON records of 100 B",
         prepare: || produce::validate_compressed(Codec::Zstd),
     },
     Path {
         name: "append-leader",
-        what: "stamp and append a batch of one record",
+        description: "stamp and append a batch of one record",
         prepare: log::append_as_leader,
     },
     Path {
         name: "append-follower",
-        what: "check and append it as a follower",
+        description: "check and append a batch of one record as a follower",
         prepare: log::append_as_follower,
     },
     Path {
         name: "replicate",
-        what: "append and two followers' acknowledgements, up to the high watermark",
+        description: "append and two followers' acknowledgements, up to the high watermark",
         prepare: replicas::replicate,
     },
     Path {
         name: "locate",
-        what: "find 64 KiB for a fetch in a log of 1,000 batches",
+        description: "find 64 KiB for a fetch in a log of 1,000 batches",
         prepare: log::locate,
     },
     Path {
         name: "heartbeat",
-        what: "one of 100 members of a group says that it lives",
+        description: "handle a heartbeat in a group of 100 members",
         prepare: groups::heartbeat,
     },
 ];

@@ -1,10 +1,10 @@
-//! The recorded costs: one line for each path, its name and its instructions.
+//! The baseline file: one line per hot path, with its name and instruction count.
 
 use std::{collections::BTreeMap, fs, path::Path};
 
 use anyhow::{Context, Result};
 
-/// Counts differ by less from run to run, and with how the compiler has cut the crates into units.
+/// Allowed deviation from the baseline, which covers variation between runs and codegen units.
 const TOLERANCE_PERCENT: u64 = 8;
 
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -19,7 +19,7 @@ impl Table {
 
     pub(crate) fn read(file: &Path) -> Result<Table> {
         let text = fs::read_to_string(file).with_context(|| format!("read {}", file.display()))?;
-        Table::parse(&text).with_context(|| format!("{} is no table of costs", file.display()))
+        Table::parse(&text).with_context(|| format!("{} is not a valid cost table", file.display()))
     }
 
     fn parse(text: &str) -> Option<Table> {
@@ -37,7 +37,7 @@ impl Table {
         fs::write(file, text).with_context(|| format!("write {}", file.display()))
     }
 
-    /// What differs, for people.
+    /// Describes each path that was added, removed or changed by more than the tolerance.
     pub(crate) fn changes(&self, now: &Table) -> Vec<String> {
         let mut changes = Vec::new();
         for (path, cost) in &now.costs {
@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_changed_by_more_than_the_tolerance_is_told() {
+    fn changes_beyond_the_tolerance_are_reported() {
         let before = Table::parse("a\t100\nb\t1000\nc\t1000\n").unwrap();
         let now = Table::parse("b\t1080\nc\t919\nd\t1\n").unwrap();
         assert_eq!(

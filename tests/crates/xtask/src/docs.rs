@@ -1,4 +1,4 @@
-//! `docs/reference/configuration.md`, which nobody edits by hand.
+//! Generates or checks `docs/reference/configuration.md`.
 
 use std::fs;
 
@@ -8,8 +8,8 @@ pub(crate) fn run(check: bool) -> Result<()> {
     let path = crate::root().join("docs/reference/configuration.md");
     let page = ottla_config::configuration_markdown();
     if check {
-        let there = fs::read_to_string(&path).unwrap_or_default();
-        if there != page {
+        let committed = fs::read_to_string(&path).unwrap_or_default();
+        if committed != page {
             bail!("docs/reference/configuration.md is not up to date: run `cargo xtask docs`");
         }
         return Ok(());

@@ -1,4 +1,5 @@
-//! Checks of the workspace itself: `cargo xtask tidy`, and the generated page: `cargo xtask docs`.
+//! Workspace maintenance: `cargo xtask tidy` checks the structure, and `cargo xtask docs` generates
+//! the configuration reference.
 
 mod docs;
 mod tidy;
@@ -8,7 +9,7 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 
 #[derive(Parser)]
-#[command(about = "Checks of the workspace itself")]
+#[command(about = "Workspace maintenance tasks")]
 struct Arguments {
     #[command(subcommand)]
     command: Command,
@@ -16,7 +17,7 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Crate edges, file lengths, file heads and unsafe code against their tables.
+    /// Check crate dependencies, file lengths, module docs and use of unsafe code.
     Tidy,
     /// Print the import graph of a crate's top-level modules, lowest layer first.
     Modules {
@@ -24,9 +25,9 @@ enum Command {
         #[arg(default_value = "broker")]
         name: String,
     },
-    /// Writes docs/reference/configuration.md from the tables of keys.
+    /// Generate docs/reference/configuration.md from the key tables.
     Docs {
-        /// Only says whether it is up to date.
+        /// Only check that the page is up to date.
         #[arg(long)]
         check: bool,
     },
@@ -47,8 +48,8 @@ fn main() -> ExitCode {
     }
 }
 
-/// The root of the workspace that cargo runs this for. Asked at run time: one target directory may
-/// serve several clones, and then the program was perhaps compiled in another.
+/// Returns the workspace root. It is resolved at run time, because clones that share a target
+/// directory may also share this binary.
 fn root() -> std::path::PathBuf {
     let package = std::env::var_os("CARGO_MANIFEST_DIR");
     let here = std::path::PathBuf::from(package.unwrap_or_else(|| ".".into()));

@@ -1,4 +1,4 @@
-//! What the compiler and clippy do not check.
+//! Structural checks of the workspace that the compiler and clippy do not cover.
 
 mod edges;
 mod files;
@@ -6,7 +6,7 @@ pub(crate) mod modules;
 
 use anyhow::{Result, bail};
 
-/// Runs every check and reports all that is wrong.
+/// Runs all checks and prints every problem found.
 pub(crate) fn run() -> Result<()> {
     let mut problems = edges::check()?;
     problems.extend(files::check()?);

@@ -1,4 +1,4 @@
-//! What members ask of their group all the time.
+//! The group heartbeat path.
 
 use anyhow::Result;
 use bytes::Bytes;
@@ -9,11 +9,11 @@ use ottla_coordinator::{
 };
 use ottla_types::MonotonicMs;
 
-use super::{Once, produce::NOW};
+use super::{Iteration, produce::NOW};
 
 const MEMBERS: usize = 100;
 
-pub(super) fn heartbeat() -> Result<Once> {
+pub(super) fn heartbeat() -> Result<Iteration> {
     let now = Now {
         monotonic: MonotonicMs(1_000),
         wall: NOW,

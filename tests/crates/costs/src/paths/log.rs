@@ -1,4 +1,4 @@
-//! Into a partition's log, and out of it.
+//! The log append and lookup paths.
 
 use std::sync::Arc;
 
@@ -12,19 +12,19 @@ use ottla_storage::{Log, LogConfig, LogDir, OsFiles};
 use ottla_types::{BrokerId, LeaderEpoch, Offset, PartitionId, PartitionIndex, TopicId};
 
 use super::{
-    Once,
+    Iteration,
     produce::{NOW, ONE, batch},
 };
 
-/// A log on disk, for as long as it is there.
-struct Rig {
+/// A log in a temporary directory that is deleted on drop.
+struct TempLog {
     log: Log,
     _log_dir: LogDir,
     _directory: TempDir,
 }
 
-impl Rig {
-    fn new() -> Result<Rig> {
+impl TempLog {
+    fn new() -> Result<TempLog> {
         let directory = tempfile::tempdir()?;
         let (log_dir, _) = LogDir::open(directory.path(), BrokerId(1), Arc::new(OsFiles))?;
         let id = PartitionId {
@@ -32,7 +32,7 @@ impl Rig {
             partition: PartitionIndex(0),
         };
         let (log, _) = log_dir.open_log("orders", id, LogConfig::default(), NOW)?;
-        Ok(Rig {
+        Ok(TempLog {
             log,
             _log_dir: log_dir,
             _directory: directory,
@@ -51,27 +51,27 @@ impl Rig {
     }
 }
 
-pub(super) fn append_as_leader() -> Result<Once> {
-    let mut rig = Rig::new()?;
+pub(super) fn append_as_leader() -> Result<Iteration> {
+    let mut fixture = TempLog::new()?;
     let batch = batch(ONE);
-    Ok(Box::new(move || rig.append(batch.clone())))
+    Ok(Box::new(move || fixture.append(batch.clone())))
 }
 
-pub(super) fn append_as_follower() -> Result<Once> {
-    let mut rig = Rig::new()?;
+pub(super) fn append_as_follower() -> Result<Iteration> {
+    let mut fixture = TempLog::new()?;
     let batch = batch(ONE);
-    Ok(Box::new(move || rig.follow(batch.clone())))
+    Ok(Box::new(move || fixture.follow(batch.clone())))
 }
 
-pub(super) fn locate() -> Result<Once> {
-    let mut rig = Rig::new()?;
+pub(super) fn locate() -> Result<Iteration> {
+    let mut fixture = TempLog::new()?;
     for _ in 0..1_000 {
-        rig.append(batch(100))?;
+        fixture.append(batch(100))?;
     }
-    let (reader, end) = (rig.log.reader(), rig.log.log_end_offset());
+    let (reader, end) = (fixture.log.reader(), fixture.log.log_end_offset());
     let mut next = Offset::ZERO;
     Ok(Box::new(move || {
-        let _kept = &rig;
+        let _kept = &fixture;
         let slice = reader.locate(next, end, 64 << 10, true)?;
         ensure!(!slice.is_empty());
         next = slice.next_offset;

@@ -1,4 +1,4 @@
-//! From a client's socket to a batch that may be appended.
+//! The produce request decoding and batch validation paths.
 
 use anyhow::{Context, Result, bail, ensure};
 use bytes::{Bytes, BytesMut};
@@ -12,16 +12,17 @@ use ottla_wire::{
     Frame, ProduceRequest, ProduceRequestData, ProduceTopicData, TopicKey, next_frame, take_header,
 };
 
-use super::Once;
+use super::Iteration;
 
 pub(super) const NOW: WallClockMs = WallClockMs(1_700_000_000_000);
 
 const VERSION: i16 = 12;
 
-/// A batch that is copied in each pass is short: a copied byte counts like an instruction.
+/// Records per batch in paths that clone the batch in every iteration. It is small because
+/// callgrind counts each copied byte as an instruction.
 pub(super) const ONE: usize = 1;
 
-/// So many records of 100 bytes, of an idempotent producer.
+/// Builds an idempotent producer's batch with the given number of 100-byte records.
 pub(super) fn batch(records: usize) -> BytesMut {
     let mut builder = BatchBuilder::new(NOW.0).producer(ProducerId(7), ProducerEpoch::ZERO, 0);
     for _ in 0..records {
@@ -30,7 +31,7 @@ pub(super) fn batch(records: usize) -> BytesMut {
     builder.build()
 }
 
-pub(super) fn decode() -> Result<Once> {
+pub(super) fn decode() -> Result<Iteration> {
     let partitions = (0..4).map(|index| (index, batch(ONE).freeze()));
     let request = ProduceRequestData {
         acks: -1,
@@ -45,7 +46,7 @@ pub(super) fn decode() -> Result<Once> {
     Ok(Box::new(move || {
         let mut inbox = BytesMut::from(&frame[..]);
         let Frame::Whole(mut frame) = next_frame(&mut inbox, 1 << 20)? else {
-            bail!("the frame is whole");
+            bail!("incomplete frame");
         };
         take_header(&mut frame)?;
         let request = ProduceRequest::decode(frame, VERSION)?;
@@ -55,11 +56,11 @@ pub(super) fn decode() -> Result<Once> {
     }))
 }
 
-pub(super) fn validate() -> Result<Once> {
+pub(super) fn validate() -> Result<Iteration> {
     validate_batch(batch(100))
 }
 
-pub(super) fn validate_compressed(codec: Codec) -> Result<Once> {
+pub(super) fn validate_compressed(codec: Codec) -> Result<Iteration> {
     let mut builder = BatchBuilder::new(NOW.0).codec(codec);
     for n in 1..=10_u64 {
         let id = n.wrapping_mul(0x9e37_79b9_7f4a_7c15);
@@ -71,7 +72,7 @@ pub(super) fn validate_compressed(codec: Codec) -> Result<Once> {
     validate_batch(builder.build())
 }
 
-fn validate_batch(mut batch: BytesMut) -> Result<Once> {
+fn validate_batch(mut batch: BytesMut) -> Result<Iteration> {
     let rules = ProduceRules {
         max_message_bytes: 1 << 20,
         timestamp_type: TimestampType::CreateTime,

@@ -1,4 +1,4 @@
-//! What a leader decides for each append.
+//! The leader's replication state machine, from an append to the high watermark update.
 
 use anyhow::{Result, ensure};
 
@@ -7,9 +7,9 @@ use ottla_types::{
     BrokerEpoch, BrokerId, FlushMode, LeaderEpoch, MonotonicMs, Offset, PartitionEpoch,
 };
 
-use super::Once;
+use super::Iteration;
 
-pub(super) fn replicate() -> Result<Once> {
+pub(super) fn replicate() -> Result<Iteration> {
     let now = MonotonicMs(1_000);
     let settings = Settings {
         flush_mode: FlushMode::Page,

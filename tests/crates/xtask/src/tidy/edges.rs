@@ -1,26 +1,27 @@
-//! Which crate may use which: the crate map, as a table.
+//! The allowed dependencies between crates.
 //!
-//! A crate uses the layers below it, never a neighbour, less what it must not know. A new edge is
-//! a design change: its own commit, its own reason.
+//! A crate may depend only on lower layers. Adding an edge is a design change and needs its own
+//! commit with a rationale.
 
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
-/// No rule applies to these: one only selects features, the other calls every decoder.
+/// Crates exempt from dependency rules: one only unifies features, and the other fuzzes every
+/// decoder.
 const EXEMPT: [&str; 2] = ["ottla-workspace-hack", "ottla-fuzz"];
 
-/// Each crate and the crates of ours that it may use, from the bottom up.
+/// The workspace crates that each crate may depend on, from the lowest layer up.
 const EDGES: &[(&str, &[&str])] = &[
     ("ottla-types", &[]),
-    // Bugs planted for tests; nothing without its feature, which no shipped binary has.
+    // Injected bugs for mutation tests, behind a feature that shipped binaries never enable.
     ("ottla-mutants", &[]),
     ("ottla-records", &["types"]),
     ("ottla-replication", &["types", "mutants", "records"]),
     ("ottla-metadata", &["types", "mutants", "records"]),
     ("ottla-coordinator", &["types", "mutants", "records"]),
-    // Judges snapshots, whoever took them: the simulator, or `ottla cluster debug-check`.
+    // Checks replica snapshots from the simulator or from `ottla cluster debug-check`.
     ("ottla-invariants", &["types", "records"]),
     ("ottla-storage", &["types", "mutants", "records"]),
     ("ottla-rpc", &["types", "records"]),
@@ -61,7 +62,7 @@ const EDGES: &[(&str, &[&str])] = &[
         "ottla-model",
         &["types", "replication", "metadata", "invariants"],
     ),
-    // Counts what the hot paths cost; no crate of the binary may use it.
+    // Counts instructions on hot paths. Shipped crates must not depend on it.
     (
         "ottla-costs",
         &[
@@ -75,7 +76,8 @@ const EDGES: &[(&str, &[&str])] = &[
     ),
     ("ottla-client", &["types", "records", "wire"]),
     ("ottla-bench", &["client"]),
-    // Judges histories and knows nothing of who made them; no crate of the binary may use it.
+    // Checks operation histories independently of the implementation. Shipped crates must not
+    // depend on it.
     ("ottla-verifier", &[]),
     (
         "ottla-sim",
@@ -126,13 +128,13 @@ const EDGES: &[(&str, &[&str])] = &[
         &["types", "records", "wire", "invariants", "client", "bench"],
     ),
     ("ottla", &["config", "server", "cli"]),
-    // The load of runs with faults: what it sees goes into a history.
+    // The workload of chaos tests, which records a history for the verifier.
     ("ottla-chaos", &["client", "verifier"]),
     ("xtask", &["config"]),
 ];
 
-/// Crates from outside that only these crates of ours may use: what a layer must not know.
-const OUTSIDE: &[(&str, &[&str])] = &[
+/// Restricted third-party crates, each with the workspace crates that may use it.
+const THIRD_PARTY: &[(&str, &[&str])] = &[
     (
         "tokio",
         &[
@@ -211,7 +213,7 @@ fn check_packages(packages: &[Value]) -> Vec<String> {
         if EXEMPT.contains(&name) {
             continue;
         }
-        let Some((_, allowed)) = EDGES.iter().find(|(of, _)| *of == name) else {
+        let Some((_, allowed)) = EDGES.iter().find(|(listed, _)| *listed == name) else {
             problems.push(format!("{name} is not in the table of crate edges"));
             continue;
         };
@@ -220,7 +222,8 @@ fn check_packages(packages: &[Value]) -> Vec<String> {
             .map_or(&[][..], Vec::as_slice);
         for dependency in dependencies {
             let used = dependency["name"].as_str().unwrap_or_default();
-            // Tests may use any tool; they may not know another crate of ours either.
+            // Dev-dependencies may be any third-party crate, but must follow the rules for
+            // workspace crates.
             let in_tests = dependency["kind"].as_str() == Some("dev");
             problems.extend(check_edge(name, used, allowed, in_tests));
         }
@@ -232,9 +235,9 @@ fn check_edge(name: &str, used: &str, allowed: &[&str], in_tests: bool) -> Optio
     let is_ours = EDGES.iter().any(|(ours, _)| *ours == used);
     let short = used.strip_prefix("ottla-").unwrap_or(used);
     if is_ours {
-        return (!allowed.contains(&short)).then(|| format!("{name} must not know {used}"));
+        return (!allowed.contains(&short)).then(|| format!("{name} must not depend on {used}"));
     }
-    let (_, users) = OUTSIDE.iter().find(|(outside, _)| *outside == used)?;
+    let (_, users) = THIRD_PARTY.iter().find(|(outside, _)| *outside == used)?;
     (!in_tests && !users.contains(&name)).then(|| format!("{name} must not use {used}"))
 }
 

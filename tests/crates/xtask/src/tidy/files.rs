@@ -1,4 +1,4 @@
-//! Rules on single files: length, head, name, `unsafe`, and the pure crates' lints.
+//! Per-file checks: length, module docs, naming, `unsafe`, and the lints of the pure crates.
 
 use std::{
     fs,
@@ -7,10 +7,10 @@ use std::{
 
 use anyhow::{Context, Result};
 
-/// A file splits by this many lines.
+/// Maximum number of lines per source file.
 const LINES_MAX: usize = 500;
 
-/// Longer files and the length that they may not exceed; they may shrink, never grow.
+/// Files exempt from the line limit, each with its own maximum, which may only decrease.
 const LONG_FILES: &[(&str, usize)] = &[];
 
 /// The files that may contain `unsafe`, each with SAFETY comments.
@@ -59,7 +59,9 @@ fn check_file(name: &str, text: &str) -> Vec<String> {
             problems.push(format!("{name} is no longer long: take it off the list"));
         }
         None if lines > LINES_MAX => {
-            problems.push(format!("{name} has {lines} lines: split it by {LINES_MAX}"));
+            problems.push(format!(
+                "{name} has {lines} lines: split it (limit {LINES_MAX})"
+            ));
         }
         Some(_) | None => {}
     }
@@ -67,9 +69,7 @@ fn check_file(name: &str, text: &str) -> Vec<String> {
         problems.push(format!("{name}: write foo.rs with foo/bar.rs, no mod.rs"));
     }
     if !text.starts_with("//!") {
-        problems.push(format!(
-            "{name} does not say at its head what it owns (//!)"
-        ));
+        problems.push(format!("{name} has no module header (//!)"));
     }
     if uses_unsafe(text) && !UNSAFE_FILES.contains(&name) {
         problems.push(format!(
@@ -80,7 +80,7 @@ fn check_file(name: &str, text: &str) -> Vec<String> {
 }
 
 fn uses_unsafe(text: &str) -> bool {
-    // Put together, so that this file does not find itself.
+    // Split the keyword so that this file does not match its own check.
     let word = concat!("un", "safe");
     text.lines().any(|line| {
         let code = line.split("//").next().unwrap_or_default();
@@ -90,10 +90,11 @@ fn uses_unsafe(text: &str) -> bool {
     })
 }
 
-/// A crate's clippy.toml replaces the one at the root: it must repeat it and ban hash maps.
+/// Checks that each pure crate's `clippy.toml`, which replaces the root file, repeats its bans and
+/// also bans `HashMap`.
 fn check_pure_lints(root: &Path) -> Result<Vec<String>> {
     let common = fs::read_to_string(root.join("clippy.toml")).context("read clippy.toml")?;
-    // Pure crates do not depend on tokio: only what std offers must be banned again.
+    // Pure crates do not depend on tokio, so only the bans of `std` items must be repeated.
     let banned: Vec<&str> = common
         .split('"')
         .filter(|word| word.starts_with("std::"))
@@ -132,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_rule_finds_its_breach() {
+    fn each_rule_detects_a_violation() {
         assert_eq!(check_file("a.rs", "//! Owns a.\n"), Vec::<String>::new());
         assert!(check_file("a.rs", "fn a() {}\n")[0].contains("head"));
         assert!(check_file("a/mod.rs", "//! A.\n")[0].contains("mod.rs"));
