@@ -40,7 +40,7 @@ impl Admission<'_> {
                 self.check_assignment(entry.id)
             };
             if let Some(error) = rejection {
-                self.metrics.failed_produce_requests.one();
+                self.metrics.failed_produce_requests.inc();
                 completion.complete(slot, Err(error));
                 continue;
             }

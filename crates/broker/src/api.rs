@@ -126,7 +126,7 @@ pub enum ProduceError {
     /// Nothing was written: the producer must first resend an earlier batch that was rejected
     /// (P-8).
     #[error("an earlier batch from this producer was rejected and must be resent first")]
-    EarlierRefused,
+    EarlierBatchRejected,
     /// Nothing was written: the producer id has a newer epoch.
     #[error("producer epoch is fenced")]
     InvalidProducerEpoch,
@@ -275,7 +275,7 @@ pub struct FetchedPartition {
 
 /// The fetch result for one partition.
 #[derive(Clone, Debug)]
-pub struct FetchAnswer {
+pub struct FetchResult {
     /// The partition being fetched.
     pub id: PartitionId,
     /// The fetched data, or the partition's error.

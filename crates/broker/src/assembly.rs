@@ -122,7 +122,7 @@ impl Parts {
             registry: Arc::default(),
             io_pool: Arc::clone(&disk.io_pool),
             cleaner: Arc::new(Cleaner::new(platform.cleaner_pool, Arc::clone(&router))),
-            lookup_turns: Arc::new(Semaphore::new((config.io_threads / 2).max(1))),
+            lookup_permits: Arc::new(Semaphore::new((config.io_threads / 2).max(1))),
             fetchers: Arc::downgrade(&fetchers),
             log_dir: Arc::downgrade(&disk.log_dir),
             producer_ids: tokio::sync::Mutex::default(),

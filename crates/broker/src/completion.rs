@@ -107,20 +107,20 @@ impl Ticket {
 /// A future that yields one result per produced batch, in request order. Dropping it does not
 /// cancel the appends.
 #[must_use = "await the future to get the produce results"]
-pub struct ProduceAnswer {
+pub struct ProduceFuture {
     completion: Arc<Completion>,
     clock: Clock,
     deadline: Instant,
     sleep: Option<Pin<Box<Sleep>>>,
 }
 
-impl ProduceAnswer {
+impl ProduceFuture {
     pub(crate) fn new(
         completion: Arc<Completion>,
         clock: Clock,
         deadline: Instant,
-    ) -> ProduceAnswer {
-        ProduceAnswer {
+    ) -> ProduceFuture {
+        ProduceFuture {
             completion,
             clock,
             deadline,
@@ -137,7 +137,7 @@ impl ProduceAnswer {
     }
 }
 
-impl Future for ProduceAnswer {
+impl Future for ProduceFuture {
     type Output = Vec<ProduceResult>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Vec<ProduceResult>> {
@@ -160,7 +160,7 @@ impl Future for ProduceAnswer {
     }
 }
 
-impl Drop for ProduceAnswer {
+impl Drop for ProduceFuture {
     fn drop(&mut self) {
         self.completion.abandon();
     }
@@ -176,7 +176,7 @@ mod tests {
     async fn batches_without_a_result_time_out_at_the_deadline() {
         let completion = Completion::new(2);
         let deadline = Instant::now() + Duration::from_millis(20);
-        let result = ProduceAnswer::new(Arc::clone(&completion), Clock::new(), deadline);
+        let result = ProduceFuture::new(Arc::clone(&completion), Clock::new(), deadline);
         completion.complete(1, Err(ProduceError::NoSpace));
         completion.complete(1, Err(ProduceError::Storage));
         assert_eq!(

@@ -52,7 +52,7 @@ impl BrokerHandle {
     /// later leader (P-8, P-29).
     pub async fn confirm_gap(&self, id: PartitionId) -> ProduceError {
         let deadline = self.shared.clock.instant() + CONFIRMATION_WAIT;
-        if let Ok(view) = self.led_view(id, None)
+        if let Ok(view) = self.leader_view(id, None)
             && self
                 .confirm_leadership(id, view.leader_epoch, deadline)
                 .await

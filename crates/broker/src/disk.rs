@@ -62,20 +62,20 @@ pub(crate) struct Space {
     produce_blocked: AtomicBool,
     replication_blocked: AtomicBool,
     stalled: AtomicBool,
-    denied: Notify,
+    became_full: Notify,
 }
 
 impl Space {
     /// Blocks produce requests and replication after a write failed with a disk-full error, until a
     /// space check unblocks them.
-    pub(crate) fn deny(&self) {
+    pub(crate) fn mark_full(&self) {
         self.set(true, true);
-        self.denied.notify_one();
+        self.became_full.notify_one();
     }
 
     /// Waits until a write fails with a disk-full error.
-    pub(crate) async fn denied(&self) {
-        self.denied.notified().await;
+    pub(crate) async fn became_full(&self) {
+        self.became_full.notified().await;
     }
 
     /// Returns whether flushes have stopped completing, in which case the ISR should not wait for

@@ -21,7 +21,7 @@ use ottla_types::Offset;
 
 use crate::{
     api::{
-        FetchAnswer, FetchError, FetchPartition, FetchRequest, FetchedPartition, FetchedRecords,
+        FetchError, FetchPartition, FetchRequest, FetchResult, FetchedPartition, FetchedRecords,
         Isolation, NotServed, Reader,
     },
     confirm::CONFIRMATION_WAIT,
@@ -67,7 +67,7 @@ impl BrokerHandle {
     /// Fetches records. Returns once `min_bytes` are available, the response is full, a partition
     /// has an error, or the deadline passes. An offset beyond the log end may take longer, because
     /// leadership is confirmed first.
-    pub async fn fetch(&self, request: FetchRequest) -> Vec<FetchAnswer> {
+    pub async fn fetch(&self, request: FetchRequest) -> Vec<FetchResult> {
         let mut responses = self.fetch_by_deadline(&request).await;
         self.confirm_out_of_range(&request, &mut responses).await;
         for response in &mut responses {
@@ -78,7 +78,7 @@ impl BrokerHandle {
         self.record_metrics(&request, responses)
     }
 
-    async fn fetch_by_deadline(&self, request: &FetchRequest) -> Vec<FetchAnswer> {
+    async fn fetch_by_deadline(&self, request: &FetchRequest) -> Vec<FetchResult> {
         let handles: Vec<Option<Arc<PartitionHandle>>> = request
             .partitions
             .iter()
@@ -126,7 +126,7 @@ impl BrokerHandle {
     /// Confirms leadership before returning OFFSET_OUT_OF_RANGE for an offset beyond the log end. A
     /// deposed leader may lack committed records, and the consumer would reset its offset and skip
     /// them (P-29).
-    async fn confirm_out_of_range(&self, request: &FetchRequest, responses: &mut [FetchAnswer]) {
+    async fn confirm_out_of_range(&self, request: &FetchRequest, responses: &mut [FetchResult]) {
         if !matches!(request.reader, Reader::Consumer { .. }) {
             return;
         }
@@ -162,8 +162,8 @@ impl BrokerHandle {
     fn record_metrics(
         &self,
         request: &FetchRequest,
-        responses: Vec<FetchAnswer>,
-    ) -> Vec<FetchAnswer> {
+        responses: Vec<FetchResult>,
+    ) -> Vec<FetchResult> {
         let metrics = &self.shared.metrics;
         for response in &responses {
             match &response.result {
@@ -171,7 +171,7 @@ impl BrokerHandle {
                     metrics.bytes_out.add_len(partition.records.len());
                 }
                 Ok(_) => {}
-                Err(_) => metrics.failed_fetch_requests.one(),
+                Err(_) => metrics.failed_fetch_requests.inc(),
             }
         }
         responses
@@ -183,7 +183,7 @@ impl BrokerHandle {
         &self,
         request: &FetchRequest,
         handles: &[Option<Arc<PartitionHandle>>],
-    ) -> (Vec<FetchAnswer>, bool) {
+    ) -> (Vec<FetchResult>, bool) {
         let plans: Vec<ReadPlan> = request
             .partitions
             .iter()
@@ -217,7 +217,7 @@ impl BrokerHandle {
         let ids = request.partitions.iter().map(|partition| partition.id);
         (
             ids.zip(results)
-                .map(|(id, result)| FetchAnswer { id, result })
+                .map(|(id, result)| FetchResult { id, result })
                 .collect(),
             done,
         )
@@ -261,7 +261,7 @@ fn plan(request: &FetchRequest, partition: &FetchPartition, handle: &PartitionHa
 }
 
 /// Reads one partition into memory on the calling thread, without waiting for new records.
-pub(crate) fn fetch_at_once(
+pub(crate) fn fetch_now(
     registry: &PartitionRegistry,
     image: &Image,
     request: &FetchRequest,

@@ -28,7 +28,7 @@ use crate::{
     },
     cleaner::Cleaner,
     clock::Clock,
-    completion::ProduceAnswer,
+    completion::ProduceFuture,
     config::BrokerConfig,
     disk::Space,
     mailbox::Router,
@@ -53,7 +53,7 @@ pub(crate) struct Shared {
     pub(crate) cleaner: Arc<Cleaner>,
     /// Limits concurrent timestamp lookups, so that they cannot occupy all I/O threads and starve
     /// fetches.
-    pub(crate) lookup_turns: Arc<Semaphore>,
+    pub(crate) lookup_permits: Arc<Semaphore>,
     pub(crate) link: Link,
     pub(crate) fetchers: Weak<Fetchers>,
     /// Weak, so that a handle that outlives the broker does not keep the log directory locked.
@@ -180,7 +180,7 @@ impl BrokerHandle {
 
     /// Returns the partition's published view, or an error unless this broker leads it in the given
     /// epoch.
-    pub(crate) fn led_view(
+    pub(crate) fn leader_view(
         &self,
         id: PartitionId,
         current_leader_epoch: Option<LeaderEpoch>,
@@ -233,7 +233,7 @@ impl BrokerHandle {
         entries: Vec<ProduceEntry>,
         acks: Acks,
         deadline: Instant,
-    ) -> ProduceAnswer {
+    ) -> ProduceFuture {
         let admission = Admission {
             broker_id: self.broker_id(),
             closing: self.state() == BrokerState::ShuttingDown,
@@ -242,7 +242,7 @@ impl BrokerHandle {
             router: &self.shared.router,
             metrics: &self.shared.metrics,
         };
-        ProduceAnswer::new(
+        ProduceFuture::new(
             admission.admit(entries, acks),
             self.shared.clock.clone(),
             deadline,

@@ -1,14 +1,15 @@
-//! Shards of partitions, replica streams, the link to the controller.
+//! The broker's data path: partitions, the shard threads that own them, and replica streams.
 //!
-//! A produce enters at [`BrokerHandle::produce`], goes to the shard that owns the partition
-//! (`shard.rs`), is appended (`partition/produce.rs`), pushed to followers (`partition/lead.rs`) and
-//! flushed, and is answered when the replication machine moves the high watermark. A fetch
-//! (`fetch.rs`) reads published views and files and needs no shard.
+//! A produce request enters at [`BrokerHandle::produce`] and goes through a mailbox to the owning
+//! shard (`shard.rs`). The shard appends it (`partition/produce.rs`), pushes it to the followers
+//! (`partition/lead.rs`), flushes it, and responds when the high watermark has passed it. A fetch
+//! (`fetch.rs`) reads published views and segment files without involving the shard.
 //!
 //! # Invariants
-//! * A partition's state belongs to one thread; what others see of it is an immutable view.
-//! * Nothing here knows Kafka's wire types; errors say whether a write may still happen.
-//! * Controllers are reached by gRPC only, also in the same process.
+//! * One thread owns a partition's state. Other threads see only immutable views.
+//! * This crate does not use Kafka's wire types. Its errors state whether a write may still take
+//!   effect.
+//! * The top-level modules have no import cycle. `cargo xtask modules` prints their layers.
 
 mod admission;
 mod api;
@@ -50,13 +51,13 @@ mod vital;
 mod worker_pool;
 
 pub use api::{
-    AbortedTransaction, Acks, BrokerState, DeleteRecordsError, DescribeProducersError, FetchAnswer,
-    FetchError, FetchPartition, FetchRequest, FetchedPartition, FetchedRecords, FoundOffset,
+    AbortedTransaction, Acks, BrokerState, DeleteRecordsError, DescribeProducersError, FetchError,
+    FetchPartition, FetchRequest, FetchResult, FetchedPartition, FetchedRecords, FoundOffset,
     Isolation, LeaderHint, ListOffsetsError, LogDirInfo, NotServed, OffsetQuery, ProduceEntry,
     ProduceError, Produced, Reader, ReplicaRole, ReplicaStatus,
 };
 pub use assembly::StartError;
-pub use completion::ProduceAnswer;
+pub use completion::ProduceFuture;
 pub use config::{
     BrokerConfig, CleanerSettings, CleanerSettingsOf, TopicSettings, TopicSettingsOf,
     default_threads,

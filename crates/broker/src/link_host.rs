@@ -6,7 +6,7 @@ use futures::future::BoxFuture;
 
 use ottla_link::{Host, Link, LinkConfig};
 use ottla_metadata::{Changed, Image};
-use ottla_replication::{IsrAnswer, IsrProposal};
+use ottla_replication::{IsrProposal, IsrResponse};
 use ottla_storage::LogDir;
 use ottla_types::{BrokerEpoch, PartitionId};
 
@@ -55,11 +55,11 @@ impl Host for LinkHost {
         });
     }
 
-    fn on_isr_result(&self, id: PartitionId, proposal: IsrProposal, answer: IsrAnswer) {
-        self.router.of(id).post(Input::IsrAnswered {
+    fn on_isr_result(&self, id: PartitionId, proposal: IsrProposal, response: IsrResponse) {
+        self.router.of(id).post(Input::IsrResponse {
             id,
             proposal,
-            answer,
+            response,
         });
     }
 

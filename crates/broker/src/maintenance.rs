@@ -31,7 +31,7 @@ pub(crate) async fn run(shared: Arc<Shared>, disk: Arc<Disk>) {
             checkpoint(&shared, &disk, &mut written).await;
             recount_strays(&disk);
         }
-        let out_of_space = clock.timeout_at(clock.instant() + INTERVAL, disk.space.denied());
+        let out_of_space = clock.timeout_at(clock.instant() + INTERVAL, disk.space.became_full());
         if out_of_space.await.is_ok() {
             limits.on_write_rejected(clock.now());
         }

@@ -18,7 +18,7 @@ impl Counter {
         self.add(u64::try_from(count).unwrap_or(u64::MAX));
     }
 
-    pub(crate) fn one(&self) {
+    pub(crate) fn inc(&self) {
         self.add(1);
     }
 

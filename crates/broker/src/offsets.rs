@@ -30,7 +30,7 @@ impl BrokerHandle {
         isolation: Isolation,
         deadline: Instant,
     ) -> Result<Option<FoundOffset>, ListOffsetsError> {
-        let view = self.led_view(id, current_leader_epoch)?;
+        let view = self.leader_view(id, current_leader_epoch)?;
         let upper = match isolation {
             Isolation::ReadUncommitted => view.high_watermark,
             Isolation::ReadCommitted => view.last_stable_offset(),
@@ -80,7 +80,7 @@ impl BrokerHandle {
         let Some(reader) = view.reader.clone() else {
             return Err(ListOffsetsError::Storage);
         };
-        let permit = Arc::clone(&self.shared.lookup_turns).acquire_owned();
+        let permit = Arc::clone(&self.shared.lookup_permits).acquire_owned();
         let Ok(permit) = self.shared.clock.timeout_at(deadline, permit).await else {
             return Err(ListOffsetsError::OffsetNotAvailable);
         };
@@ -116,7 +116,7 @@ impl BrokerHandle {
         current_leader_epoch: Option<LeaderEpoch>,
         requested: LeaderEpoch,
     ) -> Result<Option<(LeaderEpoch, Offset)>, ListOffsetsError> {
-        let view = self.led_view(id, current_leader_epoch)?;
+        let view = self.leader_view(id, current_leader_epoch)?;
         let end = lineage::end_offset_for_epoch(&view.epochs, view.log_end_offset, requested);
         let deadline = self.shared.clock.instant() + CONFIRMATION_WAIT;
         if end.is_none() {

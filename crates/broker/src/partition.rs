@@ -29,7 +29,7 @@ use ottla_link::Report;
 use ottla_metadata::Image;
 use ottla_mutants::{Mutant, active};
 use ottla_replication::{
-    Assignment, Effect, IsrAnswer, IsrProposal, LogMarks, Registered, Replica, Settings,
+    Assignment, Effect, IsrProposal, IsrResponse, LogMarks, Registered, Replica, Settings,
     lineage::EpochStart,
 };
 use ottla_storage::Log;
@@ -147,7 +147,6 @@ impl Partition {
             first_subscription,
         );
         let epochs = epoch_starts(&log);
-        let log_start = LogStart::new(&log);
         let view = View {
             log_start_offset: marks.log_start_offset,
             high_watermark: replica.high_watermark(),
@@ -166,10 +165,10 @@ impl Partition {
             handle: Arc::new(PartitionHandle::new(id, topic, view)),
             settings,
             metadata: Metadata::default(),
+            log_start: LogStart::new(&log),
             log: Some(log),
             epochs,
             flush: FlushState::default(),
-            log_start,
             health: if damaged {
                 Health::Refilling
             } else {
@@ -275,18 +274,18 @@ impl Partition {
         self.replica.on_settings(replication);
     }
 
-    pub(crate) fn on_isr_answer(
+    pub(crate) fn on_isr_response(
         &mut self,
         env: &Env,
         now: Now,
         proposal: &IsrProposal,
-        answer: &IsrAnswer,
+        response: &IsrResponse,
     ) {
-        if !matches!(answer, IsrAnswer::Committed { .. }) {
-            env.metrics.failed_isr_updates.one();
+        if !matches!(response, IsrResponse::Committed { .. }) {
+            env.metrics.failed_isr_updates.inc();
         }
         self.replica
-            .on_isr_answer(now.at, proposal, answer, &mut self.effects);
+            .on_isr_response(now.at, proposal, response, &mut self.effects);
         self.perform(env, now);
     }
 
@@ -353,7 +352,7 @@ impl Partition {
                 self.follow(env, None);
                 self.follower.no_space = false;
                 self.begin_epoch(leader_epoch, start);
-                env.metrics.became_leader.one();
+                env.metrics.became_leader.inc();
                 info!(topic = %self.handle.topic, partition = %self.id.partition, %leader_epoch, %start,
                     "became leader");
                 // Records appended as a follower cannot be committed until they are flushed.

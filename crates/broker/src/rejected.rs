@@ -94,7 +94,7 @@ impl RejectedBatches {
     /// Returns the error for a batch with a sequence gap: retriable if a recent rejection caused it.
     pub(crate) fn gap_error(&self, now: MonotonicMs, batch: BatchSequence) -> ProduceError {
         if self.has_earlier(now, batch, IN_FLIGHT_MS) {
-            ProduceError::EarlierRefused
+            ProduceError::EarlierBatchRejected
         } else {
             ProduceError::OutOfOrderSequence
         }
@@ -221,7 +221,7 @@ mod tests {
         let mut rejected = RejectedBatches::default();
         rejected.record(MonotonicMs(0), batch(7, 0, 4));
         let error = |now, sequence| rejected.gap_error(MonotonicMs(now), batch(7, 0, sequence));
-        assert_eq!(error(1, 5), ProduceError::EarlierRefused);
+        assert_eq!(error(1, 5), ProduceError::EarlierBatchRejected);
         assert_eq!(error(1, 3), ProduceError::OutOfOrderSequence, "it is older");
         assert_eq!(error(IN_FLIGHT_MS, 5), ProduceError::OutOfOrderSequence);
     }

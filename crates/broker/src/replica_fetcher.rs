@@ -39,7 +39,7 @@ use crate::{
     mailbox::{FrameInput, Input, Router},
 };
 
-use decode::frame_facts;
+use decode::frame_header;
 
 const BACK_OFF_MIN: Duration = Duration::from_millis(20);
 const BACK_OFF_MAX: Duration = Duration::from_millis(100);
@@ -338,13 +338,13 @@ impl Fetchers {
             let Ok(id) = convert::partition_id(&frame.topic_id, frame.partition) else {
                 continue;
             };
-            let Some(facts) = frame_facts(&frame) else {
+            let Some(header) = frame_header(&frame) else {
                 continue;
             };
             by_shard[self.router.shard_of(id)].push(FrameInput {
                 id,
                 leader,
-                facts,
+                header,
                 cleaner_marks: decode::cleaner_marks(&frame),
                 records: frame.records,
                 confirm: frame.confirm,

@@ -81,7 +81,7 @@ async fn pass(shared: &Shared, requested: bool) {
     status.passes += 1;
     status.last_end = Some(clock.wall());
     status.requested &= !requested;
-    shared.metrics.scrubs.one();
+    shared.metrics.scrubs.inc();
     let (logs, unread) = (logs.len(), status.unread_logs);
     info!(logs, bytes = status.read_bytes, unread, "logs scrubbed");
 }

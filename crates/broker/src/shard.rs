@@ -257,12 +257,12 @@ impl Shard {
             Input::Flushed { id, done, micros } => {
                 self.with(id, |p, env| p.on_flushed(env, now, done, micros))
             }
-            Input::IsrAnswered {
+            Input::IsrResponse {
                 id,
                 proposal,
-                answer,
+                response,
             } => self.with(id, |p, env| {
-                p.on_isr_answer(env, now, &proposal, &answer);
+                p.on_isr_response(env, now, &proposal, &response);
             }),
             Input::Confirm {
                 id,
@@ -274,9 +274,9 @@ impl Shard {
             Input::DeleteRecords(input) => self.with(input.id, |p, env| {
                 p.on_delete_records(env, now, input);
             }),
-            Input::LogStartsKept(all) => {
+            Input::LogStartsPersisted(all) => {
                 for done in all {
-                    self.with(done.id, |p, _| p.on_log_start_kept(&done));
+                    self.with(done.id, |p, _| p.on_log_start_persisted(&done));
                 }
             }
             Input::DescribeProducers { id, reply } => {
@@ -381,7 +381,7 @@ impl Shard {
     fn check_clock_jump(&mut self, now: Now) {
         // Only shard 0 reports a clock jump, so that it is counted once.
         if self.retention_clock.has_jumped(now.at, now.wall) && self.number == 0 {
-            self.env.metrics.clock_jumps.one();
+            self.env.metrics.clock_jumps.inc();
             warn!(
                 wall_ms = now.wall.0,
                 "the wall clock jumped: retention will not expire records early"

@@ -48,7 +48,7 @@ impl BrokerHandle {
         work: impl FnOnce(&LogDir) -> Result<T, LogDirError> + Send + 'static,
     ) -> Result<T, StrayError> {
         // Take a permit, so that slow directory scans leave I/O threads free for fetches.
-        let _permit = self.shared.lookup_turns.acquire().await;
+        let _permit = self.shared.lookup_permits.acquire().await;
         let log_dir = self
             .shared
             .log_dir

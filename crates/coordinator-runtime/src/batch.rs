@@ -126,7 +126,7 @@ pub(crate) fn write_error(error: &ProduceError) -> CoordinatorError {
         ProduceError::BatchTooLargeForSegment => CoordinatorError::RecordTooLarge,
         // Unexpected for a well-formed batch without a producer id.
         ProduceError::OutOfOrderSequence
-        | ProduceError::EarlierRefused
+        | ProduceError::EarlierBatchRejected
         | ProduceError::InvalidProducerEpoch
         | ProduceError::InvalidTxnState
         | ProduceError::Corrupt => {

@@ -6,7 +6,7 @@ use futures::{FutureExt, future::BoxFuture};
 use tokio::{sync::watch, time::Instant};
 
 use ottla_broker::{
-    Acks, BrokerHandle, ControllerError, FetchAnswer, FetchRequest, ProduceEntry, ProduceError,
+    Acks, BrokerHandle, ControllerError, FetchRequest, FetchResult, ProduceEntry, ProduceError,
     Produced, ReplicaStatus,
 };
 use ottla_metadata::{Command, Image, Outcome};
@@ -39,7 +39,7 @@ pub trait BrokerAccess: Send + Sync + 'static {
     ) -> BoxFuture<'static, Result<Produced, ProduceError>>;
 
     /// Reads local replicas up to their high watermarks, waiting for data until the deadline.
-    fn fetch(&self, request: FetchRequest) -> BoxFuture<'static, Vec<FetchAnswer>>;
+    fn fetch(&self, request: FetchRequest) -> BoxFuture<'static, Vec<FetchResult>>;
 
     /// Returns true if this broker led the partition in this epoch at some instant after the call
     /// (C-12). Returns false if it did not, or if that is still unknown at the deadline.
@@ -93,7 +93,7 @@ impl BrokerAccess for BrokerHandle {
             .boxed()
     }
 
-    fn fetch(&self, request: FetchRequest) -> BoxFuture<'static, Vec<FetchAnswer>> {
+    fn fetch(&self, request: FetchRequest) -> BoxFuture<'static, Vec<FetchResult>> {
         let broker = self.clone();
         async move { BrokerHandle::fetch(&broker, request).await }.boxed()
     }

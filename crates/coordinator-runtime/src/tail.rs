@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use tracing::{error, warn};
 
 use ottla_broker::{
-    FetchAnswer, FetchError, FetchPartition, FetchRequest, FetchedPartition, FetchedRecords,
+    FetchError, FetchPartition, FetchRequest, FetchResult, FetchedPartition, FetchedRecords,
     Isolation, Reader,
 };
 use ottla_records::{
@@ -97,9 +97,9 @@ impl TailRead {
     #[must_use]
     pub fn decode<S: StateMachine>(
         &self,
-        responses: Vec<FetchAnswer>,
+        responses: Vec<FetchResult>,
     ) -> Vec<TailResult<S::Record>> {
-        let decode = |FetchAnswer { id, result }| {
+        let decode = |FetchResult { id, result }| {
             let from = self.positions.get(&id)?.offset;
             let outcome = decode_partition::<S>(id, from, result);
             Some(TailResult { id, from, outcome })
@@ -109,7 +109,7 @@ impl TailRead {
 }
 
 /// Returns whether decoding a fetch response would take too long for an async worker thread.
-pub(crate) fn is_large(response: &FetchAnswer) -> bool {
+pub(crate) fn is_large(response: &FetchResult) -> bool {
     match response.result.as_ref().map(|read| &read.records) {
         Ok(FetchedRecords::Memory(bytes)) => bytes.len() > INLINE_BYTES_MAX,
         Ok(FetchedRecords::File(_)) => true,

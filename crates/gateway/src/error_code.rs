@@ -25,7 +25,7 @@ pub(crate) fn produce(error: &ProduceError) -> ErrorCode {
         // All mean "nothing was written, come again", without a refresh of metadata.
         ProduceError::NotEnoughReplicas { .. }
         | ProduceError::Throttled
-        | ProduceError::EarlierRefused => ErrorCode::NotEnoughReplicas,
+        | ProduceError::EarlierBatchRejected => ErrorCode::NotEnoughReplicas,
         ProduceError::NotEnoughReplicasAfterAppend => ErrorCode::NotEnoughReplicasAfterAppend,
         ProduceError::TimedOut => ErrorCode::RequestTimedOut,
         ProduceError::OutOfOrderSequence => ErrorCode::OutOfOrderSequenceNumber,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 
 use ottla_metadata::{Changed, Image};
-use ottla_replication::{IsrAnswer, IsrProposal};
+use ottla_replication::{IsrProposal, IsrResponse};
 use ottla_types::{BrokerEpoch, BrokerId, PartitionId};
 
 /// The broker settings that the controller link needs.
@@ -29,7 +29,7 @@ pub trait Host: Send + Sync + 'static {
     fn on_image(&self, image: Arc<Image>, changed: Changed);
 
     /// Delivers the result of an ISR proposal, after the image that includes the result.
-    fn on_isr_result(&self, id: PartitionId, proposal: IsrProposal, result: IsrAnswer);
+    fn on_isr_result(&self, id: PartitionId, proposal: IsrProposal, result: IsrResponse);
 
     /// Persists a new broker epoch in the log directory. Resolves to `None` if the broker
     /// is shutting down.

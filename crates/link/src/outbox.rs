@@ -18,7 +18,7 @@ use tracing::{debug, warn};
 use ottla_metadata::{
     AlterPartition, AlterPartitionError, Command, LogReport, Outcome, PartitionRecord,
 };
-use ottla_replication::{IsrAnswer, IsrProposal};
+use ottla_replication::{IsrProposal, IsrResponse};
 use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, MonotonicMs, PartitionId};
 
 /// The timeout for the controller's response, and again for the image that includes it.
@@ -74,7 +74,7 @@ pub struct RequestId {
 #[derive(Default)]
 pub(crate) struct Effects {
     pub(crate) requests: Vec<(RequestId, Command)>,
-    pub(crate) isr_results: Vec<(PartitionId, IsrProposal, IsrAnswer)>,
+    pub(crate) isr_results: Vec<(PartitionId, IsrProposal, IsrResponse)>,
 }
 
 struct InFlight {
@@ -236,7 +236,7 @@ impl Outbox {
                 for (id, proposal) in take(&mut self.sent_proposals) {
                     let result = match results.next() {
                         Some((result_id, result)) if result_id == id => isr_result(id, result),
-                        _ => IsrAnswer::Unknown,
+                        _ => IsrResponse::Unknown,
                     };
                     effects.isr_results.push((id, proposal, result));
                 }
@@ -262,9 +262,12 @@ fn alter_partition((id, proposal): &(PartitionId, IsrProposal)) -> AlterPartitio
     }
 }
 
-fn isr_result(id: PartitionId, result: Result<PartitionRecord, AlterPartitionError>) -> IsrAnswer {
+fn isr_result(
+    id: PartitionId,
+    result: Result<PartitionRecord, AlterPartitionError>,
+) -> IsrResponse {
     match result {
-        Ok(record) => IsrAnswer::Committed {
+        Ok(record) => IsrResponse::Committed {
             partition_epoch: record.partition_epoch,
             isr: record.isr,
         },
@@ -272,14 +275,14 @@ fn isr_result(id: PartitionId, result: Result<PartitionRecord, AlterPartitionErr
             error @ (AlterPartitionError::IneligibleReplica(_) | AlterPartitionError::Invalid(_)),
         ) => {
             warn!(%id, %error, "the controller rejected an ISR proposal");
-            IsrAnswer::Refused
+            IsrResponse::Rejected
         }
         Err(
             AlterPartitionError::UnknownPartition
             | AlterPartitionError::FencedLeaderEpoch { .. }
             | AlterPartitionError::InvalidUpdateVersion { .. },
-        ) => IsrAnswer::Outdated,
-        Err(AlterPartitionError::ControllerBehind) => IsrAnswer::Unknown,
+        ) => IsrResponse::Outdated,
+        Err(AlterPartitionError::ControllerBehind) => IsrResponse::Unknown,
     }
 }
 
@@ -338,7 +341,10 @@ mod tests {
         );
         assert!(outbox.poll(START, REGISTERED, 4).isr_results.is_empty());
         let results = outbox.poll(START, REGISTERED, 5).isr_results;
-        assert!(matches!(results[..], [(_, _, IsrAnswer::Committed { .. })]));
+        assert!(matches!(
+            results[..],
+            [(_, _, IsrResponse::Committed { .. })]
+        ));
     }
 
     #[test]
@@ -351,7 +357,7 @@ mod tests {
         let effects = outbox.poll(now, REGISTERED, 0);
         assert!(matches!(
             effects.isr_results[..],
-            [(_, _, IsrAnswer::Unknown)]
+            [(_, _, IsrResponse::Unknown)]
         ));
         assert_eq!(effects.requests.len(), 1);
         outbox.on_response(now, first, committed(0));
@@ -383,7 +389,7 @@ mod tests {
             outbox.push(report);
         }
         let results = outbox.poll(START, None, 0).isr_results;
-        assert!(matches!(results[..], [(_, _, IsrAnswer::Unknown)]));
+        assert!(matches!(results[..], [(_, _, IsrResponse::Unknown)]));
         let requests = outbox.poll(START, REGISTERED, 0).requests;
         assert!(matches!(requests[..], [(_, Command::ReportDamage { .. })]));
     }

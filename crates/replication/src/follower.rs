@@ -13,14 +13,14 @@
 use ottla_mutants::{Mutant, active};
 use ottla_types::{BrokerId, LeaderEpoch, MonotonicMs, Offset};
 
-use crate::{Effect, FrameFacts, FrameKind, LogMarks, lineage, lineage::EpochStart};
+use crate::{Effect, FrameHeader, FrameKind, LogMarks, lineage, lineage::EpochStart};
 
 /// Delay before a follower retries a rejected subscription.
 const BACK_OFF_MS: u64 = 50;
 
 /// The action that the broker must take for a frame from the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FrameVerdict {
+pub enum FrameAction {
     /// Drop the frame: it is stale, a duplicate or out of order.
     Ignore,
     /// Append the frame's batches, call `on_log`, then apply the leader's high watermark and log
@@ -149,16 +149,16 @@ impl Follower {
     pub(crate) fn on_frame(
         &mut self,
         now: MonotonicMs,
-        frame: &FrameFacts,
+        frame: &FrameHeader,
         marks: LogMarks,
         epochs: &[EpochStart],
         effects: &mut Vec<Effect>,
-    ) -> FrameVerdict {
+    ) -> FrameAction {
         let current = frame.leader_epoch == self.leader_epoch
             && frame.subscription == self.subscription
             && self.is_subscribed();
         if !current && !active(Mutant::EpochNotChecked) {
-            return FrameVerdict::Ignore;
+            return FrameAction::Ignore;
         }
         let accepted = matches!(frame.kind, FrameKind::Marks | FrameKind::Data { .. });
         if accepted && self.phase == (Phase::Subscribed { accepted: false }) {
@@ -167,14 +167,14 @@ impl Follower {
         }
         let log_end = marks.log_end_offset;
         match frame.kind {
-            FrameKind::Marks => FrameVerdict::Marks,
+            FrameKind::Marks => FrameAction::Marks,
             FrameKind::Data {
                 base_offset,
                 next_offset,
                 batch_epoch,
             } => {
                 if next_offset <= log_end || batch_epoch > self.leader_epoch {
-                    return FrameVerdict::Ignore;
+                    return FrameAction::Ignore;
                 }
                 // DeleteRecords may have moved the leader's log start offset into the middle of a
                 // batch. An empty follower log accepts that batch although it begins below the log
@@ -183,26 +183,26 @@ impl Follower {
                 if base_offset != log_end && !holds_start {
                     // An earlier frame was lost. Resubscribe to fill the gap.
                     self.subscribe(effects);
-                    return FrameVerdict::Ignore;
+                    return FrameAction::Ignore;
                 }
-                FrameVerdict::Append
+                FrameAction::Append
             }
             FrameKind::Diverging { epoch, end } => {
                 let to = lineage::truncation_point(epochs, log_end, epoch, end);
                 if to < log_end {
-                    return FrameVerdict::Truncate { to };
+                    return FrameAction::Truncate { to };
                 }
                 // A correct leader never reports a divergence that needs no truncation. Back off to
                 // avoid a resubscribe loop.
                 self.back_off(now, BACK_OFF_MS);
-                FrameVerdict::Ignore
+                FrameAction::Ignore
             }
-            FrameKind::OutOfRange => FrameVerdict::RestartAt {
+            FrameKind::OutOfRange => FrameAction::RestartAt {
                 offset: frame.log_start_offset,
             },
-            FrameKind::Refused => {
+            FrameKind::Rejected => {
                 self.back_off(now, BACK_OFF_MS);
-                FrameVerdict::Ignore
+                FrameAction::Ignore
             }
         }
     }
@@ -230,7 +230,7 @@ mod tests {
         let mut effects = Vec::new();
         let mut follower = Follower::new(Some(leader), epoch, 0);
         follower.on_link_up(leader, &mut effects);
-        let frame = |follower: &Follower| FrameFacts {
+        let frame = |follower: &Follower| FrameHeader {
             leader_epoch: epoch,
             subscription: follower.subscription(),
             high_watermark: o(20),
@@ -248,14 +248,14 @@ mod tests {
         };
         let now = MonotonicMs(0);
         effects.clear();
-        let facts = frame(&follower);
-        let verdict = follower.on_frame(now, &facts, marks(15), &[], &mut effects);
-        assert_eq!(verdict, FrameVerdict::Append);
+        let header = frame(&follower);
+        let verdict = follower.on_frame(now, &header, marks(15), &[], &mut effects);
+        assert_eq!(verdict, FrameAction::Append);
         assert_eq!(effects, [Effect::Acknowledge]);
         effects.clear();
         // A non-empty log rejects the overlapping batch and resubscribes.
-        let verdict = follower.on_frame(now, &facts, marks(12), &[], &mut effects);
-        assert_eq!(verdict, FrameVerdict::Ignore);
+        let verdict = follower.on_frame(now, &header, marks(12), &[], &mut effects);
+        assert_eq!(verdict, FrameAction::Ignore);
         assert!(matches!(effects[..], [Effect::Subscribe { .. }]));
     }
 
@@ -278,7 +278,7 @@ mod tests {
         let mut effects = Vec::new();
         let mut follower = Follower::new(Some(leader), epoch, 0);
         let mut receive = |follower: &mut Follower, subscription, kind| {
-            let frame = FrameFacts {
+            let frame = FrameHeader {
                 leader_epoch: epoch,
                 subscription,
                 high_watermark: Offset::ZERO,
@@ -304,6 +304,6 @@ mod tests {
             assert_eq!(receive(&mut follower, subscription, FrameKind::Marks), []);
         }
         follower.on_link_up(leader, &mut Vec::new());
-        assert_eq!(receive(&mut follower, 4, FrameKind::Refused), []);
+        assert_eq!(receive(&mut follower, 4, FrameKind::Rejected), []);
     }
 }

@@ -86,7 +86,7 @@ pub enum ReportRejected {
 
 /// The controller's response to an ISR proposal.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum IsrAnswer {
+pub enum IsrResponse {
     /// The controller committed the ISR change.
     Committed {
         /// The partition epoch after the change.
@@ -95,7 +95,7 @@ pub enum IsrAnswer {
         isr: Vec<BrokerId>,
     },
     /// The controller rejected the proposal because it is malformed or a member is ineligible.
-    Refused,
+    Rejected,
     /// The proposal was based on a stale epoch. A metadata update will bring the current state.
     Outdated,
     /// No definite response arrived, so the proposal may or may not be committed.
@@ -126,12 +126,12 @@ pub enum FrameKind {
     /// The follower's log end offset is outside the leader's log.
     OutOfRange,
     /// The leader rejected the subscription. The follower retries later.
-    Refused,
+    Rejected,
 }
 
 /// A replication frame from the leader, without the record bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct FrameFacts {
+pub struct FrameHeader {
     /// The sender's leader epoch.
     pub leader_epoch: LeaderEpoch,
     /// The id of the subscription that the frame belongs to.

@@ -15,7 +15,8 @@ use ottla_types::{
 };
 
 use crate::{
-    Assignment, Effect, FollowerReport, IsrAnswer, LogMarks, Registered, ReportRejected, Settings,
+    Assignment, Effect, FollowerReport, IsrResponse, LogMarks, Registered, ReportRejected,
+    Settings,
     age::AppendTimes,
     isr::{Isr, IsrDelta},
 };
@@ -279,15 +280,15 @@ impl Leader {
         }
     }
 
-    pub(crate) fn on_isr_answer(
+    pub(crate) fn on_isr_response(
         &mut self,
         now: MonotonicMs,
         proposed_on: PartitionEpoch,
-        response: &IsrAnswer,
+        response: &IsrResponse,
         effects: &mut Vec<Effect>,
     ) {
         match response {
-            IsrAnswer::Committed {
+            IsrResponse::Committed {
                 partition_epoch,
                 isr,
             } => {
@@ -296,9 +297,9 @@ impl Leader {
                 self.on_isr_changed(now, delta, effects);
             }
             _ if proposed_on != self.isr.partition_epoch() => {}
-            IsrAnswer::Refused => self.isr.on_rejected(now, &self.registered),
-            IsrAnswer::Outdated => self.isr.on_outdated(now),
-            IsrAnswer::Unknown => self.isr.on_unknown(now),
+            IsrResponse::Rejected => self.isr.on_rejected(now, &self.registered),
+            IsrResponse::Outdated => self.isr.on_outdated(now),
+            IsrResponse::Unknown => self.isr.on_unknown(now),
         }
     }
 

@@ -16,9 +16,9 @@ pub mod lineage;
 mod replica;
 
 pub use effect::{Effect, IsrProposal};
-pub use follower::{Follower, FrameVerdict};
+pub use follower::{Follower, FrameAction};
 pub use input::{
-    Assignment, FollowerReport, FrameFacts, FrameKind, IsrAnswer, LogMarks, Registered,
+    Assignment, FollowerReport, FrameHeader, FrameKind, IsrResponse, LogMarks, Registered,
     ReportRejected, Settings,
 };
 pub use leader::Leader;

@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 use ottla_types::{BrokerId, LeaderEpoch, MonotonicMs, Offset};
 
 use crate::{
-    Assignment, Effect, Follower, FollowerReport, FrameFacts, FrameVerdict, IsrAnswer, IsrProposal,
-    Leader, LogMarks, ReportRejected, Settings, lineage::EpochStart,
+    Assignment, Effect, Follower, FollowerReport, FrameAction, FrameHeader, IsrProposal,
+    IsrResponse, Leader, LogMarks, ReportRejected, Settings, lineage::EpochStart,
 };
 
 /// A replica's current role, with the state that the role needs.
@@ -268,9 +268,9 @@ impl Replica {
     }
 
     /// Records the low watermark that the leader returned to a DeleteRecords client.
-    pub fn on_low_watermark_told(&mut self, low_watermark: Offset) {
+    pub fn on_low_watermark_acked(&mut self, low_watermark: Offset) {
         if let Role::Leader(leader) = &mut self.role {
-            leader.on_low_watermark_told(low_watermark);
+            leader.on_low_watermark_acked(low_watermark);
         }
     }
 
@@ -308,17 +308,17 @@ impl Replica {
 
     /// Handles the controller's response to an ISR proposal. A response for an older partition
     /// epoch does not affect the proposal that is pending now.
-    pub fn on_isr_answer(
+    pub fn on_isr_response(
         &mut self,
         now: MonotonicMs,
         proposal: &IsrProposal,
-        response: &IsrAnswer,
+        response: &IsrResponse,
         effects: &mut Vec<Effect>,
     ) {
         if let Role::Leader(leader) = &mut self.role
             && leader.leader_epoch() == proposal.leader_epoch
         {
-            leader.on_isr_answer(now, proposal.partition_epoch, response, effects);
+            leader.on_isr_response(now, proposal.partition_epoch, response, effects);
         }
         self.sync_high_watermark();
     }
@@ -345,12 +345,12 @@ impl Replica {
     pub fn on_frame(
         &mut self,
         now: MonotonicMs,
-        frame: &FrameFacts,
+        frame: &FrameHeader,
         epochs: &[EpochStart],
         effects: &mut Vec<Effect>,
-    ) -> FrameVerdict {
+    ) -> FrameAction {
         let Role::Follower(follower) = &mut self.role else {
-            return FrameVerdict::Ignore;
+            return FrameAction::Ignore;
         };
         let verdict = follower.on_frame(now, frame, self.marks, epochs, effects);
         self.subscription = follower.subscription();
@@ -359,7 +359,7 @@ impl Replica {
 
     /// Adopts the leader's high watermark, capped at the local log end offset. Call this after
     /// appending the frame's records.
-    pub fn on_leader_marks(&mut self, frame: &FrameFacts, effects: &mut Vec<Effect>) {
+    pub fn on_leader_marks(&mut self, frame: &FrameHeader, effects: &mut Vec<Effect>) {
         let reached = frame.high_watermark.min(self.marks.log_end_offset);
         if reached > self.high_watermark {
             self.high_watermark = reached;

@@ -93,7 +93,7 @@ impl Parts {
         let image = self.shared.link.metadata().load();
         let broker = image.broker(self.shared.config.broker_id);
         if broker.is_some_and(|broker| broker.directory_epoch.stale) {
-            self.shared.metrics.stale_directories.one();
+            self.shared.metrics.stale_directories.inc();
             error!(path = %self.disk.log_dir.path().display(),
                 "log directory is an older copy: its replicas cannot lead until they have caught up");
         }

@@ -13,7 +13,7 @@ use ottla_storage::LogDir;
 use ottla_types::{Offset, PartitionId};
 
 use crate::{
-    mailbox::{Input, LogStartKept, Router},
+    mailbox::{Input, LogStartPersisted, Router},
     worker_pool::WorkerPool,
 };
 
@@ -47,9 +47,9 @@ impl LogStarts {
     }
 
     /// Schedules a log start offset to be persisted. The result is posted to the partition's shard.
-    pub(crate) fn keep(self: &Arc<Self>, id: PartitionId, life: u64, start: Offset) {
+    pub(crate) fn persist(self: &Arc<Self>, id: PartitionId, generation: u64, start: Offset) {
         let mut state = self.state.lock();
-        state.pending.insert(id, (life, start));
+        state.pending.insert(id, (generation, start));
         if !std::mem::replace(&mut state.writing, true) {
             let this = Arc::clone(self);
             self.io_pool.submit(move || this.write());
@@ -76,18 +76,20 @@ impl LogStarts {
                 }
                 None => false,
             };
-            let mut by_shard: Vec<Vec<LogStartKept>> = Vec::new();
+            let mut by_shard: Vec<Vec<LogStartPersisted>> = Vec::new();
             by_shard.resize_with(self.router.all().len(), Vec::new);
-            for (id, (life, start)) in pending {
-                by_shard[self.router.shard_of(id)].push(LogStartKept {
+            for (id, (generation, start)) in pending {
+                by_shard[self.router.shard_of(id)].push(LogStartPersisted {
                     id,
-                    life,
-                    kept: written.then_some(start),
+                    generation,
+                    persisted: written.then_some(start),
                 });
             }
-            for (shard, kept) in by_shard.into_iter().enumerate() {
-                if !kept.is_empty() {
-                    self.router.mailbox(shard).post(Input::LogStartsKept(kept));
+            for (shard, persisted) in by_shard.into_iter().enumerate() {
+                if !persisted.is_empty() {
+                    self.router
+                        .mailbox(shard)
+                        .post(Input::LogStartsPersisted(persisted));
                 }
             }
         }

@@ -14,7 +14,7 @@ use crate::{
     api::{
         FetchError, FetchPartition, FetchRequest, FetchedPartition, Isolation, Reader, ReplicaRole,
     },
-    fetch::fetch_at_once,
+    fetch::fetch_now,
     view::PartitionHandle,
 };
 
@@ -94,7 +94,7 @@ impl DrivenBroker {
             isolation: Isolation::ReadUncommitted,
             reader: Reader::Consumer { rack: None },
         };
-        fetch_at_once(
+        fetch_now(
             &self.parts.shared.registry,
             &self.parts.shared.image.load(),
             &request,

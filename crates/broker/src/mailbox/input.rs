@@ -7,7 +7,7 @@ use tokio::sync::oneshot;
 
 use ottla_metadata::{Changed, Image};
 use ottla_records::BatchHeader;
-use ottla_replication::{FollowerReport, FrameFacts, IsrAnswer, IsrProposal};
+use ottla_replication::{FollowerReport, FrameHeader, IsrProposal, IsrResponse};
 use ottla_storage::{
     ActiveProducer, CleanError, CleanPass, CleanStep, CleanerMarks, FlushDone, Log, PartitionMarks,
     ReadError,
@@ -61,7 +61,7 @@ pub(crate) struct SubscribeInput {
 pub(crate) struct FrameInput {
     pub(crate) id: PartitionId,
     pub(crate) leader: BrokerId,
-    pub(crate) facts: FrameFacts,
+    pub(crate) header: FrameHeader,
     pub(crate) records: Vec<Bytes>,
     /// The leader's compaction offsets if the records are from its compacted range, otherwise zero.
     pub(crate) cleaner_marks: CleanerMarks,
@@ -106,12 +106,12 @@ pub(crate) struct DeleteRecordsInput {
 
 /// The result of checkpointing a partition's log start offset.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct LogStartKept {
+pub(crate) struct LogStartPersisted {
     pub(crate) id: PartitionId,
     /// The log generation for which the checkpoint was requested.
-    pub(crate) life: u64,
+    pub(crate) generation: u64,
     /// The persisted log start offset, or `None` if the write failed.
-    pub(crate) kept: Option<Offset>,
+    pub(crate) persisted: Option<Offset>,
 }
 
 /// A compaction pass in progress, handed back and forth between a shard and the cleaner pool.
@@ -172,10 +172,10 @@ pub(crate) enum Input {
         micros: u64,
     },
     /// An ISR proposal got a response from the controller or timed out.
-    IsrAnswered {
+    IsrResponse {
         id: PartitionId,
         proposal: IsrProposal,
-        answer: IsrAnswer,
+        response: IsrResponse,
     },
     /// Confirm that this replica is still the leader in the given epoch.
     Confirm {
@@ -186,7 +186,7 @@ pub(crate) enum Input {
     /// A DeleteRecords request for one partition.
     DeleteRecords(DeleteRecordsInput),
     /// A write of the log start offset checkpoint succeeded or failed.
-    LogStartsKept(Vec<LogStartKept>),
+    LogStartsPersisted(Vec<LogStartPersisted>),
     /// A DescribeProducers request for one partition.
     DescribeProducers {
         id: PartitionId,

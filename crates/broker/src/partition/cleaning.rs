@@ -83,7 +83,7 @@ impl Partition {
             Ok(CleanStep::Done) => {
                 let (stats, elapsed_ms) = (running.pass.stats(), now.at.ms_since(running.started));
                 self.retry_cleaning_at = None;
-                env.metrics.cleaner_passes.one();
+                env.metrics.cleaner_passes.inc();
                 env.metrics.cleaner_micros.add(elapsed_ms * 1_000);
                 env.metrics
                     .cleaner_removed_records
@@ -112,7 +112,7 @@ impl Partition {
         let Some(log) = self.log.as_mut() else { return };
         let (start, end) = (log.log_start_offset(), log.log_end_offset());
         warn!(topic = %self.handle.topic, partition = %self.id.partition, %end, reason, "refilling compacted replica from its leader");
-        env.metrics.cleaner_refills.one();
+        env.metrics.cleaner_refills.inc();
         let outcome = log.truncate_fully_and_start_at(start);
         let outcome = outcome.and_then(|()| self.persist_reset_log_start(env, start));
         self.after_truncation(env, now, outcome);

@@ -57,7 +57,7 @@ impl Partition {
         let is_last_copy = isr == Some(1) && self.metadata.elr.is_empty();
         let known = self.damage;
         if known.is_none() {
-            env.metrics.damaged_replicas_found.one();
+            env.metrics.damaged_replicas_found.inc();
         }
         if known.is_none_or(|known| known.is_last_copy != is_last_copy) {
             let (topic, partition, offset) = (&self.handle.topic, self.id.partition, damage.offset);
@@ -128,7 +128,7 @@ impl Partition {
         }
         match cleared {
             Ok(_) if refilled => {
-                env.metrics.damaged_replicas_healed.one();
+                env.metrics.damaged_replicas_healed.inc();
                 info!(topic = %self.handle.topic, partition = %self.id.partition, "corrupt replica repaired");
             }
             Ok(lost) => {

@@ -28,7 +28,7 @@ impl Partition {
             return;
         }
         self.flush.in_flight = None;
-        env.metrics.log_flushes.one();
+        env.metrics.log_flushes.inc();
         env.metrics.log_flush_micros.add(micros);
         let Some(log) = self.log.as_mut() else { return };
         if let Err(error) = log.on_flushed(done) {

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use tracing::{info, warn};
 
 use ottla_mutants::{Mutant, active};
-use ottla_replication::{FrameFacts, FrameVerdict, lineage};
+use ottla_replication::{FrameAction, FrameHeader, lineage};
 use ottla_rpc::replication as rpc;
 use ottla_storage::{AppendError, Log, LogError};
 use ottla_types::{BrokerId, FlushMode, LeaderEpoch, Offset};
@@ -22,7 +22,7 @@ pub(super) struct FollowerState {
     /// The leader whose replica stream this partition holds a reference on.
     leader: Option<BrokerId>,
     /// The highest high watermark and log start offset received on the latest subscription.
-    leader_marks: Option<FrameFacts>,
+    leader_marks: Option<FrameHeader>,
     /// The latest leadership confirmation round received on this subscription.
     pub(super) confirm_seen: u64,
     /// Whether to send an acknowledgement to the leader at the end of this shard round.
@@ -105,41 +105,43 @@ impl Partition {
     /// Handles a frame from the leader. Dropping `input` returns the frame's flow-control credit.
     pub(crate) fn on_frame(&mut self, env: &Env, now: Now, input: &FrameInput) {
         if self.follower.leader != Some(input.leader) && !active(Mutant::EpochNotChecked) {
-            env.metrics.replica_frames_dropped.one();
+            env.metrics.replica_frames_dropped.inc();
             return;
         }
         let verdict = self
             .replica
-            .on_frame(now.at, &input.facts, &self.epochs, &mut self.effects);
+            .on_frame(now.at, &input.header, &self.epochs, &mut self.effects);
         match verdict {
-            FrameVerdict::Ignore => {
-                env.metrics.replica_frames_dropped.one();
-                self.delete_while_disk_full(env, now, &input.facts);
+            FrameAction::Ignore => {
+                env.metrics.replica_frames_dropped.inc();
+                self.delete_while_disk_full(env, now, &input.header);
             }
-            FrameVerdict::Append => {
+            FrameAction::Append => {
                 self.on_confirmation_round(input.confirm);
                 self.append_frame(env, now, input);
             }
-            FrameVerdict::Marks => {
+            FrameAction::Marks => {
                 self.on_confirmation_round(input.confirm);
-                self.apply_leader_marks(env, now, &input.facts);
+                self.apply_leader_marks(env, now, &input.header);
             }
-            FrameVerdict::Truncate { to } if self.would_lose_committed(to) => {
+            FrameAction::Truncate { to } if self.would_lose_committed(to) => {
                 self.reject_truncation(env, now, input, to);
             }
-            FrameVerdict::Truncate { to } => self.truncate(env, now, to),
-            FrameVerdict::RestartAt { offset } => self.restart_at(env, now, offset),
+            FrameAction::Truncate { to } => self.truncate(env, now, to),
+            FrameAction::RestartAt { offset } => self.restart_at(env, now, offset),
         }
         self.perform(env, now);
     }
 
     fn append_frame(&mut self, env: &Env, now: Now, input: &FrameInput) {
-        let FrameInput { facts, records, .. } = input;
+        let FrameInput {
+            header, records, ..
+        } = input;
         if env.disk.space.replication_blocked() {
             self.on_no_space(env, now);
             return;
         }
-        if let Err(error) = self.persist_start_inside_batch(env, facts) {
+        if let Err(error) = self.persist_start_inside_batch(env, header) {
             self.on_log_error(env, &error);
             self.replica.back_off(now.at, NO_SPACE_BACK_OFF_MS);
             return;
@@ -162,7 +164,7 @@ impl Partition {
         self.refresh_epochs();
         self.track_unflushed(env, now);
         self.on_log_changed(env, now);
-        self.apply_leader_marks(env, now, facts);
+        self.apply_leader_marks(env, now, header);
         if self.settings.flush_mode == FlushMode::Page || active(Mutant::ReportBeforeFlush) {
             self.follower.ack_due = true;
         }
@@ -171,7 +173,7 @@ impl Partition {
     fn on_append_failed(&mut self, env: &Env, now: Now, error: &AppendError) {
         match error {
             AppendError::NoSpace => {
-                env.disk.space.deny();
+                env.disk.space.mark_full();
                 self.on_no_space(env, now);
             }
             AppendError::TooManyFiles => {
@@ -186,7 +188,7 @@ impl Partition {
             | AppendError::OffsetsExhausted => {
                 warn!(topic = %self.handle.topic, partition = %self.id.partition, %error,
                     "rejected invalid records from the leader");
-                env.metrics.corrupt_batches.one();
+                env.metrics.corrupt_batches.inc();
                 self.replica.back_off(now.at, 0);
             }
         }
@@ -198,28 +200,28 @@ impl Partition {
         if !self.follower.no_space {
             warn!(topic = %self.handle.topic, partition = %self.id.partition, "no space to replicate");
         }
-        env.metrics.no_space_rejections.one();
+        env.metrics.no_space_rejections.inc();
         self.follower.no_space = true;
         self.follower.ack_due = true;
         self.replica.back_off(now.at, NO_SPACE_BACK_OFF_MS);
     }
 
-    fn apply_leader_marks(&mut self, env: &Env, now: Now, facts: &FrameFacts) {
+    fn apply_leader_marks(&mut self, env: &Env, now: Now, header: &FrameHeader) {
         // A high watermark or log start offset can arrive before the records it covers and is not
         // resent, so keep the highest values received.
         let previous = self.follower.leader_marks.take().filter(|previous| {
-            previous.leader_epoch == facts.leader_epoch
-                && previous.subscription == facts.subscription
+            previous.leader_epoch == header.leader_epoch
+                && previous.subscription == header.subscription
         });
-        let previous = previous.unwrap_or(*facts);
-        let facts = FrameFacts {
-            high_watermark: facts.high_watermark.max(previous.high_watermark),
-            log_start_offset: facts.log_start_offset.max(previous.log_start_offset),
-            ..*facts
+        let previous = previous.unwrap_or(*header);
+        let header = FrameHeader {
+            high_watermark: header.high_watermark.max(previous.high_watermark),
+            log_start_offset: header.log_start_offset.max(previous.log_start_offset),
+            ..*header
         };
-        self.follower.leader_marks = Some(facts);
-        self.move_log_start(env, now, facts.log_start_offset);
-        self.replica.on_leader_marks(&facts, &mut self.effects);
+        self.follower.leader_marks = Some(header);
+        self.move_log_start(env, now, header.log_start_offset);
+        self.replica.on_leader_marks(&header, &mut self.effects);
         self.perform(env, now);
     }
 
@@ -256,11 +258,11 @@ impl Partition {
             self.replica.high_watermark(),
         );
         info!(topic = %self.handle.topic, partition = %self.id.partition, %to, %end, "truncating log");
-        env.metrics.truncations.one();
+        env.metrics.truncations.inc();
         if to < high_watermark {
             warn!(topic = %self.handle.topic, partition = %self.id.partition, %to, %high_watermark,
                 "truncation below the high watermark");
-            env.metrics.truncations_below_high_watermark.one();
+            env.metrics.truncations_below_high_watermark.inc();
         }
     }
 

@@ -81,7 +81,7 @@ impl Partition {
         match self.follower_position(leader, input) {
             Position::Matches => self.accept(env, now, input),
             Position::Diverges { epoch, end } => {
-                env.metrics.replica_subscriptions_refused.one();
+                env.metrics.replica_subscriptions_refused.inc();
                 let frame = rpc::Frame {
                     diverging: true,
                     diverging_epoch: epoch.get(),
@@ -91,7 +91,7 @@ impl Partition {
                 input.lane.push_control(frame);
             }
             Position::OutOfRange => {
-                env.metrics.replica_subscriptions_refused.one();
+                env.metrics.replica_subscriptions_refused.inc();
                 let frame = rpc::Frame {
                     out_of_range: true,
                     ..self.frame(input.subscription)
@@ -137,7 +137,7 @@ impl Partition {
     }
 
     fn reject(&self, env: &Env, input: &SubscribeInput, error: rpc::FrameError) {
-        env.metrics.replica_subscriptions_refused.one();
+        env.metrics.replica_subscriptions_refused.inc();
         let frame = rpc::Frame {
             leader_epoch: input.report.leader_epoch.get(),
             error: error.into(),
@@ -410,7 +410,7 @@ impl Partition {
                 "read for a follower failed");
         } else if self.damage.is_none() {
             // Count corruption only until it is known. `damage.rs` logs and reports it.
-            env.metrics.corrupt_batches.one();
+            env.metrics.corrupt_batches.inc();
         }
         let Some(session) = self.sessions.remove(&follower) else {
             return;

@@ -6,7 +6,7 @@
 //! * The checkpoint never exceeds the log start offset. If a new leader forces the offset down, the
 //!   checkpoint is rewritten before the next append.
 
-use ottla_replication::{FrameFacts, FrameKind};
+use ottla_replication::{FrameHeader, FrameKind};
 use ottla_storage::{ActiveProducer, DeletedSegment, Log, LogError};
 use ottla_types::{Offset, WallClockMs};
 use tokio::sync::oneshot;
@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 use crate::{
     api::{DeleteRecordsError, NotServed},
     env::Env,
-    mailbox::{DeleteRecordsInput, LogStartKept},
+    mailbox::{DeleteRecordsInput, LogStartPersisted},
 };
 
 use super::{Now, Partition};
@@ -28,14 +28,14 @@ struct Deletion {
 /// The checkpoint state of the log start offset, and the DeleteRecords requests that wait for it.
 pub(super) struct LogStart {
     /// The persisted log start offset.
-    kept: Offset,
+    persisted: Offset,
     /// The log start offset whose checkpoint write is in flight.
     in_flight: Option<Offset>,
     /// Whether the last checkpoint write failed. The next tick retries it.
     failed: bool,
     /// The log generation at the last log reset. Checkpoint completions for other generations are
     /// ignored.
-    life: u64,
+    generation: u64,
     deletions: Vec<Deletion>,
 }
 
@@ -43,10 +43,10 @@ impl LogStart {
     /// Creates the state for a recovered log, whose start offset is already durable.
     pub(super) fn new(log: &Log) -> LogStart {
         LogStart {
-            kept: log.log_start_offset(),
+            persisted: log.log_start_offset(),
             in_flight: None,
             failed: false,
-            life: log.generation(),
+            generation: log.generation(),
             deletions: Vec::new(),
         }
     }
@@ -122,7 +122,7 @@ impl Partition {
 
     /// Applies the leader's log start offset while replication is paused by a full disk. Deleting
     /// records may be the only way to free space (P-23).
-    pub(super) fn delete_while_disk_full(&mut self, env: &Env, now: Now, frame: &FrameFacts) {
+    pub(super) fn delete_while_disk_full(&mut self, env: &Env, now: Now, frame: &FrameHeader) {
         let is_current = self.replica.follower().is_some_and(|follower| {
             frame.leader_epoch == follower.leader_epoch()
                 && frame.subscription == follower.subscription()
@@ -182,7 +182,7 @@ impl Partition {
 
     /// Returns the persisted log start offset.
     pub(super) fn persisted_log_start(&self) -> Offset {
-        self.log_start.kept
+        self.log_start.persisted
     }
 
     /// Records that the log was reset to start at `offset`. Rewrites the checkpoint if it is
@@ -195,12 +195,12 @@ impl Partition {
         let Some(log) = self.log.as_ref() else {
             return Ok(());
         };
-        self.log_start.life = log.generation();
+        self.log_start.generation = log.generation();
         self.log_start.in_flight = None;
-        if offset < self.log_start.kept {
+        if offset < self.log_start.persisted {
             env.disk.log_dir.write_log_starts()?;
         }
-        self.log_start.kept = offset;
+        self.log_start.persisted = offset;
         Ok(())
     }
 
@@ -208,7 +208,9 @@ impl Partition {
     /// until this succeeds.
     pub(super) fn persist_lowered_log_start(&mut self, env: &Env) -> Result<(), LogError> {
         match self.log.as_ref().map(Log::log_start_offset) {
-            Some(start) if start < self.log_start.kept => self.persist_reset_log_start(env, start),
+            Some(start) if start < self.log_start.persisted => {
+                self.persist_reset_log_start(env, start)
+            }
             Some(_) | None => Ok(()),
         }
     }
@@ -219,7 +221,7 @@ impl Partition {
     pub(super) fn persist_start_inside_batch(
         &self,
         env: &Env,
-        frame: &FrameFacts,
+        frame: &FrameHeader,
     ) -> Result<(), LogError> {
         let start = self.replica.marks().log_start_offset;
         if matches!(frame.kind, FrameKind::Data { base_offset, .. } if base_offset < start) {
@@ -228,19 +230,19 @@ impl Partition {
         Ok(())
     }
 
-    pub(crate) fn on_log_start_kept(&mut self, done: &LogStartKept) {
+    pub(crate) fn on_log_start_persisted(&mut self, done: &LogStartPersisted) {
         let log_start = &mut self.log_start;
-        if done.life != log_start.life {
+        if done.generation != log_start.generation {
             return;
         }
-        let Some(kept) = done.kept else {
+        let Some(persisted) = done.persisted else {
             log_start.failed = true;
             return;
         };
-        if log_start.in_flight == Some(kept) {
+        if log_start.in_flight == Some(persisted) {
             log_start.in_flight = None;
         }
-        log_start.kept = log_start.kept.max(kept);
+        log_start.persisted = log_start.persisted.max(persisted);
         self.follower.ack_due = true;
     }
 
@@ -249,11 +251,11 @@ impl Partition {
     pub(super) fn advance_log_start(&mut self, env: &Env) {
         if let Some(log) = self.log.as_ref() {
             let start = log.log_start_offset();
-            if start > self.log_start.kept && self.log_start.in_flight < Some(start) {
+            if start > self.log_start.persisted && self.log_start.in_flight < Some(start) {
                 self.log_start.in_flight = Some(start);
                 env.disk
                     .log_starts
-                    .keep(self.id, self.log_start.life, start);
+                    .persist(self.id, self.log_start.generation, start);
             }
         }
         if self.log_start.deletions.is_empty() {
@@ -269,7 +271,7 @@ impl Partition {
         if !self.metadata.elr.is_empty() {
             return;
         }
-        let Some(low_watermark) = leader.low_watermark(self.log_start.kept) else {
+        let Some(low_watermark) = leader.low_watermark(self.log_start.persisted) else {
             return;
         };
         let deletions = &mut self.log_start.deletions;
@@ -278,7 +280,7 @@ impl Partition {
         if completed.is_empty() {
             return;
         }
-        self.replica.on_low_watermark_told(low_watermark);
+        self.replica.on_low_watermark_acked(low_watermark);
         for deletion in completed {
             let _ = deletion.reply.send(Ok(low_watermark));
         }

@@ -131,7 +131,7 @@ impl Partition {
                 Ok(None) => group.push(queued),
                 Ok(Some((original, end))) => self.appended(queued.ticket, original, end),
                 Err(error) => {
-                    env.metrics.failed_produce_requests.one();
+                    env.metrics.failed_produce_requests.inc();
                     queued.ticket.complete(Err(error));
                 }
             }
@@ -166,7 +166,7 @@ impl Partition {
             return Err(ProduceError::NotEnoughReplicas { in_sync, required });
         }
         if env.disk.space.produce_blocked() {
-            env.metrics.no_space_rejections.one();
+            env.metrics.no_space_rejections.inc();
             return Err(ProduceError::NoSpace);
         }
         // Check the size before the append, where one oversized batch would fail all batches of the
@@ -273,7 +273,7 @@ impl Partition {
                 }
                 match &error {
                     AppendError::Io(_) => self.fail(env, &error),
-                    AppendError::NoSpace => env.disk.space.deny(),
+                    AppendError::NoSpace => env.disk.space.mark_full(),
                     AppendError::Corrupt(_)
                     | AppendError::TooManyFiles
                     | AppendError::BatchTooLarge { .. }

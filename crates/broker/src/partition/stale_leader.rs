@@ -33,9 +33,9 @@ impl Partition {
         frame: &FrameInput,
         to: Offset,
     ) {
-        let leader_epoch = frame.facts.leader_epoch;
+        let leader_epoch = frame.header.leader_epoch;
         if self.follower.stale_leader_epoch.replace(leader_epoch) != Some(leader_epoch) {
-            env.metrics.truncations_refused.one();
+            env.metrics.truncations_refused.inc();
             error!(topic = %self.handle.topic, partition = %self.id.partition, leader = %frame.leader,
                 %leader_epoch, %to, high_watermark = %self.replica.high_watermark(),
                 "leader lacks committed records: refusing to truncate them");

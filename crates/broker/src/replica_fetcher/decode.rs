@@ -1,16 +1,16 @@
 //! Converts protobuf replication frames into inputs for the replication state machine.
 
 use ottla_records::batches;
-use ottla_replication::{FrameFacts, FrameKind};
+use ottla_replication::{FrameHeader, FrameKind};
 use ottla_rpc::replication::Frame;
 use ottla_storage::CleanerMarks;
 use ottla_types::{LeaderEpoch, Offset};
 
 /// Extracts a frame's epoch, offsets and kind. Malformed batches count as a rejection, so that the
 /// follower resubscribes. CRCs are checked later, on append.
-pub(super) fn frame_facts(frame: &Frame) -> Option<FrameFacts> {
+pub(super) fn frame_header(frame: &Frame) -> Option<FrameHeader> {
     let kind = if frame.error != 0 {
-        FrameKind::Refused
+        FrameKind::Rejected
     } else if frame.diverging {
         FrameKind::Diverging {
             epoch: LeaderEpoch::new(frame.diverging_epoch)?,
@@ -21,9 +21,9 @@ pub(super) fn frame_facts(frame: &Frame) -> Option<FrameFacts> {
     } else if frame.records.is_empty() {
         FrameKind::Marks
     } else {
-        data_kind(frame).unwrap_or(FrameKind::Refused)
+        data_kind(frame).unwrap_or(FrameKind::Rejected)
     };
-    Some(FrameFacts {
+    Some(FrameHeader {
         leader_epoch: LeaderEpoch::new(frame.leader_epoch)?,
         subscription: frame.subscription,
         high_watermark: Offset::saturating(frame.high_watermark),

@@ -11,7 +11,7 @@ use ottla_metadata::Image;
 use ottla_rpc::replication::Hello;
 use ottla_types::{BrokerEpoch, BrokerId};
 
-/// How long a registration may take to be known here.
+/// How long the leader waits for a follower's registration to appear in its metadata.
 const REGISTRATION_WAIT: Duration = Duration::from_millis(250);
 
 /// Returns the follower's id and broker epoch if the handshake matches the metadata.

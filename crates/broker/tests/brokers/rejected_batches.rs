@@ -32,7 +32,7 @@ async fn p8_a_batch_cannot_overtake_a_throttled_batch() {
         throttled += 1;
         // The next sequence number must not be appended before the rejected one.
         let later = send(producer, 1).await.remove(0);
-        assert_eq!(later, Err(ProduceError::EarlierRefused));
+        assert_eq!(later, Err(ProduceError::EarlierBatchRejected));
         let again = send(producer, 0).await.remove(0).unwrap();
         let next = send(producer, 1).await.remove(0).unwrap();
         assert!(next.base_offset > again.base_offset);
@@ -69,7 +69,7 @@ async fn p8_a_batch_cannot_overtake_one_rejected_before_the_broker_became_leader
     let value = cluster.produce_all(id, "second").await;
     assert_eq!(
         send(next.clone(), 1).await,
-        Err(ProduceError::EarlierRefused)
+        Err(ProduceError::EarlierBatchRejected)
     );
     let again = send(next.clone(), 0).await.unwrap();
     assert!(again.base_offset > value.base_offset);
@@ -107,7 +107,7 @@ async fn p8_a_batch_cannot_overtake_one_rejected_below_min_isr() {
     );
     cluster.start_broker(others[0]).await;
     wait_for("the isr to grow", || knows_of(2)).await;
-    assert_eq!(send(2).await, Err(ProduceError::EarlierRefused));
+    assert_eq!(send(2).await, Err(ProduceError::EarlierBatchRejected));
     send(1).await.unwrap();
     send(2).await.unwrap();
     let lost = send(9).await;

@@ -25,7 +25,7 @@ use ottla_types::{
 };
 
 use ottla_broker::{
-    Acks, ControllerError, FetchAnswer, FetchError, FetchRequest, FetchedPartition, FetchedRecords,
+    Acks, ControllerError, FetchError, FetchRequest, FetchResult, FetchedPartition, FetchedRecords,
     ProduceEntry, ProduceError, Produced, ReplicaRole, ReplicaStatus,
 };
 

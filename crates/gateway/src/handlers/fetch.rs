@@ -7,7 +7,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use ottla_broker::{
-    FetchAnswer, FetchPartition, FetchedPartition, FetchedRecords, Isolation, LogSlice, Reader,
+    FetchPartition, FetchResult, FetchedPartition, FetchedRecords, Isolation, LogSlice, Reader,
 };
 use ottla_metadata::Image;
 use ottla_types::{LeaderEpoch, Offset, PartitionId, PartitionIndex, TopicId};
@@ -265,7 +265,7 @@ async fn fetch_or_give_way(
     cx: &RequestContext,
     request: impl Fn(Instant) -> ottla_broker::FetchRequest,
     deadline: Instant,
-) -> Vec<FetchAnswer> {
+) -> Vec<FetchResult> {
     let Some(budget) = &cx.shared.budget else {
         return cx.broker().fetch(request(deadline)).await;
     };
@@ -322,7 +322,7 @@ fn error_row(partition_index: i32, error_code: ErrorCode) -> Row {
     }
 }
 
-fn row(image: &Image, version: i16, index: i32, answer: FetchAnswer, committed_only: bool) -> Row {
+fn row(image: &Image, version: i16, index: i32, answer: FetchResult, committed_only: bool) -> Row {
     match answer.result {
         Ok(fetched) => fetched_row(index, fetched, committed_only),
         Err(error) => {

@@ -135,7 +135,7 @@ mod tests {
     use parking_lot::Mutex;
 
     use ottla_metadata::{Changed, encode};
-    use ottla_replication::{IsrAnswer, IsrProposal};
+    use ottla_replication::{IsrProposal, IsrResponse};
     use ottla_types::{BrokerEpoch, BrokerId, PartitionId};
 
     use super::*;
@@ -149,7 +149,7 @@ mod tests {
             self.lock().push((image.index, changed.all));
         }
 
-        fn on_isr_result(&self, _: PartitionId, _: IsrProposal, _: IsrAnswer) {}
+        fn on_isr_result(&self, _: PartitionId, _: IsrProposal, _: IsrResponse) {}
 
         fn persist_epoch(&self, _: BrokerEpoch) -> BoxFuture<'_, Option<Result<(), String>>> {
             Box::pin(async { None })

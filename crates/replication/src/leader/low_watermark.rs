@@ -20,7 +20,7 @@ impl Leader {
 
     /// Records a low watermark returned to a client. A replica with a lower log start offset can no
     /// longer join the ISR, because electing it would bring deleted records back.
-    pub fn on_low_watermark_told(&mut self, low_watermark: Offset) {
+    pub fn on_low_watermark_acked(&mut self, low_watermark: Offset) {
         self.acked_low_watermark = self.acked_low_watermark.max(low_watermark);
     }
 

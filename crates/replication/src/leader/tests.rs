@@ -85,9 +85,11 @@ impl Fixture {
     }
 
     /// Delivers the controller's response to the proposal for the current partition epoch.
-    fn response(&mut self, response: &IsrAnswer) {
+    fn response(&mut self, response: &IsrResponse) {
         let proposed_on = self.leader.isr.partition_epoch();
-        self.run(|leader, now, effects| leader.on_isr_answer(now, proposed_on, response, effects));
+        self.run(|leader, now, effects| {
+            leader.on_isr_response(now, proposed_on, response, effects)
+        });
     }
 
     fn report(&mut self, report: FollowerReport) -> Vec<Effect> {
@@ -268,10 +270,10 @@ fn a_proposed_member_stays_in_the_maximal_isr_until_resolved() {
         o(10),
         "R-12: the proposed member counts"
     );
-    f.response(&IsrAnswer::Unknown);
+    f.response(&IsrResponse::Unknown);
     assert_eq!(f.leader.high_watermark(), o(10));
     assert_eq!(proposed(&f.tick(150)), Some(vec![ME, B2, B3]), "sent again");
-    f.response(&IsrAnswer::Refused);
+    f.response(&IsrResponse::Rejected);
     assert_eq!(
         f.leader.high_watermark(),
         o(10),
@@ -308,7 +310,7 @@ fn b67_a_retried_proposal_keeps_its_broker_epochs() {
     let old = Some(BrokerEpoch::saturating(7));
     let first = broker_epochs(f.report(report(B2, 10, 10)));
     assert_eq!(first, Some(vec![old, old]));
-    f.response(&IsrAnswer::Unknown);
+    f.response(&IsrResponse::Unknown);
     // Broker 2 restarts with an empty disk. It was in neither ISR nor ELR, so the partition epoch
     // does not change.
     let mut returned = assignment(1, &[ME]);
@@ -320,7 +322,7 @@ fn b67_a_retried_proposal_keeps_its_broker_epochs() {
         first,
         "keeps the old broker epochs"
     );
-    f.response(&IsrAnswer::Refused);
+    f.response(&IsrResponse::Rejected);
     assert_eq!(
         broker_epochs(f.tick(150)),
         Some(vec![old]),
@@ -348,12 +350,12 @@ fn r12_a_late_response_does_not_affect_the_next_proposal() {
         proposed(&f.report(report(B3, 10, 10))),
         Some(vec![ME, B2, B3])
     );
-    let committed = IsrAnswer::Committed {
+    let committed = IsrResponse::Committed {
         partition_epoch: f.leader.isr.partition_epoch(),
         isr: vec![ME, B2],
     };
-    for late in [committed, IsrAnswer::Refused, IsrAnswer::Unknown] {
-        f.run(|leader, now, effects| leader.on_isr_answer(now, first, &late, effects));
+    for late in [committed, IsrResponse::Rejected, IsrResponse::Unknown] {
+        f.run(|leader, now, effects| leader.on_isr_response(now, first, &late, effects));
         assert!(
             f.leader.isr.in_maximal(B3),
             "still in the maximal ISR: {late:?}"
@@ -475,7 +477,7 @@ fn r17_a_replica_below_an_acknowledged_low_watermark_cannot_join() {
     let mut f = Fixture::new(FlushMode::Ack, &[ME, B2]);
     f.log(10, 10);
     f.report(report(B2, 10, 10));
-    f.leader.on_low_watermark_told(o(6));
+    f.leader.on_low_watermark_acked(o(6));
     assert_eq!(proposed(&f.report(starts_at(B3, Some(5)))), None);
     assert_eq!(
         proposed(&f.report(starts_at(B3, Some(6)))),
@@ -488,7 +490,7 @@ fn a_replica_that_reports_no_log_start_can_join() {
     let mut f = Fixture::new(FlushMode::Ack, &[ME, B2]);
     f.log(10, 10);
     f.report(report(B2, 10, 10));
-    f.leader.on_low_watermark_told(o(6));
+    f.leader.on_low_watermark_acked(o(6));
     assert_eq!(
         proposed(&f.report(starts_at(B3, None))),
         Some(vec![ME, B2, B3])

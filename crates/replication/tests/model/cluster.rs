@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use ottla_replication::{FollowerReport, FrameFacts, FrameKind, IsrAnswer, IsrProposal, Settings};
+use ottla_replication::{
+    FollowerReport, FrameHeader, FrameKind, IsrProposal, IsrResponse, Settings,
+};
 use ottla_types::{BrokerEpoch, BrokerId, FlushMode, LeaderEpoch, MonotonicMs, Offset};
 
 use super::{
@@ -44,7 +46,7 @@ pub(super) enum Message {
         subscription: u64,
     },
     Frame {
-        facts: FrameFacts,
+        header: FrameHeader,
         entries: Vec<Entry>,
     },
     Propose {
@@ -55,7 +57,7 @@ pub(super) enum Message {
     },
     Response {
         proposal: IsrProposal,
-        response: IsrAnswer,
+        response: IsrResponse,
     },
 }
 
@@ -279,7 +281,7 @@ impl Cluster {
             (to, Message::Response { proposal, .. }) => (*to, proposal.clone()),
             _ => return,
         };
-        let response = IsrAnswer::Unknown;
+        let response = IsrResponse::Unknown;
         self.network
             .push((to, Message::Response { proposal, response }));
     }
@@ -394,7 +396,7 @@ impl Cluster {
             let gone = session.next < node.log_start;
             let kind = if gone { FrameKind::OutOfRange } else { kind };
             session.next = end;
-            let facts = FrameFacts {
+            let header = FrameHeader {
                 leader_epoch,
                 subscription: session.subscription,
                 high_watermark,
@@ -402,7 +404,7 @@ impl Cluster {
                 kind,
             };
             self.network
-                .push((*follower, Message::Frame { facts, entries }));
+                .push((*follower, Message::Frame { header, entries }));
         }
     }
 
@@ -416,7 +418,7 @@ impl Cluster {
             matches!(
                 message,
                 Message::Response {
-                    response: IsrAnswer::Unknown,
+                    response: IsrResponse::Unknown,
                     ..
                 }
             )

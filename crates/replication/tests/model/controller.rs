@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_replication::{Assignment, IsrAnswer, IsrProposal, Registered};
+use ottla_replication::{Assignment, IsrProposal, IsrResponse, Registered};
 use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch};
 
 pub(crate) struct Controller {
@@ -134,24 +134,24 @@ impl Controller {
         self.versions.push(next);
     }
 
-    pub(crate) fn alter(&mut self, from: BrokerId, proposal: &IsrProposal) -> IsrAnswer {
+    pub(crate) fn alter(&mut self, from: BrokerId, proposal: &IsrProposal) -> IsrResponse {
         let current = self.current();
         let outdated = proposal.leader_epoch != current.leader_epoch
             || proposal.partition_epoch != current.partition_epoch
             || current.leader != Some(from);
         if outdated {
-            return IsrAnswer::Outdated;
+            return IsrResponse::Outdated;
         }
         for (member, epoch) in &proposal.isr {
             let registered = current.registered.get(member).map(|r| r.epoch);
             if registered != *epoch || !self.eligible(*member) {
-                return IsrAnswer::Refused;
+                return IsrResponse::Rejected;
             }
         }
         let mut next = current.clone();
         next.isr = proposal.isr.iter().map(|(member, _)| *member).collect();
         next.partition_epoch = next.partition_epoch.next();
-        let response = IsrAnswer::Committed {
+        let response = IsrResponse::Committed {
             partition_epoch: next.partition_epoch,
             isr: next.isr.clone(),
         };

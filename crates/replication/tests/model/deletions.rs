@@ -44,7 +44,7 @@ impl Cluster {
         let reached = leader.low_watermark(node.persisted_start);
         if let Some(deleting) = node.deleting.filter(|to| reached >= Some(*to)) {
             node.deleting = None;
-            node.replica.on_low_watermark_told(deleting);
+            node.replica.on_low_watermark_acked(deleting);
             self.acked_deletion = self.acked_deletion.max(deleting);
         }
     }

@@ -1,7 +1,7 @@
 //! Message handling and effect execution for the model's nodes.
 
 use ottla_replication::{
-    Effect, FollowerReport, FrameFacts, FrameKind, FrameVerdict, IsrAnswer,
+    Effect, FollowerReport, FrameAction, FrameHeader, FrameKind, IsrResponse,
     lineage::{self, Position},
 };
 use ottla_types::{BrokerId, FlushMode};
@@ -28,7 +28,7 @@ impl Cluster {
             }
             // Sometimes lose the response, so that the leader sees an unknown outcome.
             let response = if self.rng.below(4) == 0 {
-                IsrAnswer::Unknown
+                IsrResponse::Unknown
             } else {
                 response
             };
@@ -55,10 +55,10 @@ impl Cluster {
                 self.perform(to, effects);
                 self.ack_deletion(to);
             }
-            Message::Frame { facts, entries } => self.on_frame(to, facts, &entries),
+            Message::Frame { header, entries } => self.on_frame(to, header, &entries),
             Message::Response { proposal, response } => {
                 node.replica
-                    .on_isr_answer(now, &proposal, &response, &mut effects);
+                    .on_isr_response(now, &proposal, &response, &mut effects);
                 self.perform(to, effects);
             }
             Message::Propose { .. } => {}
@@ -119,7 +119,7 @@ impl Cluster {
             };
             let _ = node.replica.on_report(now, report, &mut effects);
         }
-        let facts = FrameFacts {
+        let header = FrameHeader {
             leader_epoch,
             subscription,
             high_watermark,
@@ -129,29 +129,29 @@ impl Cluster {
         self.network.push((
             from,
             Message::Frame {
-                facts,
+                header,
                 entries: Vec::new(),
             },
         ));
         self.perform(to, effects);
     }
 
-    pub(super) fn on_frame(&mut self, to: BrokerId, facts: FrameFacts, entries: &[Entry]) {
+    pub(super) fn on_frame(&mut self, to: BrokerId, header: FrameHeader, entries: &[Entry]) {
         let now = self.now;
         let node = self.nodes.get_mut(&to).unwrap();
         let mut effects = Vec::new();
         let verdict = node
             .replica
-            .on_frame(now, &facts, &node.epochs, &mut effects);
+            .on_frame(now, &header, &node.epochs, &mut effects);
         match verdict {
-            FrameVerdict::Ignore => {}
-            FrameVerdict::Append => {
+            FrameAction::Ignore => {}
+            FrameAction::Append => {
                 node.append(entries);
                 node.replica.on_log(now, node.marks(), &mut effects);
-                self.take_marks(to, &facts, &mut effects);
+                self.take_marks(to, &header, &mut effects);
             }
-            FrameVerdict::Marks => self.take_marks(to, &facts, &mut effects),
-            FrameVerdict::Truncate { to: truncation } => {
+            FrameAction::Marks => self.take_marks(to, &header, &mut effects),
+            FrameAction::Truncate { to: truncation } => {
                 // A follower never truncates below its own high watermark.
                 assert!(
                     truncation >= node.replica.high_watermark(),
@@ -162,7 +162,7 @@ impl Cluster {
                 node.flushed = node.log.len();
                 node.replica.on_truncated(node.marks(), &mut effects);
             }
-            FrameVerdict::RestartAt { offset } => {
+            FrameAction::RestartAt { offset } => {
                 assert!(
                     offset >= node.replica.high_watermark(),
                     "{to} would start over at {offset}, below its high watermark {}",
@@ -173,20 +173,20 @@ impl Cluster {
             }
         }
         self.perform(to, effects);
-        if verdict == FrameVerdict::Append && self.mode == FlushMode::Page {
+        if verdict == FrameAction::Append && self.mode == FlushMode::Page {
             self.report(to);
         }
     }
 
-    fn take_marks(&mut self, to: BrokerId, facts: &FrameFacts, effects: &mut Vec<Effect>) {
+    fn take_marks(&mut self, to: BrokerId, header: &FrameHeader, effects: &mut Vec<Effect>) {
         let now = self.now;
         let node = self.nodes.get_mut(&to).unwrap();
         let end = offset(node.log.len());
-        if facts.log_start_offset.min(end) > node.log_start {
-            node.move_log_start(facts.log_start_offset.min(end));
+        if header.log_start_offset.min(end) > node.log_start {
+            node.move_log_start(header.log_start_offset.min(end));
             node.replica.on_log(now, node.marks(), effects);
         }
-        node.replica.on_leader_marks(facts, effects);
+        node.replica.on_leader_marks(header, effects);
     }
 
     pub(super) fn perform(&mut self, id: BrokerId, effects: Vec<Effect>) {

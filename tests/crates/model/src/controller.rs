@@ -9,7 +9,7 @@ use ottla_metadata::{
     AlterPartition, AlterPartitionError, ClusterState, Command, CreateTopic, Outcome,
     PartitionRecord, Registration, encode,
 };
-use ottla_replication::{Assignment, IsrAnswer, IsrProposal, Registered};
+use ottla_replication::{Assignment, IsrProposal, IsrResponse, Registered};
 use ottla_types::{BrokerEpoch, BrokerId, PartitionId, PartitionIndex, TopicId};
 use uuid::Uuid;
 
@@ -98,7 +98,7 @@ impl Controller {
     }
 
     /// Applies an event. Returns a response only for an ISR proposal.
-    pub(crate) fn handle(&mut self, rules: &Rules, event: &Event) -> Option<IsrAnswer> {
+    pub(crate) fn handle(&mut self, rules: &Rules, event: &Event) -> Option<IsrResponse> {
         match event {
             Event::Fence(broker) => {
                 self.live.remove(broker);
@@ -171,7 +171,7 @@ impl Controller {
         broker_id: BrokerId,
         broker_epoch: BrokerEpoch,
         proposal: &IsrProposal,
-    ) -> IsrAnswer {
+    ) -> IsrResponse {
         let mut isr = proposal.isr.clone();
         if rules.is_disabled(Guard::CheckBrokerEpochOnJoin) {
             for (member, seen) in &mut isr {
@@ -191,17 +191,17 @@ impl Controller {
             live: self.live.clone(),
         });
         let Outcome::AlteredPartitions(mut answers) = outcome else {
-            return IsrAnswer::Unknown;
+            return IsrResponse::Unknown;
         };
         match answers.pop() {
-            Some((_, Ok(record))) => IsrAnswer::Committed {
+            Some((_, Ok(record))) => IsrResponse::Committed {
                 partition_epoch: record.partition_epoch,
                 isr: record.isr,
             },
-            Some((_, Err(AlterPartitionError::IneligibleReplica(_)))) => IsrAnswer::Refused,
-            Some((_, Err(AlterPartitionError::Invalid(_)))) => IsrAnswer::Refused,
-            Some((_, Err(AlterPartitionError::ControllerBehind))) | None => IsrAnswer::Unknown,
-            Some((_, Err(_))) => IsrAnswer::Outdated,
+            Some((_, Err(AlterPartitionError::IneligibleReplica(_)))) => IsrResponse::Rejected,
+            Some((_, Err(AlterPartitionError::Invalid(_)))) => IsrResponse::Rejected,
+            Some((_, Err(AlterPartitionError::ControllerBehind))) | None => IsrResponse::Unknown,
+            Some((_, Err(_))) => IsrResponse::Outdated,
         }
     }
 

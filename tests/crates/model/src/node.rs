@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 
 use ottla_invariants::Violation;
 use ottla_replication::{
-    Assignment, Effect, FollowerReport, FrameFacts, FrameKind, FrameVerdict, IsrAnswer,
-    IsrProposal, LogMarks, Replica, Settings,
+    Assignment, Effect, FollowerReport, FrameAction, FrameHeader, FrameKind, IsrProposal,
+    IsrResponse, LogMarks, Replica, Settings,
     lineage::{self, EpochStart, Position},
 };
 use ottla_types::{BrokerEpoch, BrokerId, FlushMode, LeaderEpoch, MonotonicMs, Offset};
@@ -57,7 +57,7 @@ pub(crate) enum Input {
     },
     Answer {
         proposal: IsrProposal,
-        answer: IsrAnswer,
+        answer: IsrResponse,
     },
     LagTimeout,
     Stop(Loss),
@@ -75,7 +75,7 @@ pub(crate) struct Subscribe {
 /// A replication frame from a leader, with its records.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Frame {
-    facts: FrameFacts,
+    facts: FrameHeader,
     entries: Vec<Entry>,
 }
 
@@ -207,7 +207,7 @@ impl Node {
                 subscription,
             } => self.on_report(rules, replica, *report, *subscription, &mut effects),
             Input::Answer { proposal, answer } => {
-                replica.on_isr_answer(NOW, proposal, answer, &mut effects);
+                replica.on_isr_response(NOW, proposal, answer, &mut effects);
             }
             Input::LagTimeout => replica.on_tick(FAR_AHEAD, &mut effects),
             Input::Stop(_) | Input::Start(_) => {}
@@ -248,7 +248,7 @@ impl Node {
             Position::Diverges { epoch, end } => FrameKind::Diverging { epoch, end },
             Position::OutOfRange => FrameKind::OutOfRange,
         };
-        let facts = FrameFacts {
+        let facts = FrameHeader {
             leader_epoch: report.leader_epoch,
             subscription: subscribe.subscription,
             high_watermark: leader.high_watermark(),
@@ -291,14 +291,14 @@ impl Node {
         effects: &mut Vec<Effect>,
     ) -> Result<(), Violation> {
         match replica.on_frame(NOW, &frame.facts, &self.epochs, effects) {
-            FrameVerdict::Ignore => {}
-            FrameVerdict::Append => {
+            FrameAction::Ignore => {}
+            FrameAction::Append => {
                 self.append(&frame.entries);
                 replica.on_log(NOW, self.marks(), effects);
                 replica.on_leader_marks(&frame.facts, effects);
             }
-            FrameVerdict::Marks => replica.on_leader_marks(&frame.facts, effects),
-            FrameVerdict::Truncate { to } | FrameVerdict::RestartAt { offset: to } => {
+            FrameAction::Marks => replica.on_leader_marks(&frame.facts, effects),
+            FrameAction::Truncate { to } | FrameAction::RestartAt { offset: to } => {
                 let (id, known) = (self.id, replica.high_watermark());
                 if to < known {
                     let message =
@@ -420,11 +420,11 @@ impl Node {
 
 /// Simulates a buggy leader that applies its ISR proposal before the controller commits it.
 fn pretend_committed(replica: &mut Replica, proposal: &IsrProposal) {
-    let answer = IsrAnswer::Committed {
+    let answer = IsrResponse::Committed {
         partition_epoch: proposal.partition_epoch.next(),
         isr: proposal.isr.iter().map(|(member, _)| *member).collect(),
     };
-    replica.on_isr_answer(NOW, proposal, &answer, &mut Vec::new());
+    replica.on_isr_response(NOW, proposal, &answer, &mut Vec::new());
 }
 
 /// Checks that a leader's high watermark never decreases within an epoch, and that no high

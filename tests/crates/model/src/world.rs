@@ -11,7 +11,7 @@ use std::{
 };
 
 use ottla_invariants::Violation;
-use ottla_replication::{Assignment, IsrAnswer};
+use ottla_replication::{Assignment, IsrResponse};
 use ottla_types::{BrokerEpoch, BrokerId};
 
 use crate::{
@@ -100,7 +100,7 @@ pub(crate) struct World {
     late_messages: Interner<Late>,
     assignments: Interner<Assignment>,
     unread: Interner<Vec<u32>>,
-    answers: Interner<Option<IsrAnswer>>,
+    answers: Interner<Option<IsrResponse>>,
     steps: Memo<(Step, u32, u32), (u32, u32)>,
     action_results: Memo<(ControllerAction, u32, u32), ActionResult>,
 }
@@ -199,7 +199,7 @@ impl World {
             Step::Start(incarnation) => Some(Input::Start(incarnation)),
             Step::Answer => node.complete_proposal(self.answers.get(other).clone()),
             Step::Forget => node.complete_proposal(None),
-            Step::Withdraw => node.complete_proposal(Some(IsrAnswer::Unknown)),
+            Step::Withdraw => node.complete_proposal(Some(IsrResponse::Unknown)),
             Step::Deliver => match self.late_messages.get(other) {
                 Late::ToBroker(_, input) => Some(input.clone()),
                 Late::Nothing | Late::ToController(_) => None,

@@ -51,7 +51,7 @@ impl FakeLog {
         })
     }
 
-    fn read(&self, request: &FetchRequest) -> (Vec<FetchAnswer>, bool) {
+    fn read(&self, request: &FetchRequest) -> (Vec<FetchResult>, bool) {
         let mut state = self.cluster.lock();
         let mut read = 0;
         let mut any = false;
@@ -92,7 +92,7 @@ impl FakeLog {
                 }
             };
             any |= result.is_err();
-            answers.push(FetchAnswer {
+            answers.push(FetchResult {
                 id: partition.id,
                 result,
             });
@@ -163,7 +163,7 @@ impl BrokerAccess for FakeLog {
         .boxed()
     }
 
-    fn fetch(&self, request: FetchRequest) -> BoxFuture<'static, Vec<FetchAnswer>> {
+    fn fetch(&self, request: FetchRequest) -> BoxFuture<'static, Vec<FetchResult>> {
         let mut moved = self.cluster.moved.subscribe();
         let log = FakeLog {
             cluster: Arc::clone(&self.cluster),

@@ -1,6 +1,6 @@
 //! Derives the messages that a broker can send from its state, so the model needs no send queues.
 
-use ottla_replication::{FollowerReport, FrameFacts, FrameKind, IsrAnswer, lineage};
+use ottla_replication::{FollowerReport, FrameHeader, FrameKind, IsrResponse, lineage};
 use ottla_types::{BrokerId, LeaderEpoch, Offset};
 
 use crate::controller::Event;
@@ -81,7 +81,7 @@ impl Node {
                 batch_epoch: *batch_epoch,
             },
         };
-        let facts = FrameFacts {
+        let facts = FrameHeader {
             leader_epoch: leader.leader_epoch(),
             subscription: session.subscription,
             high_watermark: leader.high_watermark(),
@@ -98,10 +98,10 @@ impl Node {
 
     /// Ends the in-flight ISR proposal and returns the response as an input. A committed proposal
     /// yields none, because the broker learns of it through metadata.
-    pub(crate) fn complete_proposal(&mut self, answer: Option<IsrAnswer>) -> Option<Input> {
+    pub(crate) fn complete_proposal(&mut self, answer: Option<IsrResponse>) -> Option<Input> {
         let proposal = self.proposal.take()?;
         match answer? {
-            IsrAnswer::Committed { .. } => None,
+            IsrResponse::Committed { .. } => None,
             answer => Some(Input::Answer { proposal, answer }),
         }
     }

@@ -363,7 +363,7 @@ impl World {
                 self.begin_anew(client);
                 return;
             }
-            ProduceError::OutOfOrderSequence | ProduceError::EarlierRefused => {
+            ProduceError::OutOfOrderSequence | ProduceError::EarlierBatchRejected => {
                 self.trace
                     .reach("a batch was rejected because of an earlier rejection");
             }
