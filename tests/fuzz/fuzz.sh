@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Fuzzes one target: tests/fuzz/fuzz.sh TARGET [MINUTES] [libFuzzer option...]; 0 minutes are for ever.
-# The corpus grows outside the clone and begins with the seeds; what is found is left beside it.
+# Fuzzes one target: tests/fuzz/fuzz.sh TARGET [MINUTES] [libFuzzer option...]. 0 minutes means no time limit.
+# The corpus and any failing inputs are kept in a cache directory outside the repository.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")"
 
@@ -8,12 +8,12 @@ target=${1:?usage: fuzz.sh TARGET [MINUTES] [OPTION...]}
 minutes=${2:-0}
 shift $(($# < 2 ? $# : 2))
 cache=${OTTLA_FUZZ_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/ottla-fuzz}
-# Another compiler and other flags: nothing here is shared with the main target directory.
+# Use a separate target directory, because the compiler and its flags differ from the main build.
 export CARGO_TARGET_DIR=$cache/target CARGO_PROFILE_RELEASE_DEBUG=1
 mkdir -p "$cache/corpus/$target" "$cache/found/$target" "regressions/$target"
 
 cargo +nightly run --quiet --release --bin seeds -- "$cache/corpus"
-# Without a sanitizer: this code has no `unsafe`, and the allocator that counts would see another one below it.
+# No sanitizer: the decoders have no `unsafe` code, and it would interfere with the counting allocator.
 cargo +nightly fuzz build --fuzz-dir . --sanitizer none --features libfuzzer "$target"
 exec "$CARGO_TARGET_DIR/x86_64-unknown-linux-gnu/release/$target" \
     "$cache/corpus/$target" "regressions/$target" -artifact_prefix="$cache/found/$target/" \

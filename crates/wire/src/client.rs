@@ -1,8 +1,7 @@
-//! The client's direction: requests out, responses in, for every API that has message types.
+//! The client side of the protocol: encodes requests and decodes responses for any client API.
 //!
-//! The server's table, [`crate::Api`], says what a broker of ours serves. A client speaks to brokers
-//! of others too, so here the table is the message types themselves, and what is spoken is agreed
-//! with each broker ([`negotiate`]).
+//! The client also talks to Apache Kafka, so it picks each API version per broker with
+//! [`negotiate`].
 
 use std::convert::Infallible;
 
@@ -15,28 +14,28 @@ use crate::{
     codec::{Chunk, Reader, TooLarge, Writer},
 };
 
-/// Room for a small request, so that most are encoded without growing.
+/// Initial buffer capacity, large enough to encode most requests without reallocating.
 const REQUEST_BYTES: usize = 256;
-/// Where the correlation id stands: after the length, the key and the version.
-const CORRELATION_AT: usize = 8;
+/// Byte position of the correlation id in a request frame, after the length, API key and version.
+const CORRELATION_ID_POSITION: usize = 8;
 
-/// A request ready to be written: a head, then the records (if any) that were never copied.
+/// An encoded request, split into chunks so that large record batches are shared instead of copied.
 #[derive(Debug)]
 pub struct RequestFrame {
     head: BytesMut,
     tail: Vec<Bytes>,
 }
 
-/// Why a request or a response cannot be translated.
+/// The reason the client cannot encode a request or decode a response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClientCodecError {
-    /// The agreed version does not have a field that is set.
+    /// The request sets a field that does not exist in the negotiated version.
     #[error("encode request: {0}")]
     Encode(String),
-    /// The request does not fit a frame.
-    #[error("a request of {0} bytes does not fit a frame")]
+    /// The request exceeds the protocol's maximum frame or string size.
+    #[error("a request of {0} bytes does not fit in a frame")]
     TooLarge(usize),
-    /// The broker's answer is not what its version says.
+    /// The broker's response does not match the schema of its version.
     #[error("decode response: {0}")]
     Decode(String),
 }
@@ -47,7 +46,7 @@ impl From<DecodeError> for ClientCodecError {
     }
 }
 
-/// The highest version that both sides speak, at most `cap`.
+/// Returns the highest version up to `cap` that both this client and the broker support.
 #[must_use]
 pub fn negotiate<R: Request>(served: Versions, cap: i16) -> Option<i16> {
     let ours = supported_versions::<R>();
@@ -55,10 +54,10 @@ pub fn negotiate<R: Request>(served: Versions, cap: i16) -> Option<i16> {
     (version >= served.min && version >= ours.min).then_some(version)
 }
 
-/// Encodes one request; its correlation id is set when it is written.
+/// Encodes a request. The caller sets the correlation id just before sending it.
 ///
 /// # Errors
-/// A field is set that the version does not have, or the request does not fit a frame.
+/// Fails if the request sets a field that `version` lacks, or exceeds the maximum frame size.
 pub fn encode_request<R: Request>(
     version: i16,
     client_id: &str,
@@ -93,21 +92,21 @@ impl RequestFrame {
         Ok(RequestFrame { head, tail })
     }
 
-    /// Names the answer that the sender will wait for.
+    /// Sets the correlation id that the broker echoes in its response.
     pub fn set_correlation_id(&mut self, correlation_id: i32) {
-        let room = self.head.get_mut(CORRELATION_AT..);
-        if let Some(room) = room.and_then(|rest| rest.first_chunk_mut::<4>()) {
-            *room = correlation_id.to_be_bytes();
+        let field = self.head.get_mut(CORRELATION_ID_POSITION..);
+        if let Some(field) = field.and_then(|rest| rest.first_chunk_mut::<4>()) {
+            *field = correlation_id.to_be_bytes();
         }
     }
 
-    /// Size with its length field.
+    /// Returns the frame size in bytes, including the length prefix.
     #[must_use]
     pub fn size_bytes(&self) -> usize {
         self.head.len() + self.tail.iter().map(Bytes::len).sum::<usize>()
     }
 
-    /// The bytes, to be written one after another.
+    /// Returns the frame's chunks in the order in which they must be written.
     #[must_use]
     pub fn into_chunks(self) -> Vec<Bytes> {
         let mut chunks = Vec::with_capacity(1 + self.tail.len());
@@ -117,17 +116,17 @@ impl RequestFrame {
     }
 }
 
-/// Takes the correlation id off the front of a response's frame.
+/// Removes the correlation id from the start of a response frame and returns it.
 #[must_use]
 pub fn take_correlation_id(frame: &mut Bytes) -> Option<i32> {
     frame.try_get_i32().ok()
 }
 
-/// Decodes a response whose correlation id has been taken off; its records share the frame's
-/// memory. Counts are checked before memory is reserved for them, as those of requests are.
+/// Decodes a response frame whose correlation id has been removed. Element counts are checked
+/// before memory is allocated, and records are not copied.
 ///
 /// # Errors
-/// The bytes are not what the version says, or of an API that only brokers speak.
+/// Fails if the frame does not match the schema of `version`, or `R` is not a client API.
 pub fn decode_response<R: Request>(
     version: i16,
     frame: Bytes,
@@ -159,7 +158,7 @@ mod tests {
     use crate::{Api, Frame, decode_request, encode_response, next_frame, take_header};
 
     #[test]
-    fn what_the_client_encodes_the_server_decodes_in_every_version() {
+    fn requests_round_trip_in_every_version() {
         for version in 0..=4 {
             let mut request = HeartbeatRequest::default();
             request.group_id.0 = "g".to_owned().into();
@@ -176,22 +175,22 @@ mod tests {
             assert_eq!((header.api, header.version), (Api::Heartbeat, version));
             assert_eq!(header.correlation_id, 99);
             assert_eq!(header.client_id.as_deref(), Some("me"));
-            let back: HeartbeatRequest = decode_request(version, whole.freeze()).unwrap();
-            assert_eq!(back, request);
+            let decoded: HeartbeatRequest = decode_request(version, whole.freeze()).unwrap();
+            assert_eq!(decoded, request);
         }
     }
 
     #[test]
-    fn what_the_server_answers_the_client_decodes() {
+    fn responses_round_trip_in_every_version() {
         for version in 0..=4 {
             let response = HeartbeatResponse::default().with_error_code(27);
             let mut frame = encode_response(Api::Heartbeat, version, 5, &response).unwrap();
             frame.advance(4);
             assert_eq!(take_correlation_id(&mut frame), Some(5));
-            let back = decode_response::<HeartbeatRequest>(version, frame).unwrap();
-            assert_eq!(back.error_code, 27);
+            let decoded = decode_response::<HeartbeatRequest>(version, frame).unwrap();
+            assert_eq!(decoded.error_code, 27);
         }
-        // ApiVersions has the plain header in its flexible versions too.
+        // ApiVersions uses response header version 0 even in its flexible versions.
         let response = ApiVersionsResponse::default();
         let mut frame = encode_response(Api::ApiVersions, 4, 5, &response).unwrap();
         frame.advance(8);
@@ -199,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn the_highest_common_version_is_spoken_or_none() {
+    fn negotiation_picks_the_highest_common_version() {
         let served = |min, max| Versions { min, max };
         assert_eq!(
             negotiate::<HeartbeatRequest>(served(0, 99), i16::MAX),
@@ -215,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn cut_off_responses_are_errors() {
+    fn truncated_responses_are_errors() {
         let short = Bytes::from_static(b"\0");
         assert!(decode_response::<HeartbeatRequest>(4, short).is_err());
         assert_eq!(take_correlation_id(&mut Bytes::from_static(b"\0\0")), None);

@@ -1,10 +1,8 @@
-//! Every error code of the Kafka protocol, with its name and whether clients retry it.
-//!
-//! The numbers are the contract; messages beside them are only for people.
+//! Kafka protocol error codes, with their names and whether they are retriable.
 
 macro_rules! error_codes {
     ($($code:literal $variant:ident $name:literal $retriable:literal;)*) => {
-        /// An error as the wire carries it.
+        /// An error code in a Kafka response.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[repr(i16)]
         pub enum ErrorCode {
@@ -15,10 +13,10 @@ macro_rules! error_codes {
         }
 
         impl ErrorCode {
-            /// Every code, in the order of the numbers.
+            /// All Kafka error codes in numeric order.
             pub const ALL: &[ErrorCode] = &[$(ErrorCode::$variant),*];
 
-            /// The number on the wire.
+            /// Returns the numeric error code used on the wire.
             #[must_use]
             pub const fn code(self) -> i16 {
                 match self {
@@ -26,7 +24,7 @@ macro_rules! error_codes {
                 }
             }
 
-            /// The code of this number, if there is one.
+            /// Returns the error with this numeric code, or `None` if the code is unknown.
             #[must_use]
             pub const fn from_code(code: i16) -> Option<ErrorCode> {
                 match code {
@@ -35,7 +33,7 @@ macro_rules! error_codes {
                 }
             }
 
-            /// Kafka's name for it.
+            /// Returns Kafka's name for the error, such as `NOT_COORDINATOR`.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self {
@@ -43,7 +41,8 @@ macro_rules! error_codes {
                 }
             }
 
-            /// Whether clients retry the request as it is (some refresh their metadata first).
+            /// Returns whether a client may retry the request unchanged, possibly after a metadata
+            /// refresh.
             #[must_use]
             pub const fn is_retriable(self) -> bool {
                 match self {

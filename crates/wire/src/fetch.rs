@@ -1,6 +1,6 @@
-//! The Fetch response, encoded by hand as a list of chunks so that record bytes are never copied.
+//! A zero-copy encoder for the Fetch response, which produces a list of chunks.
 //!
-//! `F` is whatever stands for a range of a file: this crate does not know what a log is.
+//! The type parameter `F` is the caller's handle to a range of a log segment file.
 
 use bytes::{BufMut, Bytes};
 use kafka_protocol::protocol::StrBytes;
@@ -16,101 +16,103 @@ use crate::{
 /// A Fetch response of versions 4 to 18.
 #[derive(Debug)]
 pub struct FetchResponse<F> {
-    /// How long the client should pause.
+    /// Time in milliseconds that the client should back off because of a quota violation.
     pub throttle_time_ms: i32,
-    /// Of the whole request, from version 7: session errors.
+    /// The top-level error, such as a fetch session error (version 7+).
     pub error_code: ErrorCode,
-    /// The fetch session; 0 for none.
+    /// The fetch session id (KIP-227), or 0 if there is no session.
     pub session_id: i32,
-    /// Topics in the order of the request.
+    /// Per-topic fetch results, in request order.
     pub topics: Vec<FetchTopicResponse<F>>,
-    /// Addresses of the leaders named below, from version 16 (KIP-951).
+    /// Addresses of the brokers referenced by `current_leader` fields (version 16+, KIP-951).
     pub node_endpoints: Vec<NodeEndpoint>,
 }
 
 /// One topic of a Fetch response.
 #[derive(Debug)]
 pub struct FetchTopicResponse<F> {
-    /// Name up to version 12, id from 13.
+    /// The topic name (up to version 12) or topic id (version 13+).
     pub topic: TopicKey,
-    /// Its partitions.
+    /// Fetch results for the topic's partitions.
     pub partitions: Vec<FetchPartitionResponse<F>>,
 }
 
 /// One partition of a Fetch response.
 #[derive(Debug)]
 pub struct FetchPartitionResponse<F> {
-    /// The partition.
+    /// The partition's index within its topic.
     pub partition_index: i32,
-    /// What went wrong, if anything.
+    /// The partition-level error, or `NONE` on success.
     pub error_code: ErrorCode,
-    /// -1 on errors.
+    /// The partition's high watermark, or -1 on error.
     pub high_watermark: i64,
-    /// -1 on errors.
+    /// The partition's last stable offset, or -1 on error.
     pub last_stable_offset: i64,
-    /// -1 on errors.
+    /// The partition's log start offset, or -1 on error.
     pub log_start_offset: i64,
-    /// Largest common epoch and where it ends, from version 12 (KIP-320).
+    /// Set when the fetcher's log diverges: the last common leader epoch and its end offset
+    /// (version 12+).
     pub diverging_epoch: Option<EpochEnd>,
-    /// Who leads now, from version 12, with errors about leadership.
+    /// The partition's current leader, sent with leadership errors (version 12+, KIP-951).
     pub current_leader: Option<CurrentLeader>,
     /// Aborted transactions (producer id, first offset); `None` for read_uncommitted.
     pub aborted_transactions: Option<Vec<(i64, i64)>>,
-    /// Where to read instead; -1 for here. From version 11.
+    /// The broker that the consumer should fetch from next, or -1 for this one (version 11+,
+    /// KIP-392).
     pub preferred_read_replica: i32,
-    /// The records.
+    /// The fetched record batches.
     pub records: Records<F>,
 }
 
-/// The end of an epoch in the leader's log.
+/// A leader epoch and its end offset in the leader's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EpochEnd {
-    /// The epoch.
+    /// The last leader epoch that the fetcher and the leader have in common.
     pub epoch: i32,
-    /// The first offset after it.
+    /// The first offset after the leader epoch's last record.
     pub end_offset: i64,
 }
 
-/// A partition's leader as the answering broker knows it.
+/// A partition's leader according to the responding broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CurrentLeader {
-    /// The broker; -1 if there is none.
+    /// The leader's broker id, or -1 if the partition has no leader.
     pub leader_id: i32,
-    /// Its epoch.
+    /// The partition's current leader epoch.
     pub leader_epoch: i32,
 }
 
-/// A broker's address on the listener of the request.
+/// A broker's advertised address on the listener that received the request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeEndpoint {
-    /// The broker.
+    /// The broker's node id.
     pub node_id: i32,
-    /// Host.
+    /// The broker's advertised host name.
     pub host: StrBytes,
-    /// Port.
+    /// The broker's advertised port.
     pub port: i32,
-    /// Rack.
+    /// The broker's rack, if configured.
     pub rack: Option<StrBytes>,
 }
 
-/// Where a partition's records are.
+/// The record batches returned for one partition, in memory or in a file.
 #[derive(Debug)]
 pub enum Records<F> {
-    /// There are none.
+    /// The fetch returned no records for the partition.
     Empty,
-    /// In memory.
+    /// Record batches held in memory.
     Memory(Bytes),
-    /// In a file.
+    /// Record batches in a log segment file.
     File {
-        /// The range.
+        /// The caller's handle to the file range.
         slice: F,
-        /// Its length.
+        /// Length of the file range in bytes.
         bytes: usize,
     },
 }
 
 impl<F> Records<F> {
-    /// How long they are.
+    /// Returns the size of the record batches in bytes.
     #[must_use]
     pub fn len(&self) -> usize {
         match self {
@@ -120,7 +122,7 @@ impl<F> Records<F> {
         }
     }
 
-    /// Whether there are none.
+    /// Returns whether there are no record batches.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
@@ -128,7 +130,7 @@ impl<F> Records<F> {
 }
 
 impl<F> FetchResponse<F> {
-    /// Encodes the response as a whole frame.
+    /// Encodes the Fetch response, including its length prefix and header.
     pub fn encode(self, version: i16, correlation_id: i32) -> Result<Vec<Chunk<F>>, EncodeError> {
         let partitions: usize = self.topics.iter().map(|topic| topic.partitions.len()).sum();
         let mut out = begin_response(64 + partitions * 80, Api::Fetch, version, correlation_id);

@@ -1,46 +1,46 @@
-//! Framing: an i32 length, then that many bytes.
+//! Splits a byte stream into Kafka frames: an `i32` length followed by that many bytes.
 //!
-//! Nothing is allocated by the length field alone: the caller's buffer grows with the bytes that
-//! have arrived.
+//! The read buffer grows with the bytes received, never by the declared length alone.
 
 use bytes::{Buf, BytesMut};
 
-/// Room kept for reading while nothing is known about the next frame.
+/// Minimum buffer capacity to reserve before a socket read.
 const READ_BYTES_MIN: usize = 16 * 1024;
-/// Room given to the remainder of a frame once its first bytes are here.
+/// Buffer capacity that a frame may claim by its length prefix before more data has arrived.
 const READ_BYTES_FIRST: usize = 256 * 1024;
 
-/// Why a connection must be closed.
+/// An invalid frame length, after which the connection must be closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
-    /// The length is negative.
+    /// The frame's length prefix is negative.
     #[error("frame length {0} is negative")]
     Negative(i32),
-    /// The length is above the limit.
+    /// The frame's length prefix exceeds the configured maximum.
     #[error("frame of {bytes} bytes is over the limit of {limit_bytes}")]
     TooLarge {
-        /// What it claims.
+        /// The declared frame size in bytes.
         bytes: usize,
-        /// What is allowed.
+        /// The maximum allowed frame size in bytes.
         limit_bytes: usize,
     },
 }
 
-/// What the buffer begins with.
+/// The result of trying to take one frame from a read buffer.
 #[derive(Debug)]
 pub enum Frame {
-    /// A whole frame, without its length, split off the buffer without copying.
+    /// A complete frame without its length prefix, split off the buffer without copying.
     Whole(BytesMut),
-    /// More must be read; reserve this much room before the next read.
+    /// The frame is incomplete; the caller must read more data from the socket.
     Partial {
-        /// Bytes to reserve: what is missing, but never far more than what has arrived.
+        /// Buffer capacity to reserve before the next read, bounded in proportion to the bytes
+        /// received.
         reserve_bytes: usize,
-        /// Bytes of the frame that are still to come; 0 while its length is unknown.
+        /// Number of frame bytes not yet received, or 0 if the length prefix is incomplete.
         missing_bytes: usize,
     },
 }
 
-/// Takes the next frame off the front of `buffer`.
+/// Removes the next complete frame from `buffer`, or reports how much more to read.
 pub fn next_frame(buffer: &mut BytesMut, limit_bytes: usize) -> Result<Frame, FrameError> {
     let Some(prefix) = buffer.first_chunk::<4>() else {
         return Ok(Frame::Partial {
@@ -94,7 +94,7 @@ mod tests {
 
     #[test]
     fn a_length_field_alone_reserves_little() {
-        let mut buffer = BytesMut::from(&b"\x06\0\0\0"[..]); // 96 MiB.
+        let mut buffer = BytesMut::from(&b"\x06\0\0\0"[..]); // A length prefix of 96 MiB.
         match next_frame(&mut buffer, 100 << 20) {
             Ok(Frame::Partial {
                 reserve_bytes,
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn bad_lengths_are_refused() {
+    fn invalid_lengths_are_rejected() {
         let mut buffer = BytesMut::from(&b"\xff\xff\xff\xff"[..]);
         assert_eq!(
             next_frame(&mut buffer, 10).unwrap_err(),

@@ -1,4 +1,4 @@
-//! The request header: which API, which version, which answer it waits for, who asks.
+//! Parses the request header: API key, API version, correlation id and client id.
 
 use bytes::{Buf, BytesMut, TryGetError};
 
@@ -7,42 +7,43 @@ use crate::{
     codec::{FormatError, Reader},
 };
 
-/// Longest client id that is kept; longer ones are cut in logs and group members alike.
+/// Longer client ids are truncated to this many bytes before they are logged or stored.
 const CLIENT_ID_BYTES_MAX: usize = 256;
 
 /// A decoded request header.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestHeader {
-    /// The API.
+    /// The API that the request belongs to.
     pub api: Api,
-    /// The version of request and response.
+    /// The API version of the request and its response.
     pub version: i16,
-    /// Comes back in the response.
+    /// The correlation id to echo in the response.
     pub correlation_id: i32,
-    /// What the client calls itself; cut to 256 bytes.
+    /// The client's `client.id`, truncated to 256 bytes.
     pub client_id: Option<String>,
 }
 
-/// Why a header cannot be served.
+/// The reason a request header is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HeaderError {
-    /// The frame is shorter than its header, or a length in it is wrong.
-    #[error("the request header is cut off or malformed")]
+    /// The header is truncated, or contains an invalid length or client id.
+    #[error("the request header is truncated or malformed")]
     Malformed,
-    /// The API is not served, or not in this version: the connection is closed.
+    /// The API key or version is unsupported, so the connection must be closed.
     #[error("api key {api_key} version {api_version} is not served")]
     Unsupported {
-        /// The key asked for.
+        /// The API key in the request header.
         api_key: i16,
-        /// The version asked for.
+        /// The API version in the request header.
         api_version: i16,
     },
-    /// ApiVersions in a version that is not served: answered in version 0 with the range.
+    /// An ApiVersions request has an unsupported version. The broker must respond in version 0 with
+    /// its supported range (KIP-511).
     #[error("ApiVersions {api_version} is not served")]
     UnsupportedApiVersions {
-        /// The version asked for.
+        /// The API version in the request header.
         api_version: i16,
-        /// Comes back in the response.
+        /// The correlation id to echo in the response.
         correlation_id: i32,
     },
 }
@@ -120,12 +121,13 @@ pub struct HeaderSummary {
     pub api_key: i16,
     /// The API version, which may be unsupported.
     pub version: i16,
-    /// The client id, if it is readable; cut to 256 bytes.
+    /// The client id truncated to 256 bytes, or `None` if it is null or malformed.
     pub client_id: Option<String>,
 }
 
 impl HeaderSummary {
-    /// Reads what it can of a frame that [`take_header`] rejected; `None` below four bytes.
+    /// Extracts the readable fields of a rejected header. Returns `None` for a frame under four
+    /// bytes.
     #[must_use]
     pub fn peek(mut frame: &[u8]) -> Option<HeaderSummary> {
         let (api_key, version) = (frame.try_get_i16().ok()?, frame.try_get_i16().ok()?);
@@ -175,7 +177,7 @@ mod tests {
 
     #[test]
     fn both_header_versions_decode() {
-        // Heartbeat 3 is not flexible, Heartbeat 4 is.
+        // Heartbeat v3 uses request header v1; the flexible Heartbeat v4 uses header v2.
         let mut v1 = frame(b"\0\x0c\0\x03\0\0\0\x07\0\x02id|body");
         let header = take_header(&mut v1).unwrap();
         assert_eq!(
@@ -192,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_apis_and_versions_are_told_apart() {
+    fn unsupported_apis_and_versions_are_reported() {
         let error = take_header(&mut frame(b"\0\x04\0\x01\0\0\0\x07\xff\xff")).unwrap_err();
         assert_eq!(
             error,
@@ -218,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn short_and_lying_headers_are_refused() {
+    fn malformed_headers_are_rejected() {
         for bytes in [
             &b""[..],
             b"\0\x0c\0\x03\0\0\0",
@@ -235,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_client_id_is_cut() {
+    fn a_long_client_id_is_truncated() {
         let name = "é".repeat(200);
         let mut bytes = b"\0\x0c\0\x03\0\0\0\x07\x01\x90".to_vec();
         bytes.extend_from_slice(name.as_bytes());

@@ -1,7 +1,7 @@
-//! The Produce request, decoded by hand so that no record byte is copied or counted twice.
+//! A zero-copy decoder for the Produce request.
 //!
-//! Each partition's records are split off the frame as a `BytesMut` of their own: the broker stamps
-//! offsets into them in place and writes them to the log as they lie in the socket's buffer.
+//! Each partition's records are split off the frame as a separate `BytesMut`, so the broker can
+//! assign offsets in place and append straight from the read buffer.
 
 use bytes::{Buf, BufMut, BytesMut};
 use kafka_protocol::protocol::StrBytes;
@@ -16,31 +16,31 @@ use crate::{
 /// A Produce request of versions 3 to 13.
 #[derive(Debug)]
 pub struct ProduceRequest {
-    /// Set by transactional producers.
+    /// The producer's `transactional.id`, or `None` for a non-transactional producer.
     pub transactional_id: Option<StrBytes>,
-    /// 0, 1 or -1; anything else is refused by the handler.
+    /// The required acknowledgements. The handler rejects values other than 0, 1 and -1.
     pub acks: i16,
-    /// How long the client waits for the replicas.
+    /// Maximum time in milliseconds that the leader waits for replication.
     pub timeout_ms: i32,
-    /// The topics, in the order of the request.
+    /// The topics to produce to, in request order.
     pub topics: Vec<ProduceTopic>,
 }
 
 /// One topic of a Produce request.
 #[derive(Debug)]
 pub struct ProduceTopic {
-    /// By name up to version 12, by id from 13.
+    /// The topic name (up to version 12) or topic id (version 13+).
     pub topic: TopicKey,
-    /// Its partitions, in the order of the request.
+    /// The partitions to produce to, in request order.
     pub partitions: Vec<ProducePartition>,
 }
 
-/// How a request names a topic.
+/// A topic as identified in a request: by name or by topic id.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum TopicKey {
-    /// By name.
+    /// A topic name, used by older API versions.
     Name(StrBytes),
-    /// By id; may be zero.
+    /// A topic id (KIP-516). It is unvalidated and may be the zero UUID.
     Id(Uuid),
 }
 
@@ -56,9 +56,9 @@ impl TopicKey {
 /// One partition of a Produce request.
 #[derive(Debug)]
 pub struct ProducePartition {
-    /// The partition.
+    /// The partition's index within its topic.
     pub index: i32,
-    /// Its records, still to be validated; `None` if null.
+    /// The unvalidated record bytes, or `None` if the field was null.
     pub records: Option<BytesMut>,
 }
 

@@ -8,31 +8,32 @@ use crate::{
     produce::TopicKey,
 };
 
-/// A Produce request of versions 3 to 13, from the client's side.
+/// A Produce request (versions 3 to 13) that the client is about to send.
 #[derive(Clone, Debug)]
 pub struct ProduceRequestData {
-    /// 0, 1 or -1.
+    /// The required acknowledgements: 0 (none), 1 (leader) or -1 (all in-sync replicas).
     pub acks: i16,
-    /// How long the leader may wait for its followers.
+    /// Maximum time in milliseconds that the leader waits for replication.
     pub timeout_ms: i32,
-    /// The topics: names up to version 12, ids from 13.
+    /// The topics to produce to.
     pub topics: Vec<ProduceTopicData>,
 }
 
 /// One topic of a Produce request.
 #[derive(Clone, Debug)]
 pub struct ProduceTopicData {
-    /// Which one.
+    /// The topic name (up to version 12) or topic id (version 13+).
     pub topic: TopicKey,
-    /// Its partitions and their batches.
+    /// Pairs of partition index and encoded record batch.
     pub partitions: Vec<(i32, Bytes)>,
 }
 
 impl ProduceRequestData {
-    /// Encodes the request in a version whose way of naming topics is the one used.
+    /// Encodes the Produce request without copying large batches.
     ///
     /// # Errors
-    /// A topic is named in the other way, or the request does not fit a frame.
+    /// Fails if `version` needs topic ids but names were given (or the reverse), or if the request
+    /// exceeds the maximum frame size.
     pub fn encode(&self, version: i16, client_id: &str) -> Result<RequestFrame, ClientCodecError> {
         let mut out = begin_request::<messages::ProduceRequest>(version, client_id);
         out.string(None); // The request has no transactional id.
@@ -101,10 +102,10 @@ mod tests {
             assert!(bytes.is_empty());
             let header = take_header(&mut whole).unwrap();
             assert_eq!((header.api, header.version), (Api::Produce, version));
-            let back = ProduceRequest::decode(whole, version).unwrap();
-            assert_eq!((back.acks, back.timeout_ms), (-1, 1500));
-            assert_eq!(back.topics.len(), 2);
-            for (sent, got) in data.topics.iter().zip(&back.topics) {
+            let decoded = ProduceRequest::decode(whole, version).unwrap();
+            assert_eq!((decoded.acks, decoded.timeout_ms), (-1, 1500));
+            assert_eq!(decoded.topics.len(), 2);
+            for (sent, got) in data.topics.iter().zip(&decoded.topics) {
                 assert_eq!(sent.topic, got.topic);
                 for ((index, records), partition) in sent.partitions.iter().zip(&got.partitions) {
                     assert_eq!(*index, partition.index);
@@ -134,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_named_in_the_wrong_way_is_refused() {
+    fn a_topic_name_is_rejected_in_version_13() {
         let data = data(TopicKey::Name("t".to_owned().into()));
         assert!(data.encode(13, "me").is_err());
     }

@@ -13,67 +13,67 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use uuid::Uuid;
 
-/// Far above Kafka's own tags, which count from zero.
+/// The tag number of Ottla's stray-partition field, chosen far above the tags that Kafka uses.
 const TAG: i32 = 20_308;
 
 /// The unknown tagged fields of a message.
 pub type TaggedFields = BTreeMap<i32, Bytes>;
 
-/// One stray directory.
+/// A stray partition: a log directory that the cluster metadata does not know.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StrayPartition {
-    /// The broker that has it.
+    /// Id of the broker that stores the stray directory.
     pub broker: i32,
-    /// The id in the directory's name.
+    /// The unique id embedded in the stray directory's name.
     pub id: Uuid,
-    /// The directory's name.
+    /// Name of the stray directory on disk.
     pub directory: String,
-    /// The topic that it belonged to.
+    /// Name of the topic that the stray log belonged to.
     pub topic: String,
-    /// That topic's id in Kafka's notation, if known.
+    /// The original topic id in Kafka's base64 notation, if known.
     pub topic_id: Option<String>,
-    /// The partition that it belonged to.
+    /// Index of the partition that the stray log belonged to.
     pub partition: i32,
-    /// Size of its segments.
+    /// Total size of the stray log's segments in bytes.
     pub size_bytes: u64,
-    /// First offset that was readable.
+    /// The first readable offset of the stray log.
     pub log_start_offset: i64,
-    /// The offset after its last batch.
+    /// The offset after the stray log's last batch.
     pub log_end_offset: i64,
-    /// The leader epoch of its last batch; zero for an empty log.
+    /// The leader epoch of the stray log's last batch, or 0 if the log is empty.
     pub last_epoch: i32,
-    /// Why its segments cannot be read, in which case the numbers are incomplete.
+    /// The error from reading the segments, if any. The size and offsets are then incomplete.
     pub error: Option<String>,
 }
 
-/// The stray that becomes the log of a new partition.
+/// A request to use a stray directory as the log of a newly created partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StrayImport {
-    /// The new partition.
+    /// Index of the new partition that receives the stray log.
     pub partition: i32,
-    /// See [`StrayPartition::broker`].
+    /// Id of the broker that stores the stray directory.
     pub broker: i32,
-    /// See [`StrayPartition::id`].
+    /// The unique id embedded in the stray directory's name.
     pub id: Uuid,
-    /// See [`StrayPartition::topic_id`].
+    /// The original topic id in Kafka's base64 notation, if known.
     pub topic_id: Option<String>,
-    /// See [`StrayPartition::last_epoch`].
+    /// The leader epoch of the stray log's last batch, or 0 if the log is empty.
     pub last_epoch: i32,
 }
 
-/// Tagged fields that carry `value`, one of the types in the table above.
+/// Encodes `value` as JSON in the stray-partition tagged field.
 #[must_use]
 pub fn encode(value: &impl Serialize) -> TaggedFields {
-    // Those types always encode.
+    // JSON serialization cannot fail for the stray-partition types.
     let json = serde_json::to_vec(value).unwrap_or_default();
     TaggedFields::from([(TAG, json.into())])
 }
 
-/// The value that a message carries, or why it is malformed; `None` without the field.
+/// Decodes the stray-partition tagged field. Returns `None` if the field is absent.
 #[must_use]
 pub fn decode<T: DeserializeOwned>(fields: &TaggedFields) -> Option<Result<T, String>> {
     let value = serde_json::from_slice(fields.get(&TAG)?);
-    // The parser's own message quotes the input, which may be large.
+    // Omit the JSON parser's error message, because it quotes input that may be large.
     Some(
         value.map_err(|error| format!("the stray field is malformed at column {}", error.column())),
     )

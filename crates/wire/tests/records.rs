@@ -1,10 +1,11 @@
-//! The two codecs of our own against the generated ones, in both directions.
+//! Compares the hand-written Produce and Fetch codecs with the generated ones.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::{
     messages::{
-        BrokerId, FetchResponse as TheirFetchResponse, ProduceRequest as TheirProduceRequest,
-        ResponseHeader, TopicName, TransactionalId, fetch_response,
+        BrokerId, FetchResponse as GeneratedFetchResponse,
+        ProduceRequest as GeneratedProduceRequest, ResponseHeader, TopicName, TransactionalId,
+        fetch_response,
         produce_request::{PartitionProduceData, TopicProduceData},
     },
     protocol::{Decodable, Encodable, StrBytes},
@@ -20,7 +21,7 @@ fn text() -> impl Strategy<Value = StrBytes> {
     "[a-z]{0,20}".prop_map(StrBytes::from_string)
 }
 
-fn produce_request() -> impl Strategy<Value = (i16, TheirProduceRequest)> {
+fn produce_request() -> impl Strategy<Value = (i16, GeneratedProduceRequest)> {
     let partition =
         (any::<i32>(), option::of(vec(any::<u8>(), 0..300))).prop_map(|(index, bytes)| {
             PartitionProduceData::default()
@@ -44,7 +45,7 @@ fn produce_request() -> impl Strategy<Value = (i16, TheirProduceRequest)> {
                     topic.with_name(TopicName(name))
                 }
             });
-            let request = TheirProduceRequest::default()
+            let request = GeneratedProduceRequest::default()
                 .with_transactional_id(transactional_id.map(TransactionalId))
                 .with_acks(acks)
                 .with_timeout_ms(timeout_ms)
@@ -145,10 +146,10 @@ fn bytes_of(records: &Records<File>) -> Bytes {
     }
 }
 
-/// What the generated decoder should make of our response.
-fn expected(version: i16, ours: &FetchResponse<File>) -> TheirFetchResponse {
+/// Returns the value that the generated decoder should produce from our encoded Fetch response.
+fn expected(version: i16, ours: &FetchResponse<File>) -> GeneratedFetchResponse {
     let partition = |p: &FetchPartitionResponse<File>| {
-        let mut theirs = fetch_response::PartitionData::default()
+        let mut generated = fetch_response::PartitionData::default()
             .with_partition_index(p.partition_index)
             .with_error_code(p.error_code.code())
             .with_high_watermark(p.high_watermark)
@@ -163,37 +164,37 @@ fn expected(version: i16, ours: &FetchResponse<File>) -> TheirFetchResponse {
             }))
             .with_records(Some(bytes_of(&p.records)));
         if version >= 5 {
-            theirs.log_start_offset = p.log_start_offset;
+            generated.log_start_offset = p.log_start_offset;
         }
         if version >= 11 {
-            theirs.preferred_read_replica = BrokerId(p.preferred_read_replica);
+            generated.preferred_read_replica = BrokerId(p.preferred_read_replica);
         }
         if let (12.., Some(end)) = (version, p.diverging_epoch) {
-            theirs.diverging_epoch = fetch_response::EpochEndOffset::default()
+            generated.diverging_epoch = fetch_response::EpochEndOffset::default()
                 .with_epoch(end.epoch)
                 .with_end_offset(end.end_offset);
         }
         if let (12.., Some(leader)) = (version, p.current_leader) {
-            theirs.current_leader = fetch_response::LeaderIdAndEpoch::default()
+            generated.current_leader = fetch_response::LeaderIdAndEpoch::default()
                 .with_leader_id(BrokerId(leader.leader_id))
                 .with_leader_epoch(leader.leader_epoch);
         }
-        theirs
+        generated
     };
     let topics = ours.topics.iter().map(|topic| {
-        let theirs = fetch_response::FetchableTopicResponse::default()
+        let generated = fetch_response::FetchableTopicResponse::default()
             .with_partitions(topic.partitions.iter().map(partition).collect());
         match &topic.topic {
-            TopicKey::Name(name) => theirs.with_topic(TopicName(name.clone())),
-            TopicKey::Id(id) => theirs.with_topic_id(*id),
+            TopicKey::Name(name) => generated.with_topic(TopicName(name.clone())),
+            TopicKey::Id(id) => generated.with_topic_id(*id),
         }
     });
-    let mut theirs = TheirFetchResponse::default()
+    let mut generated = GeneratedFetchResponse::default()
         .with_throttle_time_ms(ours.throttle_time_ms)
         .with_responses(topics.collect());
     if version >= 7 {
-        theirs.error_code = ours.error_code.code();
-        theirs.session_id = ours.session_id;
+        generated.error_code = ours.error_code.code();
+        generated.session_id = ours.session_id;
     }
     if version >= 16 {
         let endpoint = |e: &NodeEndpoint| {
@@ -203,9 +204,9 @@ fn expected(version: i16, ours: &FetchResponse<File>) -> TheirFetchResponse {
                 .with_port(e.port)
                 .with_rack(e.rack.clone())
         };
-        theirs.node_endpoints = ours.node_endpoints.iter().map(endpoint).collect();
+        generated.node_endpoints = ours.node_endpoints.iter().map(endpoint).collect();
     }
-    theirs
+    generated
 }
 
 proptest! {
@@ -221,15 +222,15 @@ proptest! {
         );
         prop_assert_eq!((ours.acks, ours.timeout_ms), (request.acks, request.timeout_ms));
         prop_assert_eq!(ours.topics.len(), request.topic_data.len());
-        for (ours, theirs) in ours.topics.iter().zip(&request.topic_data) {
+        for (ours, generated) in ours.topics.iter().zip(&request.topic_data) {
             match &ours.topic {
-                TopicKey::Name(name) => prop_assert_eq!(name, &theirs.name.0),
-                TopicKey::Id(id) => prop_assert_eq!(id, &theirs.topic_id),
+                TopicKey::Name(name) => prop_assert_eq!(name, &generated.name.0),
+                TopicKey::Id(id) => prop_assert_eq!(id, &generated.topic_id),
             }
-            prop_assert_eq!(ours.partitions.len(), theirs.partition_data.len());
-            for (ours, theirs) in ours.partitions.iter().zip(&theirs.partition_data) {
-                prop_assert_eq!(ours.index, theirs.index);
-                prop_assert_eq!(ours.records.as_deref(), theirs.records.as_deref());
+            prop_assert_eq!(ours.partitions.len(), generated.partition_data.len());
+            for (ours, generated) in ours.partitions.iter().zip(&generated.partition_data) {
+                prop_assert_eq!(ours.index, generated.index);
+                prop_assert_eq!(ours.records.as_deref(), generated.records.as_deref());
                 if let Some(records) = ours.records.as_ref().filter(|r| !r.is_empty()) {
                     prop_assert!(frame.contains(&records.as_ptr()), "records were copied");
                 }
@@ -255,9 +256,9 @@ proptest! {
         prop_assert_eq!(usize::try_from(len).unwrap(), frame.len());
         let header = ResponseHeader::decode(&mut frame, i16::from(version >= 12)).unwrap();
         prop_assert_eq!(header.correlation_id, 77);
-        let theirs = TheirFetchResponse::decode(&mut frame, version).unwrap();
+        let generated = GeneratedFetchResponse::decode(&mut frame, version).unwrap();
         prop_assert!(frame.is_empty());
-        prop_assert_eq!(theirs, expected);
+        prop_assert_eq!(generated, expected);
     }
 }
 

@@ -194,14 +194,14 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn noise_is_survived(body in proptest::collection::vec(any::<u8>(), 0..200)) {
+    fn random_bytes_do_not_panic(body in proptest::collection::vec(any::<u8>(), 0..200)) {
         for case in cases() {
             case.decodes(body.clone().into());
         }
     }
 
     #[test]
-    fn damage_is_survived(at in any::<proptest::sample::Index>(), byte in any::<u8>()) {
+    fn corrupt_messages_do_not_panic(at in any::<proptest::sample::Index>(), byte in any::<u8>()) {
         for case in cases() {
             let mut body = case.sample(0).to_vec();
             if !body.is_empty() {
@@ -215,12 +215,12 @@ proptest! {
 
 #[test]
 fn elements_and_tags_are_bounded_by_the_size_of_the_request() {
-    // DescribeGroups 5: a compact array of compact strings, all empty.
-    let mut many = vec![0x81, 0xb5, 0x18]; // 400 000 elements.
+    // A DescribeGroups v5 request with a compact array of empty group ids.
+    let mut many = vec![0x81, 0xb5, 0x18]; // The varint length of an array of 400,000 elements.
     many.resize(3 + 400_000, 1);
     many.extend_from_slice(&[0, 0]);
     assert!(!decodes(Api::DescribeGroups, 5, many.into()));
-    // Heartbeat 4 with 20 000 unknown tags.
+    // A Heartbeat v4 request with 20,000 unknown tagged fields.
     let mut body = BytesMut::new();
     HeartbeatRequest::default().encode(&mut body, 4).unwrap();
     let mut tags = body[..body.len() - 1].to_vec();
@@ -231,10 +231,10 @@ fn elements_and_tags_are_bounded_by_the_size_of_the_request() {
     assert!(!decodes(Api::Heartbeat, 4, tags.into()));
 }
 
-/// handlers keep a topic's name with each of its partitions, so a megabyte on the wire could
-/// become gigabytes.
+/// handlers copy the topic name per partition, so name length times partition count is
+/// limited.
 #[test]
-fn names_are_bounded_by_the_elements_that_they_stand_for() {
+fn topic_name_length_times_partition_count_is_limited() {
     let deletes = |name_bytes: usize, partitions: i32| {
         let topic = delete_records_request::DeleteRecordsTopic::default()
             .with_name(TopicName("x".repeat(name_bytes).into()))
@@ -257,9 +257,9 @@ fn names_are_bounded_by_the_elements_that_they_stand_for() {
     assert!(!deletes(10_000, 200_000));
 }
 
-/// so is a group's id, with each of its offsets.
+/// the group id is copied per committed offset, so id length times offset count is limited.
 #[test]
-fn a_group_id_is_bounded_by_the_offsets_that_it_stands_for() {
+fn group_id_length_times_offset_count_is_limited() {
     let commits = |group_bytes: usize, partitions: i32| {
         let offset = |index| {
             offset_commit_request::OffsetCommitRequestPartition::default()

@@ -1,4 +1,4 @@
-//! libFuzzer's entry to `batches`.
+//! The libFuzzer entry point of the `batches` target.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! libFuzzer's entry to `config`.
+//! The libFuzzer entry point of the `config` target.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! libFuzzer's entry to `frames`.
+//! The libFuzzer entry point of the `frames` target.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! libFuzzer's entry to `groups`.
+//! The libFuzzer entry point of the `groups` target.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! libFuzzer's entry to `metadata`.
+//! The libFuzzer entry point of the `metadata` target.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! libFuzzer's entry to `produce`.
+//! The libFuzzer entry point of the `produce` target.
 
 #![no_main]
 

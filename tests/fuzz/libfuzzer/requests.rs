@@ -1,4 +1,4 @@
-//! libFuzzer's entry to `requests`.
+//! The libFuzzer entry point of the `requests` target.
 
 #![no_main]
 

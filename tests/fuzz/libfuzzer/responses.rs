@@ -1,4 +1,4 @@
-//! libFuzzer's entry to `responses`.
+//! The libFuzzer entry point of the `responses` target.
 
 #![no_main]
 

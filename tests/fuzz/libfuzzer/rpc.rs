@@ -1,4 +1,4 @@
-//! libFuzzer's entry to `rpc`.
+//! The libFuzzer entry point of the `rpc` target.
 
 #![no_main]
 

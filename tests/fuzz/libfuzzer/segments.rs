@@ -1,4 +1,4 @@
-//! libFuzzer's entry to `segments`.
+//! The libFuzzer entry point of the `segments` target.
 
 #![no_main]
 

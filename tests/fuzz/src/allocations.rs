@@ -1,6 +1,6 @@
-//! How much memory a thread holds beyond what it held: a counting allocator.
+//! A counting allocator that measures a thread's peak heap usage.
 //!
-//! Only what Rust allocates is seen; the decoders in C (zstd) have limits of their own.
+//! It sees only Rust allocations. C decoders such as zstd enforce their own limits.
 
 use std::{
     alloc::{GlobalAlloc, Layout, System},
@@ -22,30 +22,31 @@ fn count(bytes: isize) {
     PEAK.set(PEAK.get().max(HELD.get()));
 }
 
-// SAFETY: every call goes to the system's allocator as it came, and its answer comes back as it is;
-// counting allocates nothing, because both cells are constant-initialized and have no destructor.
+// SAFETY: every call is forwarded unchanged to the system allocator. Counting never allocates,
+// because both thread-locals are const-initialized and have no destructor.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count(layout.size() as isize);
-        // SAFETY: the caller keeps the contract of `alloc`, which is the same.
+        // SAFETY: the caller upholds the contract of `GlobalAlloc::alloc`.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
         count(-(layout.size() as isize));
-        // SAFETY: `pointer` came from `alloc` above, and so from the system's allocator.
+        // SAFETY: `pointer` was returned by the system allocator.
         unsafe { System.dealloc(pointer, layout) }
     }
 
     unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         count(size as isize - layout.size() as isize);
-        // SAFETY: as for `dealloc`, and the caller keeps the contract of `realloc`.
+        // SAFETY: `pointer` came from the system allocator, and the caller upholds the contract of
+        // `realloc`.
         unsafe { System.realloc(pointer, layout, size) }
     }
 }
 
-/// Runs `body` and says how many bytes the thread held at most beyond what it held before.
-pub fn peak_of<T>(body: impl FnOnce() -> T) -> (T, usize) {
+/// Runs `body` and returns its result and the thread's peak additional heap usage in bytes.
+pub fn measure_peak<T>(body: impl FnOnce() -> T) -> (T, usize) {
     let before = HELD.get();
     PEAK.set(before);
     let value = body();
@@ -53,15 +54,15 @@ pub fn peak_of<T>(body: impl FnOnce() -> T) -> (T, usize) {
     (value, usize::try_from(peak).unwrap_or(0))
 }
 
-/// As [`peak_of`], with a bound.
+/// Runs `body` and checks its peak heap usage.
 ///
 /// # Panics
-/// If the thread held more.
+/// Panics if `body` holds more than `bytes_max` bytes at any time.
 pub fn within<T>(bytes_max: usize, body: impl FnOnce() -> T) -> T {
-    let (value, peak) = peak_of(body);
+    let (value, peak) = measure_peak(body);
     assert!(
         peak <= bytes_max,
-        "{peak} bytes were held, {bytes_max} are allowed"
+        "{peak} bytes were allocated, {bytes_max} are allowed"
     );
     value
 }

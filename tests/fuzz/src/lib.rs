@@ -1,20 +1,19 @@
-//! Decoders of outside bytes under random input: what each must keep whatever it is given.
+//! Fuzz targets for every decoder of untrusted bytes.
 //!
-//! A target is a function over bytes in [`targets`]. Each may refuse what it is given; none may
-//! panic, take more memory than [`allocations`] allows it, or say something that another part of
-//! the project contradicts: what decodes is encoded and decoded again as the same value.
+//! A decoder may reject its input, but must not panic or exceed its memory bound ([`allocations`]),
+//! and every decoded value must survive an encode/decode round trip.
 //!
-//! Start at [`TARGETS`]; [`seeds`] makes well-formed inputs with our own encoders.
+//! [`TARGETS`] lists the targets, and [`seeds`] generates valid inputs for them.
 
 pub mod allocations;
 pub mod mutate;
 pub mod seeds;
 pub mod targets;
 
-/// One target: its name, and what runs one input.
+/// A fuzz target's name and the function that runs one input.
 pub type Target = (&'static str, fn(&[u8]));
 
-/// All targets.
+/// All fuzz targets by name.
 pub const TARGETS: &[Target] = &[
     ("frames", targets::frames::run),
     ("requests", targets::requests::run),

@@ -1,4 +1,4 @@
-//! Well-formed inputs of each target, made with our own encoders.
+//! Generates valid seed inputs for each fuzz target with the project's encoders.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
@@ -24,15 +24,15 @@ use ottla_wire::{
 
 use crate::targets::{groups, segments};
 
-/// A seed's name and its input.
+/// The file name and content of one seed input.
 pub type Seed = (String, Vec<u8>);
 
-/// The seeds of a target.
+/// Returns the seed inputs of a fuzz target.
 ///
 /// # Panics
-/// There is no target of this name.
+/// Panics if no target has this name.
 #[must_use]
-pub fn of(target: &str) -> Vec<Seed> {
+pub fn for_target(target: &str) -> Vec<Seed> {
     match target {
         "frames" => frames(),
         "requests" => requests(),
@@ -41,7 +41,7 @@ pub fn of(target: &str) -> Vec<Seed> {
         "batches" => batches(),
         "segments" => segments::seeds(),
         "config" => configs(),
-        "rpc" => messages_of_nodes(),
+        "rpc" => rpc_messages(),
         "metadata" => metadata(),
         "groups" => groups_records(),
         _ => panic!("there is no target {target}"),
@@ -80,12 +80,12 @@ fn frames() -> Vec<Seed> {
         all.put_u32(u32::try_from(frame.len()).expect("a small frame"));
         all.put_slice(&frame);
     }
-    let mut cut = all.clone();
-    cut.truncate(all.len() / 2);
+    let mut truncated = all.clone();
+    truncated.truncate(all.len() / 2);
     let lengths: &[u8] = &[9, 0, 0, 0, 0, 0, 0, 0, 1, b'x', 0x7f, 0xff, 0xff, 0xff];
     vec![
         ("requests".to_owned(), all),
-        ("cut".to_owned(), cut),
+        ("truncated".to_owned(), truncated),
         ("lengths".to_owned(), lengths.to_vec()),
     ]
 }
@@ -168,7 +168,7 @@ fn configs() -> Vec<Seed> {
         .collect()
 }
 
-fn messages_of_nodes() -> Vec<Seed> {
+fn rpc_messages() -> Vec<Seed> {
     let topic_id = Bytes::copy_from_slice(Uuid::from_u128(7).as_bytes());
     let follower = replication::FollowerMessage {
         hello: Some(replication::Hello {
@@ -218,8 +218,12 @@ fn messages_of_nodes() -> Vec<Seed> {
         }],
         ..Default::default()
     };
-    let seed =
-        |which: u8, bytes: Vec<u8>| (format!("message-{which}"), [&[which][..], &bytes].concat());
+    let seed = |selector: u8, bytes: Vec<u8>| {
+        (
+            format!("message-{selector}"),
+            [&[selector][..], &bytes].concat(),
+        )
+    };
     vec![
         seed(0, follower.encode_to_vec()),
         seed(1, leader.encode_to_vec()),
@@ -404,13 +408,13 @@ fn groups_records() -> Vec<Seed> {
     vec![
         (
             "offsets".to_owned(),
-            groups::input_of(&[offset(Some(value)), offset(None)]),
+            groups::encode_input(&[offset(Some(value)), offset(None)]),
         ),
         (
             "expiring".to_owned(),
-            groups::input_of(&[offset(Some(old))]),
+            groups::encode_input(&[offset(Some(old))]),
         ),
-        ("group".to_owned(), groups::input_of(&[group])),
+        ("group".to_owned(), groups::encode_input(&[group])),
         (
             "subscription".to_owned(),
             b"\0\x01\0\0\0\x02\0\x01t\0\x02tt\xff\xff\xff\xff".to_vec(),

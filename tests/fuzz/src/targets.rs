@@ -1,4 +1,4 @@
-//! The targets, one file each.
+//! The fuzz targets, one module per decoder.
 
 pub mod batches;
 pub mod config;

@@ -1,14 +1,14 @@
-//! Every target over its seeds, over many damaged ones, and over what once found something.
+//! Runs every fuzz target on its seeds, on mutated seeds and on the saved regression inputs.
 
 use std::{fs, path::Path};
 
 use ottla_fuzz::{
     TARGETS, Target,
-    mutate::{Numbers, damage},
+    mutate::{Rng, mutate},
     seeds,
 };
 
-/// How many damaged inputs a target gets; `FUZZ_ROUNDS` says otherwise.
+/// Default number of mutated inputs per target. The `FUZZ_ROUNDS` variable overrides it.
 const ROUNDS: usize = 20_000;
 
 fn target(name: &str) -> Target {
@@ -20,7 +20,7 @@ fn target(name: &str) -> Target {
 
 fn check(name: &str) {
     let (_, run) = target(name);
-    let seeds = seeds::of(name);
+    let seeds = seeds::for_target(name);
     assert!(!seeds.is_empty());
     for (_, input) in &seeds {
         run(input);
@@ -28,11 +28,11 @@ fn check(name: &str) {
     let rounds = std::env::var("FUZZ_ROUNDS")
         .ok()
         .and_then(|text| text.parse().ok());
-    let mut numbers = Numbers(1);
+    let mut rng = Rng(1);
     for round in 0..rounds.unwrap_or(ROUNDS) {
-        let mut input = seeds[numbers.below(seeds.len())].1.clone();
-        let before = numbers.0;
-        damage(&mut input, &mut numbers);
+        let mut input = seeds[rng.below(seeds.len())].1.clone();
+        let before = rng.0;
+        mutate(&mut input, &mut rng);
         let outcome = std::panic::catch_unwind(|| run(&input));
         assert!(
             outcome.is_ok(),
@@ -56,7 +56,7 @@ macro_rules! each_target {
         )*
 
         #[test]
-        fn no_target_is_left_out() {
+        fn every_target_has_a_test() {
             let tested = [$(stringify!($name)),*];
             assert!(TARGETS.iter().map(|target| target.0).eq(tested));
         }
@@ -66,7 +66,7 @@ macro_rules! each_target {
 each_target!(frames requests produce responses batches segments config rpc metadata groups);
 
 #[test]
-fn what_once_found_something_is_survived() {
+fn regression_inputs_pass() {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("regressions");
     for (name, run) in TARGETS {
         let Ok(entries) = fs::read_dir(directory.join(name)) else {

@@ -25,9 +25,9 @@ pub(crate) struct Wanted {
 /// What an answer tells of a partition, as far as the next answer's contents depend on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Told {
-    /// -1 on errors.
+    /// The partition's high watermark, or -1 on error.
     pub(crate) high_watermark: i64,
-    /// -1 on errors.
+    /// The partition's log start offset, or -1 on error.
     pub(crate) log_start_offset: i64,
     /// There are records.
     pub(crate) has_records: bool,

@@ -1,4 +1,4 @@
-//! Writes the seeds of every target below a directory: `seeds DIRECTORY`.
+//! Writes the seed corpus of every fuzz target to a directory. Usage: `seeds DIRECTORY`.
 
 use std::{env, fs, io, path::Path};
 
@@ -9,7 +9,7 @@ fn main() -> io::Result<()> {
     for (target, _) in ottla_fuzz::TARGETS {
         let into = Path::new(&directory).join(target);
         fs::create_dir_all(&into)?;
-        for (name, input) in ottla_fuzz::seeds::of(target) {
+        for (name, input) in ottla_fuzz::seeds::for_target(target) {
             fs::write(into.join(name), input)?;
         }
     }

@@ -1,4 +1,4 @@
-//! Record batches: walked, checked, admitted, decompressed.
+//! Fuzzes record batch parsing, validation and decompression.
 
 use bytes::BytesMut;
 
@@ -10,16 +10,16 @@ use ottla_types::WallClockMs;
 
 use crate::allocations::within;
 
-/// What records may take once decompressed, here.
+/// Maximum decompressed size of a batch in this fuzz target.
 const DECOMPRESSED_BYTES_MAX: usize = 1 << 20;
 
-/// The first byte says by which rules the rest, some batches, is judged.
+/// Runs one input. The first byte selects the validation rules; the rest is record batches.
 pub fn run(input: &[u8]) {
     let Some((&flags, bytes)) = input.split_first() else {
         return;
     };
     let bytes = if flags & 1 != 0 {
-        with_right_crcs(bytes)
+        with_valid_crcs(bytes)
     } else {
         bytes.to_vec()
     };
@@ -34,14 +34,14 @@ pub fn run(input: &[u8]) {
 }
 
 fn decode(header: &BatchHeader, batch: &[u8]) {
-    // Output, its copies while the buffer grows, and 96 bytes for a record of seven.
+    // Allow for the decompressed data, buffer growth, and 96 decoded bytes per 7-byte record.
     let bound = 24 * DECOMPRESSED_BYTES_MAX + 16 * batch.len();
     let records = within(bound, || decode_records(batch, DECOMPRESSED_BYTES_MAX));
     let Ok(records) = records else { return };
     for record in &records {
         assert!(
             record.offset >= header.base_offset,
-            "a record before its batch"
+            "record offset is below the base offset"
         );
     }
 }
@@ -76,27 +76,27 @@ fn admit(flags: u8, bytes: &[u8]) {
             level: None,
         },
     };
-    if bytes.len() > 64 && claims_a_bomb(bytes) {
-        return; // Bounded by 256 MiB, and too slow to be tried by the thousand.
+    if bytes.len() > 64 && decompresses_too_large(bytes) {
+        return; // Skip highly compressed batches, which are too slow to fuzz.
     }
     let checked = validate_client_batch(bytes, &rules);
     let admitted = admit_client_batch(BytesMut::from(bytes), &rules, compression);
     let Ok((stored, header)) = admitted else {
         return;
     };
-    let checked = checked.expect("what is admitted is valid");
+    let checked = checked.expect("an accepted batch must be valid");
     assert_eq!(checked.record_count, header.record_count);
     assert_eq!(header.size_bytes(), stored.len());
     assert_eq!(BatchHeader::parse(&stored), Ok(header));
-    assert!(check_crc(&stored), "what is stored has a right crc");
+    assert!(check_crc(&stored), "the stored batch has a wrong crc");
     if !header.attributes.is_control() {
         let records = decode_records(&stored, usize::MAX).expect("every record was validated");
         assert_eq!(i32::try_from(records.len()), Ok(header.record_count));
     }
 }
 
-/// Whether the records would take more than a MiB.
-fn claims_a_bomb(bytes: &[u8]) -> bool {
+/// Returns whether the batch decompresses to more than 1 MiB.
+fn decompresses_too_large(bytes: &[u8]) -> bool {
     let Ok(header) = BatchHeader::parse(bytes) else {
         return false;
     };
@@ -112,8 +112,8 @@ fn claims_a_bomb(bytes: &[u8]) -> bool {
     )
 }
 
-/// The same batches with the CRC that their bytes have: behind it are the other checks.
-pub(crate) fn with_right_crcs(bytes: &[u8]) -> Vec<u8> {
+/// Recomputes the CRC of each batch, so that mutated input reaches the checks after the CRC check.
+pub(crate) fn with_valid_crcs(bytes: &[u8]) -> Vec<u8> {
     let (mut out, mut at) = (bytes.to_vec(), 0);
     while let Some(length) = out.get(at + 8..).and_then(<[u8]>::first_chunk::<4>) {
         let length = usize::try_from(i32::from_be_bytes(*length)).unwrap_or(usize::MAX);

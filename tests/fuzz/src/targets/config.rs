@@ -1,4 +1,4 @@
-//! Configuration files, and the values that clients set.
+//! Fuzzes the parsing of configuration files and of topic config values.
 
 use ottla_config::{
     ConfigFile, ServerConfig, Sources, check_topic_config, parse_properties, parse_voters,
@@ -6,10 +6,11 @@ use ottla_config::{
 
 use crate::allocations::within;
 
-/// The input is a configuration file; what is not UTF-8 is replaced.
+/// Parses the input as a configuration file, replacing invalid UTF-8.
 pub fn run(input: &[u8]) {
     let text = String::from_utf8_lossy(input).into_owned();
-    // Each line may be an error that says what is near; a host and a port are objects.
+    // The memory bound is generous because every line may produce an error message with a
+    // suggestion.
     within(512 * text.len() + (4 << 20), || {
         let Ok(properties) = parse_properties(&text) else {
             return;

@@ -1,5 +1,5 @@
-//! Frames and request headers: however the bytes arrive, the same frames come out, and
-//! no length reserves memory for bytes that are not here.
+//! Fuzzes framing and request headers. The frames must not depend on how the input is
+//! split into reads, and a length prefix alone must not cause a large allocation.
 
 use bytes::BytesMut;
 
@@ -8,18 +8,18 @@ use ottla_wire::{Frame, next_frame, take_header};
 use crate::allocations::within;
 
 const LIMIT_BYTES: usize = 100 << 20;
-/// What may be held for a frame that has barely begun.
-const BEGUN_BYTES: usize = 600 << 10;
+/// Memory allowed for a frame of which only the first bytes have arrived.
+const PARTIAL_FRAME_BYTES: usize = 600 << 10;
 
-/// The first byte says how many bytes arrive at a time; the rest is what a client sends.
+/// Runs one input. The first byte selects the read size; the rest is the client's byte stream.
 pub fn run(input: &[u8]) {
     let Some((&step, sent)) = input.split_first() else {
         return;
     };
-    let at_once = frames(sent, sent.len().max(1));
-    let in_steps = frames(sent, usize::from(step) + 1);
-    assert_eq!(at_once, in_steps, "frames depend on how they arrive");
-    for frame in &at_once {
+    let single_read = frames(sent, sent.len().max(1));
+    let split_reads = frames(sent, usize::from(step) + 1);
+    assert_eq!(single_read, split_reads, "frames depend on how they arrive");
+    for frame in &single_read {
         let mut body = BytesMut::from(&frame[..]);
         within(2 * frame.len() + 1024, || {
             if let Ok(header) = take_header(&mut body) {
@@ -33,7 +33,7 @@ pub fn run(input: &[u8]) {
 
 fn frames(sent: &[u8], step: usize) -> Vec<Vec<u8>> {
     let mut whole = Vec::new();
-    let bound = 6 * sent.len() + BEGUN_BYTES;
+    let bound = 6 * sent.len() + PARTIAL_FRAME_BYTES;
     within(bound, || {
         let (mut inbox, mut pieces) = (BytesMut::new(), sent.chunks(step));
         loop {

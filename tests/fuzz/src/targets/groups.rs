@@ -1,12 +1,12 @@
-//! Records of `__consumer_offsets` and the subscriptions that clients write.
+//! Fuzzes the decoders for `__consumer_offsets` records and consumer subscriptions.
 
 use ottla_coordinator::{CommittedState, OffsetsRecord, subscribed_topics};
 use ottla_types::MonotonicMs;
 
 use crate::allocations::within;
 
-/// Records one after another: the length of the key, the key, the length of the value plus one
-/// (0 for none), the value; lengths are one byte each, big ones two.
+/// Runs one input, a sequence of records. Each is a key length, the key, the value length plus one
+/// (0 for a tombstone) and the value. A length takes one or two bytes.
 pub fn run(input: &[u8]) {
     within(128 * input.len() + (1 << 20), || {
         let _ = subscribed_topics(input);
@@ -29,7 +29,7 @@ pub fn run(input: &[u8]) {
     });
 }
 
-/// What the newest schemas keep of a record that may have been written in an older one.
+/// Clears the offset commit fields that cannot be encoded together with an expiry timestamp.
 fn as_written(mut record: OffsetsRecord) -> OffsetsRecord {
     if let OffsetsRecord::Offset {
         value: Some(value), ..
@@ -69,8 +69,8 @@ fn take<'a>(rest: &mut &'a [u8], length: usize) -> Option<&'a [u8]> {
     Some(taken)
 }
 
-/// The input of these records.
-pub(crate) fn input_of(records: &[OffsetsRecord]) -> Vec<u8> {
+/// Encodes `records` in this fuzz target's input format.
+pub(crate) fn encode_input(records: &[OffsetsRecord]) -> Vec<u8> {
     let mut input = Vec::new();
     let mut put = |bytes: &[u8], more: usize| {
         let length = u16::try_from(bytes.len() + more).expect("a small record");
@@ -78,7 +78,7 @@ pub(crate) fn input_of(records: &[OffsetsRecord]) -> Vec<u8> {
         input.extend_from_slice(bytes);
     };
     for record in records {
-        let (key, value) = record.encode().expect("a sound record");
+        let (key, value) = record.encode().expect("encode record");
         put(&key, 0);
         match value {
             Some(value) => put(&value, 1),

@@ -1,7 +1,7 @@
-//! Commands, records and images as they come from other nodes: decoded, and carried out.
+//! Fuzzes decoding and applying metadata commands, records and images.
 //!
-//! What a command may ask is decided against the state alone, so any sequence of commands that
-//! decodes leaves a state without violations, and folding its records gives the same image (C-2).
+//! Any sequence of commands must preserve the metadata invariants, and replaying the resulting
+//! records must reproduce the controller's image (C-2).
 
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -11,34 +11,34 @@ use ottla_metadata::{
 
 use crate::allocations::within;
 
-/// The first byte chooses what the rest is: a list of commands, of records, an image, or an outcome.
+/// Runs one input. The first byte selects its type: commands, records, an image or an outcome.
 pub fn run(input: &[u8]) {
-    let Some((&which, body)) = input.split_first() else {
+    let Some((&selector, body)) = input.split_first() else {
         return;
     };
-    match which % 4 {
+    match selector % 4 {
         0 => {
-            if let Some(commands) = there_and_back::<Vec<Command>>(body) {
-                carry_out(&commands);
+            if let Some(commands) = round_trip::<Vec<Command>>(body) {
+                apply_commands(&commands);
             }
         }
         1 => {
-            if let Some(records) = there_and_back::<Vec<Record>>(body) {
+            if let Some(records) = round_trip::<Vec<Record>>(body) {
                 let mut image = Image::default();
                 records.iter().for_each(|record| image.apply(record));
                 let _ = image.violations();
             }
         }
         2 => {
-            if let Some(image) = there_and_back::<Image>(body) {
+            if let Some(image) = round_trip::<Image>(body) {
                 let _ = image.violations();
             }
         }
-        _ => drop(there_and_back::<Outcome>(body)),
+        _ => drop(round_trip::<Outcome>(body)),
     }
 }
 
-fn carry_out(commands: &[Command]) {
+fn apply_commands(commands: &[Command]) {
     let mut state = ClusterState::default();
     let mut folded = Image::default();
     for (index, command) in (1..).zip(commands) {
@@ -52,7 +52,7 @@ fn carry_out(commands: &[Command]) {
         let after = state.image();
         assert!(
             &folded == after,
-            "the fold of the records is the state after {command:?}"
+            "replayed records differ from the state after {command:?}"
         );
         assert_eq!(
             after.violations(),
@@ -67,11 +67,11 @@ fn carry_out(commands: &[Command]) {
     }
 }
 
-fn there_and_back<T: Serialize + DeserializeOwned + PartialEq>(body: &[u8]) -> Option<T> {
-    // The decoder reserves up to a MiB for each list that claims to be long, a few levels deep.
+fn round_trip<T: Serialize + DeserializeOwned + PartialEq>(body: &[u8]) -> Option<T> {
+    // The MessagePack decoder preallocates up to 1 MiB per list, and lists nest a few levels deep.
     let decoded = within(256 * body.len() + (8 << 20), || decode::<T>(body));
     let value = decoded.ok()?;
-    let again: T = decode(&encode(&value)).expect("what was encoded decodes");
-    assert!(again == value, "the way back gives another value");
+    let again: T = decode(&encode(&value)).expect("decode the re-encoded value");
+    assert!(again == value, "the round trip changed the value");
     Some(value)
 }

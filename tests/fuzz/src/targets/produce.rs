@@ -1,13 +1,13 @@
-//! The Produce request's decoder, which is written by hand, against the generated one.
+//! Compares the hand-written Produce request decoder with the generated one.
 
 use bytes::BytesMut;
 
-use kafka_protocol::{messages::ProduceRequest as Theirs, protocol::Decodable};
+use kafka_protocol::{messages::ProduceRequest as Generated, protocol::Decodable};
 use ottla_wire::{Api, ProduceRequest, TopicKey};
 
 use crate::allocations::within;
 
-/// The first byte chooses the version; the rest is a request's body.
+/// Runs one input. The first byte selects the Produce version; the rest is the request body.
 pub fn run(input: &[u8]) {
     let Some((&version, body)) = input.split_first() else {
         return;
@@ -15,31 +15,31 @@ pub fn run(input: &[u8]) {
     let versions = Api::Produce.versions();
     let version = versions.min + i16::from(version) % (versions.max - versions.min + 1);
     let copy = BytesMut::from(body);
-    // A partition takes five bytes at least and 48 in memory; an empty topic two, and 80.
+    // A partition takes at least 5 bytes on the wire and 48 in memory; a topic takes 2 and 80.
     let decoded = within(64 * body.len() + 8 * 1024, || {
         ProduceRequest::decode(copy, version)
     });
     let Ok(ours) = decoded else { return };
     let mut bytes = bytes::Bytes::copy_from_slice(body);
-    let Ok(theirs) = Theirs::decode(&mut bytes, version) else {
-        return; // The generated decoder knows tagged fields that ours skips.
+    let Ok(generated) = Generated::decode(&mut bytes, version) else {
+        return; // The generated decoder is stricter than ours, for example about null arrays.
     };
-    assert_eq!(ours.acks, theirs.acks);
-    assert_eq!(ours.timeout_ms, theirs.timeout_ms);
+    assert_eq!(ours.acks, generated.acks);
+    assert_eq!(ours.timeout_ms, generated.timeout_ms);
     assert_eq!(
         ours.transactional_id,
-        theirs.transactional_id.map(|id| id.0)
+        generated.transactional_id.map(|id| id.0)
     );
-    assert_eq!(ours.topics.len(), theirs.topic_data.len());
-    for (ours, theirs) in ours.topics.iter().zip(&theirs.topic_data) {
+    assert_eq!(ours.topics.len(), generated.topic_data.len());
+    for (ours, generated) in ours.topics.iter().zip(&generated.topic_data) {
         match &ours.topic {
-            TopicKey::Name(name) => assert_eq!(name, &theirs.name.0),
-            TopicKey::Id(id) => assert_eq!(id, &theirs.topic_id),
+            TopicKey::Name(name) => assert_eq!(name, &generated.name.0),
+            TopicKey::Id(id) => assert_eq!(id, &generated.topic_id),
         }
-        assert_eq!(ours.partitions.len(), theirs.partition_data.len());
-        for (ours, theirs) in ours.partitions.iter().zip(&theirs.partition_data) {
-            assert_eq!(ours.index, theirs.index);
-            assert_eq!(ours.records.as_deref(), theirs.records.as_deref());
+        assert_eq!(ours.partitions.len(), generated.partition_data.len());
+        for (ours, generated) in ours.partitions.iter().zip(&generated.partition_data) {
+            assert_eq!(ours.index, generated.index);
+            assert_eq!(ours.records.as_deref(), generated.records.as_deref());
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Every request of every version: the guard, the generated decoder, and the way back.
+//! Fuzzes the bounds check, decoding and re-encoding of every request version.
 
 use std::fmt::Debug;
 
@@ -7,10 +7,10 @@ use ottla_wire::{Api, ApiVisitor, Request, decode_request, decoded_bytes_max, ta
 
 use crate::allocations::within;
 
-/// What a decoder may hold besides the request: an error's text.
+/// Extra memory allowed for the decoder's error message.
 const SMALL_BYTES: usize = 4 * 1024;
 
-/// The input is a frame: header and body.
+/// Decodes the input as a request header followed by a request body.
 pub fn run(input: &[u8]) {
     let mut frame = BytesMut::from(input);
     let Ok(header) = take_header(&mut frame) else {

@@ -1,4 +1,4 @@
-//! Every response that our client may be given: the guard, the generated decoder, the way back.
+//! Fuzzes the client's bounds check, decoding and re-encoding of every response version.
 
 use std::fmt::Debug;
 
@@ -9,11 +9,11 @@ use ottla_wire::{Api, ApiVisitor, Encodable, Request, decode_response};
 
 use crate::allocations::within;
 
-/// What a struct may take in memory for each byte on the wire, once the elements are bounded.
+/// Maximum decoded bytes allowed per byte of the response.
 const BYTES_FACTOR: usize = 256;
 const SMALL_BYTES: usize = 16 * 1024;
 
-/// The first byte chooses the API, the second the version; the rest follows the correlation id.
+/// Runs one input: an API key byte, a version byte, then a response without its correlation id.
 pub fn run(input: &[u8]) {
     let [api, version, body @ ..] = input else {
         return;
@@ -36,10 +36,10 @@ impl ApiVisitor for RoundTrip {
             decode_response::<R>(version, body.clone())
         });
         let Ok(response) = decoded else { return };
-        // Compared as bytes: a number that is none does not equal itself.
+        // Compare the encoded bytes, because a NaN field does not equal itself.
         let encoded = encode(&response, version);
         let again =
-            decode_response::<R>(version, encoded.clone()).expect("what was encoded decodes");
+            decode_response::<R>(version, encoded.clone()).expect("decode the re-encoded value");
         let key = R::KEY;
         assert_eq!(
             encode(&again, version),
@@ -56,6 +56,6 @@ fn encode<T: Encodable + HeaderVersion>(response: &T, version: i16) -> Bytes {
     }
     response
         .encode(&mut encoded, version)
-        .expect("what was decoded can be encoded");
+        .expect("re-encode the decoded value");
     encoded.freeze()
 }

@@ -1,4 +1,4 @@
-//! Messages between nodes: protobuf's decoder, and our conversions to words of our own.
+//! Fuzzes protobuf decoding of inter-node messages and their conversion to domain types.
 
 use prost::Message;
 
@@ -6,35 +6,35 @@ use ottla_rpc::{controller, convert, raft, replication};
 
 use crate::allocations::within;
 
-/// The first byte chooses the message; the rest is what a peer sends.
+/// Runs one input. The first byte selects the message type; the rest is the protobuf message.
 pub fn run(input: &[u8]) {
-    let Some((&which, body)) = input.split_first() else {
+    let Some((&selector, body)) = input.split_first() else {
         return;
     };
-    match which % 12 {
+    match selector % 12 {
         0 => {
-            for subscribe in there_and_back::<replication::FollowerMessage>(body).subscribe {
+            for subscribe in round_trip::<replication::FollowerMessage>(body).subscribe {
                 convert(&subscribe.topic_id, subscribe.partition);
             }
         }
         1 => {
-            for frame in there_and_back::<replication::LeaderMessage>(body).frames {
+            for frame in round_trip::<replication::LeaderMessage>(body).frames {
                 convert(&frame.topic_id, frame.partition);
             }
         }
-        2 => drop(there_and_back::<controller::ExecuteRequest>(body)),
-        3 => drop(there_and_back::<controller::ExecuteReply>(body)),
+        2 => drop(round_trip::<controller::ExecuteRequest>(body)),
+        3 => drop(round_trip::<controller::ExecuteReply>(body)),
         4 => {
-            let heartbeat = there_and_back::<controller::Heartbeat>(body);
+            let heartbeat = round_trip::<controller::Heartbeat>(body);
             let _ = convert::uuid(&heartbeat.incarnation, "incarnation");
         }
-        5 => drop(there_and_back::<controller::HeartbeatReply>(body)),
-        6 => drop(there_and_back::<controller::SubscribeRequest>(body)),
-        7 => drop(there_and_back::<controller::MetadataUpdate>(body)),
-        8 => drop(there_and_back::<controller::DescribeQuorumReply>(body)),
-        9 => drop(there_and_back::<raft::IdentifyRequest>(body)),
-        10 => drop(there_and_back::<raft::IdentifyReply>(body)),
-        _ => drop(there_and_back::<raft::RaftMessage>(body)),
+        5 => drop(round_trip::<controller::HeartbeatReply>(body)),
+        6 => drop(round_trip::<controller::SubscribeRequest>(body)),
+        7 => drop(round_trip::<controller::MetadataUpdate>(body)),
+        8 => drop(round_trip::<controller::DescribeQuorumReply>(body)),
+        9 => drop(round_trip::<raft::IdentifyRequest>(body)),
+        10 => drop(round_trip::<raft::IdentifyReply>(body)),
+        _ => drop(round_trip::<raft::RaftMessage>(body)),
     }
 }
 
@@ -45,13 +45,13 @@ fn convert(topic_id: &[u8], partition: i32) {
     }
 }
 
-fn there_and_back<M: Message + Default + PartialEq>(body: &[u8]) -> M {
-    // An empty element takes two bytes, and as an object some hundreds; vectors grow by doubling.
+fn round_trip<M: Message + Default + PartialEq>(body: &[u8]) -> M {
+    // A 2-byte empty element decodes to a few hundred bytes, and vectors grow by doubling.
     let decoded = within(512 * body.len() + 4096, || M::decode(body));
     let Ok(message) = decoded else {
         return M::default();
     };
-    let again = M::decode(&message.encode_to_vec()[..]).expect("what was encoded decodes");
-    assert!(again == message, "the way back gives another message");
+    let again = M::decode(&message.encode_to_vec()[..]).expect("decode the re-encoded value");
+    assert!(again == message, "the round trip changed the message");
     message
 }

@@ -1,4 +1,4 @@
-//! A log directory with one file replaced: recovery takes what it finds, and says what it refuses.
+//! Fuzzes log recovery by replacing one file of a valid log directory with the input.
 
 use std::{
     collections::BTreeMap,
@@ -17,24 +17,25 @@ use ottla_types::{
     TopicId, WallClockMs,
 };
 
-use crate::{allocations::within, targets::batches::with_right_crcs};
+use crate::{allocations::within, targets::batches::with_valid_crcs};
 
 const ROOT: &str = "/data";
 const TOPIC: &str = "orders";
 const NOW: WallClockMs = WallClockMs(1_700_000_000_000);
-/// What opening and reading such a small directory may hold.
+/// Memory allowed for opening and reading the test log directory.
 const HELD_BYTES_MAX: usize = 64 << 20;
 
-/// The first byte chooses the file, the second how the directory was left; the rest is the file.
+/// Runs one input. The first byte selects the file to replace, the second holds flags (fix CRCs,
+/// unclean shutdown), and the rest is the new file content.
 pub fn run(input: &[u8]) {
-    let [which, flags, content @ ..] = input else {
+    let [selector, flags, content @ ..] = input else {
         return;
     };
     let mut files = directory().clone();
     let paths: Vec<PathBuf> = files.keys().cloned().collect();
-    let path = &paths[usize::from(*which) % paths.len()];
+    let path = &paths[usize::from(*selector) % paths.len()];
     let content = if flags & 1 != 0 {
-        with_right_crcs(content)
+        with_valid_crcs(content)
     } else {
         content.to_vec()
     };
@@ -70,7 +71,7 @@ fn open_and_use(disk: &MemFiles) {
     let _ = log.close();
 }
 
-/// What can be read is whole batches in order.
+/// Reads the whole log and asserts that reads return complete batches in offset order.
 fn read_through(log: &Log) {
     let reader = log.reader();
     let (mut at, end) = (reader.log_start_offset(), reader.log_end_offset());
@@ -85,7 +86,7 @@ fn read_through(log: &Log) {
             let (header, _) = batch.expect("reads give whole batches");
             assert!(
                 last.is_none_or(|last| last < header.base_offset),
-                "offsets rise"
+                "offsets must increase"
             );
             last = Some(header.base_offset);
         }
@@ -120,7 +121,7 @@ fn batch(number: i32, count: usize) -> BytesMut {
     builder.build()
 }
 
-/// A directory as our own code leaves it: some segments, epochs, producers, and a clean end.
+/// Returns the files of a cleanly shut down log with several segments, leader epochs and producers.
 fn directory() -> &'static BTreeMap<PathBuf, Vec<u8>> {
     static DIRECTORY: OnceLock<BTreeMap<PathBuf, Vec<u8>>> = OnceLock::new();
     DIRECTORY.get_or_init(|| {
@@ -168,29 +169,27 @@ fn disk_of(files: &BTreeMap<PathBuf, Vec<u8>>) -> MemFiles {
     let disk = MemFiles::new();
     for (path, content) in files {
         let parent = path.parent().expect("files are in directories");
-        disk.create_dir(parent).expect("memory takes a directory");
-        let file = disk
-            .open(path, Access::Create)
-            .expect("memory takes a file");
+        disk.create_dir(parent).expect("create directory");
+        let file = disk.open(path, Access::Create).expect("create file");
         let written = file
             .write_at(&[IoSlice::new(content)], 0)
-            .expect("memory takes bytes");
+            .expect("write file");
         assert_eq!(written, content.len());
     }
     disk
 }
 
-/// Each file of the directory as an input that changes nothing.
+/// Returns one seed per file of the valid log directory, containing the file's original content.
 pub(crate) fn seeds() -> Vec<(String, Vec<u8>)> {
     let files = directory().iter().enumerate();
     files
-        .map(|(which, (path, content))| {
+        .map(|(selector, (path, content))| {
             let name = path
                 .strip_prefix(ROOT)
                 .unwrap_or(path)
                 .to_string_lossy()
                 .replace('/', "_");
-            let mut input = vec![u8::try_from(which).expect("a small directory"), 1];
+            let mut input = vec![u8::try_from(selector).expect("a small directory"), 1];
             input.extend_from_slice(content);
             (name, input)
         })
