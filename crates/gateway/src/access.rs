@@ -1,9 +1,8 @@
-//! Which operations a client may do on what, as the bit fields that some answers carry.
+//! The authorized-operations bit fields in Metadata and Describe responses (KIP-430).
 //!
-//! No authorizer is served yet, so everyone may do everything that the resource supports, as in a
-//! Kafka without one.
+//! Without an authorizer, every operation that a resource type supports is allowed, as in Kafka.
 
-/// The client did not ask.
+/// The value reported when the client did not request authorized operations.
 pub(crate) const NOT_ASKED: i32 = i32::MIN;
 
 const READ: i32 = 1 << 3;
@@ -17,13 +16,13 @@ const DESCRIBE_CONFIGS: i32 = 1 << 10;
 const ALTER_CONFIGS: i32 = 1 << 11;
 const IDEMPOTENT_WRITE: i32 = 1 << 12;
 
-/// On a topic.
+/// Returns the authorized-operations bit field for a topic.
 pub(crate) const fn topic_operations(asked: bool) -> i32 {
     let all = READ | WRITE | CREATE | DELETE | ALTER | DESCRIBE | DESCRIBE_CONFIGS | ALTER_CONFIGS;
     if asked { all } else { NOT_ASKED }
 }
 
-/// On the cluster.
+/// Returns the authorized-operations bit field for the cluster.
 pub(crate) const fn cluster_operations(asked: bool) -> i32 {
     let all = CREATE
         | CLUSTER_ACTION
@@ -35,7 +34,7 @@ pub(crate) const fn cluster_operations(asked: bool) -> i32 {
     if asked { all } else { NOT_ASKED }
 }
 
-/// On a group.
+/// Returns the authorized-operations bit field for a group.
 pub(crate) const fn group_operations(asked: bool) -> i32 {
     if asked {
         READ | DESCRIBE | DELETE | DESCRIBE_CONFIGS | ALTER_CONFIGS

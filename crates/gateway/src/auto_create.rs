@@ -1,7 +1,7 @@
-//! Topics created because a client asked about them (`auto.create.topics.enable`).
+//! Automatic topic creation on Metadata requests (`auto.create.topics.enable`).
 //!
-//! The creation runs beside the request that caused it: the client is told that the topic is
-//! unknown, and finds it when it asks again.
+//! The topic is created in the background. The client gets UNKNOWN_TOPIC_OR_PARTITION and finds the
+//! topic on a later request.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,17 +17,18 @@ use ottla_types::TopicId;
 
 use crate::{context::Shared, topic_names};
 
-/// How many creations may run at once; more are refused until the client asks again.
+/// Maximum number of concurrent automatic topic creations. Further ones are skipped until the
+/// client retries.
 const RUNNING_MAX: usize = 100;
 
-/// The creations that are running.
+/// The names of the topics that are being created automatically.
 #[derive(Debug, Default)]
 pub(crate) struct AutoCreate {
     running: Mutex<BTreeSet<String>>,
 }
 
 impl AutoCreate {
-    /// Starts creating a topic unless that is already going on.
+    /// Starts creating a topic in the background, unless its creation is already in progress.
     pub(crate) fn start(shared: &Arc<Shared>, name: &str, deadline: Instant) {
         {
             let mut running = shared.auto_create.running.lock();
@@ -46,7 +47,7 @@ impl AutoCreate {
 
 async fn create(shared: &Shared, name: &str, deadline: Instant) {
     if name == topic_names::OFFSETS_TOPIC {
-        // The group coordinator creates its topic with the configs that it needs.
+        // The group coordinator creates `__consumer_offsets` itself, with the required configs.
         let found = shared.groups.find_coordinator(name, deadline).await;
         tracing::debug!(?found, "internal topic asked for by name");
         return;
@@ -71,11 +72,11 @@ async fn create(shared: &Shared, name: &str, deadline: Instant) {
     }
 }
 
-/// A random topic id; never zero, nor the one that Kafka keeps for its metadata log.
+/// Returns a random topic id that is neither zero nor Kafka's reserved metadata topic id.
 pub(crate) fn fresh_topic_id() -> TopicId {
     loop {
         let uuid = Uuid::new_v4();
-        // Ids that print with a leading dash are mistaken for options by Kafka's tools.
+        // Skip ids whose base64 form starts with a dash, which Kafka's tools parse as an option.
         if uuid.as_u128() >> 122 != 62
             && let Some(id) = TopicId::new(uuid)
         {

@@ -1,10 +1,10 @@
-//! The one place of the gateway that reads the wall clock: record timestamps are judged by it.
+//! The gateway's only access to the wall clock, used mainly to validate record timestamps.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use ottla_types::WallClockMs;
 
-/// Milliseconds since 1970, now.
+/// Returns the current time in milliseconds since the Unix epoch.
 #[allow(
     clippy::disallowed_methods,
     reason = "time is read at the edge, here, once a request"

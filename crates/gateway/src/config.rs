@@ -1,4 +1,4 @@
-//! What the gateway is told at its start.
+//! Configuration passed to the gateway at startup.
 
 use std::{sync::Arc, time::Duration};
 
@@ -6,27 +6,27 @@ use ottla_config::ServerConfig;
 
 use crate::loggers::{FixedLoggers, Loggers};
 
-/// The gateway's settings: the node's configuration, and limits that have no key.
+/// The gateway's settings: the node configuration plus internal limits that have no config key.
 #[derive(Clone, Debug)]
 pub struct GatewayConfig {
-    /// The node's configuration: network limits, topic defaults, and what DescribeConfigs shows.
+    /// The node's static configuration, including network limits and topic defaults.
     pub server: Arc<ServerConfig>,
-    /// Bytes of requests that one connection may have in flight; one request may exceed it.
+    /// Maximum in-flight request bytes per connection. A single request may exceed it.
     pub connection_bytes_max: usize,
-    /// Bytes of responses waiting in one connection above which it reads no further request.
+    /// A connection stops reading requests while this many response bytes are unsent.
     pub unsent_bytes_max: usize,
-    /// How long a begun request or an unread response may stand still.
+    /// Timeout for a partially received request or an unread response to make progress.
     pub stall_limit: Duration,
-    /// How long requests in flight may still be answered once the client is gone or we stop.
+    /// Time allowed for in-flight requests to finish after a client disconnect or at shutdown.
     pub drain_limit: Duration,
-    /// How long a request that must reach the controller may wait beyond its own timeout.
+    /// Minimum time that a request waits for the controller, even if its own timeout is shorter.
     pub controller_wait_min: Duration,
-    /// The log levels of the process.
+    /// Reads and changes the log levels of the process.
     pub loggers: Arc<dyn Loggers>,
 }
 
 impl GatewayConfig {
-    /// The settings of a node, with every limit that has no key at its default.
+    /// Creates gateway settings from the node configuration, with default internal limits.
     #[must_use]
     pub fn new(server: Arc<ServerConfig>) -> GatewayConfig {
         GatewayConfig {

@@ -1,4 +1,4 @@
-//! The dynamic levels of configuration as this broker's image has them.
+//! Resolves configs from the dynamic topic, broker and cluster overrides in the metadata image.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use ottla_config::{ConfigEntry, ServerConfig, TopicConfig, describe_topic};
 use ottla_metadata::{ConfigResource, Image};
 use ottla_types::BrokerId;
 
-/// What is set at run time for one broker and for all.
+/// The dynamic per-broker configs and dynamic cluster-wide defaults.
 #[derive(Clone, Copy)]
 pub(crate) struct DynamicLayers<'a> {
     pub(crate) broker: Option<&'a BTreeMap<String, String>>,
@@ -22,7 +22,7 @@ impl<'a> DynamicLayers<'a> {
     }
 }
 
-/// A topic's own configs.
+/// Returns the config overrides set on a topic.
 pub(crate) fn topic_overrides<'a>(
     image: &'a Image,
     topic: &str,
@@ -30,7 +30,7 @@ pub(crate) fn topic_overrides<'a>(
     image.configs_of(&ConfigResource::Topic(topic.to_owned()))
 }
 
-/// A topic's configuration with every level looked at.
+/// Returns a topic's effective configuration after applying all overrides and defaults.
 pub(crate) fn topic_config(
     image: &Image,
     broker_id: BrokerId,
@@ -46,7 +46,7 @@ pub(crate) fn topic_config(
     )
 }
 
-/// Every config of a topic with these overrides.
+/// Returns the DescribeConfigs entries of a topic that has the given overrides.
 pub(crate) fn describe(
     image: &Image,
     broker_id: BrokerId,

@@ -1,16 +1,15 @@
-//! One connection: requests in, responses out in the order of the requests.
+//! Serves one client connection with request pipelining.
 //!
-//! A request passes two stages. *Admitted*: the service has been called, and for a produce the
-//! place in every log is fixed; only then is the next request looked at. *Answered*: the response
-//! has been handed to the socket. Only the oldest request's future is polled, so a request that
-//! is not a produce starts when those before it are answered, as in Kafka, while the produces
-//! behind it already share the logs' group commits.
+//! A request is first *admitted*: it is decoded and, for Produce, its batches are queued on their
+//! partitions. Only then is the next request read. Only the oldest request's response future is
+//! polled, so other APIs run one at a time, as in Kafka, while pipelined Produce requests share a
+//! group commit.
 //!
 //! # Invariants
-//! * Responses leave in request order.
-//! * At most `requests_max` requests and (but for a single larger one) `bytes_max` bytes are in
-//!   flight, and nothing is read while more than `unsent_bytes_max` wait to be written.
-//! * Nothing is read, admitted or kept past the deadlines of [`ConnectionSettings`].
+//! * Responses are sent in request order.
+//! * Reading pauses while `requests_max` requests or `bytes_max` bytes are in flight, or
+//!   `unsent_bytes_max` response bytes are unsent.
+//! * An idle or stalled connection is closed after the timeouts in [`ConnectionSettings`].
 
 mod frame_clock;
 mod room;
@@ -45,58 +44,58 @@ use room::{Arriving, Waiting};
 
 pub(crate) use room::{Budget, FREE_BYTES, Room};
 
-/// Room made for the next request when the last one was small.
+/// Minimum size of the read buffer allocated for a new request.
 const READ_BYTES_MIN: usize = 16 * 1024;
-/// Room made for the next request when the last one was large.
+/// Maximum size of the read buffer allocated before a request's length is known.
 const READ_BYTES_MAX: usize = 1 << 20;
 
-/// Turns a request's frame into its answer.
+/// Handles the request frames of one connection.
 pub(crate) trait Service: Send {
-    /// What stands for a range of a file in an answer.
+    /// The type that represents a file range in a response.
     type File: FileSlice;
 
-    /// How much memory a whole frame takes once it is decoded, its own bytes included.
+    /// Returns an upper bound on the memory used by a frame plus its decoded request.
     fn decoded_bytes_max(&self, frame: &BytesMut) -> usize {
         frame.len()
     }
 
-    /// Takes a frame that has arrived.
+    /// Starts handling a complete request frame.
     fn call(&mut self, frame: BytesMut) -> Call<Self::File>;
 }
 
-/// What became of a frame.
+/// The result of passing a request frame to a [`Service`].
 pub(crate) enum Call<F> {
-    /// Admitted; the answer comes when its turn does.
+    /// The request is admitted. The future is polled after all earlier requests have completed.
     Admitted(BoxFuture<'static, Answer<F>>),
-    /// Being admitted: the next frame must wait until it is.
+    /// Admission is asynchronous. The connection reads no further request until it finishes.
     Admitting(Admission<F>),
-    /// It is not a request that may be served: close without an answer.
+    /// The request is malformed or unsupported; close the connection without a response.
     Refused,
 }
 
-/// Takes the request's room and returns it when it is admitted: work that goes on without the
-/// connection keeps it until it is done.
+/// Admits a request asynchronously. It owns the request's memory permit meanwhile, so that
+/// background validation stays charged to the budget even if the connection closes.
 pub(crate) type Admission<F> = Box<dyn FnOnce(Room) -> BoxFuture<'static, Admitted<F>> + Send>;
 
-/// A request whose answer comes when its turn does.
+/// An admitted request: its pending response and its memory permit.
 pub(crate) struct Admitted<F> {
     pub(crate) answer: BoxFuture<'static, Answer<F>>,
     pub(crate) room: Room,
 }
 
-/// What to write for one request.
+/// The data that the connection writes in response to one request.
 pub(crate) enum Answer<F> {
-    /// Nothing: acks=0.
+    /// No response is sent, as for a Produce request with acks=0.
     Nothing,
-    /// One frame in one piece.
+    /// A response frame in a single buffer.
     Bytes(Bytes),
-    /// One frame in pieces.
+    /// A response frame made of memory chunks and file ranges.
     Chunks(Vec<Chunk<F>>),
-    /// Nothing, and close: an error of a request that has no answer, or of ours.
+    /// Close the connection, after an internal error or a failed Produce request with acks=0.
     Close,
 }
 
-/// Limits of a connection.
+/// Size limits and timeouts of a client connection.
 #[derive(Clone, Debug)]
 pub(crate) struct ConnectionSettings {
     pub(crate) frame_bytes_max: usize,
@@ -108,7 +107,7 @@ pub(crate) struct ConnectionSettings {
     pub(crate) drain_limit: Duration,
 }
 
-/// Why a connection ended.
+/// The reason a client connection was closed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Closed {
     #[error("the client closed it")]
@@ -133,24 +132,23 @@ struct InFlight<F> {
     answer: BoxFuture<'static, Answer<F>>,
     bytes: usize,
     since: Instant,
-    /// Its part of the budget of all connections.
+    /// The request's share of the broker-wide request memory budget.
     room: Room,
 }
 
-/// Where the next request stands.
+/// The connection's progress in receiving its next request.
 enum Intake<F> {
-    /// In the socket.
+    /// The next request is being read from the socket.
     Reading,
-    /// Here, in part or whole, but the budget of all connections is spent: the socket is not read
-    ///
+    /// Reading is paused until the request memory budget has capacity for the current frame.
     AwaitingRoom(Option<BytesMut>, Instant, Waiting),
-    /// With the service.
+    /// A complete request is being admitted by the service.
     Admitting(usize, BoxFuture<'static, Admitted<F>>),
-    /// There will be none: the client is gone, or we stop.
+    /// No more requests are read, because the client disconnected or the broker is stopping.
     Ended(Closed),
 }
 
-/// A connection's whole state.
+/// The socket, buffers and in-flight requests of one client connection.
 pub(crate) struct Connection<S: Service> {
     stream: TcpStream,
     service: S,
@@ -199,7 +197,7 @@ impl<S: Service> Connection<S> {
         }
     }
 
-    /// Serves the connection to its end.
+    /// Serves requests until the connection closes, and returns the reason.
     pub(crate) async fn run(mut self) -> Closed {
         poll_fn(|cx| self.poll(cx)).await
     }
@@ -227,8 +225,8 @@ impl<S: Service> Connection<S> {
         }
     }
 
-    /// One round: requests first and writes last, so that what was answered together leaves
-    /// together.
+    /// Reads requests, collects responses, then writes, so that ready responses share one socket
+    /// write.
     fn poll_progress(&mut self, cx: &mut Context<'_>) -> Result<bool, Closed> {
         let taken = self.poll_intake(cx)?;
         let answered = self.poll_answers(cx)?;
@@ -242,7 +240,7 @@ impl<S: Service> Connection<S> {
         }
     }
 
-    /// No further requests; what is in flight has until the drain limit.
+    /// Stops reading requests and gives the in-flight ones until the drain timeout to finish.
     fn end_intake(&mut self, closed: Closed) {
         self.intake = Intake::Ended(closed);
         self.inbox = BytesMut::new();
@@ -258,7 +256,7 @@ impl<S: Service> Connection<S> {
             && self.outbox.bytes() < self.settings.unsent_bytes_max
     }
 
-    /// Takes requests in while there is room for them.
+    /// Reads and admits requests until the socket is drained or an in-flight limit is reached.
     fn poll_intake(&mut self, cx: &mut Context<'_>) -> Result<bool, Closed> {
         let mut progress = false;
         loop {
@@ -297,7 +295,7 @@ impl<S: Service> Connection<S> {
         }
     }
 
-    /// Takes one frame off the inbox, or reads into it.
+    /// Dispatches the next buffered frame, or reads from the socket if the frame is incomplete.
     fn poll_frame(&mut self, cx: &mut Context<'_>) -> Result<bool, Closed> {
         match next_frame(&mut self.inbox, self.settings.frame_bytes_max)? {
             Frame::Whole(frame) => {
@@ -339,7 +337,8 @@ impl<S: Service> Connection<S> {
             match self.stream.poll_read_ready(cx) {
                 Poll::Pending => {
                     if self.inbox.is_empty() {
-                        self.inbox = BytesMut::new(); // An idle connection holds no buffer.
+                        // Free the read buffer while the connection is idle.
+                        self.inbox = BytesMut::new();
                         self.arriving.take();
                     }
                     return Ok(false);
@@ -348,7 +347,7 @@ impl<S: Service> Connection<S> {
                 Poll::Ready(Ok(())) => {}
             }
             let reserve_bytes = if self.inbox.is_empty() {
-                // The last frame has shown what this client sends.
+                // Size the read buffer by the client's previous request.
                 let wished = (self.last_frame_bytes + 4).clamp(READ_BYTES_MIN, READ_BYTES_MAX);
                 self.arriving.first_read(wished)
             } else {
@@ -370,8 +369,8 @@ impl<S: Service> Connection<S> {
         }
     }
 
-    /// The client is gone. What it asked for before is still carried out, unheard: a last commit or
-    /// LeaveGroup counts even if nobody waits for the answer.
+    /// Handles a client disconnect. Requests already received still run, so that a final
+    /// OffsetCommit or LeaveGroup takes effect, but their responses are discarded.
     fn gone(&mut self, closed: Closed) -> Result<bool, Closed> {
         self.outbox.clear();
         self.end_intake(closed);
@@ -399,7 +398,7 @@ impl<S: Service> Connection<S> {
         });
     }
 
-    /// Moves answers to the outbox, the oldest request's first.
+    /// Moves completed responses to the send queue in request order.
     fn poll_answers(&mut self, cx: &mut Context<'_>) -> Result<bool, Closed> {
         let mut progress = false;
         while self.outbox.bytes() < self.settings.unsent_bytes_max {
@@ -454,7 +453,8 @@ impl<S: Service> Connection<S> {
         progress
     }
 
-    /// The timer ticks rather than following every byte; each tick looks at how long nothing moved.
+    /// Checks the idle and stall timeouts on a periodic tick, which avoids resetting a timer per
+    /// read.
     fn poll_timer(&mut self, cx: &mut Context<'_>) -> Poll<Closed> {
         while self.timer.as_mut().poll(cx).is_ready() {
             if let Intake::Ended(closed) = &mut self.intake {
@@ -486,7 +486,7 @@ impl<S: Service> Connection<S> {
     }
 }
 
-/// How often a connection looks at how long nothing has moved.
+/// Returns the interval between checks of a connection's idle and stall timeouts.
 fn tick(settings: &ConnectionSettings) -> Duration {
     let limit = settings
         .idle_limit

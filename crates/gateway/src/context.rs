@@ -1,4 +1,4 @@
-//! What a handler can reach: the broker, the settings, and who asks.
+//! The context passed to request handlers: broker handle, configuration and client identity.
 
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
@@ -21,10 +21,10 @@ use crate::{
     topic_rules::TopicRulesCache,
 };
 
-/// A command is given up after so long, whatever the client says.
+/// Maximum time to retry a controller command, regardless of the client's timeout.
 const CONTROLLER_WAIT_MAX: Duration = Duration::from_secs(600);
 
-/// What all connections share.
+/// Gateway state shared by all connections.
 pub(crate) struct Shared {
     pub(crate) broker: BrokerHandle,
     pub(crate) groups: GroupsHandle,
@@ -33,34 +33,35 @@ pub(crate) struct Shared {
     pub(crate) sessions: FetchSessions,
     pub(crate) rules: TopicRulesCache,
     pub(crate) auto_create: AutoCreate,
-    /// Places for produce requests that wait for metadata.
+    /// Limits the number of Produce requests that wait for a metadata update.
     pub(crate) metadata_waits: Semaphore,
     pub(crate) rejections: RejectionLog,
     pub(crate) tasks: TaskTracker,
-    /// Requests whose batches may be decompressed at the same time.
+    /// Limits the number of Produce requests that are decompressed concurrently.
     pub(crate) decompressions: Arc<Semaphore>,
-    /// Of request bytes over all connections.
+    /// The request memory budget of all connections, or `None` if unlimited.
     pub(crate) budget: Option<Budget>,
 }
 
-/// Who is at the other end of a connection.
+/// The client at the other end of a connection.
 #[derive(Debug)]
 pub(crate) struct Peer {
-    /// The listener it came through: answers carry addresses of this one.
+    /// Name of the listener that the client connected to. Responses advertise addresses on this
+    /// listener.
     pub(crate) listener: String,
-    /// Its address.
+    /// The client's IP address.
     pub(crate) address: IpAddr,
 }
 
-/// One request's surroundings.
+/// The header, client and shared gateway state of one request.
 #[derive(Clone)]
 pub(crate) struct RequestContext {
     pub(crate) shared: Arc<Shared>,
     pub(crate) peer: Arc<Peer>,
     pub(crate) header: Arc<RequestHeader>,
-    /// When its last byte was here.
+    /// The time at which the complete request was dispatched.
     pub(crate) arrived: Instant,
-    /// How long its frame was, all of which stays in memory until it is answered.
+    /// Size of the request frame, which stays in memory until the response is ready.
     pub(crate) frame_bytes: usize,
 }
 
@@ -85,36 +86,35 @@ impl RequestContext {
         self.header.version
     }
 
-    /// `client.id`, empty if there is none.
+    /// Returns the request's `client.id`, or an empty string if it is null.
     pub(crate) fn client_id(&self) -> &str {
         self.header.client_id.as_deref().unwrap_or_default()
     }
 
-    /// The client's address as Kafka writes it.
+    /// Returns the client's address in Kafka's format, such as `/10.0.0.1`.
     pub(crate) fn client_host(&self) -> String {
         format!("/{}", self.peer.address)
     }
 
-    /// When a request with this timeout must be answered; negative timeouts mean at once.
+    /// Returns the request's arrival time plus `timeout_ms`. A negative timeout counts as zero.
     pub(crate) fn deadline(&self, timeout_ms: i32) -> Instant {
         self.arrived + Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0))
     }
 
-    /// As [`RequestContext::deadline`], for requests that need the controller: never so short
-    /// that no answer could come, and not for weeks, because the command is sent until then whether
-    /// the client is still there or not.
+    /// Returns the deadline for a controller command. The timeout is clamped: the controller needs
+    /// time to respond, and retries continue even after the client disconnects.
     pub(crate) fn controller_deadline(&self, timeout_ms: i32) -> Instant {
         self.deadline(timeout_ms)
             .min(self.arrived + CONTROLLER_WAIT_MAX)
             .max(self.arrived + self.config().controller_wait_min)
     }
 
-    /// Where the request's own timeout does not exist: `request.timeout.ms`.
+    /// Returns the deadline for a request without a timeout field, based on `request.timeout.ms`.
     pub(crate) fn default_deadline(&self) -> Instant {
         self.arrived + Duration::from_millis(self.config().server.network.request_timeout_ms)
     }
 
-    /// Encodes a response and counts it.
+    /// Encodes a response and records the request in the metrics.
     pub(crate) fn answer<R: Encodable + CountErrors>(&self, response: &R) -> Answer<File> {
         let RequestHeader {
             api,
@@ -126,14 +126,14 @@ impl RequestContext {
         match encode_response(api, version, correlation_id, response) {
             Ok(bytes) => Answer::Bytes(bytes),
             Err(error) => {
-                // A handler set what this version cannot say: a fault of ours, never of the client.
+                // An encoding failure is a handler bug: it set a field that this API version lacks.
                 tracing::error!(%error, "encode response");
                 Answer::Close
             }
         }
     }
 
-    /// Counts the request as answered, with so many errors.
+    /// Records the request's latency and its number of errors in the metrics.
     pub(crate) fn count(&self, errors: usize) {
         if let Some(metrics) = self.shared.metrics.api(self.header.api) {
             metrics.answered(self.arrived.elapsed(), errors);

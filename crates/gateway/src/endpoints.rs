@@ -1,9 +1,9 @@
-//! Addresses of brokers, on the listener through which the question came.
+//! Looks up the advertised broker addresses for the listener that a client connected to.
 
 use ottla_metadata::{BrokerRecord, Endpoint, Image};
 use ottla_types::BrokerId;
 
-/// A broker's advertised endpoint on a listener.
+/// Returns a broker's advertised endpoint on `listener`.
 pub(crate) fn endpoint<'a>(broker: &'a BrokerRecord, listener: &str) -> Option<&'a Endpoint> {
     broker
         .endpoints
@@ -11,7 +11,7 @@ pub(crate) fn endpoint<'a>(broker: &'a BrokerRecord, listener: &str) -> Option<&
         .find(|endpoint| endpoint.listener == listener)
 }
 
-/// The live broker of this id with its endpoint on a listener.
+/// Returns a broker and its endpoint on `listener`, or `None` if the broker is fenced or lacks one.
 pub(crate) fn live_endpoint<'a>(
     image: &'a Image,
     broker_id: BrokerId,
@@ -24,10 +24,10 @@ pub(crate) fn live_endpoint<'a>(
     Some((broker, endpoint(broker, listener)?))
 }
 
-/// The broker to which a client is to send administrative requests. Any will do, since every broker
-/// forwards; the one that answers is the one that the client surely reaches, while another may have
-/// died a moment ago and not be fenced yet. A broker that stops names one that does not. -1 if there
-/// is none.
+/// Returns the broker id to advertise as the controller, or -1 if no broker is available.
+///
+/// Every broker forwards admin requests, so the responding broker names itself: the client is known
+/// to reach it. A broker that is fenced or shutting down names a random live broker.
 pub(crate) fn controller_id(image: &Image, answering: BrokerId, listener: &str) -> i32 {
     let staying: Vec<i32> = image
         .live_brokers()
@@ -51,7 +51,8 @@ pub(crate) mod tests {
 
     use super::*;
 
-    /// An image of brokers 1.. with one listener `CLIENTS` each; those in `fenced` are fenced.
+    /// Returns an image with brokers 1 to `count` on listener `CLIENTS`, fencing the ids in
+    /// `fenced`.
     pub(crate) fn image_of_brokers(count: i32, fenced: &[i32]) -> Image {
         let mut image = Image::default();
         for id in 1..=count {

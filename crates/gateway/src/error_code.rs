@@ -1,7 +1,7 @@
-//! The only place where a domain error becomes a Kafka error code.
+//! Maps domain errors to Kafka error codes.
 //!
-//! No `_` arm: a new error does not compile until someone has decided what clients are told.
-//! Whether the write may still happen decides which code is honest (P-6, P-7).
+//! The matches are exhaustive, so a new error variant does not compile until it has a code. A write
+//! that may still succeed must never get a code that means definite failure (P-6, P-7).
 
 use ottla_broker::{
     ControllerError, DeleteRecordsError, DescribeProducersError, FetchError, LeaderHint,
@@ -15,14 +15,16 @@ use ottla_wire::ErrorCode;
 
 use crate::fetch_session::SessionError;
 
-/// A produce that was not acknowledged.
+/// Returns the Kafka error code for a failed produce.
 pub(crate) fn produce(error: &ProduceError) -> ErrorCode {
     match error {
         ProduceError::NotServed(error) => not_served(*error),
-        // As Kafka: the client refreshes its metadata for this code, and checkers count it "maybe".
+        // As in Kafka, NOT_LEADER_OR_FOLLOWER triggers a metadata refresh and leaves the write's
+        // outcome unknown.
         ProduceError::OutcomeUnknown | ProduceError::ShuttingDown => ErrorCode::NotLeaderOrFollower,
         ProduceError::DeletedAfterAppend => ErrorCode::UnknownTopicOrPartition,
-        // All mean "nothing was written, come again", without a refresh of metadata.
+        // Nothing was written. NOT_ENOUGH_REPLICAS makes the client retry without a metadata
+        // refresh.
         ProduceError::NotEnoughReplicas { .. }
         | ProduceError::Throttled
         | ProduceError::EarlierBatchRejected => ErrorCode::NotEnoughReplicas,
@@ -54,13 +56,13 @@ fn not_served(error: NotServed) -> ErrorCode {
     }
 }
 
-/// A batch that was refused before it came near a log.
+/// Returns the Kafka error code for a batch that failed validation.
 pub(crate) fn invalid_batch(error: &InvalidBatch) -> ErrorCode {
     match error {
         InvalidBatch::Corrupt(_) => ErrorCode::CorruptMessage,
         InvalidBatch::UnsupportedCompression => ErrorCode::UnsupportedCompressionType,
         InvalidBatch::TooLarge { .. } => ErrorCode::MessageTooLarge,
-        // As for what was throttled: nothing was written, come again.
+        // The request's decompression budget ran out. Nothing was written, so the client can retry.
         InvalidBatch::BudgetExceeded => ErrorCode::NotEnoughReplicas,
         InvalidBatch::Undecodable(_)
         | InvalidBatch::Invalid(_)
@@ -69,7 +71,7 @@ pub(crate) fn invalid_batch(error: &InvalidBatch) -> ErrorCode {
     }
 }
 
-/// A partition that could not be read. Up to version 5 clients do not know the storage error.
+/// Returns the Kafka error code for a failed fetch. KAFKA_STORAGE_ERROR requires version 6+.
 pub(crate) fn fetch(error: &FetchError, version: i16) -> ErrorCode {
     match error {
         FetchError::NotServed(error) => not_served(*error),
@@ -89,7 +91,8 @@ pub(crate) fn fetch_hint(error: &FetchError) -> LeaderHint {
     error.leader()
 }
 
-/// Offsets that could not be listed. Up to version 4 clients do not know OFFSET_NOT_AVAILABLE.
+/// Returns the Kafka error code for a failed offset lookup. OFFSET_NOT_AVAILABLE requires version
+/// 5+.
 pub(crate) fn list_offsets(error: &ListOffsetsError, version: i16) -> ErrorCode {
     match error {
         ListOffsetsError::NotServed(error) => not_served(*error),
@@ -99,7 +102,7 @@ pub(crate) fn list_offsets(error: &ListOffsetsError, version: i16) -> ErrorCode 
     }
 }
 
-/// Records that were not deleted, or not everywhere.
+/// Returns the Kafka error code for a failed DeleteRecords partition.
 pub(crate) fn delete_records(error: &DeleteRecordsError) -> ErrorCode {
     match error {
         DeleteRecordsError::NotServed(error) => not_served(*error),
@@ -109,7 +112,7 @@ pub(crate) fn delete_records(error: &DeleteRecordsError) -> ErrorCode {
     }
 }
 
-/// Producers that could not be told.
+/// Returns the Kafka error code for a failed DescribeProducers partition.
 pub(crate) fn describe_producers(error: &DescribeProducersError) -> ErrorCode {
     match error {
         DescribeProducersError::NotServed(error) => not_served(*error),
@@ -117,16 +120,16 @@ pub(crate) fn describe_producers(error: &DescribeProducersError) -> ErrorCode {
     }
 }
 
-/// A request that the controller did not answer in time.
+/// Returns the Kafka error code for a failed call to the controller.
 pub(crate) fn controller(error: &ControllerError) -> ErrorCode {
     match error {
-        // Clients of a broker retry this one; they are never told of controllers.
+        // Clients never contact controllers directly, so report a retriable timeout.
         ControllerError::Unavailable(_) | ControllerError::TimedOut => ErrorCode::RequestTimedOut,
         ControllerError::TooLarge => ErrorCode::PolicyViolation,
     }
 }
 
-/// A fetch session that cannot be used.
+/// Returns the Kafka error code for a fetch session error.
 pub(crate) fn session(error: SessionError) -> ErrorCode {
     match error {
         SessionError::NotFound => ErrorCode::FetchSessionIdNotFound,
@@ -135,7 +138,7 @@ pub(crate) fn session(error: SessionError) -> ErrorCode {
     }
 }
 
-/// What the controller refused.
+/// Returns the Kafka error code for a command that the controller rejected.
 pub(crate) fn command(error: &CommandError) -> ErrorCode {
     match error {
         CommandError::StaleBrokerEpoch => ErrorCode::StaleBrokerEpoch,
@@ -164,7 +167,7 @@ pub(crate) fn command(error: &CommandError) -> ErrorCode {
     }
 }
 
-/// A dynamic broker config that was refused.
+/// Returns the Kafka error code for a rejected dynamic broker config.
 pub(crate) fn alter_broker(error: &AlterBrokerError) -> ErrorCode {
     match error {
         AlterBrokerError::InvalidRequest(_) => ErrorCode::InvalidRequest,
@@ -172,7 +175,7 @@ pub(crate) fn alter_broker(error: &AlterBrokerError) -> ErrorCode {
     }
 }
 
-/// What a group coordinator refused.
+/// Returns the Kafka error code for a group coordinator error.
 pub(crate) fn group(error: &GroupError) -> ErrorCode {
     match error {
         GroupError::CoordinatorNotAvailable => ErrorCode::CoordinatorNotAvailable,
@@ -196,8 +199,8 @@ pub(crate) fn group(error: &GroupError) -> ErrorCode {
     }
 }
 
-/// What a group coordinator refused a member that asks for its assignment. Clients do not expect to
-/// hear there that it is being loaded, and give up: as with Kafka they join again, where they do.
+/// Returns the Kafka error code for a failed SyncGroup. Clients treat COORDINATOR_LOAD_IN_PROGRESS
+/// as fatal in SyncGroup, so it becomes REBALANCE_IN_PROGRESS, as in Kafka.
 pub(crate) fn sync_group(error: &GroupError) -> ErrorCode {
     if *error == GroupError::CoordinatorLoadInProgress {
         ErrorCode::RebalanceInProgress
@@ -210,7 +213,8 @@ pub(crate) fn sync_group(error: &GroupError) -> ErrorCode {
 mod tests {
     use super::*;
 
-    /// Clients take these codes for "perhaps", and must not take one of them for "no".
+    /// A produce that may have been written must get a code that clients treat as an unknown
+    /// outcome.
     #[test]
     fn p7_an_unknown_outcome_is_never_told_as_a_refusal() {
         let unknown = [

@@ -1,13 +1,13 @@
-//! Fetch sessions (KIP-227): what a client wants to read, remembered between its requests.
+//! Incremental fetch sessions (KIP-227), which cache a client's partition list between requests.
 //!
-//! Pure but for the locks around it: time and fresh ids come in. A session is used by one request
-//! at a time; a second one with the same epoch is told that its epoch is wrong.
+//! Callers pass in the time and new session ids. A second request with the same session epoch gets
+//! INVALID_FETCH_SESSION_EPOCH.
 //!
 //! # Invariants
-//! * A request and a session agree on topic ids or names, never a mix.
-//! * After each request the expected epoch rises by one; after 2147483647 comes 1.
-//! * There are never more than `slots` sessions; a new one may take the place of one that has been
-//!   idle for two minutes, or of a smaller one.
+//! * A session uses either topic ids or topic names, never both.
+//! * The expected epoch increases by one per request and wraps from `i32::MAX` to 1.
+//! * At most `slots` sessions exist. A new session may evict one that is smaller or has been idle
+//!   for two minutes.
 
 mod cache;
 mod session;
@@ -15,13 +15,13 @@ mod session;
 pub(crate) use cache::{FetchSessions, SessionRequest};
 pub(crate) use session::{PartitionKey, Told, Wanted};
 
-/// Why a request's session cannot be used; answered at the top level, without partitions.
+/// A fetch session error, returned as the top-level error of a response without partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SessionError {
-    /// No such session: evicted, or never here.
+    /// The fetch session was evicted or never existed on this broker.
     NotFound,
-    /// Not the epoch that comes next.
+    /// The request's session epoch is not the expected next epoch.
     InvalidEpoch,
-    /// Names where ids were used, or the reverse.
+    /// The request uses topic names but the session uses topic ids, or the reverse.
     TopicIds,
 }

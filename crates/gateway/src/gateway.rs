@@ -1,4 +1,4 @@
-//! The gateway's life: listeners, connections, and their end.
+//! Starts and stops the gateway, and accepts connections on its listeners.
 
 use std::{
     net::SocketAddr,
@@ -34,40 +34,40 @@ use crate::{
     topic_rules::TopicRulesCache,
 };
 
-/// How long a listener rests when the process has no descriptor left for a connection.
+/// Back-off after a failed `accept`, for example when file descriptors are exhausted.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-/// Between attempts to open a listener.
+/// Back-off between attempts to listen on a socket.
 const OPEN_AGAIN: Duration = Duration::from_secs(1);
-/// After so long without a byte the kernel asks whether the client is still there: a connection whose
-/// other end vanished without a word, or is known to this side alone, would stay until it is idle.
+/// Idle time before TCP keepalive probes start, to detect dead clients before the idle timeout
+///
 const KEEPALIVE_AFTER: Duration = Duration::from_secs(30);
-/// From one unanswered question to the next; the third ends the connection.
+/// Interval between TCP keepalive probes. Three unanswered probes close the connection.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// A bound socket that the gateway serves.
+/// A bound socket on which the gateway accepts Kafka clients.
 #[derive(Debug)]
 pub struct GatewayListener {
-    /// The listener's name, upper case, as in `listeners`.
+    /// The upper-case listener name from the `listeners` config.
     pub name: String,
-    /// Bound, non-blocking and not yet listening.
+    /// A bound, non-blocking socket that is not listening yet.
     pub socket: std::net::TcpListener,
     /// On the inter-broker listener: receives the connections that start with the HTTP/2 preface.
     pub replication: Option<mpsc::Sender<TcpStream>>,
 }
 
-/// Serves Kafka clients.
+/// The Kafka protocol server of a broker.
 pub struct Gateway {
     shared: Arc<Shared>,
     shutdown: CancellationToken,
 }
 
 impl Gateway {
-    /// Serves clients on these sockets, which are bound and do not listen: they do once metadata names
-    /// this broker among the live ones, and clients are refused until then. What it knows before
-    /// that is from an earlier life, and clients that hear of brokers which then vanish for a moment
-    /// drop them (librdkafka may stand still for good). Followers need not connect earlier,
-    /// because a fenced broker leads nothing. Cancelling `shutdown` ends all as
-    /// [`Gateway::stop`] does.
+    /// Starts serving Kafka clients. Cancelling `shutdown` has the same effect as
+    /// [`Gateway::stop`].
+    ///
+    /// The sockets start listening only once this broker is unfenced. Until then its metadata is
+    /// stale and would make clients drop live brokers. Followers need not connect earlier, because
+    /// a fenced broker leads no partitions.
     #[must_use]
     pub fn start(
         broker: BrokerHandle,
@@ -111,13 +111,14 @@ impl Gateway {
         Gateway { shared, shutdown }
     }
 
-    /// What the gateway counts.
+    /// Returns the gateway's request and connection metrics.
     #[must_use]
     pub fn metrics(&self) -> Arc<GatewayMetrics> {
         Arc::clone(&self.shared.metrics)
     }
 
-    /// Stops accepting, lets what is in flight be answered within the drain limit, and closes.
+    /// Stops accepting, waits up to the drain timeout for in-flight requests, and closes all
+    /// connections.
     pub async fn stop(self) {
         self.shutdown.cancel();
         self.shared.tasks.close();
@@ -134,7 +135,7 @@ impl Gateway {
     }
 }
 
-/// The budget of request bytes over all connections; large enough for any one request.
+/// Creates the request memory budget, at least as large as the maximum request size.
 fn budget(network: &NetworkConfig) -> Option<Budget> {
     let bytes = network
         .queued_max_request_bytes?
@@ -142,8 +143,8 @@ fn budget(network: &NetworkConfig) -> Option<Budget> {
     Some(Budget::new(bytes))
 }
 
-/// Produce requests that are decompressed side by side: on half of the cores, which leaves others theirs, and no
-/// more than a few, because each may take 256 MiB where a client means harm.
+/// Returns how many Produce requests may be decompressed concurrently: half the cores, but at most
+/// four, because each may use 256 MiB.
 fn decompressions_max() -> usize {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     (cores / 2).clamp(1, 4)
@@ -177,7 +178,7 @@ impl Accept {
             match accepted {
                 Ok((stream, address)) => {
                     self.admit(stream, address);
-                    // A flood of connections has no more turns than anybody who sends something.
+                    // Yield so that a flood of new connections does not starve established ones.
                     tokio::task::yield_now().await;
                 }
                 Err(error) => {
@@ -188,12 +189,13 @@ impl Accept {
         }
     }
 
-    /// Lets connections come.
+    /// Starts listening on a bound socket, retrying until it succeeds.
     async fn open(&self, socket: std::net::TcpListener) -> TcpListener {
         let backlog = self.shared.config.server.network.socket_listen_backlog_size;
         loop {
-            // The runtime takes a socket that does not listen yet for one that is closed.
-            // Connections inherit SO_REUSEADDR; without it they would block the port after a restart.
+            // Call `listen` before registering with tokio, which treats a non-listening socket as
+            // closed. Accepted connections inherit SO_REUSEADDR, so they do not block the port
+            // after a restart.
             let opened = SockRef::from(&socket)
                 .set_reuse_address(true)
                 .and_then(|()| SockRef::from(&socket).listen(backlog))
@@ -205,7 +207,7 @@ impl Accept {
                     tracing::info!(listener = self.listener, "kafka listens");
                     return listener;
                 }
-                // Somebody else may have bound the port in the same moment, and listens.
+                // Another process may have bound the same port and started listening first.
                 Err(error) => {
                     tracing::error!(listener = self.listener, %error, "open the listener");
                     tokio::time::sleep(OPEN_AGAIN).await;
@@ -214,7 +216,7 @@ impl Accept {
         }
     }
 
-    /// Those in force now: they change at run time.
+    /// Returns the current connection limits, including dynamic config overrides.
     fn limits(&self) -> ConnectionLimits {
         let broker = &self.shared.broker;
         let image = broker.image();
@@ -223,7 +225,8 @@ impl Accept {
         server.connection_limits(layers.broker, layers.cluster)
     }
 
-    /// Starts the task of an accepted connection. Never waits: a follower may be next in the backlog.
+    /// Spawns the task for an accepted connection. Never waits, because a follower's connection may
+    /// be next in the accept backlog.
     fn admit(self: &Arc<Self>, stream: TcpStream, address: SocketAddr) {
         if let Err(error) = set_tcp_options(&stream) {
             tracing::debug!(%address, %error, "set TCP options");
@@ -250,11 +253,12 @@ impl Accept {
         tracing::debug!(listener = self.listener, %address, "connection limit reached");
     }
 
-    /// Closes the connection unless it is a follower's: client limits must not stop replication.
+    /// Closes a connection that exceeds the limits, unless it is a replication connection.
     async fn serve_over_limit(self: Arc<Self>, stream: TcpStream, address: SocketAddr) {
         match &self.replication {
             Some(replication) if self.over_limit.is_grpc(&stream).await => {
-                let _ = replication.send(stream).await; // Fails only when the broker has stopped.
+                // The send fails only after broker shutdown.
+                let _ = replication.send(stream).await;
             }
             Some(_) | None => self.count_over_limit(address),
         }
@@ -311,7 +315,8 @@ impl Accept {
                 .map_or(Duration::MAX, Duration::from_millis);
             let detected = tokio::time::timeout(idle, shared_port::detect(&stream)).await;
             if detected.map_err(|_| Closed::Idle)?? == Protocol::Grpc {
-                let _ = replication.send(stream).await; // Fails only when the broker has stopped.
+                // The send fails only after broker shutdown.
+                let _ = replication.send(stream).await;
                 return Ok(None);
             }
         }
@@ -355,7 +360,7 @@ fn set_tcp_options(stream: &TcpStream) -> std::io::Result<()> {
     SockRef::from(stream).set_tcp_keepalive(&keepalive)
 }
 
-/// For clients only: a fixed size turns off the kernel's autotuning, which replication relies on.
+/// Sets the socket buffer sizes of a client connection. Replication sockets keep kernel autotuning.
 fn set_buffer_sizes(stream: &TcpStream, network: &NetworkConfig) -> std::io::Result<()> {
     let socket = SockRef::from(stream);
     if let Some(bytes) = network.socket_send_buffer_bytes {

@@ -145,18 +145,18 @@ fn route(api: Api) -> Option<&'static Route> {
     ROUTES.iter().find(|route| route.api == api)
 }
 
-/// How many errors a response carries, for the metrics.
+/// A response whose error codes can be counted for the request metrics.
 pub(crate) trait CountErrors {
-    /// Errors anywhere in the response.
+    /// Returns the number of non-zero error codes at all levels of the response.
     fn count_errors(&self) -> usize;
 }
 
-/// How many of these codes are errors.
+/// Returns the number of non-zero error codes.
 fn count(codes: impl IntoIterator<Item = i16>) -> usize {
     codes.into_iter().filter(|code| *code != 0).count()
 }
 
-/// Serves one connection's requests.
+/// Dispatches one connection's requests to the API handlers.
 pub(crate) struct Handlers {
     shared: Arc<Shared>,
     peer: Arc<Peer>,
@@ -216,12 +216,12 @@ impl Service for Handlers {
     }
 }
 
-/// `None` for what the wire says with an empty string.
+/// Converts the protocol's empty-string sentinel to `None`.
 fn non_empty(text: &str) -> Option<String> {
     (!text.is_empty()).then(|| text.to_owned())
 }
 
-/// What a request that was not answered in pieces answers: nothing to stream.
+/// Logs a response encoding failure and closes the connection.
 impl From<ottla_wire::EncodeError> for Answer<File> {
     fn from(error: ottla_wire::EncodeError) -> Answer<File> {
         tracing::error!(%error, "encode response");

@@ -1,4 +1,4 @@
-//! Who leads now, told beside errors about leadership so that clients need not ask (KIP-951).
+//! Adds the current leader to leadership errors, which saves clients a Metadata request (KIP-951).
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,8 @@ use ottla_wire::{CurrentLeader, NodeEndpoint};
 
 use crate::endpoints::live_endpoint;
 
-/// The leader to name: what the broker said, or what its image says where that is newer.
+/// Returns the leader from the error's hint or from the metadata image, whichever has the newer
+/// epoch.
 pub(crate) fn current_leader(
     image: &Image,
     id: PartitionId,
@@ -30,7 +31,7 @@ pub(crate) fn current_leader(
     }
 }
 
-/// Addresses of the leaders named in one response, each once.
+/// Returns the deduplicated endpoints of the leaders referenced in a response.
 pub(crate) fn node_endpoints(
     image: &Image,
     listener: &str,

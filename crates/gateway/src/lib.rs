@@ -1,15 +1,14 @@
-//! Kafka connections: request, broker call, response.
+//! The Kafka protocol server: accepts connections and translates requests into broker calls.
 //!
-//! The gateway is thin: it decodes, checks what can be checked without a log, calls the broker in
-//! domain terms and encodes the answer. It holds no partition state. A produce enters at
-//! `connection.rs`, goes to `handlers/produce.rs` and from there to the broker.
+//! The gateway decodes and validates requests, calls the broker and encodes responses. It holds no
+//! partition state. Start at `connection.rs`, then the route table in `handlers.rs`.
 //!
 //! # Invariants
-//! * Responses leave a connection in the order of its requests; a produce request's place in every
-//!   log is fixed before the next request of its connection is looked at.
-//! * Everything a client can make us hold is bounded: requests and bytes a connection, bytes over
-//!   all connections, connections an address and in total.
-//! * A domain error becomes a Kafka error code in `error_code.rs` and nowhere else.
+//! * Responses are sent in request order, and a Produce request's batches are queued before the
+//!   connection's next request is handled.
+//! * Client resource usage is bounded: requests and bytes per connection, total request memory, and
+//!   connections per address and in total.
+//! * Only `error_code.rs` maps domain errors to Kafka error codes.
 
 mod access;
 mod auto_create;

@@ -1,4 +1,4 @@
-//! How many connections there may be, in total, from one address, and a second.
+//! Connection limits: total count, count per IP address, and creation rate.
 
 use std::{collections::HashMap, net::IpAddr, sync::Arc, time::Duration};
 
@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use ottla_config::ConnectionLimits;
 
-/// Counts open connections.
+/// Counts open client connections, in total and per IP address.
 #[derive(Debug, Default)]
 pub(crate) struct ConnectionCounts {
     open: Mutex<Open>,
@@ -19,7 +19,7 @@ struct Open {
     by_address: HashMap<IpAddr, usize>,
 }
 
-/// A place among the open connections, given back when dropped.
+/// A guard that counts one connection against the connection limits until it is dropped.
 #[derive(Debug)]
 pub(crate) struct ConnectionPlace {
     counts: Arc<ConnectionCounts>,
@@ -27,7 +27,7 @@ pub(crate) struct ConnectionPlace {
 }
 
 impl ConnectionCounts {
-    /// Takes a place, or nothing where a limit is reached.
+    /// Registers a new connection, or returns `None` if a connection limit is reached.
     pub(crate) fn enter(
         self: &Arc<Self>,
         address: IpAddr,
@@ -67,17 +67,17 @@ impl Drop for ConnectionPlace {
     }
 }
 
-/// New connections come in as fast as they are allowed to, a second's worth of them at once.
+/// Limits the connection creation rate, allowing a burst of one second's worth of connections.
 #[derive(Debug, Default)]
 pub(crate) struct ConnectionRate {
-    /// When the last one would have come, had they come evenly.
+    /// The time at which the latest connection would have arrived at exactly the configured rate.
     even: Mutex<Option<Instant>>,
 }
 
 impl ConnectionRate {
     const BURST: Duration = Duration::from_secs(1);
 
-    /// How long a new connection must wait; `None` if `delayed_max` connections already do.
+    /// Returns how long to delay a new connection, or `None` if `delayed_max` are already delayed.
     pub(crate) fn admit(
         &self,
         now: Instant,

@@ -1,32 +1,31 @@
-//! The log levels of the process, as BROKER_LOGGER resources show and change them.
+//! The log levels exposed as BROKER_LOGGER config resources (KIP-412).
 //!
-//! The gateway knows the protocol's half: names, Kafka's words for levels, who is refused what.
-//! What a level does is the business of whoever started the log, behind [`Loggers`].
+//! The gateway validates the requests. The server applies the levels by implementing [`Loggers`].
 
 use std::{fmt, str::FromStr};
 
-/// The name of the logger that all others fall back on.
+/// Name of the root logger, whose level all other loggers inherit by default.
 pub const ROOT_LOGGER: &str = "root";
 
-/// How much a logger says.
+/// A log level, named as in Kafka's log4j configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LogLevel {
-    /// Nothing: no message is as bad as that.
+    /// Disables logging, because Ottla logs nothing at FATAL level.
     Fatal,
-    /// What a person must look at.
+    /// Logs failures that need an operator's attention.
     Error,
-    /// What was odd and survived.
+    /// Also logs unexpected conditions that the node recovered from.
     Warn,
-    /// Changes of state.
+    /// Also logs state changes.
     Info,
-    /// What helps to find a fault.
+    /// Also logs details for troubleshooting.
     Debug,
-    /// Everything.
+    /// Logs all messages.
     Trace,
 }
 
 impl LogLevel {
-    /// Every level.
+    /// All log levels, from least to most verbose.
     pub const ALL: [LogLevel; 6] = [
         LogLevel::Fatal,
         LogLevel::Error,
@@ -50,7 +49,7 @@ impl fmt::Display for LogLevel {
     }
 }
 
-/// Not one of Kafka's words for levels.
+/// The error for a string that is not a Kafka log level name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("not a level: FATAL, ERROR, WARN, INFO, DEBUG or TRACE")]
 pub struct NotALevel;
@@ -66,22 +65,22 @@ impl FromStr for LogLevel {
     }
 }
 
-/// The loggers of a process. Changes are for its lifetime: nothing is stored.
+/// Reads and changes the log levels of a process. Changes are lost on restart.
 pub trait Loggers: fmt::Debug + Send + Sync {
-    /// Every logger and the level in force for it, [`ROOT_LOGGER`] among them.
+    /// Returns every logger, including [`ROOT_LOGGER`], with its effective level.
     fn levels(&self) -> Vec<(String, LogLevel)>;
 
-    /// Whether there is a logger of this name, or one above it.
+    /// Returns whether `name` is a known logger or a descendant of one.
     fn exists(&self, name: &str) -> bool;
 
-    /// Sets levels, or takes them back to what the process was started with: all or none.
+    /// Changes log levels atomically. `None` resets a logger to its startup level.
     ///
     /// # Errors
-    /// The log does not take them; the reason is for the operator.
+    /// Returns a message for the operator if the logging backend rejects the change.
     fn change(&self, changes: &[(String, Option<LogLevel>)]) -> Result<(), String>;
 }
 
-/// For a process whose levels cannot be changed, such as a test.
+/// A [`Loggers`] implementation that rejects all level changes, for example in tests.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct FixedLoggers;
 

@@ -1,6 +1,6 @@
-//! What the gateway counts: per API requests, errors and total time, and its connections.
+//! Gateway metrics: request counts, errors and latency per API, and connection counters.
 //!
-//! Plain atomics, read by whoever publishes them; names and labels are theirs.
+//! The values are plain atomics. The server's exporter assigns the metric names and labels.
 
 use std::{
     sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering::Relaxed},
@@ -9,13 +9,13 @@ use std::{
 
 use ottla_wire::Api;
 
-/// Upper bounds of the latency histogram's buckets; the last bucket has none.
+/// Upper bounds of the request latency histogram buckets, excluding the final +Inf bucket.
 pub const LATENCY_BUCKETS_SECONDS: [f64; 16] = [
     0.000_1, 0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5,
     5.0, 10.0,
 ];
 
-/// Counters of one API.
+/// Request, error and latency counters of one Kafka API.
 #[derive(Debug, Default)]
 pub(crate) struct ApiMetrics {
     requests: AtomicU64,
@@ -25,7 +25,7 @@ pub(crate) struct ApiMetrics {
 }
 
 impl ApiMetrics {
-    /// A request was answered after this long, with so many errors inside the answer.
+    /// Records a completed request with its latency and the number of errors in its response.
     pub(crate) fn answered(&self, elapsed: Duration, errors: usize) {
         self.requests.fetch_add(1, Relaxed);
         if errors > 0 {
@@ -42,11 +42,11 @@ impl ApiMetrics {
     }
 }
 
-/// Everything the gateway counts.
+/// The gateway's live request and connection counters.
 #[derive(Debug)]
 pub struct GatewayMetrics {
     apis: Vec<(Api, ApiMetrics)>,
-    /// Listeners that take no connection yet.
+    /// Number of listeners that are not accepting connections yet.
     listeners_closed: AtomicUsize,
     connections: AtomicI64,
     pub(crate) connections_opened: AtomicU64,
@@ -58,7 +58,7 @@ pub struct GatewayMetrics {
 }
 
 impl GatewayMetrics {
-    /// All zero, of a gateway with so many listeners.
+    /// Creates zeroed metrics for the given number of listeners and the served APIs.
     pub(crate) fn new(listeners: usize, apis: impl IntoIterator<Item = Api>) -> GatewayMetrics {
         GatewayMetrics {
             apis: apis
@@ -80,41 +80,41 @@ impl GatewayMetrics {
         self.listeners_closed.fetch_sub(1, Relaxed);
     }
 
-    /// Whether every listener takes connections.
+    /// Returns whether all listeners are accepting connections.
     #[must_use]
     pub fn is_open(&self) -> bool {
         self.listeners_closed.load(Relaxed) == 0
     }
 }
 
-/// One API's numbers at one moment.
+/// A snapshot of one Kafka API's request metrics.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ApiSnapshot {
-    /// Kafka's name of the API.
+    /// Kafka's name for the API, such as `Produce`.
     pub api: &'static str,
-    /// Requests answered.
+    /// Number of completed requests.
     pub requests: u64,
-    /// Errors inside the answers; a request can have several.
+    /// Number of error codes returned. One response can contain several.
     pub errors: u64,
-    /// Sum of the time from a request's last byte to its answer.
+    /// Total latency in seconds, from receiving each request until its response was ready.
     pub total_seconds: f64,
-    /// How many answers fell into each of [`LATENCY_BUCKETS_SECONDS`], not cumulative; the last
-    /// one counts what took longer than every bound.
+    /// Non-cumulative request counts per [`LATENCY_BUCKETS_SECONDS`] bound, followed by the +Inf
+    /// bucket.
     pub buckets: Vec<u64>,
 }
 
-/// The gateway's numbers at one moment.
+/// A snapshot of all gateway metrics.
 #[derive(Clone, Debug, PartialEq)]
 pub struct GatewaySnapshot {
-    /// Each API that is served, in the order of the keys.
+    /// Metrics of each served API, sorted by API key.
     pub apis: Vec<ApiSnapshot>,
-    /// Connections open now.
+    /// Number of currently open client connections.
     pub connections: i64,
-    /// Connections accepted since the start.
+    /// Number of connections accepted since startup.
     pub connections_opened: u64,
-    /// Connections closed at once because of a limit.
+    /// Number of connections rejected by a connection limit.
     pub connections_refused: u64,
-    /// Frames that closed their connection: unknown API or version, wrong lengths.
+    /// Number of malformed or unsupported requests that closed their connection.
     pub requests_refused: u64,
     /// Connections closed for being idle or stalled.
     pub idle_closed: u64,
@@ -139,7 +139,7 @@ impl GatewayMetrics {
         self.connections.fetch_sub(1, Relaxed);
     }
 
-    /// All numbers now.
+    /// Returns the current values of all gateway metrics.
     #[must_use]
     pub fn snapshot(&self) -> GatewaySnapshot {
         let api = |(api, metrics): &(Api, ApiMetrics)| ApiSnapshot {

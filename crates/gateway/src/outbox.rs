@@ -1,4 +1,4 @@
-//! What a connection has still to write: chunks in order, vectored, file ranges by `sendfile`.
+//! A connection's send queue. Writes memory chunks with `writev` and file ranges with `sendfile`.
 
 use std::{
     collections::VecDeque,
@@ -12,20 +12,20 @@ use tokio::{io::Interest, net::TcpStream};
 
 use ottla_wire::Chunk;
 
-/// Most chunks handed to one `writev`.
+/// Maximum number of chunks passed to one `writev` call.
 const SLICES_MAX: usize = 64;
 
-/// A range of a file that can be sent to a socket without passing through memory.
+/// A file range that can be sent to a socket without copying through user space.
 pub(crate) trait FileSlice: Send + 'static {
-    /// Sends up to `bytes` bytes, `skip` bytes into the range; fewer if the socket is full.
+    /// Sends up to `bytes` bytes, starting `skip` bytes into the range. Returns the number sent.
     fn send_to(&self, socket: BorrowedFd<'_>, skip: usize, bytes: usize) -> io::Result<usize>;
 }
 
-/// The chunks of responses that wait for the socket.
+/// The queue of response chunks that have not been written to the socket yet.
 #[derive(Debug)]
 pub(crate) struct Outbox<F> {
     chunks: VecDeque<Chunk<F>>,
-    /// How much of a file range at the front has been sent.
+    /// Bytes already sent of the file range at the front of the queue.
     skip: usize,
     bytes: usize,
 }
@@ -62,7 +62,7 @@ impl<F: FileSlice> Outbox<F> {
         *self = Outbox::new();
     }
 
-    /// Writes once, as much as the socket takes.
+    /// Performs one socket write and returns the number of bytes written.
     pub(crate) fn poll_write(
         &mut self,
         cx: &mut Context<'_>,
@@ -80,7 +80,7 @@ impl<F: FileSlice> Outbox<F> {
                 }
             };
             match written {
-                // The file ends before the range does: the frame cannot be completed any more.
+                // The file is shorter than the range, so the response frame can never be completed.
                 Ok(0) => return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into())),
                 Ok(written) => {
                     self.advance(written);
@@ -134,7 +134,7 @@ impl<F: FileSlice> Outbox<F> {
     }
 }
 
-/// Moves over written bytes; true if none are left in this chunk.
+/// Consumes up to `left` written bytes from a chunk. Returns whether the chunk is fully sent.
 fn advance_bytes(bytes: &mut Bytes, left: &mut usize) -> bool {
     let step = (*left).min(bytes.len());
     bytes.advance(step);

@@ -15,7 +15,8 @@ use crate::context::Peer;
 const WINDOW: Duration = Duration::from_secs(30);
 const WARNINGS_PER_WINDOW: usize = 16;
 
-/// Client address, and API key and version if the request had them.
+/// The rate-limiting key of a warning: the client address and, if readable, the API key and
+/// version.
 type Source = (IpAddr, Option<(i16, i16)>);
 
 /// The rate-limited log of rejected requests.
@@ -59,7 +60,8 @@ struct RateLimit {
 }
 
 impl RateLimit {
-    /// If a warning is allowed now, the number of those suppressed since the previous one.
+    /// Returns the number of warnings suppressed since the last one, or `None` to suppress this one
+    /// too.
     fn admit(&mut self, source: Source, now: Instant) -> Option<u64> {
         self.recent.retain(|(_, at)| now < *at + WINDOW);
         let repeated = self.recent.iter().any(|(known, _)| *known == source);

@@ -1,7 +1,7 @@
-//! Tells replication gRPC from the Kafka protocol on the inter-broker listener.
+//! Distinguishes replication gRPC from the Kafka protocol on the inter-broker listener.
 //!
-//! Read as a Kafka frame length, the HTTP/2 preface would announce 1.3 GB. The first bytes are only
-//! peeked at, so either server gets the plain socket and pays nothing per request.
+//! The HTTP/2 preface is unambiguous: as a Kafka frame length it would mean 1.3 GB. Detection only
+//! peeks at the socket, so it adds no cost per request.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -12,19 +12,20 @@ use crate::connection::Closed;
 
 /// The HTTP/2 client connection preface (RFC 9113, section 3.4).
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-/// Time that a connection over the limits has to send the preface; followers send it immediately.
+/// Time allowed for an over-limit connection to send the HTTP/2 preface, as followers do
+/// immediately.
 const OVER_LIMIT_TIMEOUT: Duration = Duration::from_millis(500);
-/// Most connections over the limits that are open at once.
+/// Maximum number of over-limit connections kept open for protocol detection.
 const OVER_LIMIT_MAX: usize = 32;
 
-/// The protocol of a connection.
+/// The protocol detected on a connection to the inter-broker listener.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Protocol {
     Kafka,
     Grpc,
 }
 
-/// Waits for the first bytes. A partial preface counts as gRPC, whose server times out the rest.
+/// Detects the protocol from the first bytes. A partial HTTP/2 preface counts as gRPC.
 pub(crate) async fn detect(stream: &TcpStream) -> Result<Protocol, Closed> {
     let mut first = [0; PREFACE.len()];
     match stream.peek(&mut first).await? {
@@ -42,7 +43,7 @@ pub(crate) struct OverLimit {
 }
 
 impl OverLimit {
-    /// Whether the connection sends the preface before it times out or is evicted.
+    /// Returns whether the connection sends the HTTP/2 preface before it times out or is evicted.
     pub(crate) async fn is_grpc(&self, stream: &TcpStream) -> bool {
         let (slot, evicted) = oneshot::channel();
         {
@@ -69,7 +70,7 @@ mod tests {
 
     use super::*;
 
-    /// Client and server ends of a connection on which the client has sent `bytes`.
+    /// Returns the client and server ends of a connection on which the client has sent `bytes`.
     async fn connection(bytes: &[u8]) -> (TcpStream, TcpStream) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut client = TcpStream::connect(listener.local_addr().unwrap())

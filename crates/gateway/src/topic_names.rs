@@ -1,17 +1,17 @@
-//! Which topic names are legal, and which topics are the cluster's own.
+//! The names of Kafka's internal topics.
 
-/// Where groups keep their state.
+/// The internal topic that stores group metadata and committed offsets.
 pub(crate) const OFFSETS_TOPIC: &str = "__consumer_offsets";
-/// Where the controller's log would be in Kafka; never a topic here.
+/// The reserved name of Kafka's KRaft metadata log. Ottla never creates a topic with this name.
 pub(crate) const METADATA_TOPIC: &str = "__cluster_metadata";
 const INTERNAL: [&str; 3] = [OFFSETS_TOPIC, "__transaction_state", "__share_group_state"];
 
-/// Whether clients may not write to the topic.
+/// Returns whether a topic is internal, and therefore not writable by ordinary clients.
 pub(crate) fn is_internal(name: &str) -> bool {
     INTERNAL.contains(&name)
 }
 
-/// Why no topic can have this name.
+/// Validates a topic name by Kafka's rules.
 pub(crate) fn check(name: &str) -> Result<(), &'static str> {
     let legal = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
     match name {

@@ -1,4 +1,4 @@
-//! What each topic demands of produced batches, resolved once for each state of the image.
+//! Per-topic validation rules for produced batches, cached until the metadata image changes.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -14,7 +14,7 @@ use ottla_types::{BrokerId, TopicId, WallClockMs};
 
 use crate::config_layers::topic_config;
 
-/// One topic's demands.
+/// The topic configs that apply when a produced batch is validated.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct TopicRules {
     max_message_bytes: usize,
@@ -22,12 +22,12 @@ pub(crate) struct TopicRules {
     timestamp_before_max_ms: Option<u64>,
     timestamp_after_max_ms: Option<u64>,
     compacted: bool,
-    /// `compression.type`.
+    /// The topic's `compression.type` and compression level.
     pub(crate) compression: Compression,
 }
 
 impl TopicRules {
-    /// The rules for batches that arrive now in a request of this version.
+    /// Returns the validation rules for a batch received at `now` in the given Produce version.
     pub(crate) fn at(&self, now: WallClockMs, version: i16) -> ProduceRules {
         ProduceRules {
             max_message_bytes: self.max_message_bytes,
@@ -43,7 +43,7 @@ impl TopicRules {
 
     fn resolve(image: &Image, broker_id: BrokerId, server: &ServerConfig, topic: &str) -> Self {
         let config = topic_config(image, broker_id, server, topic);
-        // The largest value is Kafka's way of saying that there is no limit.
+        // Kafka uses `i64::MAX` to mean that the timestamp difference is unlimited.
         let limit = |ms: u64| (ms < i64::MAX.unsigned_abs()).then_some(ms);
         TopicRules {
             max_message_bytes: usize::try_from(config.max_message_bytes).unwrap_or(usize::MAX),
@@ -65,7 +65,7 @@ fn compression(config: &TopicConfig) -> Compression {
         ConfiguredCompression::Uncompressed => (Codec::None, None),
         ConfiguredCompression::Gzip => (Codec::Gzip, config.compression_gzip_level),
         ConfiguredCompression::Snappy => (Codec::Snappy, None),
-        // Our LZ4 has one level.
+        // The LZ4 encoder does not support compression levels.
         ConfiguredCompression::Lz4 => (Codec::Lz4, None),
         ConfiguredCompression::Zstd => (Codec::Zstd, Some(config.compression_zstd_level)),
     };
@@ -74,7 +74,7 @@ fn compression(config: &TopicConfig) -> Compression {
 
 #[cfg(test)]
 impl TopicRules {
-    /// Of a topic that takes batches of this size and demands nothing else.
+    /// Returns rules that only limit the batch size.
     pub(crate) fn of_size(max_message_bytes: usize) -> TopicRules {
         TopicRules {
             max_message_bytes,
@@ -94,7 +94,7 @@ impl TopicRules {
     }
 }
 
-/// Rules by topic, of one state of the image.
+/// A cache of each topic's validation rules for the latest metadata image.
 #[derive(Debug, Default)]
 pub(crate) struct TopicRulesCache {
     cached: RwLock<Cached>,
@@ -107,7 +107,7 @@ struct Cached {
 }
 
 impl TopicRulesCache {
-    /// The rules of a topic of this image.
+    /// Returns a topic's validation rules, resolving them from `image` on a cache miss.
     pub(crate) fn get(
         &self,
         image: &Image,

@@ -1,43 +1,43 @@
-//! How long the frame that is coming in has been coming.
+//! Limits the time that a client may take to send one request frame.
 //!
-//! Bytes that trickle are progress, but must not hold a connection, or room, for ever. Only the
-//! sender's time counts: not what the frame waited for room, nor while we do not read.
+//! A client that trickles bytes must not hold a connection or memory indefinitely. Time during
+//! which the broker is not reading does not count against the client.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// A large frame has the limit anew for each so many bytes.
+/// A frame gets one additional stall timeout for each multiple of this size.
 const BYTES_PER_LIMIT: usize = 16 << 20;
 
-/// The clock of one connection's unfinished frame.
+/// Measures how long a connection has been receiving its current frame.
 #[derive(Debug, Default)]
 pub(super) struct FrameClock {
     began: Option<Instant>,
 }
 
 impl FrameClock {
-    /// A part of a frame is here; it goes on if it was running.
+    /// Starts timing a partially received frame, unless timing has already started.
     pub(super) fn start(&mut self, now: Instant) {
         self.began.get_or_insert(now);
     }
 
-    /// The frame is whole.
+    /// Stops timing because the frame is complete.
     pub(super) fn stop(&mut self) {
         self.began = None;
     }
 
-    /// The frame waited so long for others.
+    /// Extends the frame's deadline by the time it spent waiting for the memory budget.
     pub(super) fn waited(&mut self, time: Duration) {
         self.began = self.began.map(|began| began + time);
     }
 
-    /// We are not reading: it begins anew.
+    /// Restarts a running frame timer, because the broker has paused reading.
     pub(super) fn stand(&mut self, now: Instant) {
         self.began = self.began.map(|_| now);
     }
 
-    /// Whether the frame that `inbox` begins with has had its time.
+    /// Returns whether the partial frame in `inbox` has exceeded its deadline.
     pub(super) fn is_late(&self, now: Instant, inbox: &[u8], limit: Duration) -> bool {
         let Some(began) = self.began else {
             return false;

@@ -1,18 +1,16 @@
-//! The budget of request bytes over all connections.
+//! The request memory budget shared by all connections (`queued.max.request.bytes`, X-12).
 //!
-//! A small frame asks for its room when it is here, holding none while it waits. A large one asks
-//! as its bytes come in, before each read, and keeps what it has: so the bytes in memory are
-//! bounded however many connections send however slowly. What a request takes once it is decoded
-//! is asked for before it is.
+//! A small frame acquires memory once it is complete. A large frame acquires memory before each
+//! socket read. Memory for the decoded request is acquired before decoding.
 //!
-//! Large frames hold three quarters of the budget at most, from their first bytes to their answers,
-//! so that neither slow ones nor requests that wait for long ever keep small ones out. That several
-//! large frames hold all of that and each waits for more would be a deadlock; one of them at a time,
-//! whichever, goes on without. Who holds what others wait for does not hold it for ever:
-//! [`Arriving::is_missed`], and for those that only wait for news [`Budget::missed`].
+//! Large frames may hold at most three quarters of the budget, so they cannot starve small
+//! requests. Partially received frames could deadlock waiting for each other's memory, so one frame
+//! at a time may overdraw the budget. Under contention, long polls return early
+//! ([`MemoryBudget::contended`]) and long-running large requests are disconnected.
 //!
 //! # Invariant
-//! Bytes of frames beyond [`FREE_BYTES`] a connection never exceed the budget by more than one frame.
+//! Apart from [`FREE_BYTES`] per connection, request memory exceeds the budget by at most one
+//! frame.
 
 use std::sync::Arc;
 
@@ -20,33 +18,34 @@ use bytes::BytesMut;
 use futures::future::BoxFuture;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
-/// Unit of the budget.
+/// Bytes of request memory represented by one semaphore permit.
 const UNIT_BYTES: usize = 1024;
-/// So much of an unfinished frame is read without asking; what is more is a large frame.
+/// Bytes of a partial frame that are read without charging the budget. Longer frames count as
+/// large.
 pub(crate) const FREE_BYTES: usize = 64 * 1024;
 
-/// A frame is large, too, if it takes more than this once it is decoded.
+/// A frame also counts as large if its decoded size exceeds this many bytes.
 const LARGE_DECODED_BYTES: usize = 1 << 20;
 
-/// When so much of a frame is here its whole length is reserved, which takes addresses and no memory: to grow
-/// with what comes would copy it again and again, on a thread that serves others.
+/// Once this many bytes of a frame have arrived, its full length is preallocated. That costs only
+/// address space and avoids repeated copying as the buffer grows.
 const WHOLE_FROM_BYTES: usize = 256 << 10;
-/// For so many frames at once: addresses may be limited, too.
+/// Maximum number of frames preallocated concurrently, which bounds address space usage.
 const WHOLE_MAX: usize = 16;
 
-/// What all connections share.
+/// The request memory budget shared by all connections.
 #[derive(Clone, Debug)]
 pub(crate) struct Budget {
     bytes: Arc<Semaphore>,
     units: usize,
-    /// What large frames may hold of it.
+    /// The part of the memory budget that large frames may hold.
     large: Arc<Semaphore>,
     large_units: usize,
-    /// Held by the one large frame that may go on without.
+    /// A single permit that lets one frame exceed the budget, to prevent deadlock.
     exception: Arc<Semaphore>,
-    /// Frames whose whole length may be reserved.
+    /// Limits the number of frames whose full length is preallocated.
     whole: Arc<Semaphore>,
-    /// How many wait for room that is not kept for large frames.
+    /// Number of requests waiting because the whole memory budget is exhausted.
     missing: Arc<watch::Sender<usize>>,
 }
 
@@ -65,16 +64,16 @@ impl Budget {
         }
     }
 
-    /// Whether somebody waits for what any request holds, however small.
+    /// Returns whether any request is waiting because the memory budget is exhausted.
     pub(crate) fn is_missed(&self) -> bool {
         *self.missing.borrow() > 0
     }
 
-    /// Waits until somebody does. Who holds room and only waits for news should give it back then:
-    /// small requests that wait for ever would otherwise keep everybody out.
+    /// Waits until a request is blocked on the memory budget. Long polls should then respond early
+    /// to release their memory.
     pub(crate) async fn missed(&self) {
         let mut missing = self.missing.subscribe();
-        // The sender is in `self`.
+        // The watch channel cannot close, because `self` owns the sender.
         let _ = missing.wait_for(|missing| *missing > 0).await;
     }
 
@@ -84,7 +83,7 @@ impl Budget {
     }
 }
 
-/// One who waits, for as long as it is not dropped.
+/// A guard that counts one request as waiting for memory until it is dropped.
 struct Missing(Arc<watch::Sender<usize>>);
 
 impl Missing {
@@ -99,7 +98,7 @@ impl Missing {
 
 impl Drop for Missing {
     fn drop(&mut self) {
-        // Nobody waits to hear of this.
+        // Do not notify watchers: they only wait for the waiter count to become positive.
         self.0.send_if_modified(|count| {
             *count -= 1;
             false
@@ -107,11 +106,11 @@ impl Drop for Missing {
     }
 }
 
-/// One frame's part of the budget; given back when dropped.
+/// One request's share of the memory budget, released on drop.
 #[derive(Debug, Default)]
 pub(crate) struct Room {
     bytes: Option<OwnedSemaphorePermit>,
-    /// Its part of what large frames may hold.
+    /// The request's share of the sub-budget for large frames.
     large: Option<OwnedSemaphorePermit>,
     is_exception: Option<OwnedSemaphorePermit>,
 }
@@ -142,16 +141,16 @@ fn merge(held: &mut Option<OwnedSemaphorePermit>, more: Option<OwnedSemaphorePer
     }
 }
 
-/// The room of the frame that is coming in.
+/// Tracks the memory acquired for the frame that a connection is receiving.
 #[derive(Debug)]
 pub(super) struct Arriving {
     budget: Option<Budget>,
     room: Room,
-    /// Its whole length is reserved.
+    /// Held while the frame's full length is preallocated.
     whole: Option<OwnedSemaphorePermit>,
 }
 
-/// Room that somebody else has to give back first.
+/// A future that yields a memory permit once other requests release enough memory.
 pub(super) type Waiting = BoxFuture<'static, Room>;
 
 impl Arriving {
@@ -163,7 +162,8 @@ impl Arriving {
         }
     }
 
-    /// How many bytes a first read may take in: what is wished if there is room for it just now.
+    /// Returns the size of a frame's first read: `desired_bytes` if the budget allows it without
+    /// waiting, otherwise [`FREE_BYTES`].
     pub(super) fn first_read(&mut self, wished_bytes: usize) -> usize {
         if wished_bytes <= FREE_BYTES || self.ask(wished_bytes, true, false).is_ok() {
             wished_bytes
@@ -172,7 +172,7 @@ impl Arriving {
         }
     }
 
-    /// Asks for room for an unfinished frame of which so many bytes more will be here.
+    /// Acquires memory to read `more_bytes` of a partial frame, or returns a future to wait on.
     pub(super) fn grow(
         &mut self,
         inbox: &mut BytesMut,
@@ -197,10 +197,11 @@ impl Arriving {
         }
     }
 
-    /// Asks for what a frame that is whole still lacks to be decoded.
+    /// Acquires the remaining memory needed to decode a complete frame, or returns a future to wait
+    /// on.
     pub(super) fn complete(&mut self, frame_bytes: usize, bytes: usize) -> Result<(), Waiting> {
         self.whole = None;
-        // What was read ahead belongs to the frames behind this one.
+        // Release memory that was acquired for reading beyond the end of this frame.
         let surplus = self.room.units().saturating_sub(bytes.div_ceil(UNIT_BYTES));
         if surplus > 0 {
             self.room.split_off(surplus);
@@ -209,7 +210,7 @@ impl Arriving {
         if !large {
             self.room.large = None;
         }
-        // Who holds nothing waits for those who do; who holds something could wait for its like.
+        // Only a frame that already holds memory can deadlock, so only such a frame may overdraw.
         self.ask(bytes, large, self.room.units() > 0)
     }
 
@@ -217,8 +218,7 @@ impl Arriving {
         let Some(budget) = &self.budget else {
             return Ok(());
         };
-        // More than there is at all is never given: the budget is large enough for any frame, and
-        // what is beyond it is the decoded form of one.
+        // Cap the request at the budget's capacity, or it would wait forever.
         let most = if large {
             budget.large_units
         } else {
@@ -251,19 +251,19 @@ impl Arriving {
         }))
     }
 
-    /// Whether large frames wait for what a request holds.
+    /// Returns whether `permit` belongs to a large frame while the large-frame budget is exhausted.
     pub(super) fn is_missed(&self, room: &Room) -> bool {
         let holds = room.large.is_some() || room.is_exception.is_some();
         let budget = self.budget.as_ref();
         holds && budget.is_some_and(|budget| budget.large.available_permits() == 0)
     }
 
-    /// What was waited for is here.
+    /// Adds memory that was acquired after waiting to the current frame's permit.
     pub(super) fn add(&mut self, more: Room) {
         self.room.add(more);
     }
 
-    /// The room of the frame that is whole now.
+    /// Takes the current frame's memory permit, leaving an empty one for the next frame.
     pub(super) fn take(&mut self) -> Room {
         std::mem::take(&mut self.room)
     }

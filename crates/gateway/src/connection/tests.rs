@@ -1,4 +1,4 @@
-//! One connection against a service that echoes.
+//! Tests of connection handling against an echo service.
 
 use std::sync::atomic::AtomicUsize;
 
@@ -19,8 +19,9 @@ impl FileSlice for NoFile {
     }
 }
 
-/// Echoes frames; those that begin with `w` wait for the gate, `x` closes, `!` is refused, `n` is
-/// not answered, `a` takes its time to be admitted, and `p` waits as `w` does, but gives way.
+/// A service that echoes frames. The first byte selects a behaviour: `w` waits for the gate, `x`
+/// closes, `!` is rejected, `n` gets no response, `a` delays admission, and `p` waits for the gate
+/// or for memory contention.
 struct Echo {
     gate: Arc<Notify>,
     calls: Arc<AtomicUsize>,
@@ -30,7 +31,7 @@ struct Echo {
 impl Service for Echo {
     type File = NoFile;
 
-    /// What begins with `d` is large once it is decoded.
+    /// Reports a decoded size of 1000 times the frame size for frames that start with `d`.
     fn decoded_bytes_max(&self, frame: &BytesMut) -> usize {
         frame.len()
             * if frame.first() == Some(&b'd') {
@@ -205,7 +206,7 @@ async fn a_spent_budget_stops_the_reading_until_something_is_answered() {
     assert_eq!(budget.available_bytes(), 2048);
 }
 
-/// frames that are still coming in count too, and cannot block each other.
+/// partially received frames count against the memory budget and cannot deadlock.
 #[tokio::test]
 async fn unfinished_frames_are_bounded_by_the_budget_and_finish_one_after_another() {
     const FRAME_BYTES: usize = 900 << 10;
@@ -214,7 +215,7 @@ async fn unfinished_frames_are_bounded_by_the_budget_and_finish_one_after_anothe
     for _ in 0..4 {
         rigs.push(rig(settings(), Some(budget.clone())).await);
     }
-    // All but the last byte of each: more than the budget, so not all of it is read.
+    // Send only the first 200 KiB of each frame, so that all frames hold memory while incomplete.
     let mut rests = Vec::new();
     for Rig { client, .. } in &mut rigs {
         let mut frame = BytesMut::new();
@@ -331,7 +332,7 @@ async fn idle_and_stalled_connections_are_closed() {
     let mut slow = rig(no_idle.clone(), None).await;
     slow.client.write_all(b"\0\0\0\x09half").await.unwrap();
     assert!(matches!(slow.served.await.unwrap(), Closed::Stalled));
-    // A long poll is neither.
+    // A connection with a pending long poll is neither idle nor stalled.
     let mut waiting = rig(no_idle, None).await;
     waiting.send(b"w1").await;
     tokio::time::sleep(Duration::from_millis(400)).await;
@@ -339,7 +340,7 @@ async fn idle_and_stalled_connections_are_closed() {
     assert_eq!(waiting.receive().await, b"w1");
 }
 
-/// bytes that trickle are progress, and yet the frame has a deadline.
+/// a frame has a deadline even if the client keeps sending single bytes.
 #[tokio::test]
 async fn a_frame_that_trickles_is_closed_at_its_deadline() {
     let quick = ConnectionSettings {
@@ -357,7 +358,7 @@ async fn a_frame_that_trickles_is_closed_at_its_deadline() {
     assert!(matches!(slow.served.await.unwrap(), Closed::Stalled));
 }
 
-/// a few senders that promise much and send it slowly do not keep the others out.
+/// clients that send large frames slowly do not starve small requests.
 #[tokio::test]
 async fn slow_large_frames_leave_room_for_small_ones() {
     let budget = Budget::new(1 << 20);
@@ -379,8 +380,8 @@ async fn slow_large_frames_leave_room_for_small_ones() {
     }
 }
 
-/// what a request takes once it is decoded counts, and whole frames that hold room and lack
-/// more do not wait for each other.
+/// the decoded size is charged to the budget, and frames waiting to be decoded cannot
+/// deadlock.
 #[tokio::test]
 async fn the_decoded_form_is_charged_and_cannot_block_itself() {
     let budget = Budget::new(1 << 20);
@@ -397,7 +398,7 @@ async fn the_decoded_form_is_charged_and_cannot_block_itself() {
     rig.gate.notify_one();
     rig.receive().await;
     rig.receive().await;
-    // Each larger than all there is, once it is decoded.
+    // The decoded size of each of these frames exceeds the entire memory budget.
     let mut rigs = Vec::new();
     for _ in 0..3 {
         rigs.push(self::rig(settings(), Some(budget.clone())).await);
@@ -412,7 +413,7 @@ async fn the_decoded_form_is_charged_and_cannot_block_itself() {
     assert_eq!(budget.available_bytes(), (1 << 20) + 1024);
 }
 
-/// the buffer that a client's last frame earned it is charged when it is made.
+/// a read buffer sized after the previous large frame is charged when it is allocated.
 #[tokio::test]
 async fn a_large_first_read_is_charged() {
     let budget = Budget::new(4 << 20);
@@ -431,7 +432,7 @@ async fn a_large_first_read_is_charged() {
     assert_eq!(budget.available_bytes(), whole);
 }
 
-/// large requests that wait for long keep no small one out, and give way to large ones.
+/// long-running large requests never block small ones, and time out if they block large ones.
 #[tokio::test]
 async fn large_requests_that_wait_do_not_keep_the_others_out() {
     let budget = Budget::new(1 << 20);
@@ -458,7 +459,7 @@ async fn large_requests_that_wait_do_not_keep_the_others_out() {
     assert_eq!(answer.await.expect("somebody gives way").len(), 500 << 10);
 }
 
-/// small ones that wait for news give way to whoever lacks the room.
+/// small long polls complete early when another request is waiting for memory.
 #[tokio::test]
 async fn small_requests_that_wait_do_not_keep_the_others_out() {
     let budget = Budget::new(1 << 20);

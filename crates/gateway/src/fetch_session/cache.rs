@@ -1,4 +1,4 @@
-//! All sessions of this broker, and which of them a request means.
+//! The broker's fetch session cache: lookup, creation and eviction.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -10,33 +10,34 @@ use super::{
     session::{PartitionKey, Session, Told, Wanted},
 };
 
-/// A session that was not used for so long gives way to a new one.
+/// A fetch session that has been idle for this long may be evicted.
 const EVICTION_AGE: Duration = Duration::from_secs(120);
-/// Most partitions of one session: as many as one request can list. A client cannot make us remember
-/// more by adding to a session request by request.
+/// Maximum partitions per fetch session, so that incremental requests cannot grow it without bound
+///
 const PARTITIONS_MAX: usize = 250_000;
-/// Most partitions of all sessions together: each takes some hundred bytes.
+/// Maximum partitions across all fetch sessions. Each takes a few hundred bytes.
 const ALL_PARTITIONS_MAX: usize = 1_000_000;
-/// The epoch of a request that wants no session.
+/// The session epoch of a sessionless fetch request.
 const FINAL_EPOCH: i32 = -1;
-/// The epoch of a request that wants a new session.
+/// The session epoch of a fetch request that creates a new session.
 const INITIAL_EPOCH: i32 = 0;
 
-/// The session part of a Fetch request.
+/// The session fields of a Fetch request.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SessionRequest {
-    /// 0 for none.
+    /// The fetch session id, or 0 if the client has no session.
     pub(crate) session_id: i32,
-    /// -1 for none, 0 for a new one, else the next of the session.
+    /// The session epoch: -1 for a sessionless fetch, 0 to create a session, otherwise the next
+    /// epoch.
     pub(crate) session_epoch: i32,
-    /// From version 13.
+    /// Whether the request identifies topics by id (Fetch version 13+).
     pub(crate) by_topic_id: bool,
 }
 
-/// What a request reads, and how its answer is made.
+/// The partitions and session state of a Fetch request in progress.
 #[derive(Debug)]
 pub(crate) struct Begun {
-    /// The partitions, in the order of reading.
+    /// The partitions to fetch, in read order.
     pub(crate) partitions: Vec<(PartitionKey, Wanted)>,
     kind: Kind,
 }
@@ -44,14 +45,14 @@ pub(crate) struct Begun {
 #[derive(Debug)]
 enum Kind {
     Sessionless,
-    /// A session will be made when the answer is known.
+    /// A full fetch, which creates a session once its response is ready.
     Full {
         by_topic_id: bool,
     },
     Incremental {
         session_id: i32,
         session: Arc<Mutex<Session>>,
-        /// What the session expects next; if it has moved on, another request came between.
+        /// The session's next epoch when this fetch started, used to detect a concurrent request.
         next_epoch: i32,
     },
 }
@@ -62,7 +63,7 @@ struct Slot {
     last_used: Instant,
 }
 
-/// The cache of sessions; `max.incremental.fetch.session.cache.slots` of them.
+/// The fetch session cache, limited to `max.incremental.fetch.session.cache.slots` sessions.
 pub(crate) struct FetchSessions {
     slots: usize,
     sessions: Mutex<HashMap<i32, Slot>>,
@@ -76,7 +77,7 @@ impl FetchSessions {
         }
     }
 
-    /// Finds out what a request reads.
+    /// Applies a Fetch request to its session and returns the partitions to read.
     pub(crate) fn begin(
         &self,
         request: SessionRequest,
@@ -141,10 +142,10 @@ impl FetchSessions {
         Ok(Begun { partitions, kind })
     }
 
-    /// Decides which partitions the answer lists and under which session id.
+    /// Records the fetch results in the session. Returns the session id and, per partition, whether
+    /// to include it in the response.
     ///
-    /// `told` is parallel to [`Begun::partitions`]; so is the answer. `fresh_ids` yields random
-    /// session ids.
+    /// `status` is in the order of [`FetchContext::partitions`]. `fresh_ids` generates session ids.
     pub(crate) fn end(
         &self,
         begun: &Begun,
@@ -181,7 +182,7 @@ impl FetchSessions {
         }
     }
 
-    /// The id of the new session, or 0 if there is no room for it.
+    /// Adds a session to the cache and returns its id, or 0 if the session was not cached.
     fn insert(&self, session: Session, now: Instant, mut fresh_ids: impl FnMut() -> i32) -> i32 {
         if session.is_empty() || self.slots == 0 {
             return 0;
@@ -218,13 +219,13 @@ impl FetchSessions {
     }
 }
 
-/// Whether so many more partitions may be remembered.
+/// Returns whether `more` additional partitions fit within the cache-wide partition limit.
 fn fits(sessions: &HashMap<i32, Slot>, more: usize) -> bool {
     let known: usize = sessions.values().map(|slot| slot.partitions).sum();
     known + more <= ALL_PARTITIONS_MAX
 }
 
-/// Makes room by the longest idle one, if it is old.
+/// Evicts the least recently used session if it has been idle long enough. Returns whether it did.
 fn evict_idle(sessions: &mut HashMap<i32, Slot>, now: Instant) -> bool {
     let oldest = sessions.iter().min_by_key(|(_, slot)| slot.last_used);
     let idle = oldest.filter(|(_, slot)| now.duration_since(slot.last_used) > EVICTION_AGE);
@@ -232,7 +233,7 @@ fn evict_idle(sessions: &mut HashMap<i32, Slot>, now: Instant) -> bool {
     idle.is_some_and(|id| sessions.remove(&id).is_some())
 }
 
-/// Makes room: the longest idle one if it is old, else the smallest one if it is smaller.
+/// Evicts an idle session, or else the smallest one if it has fewer than `partitions` partitions.
 fn evict(sessions: &mut HashMap<i32, Slot>, partitions: usize, now: Instant) -> bool {
     let oldest = sessions.iter().min_by_key(|(_, slot)| slot.last_used);
     let smallest = sessions.iter().min_by_key(|(_, slot)| slot.partitions);

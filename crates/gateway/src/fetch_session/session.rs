@@ -1,19 +1,19 @@
-//! One session: its partitions in the order in which they are read, and what was last told of each.
+//! One fetch session: its partitions in read order, and the offsets last sent for each.
 
 use std::collections::{BTreeMap, HashMap};
 
 use ottla_wire::TopicKey;
 
-/// A partition as the client names it.
+/// A topic partition as identified in a Fetch request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct PartitionKey {
-    /// Its topic.
+    /// The topic's name or id.
     pub(crate) topic: TopicKey,
-    /// Its number.
+    /// The partition's index within its topic.
     pub(crate) partition: i32,
 }
 
-/// What the client wants of a partition, as on the wire.
+/// The per-partition parameters of a Fetch request, as sent by the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Wanted {
     pub(crate) fetch_offset: i64,
@@ -22,16 +22,16 @@ pub(crate) struct Wanted {
     pub(crate) last_fetched_epoch: i32,
 }
 
-/// What an answer tells of a partition, as far as the next answer's contents depend on it.
+/// The parts of a partition's fetch result that decide whether an incremental response includes it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Told {
     /// The partition's high watermark, or -1 on error.
     pub(crate) high_watermark: i64,
     /// The partition's log start offset, or -1 on error.
     pub(crate) log_start_offset: i64,
-    /// There are records.
+    /// Whether the fetch returned records for the partition.
     pub(crate) has_records: bool,
-    /// There is an error, a diverging epoch or a preferred replica.
+    /// Whether the fetch result has an error, a diverging epoch or a preferred read replica.
     pub(crate) must_tell: bool,
 }
 
@@ -39,25 +39,25 @@ pub(crate) struct Told {
 struct Entry {
     key: PartitionKey,
     wanted: Wanted,
-    /// What the client knows; -1 where it knows nothing.
+    /// The high watermark last sent to the client, or -1 if none was sent.
     high_watermark: i64,
     log_start_offset: i64,
 }
 
-/// A session's state.
+/// The cached partitions and next epoch of one fetch session.
 #[derive(Debug)]
 pub(crate) struct Session {
-    /// The epoch that the next request must carry.
+    /// The session epoch that the next Fetch request must carry.
     pub(super) next_epoch: i32,
     pub(super) by_topic_id: bool,
-    /// By turn: partitions that returned data go to the end.
+    /// Partitions in read order. A partition that returns records moves to the end, for fairness.
     turns: BTreeMap<u64, Entry>,
     turn_of: HashMap<PartitionKey, u64>,
     next_turn: u64,
 }
 
 impl Session {
-    /// A session that has just been told of these partitions.
+    /// Creates a fetch session from the partitions of a full Fetch request.
     pub(super) fn new(by_topic_id: bool, partitions: &[(PartitionKey, Wanted)]) -> Session {
         let mut session = Session {
             next_epoch: 1,
@@ -70,7 +70,7 @@ impl Session {
         session
     }
 
-    /// Adds or changes what the request lists, and removes what it forgets.
+    /// Adds or updates the request's partitions and removes its forgotten partitions.
     pub(super) fn update(&mut self, wanted: &[(PartitionKey, Wanted)], forgotten: &[PartitionKey]) {
         for (key, wanted) in wanted {
             let known = self
@@ -113,7 +113,7 @@ impl Session {
         self.turns.len()
     }
 
-    /// Every partition in the order of reading.
+    /// Returns all partitions of the session in read order.
     pub(super) fn partitions(&self) -> Vec<(PartitionKey, Wanted)> {
         self.turns
             .values()
@@ -121,8 +121,8 @@ impl Session {
             .collect()
     }
 
-    /// Remembers what an answer tells of a partition; false if the client knows it all already and
-    /// the partition can be left out.
+    /// Records a partition's fetch result. Returns `false` if nothing changed, so that the
+    /// incremental response can omit the partition.
     pub(super) fn tell(&mut self, key: &PartitionKey, told: &Told) -> bool {
         let Some(turn) = self.turn_of.get(key).copied() else {
             return true;
@@ -134,7 +134,7 @@ impl Session {
             || told.must_tell
             || entry.high_watermark != told.high_watermark
             || entry.log_start_offset != told.log_start_offset;
-        // After an error -1 is remembered, so that the next success is told.
+        // An error stores -1 for both offsets, so the next successful result is always sent.
         entry.high_watermark = told.high_watermark;
         entry.log_start_offset = told.log_start_offset;
         if told.has_records
@@ -146,7 +146,7 @@ impl Session {
     }
 }
 
-/// A key that does not keep the request's buffer alive.
+/// Copies a partition key so that the session does not keep the request buffer alive.
 fn owned(key: &PartitionKey) -> PartitionKey {
     let topic = match &key.topic {
         TopicKey::Name(name) => TopicKey::Name(name.as_str().to_owned().into()),

@@ -1,7 +1,7 @@
-//! AlterConfigs: every dynamic config of a resource replaced at once.
+//! AlterConfigs: replaces all dynamic configs of a resource.
 //!
-//! The older of the two ways to change configs: what the request does not name is removed. Which
-//! keys that are is looked up in an image that includes all that was committed before the request.
+//! Keys missing from the request are deleted. They are looked up after a metadata barrier, so a key
+//! just set through another broker is deleted too.
 
 use std::collections::BTreeSet;
 
@@ -83,7 +83,7 @@ async fn reach_present(cx: &RequestContext) -> Result<(), Refusal> {
     }
 }
 
-/// What turns the configs that the resource has into those that are asked for.
+/// Returns the operations that replace a resource's current configs with the requested ones.
 fn replacement(
     cx: &RequestContext,
     image: &Image,

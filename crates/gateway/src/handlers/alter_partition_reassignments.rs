@@ -1,4 +1,4 @@
-//! AlterPartitionReassignments: partitions move to other brokers, or stop moving (KIP-455).
+//! AlterPartitionReassignments: starts or cancels partition reassignments (KIP-455).
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! ApiVersions: what is served, and which features are finalized (KIP-35, KIP-584).
+//! ApiVersions: lists the served API versions and the feature levels (KIP-35, KIP-584).
 
 use ottla_wire::{
     Api, ErrorCode, StrBytes, encode_response,
@@ -11,13 +11,13 @@ use ottla_wire::{
 use super::{CountErrors, File, ROUTES, Route, count, route};
 use crate::{connection::Answer, context::RequestContext};
 
-/// Features that this software knows, with the levels it can work at.
+/// The supported features, each with its minimum and maximum level.
 const SUPPORTED: [(&str, i16, i16); 2] = [
     ("metadata.version", 7, 27),
     ("eligible.leader.replicas.version", 0, 1),
 ];
 
-/// The levels of a feature that this software can work at.
+/// Returns the minimum and maximum supported level of a feature.
 pub(super) fn supported_levels(feature: &str) -> Option<(i16, i16)> {
     let found = SUPPORTED.iter().find(|(name, ..)| *name == feature);
     found.map(|&(_, lowest, highest)| (lowest, highest))
@@ -39,7 +39,7 @@ pub(super) async fn handle(
         return response;
     }
     let image = cx.image();
-    // Clients of versions up to 3 misread a range that begins at 0.
+    // Clients before ApiVersions v4 cannot parse a feature range that starts at 0.
     let supported = SUPPORTED
         .iter()
         .filter(|(_, min, _)| *min > 0 || version >= 4);
@@ -61,7 +61,7 @@ pub(super) async fn handle(
         .with_finalized_features(finalized.collect())
 }
 
-/// The answer to a version above ours: in version 0, with our range, never a closed connection.
+/// Returns the response to an unsupported ApiVersions version: a v0 error with the supported range.
 pub(super) fn unsupported(correlation_id: i32) -> Answer<File> {
     let response = ApiVersionsResponse::default()
         .with_error_code(ErrorCode::UnsupportedVersion.code())
@@ -79,7 +79,8 @@ fn api_version(&Route { api, versions, .. }: &Route) -> ApiVersion {
         .with_max_version(versions.max)
 }
 
-/// `[a-zA-Z0-9](?:[a-zA-Z0-9\-.]*[a-zA-Z0-9])?` (KIP-511).
+/// Returns whether a client software name matches `[a-zA-Z0-9](?:[a-zA-Z0-9\-.]*[a-zA-Z0-9])?`
+/// (KIP-511).
 fn is_software_name(name: &str) -> bool {
     let outer = |byte: &u8| byte.is_ascii_alphanumeric();
     let inner = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'.';
@@ -116,7 +117,7 @@ mod tests {
         let Answer::Bytes(frame) = unsupported(9) else {
             panic!("no bytes")
         };
-        // Length, correlation id, error 35, one entry: ApiVersions 0 to 4.
+        // Expect the length, the correlation id, error code 35 and the ApiVersions range 0 to 4.
         assert_eq!(
             &frame[..],
             b"\0\0\0\x10\0\0\0\x09\0\x23\0\0\0\x01\0\x12\0\0\0\x04"

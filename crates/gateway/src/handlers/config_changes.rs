@@ -1,8 +1,7 @@
-//! What AlterConfigs and IncrementalAlterConfigs have in common: which resource is meant, which
-//! values may stand there, and the one command that both end in.
+//! Validation and execution shared by AlterConfigs and IncrementalAlterConfigs.
 //!
-//! Values are checked here, against the table of keys; the controller applies them to exact state.
-//! Resources succeed and fail alone, the keys of one resource together.
+//! The gateway validates values and the controller applies them. Each resource succeeds or fails
+//! independently, and the changes to one resource are atomic.
 
 use ottla_config::{BrokerScope, check_broker_config, check_topic_config};
 use ottla_metadata::{AlterConfigOp, Command, ConfigAlteration, ConfigResource, Outcome};
@@ -15,7 +14,7 @@ use super::{
 };
 use crate::{context::RequestContext, error_code, topic_names};
 
-/// The resource of this type and name, if its configs can be changed through this broker.
+/// Parses a resource type and name, rejecting resources that this broker cannot alter.
 pub(super) fn resource_of(
     cx: &RequestContext,
     kind: i8,
@@ -29,7 +28,8 @@ pub(super) fn resource_of(
             if let Err(reason) = topic_names::check(name) {
                 return refuse(ErrorCode::InvalidTopicException, reason);
             }
-            // Whether there is one, the controller knows: this broker may not have heard of it yet.
+            // The controller checks that the topic exists, because this broker's metadata may be
+            // stale.
             Ok(ConfigResource::Topic(name.to_owned()))
         }
         resource::BROKER if name.is_empty() => Ok(ConfigResource::ClusterDefault),
@@ -41,7 +41,7 @@ pub(super) fn resource_of(
     }
 }
 
-/// A broker's configs go through that broker, which alone knows its file.
+/// Checks that a resource name is this broker's id. Only the broker itself knows its static config.
 pub(super) fn own_id(cx: &RequestContext, name: &str) -> Result<BrokerId, Refusal> {
     let own = cx.broker().broker_id();
     match broker_id(name) {
@@ -54,13 +54,13 @@ pub(super) fn own_id(cx: &RequestContext, name: &str) -> Result<BrokerId, Refusa
     }
 }
 
-/// A broker has one name, or a request could ask for it again and again: `01` and `+1` are none.
+/// Parses a canonical broker id. Forms such as `01` and `+1` would evade duplicate detection.
 fn broker_id(name: &str) -> Option<i32> {
     let id: i32 = name.parse().ok()?;
     (id.to_string() == name).then_some(id)
 }
 
-/// A value that must be there.
+/// Returns a config value, or INVALID_REQUEST if it is null.
 pub(super) fn value<V: ToString>(key: &str, value: Option<&V>) -> Result<String, Refusal> {
     match value {
         Some(value) => Ok(value.to_string()),
@@ -68,7 +68,7 @@ pub(super) fn value<V: ToString>(key: &str, value: Option<&V>) -> Result<String,
     }
 }
 
-/// Whether the key may have the value there.
+/// Validates a config key and value for the given resource.
 pub(super) fn check(resource: &ConfigResource, key: &str, value: &str) -> Result<(), Refusal> {
     let scope = match resource {
         ConfigResource::Topic(_) => {
@@ -84,7 +84,7 @@ pub(super) fn check(resource: &ConfigResource, key: &str, value: &str) -> Result
         .map_err(|error| (error_code::alter_broker(&error), error.to_string()))
 }
 
-/// The change that sets a key, if the key may have the value.
+/// Validates a config value and returns the operation that sets it.
 pub(super) fn set(
     resource: &ConfigResource,
     key: &str,
@@ -94,7 +94,7 @@ pub(super) fn set(
     Ok(AlterConfigOp::Set(value))
 }
 
-/// Takes the changes that passed to the controller; one answer for each resource, in order.
+/// Sends the valid config changes to the controller and returns one result per resource, in order.
 pub(super) async fn alter(
     cx: &RequestContext,
     checked: Vec<Result<ConfigAlteration, Refusal>>,

@@ -1,8 +1,8 @@
-//! What the APIs about configs have in common: names of resources and sources on the wire.
+//! Wire codes for the resource types, config sources and value types of the config APIs.
 
 use ottla_config::{ConfigSource, Kind};
 
-/// Resource types.
+/// Wire codes of config resource types.
 pub(super) mod resource {
     pub(in crate::handlers) const TOPIC: i8 = 2;
     pub(in crate::handlers) const BROKER: i8 = 4;
@@ -11,7 +11,7 @@ pub(super) mod resource {
     pub(in crate::handlers) const GROUP: i8 = 32;
 }
 
-/// Where a value comes from, as a number.
+/// Returns the wire code of a config source.
 pub(super) const fn source(source: ConfigSource) -> i8 {
     match source {
         ConfigSource::DynamicTopic => 1,
@@ -23,7 +23,7 @@ pub(super) const fn source(source: ConfigSource) -> i8 {
     }
 }
 
-/// The type of a value, as a number; 0 where it is not known.
+/// Returns the wire code of a config value type, or 0 if the type is unknown.
 pub(super) const fn kind(kind: Option<Kind>) -> i8 {
     match kind {
         None => 0,

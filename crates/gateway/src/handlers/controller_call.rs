@@ -1,5 +1,5 @@
-//! What the APIs that change the cluster have in common: many items in one request, one command for
-//! those that may be tried, one answer for each.
+//! Helpers for admin APIs that send the valid items of a request to the controller as one command
+//! and return one result per item.
 
 use std::collections::BTreeSet;
 
@@ -10,31 +10,31 @@ use ottla_wire::ErrorCode;
 
 use crate::{context::RequestContext, error_code};
 
-/// Why one item was refused.
+/// The error code and message for one rejected item of an admin request.
 pub(super) type Refusal = (ErrorCode, String);
 
-/// Refuses an item.
+/// Returns an `Err` with the given Kafka error code and message.
 pub(super) fn refuse<T>(code: ErrorCode, message: impl Into<String>) -> Result<T, Refusal> {
     Err((code, message.into()))
 }
 
-/// What occurs more than once.
+/// Returns the keys that occur more than once.
 pub(super) fn named_twice<K: Ord + Clone>(keys: impl Iterator<Item = K>) -> BTreeSet<K> {
     let mut seen = BTreeSet::new();
     keys.filter(|key| !seen.insert(key.clone())).collect()
 }
 
-/// A command about so many items, and until when to try.
+/// A controller command with its item count and deadline.
 pub(super) struct Call {
     pub(super) command: Command,
     pub(super) items: usize,
     pub(super) deadline: Instant,
-    /// It only asks what would happen.
+    /// Whether the command is a dry run that changes no metadata.
     pub(super) validate_only: bool,
 }
 
-/// Takes a command to the controller; one answer for each of its items, in order. What is done can
-/// be seen by whoever asks this broker next.
+/// Executes a controller command and returns one result per item, in order. Waits for this broker's
+/// metadata to include the change.
 pub(super) async fn execute<T: Clone>(
     cx: &RequestContext,
     call: Call,
@@ -66,7 +66,8 @@ pub(super) async fn execute<T: Clone>(
     }
 }
 
-/// The answer of each item of the request: the controller's for those that were tried.
+/// Merges local validation errors with the controller's results for the valid items, in request
+/// order.
 pub(super) fn answers<T, U>(
     checked: Vec<Result<T, Refusal>>,
     tried: Vec<Result<U, Refusal>>,

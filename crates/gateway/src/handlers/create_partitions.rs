@@ -1,4 +1,4 @@
-//! CreatePartitions: more partitions for a topic.
+//! CreatePartitions: increases the partition count of topics.
 
 use std::collections::BTreeSet;
 
@@ -29,7 +29,8 @@ pub(super) async fn handle(
         if twice.contains(topic.name.as_str()) {
             refuse(ErrorCode::InvalidRequest, "the topic is named twice")
         } else if topic.name.as_str() == topic_names::OFFSETS_TOPIC {
-            // Their number says where each group's offsets are: most would not be found again.
+            // Groups are hashed to `__consumer_offsets` partitions, so adding partitions would lose
+            // offsets.
             refuse(
                 ErrorCode::InvalidPartitions,
                 "groups would lose their offsets: this topic keeps its partitions",

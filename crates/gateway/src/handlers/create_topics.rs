@@ -1,5 +1,4 @@
-//! CreateTopics: checked here as far as the request and the table of configs go, decided by the
-//! controller.
+//! CreateTopics: validates names, sizes and configs, then forwards the topics to the controller.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,9 +22,9 @@ use super::{
 };
 use crate::{auto_create::fresh_topic_id, config_layers, context::RequestContext, topic_names};
 
-/// Most partitions that one request may create, as in Kafka.
+/// Maximum number of partitions that one request may create, as in Kafka.
 const PARTITIONS_MAX: i64 = 10_000;
-/// "The broker's default".
+/// The partition count or replication factor that selects the broker default.
 const DEFAULT: i32 = -1;
 
 pub(super) async fn handle(
@@ -83,8 +82,7 @@ fn check(cx: &RequestContext, topic: &CreatableTopic) -> Result<CreateTopic, Ref
         return refuse(ErrorCode::InvalidTopicException, reason);
     }
     wanted(cx, topic).map_err(|refusal| {
-        // "If it does not exist" must not fail for what it would have. What is in order the controllers
-        // judge, who know best whether it exists.
+        // Prefer TOPIC_ALREADY_EXISTS over validation errors, so that `--if-not-exists` succeeds.
         if cx.image().topic(name).is_some() {
             let error = CommandError::TopicAlreadyExists(name.to_owned());
             return (ErrorCode::TopicAlreadyExists, error.to_string());
@@ -106,7 +104,7 @@ fn wanted(cx: &RequestContext, topic: &CreatableTopic) -> Result<CreateTopic, Re
     })
 }
 
-/// Partitions and replication factor; neither is given together with a manual placement.
+/// Returns the partition count and replication factor, or `None` for both with a manual assignment.
 fn size(
     cx: &RequestContext,
     topic: &CreatableTopic,

@@ -1,4 +1,4 @@
-//! DeleteGroups: empty groups and their offsets.
+//! DeleteGroups: deletes empty groups and their committed offsets.
 
 use ottla_coordinator_runtime::groups::DeleteGroup;
 use ottla_wire::{

@@ -1,4 +1,4 @@
-//! DeleteRecords: everything below an offset goes, on every replica.
+//! DeleteRecords: advances the log start offset of partitions on all replicas (KIP-107).
 
 use std::collections::BTreeSet;
 
@@ -19,7 +19,7 @@ use ottla_wire::{
 use super::{CountErrors, count};
 use crate::{config_layers::topic_config, context::RequestContext, error_code, topic_names};
 
-/// Asks for all that is committed.
+/// The sentinel offset that deletes all records below the high watermark.
 const HIGH_WATERMARK: i64 = -1;
 
 pub(super) async fn handle(
@@ -38,8 +38,8 @@ pub(super) async fn handle(
     DeleteRecordsResponse::default().with_topics(join_all(topics).await)
 }
 
-/// `firsts` says of each partition whether the request has not named it before: a shard is asked
-/// once for each.
+/// Deletes records from one topic. `firsts` marks each partition's first occurrence in the request;
+/// duplicates get INVALID_REQUEST.
 async fn delete_in(
     cx: &RequestContext,
     image: &Image,
@@ -87,7 +87,7 @@ async fn delete(
         topic_id: topic.topic_id,
         partition,
     };
-    // A broker that does not lead says so, whatever the topic's policy.
+    // A non-leader returns NOT_LEADER_OR_FOLLOWER regardless of the cleanup policy.
     if !deletes && cx.broker().leads(id) {
         return Err(ErrorCode::PolicyViolation);
     }
@@ -101,7 +101,7 @@ async fn delete(
     }
 }
 
-/// Records of a topic that only compacts are not deleted by their age, and so not by request.
+/// Returns whether the cleanup policy allows DeleteRecords. Compact-only topics do not.
 fn policy_deletes(cx: &RequestContext, image: &Image, topic: &TopicImage) -> bool {
     let (broker_id, server) = (cx.broker().broker_id(), &cx.config().server);
     let policy = topic_config(image, broker_id, server, &topic.name).cleanup_policy;

@@ -1,4 +1,4 @@
-//! DeleteTopics, by name or by id.
+//! DeleteTopics: deletes topics by name or by id.
 
 use std::collections::BTreeSet;
 
@@ -62,7 +62,7 @@ pub(super) async fn handle(
         .with_unknown_tagged_fields(purged)
 }
 
-/// Topics named twice, be it once by name and once by id.
+/// Returns the topics that the request lists more than once, whether by name or by id.
 fn duplicates(cx: &RequestContext, asked: &[DeleteTopicState]) -> BTreeSet<TopicId> {
     let image = cx.image();
     let ids = asked.iter().filter_map(|topic| match &topic.name {

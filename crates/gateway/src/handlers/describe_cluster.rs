@@ -1,4 +1,4 @@
-//! DescribeCluster: brokers and the cluster's id (KIP-700).
+//! DescribeCluster: returns the cluster id and the brokers (KIP-700).
 
 use ottla_wire::{
     ErrorCode,

@@ -1,4 +1,4 @@
-//! DescribeConfigs: every config of a topic or broker, with where it comes from.
+//! DescribeConfigs: returns the configs of topics and brokers, with the source of each value.
 
 use std::collections::BTreeSet;
 
@@ -35,7 +35,7 @@ pub(super) async fn handle(
     request: DescribeConfigsRequest,
 ) -> DescribeConfigsResponse {
     let image = cx.image();
-    // Each is answered once: a name is short, all its configs are not.
+    // Skip duplicate resources, so that a small request cannot produce a huge response.
     let mut seen = BTreeSet::new();
     let resources = request
         .resources
@@ -73,7 +73,7 @@ fn entries(
             ErrorCode::InvalidRequest,
             "the resource has no name".to_owned(),
         )),
-        // No config of a group is served yet; Kafka answers unknown groups without an error too.
+        // Group configs are not supported. Kafka also returns no error for an unknown group.
         resource::GROUP => Ok(Vec::new()),
         other => Err((
             ErrorCode::InvalidRequest,
@@ -107,7 +107,7 @@ fn topic(cx: &RequestContext, image: &Image, name: &str) -> Result<Vec<ConfigEnt
     ))
 }
 
-/// The levels of this process's log.
+/// Returns this broker's log levels as config entries.
 fn loggers(cx: &RequestContext, name: &str) -> Result<Vec<ConfigEntry>, Refusal> {
     own_id(cx, name)?;
     let levels = cx.config().loggers.levels();
@@ -124,7 +124,7 @@ fn loggers(cx: &RequestContext, name: &str) -> Result<Vec<ConfigEntry>, Refusal>
     Ok(entries.collect())
 }
 
-/// A broker describes itself only: its file is known to nobody else.
+/// Returns this broker's configs. A request for another broker's configs is rejected.
 fn broker(cx: &RequestContext, image: &Image, name: &str) -> Result<Vec<ConfigEntry>, Refusal> {
     let own = own_id(cx, name)?;
     let layers = DynamicLayers::of(image, own);

@@ -1,4 +1,4 @@
-//! DescribeGroups: state and members of groups, as tools show them.
+//! DescribeGroups: returns the state and members of classic groups.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +18,7 @@ pub(super) async fn handle(
     let version = cx.version();
     let operations = access::group_operations(request.include_authorized_operations);
     let mut groups = Vec::with_capacity(request.groups.len());
-    // Each is answered once: an id is short, all its members are not.
+    // Skip duplicate group ids, so that a small request cannot produce a huge response.
     let mut seen = BTreeSet::new();
     for group_id in request.groups {
         if !seen.insert(group_id.clone()) {
@@ -42,7 +42,7 @@ fn row(
 ) -> DescribedGroup {
     let row = DescribedGroup::default().with_group_id(group_id);
     match described {
-        // Up to version 5 a group that does not exist is one that is dead.
+        // Before version 6, an unknown group is reported in state Dead without an error.
         Err(GroupError::GroupIdNotFound) if version < 6 => row.with_group_state("Dead".into()),
         Err(error) => {
             let row = row

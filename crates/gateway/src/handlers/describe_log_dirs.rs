@@ -1,4 +1,4 @@
-//! DescribeLogDirs: the log directory of this broker, and what lies in it.
+//! DescribeLogDirs: returns this broker's log directory and the sizes of its replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -58,7 +58,7 @@ fn topics(
     let mut by_topic: BTreeMap<&str, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
     let local = cx.broker().local_partitions().into_iter();
     for id in local.filter(|id| wanted.as_ref().is_none_or(|wanted| wanted.contains(id))) {
-        // A topic that has just been deleted has no name any more.
+        // Skip replicas of a topic that was just deleted from the metadata.
         if let (Some(name), Some(status)) = (
             image.topic_name(id.topic_id),
             cx.broker().replica_status(id),
@@ -78,7 +78,7 @@ fn topics(
 }
 
 fn partition(index: PartitionIndex, status: &ReplicaStatus) -> DescribeLogDirsPartition {
-    // How far a follower is behind what it knows to be committed.
+    // A follower's offset lag is its high watermark minus its log end offset.
     let behind = match status.role {
         ReplicaRole::Leader => 0,
         ReplicaRole::Follower | ReplicaRole::Offline => {

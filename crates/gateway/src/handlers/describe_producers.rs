@@ -1,4 +1,4 @@
-//! DescribeProducers: the idempotent producers that a replica here knows (KIP-664).
+//! DescribeProducers: returns the producer state of local replicas (KIP-664).
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ use ottla_wire::{
 use super::{CountErrors, count};
 use crate::{context::RequestContext, error_code};
 
-/// Most producers that one answer tells: some 40 MB.
+/// Maximum number of producers in one response, about 40 MB.
 const PRODUCERS_MAX: usize = 1_000_000;
 
 /// Why the producers of a partition are not told.
@@ -25,7 +25,7 @@ struct Refusal {
     message: String,
 }
 
-/// One partition after the other: each takes some of its shard's time.
+/// Describes the partitions sequentially, to limit the load on the shard threads.
 pub(super) async fn handle(
     cx: &RequestContext,
     request: DescribeProducersRequest,

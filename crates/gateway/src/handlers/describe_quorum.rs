@@ -1,4 +1,4 @@
-//! DescribeQuorum: the controllers as their leader sees them, for kafka-metadata-quorum.
+//! DescribeQuorum: returns the active controller's view of the metadata quorum.
 
 use ottla_broker::{QuorumDescription, QuorumReplica};
 use ottla_types::WallClockMs;
@@ -35,7 +35,7 @@ pub(super) async fn handle(
         return response;
     }
     let members = quorum.voters.iter().chain(&quorum.observers);
-    // Controllers speak gRPC: they have no listener of Kafka's protocol to name.
+    // Controllers use gRPC, so they have no Kafka listeners to report.
     let nodes = members.map(|member| Node::default().with_node_id(BrokerId(member.node_id.get())));
     response.with_nodes(nodes.collect())
 }

@@ -1,4 +1,5 @@
-//! DescribeTopicPartitions: topics with their eligible leader replicas, page by page (KIP-966).
+//! DescribeTopicPartitions: returns paginated partition state, including eligible leader replicas
+//! (KIP-966).
 
 use std::collections::BTreeSet;
 
@@ -30,7 +31,7 @@ pub(super) async fn handle(
         Some(cursor) => (cursor.topic_name.as_str(), cursor.partition_index),
         None => ("", 0),
     };
-    // Sorted by name; an empty list asks for all.
+    // Topics are returned in name order. An empty topic list selects all topics.
     let names: BTreeSet<&str> = if request.topics.is_empty() {
         image.topic_ids.keys().map(String::as_str).collect()
     } else {
@@ -67,7 +68,7 @@ pub(super) async fn handle(
         .with_next_cursor(page.next)
 }
 
-/// One response: at most so many partitions, then where to go on.
+/// One response page: a limited number of partitions and the cursor for the next page.
 struct Page {
     left: usize,
     topics: Vec<DescribeTopicPartitionsResponseTopic>,

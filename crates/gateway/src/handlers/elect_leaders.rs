@@ -1,4 +1,4 @@
-//! ElectLeaders: back to preferred leaders, or unclean ones where nobody else can lead.
+//! ElectLeaders: triggers preferred or unclean leader elections (KIP-460).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +22,7 @@ use super::{
 };
 use crate::{context::RequestContext, error_code};
 
-/// One partition's answer.
+/// The topic name, partition index and election result of one partition.
 type Answer = (String, i32, Result<(), Refusal>);
 
 pub(super) async fn handle(
@@ -51,7 +51,7 @@ pub(super) async fn handle(
             };
             let rows = asked.into_iter().flatten().map(answer);
             let response = response(rows.collect());
-            // Version 0 knows errors of partitions only.
+            // ElectLeaders v0 has no top-level error code.
             match cx.version() {
                 0 => response,
                 _ => response.with_error_code(code.code()),
@@ -68,7 +68,7 @@ fn named(topics: &[TopicPartitions]) -> Vec<(String, i32)> {
     all.collect()
 }
 
-/// Of all partitions (`None`), those that need no election are left out of the answer.
+/// Runs the elections. `None` selects all partitions and omits those that need no election.
 async fn elect(
     cx: &RequestContext,
     kind: ElectionKind,

@@ -1,4 +1,4 @@
-//! Fetch: records to consumers, as chunks of memory and ranges of files.
+//! Fetch: returns records to consumers from memory or, with `sendfile`, from segment files.
 
 use std::{io, os::fd::BorrowedFd, sync::Arc, time::Duration};
 
@@ -31,10 +31,10 @@ const DEBUG_REPLICA: i32 = -2;
 /// The replica id of an ordinary consumer.
 const CONSUMER: i32 = -1;
 
-/// Piece by which a file without a descriptor is copied to the socket.
+/// Buffer size for copying from a log file that has no descriptor for `sendfile`.
 const COPY_BYTES: usize = 64 * 1024;
 
-/// A range of a segment file on its way to a socket.
+/// A range of a log segment file to send in a Fetch response.
 #[derive(Debug)]
 pub(crate) struct File(LogSlice);
 
@@ -111,7 +111,7 @@ async fn respond(cx: &RequestContext, request: FetchRequest) -> FetchResponse<Fi
     answer(cx, session_id, rows)
 }
 
-/// A response that is an error as a whole.
+/// Returns a Fetch response with a top-level error and no partitions.
 fn failed(error_code: ErrorCode) -> FetchResponse<File> {
     FetchResponse {
         throttle_time_ms: 0,
@@ -122,7 +122,7 @@ fn failed(error_code: ErrorCode) -> FetchResponse<File> {
     }
 }
 
-/// Clients read as consumers. One that names a broker's id is refused.
+/// Determines the consumer type from the replica id. Fetching as a follower is rejected.
 fn reader(cx: &RequestContext, request: &FetchRequest) -> Result<Reader, ErrorCode> {
     let replica_id = if cx.version() >= 15 {
         request.replica_state.replica_id.0
@@ -138,10 +138,11 @@ fn reader(cx: &RequestContext, request: &FetchRequest) -> Result<Reader, ErrorCo
     }
 }
 
-/// A large request takes room from others while it waits: it has to come again sooner.
+/// Maximum long-poll time for a large Fetch request, which holds request memory while waiting
+///
 const LARGE_WAIT_MAX: Duration = Duration::from_millis(500);
 
-/// How much to read and how long to wait for it.
+/// The size limits, deadline and isolation level of a Fetch request.
 struct Limits {
     max_bytes: usize,
     min_bytes: usize,
@@ -159,7 +160,7 @@ impl Limits {
         }
         Limits {
             max_bytes,
-            // More than is given at once would never be there.
+            // A `min_bytes` above `max_bytes` could never be satisfied.
             min_bytes: bytes(request.min_bytes).min(max_bytes),
             deadline,
             isolation: match request.isolation_level {
@@ -170,7 +171,8 @@ impl Limits {
     }
 }
 
-/// As this version names topics, and as its answer must: an id of zero is an unknown id.
+/// Returns the topic id or name, depending on the Fetch version. A zero id never falls back to the
+/// name.
 fn topic_key(by_id: bool, name: &TopicName, id: Uuid) -> TopicKey {
     if by_id {
         TopicKey::Id(id)
@@ -213,7 +215,7 @@ fn forgotten(request: &FetchRequest, by_id: bool) -> Vec<PartitionKey> {
 
 type Row = FetchPartitionResponse<File>;
 
-/// Reads what can be read; waits only if nothing is wrong with any partition.
+/// Reads the partitions. Long-polls only if every requested partition is valid.
 async fn read(
     cx: &RequestContext,
     partitions: &[(PartitionKey, Wanted)],
@@ -245,7 +247,7 @@ async fn read(
         }
     }
     .into_iter();
-    let image = cx.image(); // The wait may have been long.
+    let image = cx.image(); // Reload the metadata, which may have changed during the long poll.
     let rows = found
         .into_iter()
         .zip(partitions)
@@ -259,8 +261,8 @@ async fn read(
     rows.collect()
 }
 
-/// Waits for records until the deadline, but no longer once somebody waits for the room that this
-/// request takes meanwhile: then the answer is what there is.
+/// Long-polls until the deadline, but returns early if other requests are waiting for memory
+///
 async fn fetch_or_give_way(
     cx: &RequestContext,
     request: impl Fn(Instant) -> ottla_broker::FetchRequest,
@@ -382,7 +384,8 @@ fn told(row: &Row) -> Told {
     }
 }
 
-/// Groups neighbouring partitions of a topic and adds the addresses of the leaders named.
+/// Builds the Fetch response: groups adjacent partitions by topic and adds leader endpoints
+/// (KIP-951).
 fn answer(
     cx: &RequestContext,
     session_id: i32,

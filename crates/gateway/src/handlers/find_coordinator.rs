@@ -1,4 +1,4 @@
-//! FindCoordinator: which broker keeps a group's state.
+//! FindCoordinator: returns the broker that coordinates a group.
 
 use ottla_types::BrokerId;
 use ottla_wire::{
@@ -89,7 +89,7 @@ fn coordinator(key: StrBytes, found: Result<Found, Refusal>) -> Coordinator {
             .with_node_id(messages::BrokerId(node_id.get()))
             .with_host(host.into())
             .with_port(port.into())
-            // Kafka says so in words, and some clients print it.
+            // Kafka sets the error message to "NONE" on success, and some clients print it.
             .with_error_message(Some("NONE".into())),
         Err((code, message)) => row
             .with_node_id(messages::BrokerId(-1))

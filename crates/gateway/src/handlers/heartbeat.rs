@@ -1,4 +1,4 @@
-//! Heartbeat: a member of a group is alive.
+//! Heartbeat: keeps a group member's session alive.
 
 use ottla_coordinator_runtime::groups::{GenerationId, HeartbeatRequest as Alive};
 use ottla_wire::{

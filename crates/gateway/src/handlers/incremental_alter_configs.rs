@@ -1,4 +1,4 @@
-//! IncrementalAlterConfigs: single changes of dynamic configs (KIP-339).
+//! IncrementalAlterConfigs: changes individual dynamic configs (KIP-339).
 
 use ottla_config::{BrokerScope, Kind, broker_key, check_broker_config_removal, list_base};
 use ottla_metadata::{AlterConfigOp, ConfigAlteration, ConfigResource, Image};
@@ -127,7 +127,7 @@ fn op(
     }
 }
 
-/// As in Kafka, a key that is not set, or not even known, may be removed.
+/// Returns the operation that deletes a config. As in Kafka, the key may be unset or unknown.
 fn delete(resource: &ConfigResource, name: &str) -> Result<AlterConfigOp, Refusal> {
     let scope = match resource {
         ConfigResource::Topic(_) => return Ok(AlterConfigOp::Delete),
@@ -141,7 +141,8 @@ fn delete(resource: &ConfigResource, name: &str) -> Result<AlterConfigOp, Refusa
     Ok(AlterConfigOp::Delete)
 }
 
-/// What a list contains where the resource does not set it; `None` for what is no list.
+/// Returns the default value that APPEND and SUBTRACT start from, or `None` if the key is not a
+/// list.
 fn list_base_of(
     cx: &RequestContext,
     image: &Image,

@@ -1,4 +1,5 @@
-//! InitProducerId: an id for an idempotent producer (KIP-98). Transactions are not served yet.
+//! InitProducerId: allocates an id for an idempotent producer (KIP-98). Transactions are
+//! unsupported.
 
 use ottla_wire::{
     ErrorCode,
@@ -33,7 +34,7 @@ pub(super) async fn handle(
             .with_producer_epoch(0),
         Err(error) => {
             tracing::warn!(%error, "allocate producer id");
-            // As Kafka while a block of ids is being fetched: the client comes again.
+            // Kafka returns the same retriable error while it waits for a block of producer ids.
             refuse(response, ErrorCode::CoordinatorLoadInProgress)
         }
     }

@@ -1,4 +1,4 @@
-//! JoinGroup: a member asks to be in the next generation.
+//! JoinGroup: adds a member to the group's next generation.
 
 use bytes::Bytes;
 
@@ -16,7 +16,7 @@ pub(super) async fn handle(cx: &RequestContext, request: JoinGroupRequest) -> Jo
     let member_id = request.member_id.clone();
     let protocols = request.protocols.iter().map(|protocol| Protocol {
         name: protocol.name.to_string(),
-        // A copy: the group keeps it long after the request's buffer should be gone.
+        // Copy the metadata so that the group does not keep the request buffer alive.
         metadata: Bytes::copy_from_slice(&protocol.metadata),
     });
     let join = JoinRequest {
@@ -72,7 +72,7 @@ fn refused(version: i16, member_id: StrBytes, error: &GroupError) -> JoinGroupRe
     JoinGroupResponse::default()
         .with_error_code(error_code::group(error).code())
         .with_generation_id(-1)
-        // Nullable from version 7.
+        // The protocol name is nullable only from JoinGroup v7.
         .with_protocol_name((version < 7).then(StrBytes::new))
         .with_member_id(member_id)
 }

@@ -1,4 +1,4 @@
-//! LeaveGroup: members leave, or an administrator removes them.
+//! LeaveGroup: removes members from a group.
 
 use ottla_coordinator_runtime::groups::{LeaveRequest, LeavingMember};
 use ottla_wire::{

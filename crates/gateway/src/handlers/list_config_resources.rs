@@ -1,4 +1,4 @@
-//! ListConfigResources: what has configs, by type (KIP-1142).
+//! ListConfigResources: lists the configurable resources of the requested types (KIP-1142).
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ use ottla_wire::{
 use super::{CountErrors, configs::resource, count};
 use crate::context::RequestContext;
 
-/// Every type that Kafka lists.
+/// The resource types that ListConfigResources supports.
 const LISTED: [i8; 5] = [
     resource::TOPIC,
     resource::BROKER,
@@ -27,7 +27,7 @@ pub(super) async fn handle(
     cx: &RequestContext,
     request: ListConfigResourcesRequest,
 ) -> ListConfigResourcesResponse {
-    // Version 0 is of a time when only subscriptions to client metrics could be listed.
+    // Version 0 (ListClientMetricsResources) lists only client metrics subscriptions.
     let asked: BTreeSet<i8> = match (cx.version(), request.resource_types) {
         (0, _) => BTreeSet::from([resource::CLIENT_METRICS]),
         (_, types) if types.is_empty() => BTreeSet::from(LISTED),
@@ -48,7 +48,7 @@ pub(super) async fn handle(
     response.with_config_resources(rows.collect())
 }
 
-/// The resources of one type, as this broker knows them.
+/// Returns the names of all resources of one type in the metadata image.
 fn names(image: &Image, kind: i8) -> Vec<String> {
     match kind {
         resource::TOPIC => image.topic_ids.keys().cloned().collect(),
@@ -56,7 +56,7 @@ fn names(image: &Image, kind: i8) -> Vec<String> {
             .live_brokers()
             .map(|broker| broker.broker_id.to_string())
             .collect(),
-        // Groups are listed as in Kafka where one has configs of its own.
+        // As in Kafka, only groups with config overrides are listed.
         resource::GROUP => image
             .configs
             .keys()
@@ -68,7 +68,7 @@ fn names(image: &Image, kind: i8) -> Vec<String> {
                 | ConfigResource::ControllerFile => None,
             })
             .collect(),
-        // Client metrics are not collected, so there is never a subscription.
+        // Client metrics are unsupported, so there are no subscriptions to list.
         _ => Vec::new(),
     }
 }

@@ -1,4 +1,4 @@
-//! ListGroups: the groups that this broker coordinates.
+//! ListGroups: lists the groups that this broker coordinates.
 
 use ottla_wire::{
     StrBytes,
@@ -8,7 +8,7 @@ use ottla_wire::{
 use super::{CountErrors, count};
 use crate::{context::RequestContext, error_code};
 
-/// The only type of groups that is served yet.
+/// The only supported group type.
 const CLASSIC: &str = "classic";
 
 pub(super) async fn handle(cx: &RequestContext, request: ListGroupsRequest) -> ListGroupsResponse {
@@ -38,7 +38,7 @@ pub(super) async fn handle(cx: &RequestContext, request: ListGroupsRequest) -> L
     response.with_groups(rows.collect())
 }
 
-/// An empty filter lets everything pass.
+/// Returns whether `value` is in the filter, ignoring case. An empty filter matches everything.
 fn passes(filter: &[StrBytes], value: &str) -> bool {
     filter.is_empty()
         || filter

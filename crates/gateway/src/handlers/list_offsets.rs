@@ -1,4 +1,4 @@
-//! ListOffsets: offsets by time, and the ends of a log.
+//! ListOffsets: looks up the earliest or latest offset of a partition, or an offset by timestamp.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -20,24 +20,23 @@ use ottla_wire::{
 use super::{CountErrors, count};
 use crate::{context::RequestContext, error_code};
 
-/// How long all lookups of a request may take together, as far as they wait for others.
+/// Timeout shared by all offset lookups of one request.
 const WAIT: Duration = Duration::from_secs(5);
 
-/// A reader that asks each replica for the ends of its own log, whoever leads: Kafka's number for
-/// those who debug.
+/// Kafka's debugging replica id, which may query the log start and end offsets of a follower.
 const DEBUGGER: i32 = -2;
 
-/// What is common to all lookups of a request.
+/// The parameters shared by all offset lookups of one request.
 struct Lookups<'a> {
     cx: &'a RequestContext,
     isolation: Isolation,
     deadline: Instant,
 }
 
-/// Where the answer for one partition comes from.
+/// An offset lookup that either has its result already or must query the broker.
 enum Lookup {
     Known(ListOffsetsPartitionResponse),
-    /// The log, or those who know whether this broker still leads.
+    /// The lookup needs the partition's log and possibly a leadership confirmation.
     Ask(PartitionId, OffsetQuery),
 }
 
@@ -52,12 +51,12 @@ pub(super) async fn handle(
             1 => Isolation::ReadCommitted,
             _ => Isolation::ReadUncommitted,
         },
-        // Not from its arrival: it may have waited behind a long poll.
+        // Start the timeout now, because the request may have been queued behind a long poll.
         deadline: Instant::now() + WAIT,
     };
     let duplicates = duplicates(&request);
     let is_debugger = request.replica_id.0 == DEBUGGER;
-    // All begin before any is waited for, or a silent replica would hold up one after the other.
+    // Run the lookups concurrently, so that an unresponsive replica delays the request only once.
     let mut waiting = Vec::new();
     let mut topics = Vec::with_capacity(request.topics.len());
     for (place, topic) in request.topics.iter().enumerate() {
@@ -159,8 +158,8 @@ impl Lookups<'_> {
     }
 }
 
-/// Where this broker's own replica begins or ends, committed or not; `None` if something else is
-/// asked, or there is no replica here.
+/// Returns the local replica's log start or log end offset, or `None` for a timestamp query or a
+/// partition without a local replica.
 fn own_end(
     cx: &RequestContext,
     id: PartitionId,
@@ -198,13 +197,14 @@ fn find(image: &Image, topic: &str, partition: i32) -> Option<PartitionId> {
     topic.partitions.contains_key(&partition).then_some(id)
 }
 
-/// What a timestamp asks for; `None` for the end of tiered data, of which there is none.
+/// Converts a request timestamp to an offset query. Returns `None` for the latest tiered offset,
+/// because there is no tiered storage.
 fn query(timestamp: i64, version: i16) -> Result<Option<OffsetQuery>, ErrorCode> {
     match timestamp {
         -1 => Ok(Some(OffsetQuery::Latest)),
         -2 => Ok(Some(OffsetQuery::Earliest)),
         -3 if version >= 7 => Ok(Some(OffsetQuery::MaxTimestamp)),
-        // Without tiering the local log is the log.
+        // Without tiered storage, the earliest local offset is the earliest offset.
         -4 if version >= 8 => Ok(Some(OffsetQuery::Earliest)),
         -5 if version >= 9 => Ok(None),
         time if time < 0 => Err(ErrorCode::UnsupportedVersion),

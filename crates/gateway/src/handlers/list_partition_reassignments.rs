@@ -1,4 +1,4 @@
-//! ListPartitionReassignments: partitions that are moving.
+//! ListPartitionReassignments: lists the reassignments in progress (KIP-455).
 
 use std::collections::BTreeSet;
 
@@ -36,7 +36,7 @@ pub(super) async fn handle(
     ListPartitionReassignmentsResponse::default().with_topics(topics)
 }
 
-/// The topic's partitions in motion; `None` if there are none.
+/// Returns a topic's ongoing reassignments, or `None` if it has none.
 fn ongoing(topic: &TopicImage, wanted: Option<&BTreeSet<i32>>) -> Option<OngoingTopicReassignment> {
     let moving = topic.partitions.iter().filter(|(index, state)| {
         wanted.is_none_or(|wanted| wanted.contains(&index.get())) && state.is_reassigning()

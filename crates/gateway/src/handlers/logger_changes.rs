@@ -1,4 +1,5 @@
-//! Log levels changed by IncrementalAlterConfigs: BROKER_LOGGER resources never see a controller.
+//! Applies BROKER_LOGGER changes from IncrementalAlterConfigs locally, without the controller
+//! (KIP-412).
 
 use ottla_wire::{ErrorCode, messages::incremental_alter_configs_request::AlterConfigsResource};
 
@@ -12,7 +13,7 @@ use crate::{
     loggers::{LogLevel, Loggers, ROOT_LOGGER},
 };
 
-/// Changes the levels of this process, or only says whether it would.
+/// Validates log level changes and applies them unless `validate_only` is set.
 pub(super) fn alter(
     cx: &RequestContext,
     asked: &AlterConfigsResource,

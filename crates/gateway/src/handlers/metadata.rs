@@ -1,4 +1,4 @@
-//! Metadata: brokers, topics and their leaders, from this broker's own image.
+//! Metadata: returns brokers, topics and partition leaders from the local metadata image.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -26,16 +26,16 @@ use crate::{
     topic_names,
 };
 
-/// A client whose connection to a broker just broke asks another within a millisecond, when that
-/// one's own stream from the dead broker may not have been seen to break yet.
+/// Delay before checking for dead leaders. A client can notice a broker crash and request metadata
+/// before this broker sees its own replication stream break.
 const NOTICE: Duration = Duration::from_millis(3);
-/// How long an answer waits for the controller to replace a leader that seems dead. The new leader
-/// at once is better than none now: clients would ask again after ever longer pauses.
+/// Maximum time to hold a Metadata response while a suspected dead leader is replaced. Responding
+/// without a leader would make clients back off for longer.
 const ELECTION_WAIT: Duration = Duration::from_millis(500);
-/// How often a suspicion is looked at again where no metadata comes.
+/// Interval for rechecking suspected dead leaders when no metadata update arrives.
 const SUSPICION_POLL: Duration = Duration::from_millis(20);
 
-/// How long an answer waits for the first broker in service, after a start of the whole cluster.
+/// Maximum time to hold a Metadata response until any broker is unfenced after a cluster restart.
 const FIRST_BROKER_WAIT: Duration = Duration::from_secs(5);
 
 pub(super) async fn handle(cx: &RequestContext, request: MetadataRequest) -> MetadataResponse {
@@ -75,8 +75,8 @@ pub(super) async fn handle(cx: &RequestContext, request: MetadataRequest) -> Met
     response
 }
 
-/// Waits until a broker is in service on the listener. A client that is told of no broker forgets
-/// those it knew, and has nobody left to ask.
+/// Waits until a live broker exists on the client's listener. A client that receives an empty
+/// broker list forgets all the brokers it knew.
 async fn some_broker_lives(cx: &RequestContext) {
     let mut changes = cx.broker().image_changes();
     loop {
@@ -92,7 +92,8 @@ async fn some_broker_lives(cx: &RequestContext) {
     }
 }
 
-/// The brokers in service; where there are none, this one, so that the client can ask again.
+/// Returns the live brokers on `listener`, or this broker if there are none, so the client can
+/// retry.
 fn shown_brokers<'a>(image: &'a Image, own: BrokerId, listener: &str) -> Vec<&'a BrokerRecord> {
     let live = image.live_brokers().map(|broker| &**broker);
     let live: Vec<_> = live
@@ -104,7 +105,7 @@ fn shown_brokers<'a>(image: &'a Image, own: BrokerId, listener: &str) -> Vec<&'a
     live
 }
 
-/// Waits until no topic asked for is led by a broker whose process seems to have died.
+/// Waits until no requested topic has a leader that is suspected to be dead.
 async fn no_suspect_leads(cx: &RequestContext, request: &MetadataRequest) {
     let mut changes = cx.broker().image_changes();
     loop {
@@ -122,7 +123,7 @@ async fn no_suspect_leads(cx: &RequestContext, request: &MetadataRequest) {
     }
 }
 
-/// Who leads what is asked about.
+/// Returns the leaders of all partitions of the requested topics.
 fn leaders(image: &Image, request: &MetadataRequest, version: i16) -> BTreeSet<BrokerId> {
     let leaders_of = |topic: &Arc<TopicImage>| -> Vec<BrokerId> {
         let states = topic.partitions.values();
@@ -143,7 +144,7 @@ fn leaders(image: &Image, request: &MetadataRequest, version: i16) -> BTreeSet<B
     }
 }
 
-/// Brokers whose processes seem to have died while metadata still names them.
+/// Returns the registered brokers that are suspected to have crashed.
 fn suspects(cx: &RequestContext, image: &Image) -> Vec<BrokerId> {
     let brokers = image.brokers.keys();
     brokers
@@ -158,8 +159,8 @@ fn topics(
     request: &MetadataRequest,
 ) -> Vec<MetadataResponseTopic> {
     let operations = access::topic_operations(request.include_topic_authorized_operations);
-    // A leader whose process seems to have died is not named: a stale answer would send the client
-    // to a dead address for as long as its refresh interval.
+    // Omit suspected dead leaders, or the client would use a dead address until its next metadata
+    // refresh.
     let suspects = suspects(cx, image);
     let describe = |topic: &TopicImage| {
         let row = describe(image, topic, cx.version(), &cx.peer.listener, &suspects);
@@ -175,7 +176,7 @@ fn topics(
             image.topics.values().map(|topic| describe(topic)).collect()
         }
         Some(asked) => {
-            // If any id is set, names are ignored.
+            // If any topic in the request has an id, all topic names are ignored.
             let by_id = asked.iter().any(|topic| !topic.topic_id.is_nil());
             let rows = once(asked, by_id).into_iter().map(|topic| {
                 match find(cx, image, request, topic, by_id) {
@@ -188,8 +189,8 @@ fn topics(
     }
 }
 
-/// Each is answered once, as Kafka does: a name is short, a topic with its partitions not. Who asks by
-/// id may write any names beside the same one.
+/// Removes duplicate topics, as Kafka does, so that a small request cannot produce a huge response.
+/// Names are ignored when topics are requested by id.
 fn once(asked: &[MetadataRequestTopic], by_id: bool) -> Vec<&MetadataRequestTopic> {
     let mut seen = BTreeSet::new();
     let mut first = Vec::with_capacity(asked.len());
@@ -209,7 +210,7 @@ fn find(
     asked: &MetadataRequestTopic,
     by_id: bool,
 ) -> Result<Arc<TopicImage>, ErrorCode> {
-    // Ids are answered from version 10 but may be asked for only from 12.
+    // Topic ids appear in responses from version 10, but lookup by id requires version 12.
     if cx.version() < 12 && (by_id || asked.name.is_none()) {
         return Err(ErrorCode::InvalidRequest);
     }
@@ -236,7 +237,7 @@ fn refuse(asked: &MetadataRequestTopic, error: ErrorCode) -> MetadataResponseTop
     let name = asked.name.clone();
     let row = MetadataResponseTopic::default().with_error_code(error.code());
     match error {
-        // An id that means nothing has no name; the field is nullable from version 12.
+        // An unknown topic id is returned with a null name, which version 12+ allows.
         ErrorCode::UnknownTopicId => row.with_topic_id(asked.topic_id).with_name(None),
         _ => row
             .with_is_internal(
@@ -248,7 +249,7 @@ fn refuse(asked: &MetadataRequestTopic, error: ErrorCode) -> MetadataResponseTop
     }
 }
 
-/// One topic as a client of this version and listener sees it.
+/// Builds the metadata of one topic for the given API version and listener.
 fn describe(
     image: &Image,
     topic: &TopicImage,
@@ -278,7 +279,7 @@ fn partition(
     let reachable = |broker: &BrokerId| live_endpoint(image, *broker, listener).is_some();
     let known = state.leader.filter(|leader| !suspects.contains(leader));
     let leader = known.filter(reachable);
-    // Version 0 is not told of brokers that it could not find in the list.
+    // Metadata v0 omits replicas that are missing from the response's broker list.
     let visible = |brokers: &[BrokerId]| -> Vec<messages::BrokerId> {
         let brokers = brokers
             .iter()

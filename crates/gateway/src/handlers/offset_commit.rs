@@ -1,4 +1,4 @@
-//! OffsetCommit: a group stores how far it has read.
+//! OffsetCommit: stores a group's consumed offsets.
 
 use ottla_coordinator_runtime::groups::{
     CommitPartition, CommitRequest, CommitTopic, CommittedTopic, GenerationId, GroupError,
@@ -46,7 +46,7 @@ pub(super) async fn handle(
     OffsetCommitResponse::default().with_topics(topics)
 }
 
-/// Up to version 8 clients do not know that a group can be missing.
+/// Maps a group error to a code. Before version 9, GROUP_ID_NOT_FOUND becomes ILLEGAL_GENERATION.
 fn group_code(error: &GroupError, version: i16) -> ErrorCode {
     match error_code::group(error) {
         ErrorCode::GroupIdNotFound if version < 9 => ErrorCode::IllegalGeneration,

@@ -1,4 +1,4 @@
-//! OffsetDelete: single offsets of a group (KIP-496).
+//! OffsetDelete: deletes a group's committed offsets for specific partitions (KIP-496).
 
 use std::collections::BTreeMap;
 

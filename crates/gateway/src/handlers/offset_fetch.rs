@@ -1,4 +1,4 @@
-//! OffsetFetch: how far groups have read.
+//! OffsetFetch: returns the committed offsets of groups.
 
 use std::collections::BTreeSet;
 
@@ -33,7 +33,7 @@ pub(super) async fn handle(
 }
 
 async fn many_groups(cx: &RequestContext, mut request: OffsetFetchRequest) -> OffsetFetchResponse {
-    // Each is answered once: an id is short, all its offsets are not.
+    // Skip duplicate group ids, so that a small request cannot produce a huge response.
     let mut seen = BTreeSet::new();
     let is_first = |group: &OffsetFetchRequestGroup| seen.insert(group.group_id.clone());
     request.groups.retain(is_first);
@@ -86,7 +86,7 @@ async fn one_group(cx: &RequestContext, request: OffsetFetchRequest) -> OffsetFe
             if cx.version() >= 2 {
                 return response.with_error_code(code.code());
             }
-            // Version 1 has no place for an error but the partitions.
+            // OffsetFetch v1 has no top-level error code, so set the error on every partition.
             let asked = request.topics.unwrap_or_default();
             response.with_topics(
                 asked
@@ -98,8 +98,8 @@ async fn one_group(cx: &RequestContext, request: OffsetFetchRequest) -> OffsetFe
     }
 }
 
-/// Consumers give up at most codes of this answer; this one makes them look for the coordinator and
-/// ask again, which is also right where one that was cut off cannot tell what it knows.
+/// Maps a group error to a code. Consumers treat most OffsetFetch errors as fatal, so
+/// COORDINATOR_NOT_AVAILABLE becomes NOT_COORDINATOR, which makes them rediscover and retry.
 fn group_code(error: &GroupError) -> ErrorCode {
     match error_code::group(error) {
         ErrorCode::CoordinatorNotAvailable => ErrorCode::NotCoordinator,
@@ -116,7 +116,7 @@ fn indexes(indexes: &[i32]) -> Vec<PartitionIndex> {
     indexes.iter().map(|index| PartitionIndex(*index)).collect()
 }
 
-/// One partition's answer, in the words of both versions of the response.
+/// One partition's committed offset, independent of the OffsetFetch response version.
 struct Stored {
     partition_index: i32,
     offset: i64,

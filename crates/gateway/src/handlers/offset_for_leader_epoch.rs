@@ -1,4 +1,4 @@
-//! OffsetForLeaderEpoch: where an epoch ends in the leader's log (KIP-320).
+//! OffsetForLeaderEpoch: returns the end offset of a leader epoch in the leader's log (KIP-320).
 
 use ottla_types::{LeaderEpoch, PartitionId, PartitionIndex};
 use ottla_wire::{
@@ -46,7 +46,7 @@ async fn one(cx: &RequestContext, topic: &str, asked: &OffsetForLeaderPartition)
     let Some(id) = id else {
         return row.with_error_code(ErrorCode::UnknownTopicOrPartition.code());
     };
-    // A negative epoch has no end.
+    // A negative leader epoch is undefined, so its end offset is -1.
     let Some(epoch) = LeaderEpoch::new(asked.leader_epoch) else {
         return row;
     };

@@ -1,8 +1,9 @@
-//! Produce: validate each batch, fix its place in the log, answer when the acks are there.
+//! Produce: validates batches, queues them on their partitions and responds once they are
+//! acknowledged.
 //!
-//! [`admit`] runs before the connection looks at its next request: when it returns, every batch
-//! stands in the queue of its partition. The answer comes later. Only batches that take long to
-//! decompress are validated elsewhere, and then the connection waits for their admission.
+//! All batches are queued before the connection reads its next request, which preserves the
+//! producer's order. Batches that are expensive to decompress are validated on a blocking thread
+//! while the connection waits.
 
 use std::sync::Arc;
 
@@ -40,10 +41,10 @@ pub(crate) use topics::METADATA_WAITS_MAX;
 use topics::{Topics, wait_for_metadata};
 use validate::{Validation, in_turn};
 
-/// Only this client may write to internal topics, as in Kafka.
+/// The only client id that may produce to internal topics, as in Kafka.
 const ADMIN_CLIENT: &str = "__admin_client";
 
-/// Decodes a produce request and puts its batches into their partitions' queues.
+/// Decodes a Produce request and queues its batches on their partitions.
 pub(super) fn admit(cx: RequestContext, body: BytesMut) -> Result<Call<File>, DecodeError> {
     let request = ProduceRequest::decode(body, cx.version())?;
     let topics = Topics::of(&cx, &request);
@@ -65,8 +66,8 @@ pub(super) fn admit(cx: RequestContext, body: BytesMut) -> Result<Call<File>, De
     })))
 }
 
-/// Validates the remaining batches on a thread that serves no sockets: each may
-/// take a codec's window and a core for a while.
+/// Validates the remaining batches on a blocking thread, because decompression can take significant
+/// CPU and memory, then queues them.
 async fn validate_and_enqueue(
     cx: RequestContext,
     validation: Validation,
@@ -95,32 +96,32 @@ async fn validate_and_enqueue(
     }
 }
 
-/// A request whose partitions are known but whose batches have not been looked at.
+/// A Produce request whose partitions are resolved but whose batches are not yet validated.
 struct Plan {
     version: i16,
-    /// `None` for a number that is not 0, 1 or -1.
+    /// The required acknowledgements, or `None` if the request's `acks` is not 0, 1 or -1.
     acks: Option<Acks>,
     timeout_ms: i32,
     topics: Vec<TopicKey>,
     slots: Vec<Slot>,
 }
 
-/// One partition of the request.
+/// One partition entry of a Produce request.
 struct Slot {
-    /// Its topic's place in the request.
+    /// Index of the partition's topic in the request's topic list.
     topic: usize,
     index: i32,
     target: Result<Target, Refusal>,
 }
 
-/// A partition that exists, and what came for it.
+/// An existing partition, its validation rules and the records produced to it.
 struct Target {
     id: PartitionId,
     rules: Arc<TopicRules>,
     records: BytesMut,
 }
 
-/// Why a partition's batch was not taken.
+/// The error details for a rejected produce batch.
 struct Refusal {
     code: ErrorCode,
     message: Option<String>,
@@ -267,21 +268,23 @@ fn target(
     })
 }
 
-/// A request whose good batches may be appended.
+/// A validated Produce request whose accepted batches are ready to be appended.
 struct Valid {
     acks: Acks,
     wants_answer: bool,
     timeout_ms: i32,
     topics: Vec<TopicKey>,
-    /// Topic's place, partition, and what is appended there: the next of `entries`.
+    /// The topic index, partition index and validation result of each partition. The `Ok` results
+    /// correspond to `entries`, in order.
     slots: Vec<(usize, i32, Result<PartitionId, Refusal>)>,
     entries: Vec<ProduceEntry>,
-    /// Refused batches that come again, and those behind them have to wait (P-8).
+    /// Batches rejected with a retriable error. The producer's later batches must not overtake them
+    /// (P-8).
     come_again: Vec<(PartitionId, BatchHeader)>,
 }
 
 impl Valid {
-    /// Fixes the place of every batch; the future only waits.
+    /// Queues all batches immediately and returns a future that waits for their acknowledgements.
     fn enqueue(mut self, cx: RequestContext) -> BoxFuture<'static, Answer<File>> {
         for (id, header) in &self.come_again {
             cx.broker().record_rejected(&BatchTarget::Id(*id), header);
@@ -300,7 +303,8 @@ impl Valid {
         })
     }
 
-    /// A leader that was replaced and has not heard of it sees gaps where there are none.
+    /// Confirms leadership before reporting a sequence gap, because a deposed leader sees false
+    /// gaps.
     async fn confirm_gaps(
         &self,
         cx: &RequestContext,
@@ -360,7 +364,7 @@ impl Valid {
         if self.wants_answer {
             return cx.answer(&response);
         }
-        // acks=0: the client learns of an error by the closed connection only.
+        // With acks=0, closing the connection is the only way to report an error.
         let errors = response.count_errors();
         cx.count(errors);
         if errors > 0 {
@@ -406,7 +410,7 @@ fn failed(
     if *error == ProduceError::NotServed(NotServed::UnknownPartition)
         && image.partition(id).is_some()
     {
-        code = ErrorCode::NotLeaderOrFollower; // It exists, but not here.
+        code = ErrorCode::NotLeaderOrFollower; // The partition has no replica on this broker.
     }
     let mut row = refused(
         index,

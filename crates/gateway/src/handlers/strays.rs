@@ -12,7 +12,7 @@ use ottla_wire::{
 use super::controller_call::{Call, Refusal, execute, refuse};
 use crate::context::RequestContext;
 
-/// The tagged fields of a DescribeLogDirs response.
+/// Returns the tagged field that lists stray partitions, if the DescribeLogDirs request has one.
 pub(super) async fn list(cx: &RequestContext, request: &TaggedFields) -> TaggedFields {
     if decode::<()>(request).is_none() {
         return TaggedFields::new();
@@ -36,7 +36,8 @@ pub(super) async fn list(cx: &RequestContext, request: &TaggedFields) -> TaggedF
     })
 }
 
-/// Purges the strays that a DeleteTopics request names; returns the response's tagged fields.
+/// Deletes the stray partitions listed in a DeleteTopics request and returns the response's tagged
+/// fields.
 pub(super) async fn purge(cx: &RequestContext, request: &TaggedFields) -> TaggedFields {
     let result = match decode(request) {
         None => return TaggedFields::new(),
@@ -53,7 +54,7 @@ pub(super) async fn purge(cx: &RequestContext, request: &TaggedFields) -> Tagged
     encode(&result)
 }
 
-/// Executes a creation of topics or partitions, as an import if the request names strays.
+/// Creates topics or partitions, importing the stray logs that the request's tagged field lists.
 pub(super) async fn create<T: Clone>(
     cx: &RequestContext,
     call: Call,

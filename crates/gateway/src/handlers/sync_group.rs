@@ -1,4 +1,4 @@
-//! SyncGroup: a member asks for its assignment; the leader brings everybody's.
+//! SyncGroup: accepts the group leader's assignments and returns each member's own assignment.
 
 use bytes::Bytes;
 
@@ -15,7 +15,7 @@ pub(super) async fn handle(cx: &RequestContext, request: SyncGroupRequest) -> Sy
         return SyncGroupResponse::default().with_error_code(code.code());
     }
     let assignments = request.assignments.iter().map(|assignment| {
-        // A copy: the group keeps it long after the request's buffer should be gone.
+        // Copy the assignment so that the group does not keep the request buffer alive.
         let bytes = Bytes::copy_from_slice(&assignment.assignment);
         (assignment.member_id.to_string(), bytes)
     });

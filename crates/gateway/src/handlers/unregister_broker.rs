@@ -1,4 +1,4 @@
-//! UnregisterBroker: a broker that was stopped for good is forgotten.
+//! UnregisterBroker: removes a decommissioned broker from the cluster metadata.
 
 use ottla_metadata::{Command, Outcome};
 use ottla_types::BrokerId;
@@ -10,7 +10,7 @@ use ottla_wire::{
 use super::{CountErrors, count};
 use crate::{context::RequestContext, error_code};
 
-/// The request has no timeout of its own.
+/// The controller timeout for UnregisterBroker, whose request has no timeout field.
 const TIMEOUT_MS: i32 = 30_000;
 
 pub(super) async fn handle(

@@ -1,7 +1,7 @@
-//! UpdateFeatures: asks for other feature levels (KIP-584).
+//! UpdateFeatures: validates requested feature levels (KIP-584).
 //!
-//! Each feature works at the level that the cluster began with, and at no other: asking for that
-//! one succeeds and changes nothing, asking for another is refused.
+//! Feature levels are fixed at cluster creation. Requesting the current level succeeds as a no-op,
+//! and any other level is rejected.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use ottla_wire::{
 use super::{CountErrors, api_versions::supported_levels, controller_call::Refusal, count};
 use crate::context::RequestContext;
 
-/// An upgrade; the others are a safe and an unsafe downgrade.
+/// The wire code for a feature upgrade. Codes 2 and 3 are a safe and an unsafe downgrade.
 const UPGRADE: i8 = 1;
 const UNSAFE_DOWNGRADE: i8 = 3;
 
@@ -45,7 +45,7 @@ pub(super) async fn handle(
     UpdateFeaturesResponse::default().with_results(rows.collect())
 }
 
-/// The way an update is meant to go; version 0 has a flag for it.
+/// Returns the upgrade type of a feature update. Version 0 has only an `allow_downgrade` flag.
 fn direction(version: i16, update: &FeatureUpdateKey) -> i8 {
     match version {
         0 if update.allow_downgrade => UPGRADE + 1,

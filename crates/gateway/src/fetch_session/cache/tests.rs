@@ -1,4 +1,4 @@
-//! Sessions over their lives: news, errors, evictions.
+//! Tests of fetch sessions: incremental responses, errors and eviction.
 
 use std::sync::atomic::{AtomicI32, Ordering};
 
@@ -44,7 +44,7 @@ fn request(session_id: i32, session_epoch: i32) -> SessionRequest {
     }
 }
 
-/// Opens a session over these partitions, all at high watermark 10.
+/// Opens a fetch session with the given number of partitions, each at high watermark 10.
 fn open(sessions: &FetchSessions, partitions: i32, now: Instant) -> i32 {
     let wanted = (0..partitions)
         .map(|partition| (key(partition), wanted(0)))
@@ -75,7 +75,7 @@ async fn an_incremental_answer_lists_only_news() {
     let (same, listed) = sessions.end(&begun, &answers, now, ids()).unwrap();
     assert_eq!((same, listed), (id, vec![false, true, true]));
 
-    // The partition that returned data has gone to the end; a changed offset keeps its place.
+    // A partition that returned records moves to the end; a changed fetch offset does not reorder.
     let update = vec![(key(0), wanted(7))];
     let begun = sessions
         .begin(request(id, 2), update, &[key(1)], now)
@@ -129,7 +129,7 @@ async fn wrong_ids_epochs_and_naming_are_refused() {
         ..request(id, 1)
     };
     assert_eq!(begin(by_id), SessionError::TopicIds);
-    // None of these used up the epoch.
+    // The rejected requests did not advance the session epoch.
     assert!(sessions.begin(request(id, 1), Vec::new(), &[], now).is_ok());
 }
 
@@ -224,7 +224,8 @@ fn a_session_does_not_grow_without_end() {
     assert_eq!(sessions.len(), 0);
 }
 
-/// every full fetch may ask for a new session, and each of them for as much as a request lists.
+/// the total number of cached partitions is bounded even if every fetch opens a large
+/// session.
 #[tokio::test]
 async fn x12_all_sessions_together_are_bounded() {
     let (sessions, now) = (FetchSessions::new(1_000), Instant::now());
@@ -234,7 +235,7 @@ async fn x12_all_sessions_together_are_bounded() {
     let grown = vec![(key(100_000), wanted(0))];
     let begun = sessions.begin(request(opened[0], 1), grown, &[], now);
     assert!(matches!(begun, Err(SessionError::NotFound)));
-    // Idle ones give way.
+    // A new session can be created once the existing sessions are idle.
     let later = now + EVICTION_AGE * 2;
     assert_ne!(open(&sessions, 100_000, later), 0);
 }

@@ -1,4 +1,4 @@
-//! The topics that a produce request names: found once, in one state of the metadata.
+//! Resolves the topics of a Produce request against a single metadata image.
 
 use std::{sync::Arc, time::Duration};
 
@@ -8,15 +8,16 @@ use ottla_wire::{ErrorCode, ProduceRequest, TopicKey};
 
 use crate::context::RequestContext;
 
-/// How long a request waits for metadata that its client already has.
+/// Maximum time that a Produce request waits for this broker's metadata to catch up with the
+/// client's.
 const LEADERSHIP_WAIT: Duration = Duration::from_millis(500);
-/// How many requests may wait so at once: each holds its room and its connection, and who names
-/// topics that do not exist must not spend what others need.
+/// Maximum number of Produce requests waiting for metadata, so that requests for nonexistent topics
+/// cannot exhaust the memory budget.
 pub(crate) const METADATA_WAITS_MAX: usize = 64;
-/// How often it looks.
+/// Interval between leadership checks while a Produce request waits for metadata.
 const LEADERSHIP_POLL: Duration = Duration::from_millis(5);
 
-/// The topics of a request, in its order, in one state of the image.
+/// The lookup result for each topic of a Produce request, and the image used for the lookup.
 pub(super) struct Topics {
     pub(super) image: Arc<Image>,
     pub(super) found: Vec<Result<Arc<TopicImage>, ErrorCode>>,
@@ -33,11 +34,11 @@ impl Topics {
         }
     }
 
-    /// Whether the request can be judged by the metadata that this broker has. A topic that it does
-    /// not know may be so new that the client has heard of it elsewhere: were its first batches
-    /// refused and a later one in flight taken, that would look like the producer's beginning
-    /// (P-8). With acks=0 there is no answer that would make the client try again, so it must
-    /// lead, too.
+    /// Returns whether the request can be handled without waiting for newer metadata.
+    ///
+    /// An unknown topic may have just been created; rejecting its first batch and accepting a later
+    /// one would reorder records (P-8). With acks=0 the client never retries, so this broker must
+    /// also lead every partition.
     pub(super) fn may_be_admitted(&self, cx: &RequestContext, request: &ProduceRequest) -> bool {
         if request.acks != 0 {
             return self.found.iter().all(Result::is_ok);
@@ -57,7 +58,7 @@ impl Topics {
     }
 }
 
-/// Waits a moment until this broker has learned what the client has learned elsewhere.
+/// Waits briefly for this broker to learn about the request's new topics or leaderships.
 pub(super) async fn wait_for_metadata(
     cx: &RequestContext,
     request: &ProduceRequest,

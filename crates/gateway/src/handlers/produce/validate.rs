@@ -1,9 +1,10 @@
-//! Looking at the batches of one request, one after another.
+//! Validates the batches of one Produce request in order.
 //!
 //! # Invariants
-//! * Together they cost no more than one batch may alone: in what they decompress to, and in
-//!   refused records that the answer tells of.
-//! * Of a batch that its client sends again the shard hears before it sees those behind it (P-8).
+//! * The limits on decompressed bytes and on reported record errors apply to the whole
+//!   request.
+//! * The broker learns of a retriable rejection before the producer's later batches are queued
+//!   (P-8).
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -18,12 +19,11 @@ use ottla_wire::ErrorCode;
 use super::{Plan, Refusal, Slot, Target, Valid};
 use crate::{clock::wall_clock, connection::Room};
 
-/// Refused records that one answer tells of: each takes many times the bytes that it came in.
+/// Maximum number of per-record errors in one Produce response, which bounds the response size.
 const RECORD_ERRORS_MAX: usize = 10_000;
 
-/// Does a job that decompresses when its turn comes, on a thread that serves no sockets. Nobody can stop
-/// it there, so it keeps its turn and the request's room to its end, even if the connection is gone; the
-/// token tells it so.
+/// Acquires a semaphore permit and runs `job` on a blocking thread. The job holds that permit and
+/// the request's memory until it returns. Its token is cancelled if the caller stops waiting.
 pub(super) async fn in_turn<T: Send + 'static>(
     turns: &Arc<Semaphore>,
     tasks: &TaskTracker,
@@ -41,8 +41,8 @@ pub(super) async fn in_turn<T: Send + 'static>(
     tasks.spawn_blocking(job).await
 }
 
-/// The validation of one request. It begins on the connection's task, and moves to another thread at
-/// the first batch that exceeds the inline budget.
+/// The validation state of one Produce request. Validation starts on the connection's task and
+/// moves to a blocking thread at the first batch that exceeds the inline decompression budget.
 pub(super) struct Validation {
     now: WallClockMs,
     version: i16,
@@ -52,7 +52,7 @@ pub(super) struct Validation {
 }
 
 impl Validation {
-    /// Validates as many batches as a thread that serves sockets has time for.
+    /// Validates batches on the connection's task until the inline decompression budget is used up.
     pub(super) fn begin(plan: Plan) -> Validation {
         let mut validation = Validation {
             now: wall_clock(),
@@ -137,14 +137,14 @@ impl Validation {
     }
 }
 
-/// Whether a client that hears of this error sends the same records under the same sequences again.
+/// Returns whether an idempotent producer retries this batch with the same sequence numbers.
 fn comes_again(error: &InvalidBatch, header: &BatchHeader) -> bool {
-    // A sequence that cannot be would stand before every other.
+    // Ignore an invalid negative sequence, which would block all of the producer's later batches.
     let is_idempotent = header.producer_id >= 0 && header.base_sequence >= 0;
     is_idempotent
         && match error {
             InvalidBatch::Corrupt(_) | InvalidBatch::BudgetExceeded => true,
-            // In smaller batches: a single record is given up.
+            // Producers split and retry an oversized batch unless it has only one record.
             InvalidBatch::TooLarge { .. } => header.record_count > 1,
             InvalidBatch::UnsupportedCompression
             | InvalidBatch::Undecodable(_)
@@ -166,7 +166,7 @@ mod tests {
     use super::*;
     use crate::topic_rules::TopicRules;
 
-    /// So many records of a producer's, without keys.
+    /// Builds an idempotent batch with the given number of keyless records.
     fn batch(base_sequence: i32, records: usize) -> BytesMut {
         let (id, epoch) = (ProducerId(7), ProducerEpoch::saturating(0));
         let mut builder = BatchBuilder::new(1).producer(id, epoch, base_sequence);
@@ -228,7 +228,7 @@ mod tests {
         let mut corrupt = batch(0, 1);
         let last = corrupt.len() - 1;
         corrupt[last] ^= 1;
-        // Too large with ten records, or with one; a sequence that cannot be; damaged; good.
+        // The batches: oversized, oversized with one record, negative sequence, corrupt, valid.
         let mut single = BatchBuilder::new(1).producer(ProducerId(7), ProducerEpoch::ZERO, 0);
         single.push(1, None, Some(&[0; 500]), &[]);
         let batches = [
