@@ -8,7 +8,6 @@ use std::{
     sync::Arc,
 };
 
-use parking_lot::Mutex;
 use tokio::time::Instant;
 use uuid::Uuid;
 
@@ -21,28 +20,20 @@ use crate::{context::Shared, topic_names};
 /// client retries.
 const RUNNING_MAX: usize = 100;
 
-/// The names of the topics that are being created automatically.
-#[derive(Debug, Default)]
-pub(crate) struct AutoCreate {
-    running: Mutex<BTreeSet<String>>,
-}
-
-impl AutoCreate {
-    /// Starts creating a topic in the background, unless its creation is already in progress.
-    pub(crate) fn start(shared: &Arc<Shared>, name: &str, deadline: Instant) {
-        {
-            let mut running = shared.auto_create.running.lock();
-            if running.len() >= RUNNING_MAX || !running.insert(name.to_owned()) {
-                return;
-            }
+/// Starts creating a topic in the background, unless its creation is already in progress.
+pub(crate) fn start(shared: &Arc<Shared>, name: &str, deadline: Instant) {
+    {
+        let mut running = shared.auto_creating.lock();
+        if running.len() >= RUNNING_MAX || !running.insert(name.to_owned()) {
+            return;
         }
-        let (shared, name) = (Arc::clone(shared), name.to_owned());
-        let tasks = shared.tasks.clone();
-        tasks.spawn(async move {
-            create(&shared, &name, deadline).await;
-            shared.auto_create.running.lock().remove(&name);
-        });
     }
+    let (shared, name) = (Arc::clone(shared), name.to_owned());
+    let tasks = shared.tasks.clone();
+    tasks.spawn(async move {
+        create(&shared, &name, deadline).await;
+        shared.auto_creating.lock().remove(&name);
+    });
 }
 
 async fn create(shared: &Shared, name: &str, deadline: Instant) {

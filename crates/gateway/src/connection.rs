@@ -13,6 +13,7 @@
 
 mod frame_clock;
 mod room;
+mod service;
 
 use std::{
     collections::VecDeque,
@@ -24,7 +25,7 @@ use std::{
     time::Duration,
 };
 
-use bytes::{BufMut as _, Bytes, BytesMut};
+use bytes::{BufMut as _, BytesMut};
 use futures::future::BoxFuture;
 use tokio::{
     net::TcpStream,
@@ -34,66 +35,18 @@ use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
 use ottla_wire::{Chunk, Frame, FrameError, next_frame};
 
-use crate::{
-    metrics::GatewayMetrics,
-    outbox::{FileSlice, Outbox},
-};
+use crate::{metrics::GatewayMetrics, outbox::Outbox};
 
 use frame_clock::FrameClock;
 use room::{Arriving, Waiting};
 
 pub(crate) use room::{Budget, FREE_BYTES, Room};
+pub(crate) use service::{Admitted, Answer, Call, Service};
 
 /// Minimum size of the read buffer allocated for a new request.
 const READ_BYTES_MIN: usize = 16 * 1024;
 /// Maximum size of the read buffer allocated before a request's length is known.
 const READ_BYTES_MAX: usize = 1 << 20;
-
-/// Handles the request frames of one connection.
-pub(crate) trait Service: Send {
-    /// The type that represents a file range in a response.
-    type File: FileSlice;
-
-    /// Returns an upper bound on the memory used by a frame plus its decoded request.
-    fn decoded_bytes_max(&self, frame: &BytesMut) -> usize {
-        frame.len()
-    }
-
-    /// Starts handling a complete request frame.
-    fn call(&mut self, frame: BytesMut) -> Call<Self::File>;
-}
-
-/// The result of passing a request frame to a [`Service`].
-pub(crate) enum Call<F> {
-    /// The request is admitted. The future is polled after all earlier requests have completed.
-    Admitted(BoxFuture<'static, Answer<F>>),
-    /// Admission is asynchronous. The connection reads no further request until it finishes.
-    Admitting(Admission<F>),
-    /// The request is malformed or unsupported; close the connection without a response.
-    Refused,
-}
-
-/// Admits a request asynchronously. It owns the request's memory permit meanwhile, so that
-/// background validation stays charged to the budget even if the connection closes.
-pub(crate) type Admission<F> = Box<dyn FnOnce(Room) -> BoxFuture<'static, Admitted<F>> + Send>;
-
-/// An admitted request: its pending response and its memory permit.
-pub(crate) struct Admitted<F> {
-    pub(crate) answer: BoxFuture<'static, Answer<F>>,
-    pub(crate) room: Room,
-}
-
-/// The data that the connection writes in response to one request.
-pub(crate) enum Answer<F> {
-    /// No response is sent, as for a Produce request with acks=0.
-    Nothing,
-    /// A response frame in a single buffer.
-    Bytes(Bytes),
-    /// A response frame made of memory chunks and file ranges.
-    Chunks(Vec<Chunk<F>>),
-    /// Close the connection, after an internal error or a failed Produce request with acks=0.
-    Close,
-}
 
 /// Size limits and timeouts of a client connection.
 #[derive(Clone, Debug)]

@@ -1,7 +1,8 @@
 //! The context passed to request handlers: broker handle, configuration and client identity.
 
-use std::{net::IpAddr, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
+use parking_lot::Mutex;
 use tokio::{sync::Semaphore, time::Instant};
 use tokio_util::task::TaskTracker;
 
@@ -12,11 +13,11 @@ use ottla_wire::{Encodable, RequestHeader, encode_response};
 
 use crate::{
     GatewayConfig,
-    auto_create::AutoCreate,
     connection::{Answer, Budget},
     fetch_session::FetchSessions,
-    handlers::{CountErrors, File},
-    metrics::GatewayMetrics,
+    metrics::{CountErrors, GatewayMetrics},
+    outbox::File,
+    peer::Peer,
     rejection_log::RejectionLog,
     topic_rules::TopicRulesCache,
 };
@@ -32,7 +33,8 @@ pub(crate) struct Shared {
     pub(crate) metrics: Arc<GatewayMetrics>,
     pub(crate) sessions: FetchSessions,
     pub(crate) rules: TopicRulesCache,
-    pub(crate) auto_create: AutoCreate,
+    /// The names of the topics that are being created automatically.
+    pub(crate) auto_creating: Mutex<BTreeSet<String>>,
     /// Limits the number of Produce requests that wait for a metadata update.
     pub(crate) metadata_waits: Semaphore,
     pub(crate) rejections: RejectionLog,
@@ -41,16 +43,6 @@ pub(crate) struct Shared {
     pub(crate) decompressions: Arc<Semaphore>,
     /// The request memory budget of all connections, or `None` if unlimited.
     pub(crate) budget: Option<Budget>,
-}
-
-/// The client at the other end of a connection.
-#[derive(Debug)]
-pub(crate) struct Peer {
-    /// Name of the listener that the client connected to. Responses advertise addresses on this
-    /// listener.
-    pub(crate) listener: String,
-    /// The client's IP address.
-    pub(crate) address: IpAddr,
 }
 
 /// The header, client and shared gateway state of one request.

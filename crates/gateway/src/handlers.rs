@@ -15,7 +15,10 @@ use ottla_wire::{
 
 use crate::{
     connection::{Answer, Call, Service},
-    context::{Peer, RequestContext, Shared},
+    context::{RequestContext, Shared},
+    metrics::CountErrors,
+    outbox::File,
+    peer::Peer,
 };
 
 mod alter_configs;
@@ -63,7 +66,6 @@ mod sync_group;
 mod unregister_broker;
 mod update_features;
 
-pub(crate) use fetch::File;
 pub(crate) use produce::METADATA_WAITS_MAX;
 
 /// One served API: its versions and its entry point.
@@ -143,12 +145,6 @@ pub(crate) static ROUTES: &[Route] = routes! {
 
 fn route(api: Api) -> Option<&'static Route> {
     ROUTES.iter().find(|route| route.api == api)
-}
-
-/// A response whose error codes can be counted for the request metrics.
-pub(crate) trait CountErrors {
-    /// Returns the number of non-zero error codes at all levels of the response.
-    fn count_errors(&self) -> usize;
 }
 
 /// Returns the number of non-zero error codes.

@@ -15,6 +15,12 @@ pub const LATENCY_BUCKETS_SECONDS: [f64; 16] = [
     5.0, 10.0,
 ];
 
+/// A response whose error codes can be counted for the request metrics.
+pub(crate) trait CountErrors {
+    /// Returns the number of non-zero error codes at all levels of the response.
+    fn count_errors(&self) -> usize;
+}
+
 /// Request, error and latency counters of one Kafka API.
 #[derive(Debug, Default)]
 pub(crate) struct ApiMetrics {

@@ -10,6 +10,7 @@ use std::{
 use bytes::{Buf, Bytes};
 use tokio::{io::Interest, net::TcpStream};
 
+use ottla_broker::LogSlice;
 use ottla_wire::Chunk;
 
 /// Maximum number of chunks passed to one `writev` call.
@@ -19,6 +20,33 @@ const SLICES_MAX: usize = 64;
 pub(crate) trait FileSlice: Send + 'static {
     /// Sends up to `bytes` bytes, starting `skip` bytes into the range. Returns the number sent.
     fn send_to(&self, socket: BorrowedFd<'_>, skip: usize, bytes: usize) -> io::Result<usize>;
+}
+
+/// Buffer size for copying from a log file that has no descriptor for `sendfile`.
+const COPY_BYTES: usize = 64 * 1024;
+
+/// A range of a log segment file to send in a Fetch response.
+#[derive(Debug)]
+pub(crate) struct File(pub(crate) LogSlice);
+
+impl FileSlice for File {
+    fn send_to(&self, socket: BorrowedFd<'_>, skip: usize, bytes: usize) -> io::Result<usize> {
+        let Some(file) = self.0.descriptor()? else {
+            let mut buffer = vec![0; bytes.min(COPY_BYTES)];
+            let read = self.0.read_at(skip, &mut buffer)?;
+            return Ok(rustix::io::write(
+                socket,
+                buffer.get(..read).unwrap_or_default(),
+            )?);
+        };
+        let mut position = self.0.position + u64::try_from(skip).unwrap_or(u64::MAX);
+        Ok(rustix::fs::sendfile(
+            socket,
+            file,
+            Some(&mut position),
+            bytes,
+        )?)
+    }
 }
 
 /// The queue of response chunks that have not been written to the socket yet.

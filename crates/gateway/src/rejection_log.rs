@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use ottla_wire::{HeaderSummary, Versions, messages::ApiKey};
 
-use crate::context::Peer;
+use crate::peer::Peer;
 
 const WINDOW: Duration = Duration::from_secs(30);
 const WARNINGS_PER_WINDOW: usize = 16;

@@ -10,6 +10,7 @@ use tokio::{
 };
 
 use super::*;
+use crate::outbox::FileSlice;
 
 struct NoFile;
 

@@ -6,20 +6,22 @@
 use ottla_config::{BrokerScope, check_broker_config, check_topic_config};
 use ottla_metadata::{AlterConfigOp, Command, ConfigAlteration, ConfigResource, Outcome};
 use ottla_types::BrokerId;
-use ottla_wire::ErrorCode;
+use ottla_wire::{
+    ErrorCode,
+    messages::{
+        incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig},
+        incremental_alter_configs_response::AlterConfigsResourceResponse,
+    },
+};
 
 use super::{
     configs::resource,
-    controller_call::{Call, Refusal, answers, execute, refuse},
+    controller_call::{Call, Refusal, execute, missing_result, named_twice, refuse},
 };
 use crate::{context::RequestContext, error_code, topic_names};
 
 /// Parses a resource type and name, rejecting resources that this broker cannot alter.
-pub(super) fn resource_of(
-    cx: &RequestContext,
-    kind: i8,
-    name: &str,
-) -> Result<ConfigResource, Refusal> {
+fn resource_of(cx: &RequestContext, kind: i8, name: &str) -> Result<ConfigResource, Refusal> {
     match kind {
         resource::TOPIC if name.is_empty() => {
             refuse(ErrorCode::InvalidRequest, "topics have no common default")
@@ -94,13 +96,40 @@ pub(super) fn set(
     Ok(AlterConfigOp::Set(value))
 }
 
-/// Sends the valid config changes to the controller and returns one result per resource, in order.
+/// Converts one resource of the request to a controller alteration, calling `operation` per key.
+pub(super) fn alteration(
+    cx: &RequestContext,
+    asked: &AlterConfigsResource,
+    operation: impl Fn(&ConfigResource, &AlterableConfig) -> Result<AlterConfigOp, Refusal>,
+) -> Result<ConfigAlteration, Refusal> {
+    let resource = resource_of(cx, asked.resource_type, &asked.resource_name)?;
+    let mut ops = Vec::with_capacity(asked.configs.len());
+    for config in &asked.configs {
+        ops.push((config.name.to_string(), operation(&resource, config)?));
+    }
+    Ok(ConfigAlteration { resource, ops })
+}
+
+/// Rejects duplicates, sends the valid changes to the controller and returns one result per resource.
+/// `plan` returns a resource's alteration, or `None` if it applied the change locally.
 pub(super) async fn alter(
     cx: &RequestContext,
-    checked: Vec<Result<ConfigAlteration, Refusal>>,
+    resources: &[AlterConfigsResource],
     validate_only: bool,
-) -> Vec<Result<(), Refusal>> {
-    let alterations: Vec<ConfigAlteration> = checked.iter().flatten().cloned().collect();
+    plan: impl Fn(&AlterConfigsResource) -> Result<Option<ConfigAlteration>, Refusal>,
+) -> Vec<AlterConfigsResourceResponse> {
+    let key = |entry: &AlterConfigsResource| (entry.resource_type, entry.resource_name.clone());
+    let twice = named_twice(resources.iter().map(key));
+    let plans = Vec::from_iter(resources.iter().map(|resource| {
+        if twice.contains(&key(resource)) {
+            return refuse(ErrorCode::InvalidRequest, "duplicate resource in request");
+        }
+        if !named_twice(resource.configs.iter().map(|config| &config.name)).is_empty() {
+            return refuse(ErrorCode::InvalidRequest, "duplicate config key in request");
+        }
+        plan(resource)
+    }));
+    let alterations: Vec<_> = plans.iter().flatten().flatten().cloned().collect();
     let call = Call {
         items: alterations.len(),
         deadline: cx.default_deadline(),
@@ -115,9 +144,23 @@ pub(super) async fn alter(
         other => Err(other),
     })
     .await;
-    answers(checked, altered)
-        .map(|answer| answer.map(|_| ()))
-        .collect()
+    let mut altered = altered.into_iter();
+    let rows = resources.iter().zip(plans).map(|(resource, plan)| {
+        let row = AlterConfigsResourceResponse::default()
+            .with_resource_type(resource.resource_type)
+            .with_resource_name(resource.resource_name.clone());
+        let result = match plan {
+            Ok(Some(_)) => altered.next().unwrap_or_else(missing_result),
+            local => local.map(drop),
+        };
+        match result {
+            Ok(()) => row,
+            Err((code, message)) => row
+                .with_error_code(code.code())
+                .with_error_message(Some(message.into())),
+        }
+    });
+    rows.collect()
 }
 
 #[cfg(test)]

@@ -2,6 +2,12 @@
 
 use ottla_config::{ConfigSource, Kind};
 
+// Wire codes of the IncrementalAlterConfigs operations.
+pub(super) const SET: i8 = 0;
+pub(super) const DELETE: i8 = 1;
+pub(super) const APPEND: i8 = 2;
+pub(super) const SUBTRACT: i8 = 3;
+
 /// Wire codes of config resource types.
 pub(super) mod resource {
     pub(in crate::handlers) const TOPIC: i8 = 2;

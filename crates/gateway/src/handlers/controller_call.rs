@@ -43,27 +43,42 @@ pub(super) async fn execute<T: Clone>(
     if call.items == 0 {
         return Vec::new();
     }
-    let all = |code: ErrorCode, message: String| vec![Err((code, message)); call.items];
-    match cx.broker().execute(call.command, call.deadline).await {
-        Ok((_, Outcome::Refused(error))) => all(error_code::command(&error), error.to_string()),
-        Ok((index, outcome)) => match results(outcome) {
-            Ok(results) => {
-                if !call.validate_only {
-                    cx.broker().wait_for_image(index, call.deadline).await;
-                }
-                let refused = |error| (error_code::command(&error), error.to_string());
-                results
-                    .into_iter()
-                    .map(|result| result.map_err(refused))
-                    .collect()
-            }
-            Err(other) => {
-                tracing::error!(?other, "outcome of another command");
-                all(ErrorCode::UnknownServerError, String::new())
-            }
-        },
-        Err(error) => all(error_code::controller(&error), error.to_string()),
+    match execute_one(cx, call.command, call.deadline, call.validate_only, results).await {
+        Ok(results) => results.into_iter().map(item_result).collect(),
+        Err(refusal) => vec![Err(refusal); call.items],
     }
+}
+
+/// Executes a controller command and waits for this broker's metadata to include the change.
+/// `extract` returns the outcome's payload, or the outcome itself if it has the wrong type.
+pub(super) async fn execute_one<T>(
+    cx: &RequestContext,
+    command: Command,
+    deadline: Instant,
+    validate_only: bool,
+    extract: impl FnOnce(Outcome) -> Result<T, Outcome>,
+) -> Result<T, Refusal> {
+    let executed = cx.broker().execute(command, deadline).await;
+    let (index, outcome) =
+        executed.map_err(|error| (error_code::controller(&error), error.to_string()))?;
+    match extract(outcome) {
+        Ok(payload) => {
+            if !validate_only {
+                cx.broker().wait_for_image(index, deadline).await;
+            }
+            Ok(payload)
+        }
+        Err(Outcome::Refused(error)) => item_result(Err(error)),
+        Err(outcome) => {
+            tracing::error!(?outcome, "unexpected outcome type from the controller");
+            refuse(ErrorCode::UnknownServerError, "")
+        }
+    }
+}
+
+/// Converts the controller's error for one item to a Kafka error code and message.
+pub(super) fn item_result<T>(result: Result<T, CommandError>) -> Result<T, Refusal> {
+    result.map_err(|error| (error_code::command(&error), error.to_string()))
 }
 
 /// Merges local validation errors with the controller's results for the valid items, in request
@@ -75,11 +90,14 @@ pub(super) fn answers<T, U>(
     let mut tried = tried.into_iter();
     checked.into_iter().map(move |checked| {
         let item = checked?;
-        let answer = tried
-            .next()
-            .unwrap_or_else(|| refuse(ErrorCode::UnknownServerError, "no answer"));
+        let answer = tried.next().unwrap_or_else(missing_result);
         answer.map(|answer| (item, answer))
     })
+}
+
+/// Returns the error for an item that the controller's outcome omits.
+pub(super) fn missing_result<T>() -> Result<T, Refusal> {
+    refuse(ErrorCode::UnknownServerError, "missing controller result")
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use futures::future::join_all;
 use tokio::time::Instant;
 
 use ottla_metadata::{Image, TopicImage};
-use ottla_types::{Offset, PartitionId, PartitionIndex};
+use ottla_types::Offset;
 use ottla_wire::{
     ErrorCode,
     messages::{
@@ -17,7 +17,9 @@ use ottla_wire::{
 };
 
 use super::{CountErrors, count};
-use crate::{config_layers::topic_config, context::RequestContext, error_code, topic_names};
+use crate::{
+    config_layers::topic_config, context::RequestContext, error_code, lookup, topic_names,
+};
 
 /// The sentinel offset that deletes all records below the high watermark.
 const HIGH_WATERMARK: i64 = -1;
@@ -77,16 +79,10 @@ async fn delete(
     deadline: Instant,
 ) -> Result<Offset, ErrorCode> {
     let topic = topic.ok_or(ErrorCode::UnknownTopicOrPartition)?;
-    let partition = PartitionIndex::new(asked.partition_index)
-        .filter(|partition| topic.partitions.contains_key(partition))
-        .ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    let id = lookup::partition(topic, asked.partition_index)?;
     if topic_names::is_internal(&topic.name) {
         return Err(ErrorCode::InvalidTopicException);
     }
-    let id = PartitionId {
-        topic_id: topic.topic_id,
-        partition,
-    };
     // A non-leader returns NOT_LEADER_OR_FOLLOWER regardless of the cleanup policy.
     if !deletes && cx.broker().leads(id) {
         return Err(ErrorCode::PolicyViolation);

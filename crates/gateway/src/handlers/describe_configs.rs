@@ -27,7 +27,7 @@ use super::{
 use crate::{
     config_layers::{self, DynamicLayers, topic_overrides},
     context::RequestContext,
-    topic_names,
+    lookup, topic_names,
 };
 
 pub(super) async fn handle(
@@ -85,12 +85,8 @@ fn entries(
 fn topic(cx: &RequestContext, image: &Image, name: &str) -> Result<Vec<ConfigEntry>, Refusal> {
     topic_names::check(name)
         .map_err(|reason| (ErrorCode::InvalidTopicException, reason.to_owned()))?;
-    let topic = image.topic(name).ok_or_else(|| {
-        (
-            ErrorCode::UnknownTopicOrPartition,
-            "no such topic".to_owned(),
-        )
-    })?;
+    let topic =
+        lookup::topic_by_name(image, name).map_err(|code| (code, "no such topic".to_owned()))?;
     let factor = topic
         .partitions
         .values()

@@ -16,7 +16,7 @@ use ottla_wire::{
 };
 
 use super::{CountErrors, count};
-use crate::context::RequestContext;
+use crate::{context::RequestContext, lookup};
 
 pub(super) async fn handle(
     cx: &RequestContext,
@@ -45,15 +45,11 @@ fn topics(
     request: &DescribeLogDirsRequest,
 ) -> Vec<DescribeLogDirsTopic> {
     let wanted: Option<BTreeSet<PartitionId>> = request.topics.as_ref().map(|topics| {
-        let ids = topics.iter().filter_map(|topic| {
-            let topic_id = image.topic(&topic.topic)?.topic_id;
-            let ids = topic.partitions.iter().map(move |partition| PartitionId {
-                topic_id,
-                partition: PartitionIndex(*partition),
-            });
-            Some(ids)
+        let ids = topics.iter().flat_map(|topic| {
+            let find = |index: &i32| lookup::partition_by_name(image, &topic.topic, *index).ok();
+            topic.partitions.iter().filter_map(find)
         });
-        ids.flatten().collect()
+        ids.collect()
     });
     let mut by_topic: BTreeMap<&str, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
     let local = cx.broker().local_partitions().into_iter();

@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 
 use ottla_broker::ActiveProducer;
-use ottla_metadata::TopicImage;
-use ottla_types::{Offset, PartitionId, PartitionIndex};
+use ottla_types::{Offset, PartitionId};
 use ottla_wire::{
     ErrorCode,
     messages::{
@@ -13,17 +12,15 @@ use ottla_wire::{
     },
 };
 
-use super::{CountErrors, count};
-use crate::{context::RequestContext, error_code};
+use super::{
+    CountErrors,
+    controller_call::{Refusal, refuse},
+    count,
+};
+use crate::{context::RequestContext, error_code, lookup};
 
 /// Maximum number of producers in one response, about 40 MB.
 const PRODUCERS_MAX: usize = 1_000_000;
-
-/// Why the producers of a partition are not told.
-struct Refusal {
-    code: ErrorCode,
-    message: String,
-}
 
 /// Describes the partitions sequentially, to limit the load on the shard threads.
 pub(super) async fn handle(
@@ -34,16 +31,16 @@ pub(super) async fn handle(
     let (mut seen, mut room) = (BTreeSet::new(), PRODUCERS_MAX);
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
-        let found = image.topic(&topic.name).map(AsRef::as_ref);
         let mut rows = Vec::with_capacity(topic.partition_indexes.len());
         for index in topic.partition_indexes {
             let row = PartitionResponse::default().with_partition_index(index);
-            rows.push(match describe(cx, found, index, &mut seen, room).await {
+            let id = lookup::partition_by_name(&image, &topic.name, index);
+            rows.push(match describe(cx, id, &mut seen, room).await {
                 Ok(producers) => {
                     room -= producers.len();
                     row.with_active_producers(producers.iter().map(state).collect())
                 }
-                Err(Refusal { code, message }) => row
+                Err((code, message)) => row
                     .with_error_code(code.code())
                     .with_error_message(Some(message.into())),
             });
@@ -56,36 +53,20 @@ pub(super) async fn handle(
 
 async fn describe(
     cx: &RequestContext,
-    topic: Option<&TopicImage>,
-    index: i32,
+    id: Result<PartitionId, ErrorCode>,
     seen: &mut BTreeSet<PartitionId>,
     room: usize,
 ) -> Result<Vec<ActiveProducer>, Refusal> {
-    let refuse = |code, message: &str| Refusal {
-        code,
-        message: message.to_owned(),
-    };
-    let partition = PartitionIndex::new(index);
-    let (Some(topic), Some(partition)) = (topic, partition) else {
-        let code = ErrorCode::UnknownTopicOrPartition;
-        return Err(refuse(code, "there is no such partition"));
-    };
-    let id = PartitionId {
-        topic_id: topic.topic_id,
-        partition,
-    };
+    let id = id.or_else(|code| refuse(code, "the partition does not exist"))?;
     if !seen.insert(id) {
-        let code = ErrorCode::InvalidRequest;
-        return Err(refuse(code, "the request names the partition twice"));
+        return refuse(ErrorCode::InvalidRequest, "duplicate partition in request");
     }
     let producers = cx.broker().describe_producers(id).await;
-    let producers = producers.map_err(|error| Refusal {
-        code: error_code::describe_producers(&error),
-        message: error.to_string(),
-    })?;
+    let producers =
+        producers.map_err(|error| (error_code::describe_producers(&error), error.to_string()))?;
     if producers.len() > room {
-        let message = "too many producers for one answer: ask for fewer partitions";
-        return Err(refuse(ErrorCode::PolicyViolation, message));
+        let message = "too many producers for one response: request fewer partitions";
+        return refuse(ErrorCode::PolicyViolation, message);
     }
     Ok(producers)
 }

@@ -4,11 +4,11 @@
 use std::collections::BTreeSet;
 
 use ottla_metadata::{Image, PartitionRecord, TopicImage};
-use ottla_types::{BrokerId, PartitionIndex};
+use ottla_types::PartitionIndex;
 use ottla_wire::{
     ErrorCode,
     messages::{
-        self, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, TopicName,
+        DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, TopicName,
         describe_topic_partitions_response::{
             Cursor, DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
         },
@@ -16,7 +16,12 @@ use ottla_wire::{
 };
 
 use super::{CountErrors, count};
-use crate::{access, context::RequestContext, endpoints::live_endpoint, topic_names};
+use crate::{
+    access,
+    context::RequestContext,
+    lookup::{self, wire_ids},
+    topic_names,
+};
 
 pub(super) async fn handle(
     cx: &RequestContext,
@@ -132,38 +137,17 @@ fn partition(
     index: PartitionIndex,
     state: &PartitionRecord,
 ) -> DescribeTopicPartitionsResponsePartition {
-    let reachable = |broker: &BrokerId| live_endpoint(image, *broker, listener).is_some();
-    let leader = state.leader.filter(reachable);
-    let leader_lives = state
-        .leader
-        .and_then(|leader| image.brokers.get(&leader))
-        .is_some_and(|b| !b.fenced);
-    let code = match leader {
-        Some(_) => ErrorCode::None,
-        None if leader_lives => ErrorCode::ListenerNotFound,
-        None => ErrorCode::LeaderNotAvailable,
-    };
-    let replicas = state.replicas.iter().copied();
-    let offline: Vec<BrokerId> = replicas
-        .filter(|broker| image.is_replica_offline(*broker))
-        .collect();
+    let (leader_id, code) = lookup::leader(image, state.leader, listener);
     DescribeTopicPartitionsResponsePartition::default()
         .with_error_code(code.code())
         .with_partition_index(index.get())
-        .with_leader_id(messages::BrokerId(leader.map_or(-1, BrokerId::get)))
+        .with_leader_id(leader_id)
         .with_leader_epoch(state.leader_epoch.get())
-        .with_replica_nodes(ids(&state.replicas))
-        .with_isr_nodes(ids(&state.isr))
-        .with_eligible_leader_replicas(Some(ids(&state.elr)))
-        .with_last_known_elr(Some(ids(&state.last_known_elr)))
-        .with_offline_replicas(ids(&offline))
-}
-
-fn ids(brokers: &[BrokerId]) -> Vec<messages::BrokerId> {
-    brokers
-        .iter()
-        .map(|broker| messages::BrokerId(broker.get()))
-        .collect()
+        .with_replica_nodes(wire_ids(&state.replicas))
+        .with_isr_nodes(wire_ids(&state.isr))
+        .with_eligible_leader_replicas(Some(wire_ids(&state.elr)))
+        .with_last_known_elr(Some(wire_ids(&state.last_known_elr)))
+        .with_offline_replicas(lookup::offline_replicas(image, state))
 }
 
 impl CountErrors for DescribeTopicPartitionsResponse {
@@ -178,7 +162,7 @@ impl CountErrors for DescribeTopicPartitionsResponse {
 mod tests {
     use std::{collections::BTreeMap, sync::Arc};
 
-    use ottla_types::TopicId;
+    use ottla_types::{BrokerId, TopicId};
     use uuid::Uuid;
 
     use super::*;

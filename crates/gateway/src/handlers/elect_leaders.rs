@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tokio::time::Instant;
 
-use ottla_metadata::{Command, CommandError, ElectLeaders, ElectionKind, Outcome};
+use ottla_metadata::{Command, ElectLeaders, ElectionKind, Outcome};
 use ottla_types::PartitionIndex;
 use ottla_wire::{
     ErrorCode,
@@ -17,10 +17,10 @@ use ottla_wire::{
 
 use super::{
     CountErrors,
-    controller_call::{Refusal, named_twice, refuse},
+    controller_call::{Refusal, execute_one, item_result, named_twice, refuse},
     count,
 };
-use crate::{context::RequestContext, error_code};
+use crate::context::RequestContext;
 
 /// The topic name, partition index and election result of one partition.
 type Answer = (String, i32, Result<(), Refusal>);
@@ -89,27 +89,19 @@ async fn elect(
         },
         live: BTreeSet::new(),
     };
-    let outcome = cx.broker().execute(command, deadline).await;
-    let (at, outcome) =
-        outcome.map_err(|error| (error_code::controller(&error), error.to_string()))?;
-    let elected = match outcome {
-        Outcome::Elections(elected) => elected,
-        Outcome::Refused(error) => return refuse(error_code::command(&error), error.to_string()),
-        other => {
-            tracing::error!(?other, "outcome of another command");
-            return refuse(ErrorCode::UnknownServerError, "");
-        }
-    };
-    cx.broker().wait_for_image(at, deadline).await;
-    let refused = |error: CommandError| (error_code::command(&error), error.to_string());
+    let elected = execute_one(cx, command, deadline, false, |outcome| match outcome {
+        Outcome::Elections(elected) => Ok(elected),
+        other => Err(other),
+    })
+    .await?;
     let answers = elected
         .into_iter()
-        .map(|(topic, partition, answer)| (topic, partition.get(), answer.map_err(refused)));
-    let named_twice = twice.into_iter().map(|(topic, partition)| {
+        .map(|(topic, partition, answer)| (topic, partition.get(), item_result(answer)));
+    let rejected = twice.into_iter().map(|(topic, partition)| {
         let answer = refuse(ErrorCode::InvalidRequest, "the partition is named twice");
         (topic, partition, answer)
     });
-    Ok(answers.chain(named_twice).collect())
+    Ok(answers.chain(rejected).collect())
 }
 
 fn response(answers: Vec<Answer>) -> ElectLeadersResponse {

@@ -1,16 +1,16 @@
 //! Fetch: returns records to consumers from memory or, with `sendfile`, from segment files.
 
-use std::{io, os::fd::BorrowedFd, sync::Arc, time::Duration};
+use std::time::Duration;
 
 use bytes::BytesMut;
 use tokio::time::Instant;
 use uuid::Uuid;
 
 use ottla_broker::{
-    FetchPartition, FetchResult, FetchedPartition, FetchedRecords, Isolation, LogSlice, Reader,
+    FetchPartition, FetchResult, FetchedPartition, FetchedRecords, Isolation, Reader,
 };
 use ottla_metadata::Image;
-use ottla_types::{LeaderEpoch, Offset, PartitionId, PartitionIndex, TopicId};
+use ottla_types::{LeaderEpoch, Offset, PartitionId};
 use ottla_wire::{
     DecodeError, EpochEnd, ErrorCode, FetchPartitionResponse, FetchResponse, FetchTopicResponse,
     Records, TopicKey, decode_request,
@@ -23,40 +23,14 @@ use crate::{
     error_code,
     fetch_session::{PartitionKey, SessionRequest, Told, Wanted},
     leader_hint::{current_leader, node_endpoints},
-    outbox::FileSlice,
+    lookup,
+    outbox::File,
 };
 
 /// The replica id of a debugging consumer.
 const DEBUG_REPLICA: i32 = -2;
 /// The replica id of an ordinary consumer.
 const CONSUMER: i32 = -1;
-
-/// Buffer size for copying from a log file that has no descriptor for `sendfile`.
-const COPY_BYTES: usize = 64 * 1024;
-
-/// A range of a log segment file to send in a Fetch response.
-#[derive(Debug)]
-pub(crate) struct File(LogSlice);
-
-impl FileSlice for File {
-    fn send_to(&self, socket: BorrowedFd<'_>, skip: usize, bytes: usize) -> io::Result<usize> {
-        let Some(file) = self.0.descriptor()? else {
-            let mut buffer = vec![0; bytes.min(COPY_BYTES)];
-            let read = self.0.read_at(skip, &mut buffer)?;
-            return Ok(rustix::io::write(
-                socket,
-                buffer.get(..read).unwrap_or_default(),
-            )?);
-        };
-        let mut position = self.0.position + u64::try_from(skip).unwrap_or(u64::MAX);
-        Ok(rustix::fs::sendfile(
-            socket,
-            file,
-            Some(&mut position),
-            bytes,
-        )?)
-    }
-}
 
 pub(super) fn admit(cx: RequestContext, body: BytesMut) -> Result<Call<File>, DecodeError> {
     let request = decode_request(cx.version(), body.freeze())?;
@@ -282,21 +256,7 @@ async fn fetch_or_give_way(
 }
 
 fn find(image: &Image, key: &PartitionKey) -> Result<PartitionId, ErrorCode> {
-    let (topic, unknown) = match &key.topic {
-        TopicKey::Name(name) => (image.topic(name), ErrorCode::UnknownTopicOrPartition),
-        TopicKey::Id(id) => {
-            let topic = TopicId::new(*id).and_then(|id| image.topics.get(&id));
-            (topic, ErrorCode::UnknownTopicId)
-        }
-    };
-    let topic: &Arc<_> = topic.ok_or(unknown)?;
-    PartitionIndex::new(key.partition)
-        .filter(|partition| topic.partitions.contains_key(partition))
-        .map(|partition| PartitionId {
-            topic_id: topic.topic_id,
-            partition,
-        })
-        .ok_or(ErrorCode::UnknownTopicOrPartition)
+    lookup::partition(lookup::topic(image, &key.topic)?, key.partition)
 }
 
 fn fetch_partition(id: PartitionId, wanted: &Wanted) -> Result<FetchPartition, ErrorCode> {

@@ -1,101 +1,40 @@
 //! IncrementalAlterConfigs: changes individual dynamic configs (KIP-339).
 
 use ottla_config::{BrokerScope, Kind, broker_key, check_broker_config_removal, list_base};
-use ottla_metadata::{AlterConfigOp, ConfigAlteration, ConfigResource, Image};
+use ottla_metadata::{AlterConfigOp, ConfigResource, Image};
 use ottla_wire::{
     ErrorCode,
     messages::{
         IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
-        incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig},
-        incremental_alter_configs_response::AlterConfigsResourceResponse,
+        incremental_alter_configs_request::AlterableConfig,
     },
 };
 
 use super::{
     CountErrors,
-    config_changes::{alter, check, resource_of, set, value},
-    configs::resource,
-    controller_call::{Refusal, named_twice, refuse},
+    config_changes::{alter, alteration, check, set, value},
+    configs::{APPEND, DELETE, SET, SUBTRACT, resource},
+    controller_call::{Refusal, refuse},
     count, logger_changes,
 };
 use crate::{config_layers::DynamicLayers, context::RequestContext, error_code};
-
-pub(super) const SET: i8 = 0;
-pub(super) const DELETE: i8 = 1;
-pub(super) const APPEND: i8 = 2;
-pub(super) const SUBTRACT: i8 = 3;
 
 pub(super) async fn handle(
     cx: &RequestContext,
     request: IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {
     let image = cx.image();
-    let twice = named_twice(request.resources.iter().map(key));
-    // Loggers are this process's own; all else is the cluster's.
-    let (mut of_loggers, mut of_cluster) = (Vec::new(), Vec::new());
-    for resource in &request.resources {
-        let once = !twice.contains(&key(resource));
-        let twice = "the resource is named twice";
-        match (is_logger(resource), once) {
-            (true, true) => {
-                of_loggers.push(logger_changes::alter(cx, resource, request.validate_only));
-            }
-            (true, false) => of_loggers.push(refuse(ErrorCode::InvalidRequest, twice)),
-            (false, true) => of_cluster.push(alteration(cx, &image, resource)),
-            (false, false) => of_cluster.push(refuse(ErrorCode::InvalidRequest, twice)),
+    let validate_only = request.validate_only;
+    let rows = alter(cx, &request.resources, validate_only, |asked| {
+        if asked.resource_type == resource::BROKER_LOGGER {
+            return logger_changes::alter(cx, asked, validate_only).map(|()| None);
         }
-    }
-    let altered = alter(cx, of_cluster, request.validate_only).await;
-    let (mut of_loggers, mut altered) = (of_loggers.into_iter(), altered.into_iter());
-    let answers = request.resources.iter().map(|resource| {
-        let answer = if is_logger(resource) {
-            of_loggers.next()
-        } else {
-            altered.next()
-        };
-        answer.unwrap_or_else(|| refuse(ErrorCode::UnknownServerError, "no answer"))
+        alteration(cx, asked, |resource, config| {
+            op(cx, &image, resource, config)
+        })
+        .map(Some)
     });
-    let rows = request
-        .resources
-        .iter()
-        .zip(answers)
-        .map(|(resource, answer)| {
-            let row = AlterConfigsResourceResponse::default()
-                .with_resource_type(resource.resource_type)
-                .with_resource_name(resource.resource_name.clone());
-            match answer {
-                Ok(()) => row,
-                Err((code, message)) => row
-                    .with_error_code(code.code())
-                    .with_error_message(Some(message.into())),
-            }
-        });
-    IncrementalAlterConfigsResponse::default().with_responses(rows.collect())
-}
-
-fn is_logger(asked: &AlterConfigsResource) -> bool {
-    asked.resource_type == resource::BROKER_LOGGER
-}
-
-fn key(resource: &AlterConfigsResource) -> (i8, &str) {
-    (resource.resource_type, resource.resource_name.as_str())
-}
-
-fn alteration(
-    cx: &RequestContext,
-    image: &Image,
-    asked: &AlterConfigsResource,
-) -> Result<ConfigAlteration, Refusal> {
-    let names = asked.configs.iter().map(|config| config.name.as_str());
-    if !named_twice(names).is_empty() {
-        return refuse(ErrorCode::InvalidRequest, "a key is named twice");
-    }
-    let resource = resource_of(cx, asked.resource_type, &asked.resource_name)?;
-    let mut ops = Vec::with_capacity(asked.configs.len());
-    for config in &asked.configs {
-        ops.push((config.name.to_string(), op(cx, image, &resource, config)?));
-    }
-    Ok(ConfigAlteration { resource, ops })
+    IncrementalAlterConfigsResponse::default().with_responses(rows.await)
 }
 
 fn op(

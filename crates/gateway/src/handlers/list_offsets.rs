@@ -1,13 +1,12 @@
 //! ListOffsets: looks up the earliest or latest offset of a partition, or an offset by timestamp.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::time::Duration;
 
 use futures::future::join_all;
 use tokio::time::Instant;
 
 use ottla_broker::{Isolation, OffsetQuery};
-use ottla_metadata::Image;
-use ottla_types::{LeaderEpoch, PartitionId, PartitionIndex};
+use ottla_types::{LeaderEpoch, PartitionId};
 use ottla_wire::{
     ErrorCode,
     messages::{
@@ -17,8 +16,8 @@ use ottla_wire::{
     },
 };
 
-use super::{CountErrors, count};
-use crate::{context::RequestContext, error_code};
+use super::{CountErrors, controller_call::named_twice, count};
+use crate::{context::RequestContext, error_code, lookup};
 
 /// Timeout shared by all offset lookups of one request.
 const WAIT: Duration = Duration::from_secs(5);
@@ -31,13 +30,6 @@ struct Lookups<'a> {
     cx: &'a RequestContext,
     isolation: Isolation,
     deadline: Instant,
-}
-
-/// An offset lookup that either has its result already or must query the broker.
-enum Lookup {
-    Known(ListOffsetsPartitionResponse),
-    /// The lookup needs the partition's log and possibly a leadership confirmation.
-    Ask(PartitionId, OffsetQuery),
 }
 
 pub(super) async fn handle(
@@ -54,7 +46,10 @@ pub(super) async fn handle(
         // Start the timeout now, because the request may have been queued behind a long poll.
         deadline: Instant::now() + WAIT,
     };
-    let duplicates = duplicates(&request);
+    let duplicates = named_twice(request.topics.iter().flat_map(|topic| {
+        let partitions = topic.partitions.iter();
+        partitions.map(|partition| (topic.name.as_str(), partition.partition_index))
+    }));
     let is_debugger = request.replica_id.0 == DEBUGGER;
     // Run the lookups concurrently, so that an unresponsive replica delays the request only once.
     let mut waiting = Vec::new();
@@ -62,10 +57,16 @@ pub(super) async fn handle(
     for (place, topic) in request.topics.iter().enumerate() {
         let mut rows = Vec::with_capacity(topic.partitions.len());
         for asked in &topic.partitions {
-            let key = (topic.name.to_string(), asked.partition_index);
-            match lookup(&image, &topic.name, asked, cx.version(), &duplicates, &key) {
-                Lookup::Known(row) => rows.push(row),
-                Lookup::Ask(id, query) => {
+            let (name, index) = (topic.name.as_str(), asked.partition_index);
+            let id = if duplicates.contains(&(name, index)) {
+                Err(ErrorCode::InvalidRequest)
+            } else {
+                lookup::partition_by_name(&image, name, index)
+            };
+            match (id, query(asked.timestamp, cx.version())) {
+                (Err(code), _) | (_, Err(code)) => rows.push(error_row(cx.version(), asked, code)),
+                (Ok(_), Ok(None)) => rows.push(empty_row(asked)),
+                (Ok(id), Ok(Some(query))) => {
                     if is_debugger && let Some(row) = own_end(cx, id, query, asked) {
                         rows.push(row);
                         continue;
@@ -87,45 +88,6 @@ pub(super) async fn handle(
         }
     }
     ListOffsetsResponse::default().with_topics(topics)
-}
-
-/// Partitions that the request names twice.
-fn duplicates(request: &ListOffsetsRequest) -> BTreeSet<(String, i32)> {
-    let mut seen = BTreeSet::new();
-    let mut twice = BTreeSet::new();
-    for topic in &request.topics {
-        for partition in &topic.partitions {
-            if !seen.insert((topic.name.as_str(), partition.partition_index)) {
-                twice.insert((topic.name.to_string(), partition.partition_index));
-            }
-        }
-    }
-    twice
-}
-
-fn lookup(
-    image: &Image,
-    topic: &str,
-    asked: &ListOffsetsPartition,
-    version: i16,
-    duplicates: &BTreeSet<(String, i32)>,
-    key: &(String, i32),
-) -> Lookup {
-    if duplicates.contains(key) {
-        return Lookup::Known(error_row(version, asked, ErrorCode::InvalidRequest));
-    }
-    let Some(id) = find(image, topic, asked.partition_index) else {
-        return Lookup::Known(error_row(
-            version,
-            asked,
-            ErrorCode::UnknownTopicOrPartition,
-        ));
-    };
-    match query(asked.timestamp, version) {
-        Ok(Some(query)) => Lookup::Ask(id, query),
-        Ok(None) => Lookup::Known(empty_row(asked)),
-        Err(code) => Lookup::Known(error_row(version, asked, code)),
-    }
 }
 
 impl Lookups<'_> {
@@ -185,16 +147,6 @@ fn empty_row(asked: &ListOffsetsPartition) -> ListOffsetsPartitionResponse {
         .with_partition_index(asked.partition_index)
         .with_offset(-1)
         .with_timestamp(-1)
-}
-
-fn find(image: &Image, topic: &str, partition: i32) -> Option<PartitionId> {
-    let topic = image.topic(topic)?;
-    let partition = PartitionIndex::new(partition)?;
-    let id = PartitionId {
-        topic_id: topic.topic_id,
-        partition,
-    };
-    topic.partitions.contains_key(&partition).then_some(id)
 }
 
 /// Converts a request timestamp to an offset query. Returns `None` for the latest tiered offset,

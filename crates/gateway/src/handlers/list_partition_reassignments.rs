@@ -3,16 +3,15 @@
 use std::collections::BTreeSet;
 
 use ottla_metadata::TopicImage;
-use ottla_types::BrokerId;
 use ottla_wire::messages::{
-    self, ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, TopicName,
+    ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, TopicName,
     list_partition_reassignments_response::{
         OngoingPartitionReassignment, OngoingTopicReassignment,
     },
 };
 
 use super::{CountErrors, count};
-use crate::context::RequestContext;
+use crate::{context::RequestContext, lookup::wire_ids};
 
 pub(super) async fn handle(
     cx: &RequestContext,
@@ -45,21 +44,14 @@ fn ongoing(topic: &TopicImage, wanted: Option<&BTreeSet<i32>>) -> Option<Ongoing
         .map(|(index, state)| {
             OngoingPartitionReassignment::default()
                 .with_partition_index(index.get())
-                .with_replicas(ids(&state.replicas))
-                .with_adding_replicas(ids(&state.adding_replicas))
-                .with_removing_replicas(ids(&state.removing_replicas))
+                .with_replicas(wire_ids(&state.replicas))
+                .with_adding_replicas(wire_ids(&state.adding_replicas))
+                .with_removing_replicas(wire_ids(&state.removing_replicas))
         })
         .collect();
     let name = TopicName(topic.name.clone().into());
     let topic = OngoingTopicReassignment::default().with_name(name);
     (!rows.is_empty()).then(|| topic.with_partitions(rows))
-}
-
-fn ids(brokers: &[BrokerId]) -> Vec<messages::BrokerId> {
-    brokers
-        .iter()
-        .map(|broker| messages::BrokerId(broker.get()))
-        .collect()
 }
 
 impl CountErrors for ListPartitionReassignmentsResponse {

@@ -5,8 +5,8 @@ use ottla_wire::{ErrorCode, messages::incremental_alter_configs_request::AlterCo
 
 use super::{
     config_changes::{own_id, value},
-    controller_call::{Refusal, named_twice, refuse},
-    incremental_alter_configs::{APPEND, DELETE, SET, SUBTRACT},
+    configs::{APPEND, DELETE, SET, SUBTRACT},
+    controller_call::{Refusal, refuse},
 };
 use crate::{
     context::RequestContext,
@@ -19,10 +19,6 @@ pub(super) fn alter(
     asked: &AlterConfigsResource,
     validate_only: bool,
 ) -> Result<(), Refusal> {
-    let names = asked.configs.iter().map(|config| config.name.as_str());
-    if !named_twice(names).is_empty() {
-        return refuse(ErrorCode::InvalidRequest, "a key is named twice");
-    }
     own_id(cx, &asked.resource_name)?;
     let loggers = &cx.config().loggers;
     let changes = checked(loggers.as_ref(), asked)?;

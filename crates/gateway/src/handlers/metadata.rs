@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
+use tokio::time::Instant;
 use uuid::Uuid;
 
 use ottla_metadata::{BrokerRecord, Image, PartitionRecord, TopicImage};
@@ -19,11 +20,10 @@ use ottla_wire::{
 
 use super::{CountErrors, count};
 use crate::{
-    access,
-    auto_create::AutoCreate,
+    access, auto_create,
     context::RequestContext,
     endpoints::{controller_id, endpoint, live_endpoint},
-    topic_names,
+    lookup, topic_names,
 };
 
 /// Delay before checking for dead leaders. A client can notice a broker crash and request metadata
@@ -39,7 +39,7 @@ const SUSPICION_POLL: Duration = Duration::from_millis(20);
 const FIRST_BROKER_WAIT: Duration = Duration::from_secs(5);
 
 pub(super) async fn handle(cx: &RequestContext, request: MetadataRequest) -> MetadataResponse {
-    let _ = tokio::time::timeout(FIRST_BROKER_WAIT, some_broker_lives(cx)).await;
+    some_broker_lives(cx).await;
     if leaders(&cx.image(), &request, cx.version())
         .iter()
         .any(|leader| cx.broker().follows(*leader))
@@ -78,18 +78,12 @@ pub(super) async fn handle(cx: &RequestContext, request: MetadataRequest) -> Met
 /// Waits until a live broker exists on the client's listener. A client that receives an empty
 /// broker list forgets all the brokers it knew.
 async fn some_broker_lives(cx: &RequestContext) {
-    let mut changes = cx.broker().image_changes();
-    loop {
-        changes.mark_unchanged();
-        let image = cx.image();
+    let has_broker = |image: &Image| {
         let mut live = image.live_brokers();
-        if live.any(|broker| endpoint(broker, &cx.peer.listener).is_some()) {
-            return;
-        }
-        if changes.changed().await.is_err() {
-            return;
-        }
-    }
+        live.any(|broker| endpoint(broker, &cx.peer.listener).is_some())
+    };
+    let deadline = Instant::now() + FIRST_BROKER_WAIT;
+    cx.broker().image_until(has_broker, deadline).await;
 }
 
 /// Returns the live brokers on `listener`, or this broker if there are none, so the client can
@@ -107,20 +101,13 @@ fn shown_brokers<'a>(image: &'a Image, own: BrokerId, listener: &str) -> Vec<&'a
 
 /// Waits until no requested topic has a leader that is suspected to be dead.
 async fn no_suspect_leads(cx: &RequestContext, request: &MetadataRequest) {
-    let mut changes = cx.broker().image_changes();
-    loop {
-        changes.mark_unchanged();
-        let image = cx.image();
-        let suspects = suspects(cx, &image);
-        if suspects.is_empty() {
-            return;
-        }
-        let leaders = leaders(&image, request, cx.version());
-        if !suspects.iter().any(|suspect| leaders.contains(suspect)) {
-            return;
-        }
-        let _ = tokio::time::timeout(SUSPICION_POLL, changes.changed()).await;
-    }
+    let is_settled = |image: &Image| {
+        let suspects = BTreeSet::from_iter(suspects(cx, image));
+        suspects.is_empty() || suspects.is_disjoint(&leaders(image, request, cx.version()))
+    };
+    // A suspicion also ends without a metadata change, when the replication stream reconnects.
+    let next_poll = || Instant::now() + SUSPICION_POLL;
+    while !cx.broker().image_until(is_settled, next_poll()).await {}
 }
 
 /// Returns the leaders of all partitions of the requested topics.
@@ -215,8 +202,7 @@ fn find(
         return Err(ErrorCode::InvalidRequest);
     }
     if by_id {
-        let topic = TopicId::new(asked.topic_id).and_then(|id| image.topics.get(&id));
-        return topic.cloned().ok_or(ErrorCode::UnknownTopicId);
+        return lookup::topic_by_id(image, asked.topic_id).cloned();
     }
     let name = asked.name.as_deref().ok_or(ErrorCode::InvalidRequest)?;
     if let Some(topic) = image.topic(name) {
@@ -228,7 +214,7 @@ fn find(
         && cx.config().server.topics.auto_create_topics_enable
         && name != topic_names::METADATA_TOPIC
     {
-        AutoCreate::start(&cx.shared, name, cx.default_deadline());
+        auto_create::start(&cx.shared, name, cx.default_deadline());
     }
     Err(ErrorCode::UnknownTopicOrPartition)
 }
@@ -278,49 +264,25 @@ fn partition(
 ) -> MetadataResponsePartition {
     let reachable = |broker: &BrokerId| live_endpoint(image, *broker, listener).is_some();
     let known = state.leader.filter(|leader| !suspects.contains(leader));
-    let leader = known.filter(reachable);
+    let (leader_id, error) = lookup::leader(image, known, listener);
     // Metadata v0 omits replicas that are missing from the response's broker list.
-    let visible = |brokers: &[BrokerId]| -> Vec<messages::BrokerId> {
-        let brokers = brokers
-            .iter()
-            .filter(|broker| version > 0 || reachable(broker));
-        brokers
-            .map(|broker| messages::BrokerId(broker.get()))
-            .collect()
-    };
-    let offline = state
-        .replicas
-        .iter()
-        .filter(|broker| image.is_replica_offline(**broker));
-    let error = match (known, leader) {
-        (_, Some(_)) if version == 0 && !state.replicas.iter().all(reachable) => {
+    let is_visible = |broker: &&BrokerId| version > 0 || reachable(broker);
+    let visible = |brokers: &[BrokerId]| lookup::wire_ids(brokers.iter().filter(is_visible));
+    let error = match error {
+        ErrorCode::None if version == 0 && !state.replicas.iter().all(reachable) => {
             ErrorCode::ReplicaNotAvailable
         }
-        (_, Some(_)) => ErrorCode::None,
-        // Its broker lives, but not on this listener.
-        (Some(leader), None)
-            if version >= 6
-                && image
-                    .brokers
-                    .get(&leader)
-                    .is_some_and(|broker| !broker.fenced) =>
-        {
-            ErrorCode::ListenerNotFound
-        }
-        (_, None) => ErrorCode::LeaderNotAvailable,
+        ErrorCode::ListenerNotFound if version < 6 => ErrorCode::LeaderNotAvailable,
+        error => error,
     };
     MetadataResponsePartition::default()
         .with_error_code(error.code())
         .with_partition_index(index.get())
-        .with_leader_id(messages::BrokerId(leader.map_or(-1, BrokerId::get)))
+        .with_leader_id(leader_id)
         .with_leader_epoch(state.leader_epoch.get())
         .with_replica_nodes(visible(&state.replicas))
         .with_isr_nodes(visible(&state.isr))
-        .with_offline_replicas(
-            offline
-                .map(|broker| messages::BrokerId(broker.get()))
-                .collect(),
-        )
+        .with_offline_replicas(lookup::offline_replicas(image, state))
 }
 
 impl CountErrors for MetadataResponse {

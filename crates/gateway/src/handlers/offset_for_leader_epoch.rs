@@ -1,17 +1,14 @@
 //! OffsetForLeaderEpoch: returns the end offset of a leader epoch in the leader's log (KIP-320).
 
-use ottla_types::{LeaderEpoch, PartitionId, PartitionIndex};
-use ottla_wire::{
-    ErrorCode,
-    messages::{
-        OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
-        offset_for_leader_epoch_request::OffsetForLeaderPartition,
-        offset_for_leader_epoch_response::{EpochEndOffset, OffsetForLeaderTopicResult},
-    },
+use ottla_types::LeaderEpoch;
+use ottla_wire::messages::{
+    OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
+    offset_for_leader_epoch_request::OffsetForLeaderPartition,
+    offset_for_leader_epoch_response::{EpochEndOffset, OffsetForLeaderTopicResult},
 };
 
 use super::{CountErrors, count};
-use crate::{context::RequestContext, error_code};
+use crate::{context::RequestContext, error_code, lookup};
 
 pub(super) async fn handle(
     cx: &RequestContext,
@@ -34,17 +31,9 @@ async fn one(cx: &RequestContext, topic: &str, asked: &OffsetForLeaderPartition)
         .with_partition(asked.partition)
         .with_leader_epoch(-1)
         .with_end_offset(-1);
-    let image = cx.image();
-    let id = image.topic(topic).and_then(|topic| {
-        let partition = PartitionIndex::new(asked.partition)?;
-        let id = PartitionId {
-            topic_id: topic.topic_id,
-            partition,
-        };
-        topic.partitions.contains_key(&partition).then_some(id)
-    });
-    let Some(id) = id else {
-        return row.with_error_code(ErrorCode::UnknownTopicOrPartition.code());
+    let id = match lookup::partition_by_name(&cx.image(), topic, asked.partition) {
+        Ok(id) => id,
+        Err(code) => return row.with_error_code(code.code()),
     };
     // A negative leader epoch is undefined, so its end offset is -1.
     let Some(epoch) = LeaderEpoch::new(asked.leader_epoch) else {

@@ -15,7 +15,7 @@ use ottla_metadata::{Image, TopicImage};
 use ottla_records::{BatchHeader, InvalidBatch, RecordError};
 use ottla_types::{PartitionId, PartitionIndex, TopicId};
 use ottla_wire::{
-    DecodeError, ErrorCode, NodeEndpoint, ProducePartition, ProduceRequest, TopicKey,
+    DecodeError, ErrorCode, NodeEndpoint, ProduceRequest, TopicKey,
     messages::{
         BrokerId, ProduceResponse, TopicName,
         produce_response::{
@@ -34,7 +34,7 @@ use crate::{
     context::RequestContext,
     error_code,
     leader_hint::{current_leader, node_endpoints},
-    topic_names,
+    lookup, topic_names,
     topic_rules::TopicRules,
 };
 pub(crate) use topics::METADATA_WAITS_MAX;
@@ -184,16 +184,19 @@ impl Plan {
             });
             for partition in topic.partitions {
                 let index = partition.index;
-                let records = partition.records.as_deref().unwrap_or_default();
-                let target = match &found {
+                let records = partition.records.unwrap_or_default();
+                let found = found
+                    .as_ref()
+                    .map_err(|code| *code)
+                    .and_then(|(found, rules)| {
+                        Ok((lookup::partition(found, index)?, Arc::clone(rules)))
+                    });
+                let target = match found {
                     _ if acks.is_none() => Err(ErrorCode::InvalidRequiredAcks.into()),
-                    Ok((found, rules)) => target(found, rules, partition).map_err(|records| {
-                        record_unknown(cx, &topic.topic, index, &records);
-                        ErrorCode::UnknownTopicOrPartition.into()
-                    }),
+                    Ok((id, rules)) => Ok(Target { id, rules, records }),
                     Err(code) => {
-                        record_unknown(cx, &topic.topic, index, records);
-                        Err((*code).into())
+                        record_unknown(cx, &topic.topic, index, &records);
+                        Err(code.into())
                     }
                 };
                 slots.push(Slot {
@@ -245,27 +248,6 @@ fn check_topic<'a>(
         return Err(ErrorCode::InvalidTopicException);
     }
     Ok(topic)
-}
-
-/// Where a batch goes; itself, if there is no such partition.
-fn target(
-    topic: &TopicImage,
-    rules: &Arc<TopicRules>,
-    partition: ProducePartition,
-) -> Result<Target, BytesMut> {
-    let index = PartitionIndex::new(partition.index);
-    let known = index.filter(|index| topic.partitions.contains_key(index));
-    let Some(index) = known else {
-        return Err(partition.records.unwrap_or_default());
-    };
-    Ok(Target {
-        id: PartitionId {
-            topic_id: topic.topic_id,
-            partition: index,
-        },
-        rules: Arc::clone(rules),
-        records: partition.records.unwrap_or_default(),
-    })
 }
 
 /// A validated Produce request whose accepted batches are ready to be appended.

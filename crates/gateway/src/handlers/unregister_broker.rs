@@ -2,13 +2,10 @@
 
 use ottla_metadata::{Command, Outcome};
 use ottla_types::BrokerId;
-use ottla_wire::{
-    ErrorCode,
-    messages::{UnregisterBrokerRequest, UnregisterBrokerResponse},
-};
+use ottla_wire::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 
-use super::{CountErrors, count};
-use crate::{context::RequestContext, error_code};
+use super::{CountErrors, controller_call::execute_one, count};
+use crate::context::RequestContext;
 
 /// The controller timeout for UnregisterBroker, whose request has no timeout field.
 const TIMEOUT_MS: i32 = 30_000;
@@ -21,17 +18,12 @@ pub(super) async fn handle(
     let command = Command::UnregisterBroker {
         broker_id: BrokerId(request.broker_id.0),
     };
-    let (code, message) = match cx.broker().execute(command, deadline).await {
-        Ok((at, Outcome::Done)) => {
-            cx.broker().wait_for_image(at, deadline).await;
-            return UnregisterBrokerResponse::default();
-        }
-        Ok((_, Outcome::Refused(error))) => (error_code::command(&error), error.to_string()),
-        Ok((_, other)) => {
-            tracing::error!(?other, "outcome of another command");
-            (ErrorCode::UnknownServerError, String::new())
-        }
-        Err(error) => (error_code::controller(&error), error.to_string()),
+    let executed = execute_one(cx, command, deadline, false, |outcome| match outcome {
+        Outcome::Done => Ok(()),
+        other => Err(other),
+    });
+    let Err((code, message)) = executed.await else {
+        return UnregisterBrokerResponse::default();
     };
     UnregisterBrokerResponse::default()
         .with_error_code(code.code())

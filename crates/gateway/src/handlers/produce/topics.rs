@@ -2,11 +2,13 @@
 
 use std::{sync::Arc, time::Duration};
 
-use ottla_metadata::{Image, TopicImage};
-use ottla_types::{PartitionId, PartitionIndex, TopicId};
-use ottla_wire::{ErrorCode, ProduceRequest, TopicKey};
+use tokio::time::Instant;
 
-use crate::context::RequestContext;
+use ottla_metadata::{Image, TopicImage};
+use ottla_types::PartitionId;
+use ottla_wire::{ErrorCode, ProduceRequest};
+
+use crate::{context::RequestContext, lookup};
 
 /// Maximum time that a Produce request waits for this broker's metadata to catch up with the
 /// client's.
@@ -14,8 +16,6 @@ const LEADERSHIP_WAIT: Duration = Duration::from_millis(500);
 /// Maximum number of Produce requests waiting for metadata, so that requests for nonexistent topics
 /// cannot exhaust the memory budget.
 pub(crate) const METADATA_WAITS_MAX: usize = 64;
-/// Interval between leadership checks while a Produce request waits for metadata.
-const LEADERSHIP_POLL: Duration = Duration::from_millis(5);
 
 /// The lookup result for each topic of a Produce request, and the image used for the lookup.
 pub(super) struct Topics {
@@ -27,7 +27,7 @@ impl Topics {
     pub(super) fn of(cx: &RequestContext, request: &ProduceRequest) -> Topics {
         let image = cx.image();
         let topics = request.topics.iter();
-        let found = topics.map(|topic| find_topic(&image, &topic.topic).cloned());
+        let found = topics.map(|topic| lookup::topic(&image, &topic.topic).cloned());
         Topics {
             found: found.collect(),
             image,
@@ -43,18 +43,7 @@ impl Topics {
         if request.acks != 0 {
             return self.found.iter().all(Result::is_ok);
         }
-        let mut topics = self.found.iter().zip(&request.topics);
-        topics.all(|(found, topic)| {
-            let Ok(found) = found else { return false };
-            topic.partitions.iter().all(|partition| {
-                PartitionIndex::new(partition.index).is_some_and(|partition| {
-                    cx.broker().leads(PartitionId {
-                        topic_id: found.topic_id,
-                        partition,
-                    })
-                })
-            })
-        })
+        all_partitions(&self.image, request, |id| cx.broker().leads(id))
     }
 }
 
@@ -62,27 +51,36 @@ impl Topics {
 pub(super) async fn wait_for_metadata(
     cx: &RequestContext,
     request: &ProduceRequest,
-    mut topics: Topics,
+    topics: Topics,
 ) -> Topics {
     let Ok(_place) = cx.shared.metadata_waits.try_acquire() else {
         return topics;
     };
-    let led = async {
-        let mut pause = tokio::time::interval(LEADERSHIP_POLL);
-        while !topics.may_be_admitted(cx, request) {
-            pause.tick().await;
-            topics = Topics::of(cx, request);
+    let local = Some(cx.broker().broker_id());
+    // Shards receive an image before its waiters wake, so leadership in the image is sufficient.
+    let is_ready = |image: &Image| {
+        if request.acks == 0 {
+            let leads = |id| image.partition(id).and_then(|state| state.leader) == local;
+            return all_partitions(image, request, leads);
         }
+        let mut topics = request.topics.iter();
+        topics.all(|topic| lookup::topic(image, &topic.topic).is_ok())
     };
-    let _ = tokio::time::timeout(LEADERSHIP_WAIT, led).await;
-    topics
+    let deadline = Instant::now() + LEADERSHIP_WAIT;
+    cx.broker().image_until(is_ready, deadline).await;
+    Topics::of(cx, request)
 }
 
-fn find_topic<'a>(image: &'a Image, key: &TopicKey) -> Result<&'a Arc<TopicImage>, ErrorCode> {
-    match key {
-        TopicKey::Name(name) => image.topic(name).ok_or(ErrorCode::UnknownTopicOrPartition),
-        TopicKey::Id(id) => TopicId::new(*id)
-            .and_then(|id| image.topics.get(&id))
-            .ok_or(ErrorCode::UnknownTopicId),
-    }
+/// Returns whether every partition in a Produce request exists and satisfies `predicate`.
+fn all_partitions(
+    image: &Image,
+    request: &ProduceRequest,
+    predicate: impl Fn(PartitionId) -> bool,
+) -> bool {
+    request.topics.iter().all(|topic| {
+        lookup::topic(image, &topic.topic).is_ok_and(|found| {
+            let mut partitions = topic.partitions.iter();
+            partitions.all(|entry| lookup::partition(found, entry.index).is_ok_and(&predicate))
+        })
+    })
 }

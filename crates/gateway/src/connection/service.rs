@@ -1,0 +1,55 @@
+//! The interface between a connection and the handlers of its requests.
+
+use bytes::{Bytes, BytesMut};
+use futures::future::BoxFuture;
+
+use ottla_wire::Chunk;
+
+use super::room::Room;
+use crate::outbox::FileSlice;
+
+/// Handles the request frames of one connection.
+pub(crate) trait Service: Send {
+    /// The type that represents a file range in a response.
+    type File: FileSlice;
+
+    /// Returns an upper bound on the memory used by a frame plus its decoded request.
+    fn decoded_bytes_max(&self, frame: &BytesMut) -> usize {
+        frame.len()
+    }
+
+    /// Starts handling a complete request frame.
+    fn call(&mut self, frame: BytesMut) -> Call<Self::File>;
+}
+
+/// The result of passing a request frame to a [`Service`].
+pub(crate) enum Call<F> {
+    /// The request is admitted. The future is polled after all earlier requests have completed.
+    Admitted(BoxFuture<'static, Answer<F>>),
+    /// Admission is asynchronous. The connection reads no further request until it finishes.
+    Admitting(Admission<F>),
+    /// The request is malformed or unsupported; close the connection without a response.
+    Refused,
+}
+
+/// Admits a request asynchronously. It owns the request's memory permit meanwhile, so that
+/// background validation stays charged to the budget even if the connection closes.
+pub(crate) type Admission<F> = Box<dyn FnOnce(Room) -> BoxFuture<'static, Admitted<F>> + Send>;
+
+/// An admitted request: its pending response and its memory permit.
+pub(crate) struct Admitted<F> {
+    pub(crate) answer: BoxFuture<'static, Answer<F>>,
+    pub(crate) room: Room,
+}
+
+/// The data that the connection writes in response to one request.
+pub(crate) enum Answer<F> {
+    /// No response is sent, as for a Produce request with acks=0.
+    Nothing,
+    /// A response frame in a single buffer.
+    Bytes(Bytes),
+    /// A response frame made of memory chunks and file ranges.
+    Chunks(Vec<Chunk<F>>),
+    /// Close the connection, after an internal error or a failed Produce request with acks=0.
+    Close,
+}

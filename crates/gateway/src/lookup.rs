@@ -1,0 +1,75 @@
+//! Resolves the topics, partitions and leaders of a request in the metadata image.
+
+use std::sync::Arc;
+
+use uuid::Uuid;
+
+use ottla_metadata::{Image, PartitionRecord, TopicImage};
+use ottla_types::{BrokerId, PartitionId, PartitionIndex, TopicId};
+use ottla_wire::{ErrorCode, TopicKey, messages};
+
+use crate::endpoints::endpoint;
+
+type TopicResult<'a> = Result<&'a Arc<TopicImage>, ErrorCode>;
+
+/// Returns the topic with this name or id, or the error code for an unknown topic.
+pub(crate) fn topic<'a>(image: &'a Image, key: &TopicKey) -> TopicResult<'a> {
+    match key {
+        TopicKey::Name(name) => topic_by_name(image, name),
+        TopicKey::Id(id) => topic_by_id(image, *id),
+    }
+}
+
+pub(crate) fn topic_by_name<'a>(image: &'a Image, name: &str) -> TopicResult<'a> {
+    image.topic(name).ok_or(ErrorCode::UnknownTopicOrPartition)
+}
+
+pub(crate) fn topic_by_id(image: &Image, id: Uuid) -> TopicResult<'_> {
+    let topic = TopicId::new(id).and_then(|id| image.topics.get(&id));
+    topic.ok_or(ErrorCode::UnknownTopicId)
+}
+
+/// Returns the id of a topic's partition, or UNKNOWN_TOPIC_OR_PARTITION if it does not exist.
+pub(crate) fn partition(topic: &TopicImage, index: i32) -> Result<PartitionId, ErrorCode> {
+    let partition = PartitionIndex::new(index)
+        .filter(|partition| topic.partitions.contains_key(partition))
+        .ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    Ok(PartitionId {
+        topic_id: topic.topic_id,
+        partition,
+    })
+}
+
+pub(crate) fn partition_by_name(
+    image: &Image,
+    topic: &str,
+    index: i32,
+) -> Result<PartitionId, ErrorCode> {
+    partition(topic_by_name(image, topic)?, index)
+}
+
+/// Returns the leader id and the partition error code to report to a client on `listener`.
+/// The id is -1 if the leader is absent, fenced or has no endpoint on that listener.
+pub(crate) fn leader(
+    image: &Image,
+    leader: Option<BrokerId>,
+    listener: &str,
+) -> (messages::BrokerId, ErrorCode) {
+    let broker = leader.and_then(|leader| image.broker(leader));
+    let (id, code) = match broker.filter(|broker| !broker.fenced) {
+        None => (-1, ErrorCode::LeaderNotAvailable),
+        Some(broker) if endpoint(broker, listener).is_none() => (-1, ErrorCode::ListenerNotFound),
+        Some(broker) => (broker.broker_id.get(), ErrorCode::None),
+    };
+    (id.into(), code)
+}
+
+pub(crate) fn offline_replicas(image: &Image, state: &PartitionRecord) -> Vec<messages::BrokerId> {
+    let replicas = state.replicas.iter();
+    wire_ids(replicas.filter(|broker| image.is_replica_offline(**broker)))
+}
+
+/// Converts broker ids to the type used in Kafka messages.
+pub(crate) fn wire_ids<'a>(ids: impl IntoIterator<Item = &'a BrokerId>) -> Vec<messages::BrokerId> {
+    ids.into_iter().map(|id| id.get().into()).collect()
+}
