@@ -3,7 +3,7 @@
 //! Without an authorizer, every operation that a resource type supports is allowed, as in Kafka.
 
 /// The value reported when the client did not request authorized operations.
-pub(crate) const NOT_ASKED: i32 = i32::MIN;
+pub(crate) const NOT_REQUESTED: i32 = i32::MIN;
 
 const READ: i32 = 1 << 3;
 const WRITE: i32 = 1 << 4;
@@ -17,13 +17,13 @@ const ALTER_CONFIGS: i32 = 1 << 11;
 const IDEMPOTENT_WRITE: i32 = 1 << 12;
 
 /// Returns the authorized-operations bit field for a topic.
-pub(crate) const fn topic_operations(asked: bool) -> i32 {
+pub(crate) const fn topic_operations(requested: bool) -> i32 {
     let all = READ | WRITE | CREATE | DELETE | ALTER | DESCRIBE | DESCRIBE_CONFIGS | ALTER_CONFIGS;
-    if asked { all } else { NOT_ASKED }
+    if requested { all } else { NOT_REQUESTED }
 }
 
 /// Returns the authorized-operations bit field for the cluster.
-pub(crate) const fn cluster_operations(asked: bool) -> i32 {
+pub(crate) const fn cluster_operations(requested: bool) -> i32 {
     let all = CREATE
         | CLUSTER_ACTION
         | DESCRIBE_CONFIGS
@@ -31,14 +31,14 @@ pub(crate) const fn cluster_operations(asked: bool) -> i32 {
         | IDEMPOTENT_WRITE
         | ALTER
         | DESCRIBE;
-    if asked { all } else { NOT_ASKED }
+    if requested { all } else { NOT_REQUESTED }
 }
 
 /// Returns the authorized-operations bit field for a group.
-pub(crate) const fn group_operations(asked: bool) -> i32 {
-    if asked {
+pub(crate) const fn group_operations(requested: bool) -> i32 {
+    if requested {
         READ | DESCRIBE | DELETE | DESCRIBE_CONFIGS | ALTER_CONFIGS
     } else {
-        NOT_ASKED
+        NOT_REQUESTED
     }
 }

@@ -40,7 +40,10 @@ async fn create(shared: &Shared, name: &str, deadline: Instant) {
     if name == topic_names::OFFSETS_TOPIC {
         // The group coordinator creates `__consumer_offsets` itself, with the required configs.
         let found = shared.groups.find_coordinator(name, deadline).await;
-        tracing::debug!(?found, "internal topic asked for by name");
+        tracing::debug!(
+            ?found,
+            "metadata request triggered creation of the offsets topic"
+        );
         return;
     }
     let topics = &shared.config.server.topics;

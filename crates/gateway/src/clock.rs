@@ -7,7 +7,7 @@ use ottla_types::WallClockMs;
 /// Returns the current time in milliseconds since the Unix epoch.
 #[allow(
     clippy::disallowed_methods,
-    reason = "time is read at the edge, here, once a request"
+    reason = "the gateway reads the wall clock only here"
 )]
 pub(crate) fn wall_clock() -> WallClockMs {
     let since = SystemTime::now()

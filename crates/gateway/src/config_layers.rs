@@ -14,7 +14,7 @@ pub(crate) struct DynamicLayers<'a> {
 }
 
 impl<'a> DynamicLayers<'a> {
-    pub(crate) fn of(image: &'a Image, broker_id: BrokerId) -> DynamicLayers<'a> {
+    pub(crate) fn new(image: &'a Image, broker_id: BrokerId) -> DynamicLayers<'a> {
         DynamicLayers {
             broker: image.configs_of(&ConfigResource::Broker(broker_id)),
             cluster: image.configs_of(&ConfigResource::ClusterDefault),
@@ -37,7 +37,7 @@ pub(crate) fn topic_config(
     server: &ServerConfig,
     topic: &str,
 ) -> TopicConfig {
-    let layers = DynamicLayers::of(image, broker_id);
+    let layers = DynamicLayers::new(image, broker_id);
     TopicConfig::resolve(
         topic_overrides(image, topic),
         layers.broker,
@@ -54,7 +54,7 @@ pub(crate) fn describe(
     overrides: Option<&BTreeMap<String, String>>,
     replication_factor: usize,
 ) -> Vec<ConfigEntry> {
-    let layers = DynamicLayers::of(image, broker_id);
+    let layers = DynamicLayers::new(image, broker_id);
     describe_topic(
         overrides,
         layers.broker,

@@ -12,7 +12,7 @@
 //! * An idle or stalled connection is closed after the timeouts in [`ConnectionSettings`].
 
 mod frame_clock;
-mod room;
+mod memory;
 mod service;
 
 use std::{
@@ -38,10 +38,10 @@ use ottla_wire::{Chunk, Frame, FrameError, next_frame};
 use crate::{metrics::GatewayMetrics, outbox::Outbox};
 
 use frame_clock::FrameClock;
-use room::{Arriving, Waiting};
+use memory::{IncomingFrame, PendingPermit};
 
-pub(crate) use room::{Budget, FREE_BYTES, Room};
-pub(crate) use service::{Admitted, Answer, Call, Service};
+pub(crate) use memory::{FREE_BYTES, MemoryBudget, MemoryPermit};
+pub(crate) use service::{Admitted, Call, Response, Service};
 
 /// Minimum size of the read buffer allocated for a new request.
 const READ_BYTES_MIN: usize = 16 * 1024;
@@ -63,7 +63,7 @@ pub(crate) struct ConnectionSettings {
 /// The reason a client connection was closed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Closed {
-    #[error("the client closed it")]
+    #[error("closed by the client")]
     ByPeer,
     #[error("idle")]
     Idle,
@@ -71,10 +71,10 @@ pub(crate) enum Closed {
     Stalled,
     #[error("the broker is stopping")]
     Stopping,
-    #[error("a request that is not served")]
-    Refused,
-    #[error("an answer that is a closed connection")]
-    Answer,
+    #[error("unsupported or malformed request")]
+    Rejected,
+    #[error("closed by the request handler")]
+    ByHandler,
     #[error("frame: {0}")]
     Frame(#[from] FrameError),
     #[error("socket: {0}")]
@@ -82,11 +82,11 @@ pub(crate) enum Closed {
 }
 
 struct InFlight<F> {
-    answer: BoxFuture<'static, Answer<F>>,
+    response: BoxFuture<'static, Response<F>>,
     bytes: usize,
     since: Instant,
     /// The request's share of the broker-wide request memory budget.
-    room: Room,
+    permit: MemoryPermit,
 }
 
 /// The connection's progress in receiving its next request.
@@ -94,7 +94,7 @@ enum Intake<F> {
     /// The next request is being read from the socket.
     Reading,
     /// Reading is paused until the request memory budget has capacity for the current frame.
-    AwaitingRoom(Option<BytesMut>, Instant, Waiting),
+    AwaitingMemory(Option<BytesMut>, Instant, PendingPermit),
     /// A complete request is being admitted by the service.
     Admitting(usize, BoxFuture<'static, Admitted<F>>),
     /// No more requests are read, because the client disconnected or the broker is stopping.
@@ -107,7 +107,7 @@ pub(crate) struct Connection<S: Service> {
     service: S,
     settings: ConnectionSettings,
     metrics: Arc<GatewayMetrics>,
-    arriving: Arriving,
+    incoming: IncomingFrame,
     frame_clock: FrameClock,
     shutdown: Pin<Box<WaitForCancellationFutureOwned>>,
     inbox: BytesMut,
@@ -126,17 +126,17 @@ impl<S: Service> Connection<S> {
         service: S,
         settings: ConnectionSettings,
         metrics: Arc<GatewayMetrics>,
-        budget: Option<Budget>,
+        budget: Option<MemoryBudget>,
         shutdown: CancellationToken,
     ) -> Connection<S> {
         let now = Instant::now();
-        let timer = Box::pin(tokio::time::sleep_until(now + tick(&settings)));
+        let timer = Box::pin(tokio::time::sleep_until(now + tick_interval(&settings)));
         Connection {
             stream,
             service,
             settings,
             metrics,
-            arriving: Arriving::new(budget),
+            incoming: IncomingFrame::new(budget),
             frame_clock: FrameClock::default(),
             shutdown: Box::pin(shutdown.cancelled_owned()),
             inbox: BytesMut::new(),
@@ -182,9 +182,9 @@ impl<S: Service> Connection<S> {
     /// write.
     fn poll_progress(&mut self, cx: &mut Context<'_>) -> Result<bool, Closed> {
         let taken = self.poll_intake(cx)?;
-        let answered = self.poll_answers(cx)?;
+        let completed = self.poll_responses(cx)?;
         let written = self.poll_write(cx);
-        Ok(taken || answered || written)
+        Ok(taken || completed || written)
     }
 
     fn poll_shutdown(&mut self, cx: &mut Context<'_>) {
@@ -197,13 +197,13 @@ impl<S: Service> Connection<S> {
     fn end_intake(&mut self, closed: Closed) {
         self.intake = Intake::Ended(closed);
         self.inbox = BytesMut::new();
-        self.arriving.take();
+        self.incoming.take();
         self.timer
             .as_mut()
             .reset(Instant::now() + self.settings.drain_limit);
     }
 
-    fn has_room(&self) -> bool {
+    fn has_capacity(&self) -> bool {
         self.in_flight.len() < self.settings.requests_max
             && self.in_flight_bytes < self.settings.bytes_max
             && self.outbox.bytes() < self.settings.unsent_bytes_max
@@ -213,15 +213,15 @@ impl<S: Service> Connection<S> {
     fn poll_intake(&mut self, cx: &mut Context<'_>) -> Result<bool, Closed> {
         let mut progress = false;
         loop {
-            let has_room = self.has_room();
+            let has_capacity = self.has_capacity();
             let taken = match &mut self.intake {
                 Intake::Ended(_) => false,
-                Intake::AwaitingRoom(frame, since, room) => match room.as_mut().poll(cx) {
-                    Poll::Ready(room) => {
+                Intake::AwaitingMemory(frame, since, permit) => match permit.as_mut().poll(cx) {
+                    Poll::Ready(permit) => {
                         let frame = frame.take();
-                        self.frame_clock.waited(since.elapsed());
+                        self.frame_clock.extend(since.elapsed());
                         self.intake = Intake::Reading;
-                        self.arriving.add(room);
+                        self.incoming.add(permit);
                         if let Some(frame) = frame {
                             self.call(frame)?;
                         }
@@ -230,15 +230,15 @@ impl<S: Service> Connection<S> {
                     Poll::Pending => false,
                 },
                 Intake::Admitting(bytes, admission) => match admission.as_mut().poll(cx) {
-                    Poll::Ready(Admitted { answer, room }) => {
+                    Poll::Ready(Admitted { response, permit }) => {
                         let bytes = *bytes;
                         self.intake = Intake::Reading;
-                        self.admitted(answer, bytes, room);
+                        self.admitted(response, bytes, permit);
                         true
                     }
                     Poll::Pending => false,
                 },
-                Intake::Reading if has_room => self.poll_frame(cx)?,
+                Intake::Reading if has_capacity => self.poll_frame(cx)?,
                 Intake::Reading => false,
             };
             if !taken {
@@ -255,9 +255,9 @@ impl<S: Service> Connection<S> {
                 self.last_frame_bytes = frame.len();
                 self.frame_clock.stop();
                 let bytes = self.service.decoded_bytes_max(&frame);
-                match self.arriving.complete(frame.len(), bytes) {
+                match self.incoming.complete(frame.len(), bytes) {
                     Ok(()) => self.call(frame)?,
-                    Err(room) => self.await_room(Some(frame), room),
+                    Err(permit) => self.await_memory(Some(frame), permit),
                 }
                 Ok(true)
             }
@@ -270,10 +270,10 @@ impl<S: Service> Connection<S> {
             } => {
                 self.frame_clock.start(Instant::now());
                 let inbox = &mut self.inbox;
-                match self.arriving.grow(inbox, reserve_bytes, missing) {
+                match self.incoming.grow(inbox, reserve_bytes, missing) {
                     Ok(()) => self.poll_read(cx, reserve_bytes),
-                    Err(room) => {
-                        self.await_room(None, room);
+                    Err(permit) => {
+                        self.await_memory(None, permit);
                         Ok(true)
                     }
                 }
@@ -281,8 +281,8 @@ impl<S: Service> Connection<S> {
         }
     }
 
-    fn await_room(&mut self, frame: Option<BytesMut>, room: Waiting) {
-        self.intake = Intake::AwaitingRoom(frame, Instant::now(), room);
+    fn await_memory(&mut self, frame: Option<BytesMut>, permit: PendingPermit) {
+        self.intake = Intake::AwaitingMemory(frame, Instant::now(), permit);
     }
 
     fn poll_read(&mut self, cx: &mut Context<'_>, reserve_bytes: usize) -> Result<bool, Closed> {
@@ -292,24 +292,24 @@ impl<S: Service> Connection<S> {
                     if self.inbox.is_empty() {
                         // Free the read buffer while the connection is idle.
                         self.inbox = BytesMut::new();
-                        self.arriving.take();
+                        self.incoming.take();
                     }
                     return Ok(false);
                 }
-                Poll::Ready(Err(error)) => return self.gone(Closed::Socket(error)),
+                Poll::Ready(Err(error)) => return self.on_disconnect(Closed::Socket(error)),
                 Poll::Ready(Ok(())) => {}
             }
             let reserve_bytes = if self.inbox.is_empty() {
                 // Size the read buffer by the client's previous request.
-                let wished = (self.last_frame_bytes + 4).clamp(READ_BYTES_MIN, READ_BYTES_MAX);
-                self.arriving.first_read(wished)
+                let desired = (self.last_frame_bytes + 4).clamp(READ_BYTES_MIN, READ_BYTES_MAX);
+                self.incoming.first_read(desired)
             } else {
                 reserve_bytes
             };
             self.inbox.reserve(reserve_bytes);
-            let mut room = (&mut self.inbox).limit(reserve_bytes);
-            match self.stream.try_read_buf(&mut room) {
-                Ok(0) => return self.gone(Closed::ByPeer),
+            let mut buffer = (&mut self.inbox).limit(reserve_bytes);
+            match self.stream.try_read_buf(&mut buffer) {
+                Ok(0) => return self.on_disconnect(Closed::ByPeer),
                 Ok(read) => {
                     let read = u64::try_from(read).unwrap_or_default();
                     self.metrics.bytes_read.fetch_add(read, Relaxed);
@@ -317,69 +317,74 @@ impl<S: Service> Connection<S> {
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return self.gone(Closed::Socket(error)),
+                Err(error) => return self.on_disconnect(Closed::Socket(error)),
             }
         }
     }
 
     /// Handles a client disconnect. Requests already received still run, so that a final
     /// OffsetCommit or LeaveGroup takes effect, but their responses are discarded.
-    fn gone(&mut self, closed: Closed) -> Result<bool, Closed> {
+    fn on_disconnect(&mut self, closed: Closed) -> Result<bool, Closed> {
         self.outbox.clear();
         self.end_intake(closed);
         Ok(true)
     }
 
     fn call(&mut self, frame: BytesMut) -> Result<(), Closed> {
-        let room = self.arriving.take();
+        let permit = self.incoming.take();
         let bytes = frame.len();
         match self.service.call(frame) {
-            Call::Admitted(answer) => self.admitted(answer, bytes, room),
-            Call::Admitting(admit) => self.intake = Intake::Admitting(bytes, admit(room)),
-            Call::Refused => return Err(Closed::Refused),
+            Call::Admitted(response) => self.admitted(response, bytes, permit),
+            Call::Admitting(admit) => self.intake = Intake::Admitting(bytes, admit(permit)),
+            Call::Rejected => return Err(Closed::Rejected),
         }
         Ok(())
     }
 
-    fn admitted(&mut self, answer: BoxFuture<'static, Answer<S::File>>, bytes: usize, room: Room) {
+    fn admitted(
+        &mut self,
+        response: BoxFuture<'static, Response<S::File>>,
+        bytes: usize,
+        permit: MemoryPermit,
+    ) {
         self.in_flight_bytes += bytes;
         self.in_flight.push_back(InFlight {
-            answer,
+            response,
             bytes,
             since: Instant::now(),
-            room,
+            permit,
         });
     }
 
     /// Moves completed responses to the send queue in request order.
-    fn poll_answers(&mut self, cx: &mut Context<'_>) -> Result<bool, Closed> {
+    fn poll_responses(&mut self, cx: &mut Context<'_>) -> Result<bool, Closed> {
         let mut progress = false;
         while self.outbox.bytes() < self.settings.unsent_bytes_max {
             let Some(oldest) = self.in_flight.front_mut() else {
                 break;
             };
-            let Poll::Ready(answer) = oldest.answer.as_mut().poll(cx) else {
+            let Poll::Ready(response) = oldest.response.as_mut().poll(cx) else {
                 break;
             };
             progress = true;
             self.in_flight_bytes = self.in_flight_bytes.saturating_sub(oldest.bytes);
             self.in_flight.pop_front();
-            if self.is_gone() {
+            if self.is_disconnected() {
                 continue;
             }
-            match answer {
-                Answer::Nothing => {}
-                Answer::Bytes(bytes) => self.outbox.push(Chunk::Bytes(bytes)),
-                Answer::Chunks(chunks) => {
+            match response {
+                Response::Nothing => {}
+                Response::Bytes(bytes) => self.outbox.push(Chunk::Bytes(bytes)),
+                Response::Chunks(chunks) => {
                     chunks.into_iter().for_each(|chunk| self.outbox.push(chunk));
                 }
-                Answer::Close => return Err(Closed::Answer),
+                Response::Close => return Err(Closed::ByHandler),
             }
         }
         Ok(progress)
     }
 
-    fn is_gone(&self) -> bool {
+    fn is_disconnected(&self) -> bool {
         matches!(
             self.intake,
             Intake::Ended(Closed::ByPeer | Closed::Socket(_))
@@ -414,33 +419,41 @@ impl<S: Service> Connection<S> {
                 return Poll::Ready(std::mem::replace(closed, Closed::Stopping));
             }
             let now = Instant::now();
-            let still = now.duration_since(self.last_progress);
-            let reading = matches!(self.intake, Intake::Reading) && self.has_room();
+            let inactive_for = now.duration_since(self.last_progress);
+            let reading = matches!(self.intake, Intake::Reading) && self.has_capacity();
             let stalled = !self.outbox.is_empty() || (reading && !self.inbox.is_empty());
-            if !reading && !matches!(self.intake, Intake::AwaitingRoom(..)) {
-                self.frame_clock.stand(now);
+            if !reading && !matches!(self.intake, Intake::AwaitingMemory(..)) {
+                self.frame_clock.restart(now);
             }
             let limit = self.settings.stall_limit;
-            let late = reading && self.frame_clock.is_late(now, &self.inbox, limit);
+            let late = reading && self.frame_clock.is_overdue(now, &self.inbox, limit);
             let held_too_long = |request: &InFlight<S::File>| {
-                now.duration_since(request.since) >= limit && self.arriving.is_missed(&request.room)
+                now.duration_since(request.since) >= limit
+                    && self.incoming.blocks_large_frames(&request.permit)
             };
-            let hoards = self.in_flight.iter().any(held_too_long);
-            if late || hoards || (stalled && still >= limit) {
+            let blocks_others = self.in_flight.iter().any(held_too_long);
+            if late || blocks_others || (stalled && inactive_for >= limit) {
                 return Poll::Ready(Closed::Stalled);
             }
             let idle = self.in_flight.is_empty() && matches!(self.intake, Intake::Reading);
-            if idle && self.settings.idle_limit.is_some_and(|limit| still >= limit) {
+            if idle
+                && self
+                    .settings
+                    .idle_limit
+                    .is_some_and(|limit| inactive_for >= limit)
+            {
                 return Poll::Ready(Closed::Idle);
             }
-            self.timer.as_mut().reset(now + tick(&self.settings));
+            self.timer
+                .as_mut()
+                .reset(now + tick_interval(&self.settings));
         }
         Poll::Pending
     }
 }
 
 /// Returns the interval between checks of a connection's idle and stall timeouts.
-fn tick(settings: &ConnectionSettings) -> Duration {
+fn tick_interval(settings: &ConnectionSettings) -> Duration {
     let limit = settings
         .idle_limit
         .unwrap_or(settings.stall_limit)

@@ -13,7 +13,7 @@ use ottla_wire::{Encodable, RequestHeader, encode_response};
 
 use crate::{
     GatewayConfig,
-    connection::{Answer, Budget},
+    connection::{MemoryBudget, Response},
     fetch_session::FetchSessions,
     metrics::{CountErrors, GatewayMetrics},
     outbox::File,
@@ -42,7 +42,7 @@ pub(crate) struct Shared {
     /// Limits the number of Produce requests that are decompressed concurrently.
     pub(crate) decompressions: Arc<Semaphore>,
     /// The request memory budget of all connections, or `None` if unlimited.
-    pub(crate) budget: Option<Budget>,
+    pub(crate) budget: Option<MemoryBudget>,
 }
 
 /// The header, client and shared gateway state of one request.
@@ -107,28 +107,28 @@ impl RequestContext {
     }
 
     /// Encodes a response and records the request in the metrics.
-    pub(crate) fn answer<R: Encodable + CountErrors>(&self, response: &R) -> Answer<File> {
+    pub(crate) fn respond<R: Encodable + CountErrors>(&self, response: &R) -> Response<File> {
         let RequestHeader {
             api,
             version,
             correlation_id,
             ..
         } = *self.header;
-        self.count(response.count_errors());
+        self.record_metrics(response.count_errors());
         match encode_response(api, version, correlation_id, response) {
-            Ok(bytes) => Answer::Bytes(bytes),
+            Ok(bytes) => Response::Bytes(bytes),
             Err(error) => {
                 // An encoding failure is a handler bug: it set a field that this API version lacks.
                 tracing::error!(%error, "encode response");
-                Answer::Close
+                Response::Close
             }
         }
     }
 
     /// Records the request's latency and its number of errors in the metrics.
-    pub(crate) fn count(&self, errors: usize) {
+    pub(crate) fn record_metrics(&self, errors: usize) {
         if let Some(metrics) = self.shared.metrics.api(self.header.api) {
-            metrics.answered(self.arrived.elapsed(), errors);
+            metrics.record(self.arrived.elapsed(), errors);
         }
     }
 }

@@ -28,17 +28,17 @@ pub(crate) fn live_endpoint<'a>(
 ///
 /// Every broker forwards admin requests, so the responding broker names itself: the client is known
 /// to reach it. A broker that is fenced or shutting down names a random live broker.
-pub(crate) fn controller_id(image: &Image, answering: BrokerId, listener: &str) -> i32 {
-    let staying: Vec<i32> = image
+pub(crate) fn controller_id(image: &Image, local_id: BrokerId, listener: &str) -> i32 {
+    let candidates: Vec<i32> = image
         .live_brokers()
         .filter(|broker| !broker.in_controlled_shutdown && endpoint(broker, listener).is_some())
         .map(|broker| broker.broker_id.get())
         .collect();
-    if staying.contains(&answering.get()) {
-        return answering.get();
+    if candidates.contains(&local_id.get()) {
+        return local_id.get();
     }
-    let at = rand::random_range(0..staying.len().max(1));
-    staying.get(at).copied().unwrap_or(-1)
+    let at = rand::random_range(0..candidates.len().max(1));
+    candidates.get(at).copied().unwrap_or(-1)
 }
 
 #[cfg(test)]
@@ -90,7 +90,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn the_broker_that_answers_is_the_controller_unless_it_stops() {
+    fn a_broker_advertises_itself_as_controller_unless_shutting_down() {
         let mut image = image_of_brokers(3, &[2]);
         for _ in 0..20 {
             assert_eq!(controller_id(&image, BrokerId(1), "CLIENTS"), 1);

@@ -216,7 +216,7 @@ mod tests {
     /// A produce that may have been written must get a code that clients treat as an unknown
     /// outcome.
     #[test]
-    fn p7_an_unknown_outcome_is_never_told_as_a_refusal() {
+    fn p7_an_unknown_outcome_is_never_reported_as_a_rejection() {
         let unknown = [
             (ProduceError::OutcomeUnknown, ErrorCode::NotLeaderOrFollower),
             (ProduceError::TimedOut, ErrorCode::RequestTimedOut),
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_syncs_while_its_coordinator_is_loaded_joins_again() {
+    fn sync_group_during_coordinator_load_triggers_a_rejoin() {
         let loading = GroupError::CoordinatorLoadInProgress;
         assert_eq!(sync_group(&loading), ErrorCode::RebalanceInProgress);
         assert_eq!(group(&loading), ErrorCode::CoordinatorLoadInProgress);

@@ -13,7 +13,7 @@ mod cache;
 mod session;
 
 pub(crate) use cache::{FetchSessions, SessionRequest};
-pub(crate) use session::{PartitionKey, Told, Wanted};
+pub(crate) use session::{FetchParams, PartitionKey, PartitionStatus};
 
 /// A fetch session error, returned as the top-level error of a response without partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

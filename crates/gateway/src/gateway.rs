@@ -22,11 +22,11 @@ use ottla_coordinator_runtime::groups::GroupsHandle;
 use crate::{
     GatewayConfig,
     config_layers::DynamicLayers,
-    connection::{Budget, Closed, Connection, ConnectionSettings},
+    connection::{Closed, Connection, ConnectionSettings, MemoryBudget},
     context::Shared,
     fetch_session::FetchSessions,
     handlers::{Handlers, METADATA_WAITS_MAX, ROUTES},
-    limits::{ConnectionCounts, ConnectionPlace, ConnectionRate},
+    limits::{ConnectionCounts, ConnectionRate, ConnectionSlot},
     metrics::GatewayMetrics,
     peer::Peer,
     rejection_log::RejectionLog,
@@ -35,9 +35,9 @@ use crate::{
 };
 
 /// Back-off after a failed `accept`, for example when file descriptors are exhausted.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 /// Back-off between attempts to listen on a socket.
-const OPEN_AGAIN: Duration = Duration::from_secs(1);
+const LISTEN_BACKOFF: Duration = Duration::from_secs(1);
 /// Idle time before TCP keepalive probes start, to detect dead clients before the idle timeout
 ///
 const KEEPALIVE_AFTER: Duration = Duration::from_secs(30);
@@ -97,7 +97,7 @@ impl Gateway {
         let counts = Arc::new(ConnectionCounts::default());
         let rate = Arc::new(ConnectionRate::default());
         for listener in listeners {
-            let accept = Accept {
+            let accept = Acceptor {
                 listener: listener.name,
                 replication: listener.replication,
                 over_limit: OverLimit::default(),
@@ -129,18 +129,18 @@ impl Gateway {
         {
             tracing::warn!(
                 tasks = self.shared.tasks.len(),
-                "gateway tasks outlive the stop"
+                "gateway tasks still running after shutdown"
             );
         }
     }
 }
 
 /// Creates the request memory budget, at least as large as the maximum request size.
-fn budget(network: &NetworkConfig) -> Option<Budget> {
+fn budget(network: &NetworkConfig) -> Option<MemoryBudget> {
     let bytes = network
         .queued_max_request_bytes?
         .max(network.socket_request_max_bytes);
-    Some(Budget::new(bytes))
+    Some(MemoryBudget::new(bytes))
 }
 
 /// Returns how many Produce requests may be decompressed concurrently: half the cores, but at most
@@ -150,7 +150,7 @@ fn decompressions_max() -> usize {
     (cores / 2).clamp(1, 4)
 }
 
-struct Accept {
+struct Acceptor {
     listener: String,
     replication: Option<mpsc::Sender<TcpStream>>,
     over_limit: OverLimit,
@@ -160,7 +160,7 @@ struct Accept {
     shutdown: CancellationToken,
 }
 
-impl Accept {
+impl Acceptor {
     async fn run(self: Arc<Self>, socket: std::net::TcpListener) {
         let opened = async {
             self.shared.broker.wait_live().await;
@@ -183,7 +183,7 @@ impl Accept {
                 }
                 Err(error) => {
                     tracing::warn!(listener = self.listener, %error, "accept connection");
-                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                    tokio::time::sleep(ACCEPT_BACKOFF).await;
                 }
             }
         }
@@ -204,13 +204,13 @@ impl Accept {
             match opened {
                 Ok(listener) => {
                     self.shared.metrics.listener_opened();
-                    tracing::info!(listener = self.listener, "kafka listens");
+                    tracing::info!(listener = self.listener, "kafka listener started");
                     return listener;
                 }
                 // Another process may have bound the same port and started listening first.
                 Err(error) => {
                     tracing::error!(listener = self.listener, %error, "open the listener");
-                    tokio::time::sleep(OPEN_AGAIN).await;
+                    tokio::time::sleep(LISTEN_BACKOFF).await;
                 }
             }
         }
@@ -220,7 +220,7 @@ impl Accept {
     fn limits(&self) -> ConnectionLimits {
         let broker = &self.shared.broker;
         let image = broker.image();
-        let layers = DynamicLayers::of(&image, broker.broker_id());
+        let layers = DynamicLayers::new(&image, broker.broker_id());
         let server = &self.shared.config.server;
         server.connection_limits(layers.broker, layers.cluster)
     }
@@ -236,8 +236,8 @@ impl Accept {
         let rate = limits.max_connection_creation_rate;
         let (this, tasks) = (Arc::clone(self), &self.shared.tasks);
         let span = tracing::debug_span!("connection", listener = self.listener, %address);
-        if let Some(place) = self.counts.enter(address.ip(), &limits) {
-            tasks.spawn(this.serve(stream, address, rate, place).instrument(span));
+        if let Some(slot) = self.counts.try_register(address.ip(), &limits) {
+            tasks.spawn(this.serve(stream, address, rate, slot).instrument(span));
         } else if self.replication.is_some() {
             tasks.spawn(this.serve_over_limit(stream, address).instrument(span));
         } else {
@@ -269,7 +269,7 @@ impl Accept {
         stream: TcpStream,
         address: SocketAddr,
         rate: usize,
-        _place: ConnectionPlace,
+        _slot: ConnectionSlot,
     ) {
         let metrics = &self.shared.metrics;
         metrics.connection_opened();
@@ -292,10 +292,10 @@ impl Accept {
             Closed::Idle | Closed::Stalled => {
                 metrics.idle_closed.fetch_add(1, Relaxed);
             }
-            Closed::Refused | Closed::Frame(_) => {
+            Closed::Rejected | Closed::Frame(_) => {
                 metrics.requests_refused.fetch_add(1, Relaxed);
             }
-            Closed::ByPeer | Closed::Stopping | Closed::Answer | Closed::Socket(_) => {}
+            Closed::ByPeer | Closed::Stopping | Closed::ByHandler | Closed::Socket(_) => {}
         }
         tracing::debug!(reason = %closed, "connection closed");
     }

@@ -14,7 +14,7 @@ use ottla_wire::{
 };
 
 use crate::{
-    connection::{Answer, Call, Service},
+    connection::{Call, Response, Service},
     context::{RequestContext, Shared},
     metrics::CountErrors,
     outbox::File,
@@ -94,7 +94,7 @@ macro_rules! routes {
             // Decode eagerly, so that a malformed request closes the connection immediately.
             let request = decode_request(cx.version(), body.freeze())?;
             Ok(Call::Admitted(Box::pin(async move {
-                cx.answer(&$module::handle(&cx, request).await)
+                cx.respond(&$module::handle(&cx, request).await)
             })))
         }
     };
@@ -172,7 +172,7 @@ impl Handlers {
         self.shared
             .rejections
             .log(&self.peer, header, supported, error);
-        Call::Refused
+        Call::Rejected
     }
 }
 
@@ -188,8 +188,8 @@ impl Service for Handlers {
         let header = match take_header(&mut frame) {
             Ok(header) => Arc::new(header),
             Err(HeaderError::UnsupportedApiVersions { correlation_id, .. }) => {
-                let answer = api_versions::unsupported(correlation_id);
-                return Call::Admitted(Box::pin(std::future::ready(answer)));
+                let response = api_versions::unsupported(correlation_id);
+                return Call::Admitted(Box::pin(std::future::ready(response)));
             }
             Err(error) => return self.reject(HeaderSummary::peek(&frame).as_ref(), &error),
         };
@@ -218,10 +218,10 @@ fn non_empty(text: &str) -> Option<String> {
 }
 
 /// Logs a response encoding failure and closes the connection.
-impl From<ottla_wire::EncodeError> for Answer<File> {
-    fn from(error: ottla_wire::EncodeError) -> Answer<File> {
+impl From<ottla_wire::EncodeError> for Response<File> {
+    fn from(error: ottla_wire::EncodeError) -> Response<File> {
         tracing::error!(%error, "encode response");
-        Answer::Close
+        Response::Close
     }
 }
 

@@ -20,13 +20,13 @@ pub(crate) fn current_leader(
         leader_id: state.leader.map_or(-1, BrokerId::get),
         leader_epoch: state.leader_epoch.get(),
     });
-    let said = hint.map(|(leader, epoch)| CurrentLeader {
+    let hinted = hint.map(|(leader, epoch)| CurrentLeader {
         leader_id: leader.get(),
         leader_epoch: epoch.get(),
     });
-    match (known, said) {
-        (Some(known), Some(said)) if known.leader_epoch > said.leader_epoch => Some(known),
-        (_, Some(said)) => Some(said),
+    match (known, hinted) {
+        (Some(known), Some(hinted)) if known.leader_epoch > hinted.leader_epoch => Some(known),
+        (_, Some(hinted)) => Some(hinted),
         (known, None) => known,
     }
 }

@@ -36,5 +36,5 @@ mod topic_rules;
 
 pub use config::GatewayConfig;
 pub use gateway::{Gateway, GatewayListener};
-pub use loggers::{FixedLoggers, LogLevel, Loggers, NotALevel, ROOT_LOGGER};
+pub use loggers::{FixedLoggers, InvalidLogLevel, LogLevel, Loggers, ROOT_LOGGER};
 pub use metrics::{ApiSnapshot, GatewayMetrics, GatewaySnapshot, LATENCY_BUCKETS_SECONDS};

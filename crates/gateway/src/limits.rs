@@ -21,46 +21,46 @@ struct Open {
 
 /// A guard that counts one connection against the connection limits until it is dropped.
 #[derive(Debug)]
-pub(crate) struct ConnectionPlace {
+pub(crate) struct ConnectionSlot {
     counts: Arc<ConnectionCounts>,
     address: IpAddr,
 }
 
 impl ConnectionCounts {
     /// Registers a new connection, or returns `None` if a connection limit is reached.
-    pub(crate) fn enter(
+    pub(crate) fn try_register(
         self: &Arc<Self>,
         address: IpAddr,
         limits: &ConnectionLimits,
-    ) -> Option<ConnectionPlace> {
+    ) -> Option<ConnectionSlot> {
         // An IPv4 client of a dual-stack listener is counted under its IPv4 address.
         let address = address.to_canonical();
-        let of_address = limits
+        let address_limit = limits
             .max_connections_per_ip_overrides
             .get(&address)
             .copied();
-        let of_address = of_address.unwrap_or(limits.max_connections_per_ip);
+        let address_limit = address_limit.unwrap_or(limits.max_connections_per_ip);
         let mut open = self.open.lock();
-        let here = open.by_address.get(&address).copied().unwrap_or(0);
-        if open.total >= limits.max_connections || here >= of_address {
+        let count = open.by_address.get(&address).copied().unwrap_or(0);
+        if open.total >= limits.max_connections || count >= address_limit {
             return None;
         }
         open.total += 1;
-        open.by_address.insert(address, here + 1);
-        Some(ConnectionPlace {
+        open.by_address.insert(address, count + 1);
+        Some(ConnectionSlot {
             counts: Arc::clone(self),
             address,
         })
     }
 }
 
-impl Drop for ConnectionPlace {
+impl Drop for ConnectionSlot {
     fn drop(&mut self) {
         let mut open = self.counts.open.lock();
         open.total = open.total.saturating_sub(1);
-        if let Some(here) = open.by_address.get_mut(&self.address) {
-            *here = here.saturating_sub(1);
-            if *here == 0 {
+        if let Some(count) = open.by_address.get_mut(&self.address) {
+            *count = count.saturating_sub(1);
+            if *count == 0 {
                 open.by_address.remove(&self.address);
             }
         }
@@ -71,7 +71,7 @@ impl Drop for ConnectionPlace {
 #[derive(Debug, Default)]
 pub(crate) struct ConnectionRate {
     /// The time at which the latest connection would have arrived at exactly the configured rate.
-    even: Mutex<Option<Instant>>,
+    scheduled: Mutex<Option<Instant>>,
 }
 
 impl ConnectionRate {
@@ -81,17 +81,17 @@ impl ConnectionRate {
     pub(crate) fn admit(
         &self,
         now: Instant,
-        a_second: usize,
+        per_second: usize,
         delayed_max: u32,
     ) -> Option<Duration> {
-        let interval = Self::BURST / u32::try_from(a_second.max(1)).unwrap_or(u32::MAX);
-        let mut even = self.even.lock();
-        let at = even.map_or(now, |even| even.max(now)) + interval;
+        let interval = Self::BURST / u32::try_from(per_second.max(1)).unwrap_or(u32::MAX);
+        let mut scheduled = self.scheduled.lock();
+        let at = scheduled.map_or(now, |scheduled| scheduled.max(now)) + interval;
         let delay = at.saturating_duration_since(now + Self::BURST);
         if delay > interval * delayed_max {
             return None;
         }
-        *even = Some(at);
+        *scheduled = Some(at);
         Some(delay)
     }
 }
@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_are_limited_in_total_and_by_address_and_come_back() {
+    fn slots_are_limited_in_total_and_per_address_and_released_on_drop() {
         let (one, two): (IpAddr, IpAddr) =
             ("10.0.0.1".parse().unwrap(), "10.0.0.2".parse().unwrap());
         let limits = ConnectionLimits {
@@ -113,25 +113,30 @@ mod tests {
             max_connection_creation_rate: 1,
         };
         let counts = Arc::new(ConnectionCounts::default());
-        let first = counts.enter(one, &limits).unwrap();
+        let first = counts.try_register(one, &limits).unwrap();
         let mapped = "::ffff:10.0.0.1".parse().unwrap();
-        let _second = counts.enter(mapped, &limits).unwrap();
-        assert!(counts.enter(one, &limits).is_none(), "limit of the address");
-        let _other = counts.enter(two, &limits).unwrap();
+        let _second = counts.try_register(mapped, &limits).unwrap();
         assert!(
-            counts.enter("10.0.0.3".parse().unwrap(), &limits).is_none(),
-            "limit of all"
+            counts.try_register(one, &limits).is_none(),
+            "limit of the address"
+        );
+        let _other = counts.try_register(two, &limits).unwrap();
+        assert!(
+            counts
+                .try_register("10.0.0.3".parse().unwrap(), &limits)
+                .is_none(),
+            "total connection limit"
         );
         drop(first);
         assert!(
-            counts.enter(two, &limits).is_none(),
+            counts.try_register(two, &limits).is_none(),
             "limit of the overridden address"
         );
-        assert!(counts.enter(one, &limits).is_some());
+        assert!(counts.try_register(one, &limits).is_some());
     }
 
     #[test]
-    fn connections_beyond_the_rate_come_in_evenly() {
+    fn connections_over_the_rate_are_evenly_delayed() {
         let rate = ConnectionRate::default();
         let now = Instant::now();
         let waits: Vec<u128> = (0..7)

@@ -51,17 +51,17 @@ impl fmt::Display for LogLevel {
 
 /// The error for a string that is not a Kafka log level name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("not a level: FATAL, ERROR, WARN, INFO, DEBUG or TRACE")]
-pub struct NotALevel;
+#[error("invalid log level: expected FATAL, ERROR, WARN, INFO, DEBUG or TRACE")]
+pub struct InvalidLogLevel;
 
 impl FromStr for LogLevel {
-    type Err = NotALevel;
+    type Err = InvalidLogLevel;
 
-    fn from_str(text: &str) -> Result<LogLevel, NotALevel> {
+    fn from_str(text: &str) -> Result<LogLevel, InvalidLogLevel> {
         let mut levels = LogLevel::ALL.into_iter();
         levels
             .find(|level| level.to_string() == text)
-            .ok_or(NotALevel)
+            .ok_or(InvalidLogLevel)
     }
 }
 
@@ -103,12 +103,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn levels_are_kafkas_words_and_no_others() {
+    fn only_kafka_level_names_parse() {
         for level in LogLevel::ALL {
             assert_eq!(level.to_string().parse(), Ok(level));
         }
         for word in ["OFF", "info", "", "WARNING"] {
-            assert_eq!(word.parse::<LogLevel>(), Err(NotALevel), "{word}");
+            assert_eq!(word.parse::<LogLevel>(), Err(InvalidLogLevel), "{word}");
         }
     }
 }

@@ -32,7 +32,7 @@ pub(crate) struct ApiMetrics {
 
 impl ApiMetrics {
     /// Records a completed request with its latency and the number of errors in its response.
-    pub(crate) fn answered(&self, elapsed: Duration, errors: usize) {
+    pub(crate) fn record(&self, elapsed: Duration, errors: usize) {
         self.requests.fetch_add(1, Relaxed);
         if errors > 0 {
             self.errors
@@ -53,7 +53,7 @@ impl ApiMetrics {
 pub struct GatewayMetrics {
     apis: Vec<(Api, ApiMetrics)>,
     /// Number of listeners that are not accepting connections yet.
-    listeners_closed: AtomicUsize,
+    listeners_pending: AtomicUsize,
     connections: AtomicI64,
     pub(crate) connections_opened: AtomicU64,
     pub(crate) connections_refused: AtomicU64,
@@ -71,7 +71,7 @@ impl GatewayMetrics {
                 .into_iter()
                 .map(|api| (api, ApiMetrics::default()))
                 .collect(),
-            listeners_closed: AtomicUsize::new(listeners),
+            listeners_pending: AtomicUsize::new(listeners),
             connections: AtomicI64::new(0),
             connections_opened: AtomicU64::new(0),
             connections_refused: AtomicU64::new(0),
@@ -83,13 +83,13 @@ impl GatewayMetrics {
     }
 
     pub(crate) fn listener_opened(&self) {
-        self.listeners_closed.fetch_sub(1, Relaxed);
+        self.listeners_pending.fetch_sub(1, Relaxed);
     }
 
     /// Returns whether all listeners are accepting connections.
     #[must_use]
     pub fn is_open(&self) -> bool {
-        self.listeners_closed.load(Relaxed) == 0
+        self.listeners_pending.load(Relaxed) == 0
     }
 }
 
@@ -177,12 +177,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_lands_in_its_bucket() {
+    fn latency_is_recorded_in_the_matching_bucket() {
         let metrics = GatewayMetrics::new(1, [Api::Produce, Api::Metadata]);
         let api = metrics.api(Api::Metadata).unwrap();
-        api.answered(Duration::from_micros(100), 0);
-        api.answered(Duration::from_millis(3), 2);
-        api.answered(Duration::from_secs(60), 0);
+        api.record(Duration::from_micros(100), 0);
+        api.record(Duration::from_millis(3), 2);
+        api.record(Duration::from_secs(60), 0);
         let snapshot = metrics.snapshot();
         let metadata = snapshot
             .apis

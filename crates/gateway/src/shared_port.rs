@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_first_bytes_decide_and_stay_in_the_socket() {
+    async fn protocol_detection_consumes_no_bytes() {
         for (bytes, protocol) in [
             (PREFACE, Protocol::Grpc),
             (b"P", Protocol::Grpc),

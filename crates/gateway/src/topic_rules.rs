@@ -75,7 +75,7 @@ fn compression(config: &TopicConfig) -> Compression {
 #[cfg(test)]
 impl TopicRules {
     /// Returns rules that only limit the batch size.
-    pub(crate) fn of_size(max_message_bytes: usize) -> TopicRules {
+    pub(crate) fn with_max_bytes(max_message_bytes: usize) -> TopicRules {
         TopicRules {
             max_message_bytes,
             timestamp_type: TimestampType::CreateTime,

@@ -13,41 +13,41 @@ const BYTES_PER_LIMIT: usize = 16 << 20;
 /// Measures how long a connection has been receiving its current frame.
 #[derive(Debug, Default)]
 pub(super) struct FrameClock {
-    began: Option<Instant>,
+    started: Option<Instant>,
 }
 
 impl FrameClock {
     /// Starts timing a partially received frame, unless timing has already started.
     pub(super) fn start(&mut self, now: Instant) {
-        self.began.get_or_insert(now);
+        self.started.get_or_insert(now);
     }
 
     /// Stops timing because the frame is complete.
     pub(super) fn stop(&mut self) {
-        self.began = None;
+        self.started = None;
     }
 
     /// Extends the frame's deadline by the time it spent waiting for the memory budget.
-    pub(super) fn waited(&mut self, time: Duration) {
-        self.began = self.began.map(|began| began + time);
+    pub(super) fn extend(&mut self, time: Duration) {
+        self.started = self.started.map(|started| started + time);
     }
 
     /// Restarts a running frame timer, because the broker has paused reading.
-    pub(super) fn stand(&mut self, now: Instant) {
-        self.began = self.began.map(|_| now);
+    pub(super) fn restart(&mut self, now: Instant) {
+        self.started = self.started.map(|_| now);
     }
 
     /// Returns whether the partial frame in `inbox` has exceeded its deadline.
-    pub(super) fn is_late(&self, now: Instant, inbox: &[u8], limit: Duration) -> bool {
-        let Some(began) = self.began else {
+    pub(super) fn is_overdue(&self, now: Instant, inbox: &[u8], limit: Duration) -> bool {
+        let Some(started) = self.started else {
             return false;
         };
         let length = inbox
             .first_chunk()
             .map_or(0, |head| u32::from_be_bytes(*head));
         let more = usize::try_from(length).unwrap_or(usize::MAX) / BYTES_PER_LIMIT;
-        let turns = u32::try_from(more).unwrap_or(u32::MAX).saturating_add(1);
-        now.duration_since(began) >= limit.saturating_mul(turns)
+        let periods = u32::try_from(more).unwrap_or(u32::MAX).saturating_add(1);
+        now.duration_since(started) >= limit.saturating_mul(periods)
     }
 }
 
@@ -56,24 +56,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn x6_only_the_senders_time_counts_and_large_frames_have_more() {
+    fn x6_frame_deadline_excludes_pauses_and_scales_with_size() {
         let (start, limit) = (Instant::now(), Duration::from_secs(60));
         let at = |seconds| start + Duration::from_secs(seconds);
         let mut clock = FrameClock::default();
-        assert!(!clock.is_late(at(1000), b"", limit), "no frame");
+        assert!(!clock.is_overdue(at(1000), b"", limit), "no frame");
         clock.start(start);
         clock.start(at(30));
         let (small, large) = (&[0, 0, 16, 0, 1][..], &[6, 0, 0, 0, 1][..]);
-        assert!(!clock.is_late(at(59), small, limit));
-        assert!(clock.is_late(at(60), small, limit));
-        assert!(clock.is_late(at(60), b"\0", limit), "less than a length");
-        assert!(!clock.is_late(at(60), large, limit), "96 MiB");
-        assert!(clock.is_late(at(60 * 7), large, limit));
-        clock.waited(Duration::from_secs(10));
-        assert!(!clock.is_late(at(69), small, limit));
-        clock.stand(at(500));
-        assert!(!clock.is_late(at(559), small, limit));
+        assert!(!clock.is_overdue(at(59), small, limit));
+        assert!(clock.is_overdue(at(60), small, limit));
+        assert!(
+            clock.is_overdue(at(60), b"\0", limit),
+            "partial length prefix"
+        );
+        assert!(!clock.is_overdue(at(60), large, limit), "96 MiB");
+        assert!(clock.is_overdue(at(60 * 7), large, limit));
+        clock.extend(Duration::from_secs(10));
+        assert!(!clock.is_overdue(at(69), small, limit));
+        clock.restart(at(500));
+        assert!(!clock.is_overdue(at(559), small, limit));
         clock.stop();
-        assert!(!clock.is_late(at(5000), small, limit));
+        assert!(!clock.is_overdue(at(5000), small, limit));
     }
 }

@@ -5,7 +5,7 @@ use futures::future::BoxFuture;
 
 use ottla_wire::Chunk;
 
-use super::room::Room;
+use super::memory::MemoryPermit;
 use crate::outbox::FileSlice;
 
 /// Handles the request frames of one connection.
@@ -25,25 +25,26 @@ pub(crate) trait Service: Send {
 /// The result of passing a request frame to a [`Service`].
 pub(crate) enum Call<F> {
     /// The request is admitted. The future is polled after all earlier requests have completed.
-    Admitted(BoxFuture<'static, Answer<F>>),
+    Admitted(BoxFuture<'static, Response<F>>),
     /// Admission is asynchronous. The connection reads no further request until it finishes.
     Admitting(Admission<F>),
     /// The request is malformed or unsupported; close the connection without a response.
-    Refused,
+    Rejected,
 }
 
 /// Admits a request asynchronously. It owns the request's memory permit meanwhile, so that
 /// background validation stays charged to the budget even if the connection closes.
-pub(crate) type Admission<F> = Box<dyn FnOnce(Room) -> BoxFuture<'static, Admitted<F>> + Send>;
+pub(crate) type Admission<F> =
+    Box<dyn FnOnce(MemoryPermit) -> BoxFuture<'static, Admitted<F>> + Send>;
 
 /// An admitted request: its pending response and its memory permit.
 pub(crate) struct Admitted<F> {
-    pub(crate) answer: BoxFuture<'static, Answer<F>>,
-    pub(crate) room: Room,
+    pub(crate) response: BoxFuture<'static, Response<F>>,
+    pub(crate) permit: MemoryPermit,
 }
 
 /// The data that the connection writes in response to one request.
-pub(crate) enum Answer<F> {
+pub(crate) enum Response<F> {
     /// No response is sent, as for a Produce request with acks=0.
     Nothing,
     /// A response frame in a single buffer.

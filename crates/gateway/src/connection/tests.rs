@@ -26,7 +26,7 @@ impl FileSlice for NoFile {
 struct Echo {
     gate: Arc<Notify>,
     calls: Arc<AtomicUsize>,
-    budget: Budget,
+    budget: MemoryBudget,
 }
 
 impl Service for Echo {
@@ -46,41 +46,41 @@ impl Service for Echo {
         self.calls.fetch_add(1, Relaxed);
         let (first, gate) = (frame.first().copied(), Arc::clone(&self.gate));
         let budget = self.budget.clone();
-        let mut answer = BytesMut::new();
-        answer.put_u32(u32::try_from(frame.len()).unwrap());
-        answer.put(frame);
-        let answer = answer.freeze();
-        let echo = |answer: Bytes| -> BoxFuture<'static, Answer<NoFile>> {
-            Box::pin(async move { Answer::Bytes(answer) })
+        let mut response = BytesMut::new();
+        response.put_u32(u32::try_from(frame.len()).unwrap());
+        response.put(frame);
+        let response = response.freeze();
+        let echo = |response: Bytes| -> BoxFuture<'static, Response<NoFile>> {
+            Box::pin(async move { Response::Bytes(response) })
         };
         match first {
-            Some(b'!') => Call::Refused,
-            Some(b'x') => Call::Admitted(Box::pin(async { Answer::Close })),
-            Some(b'n') => Call::Admitted(Box::pin(async { Answer::Nothing })),
+            Some(b'!') => Call::Rejected,
+            Some(b'x') => Call::Admitted(Box::pin(async { Response::Close })),
+            Some(b'n') => Call::Admitted(Box::pin(async { Response::Nothing })),
             Some(b'w') => Call::Admitted(Box::pin(async move {
                 gate.notified().await;
-                Answer::Bytes(answer)
+                Response::Bytes(response)
             })),
-            Some(b'a') => Call::Admitting(Box::new(move |room| {
+            Some(b'a') => Call::Admitting(Box::new(move |permit| {
                 Box::pin(async move {
                     gate.notified().await;
-                    let answer = echo(answer);
-                    Admitted { answer, room }
+                    let response = echo(response);
+                    Admitted { response, permit }
                 })
             })),
             Some(b'p') => Call::Admitted(Box::pin(async move {
                 tokio::select! {
                     () = gate.notified() => {}
-                    () = budget.missed() => {}
+                    () = budget.contended() => {}
                 }
-                Answer::Bytes(answer)
+                Response::Bytes(response)
             })),
-            _ => Call::Admitted(echo(answer)),
+            _ => Call::Admitted(echo(response)),
         }
     }
 }
 
-struct Rig {
+struct Fixture {
     client: TcpStream,
     gate: Arc<Notify>,
     calls: Arc<AtomicUsize>,
@@ -101,7 +101,7 @@ fn settings() -> ConnectionSettings {
     }
 }
 
-async fn rig(settings: ConnectionSettings, budget: Option<Budget>) -> Rig {
+async fn fixture(settings: ConnectionSettings, budget: Option<MemoryBudget>) -> Fixture {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let client = TcpStream::connect(listener.local_addr().unwrap())
         .await
@@ -111,7 +111,7 @@ async fn rig(settings: ConnectionSettings, budget: Option<Budget>) -> Rig {
     let echo = Echo {
         gate: Arc::clone(&gate),
         calls: Arc::clone(&calls),
-        budget: budget.clone().unwrap_or_else(|| Budget::new(0)),
+        budget: budget.clone().unwrap_or_else(|| MemoryBudget::new(0)),
     };
     let metrics = Arc::new(GatewayMetrics::new(0, []));
     let shutdown = CancellationToken::new();
@@ -119,7 +119,7 @@ async fn rig(settings: ConnectionSettings, budget: Option<Budget>) -> Rig {
     let connection = Connection::new(stream, echo, settings, Arc::clone(&metrics), budget, stop);
     let tasks = tokio_util::task::TaskTracker::new();
     let served = tasks.spawn(connection.run());
-    Rig {
+    Fixture {
         client,
         gate,
         calls,
@@ -129,7 +129,7 @@ async fn rig(settings: ConnectionSettings, budget: Option<Budget>) -> Rig {
     }
 }
 
-impl Rig {
+impl Fixture {
     async fn send(&mut self, body: &[u8]) {
         let mut frame = BytesMut::new();
         frame.put_u32(u32::try_from(body.len()).unwrap());
@@ -153,57 +153,60 @@ impl Rig {
 
 #[tokio::test]
 async fn responses_leave_in_request_order_and_later_requests_are_admitted_meanwhile() {
-    let mut rig = rig(settings(), None).await;
+    let mut fixture = fixture(settings(), None).await;
     for body in [&b"w1"[..], b"2", b"n3", b"4"] {
-        rig.send(body).await;
+        fixture.send(body).await;
     }
-    rig.calls_reach(4).await;
-    rig.gate.notify_one();
+    fixture.calls_reach(4).await;
+    fixture.gate.notify_one();
     for body in [&b"w1"[..], b"2", b"4"] {
-        assert_eq!(rig.receive().await, body);
+        assert_eq!(fixture.receive().await, body);
     }
 }
 
 #[tokio::test]
-async fn at_most_so_many_requests_are_in_flight() {
-    let mut rig = rig(settings(), None).await;
+async fn in_flight_requests_are_limited() {
+    let mut fixture = fixture(settings(), None).await;
     for body in [&b"w1"[..], b"2", b"3", b"4", b"5"] {
-        rig.send(body).await;
+        fixture.send(body).await;
     }
-    rig.calls_reach(4).await;
+    fixture.calls_reach(4).await;
     tokio::time::sleep(Duration::from_millis(50)).await;
-    assert_eq!(rig.calls.load(Relaxed), 4);
-    rig.gate.notify_one();
+    assert_eq!(fixture.calls.load(Relaxed), 4);
+    fixture.gate.notify_one();
     for body in [&b"w1"[..], b"2", b"3", b"4", b"5"] {
-        assert_eq!(rig.receive().await, body);
+        assert_eq!(fixture.receive().await, body);
     }
 }
 
 #[tokio::test]
 async fn the_next_request_waits_for_the_admission_of_the_one_before() {
-    let mut rig = rig(settings(), None).await;
-    rig.send(b"a1").await;
-    rig.send(b"2").await;
-    rig.calls_reach(1).await;
+    let mut fixture = fixture(settings(), None).await;
+    fixture.send(b"a1").await;
+    fixture.send(b"2").await;
+    fixture.calls_reach(1).await;
     tokio::time::sleep(Duration::from_millis(50)).await;
-    assert_eq!(rig.calls.load(Relaxed), 1);
-    rig.gate.notify_one();
-    assert_eq!(rig.receive().await, b"a1");
-    assert_eq!(rig.receive().await, b"2");
+    assert_eq!(fixture.calls.load(Relaxed), 1);
+    fixture.gate.notify_one();
+    assert_eq!(fixture.receive().await, b"a1");
+    assert_eq!(fixture.receive().await, b"2");
 }
 
 #[tokio::test]
-async fn a_spent_budget_stops_the_reading_until_something_is_answered() {
-    let budget = Budget::new(1024);
-    let mut rig = rig(settings(), Some(budget.clone())).await;
-    rig.send(&[b'w'; 1500]).await;
-    rig.send(b"2").await;
-    rig.calls_reach(1).await;
+async fn an_exhausted_budget_pauses_reading_until_a_request_completes() {
+    let budget = MemoryBudget::new(1024);
+    let mut fixture = fixture(settings(), Some(budget.clone())).await;
+    fixture.send(&[b'w'; 1500]).await;
+    fixture.send(b"2").await;
+    fixture.calls_reach(1).await;
     tokio::time::sleep(Duration::from_millis(50)).await;
-    assert_eq!((rig.calls.load(Relaxed), budget.available_bytes()), (1, 0));
-    rig.gate.notify_one();
-    assert_eq!(rig.receive().await.len(), 1500);
-    assert_eq!(rig.receive().await, b"2");
+    assert_eq!(
+        (fixture.calls.load(Relaxed), budget.available_bytes()),
+        (1, 0)
+    );
+    fixture.gate.notify_one();
+    assert_eq!(fixture.receive().await.len(), 1500);
+    assert_eq!(fixture.receive().await, b"2");
     assert_eq!(budget.available_bytes(), 2048);
 }
 
@@ -211,14 +214,14 @@ async fn a_spent_budget_stops_the_reading_until_something_is_answered() {
 #[tokio::test]
 async fn unfinished_frames_are_bounded_by_the_budget_and_finish_one_after_another() {
     const FRAME_BYTES: usize = 900 << 10;
-    let budget = Budget::new(1 << 20);
-    let mut rigs = Vec::new();
+    let budget = MemoryBudget::new(1 << 20);
+    let mut fixtures = Vec::new();
     for _ in 0..4 {
-        rigs.push(rig(settings(), Some(budget.clone())).await);
+        fixtures.push(fixture(settings(), Some(budget.clone())).await);
     }
     // Send only the first 200 KiB of each frame, so that all frames hold memory while incomplete.
     let mut rests = Vec::new();
-    for Rig { client, .. } in &mut rigs {
+    for Fixture { client, .. } in &mut fixtures {
         let mut frame = BytesMut::new();
         frame.put_u32(u32::try_from(FRAME_BYTES).unwrap());
         frame.resize(4 + FRAME_BYTES, b'f');
@@ -233,69 +236,72 @@ async fn unfinished_frames_are_bounded_by_the_budget_and_finish_one_after_anothe
     }
     assert!(
         half >= 2,
-        "what has come in counts: {}",
+        "partial frames must be charged: {}",
         budget.available_bytes()
     );
-    let finish = rigs.iter_mut().zip(rests).map(|(rig, rest)| async move {
-        let (mut read, mut write) = rig.client.split();
-        let echoed = async {
-            let mut body = vec![0; 4 + FRAME_BYTES];
-            read.read_exact(&mut body).await.unwrap();
-        };
-        let (written, ()) = tokio::join!(write.write_all(&rest), echoed);
-        written.unwrap();
-    });
+    let finish = fixtures
+        .iter_mut()
+        .zip(rests)
+        .map(|(fixture, rest)| async move {
+            let (mut read, mut write) = fixture.client.split();
+            let echoed = async {
+                let mut body = vec![0; 4 + FRAME_BYTES];
+                read.read_exact(&mut body).await.unwrap();
+            };
+            let (written, ()) = tokio::join!(write.write_all(&rest), echoed);
+            written.unwrap();
+        });
     let all = futures::future::join_all(finish);
     tokio::time::timeout(Duration::from_secs(10), all)
         .await
-        .expect("they do not wait for each other");
+        .expect("partial frames must not deadlock");
     assert_eq!(budget.available_bytes(), (1 << 20) + 1024);
 }
 
 #[tokio::test]
-async fn large_frames_and_many_small_ones_come_back_whole() {
-    let mut rig = rig(settings(), None).await;
+async fn large_and_small_frames_are_echoed_intact() {
+    let mut fixture = fixture(settings(), None).await;
     let large: Vec<u8> = (0..900_000u32).map(|i| i.to_le_bytes()[0] | 0x80).collect();
     for _ in 0..3 {
-        rig.send(&large).await;
-        assert!(rig.receive().await == large);
+        fixture.send(&large).await;
+        assert!(fixture.receive().await == large);
         for round in 0..100u8 {
-            rig.send(&[round | 0x80, 1, 2]).await;
+            fixture.send(&[round | 0x80, 1, 2]).await;
         }
         for round in 0..100u8 {
-            assert_eq!(rig.receive().await, [round | 0x80, 1, 2]);
+            assert_eq!(fixture.receive().await, [round | 0x80, 1, 2]);
         }
     }
-    assert!(rig.metrics.snapshot().bytes_written > 2_700_000);
+    assert!(fixture.metrics.snapshot().bytes_written > 2_700_000);
 }
 
 #[tokio::test]
-async fn bad_frames_refusals_and_closing_answers_close() {
+async fn invalid_frames_rejections_and_handler_errors_close_the_connection() {
     for (bytes, expected) in [
         (&b"\x7f\xff\xff\xff"[..], "frame"),
         (b"\xff\xff\xff\xff", "frame"),
-        (b"\0\0\0\x01!", "not served"),
-        (b"\0\0\0\x01x", "an answer"),
+        (b"\0\0\0\x01!", "unsupported"),
+        (b"\0\0\0\x01x", "handler"),
     ] {
-        let mut rig = rig(settings(), None).await;
-        rig.client.write_all(bytes).await.unwrap();
-        let closed = rig.served.await.unwrap().to_string();
+        let mut fixture = fixture(settings(), None).await;
+        fixture.client.write_all(bytes).await.unwrap();
+        let closed = fixture.served.await.unwrap().to_string();
         assert!(closed.contains(expected), "{closed}");
-        assert_eq!(rig.client.read(&mut [0; 1]).await.unwrap_or(0), 0);
+        assert_eq!(fixture.client.read(&mut [0; 1]).await.unwrap_or(0), 0);
     }
 }
 
 #[tokio::test]
-async fn what_a_client_asked_before_it_left_is_still_done() {
-    let mut rig = rig(settings(), None).await;
-    rig.send(b"w1").await;
-    rig.calls_reach(1).await;
-    let Rig {
+async fn in_flight_requests_complete_after_a_disconnect() {
+    let mut fixture = fixture(settings(), None).await;
+    fixture.send(b"w1").await;
+    fixture.calls_reach(1).await;
+    let Fixture {
         client,
         gate,
         served,
         ..
-    } = rig;
+    } = fixture;
     drop(client);
     tokio::time::sleep(Duration::from_millis(20)).await;
     assert!(!served.is_finished());
@@ -304,17 +310,17 @@ async fn what_a_client_asked_before_it_left_is_still_done() {
 }
 
 #[tokio::test]
-async fn stopping_answers_what_is_in_flight_and_no_more() {
-    let mut rig = rig(settings(), None).await;
-    rig.send(b"w1").await;
-    rig.calls_reach(1).await;
-    rig.shutdown.cancel();
+async fn shutdown_completes_only_in_flight_requests() {
+    let mut fixture = fixture(settings(), None).await;
+    fixture.send(b"w1").await;
+    fixture.calls_reach(1).await;
+    fixture.shutdown.cancel();
     tokio::time::sleep(Duration::from_millis(20)).await;
-    rig.send(b"2").await;
-    rig.gate.notify_one();
-    assert_eq!(rig.receive().await, b"w1");
-    assert!(matches!(rig.served.await.unwrap(), Closed::Stopping));
-    assert_eq!(rig.calls.load(Relaxed), 1);
+    fixture.send(b"2").await;
+    fixture.gate.notify_one();
+    assert_eq!(fixture.receive().await, b"w1");
+    assert!(matches!(fixture.served.await.unwrap(), Closed::Stopping));
+    assert_eq!(fixture.calls.load(Relaxed), 1);
 }
 
 #[tokio::test]
@@ -324,17 +330,17 @@ async fn idle_and_stalled_connections_are_closed() {
         stall_limit: Duration::from_millis(160),
         ..settings()
     };
-    let idle = rig(quick.clone(), None).await;
+    let idle = fixture(quick.clone(), None).await;
     assert!(matches!(idle.served.await.unwrap(), Closed::Idle));
     let no_idle = ConnectionSettings {
         idle_limit: None,
         ..quick
     };
-    let mut slow = rig(no_idle.clone(), None).await;
+    let mut slow = fixture(no_idle.clone(), None).await;
     slow.client.write_all(b"\0\0\0\x09half").await.unwrap();
     assert!(matches!(slow.served.await.unwrap(), Closed::Stalled));
     // A connection with a pending long poll is neither idle nor stalled.
-    let mut waiting = rig(no_idle, None).await;
+    let mut waiting = fixture(no_idle, None).await;
     waiting.send(b"w1").await;
     tokio::time::sleep(Duration::from_millis(400)).await;
     waiting.gate.notify_one();
@@ -349,10 +355,10 @@ async fn a_frame_that_trickles_is_closed_at_its_deadline() {
         stall_limit: Duration::from_millis(200),
         ..settings()
     };
-    let mut slow = rig(quick, None).await;
+    let mut slow = fixture(quick, None).await;
     slow.client.write_all(b"\0\0\x10\0").await.unwrap();
-    let began = Instant::now();
-    while !slow.served.is_finished() && began.elapsed() < Duration::from_secs(5) {
+    let started = Instant::now();
+    while !slow.served.is_finished() && started.elapsed() < Duration::from_secs(5) {
         let _ = slow.client.write_all(b"x").await;
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
@@ -361,23 +367,23 @@ async fn a_frame_that_trickles_is_closed_at_its_deadline() {
 
 /// clients that send large frames slowly do not starve small requests.
 #[tokio::test]
-async fn slow_large_frames_leave_room_for_small_ones() {
-    let budget = Budget::new(1 << 20);
+async fn slow_large_frames_do_not_starve_small_ones() {
+    let budget = MemoryBudget::new(1 << 20);
     let mut slow = Vec::new();
     for _ in 0..6 {
-        let mut rig = rig(settings(), Some(budget.clone())).await;
-        let mut begun = BytesMut::new();
-        begun.put_u32(1_000_000);
-        begun.resize(600 << 10, b'f');
-        let sent = rig.client.write_all(&begun);
+        let mut fixture = fixture(settings(), Some(budget.clone())).await;
+        let mut partial = BytesMut::new();
+        partial.put_u32(1_000_000);
+        partial.resize(600 << 10, b'f');
+        let sent = fixture.client.write_all(&partial);
         let _ = tokio::time::timeout(Duration::from_millis(200), sent).await;
-        slow.push(rig);
+        slow.push(fixture);
     }
-    let mut small = rig(settings(), Some(budget)).await;
+    let mut small = fixture(settings(), Some(budget)).await;
     for _ in 0..20 {
         small.send(&[b'2'; 2000]).await;
-        let answer = tokio::time::timeout(Duration::from_secs(5), small.receive());
-        assert_eq!(answer.await.expect("there is room for it").len(), 2000);
+        let response = tokio::time::timeout(Duration::from_secs(5), small.receive());
+        assert_eq!(response.await.expect("small request starved").len(), 2000);
     }
 }
 
@@ -385,98 +391,104 @@ async fn slow_large_frames_leave_room_for_small_ones() {
 /// deadlock.
 #[tokio::test]
 async fn the_decoded_form_is_charged_and_cannot_block_itself() {
-    let budget = Budget::new(1 << 20);
-    let mut rig = rig(settings(), Some(budget.clone())).await;
-    rig.send(b"w1").await;
-    rig.calls_reach(1).await;
-    rig.send(&[b'd'; 500]).await;
-    rig.calls_reach(2).await;
+    let budget = MemoryBudget::new(1 << 20);
+    let mut fixture = fixture(settings(), Some(budget.clone())).await;
+    fixture.send(b"w1").await;
+    fixture.calls_reach(1).await;
+    fixture.send(&[b'd'; 500]).await;
+    fixture.calls_reach(2).await;
     assert!(
         budget.available_bytes() < (1 << 20) - 480 * 1000,
         "{} are left",
         budget.available_bytes()
     );
-    rig.gate.notify_one();
-    rig.receive().await;
-    rig.receive().await;
+    fixture.gate.notify_one();
+    fixture.receive().await;
+    fixture.receive().await;
     // The decoded size of each of these frames exceeds the entire memory budget.
-    let mut rigs = Vec::new();
+    let mut fixtures = Vec::new();
     for _ in 0..3 {
-        rigs.push(self::rig(settings(), Some(budget.clone())).await);
+        fixtures.push(self::fixture(settings(), Some(budget.clone())).await);
     }
-    let large = rigs.iter_mut().map(|rig| async move {
-        rig.send(&[b'd'; 200_000]).await;
-        rig.receive().await.len()
+    let large = fixtures.iter_mut().map(|fixture| async move {
+        fixture.send(&[b'd'; 200_000]).await;
+        fixture.receive().await.len()
     });
     let all = futures::future::join_all(large);
     let all = tokio::time::timeout(Duration::from_secs(10), all).await;
-    assert_eq!(all.expect("none waits for ever"), [200_000; 3]);
+    assert_eq!(all.expect("decoding deadlocked"), [200_000; 3]);
     assert_eq!(budget.available_bytes(), (1 << 20) + 1024);
 }
 
 /// a read buffer sized after the previous large frame is charged when it is allocated.
 #[tokio::test]
 async fn a_large_first_read_is_charged() {
-    let budget = Budget::new(4 << 20);
-    let mut rig = rig(settings(), Some(budget.clone())).await;
+    let budget = MemoryBudget::new(4 << 20);
+    let mut fixture = fixture(settings(), Some(budget.clone())).await;
     let whole = budget.available_bytes();
-    rig.send(&vec![b'f'; 900_000]).await;
-    rig.receive().await;
-    rig.client.write_all(b"\0").await.unwrap();
+    fixture.send(&vec![b'f'; 900_000]).await;
+    fixture.receive().await;
+    fixture.client.write_all(b"\0").await.unwrap();
     let deadline = Instant::now() + Duration::from_secs(5);
     while budget.available_bytes() == whole && Instant::now() < deadline {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     assert!(budget.available_bytes() <= whole - 800_000);
-    rig.client.write_all(b"\0\0\x02zz").await.unwrap();
-    rig.receive().await;
+    fixture.client.write_all(b"\0\0\x02zz").await.unwrap();
+    fixture.receive().await;
     assert_eq!(budget.available_bytes(), whole);
 }
 
 /// long-running large requests never block small ones, and time out if they block large ones.
 #[tokio::test]
-async fn large_requests_that_wait_do_not_keep_the_others_out() {
-    let budget = Budget::new(1 << 20);
-    let mut hoarding = Vec::new();
+async fn large_long_polls_do_not_starve_other_requests() {
+    let budget = MemoryBudget::new(1 << 20);
+    let mut holders = Vec::new();
     for _ in 0..4 {
-        let patience = ConnectionSettings {
+        let short_timeout = ConnectionSettings {
             stall_limit: Duration::from_millis(500),
             ..settings()
         };
-        let mut rig = rig(patience, Some(budget.clone())).await;
-        let sent = rig.send(&[b'w'; 400 << 10]);
+        let mut fixture = fixture(short_timeout, Some(budget.clone())).await;
+        let sent = fixture.send(&[b'w'; 400 << 10]);
         let _ = tokio::time::timeout(Duration::from_millis(100), sent).await;
-        hoarding.push(rig);
+        holders.push(fixture);
     }
-    let mut small = rig(settings(), Some(budget.clone())).await;
+    let mut small = fixture(settings(), Some(budget.clone())).await;
     for _ in 0..20 {
         small.send(&[b'2'; 2000]).await;
-        let answer = tokio::time::timeout(Duration::from_millis(200), small.receive());
-        assert_eq!(answer.await.expect("there is room for it").len(), 2000);
+        let response = tokio::time::timeout(Duration::from_millis(200), small.receive());
+        assert_eq!(response.await.expect("small request starved").len(), 2000);
     }
-    let mut large = rig(settings(), Some(budget)).await;
+    let mut large = fixture(settings(), Some(budget)).await;
     large.send(&[b'f'; 500 << 10]).await;
-    let answer = tokio::time::timeout(Duration::from_secs(10), large.receive());
-    assert_eq!(answer.await.expect("somebody gives way").len(), 500 << 10);
+    let response = tokio::time::timeout(Duration::from_secs(10), large.receive());
+    assert_eq!(
+        response.await.expect("large request starved").len(),
+        500 << 10
+    );
 }
 
 /// small long polls complete early when another request is waiting for memory.
 #[tokio::test]
-async fn small_requests_that_wait_do_not_keep_the_others_out() {
-    let budget = Budget::new(1 << 20);
-    let mut hoarding = Vec::new();
+async fn small_long_polls_do_not_starve_other_requests() {
+    let budget = MemoryBudget::new(1 << 20);
+    let mut holders = Vec::new();
     for number in 0..17 {
         if number % 4 == 0 {
-            hoarding.push(rig(settings(), Some(budget.clone())).await);
+            holders.push(fixture(settings(), Some(budget.clone())).await);
         }
-        let rig = hoarding.last_mut().unwrap();
-        rig.send(&[b'p'; 60 << 10]).await;
+        let fixture = holders.last_mut().unwrap();
+        fixture.send(&[b'p'; 60 << 10]).await;
     }
     while budget.available_bytes() > 10 << 10 {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
-    let mut other = rig(settings(), Some(budget)).await;
+    let mut other = fixture(settings(), Some(budget)).await;
     other.send(&[b'2'; 50 << 10]).await;
-    let answer = tokio::time::timeout(Duration::from_secs(5), other.receive());
-    assert_eq!(answer.await.expect("they give way").len(), 50 << 10);
+    let response = tokio::time::timeout(Duration::from_secs(5), other.receive());
+    assert_eq!(
+        response.await.expect("long polls must yield").len(),
+        50 << 10
+    );
 }

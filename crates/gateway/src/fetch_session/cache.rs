@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use super::{
     SessionError,
-    session::{PartitionKey, Session, Told, Wanted},
+    session::{FetchParams, PartitionKey, PartitionStatus, Session},
 };
 
 /// A fetch session that has been idle for this long may be evicted.
@@ -36,9 +36,9 @@ pub(crate) struct SessionRequest {
 
 /// The partitions and session state of a Fetch request in progress.
 #[derive(Debug)]
-pub(crate) struct Begun {
+pub(crate) struct FetchContext {
     /// The partitions to fetch, in read order.
-    pub(crate) partitions: Vec<(PartitionKey, Wanted)>,
+    pub(crate) partitions: Vec<(PartitionKey, FetchParams)>,
     kind: Kind,
 }
 
@@ -81,10 +81,10 @@ impl FetchSessions {
     pub(crate) fn begin(
         &self,
         request: SessionRequest,
-        partitions: Vec<(PartitionKey, Wanted)>,
+        partitions: Vec<(PartitionKey, FetchParams)>,
         forgotten: &[PartitionKey],
         now: Instant,
-    ) -> Result<Begun, SessionError> {
+    ) -> Result<FetchContext, SessionError> {
         let SessionRequest {
             session_id,
             session_epoch,
@@ -99,7 +99,7 @@ impl FetchSessions {
             } else {
                 Kind::Full { by_topic_id }
             };
-            return Ok(Begun { partitions, kind });
+            return Ok(FetchContext { partitions, kind });
         }
         let mut sessions = self.sessions.lock();
         let slot = sessions
@@ -122,7 +122,7 @@ impl FetchSessions {
         }
         if session.is_empty() {
             sessions.remove(&session_id);
-            return Ok(Begun {
+            return Ok(FetchContext {
                 partitions: Vec::new(),
                 kind: Kind::Sessionless,
             });
@@ -139,7 +139,7 @@ impl FetchSessions {
             session: shared,
             next_epoch,
         };
-        Ok(Begun { partitions, kind })
+        Ok(FetchContext { partitions, kind })
     }
 
     /// Records the fetch results in the session. Returns the session id and, per partition, whether
@@ -148,20 +148,20 @@ impl FetchSessions {
     /// `status` is in the order of [`FetchContext::partitions`]. `fresh_ids` generates session ids.
     pub(crate) fn end(
         &self,
-        begun: &Begun,
-        told: &[Told],
+        context: &FetchContext,
+        status: &[PartitionStatus],
         now: Instant,
         fresh_ids: impl FnMut() -> i32,
     ) -> Result<(i32, Vec<bool>), SessionError> {
-        match &begun.kind {
-            Kind::Sessionless => Ok((0, vec![true; told.len()])),
+        match &context.kind {
+            Kind::Sessionless => Ok((0, vec![true; status.len()])),
             Kind::Full { by_topic_id } => {
-                let mut session = Session::new(*by_topic_id, &begun.partitions);
-                for ((key, _), told) in begun.partitions.iter().zip(told) {
-                    session.tell(key, told);
+                let mut session = Session::new(*by_topic_id, &context.partitions);
+                for ((key, _), status) in context.partitions.iter().zip(status) {
+                    session.record_result(key, status);
                 }
                 let session_id = self.insert(session, now, fresh_ids);
-                Ok((session_id, vec![true; told.len()]))
+                Ok((session_id, vec![true; status.len()]))
             }
             Kind::Incremental {
                 session_id,
@@ -172,10 +172,10 @@ impl FetchSessions {
                 if session.next_epoch != *next_epoch {
                     return Err(SessionError::InvalidEpoch);
                 }
-                let keys = begun.partitions.iter().map(|(key, _)| key);
+                let keys = context.partitions.iter().map(|(key, _)| key);
                 let listed = keys
-                    .zip(told)
-                    .map(|(key, told)| session.tell(key, told))
+                    .zip(status)
+                    .map(|(key, status)| session.record_result(key, status))
                     .collect();
                 Ok((*session_id, listed))
             }

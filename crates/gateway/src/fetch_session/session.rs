@@ -15,7 +15,7 @@ pub(crate) struct PartitionKey {
 
 /// The per-partition parameters of a Fetch request, as sent by the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Wanted {
+pub(crate) struct FetchParams {
     pub(crate) fetch_offset: i64,
     pub(crate) max_bytes: i32,
     pub(crate) current_leader_epoch: i32,
@@ -24,7 +24,7 @@ pub(crate) struct Wanted {
 
 /// The parts of a partition's fetch result that decide whether an incremental response includes it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Told {
+pub(crate) struct PartitionStatus {
     /// The partition's high watermark, or -1 on error.
     pub(crate) high_watermark: i64,
     /// The partition's log start offset, or -1 on error.
@@ -32,13 +32,13 @@ pub(crate) struct Told {
     /// Whether the fetch returned records for the partition.
     pub(crate) has_records: bool,
     /// Whether the fetch result has an error, a diverging epoch or a preferred read replica.
-    pub(crate) must_tell: bool,
+    pub(crate) must_include: bool,
 }
 
 #[derive(Debug)]
 struct Entry {
     key: PartitionKey,
-    wanted: Wanted,
+    params: FetchParams,
     /// The high watermark last sent to the client, or -1 if none was sent.
     high_watermark: i64,
     log_start_offset: i64,
@@ -51,54 +51,58 @@ pub(crate) struct Session {
     pub(super) next_epoch: i32,
     pub(super) by_topic_id: bool,
     /// Partitions in read order. A partition that returns records moves to the end, for fairness.
-    turns: BTreeMap<u64, Entry>,
-    turn_of: HashMap<PartitionKey, u64>,
-    next_turn: u64,
+    entries: BTreeMap<u64, Entry>,
+    positions: HashMap<PartitionKey, u64>,
+    next_position: u64,
 }
 
 impl Session {
     /// Creates a fetch session from the partitions of a full Fetch request.
-    pub(super) fn new(by_topic_id: bool, partitions: &[(PartitionKey, Wanted)]) -> Session {
+    pub(super) fn new(by_topic_id: bool, partitions: &[(PartitionKey, FetchParams)]) -> Session {
         let mut session = Session {
             next_epoch: 1,
             by_topic_id,
-            turns: BTreeMap::new(),
-            turn_of: HashMap::with_capacity(partitions.len()),
-            next_turn: 0,
+            entries: BTreeMap::new(),
+            positions: HashMap::with_capacity(partitions.len()),
+            next_position: 0,
         };
         session.update(partitions, &[]);
         session
     }
 
     /// Adds or updates the request's partitions and removes its forgotten partitions.
-    pub(super) fn update(&mut self, wanted: &[(PartitionKey, Wanted)], forgotten: &[PartitionKey]) {
-        for (key, wanted) in wanted {
+    pub(super) fn update(
+        &mut self,
+        params: &[(PartitionKey, FetchParams)],
+        forgotten: &[PartitionKey],
+    ) {
+        for (key, params) in params {
             let known = self
-                .turn_of
+                .positions
                 .get(key)
-                .and_then(|turn| self.turns.get_mut(turn));
+                .and_then(|position| self.entries.get_mut(position));
             match known {
-                Some(entry) => entry.wanted = *wanted,
+                Some(entry) => entry.params = *params,
                 None => self.push(Entry {
                     key: owned(key),
-                    wanted: *wanted,
+                    params: *params,
                     high_watermark: -1,
                     log_start_offset: -1,
                 }),
             }
         }
         for key in forgotten {
-            if let Some(turn) = self.turn_of.remove(key) {
-                self.turns.remove(&turn);
+            if let Some(position) = self.positions.remove(key) {
+                self.entries.remove(&position);
             }
         }
     }
 
     fn push(&mut self, entry: Entry) {
-        let turn = self.next_turn;
-        self.next_turn += 1;
-        self.turn_of.insert(entry.key.clone(), turn);
-        self.turns.insert(turn, entry);
+        let position = self.next_position;
+        self.next_position += 1;
+        self.positions.insert(entry.key.clone(), position);
+        self.entries.insert(position, entry);
     }
 
     pub(super) fn advance_epoch(&mut self) {
@@ -106,43 +110,43 @@ impl Session {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.turns.is_empty()
+        self.entries.is_empty()
     }
 
     pub(super) fn len(&self) -> usize {
-        self.turns.len()
+        self.entries.len()
     }
 
     /// Returns all partitions of the session in read order.
-    pub(super) fn partitions(&self) -> Vec<(PartitionKey, Wanted)> {
-        self.turns
+    pub(super) fn partitions(&self) -> Vec<(PartitionKey, FetchParams)> {
+        self.entries
             .values()
-            .map(|entry| (entry.key.clone(), entry.wanted))
+            .map(|entry| (entry.key.clone(), entry.params))
             .collect()
     }
 
     /// Records a partition's fetch result. Returns `false` if nothing changed, so that the
     /// incremental response can omit the partition.
-    pub(super) fn tell(&mut self, key: &PartitionKey, told: &Told) -> bool {
-        let Some(turn) = self.turn_of.get(key).copied() else {
+    pub(super) fn record_result(&mut self, key: &PartitionKey, status: &PartitionStatus) -> bool {
+        let Some(position) = self.positions.get(key).copied() else {
             return true;
         };
-        let Some(entry) = self.turns.get_mut(&turn) else {
+        let Some(entry) = self.entries.get_mut(&position) else {
             return true;
         };
-        let news = told.has_records
-            || told.must_tell
-            || entry.high_watermark != told.high_watermark
-            || entry.log_start_offset != told.log_start_offset;
+        let changed = status.has_records
+            || status.must_include
+            || entry.high_watermark != status.high_watermark
+            || entry.log_start_offset != status.log_start_offset;
         // An error stores -1 for both offsets, so the next successful result is always sent.
-        entry.high_watermark = told.high_watermark;
-        entry.log_start_offset = told.log_start_offset;
-        if told.has_records
-            && let Some(entry) = self.turns.remove(&turn)
+        entry.high_watermark = status.high_watermark;
+        entry.log_start_offset = status.log_start_offset;
+        if status.has_records
+            && let Some(entry) = self.entries.remove(&position)
         {
             self.push(entry);
         }
-        news
+        changed
     }
 }
 

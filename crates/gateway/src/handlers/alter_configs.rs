@@ -15,7 +15,7 @@ use ottla_wire::messages::{
 use super::{
     CountErrors,
     config_changes::{alter, alteration, set, value},
-    controller_call::Refusal,
+    controller_call::Rejection,
     count,
 };
 use crate::{context::RequestContext, error_code};
@@ -60,13 +60,13 @@ pub(super) async fn handle(
 fn replacement(
     cx: &RequestContext,
     image: &Image,
-    asked: &AlterConfigsResource,
-) -> Result<ConfigAlteration, Refusal> {
-    let ConfigAlteration { resource, mut ops } = alteration(cx, asked, |resource, config| {
+    requested: &AlterConfigsResource,
+) -> Result<ConfigAlteration, Rejection> {
+    let ConfigAlteration { resource, mut ops } = alteration(cx, requested, |resource, config| {
         let name = config.name.as_str();
         set(resource, name, value(name, config.value.as_ref())?)
     })?;
-    let kept = BTreeSet::from_iter(asked.configs.iter().map(|config| config.name.as_str()));
+    let kept = BTreeSet::from_iter(requested.configs.iter().map(|config| config.name.as_str()));
     let current = image.configs_of(&resource).into_iter().flatten();
     let removed = current.filter(|(name, _)| !kept.contains(name.as_str()));
     ops.extend(removed.map(|(name, _)| (name.clone(), AlterConfigOp::Delete)));

@@ -14,7 +14,7 @@ use ottla_wire::messages::{
 
 use super::{
     CountErrors,
-    controller_call::{Call, Refusal, execute},
+    controller_call::{Call, Rejection, execute},
     count,
 };
 use crate::context::RequestContext;
@@ -43,7 +43,7 @@ pub(super) async fn handle(
     let mut moved = moved.into_iter();
     let topics = request.topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().zip(moved.by_ref());
-        let rows = partitions.map(|(partition, answer)| row(partition.partition_index, answer));
+        let rows = partitions.map(|(partition, result)| row(partition.partition_index, result));
         ReassignableTopicResponse::default()
             .with_name(topic.name.clone())
             .with_partitions(rows.collect())
@@ -64,9 +64,9 @@ fn moves(topic: &ReassignableTopic) -> impl Iterator<Item = Reassignment> {
     })
 }
 
-fn row(partition: i32, answer: Result<(), Refusal>) -> ReassignablePartitionResponse {
+fn row(partition: i32, result: Result<(), Rejection>) -> ReassignablePartitionResponse {
     let row = ReassignablePartitionResponse::default().with_partition_index(partition);
-    match answer {
+    match result {
         Ok(()) => row,
         Err((code, message)) => row
             .with_error_code(code.code())

@@ -9,7 +9,7 @@ use ottla_wire::{
 };
 
 use super::{CountErrors, File, ROUTES, Route, count, route};
-use crate::{connection::Answer, context::RequestContext};
+use crate::{connection::Response, context::RequestContext};
 
 /// The supported features, each with its minimum and maximum level.
 const SUPPORTED: [(&str, i16, i16); 2] = [
@@ -62,12 +62,12 @@ pub(super) async fn handle(
 }
 
 /// Returns the response to an unsupported ApiVersions version: a v0 error with the supported range.
-pub(super) fn unsupported(correlation_id: i32) -> Answer<File> {
+pub(super) fn unsupported(correlation_id: i32) -> Response<File> {
     let response = ApiVersionsResponse::default()
         .with_error_code(ErrorCode::UnsupportedVersion.code())
         .with_api_keys(Vec::from_iter(route(Api::ApiVersions).map(api_version)));
     encode_response(Api::ApiVersions, 0, correlation_id, &response)
-        .map_or_else(Answer::from, Answer::Bytes)
+        .map_or_else(Response::from, Response::Bytes)
 }
 
 fn api_version(&Route { api, versions, .. }: &Route) -> ApiVersion {
@@ -111,10 +111,10 @@ mod tests {
     }
 
     #[test]
-    fn produce_is_advertised_from_zero_and_the_answer_to_a_future_version_is_in_version_0() {
+    fn produce_is_advertised_from_v0_and_future_versions_get_a_v0_response() {
         let produce = api_version(route(Api::Produce).unwrap());
         assert_eq!((produce.min_version, produce.max_version), (0, 13));
-        let Answer::Bytes(frame) = unsupported(9) else {
+        let Response::Bytes(frame) = unsupported(9) else {
             panic!("no bytes")
         };
         // Expect the length, the correlation id, error code 35 and the ApiVersions range 0 to 4.

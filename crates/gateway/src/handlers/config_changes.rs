@@ -16,27 +16,27 @@ use ottla_wire::{
 
 use super::{
     configs::resource,
-    controller_call::{Call, Refusal, execute, missing_result, named_twice, refuse},
+    controller_call::{Call, Rejection, execute, find_duplicates, missing_result, reject},
 };
 use crate::{context::RequestContext, error_code, topic_names};
 
 /// Parses a resource type and name, rejecting resources that this broker cannot alter.
-fn resource_of(cx: &RequestContext, kind: i8, name: &str) -> Result<ConfigResource, Refusal> {
+fn parse_resource(cx: &RequestContext, kind: i8, name: &str) -> Result<ConfigResource, Rejection> {
     match kind {
         resource::TOPIC if name.is_empty() => {
-            refuse(ErrorCode::InvalidRequest, "topics have no common default")
+            reject(ErrorCode::InvalidRequest, "the topic name is empty")
         }
         resource::TOPIC => {
             if let Err(reason) = topic_names::check(name) {
-                return refuse(ErrorCode::InvalidTopicException, reason);
+                return reject(ErrorCode::InvalidTopicException, reason);
             }
             // The controller checks that the topic exists, because this broker's metadata may be
             // stale.
             Ok(ConfigResource::Topic(name.to_owned()))
         }
         resource::BROKER if name.is_empty() => Ok(ConfigResource::ClusterDefault),
-        resource::BROKER => own_id(cx, name).map(ConfigResource::Broker),
-        other => refuse(
+        resource::BROKER => check_local_broker(cx, name).map(ConfigResource::Broker),
+        other => reject(
             ErrorCode::InvalidRequest,
             format!("resource type {other} is not served"),
         ),
@@ -44,15 +44,18 @@ fn resource_of(cx: &RequestContext, kind: i8, name: &str) -> Result<ConfigResour
 }
 
 /// Checks that a resource name is this broker's id. Only the broker itself knows its static config.
-pub(super) fn own_id(cx: &RequestContext, name: &str) -> Result<BrokerId, Refusal> {
+pub(super) fn check_local_broker(cx: &RequestContext, name: &str) -> Result<BrokerId, Rejection> {
     let own = cx.broker().broker_id();
     match broker_id(name) {
         Some(id) if id == own.get() => Ok(own),
-        Some(_) => refuse(
+        Some(_) => reject(
             ErrorCode::InvalidRequest,
-            format!("this is broker {own}: ask broker {name} itself"),
+            format!("this is broker {own}: send the request to broker {name}"),
         ),
-        None => refuse(ErrorCode::InvalidRequest, "the name of a broker is its id"),
+        None => reject(
+            ErrorCode::InvalidRequest,
+            "a broker resource name must be a broker id",
+        ),
     }
 }
 
@@ -63,15 +66,15 @@ fn broker_id(name: &str) -> Option<i32> {
 }
 
 /// Returns a config value, or INVALID_REQUEST if it is null.
-pub(super) fn value<V: ToString>(key: &str, value: Option<&V>) -> Result<String, Refusal> {
+pub(super) fn value<V: ToString>(key: &str, value: Option<&V>) -> Result<String, Rejection> {
     match value {
         Some(value) => Ok(value.to_string()),
-        None => refuse(ErrorCode::InvalidRequest, format!("{key}: null value")),
+        None => reject(ErrorCode::InvalidRequest, format!("{key}: null value")),
     }
 }
 
 /// Validates a config key and value for the given resource.
-pub(super) fn check(resource: &ConfigResource, key: &str, value: &str) -> Result<(), Refusal> {
+pub(super) fn check(resource: &ConfigResource, key: &str, value: &str) -> Result<(), Rejection> {
     let scope = match resource {
         ConfigResource::Topic(_) => {
             return check_topic_config(key, value)
@@ -91,7 +94,7 @@ pub(super) fn set(
     resource: &ConfigResource,
     key: &str,
     value: String,
-) -> Result<AlterConfigOp, Refusal> {
+) -> Result<AlterConfigOp, Rejection> {
     check(resource, key, &value)?;
     Ok(AlterConfigOp::Set(value))
 }
@@ -99,12 +102,12 @@ pub(super) fn set(
 /// Converts one resource of the request to a controller alteration, calling `operation` per key.
 pub(super) fn alteration(
     cx: &RequestContext,
-    asked: &AlterConfigsResource,
-    operation: impl Fn(&ConfigResource, &AlterableConfig) -> Result<AlterConfigOp, Refusal>,
-) -> Result<ConfigAlteration, Refusal> {
-    let resource = resource_of(cx, asked.resource_type, &asked.resource_name)?;
-    let mut ops = Vec::with_capacity(asked.configs.len());
-    for config in &asked.configs {
+    requested: &AlterConfigsResource,
+    operation: impl Fn(&ConfigResource, &AlterableConfig) -> Result<AlterConfigOp, Rejection>,
+) -> Result<ConfigAlteration, Rejection> {
+    let resource = parse_resource(cx, requested.resource_type, &requested.resource_name)?;
+    let mut ops = Vec::with_capacity(requested.configs.len());
+    for config in &requested.configs {
         ops.push((config.name.to_string(), operation(&resource, config)?));
     }
     Ok(ConfigAlteration { resource, ops })
@@ -116,16 +119,16 @@ pub(super) async fn alter(
     cx: &RequestContext,
     resources: &[AlterConfigsResource],
     validate_only: bool,
-    plan: impl Fn(&AlterConfigsResource) -> Result<Option<ConfigAlteration>, Refusal>,
+    plan: impl Fn(&AlterConfigsResource) -> Result<Option<ConfigAlteration>, Rejection>,
 ) -> Vec<AlterConfigsResourceResponse> {
     let key = |entry: &AlterConfigsResource| (entry.resource_type, entry.resource_name.clone());
-    let twice = named_twice(resources.iter().map(key));
+    let duplicates = find_duplicates(resources.iter().map(key));
     let plans = Vec::from_iter(resources.iter().map(|resource| {
-        if twice.contains(&key(resource)) {
-            return refuse(ErrorCode::InvalidRequest, "duplicate resource in request");
+        if duplicates.contains(&key(resource)) {
+            return reject(ErrorCode::InvalidRequest, "duplicate resource in request");
         }
-        if !named_twice(resource.configs.iter().map(|config| &config.name)).is_empty() {
-            return refuse(ErrorCode::InvalidRequest, "duplicate config key in request");
+        if !find_duplicates(resource.configs.iter().map(|config| &config.name)).is_empty() {
+            return reject(ErrorCode::InvalidRequest, "duplicate config key in request");
         }
         plan(resource)
     }));
@@ -168,7 +171,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_broker_has_one_name() {
+    fn only_canonical_broker_ids_parse() {
         assert_eq!(broker_id("1"), Some(1));
         for name in ["01", "+1", "-0", " 1", "one", ""] {
             assert_eq!(broker_id(name), None, "{name}");

@@ -11,15 +11,15 @@ use ottla_wire::ErrorCode;
 use crate::{context::RequestContext, error_code};
 
 /// The error code and message for one rejected item of an admin request.
-pub(super) type Refusal = (ErrorCode, String);
+pub(super) type Rejection = (ErrorCode, String);
 
 /// Returns an `Err` with the given Kafka error code and message.
-pub(super) fn refuse<T>(code: ErrorCode, message: impl Into<String>) -> Result<T, Refusal> {
+pub(super) fn reject<T>(code: ErrorCode, message: impl Into<String>) -> Result<T, Rejection> {
     Err((code, message.into()))
 }
 
 /// Returns the keys that occur more than once.
-pub(super) fn named_twice<K: Ord + Clone>(keys: impl Iterator<Item = K>) -> BTreeSet<K> {
+pub(super) fn find_duplicates<K: Ord + Clone>(keys: impl Iterator<Item = K>) -> BTreeSet<K> {
     let mut seen = BTreeSet::new();
     keys.filter(|key| !seen.insert(key.clone())).collect()
 }
@@ -39,13 +39,13 @@ pub(super) async fn execute<T: Clone>(
     cx: &RequestContext,
     call: Call,
     results: impl FnOnce(Outcome) -> Result<Vec<Result<T, CommandError>>, Outcome>,
-) -> Vec<Result<T, Refusal>> {
+) -> Vec<Result<T, Rejection>> {
     if call.items == 0 {
         return Vec::new();
     }
     match execute_one(cx, call.command, call.deadline, call.validate_only, results).await {
         Ok(results) => results.into_iter().map(item_result).collect(),
-        Err(refusal) => vec![Err(refusal); call.items],
+        Err(rejection) => vec![Err(rejection); call.items],
     }
 }
 
@@ -57,7 +57,7 @@ pub(super) async fn execute_one<T>(
     deadline: Instant,
     validate_only: bool,
     extract: impl FnOnce(Outcome) -> Result<T, Outcome>,
-) -> Result<T, Refusal> {
+) -> Result<T, Rejection> {
     let executed = cx.broker().execute(command, deadline).await;
     let (index, outcome) =
         executed.map_err(|error| (error_code::controller(&error), error.to_string()))?;
@@ -71,33 +71,33 @@ pub(super) async fn execute_one<T>(
         Err(Outcome::Refused(error)) => item_result(Err(error)),
         Err(outcome) => {
             tracing::error!(?outcome, "unexpected outcome type from the controller");
-            refuse(ErrorCode::UnknownServerError, "")
+            reject(ErrorCode::UnknownServerError, "")
         }
     }
 }
 
 /// Converts the controller's error for one item to a Kafka error code and message.
-pub(super) fn item_result<T>(result: Result<T, CommandError>) -> Result<T, Refusal> {
+pub(super) fn item_result<T>(result: Result<T, CommandError>) -> Result<T, Rejection> {
     result.map_err(|error| (error_code::command(&error), error.to_string()))
 }
 
 /// Merges local validation errors with the controller's results for the valid items, in request
 /// order.
-pub(super) fn answers<T, U>(
-    checked: Vec<Result<T, Refusal>>,
-    tried: Vec<Result<U, Refusal>>,
-) -> impl Iterator<Item = Result<(T, U), Refusal>> {
-    let mut tried = tried.into_iter();
+pub(super) fn merge_results<T, U>(
+    checked: Vec<Result<T, Rejection>>,
+    submitted: Vec<Result<U, Rejection>>,
+) -> impl Iterator<Item = Result<(T, U), Rejection>> {
+    let mut submitted = submitted.into_iter();
     checked.into_iter().map(move |checked| {
         let item = checked?;
-        let answer = tried.next().unwrap_or_else(missing_result);
-        answer.map(|answer| (item, answer))
+        let result = submitted.next().unwrap_or_else(missing_result);
+        result.map(|result| (item, result))
     })
 }
 
 /// Returns the error for an item that the controller's outcome omits.
-pub(super) fn missing_result<T>() -> Result<T, Refusal> {
-    refuse(ErrorCode::UnknownServerError, "missing controller result")
+pub(super) fn missing_result<T>() -> Result<T, Rejection> {
+    reject(ErrorCode::UnknownServerError, "missing controller result")
 }
 
 #[cfg(test)]
@@ -105,11 +105,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers_come_to_those_that_were_tried_in_order() {
-        let refused = || refuse(ErrorCode::InvalidRequest, "no");
-        let checked = vec![Ok("a"), refused(), Ok("b"), Ok("c")];
-        let tried = vec![Ok(1), refuse(ErrorCode::PolicyViolation, "policy")];
-        let codes = answers(checked, tried).map(|answer| answer.map_err(|(code, _)| code));
+    fn results_are_merged_in_request_order() {
+        let rejected = || reject(ErrorCode::InvalidRequest, "no");
+        let checked = vec![Ok("a"), rejected(), Ok("b"), Ok("c")];
+        let submitted = vec![Ok(1), reject(ErrorCode::PolicyViolation, "policy")];
+        let codes =
+            merge_results(checked, submitted).map(|result| result.map_err(|(code, _)| code));
         assert_eq!(
             codes.collect::<Vec<_>>(),
             [
@@ -119,7 +120,7 @@ mod tests {
                 Err(ErrorCode::UnknownServerError),
             ]
         );
-        let twice = named_twice(["a", "b", "a", "a"].into_iter());
-        assert_eq!(twice.into_iter().collect::<Vec<_>>(), ["a"]);
+        let duplicates = find_duplicates(["a", "b", "a", "a"].into_iter());
+        assert_eq!(duplicates.into_iter().collect::<Vec<_>>(), ["a"]);
     }
 }

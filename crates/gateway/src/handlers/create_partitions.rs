@@ -15,7 +15,7 @@ use ottla_wire::{
 
 use super::{
     CountErrors,
-    controller_call::{Call, Refusal, answers, named_twice, refuse},
+    controller_call::{Call, Rejection, find_duplicates, merge_results, reject},
     count,
 };
 use crate::{context::RequestContext, topic_names};
@@ -24,30 +24,30 @@ pub(super) async fn handle(
     cx: &RequestContext,
     request: CreatePartitionsRequest,
 ) -> CreatePartitionsResponse {
-    let twice = named_twice(request.topics.iter().map(|topic| topic.name.as_str()));
+    let duplicates = find_duplicates(request.topics.iter().map(|topic| topic.name.as_str()));
     let check = |topic: &CreatePartitionsTopic| {
-        if twice.contains(topic.name.as_str()) {
-            refuse(ErrorCode::InvalidRequest, "the topic is named twice")
+        if duplicates.contains(topic.name.as_str()) {
+            reject(ErrorCode::InvalidRequest, "duplicate topic in request")
         } else if topic.name.as_str() == topic_names::OFFSETS_TOPIC {
             // Groups are hashed to `__consumer_offsets` partitions, so adding partitions would lose
             // offsets.
-            refuse(
+            reject(
                 ErrorCode::InvalidPartitions,
-                "groups would lose their offsets: this topic keeps its partitions",
+                "cannot add partitions to the offsets topic: groups would lose their offsets",
             )
         } else {
             Ok(command(topic))
         }
     };
-    let checked: Vec<Result<CreatePartitions, Refusal>> =
+    let checked: Vec<Result<CreatePartitions, Rejection>> =
         request.topics.iter().map(check).collect();
-    let tried: Vec<CreatePartitions> = checked.iter().flatten().cloned().collect();
+    let submitted: Vec<CreatePartitions> = checked.iter().flatten().cloned().collect();
     let call = Call {
-        items: tried.len(),
+        items: submitted.len(),
         deadline: cx.controller_deadline(request.timeout_ms),
         validate_only: request.validate_only,
         command: Command::CreatePartitions {
-            topics: tried,
+            topics: submitted,
             validate_only: request.validate_only,
             live: BTreeSet::new(),
         },
@@ -61,10 +61,10 @@ pub(super) async fn handle(
     let rows = request
         .topics
         .iter()
-        .zip(answers(checked, created))
-        .map(|(topic, answer)| {
+        .zip(merge_results(checked, created))
+        .map(|(topic, result)| {
             let row = CreatePartitionsTopicResult::default().with_name(topic.name.clone());
-            match answer {
+            match result {
                 Ok(_) => row,
                 Err((code, message)) => row
                     .with_error_code(code.code())

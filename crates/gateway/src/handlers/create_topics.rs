@@ -17,7 +17,7 @@ use ottla_wire::{
 use super::{
     CountErrors,
     configs::source,
-    controller_call::{Call, Refusal, answers, named_twice, refuse},
+    controller_call::{Call, Rejection, find_duplicates, merge_results, reject},
     count,
 };
 use crate::{auto_create::fresh_topic_id, config_layers, context::RequestContext, topic_names};
@@ -32,24 +32,27 @@ pub(super) async fn handle(
     request: CreateTopicsRequest,
 ) -> CreateTopicsResponse {
     let checked = check_all(cx, &request.topics);
-    let tried: Vec<CreateTopic> = checked.iter().flatten().cloned().collect();
-    let created = execute(cx, tried, &request).await;
+    let submitted: Vec<CreateTopic> = checked.iter().flatten().cloned().collect();
+    let created = execute(cx, submitted, &request).await;
     let rows = request
         .topics
         .iter()
-        .zip(answers(checked, created))
-        .map(|(topic, answer)| {
+        .zip(merge_results(checked, created))
+        .map(|(topic, result)| {
             let row = CreatableTopicResult::default().with_name(topic.name.clone());
-            match answer {
-                Ok((wanted, created)) => succeeded(cx, row, &wanted, &created),
-                Err(refusal) => failed(row, refusal),
+            match result {
+                Ok((new_topic, created)) => succeeded(cx, row, &new_topic, &created),
+                Err(rejection) => failed(row, rejection),
             }
         });
     CreateTopicsResponse::default().with_topics(rows.collect())
 }
 
-fn check_all(cx: &RequestContext, topics: &[CreatableTopic]) -> Vec<Result<CreateTopic, Refusal>> {
-    let twice = named_twice(topics.iter().map(|topic| topic.name.as_str()));
+fn check_all(
+    cx: &RequestContext,
+    topics: &[CreatableTopic],
+) -> Vec<Result<CreateTopic, Rejection>> {
+    let duplicates = find_duplicates(topics.iter().map(|topic| topic.name.as_str()));
     let partitions: i64 = topics
         .iter()
         .map(|topic| match topic.assignments.len() {
@@ -61,37 +64,37 @@ fn check_all(cx: &RequestContext, topics: &[CreatableTopic]) -> Vec<Result<Creat
         })
         .fold(0, |sum, partitions| sum.saturating_add(partitions.max(0)));
     let check = |topic: &CreatableTopic| {
-        if twice.contains(topic.name.as_str()) {
-            return refuse(ErrorCode::InvalidRequest, "the topic is named twice");
+        if duplicates.contains(topic.name.as_str()) {
+            return reject(ErrorCode::InvalidRequest, "duplicate topic in request");
         }
         if partitions > PARTITIONS_MAX {
             let message = format!("more than {PARTITIONS_MAX} partitions in one request");
-            return refuse(ErrorCode::PolicyViolation, message);
+            return reject(ErrorCode::PolicyViolation, message);
         }
         check(cx, topic)
     };
     topics.iter().map(check).collect()
 }
 
-fn check(cx: &RequestContext, topic: &CreatableTopic) -> Result<CreateTopic, Refusal> {
+fn check(cx: &RequestContext, topic: &CreatableTopic) -> Result<CreateTopic, Rejection> {
     let name = topic.name.as_str();
     if name == topic_names::METADATA_TOPIC {
-        return refuse(ErrorCode::InvalidRequest, "the name is reserved");
+        return reject(ErrorCode::InvalidRequest, "the topic name is reserved");
     }
     if let Err(reason) = topic_names::check(name) {
-        return refuse(ErrorCode::InvalidTopicException, reason);
+        return reject(ErrorCode::InvalidTopicException, reason);
     }
-    wanted(cx, topic).map_err(|refusal| {
+    new_topic(cx, topic).map_err(|rejection| {
         // Prefer TOPIC_ALREADY_EXISTS over validation errors, so that `--if-not-exists` succeeds.
         if cx.image().topic(name).is_some() {
             let error = CommandError::TopicAlreadyExists(name.to_owned());
             return (ErrorCode::TopicAlreadyExists, error.to_string());
         }
-        refusal
+        rejection
     })
 }
 
-fn wanted(cx: &RequestContext, topic: &CreatableTopic) -> Result<CreateTopic, Refusal> {
+fn new_topic(cx: &RequestContext, topic: &CreatableTopic) -> Result<CreateTopic, Rejection> {
     let (partitions, replication_factor) = size(cx, topic)?;
     Ok(CreateTopic {
         name: topic.name.to_string(),
@@ -108,13 +111,13 @@ fn wanted(cx: &RequestContext, topic: &CreatableTopic) -> Result<CreateTopic, Re
 fn size(
     cx: &RequestContext,
     topic: &CreatableTopic,
-) -> Result<(Option<i32>, Option<i16>), Refusal> {
+) -> Result<(Option<i32>, Option<i16>), Rejection> {
     let defaults = &cx.config().server.topics;
     let (partitions, factor) = (topic.num_partitions, topic.replication_factor);
     if !topic.assignments.is_empty() {
         if partitions != DEFAULT || i32::from(factor) != DEFAULT {
-            let message = "with a manual placement neither partitions nor factor may be given";
-            return refuse(ErrorCode::InvalidRequest, message);
+            let message = "a manual assignment requires partition count and replication factor -1";
+            return reject(ErrorCode::InvalidRequest, message);
         }
         return Ok((None, None));
     }
@@ -124,7 +127,7 @@ fn size(
         partitions
     };
     if partitions <= 0 {
-        return refuse(
+        return reject(
             ErrorCode::InvalidPartitions,
             "the number of partitions must be positive",
         );
@@ -133,14 +136,14 @@ fn size(
         -1 => defaults.default_replication_factor,
         factor if factor <= 0 => {
             let message = "the replication factor must be positive";
-            return refuse(ErrorCode::InvalidReplicationFactor, message);
+            return reject(ErrorCode::InvalidReplicationFactor, message);
         }
         factor => Some(factor),
     };
     Ok((Some(partitions), factor))
 }
 
-fn assignments(topic: &CreatableTopic) -> Result<BTreeMap<i32, Vec<BrokerId>>, Refusal> {
+fn assignments(topic: &CreatableTopic) -> Result<BTreeMap<i32, Vec<BrokerId>>, Rejection> {
     let mut placed = BTreeMap::new();
     for assignment in &topic.assignments {
         let brokers = assignment
@@ -149,20 +152,20 @@ fn assignments(topic: &CreatableTopic) -> Result<BTreeMap<i32, Vec<BrokerId>>, R
             .map(|broker| BrokerId(broker.0))
             .collect();
         if placed.insert(assignment.partition_index, brokers).is_some() {
-            return refuse(
+            return reject(
                 ErrorCode::InvalidReplicaAssignment,
-                "a partition is placed twice",
+                "duplicate partition in replica assignment",
             );
         }
     }
     Ok(placed)
 }
 
-fn configs(topic: &CreatableTopic) -> Result<BTreeMap<String, String>, Refusal> {
+fn configs(topic: &CreatableTopic) -> Result<BTreeMap<String, String>, Rejection> {
     let mut configs = BTreeMap::new();
     for config in &topic.configs {
         let Some(value) = &config.value else {
-            return refuse(
+            return reject(
                 ErrorCode::InvalidConfig,
                 format!("{}: null value", config.name),
             );
@@ -171,9 +174,9 @@ fn configs(topic: &CreatableTopic) -> Result<BTreeMap<String, String>, Refusal> 
             .insert(config.name.to_string(), value.to_string())
             .is_some()
         {
-            return refuse(
+            return reject(
                 ErrorCode::InvalidConfig,
-                format!("{}: named twice", config.name),
+                format!("{}: duplicate config key", config.name),
             );
         }
     }
@@ -185,7 +188,7 @@ async fn execute(
     cx: &RequestContext,
     topics: Vec<CreateTopic>,
     request: &CreateTopicsRequest,
-) -> Vec<Result<CreatedTopic, Refusal>> {
+) -> Vec<Result<CreatedTopic, Rejection>> {
     let call = Call {
         items: topics.len(),
         deadline: cx.controller_deadline(request.timeout_ms),
@@ -207,7 +210,7 @@ async fn execute(
 fn succeeded(
     cx: &RequestContext,
     row: CreatableTopicResult,
-    wanted: &CreateTopic,
+    new_topic: &CreateTopic,
     created: &CreatedTopic,
 ) -> CreatableTopicResult {
     let version = cx.version();
@@ -220,7 +223,7 @@ fn succeeded(
         &cx.image(),
         broker_id,
         server,
-        Some(&wanted.configs),
+        Some(&new_topic.configs),
         factor,
     );
     let configs = entries.into_iter().map(|entry| {
@@ -242,7 +245,7 @@ fn succeeded(
     }
 }
 
-fn failed(row: CreatableTopicResult, (code, message): Refusal) -> CreatableTopicResult {
+fn failed(row: CreatableTopicResult, (code, message): Rejection) -> CreatableTopicResult {
     row.with_error_code(code.code())
         .with_error_message(Some(message.into()))
         .with_num_partitions(-1)

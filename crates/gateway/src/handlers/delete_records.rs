@@ -31,9 +31,9 @@ pub(super) async fn handle(
     let (image, deadline) = (cx.image(), cx.deadline(request.timeout_ms));
     let mut seen = BTreeSet::new();
     let topics = request.topics.into_iter().map(|topic| {
-        let asked = topic.partitions.iter();
-        let firsts =
-            asked.map(|asked| seen.insert((topic.name.to_string(), asked.partition_index)));
+        let requested = topic.partitions.iter();
+        let firsts = requested
+            .map(|requested| seen.insert((topic.name.to_string(), requested.partition_index)));
         let firsts = firsts.collect();
         delete_in(cx, &image, topic, firsts, deadline)
     });
@@ -51,12 +51,12 @@ async fn delete_in(
 ) -> DeleteRecordsTopicResult {
     let found = image.topic(&topic.name).map(AsRef::as_ref);
     let deletes = found.is_some_and(|found| policy_deletes(cx, image, found));
-    let asked = topic.partitions.iter().zip(firsts);
-    let rows = asked.map(|(asked, is_first)| async move {
+    let requested = topic.partitions.iter().zip(firsts);
+    let rows = requested.map(|(requested, is_first)| async move {
         let row =
-            DeleteRecordsPartitionResult::default().with_partition_index(asked.partition_index);
+            DeleteRecordsPartitionResult::default().with_partition_index(requested.partition_index);
         let deleted = if is_first {
-            delete(cx, found, deletes, asked, deadline).await
+            delete(cx, found, deletes, requested, deadline).await
         } else {
             Err(ErrorCode::InvalidRequest)
         };
@@ -75,11 +75,11 @@ async fn delete(
     cx: &RequestContext,
     topic: Option<&TopicImage>,
     deletes: bool,
-    asked: &DeleteRecordsPartition,
+    requested: &DeleteRecordsPartition,
     deadline: Instant,
 ) -> Result<Offset, ErrorCode> {
     let topic = topic.ok_or(ErrorCode::UnknownTopicOrPartition)?;
-    let id = lookup::partition(topic, asked.partition_index)?;
+    let id = lookup::partition(topic, requested.partition_index)?;
     if topic_names::is_internal(&topic.name) {
         return Err(ErrorCode::InvalidTopicException);
     }
@@ -87,7 +87,7 @@ async fn delete(
     if !deletes && cx.broker().leads(id) {
         return Err(ErrorCode::PolicyViolation);
     }
-    let before = match asked.offset {
+    let before = match requested.offset {
         HIGH_WATERMARK => None,
         offset => Some(Offset::new(offset).ok_or(ErrorCode::OffsetOutOfRange)?),
     };

@@ -14,7 +14,7 @@ use ottla_wire::{
 
 use super::{
     CountErrors,
-    controller_call::{Call, Refusal, answers, execute, named_twice, refuse},
+    controller_call::{Call, Rejection, execute, find_duplicates, merge_results, reject},
     count,
 };
 use crate::context::RequestContext;
@@ -24,7 +24,7 @@ pub(super) async fn handle(
     request: DeleteTopicsRequest,
 ) -> DeleteTopicsResponse {
     let purged = super::strays::purge(cx, &request.unknown_tagged_fields).await;
-    let asked: Vec<DeleteTopicState> = if cx.version() >= 6 {
+    let requested: Vec<DeleteTopicState> = if cx.version() >= 6 {
         request.topics
     } else {
         let names = request.topic_names.into_iter();
@@ -32,10 +32,12 @@ pub(super) async fn handle(
             .map(|name| DeleteTopicState::default().with_name(Some(name)))
             .collect()
     };
-    let twice = duplicates(cx, &asked);
-    let checked: Vec<Result<TopicRef, Refusal>> =
-        asked.iter().map(|topic| check(cx, topic, &twice)).collect();
-    let tried: Vec<DeleteTopic> = checked
+    let duplicates = duplicate_ids(cx, &requested);
+    let checked: Vec<Result<TopicRef, Rejection>> = requested
+        .iter()
+        .map(|topic| check(cx, topic, &duplicates))
+        .collect();
+    let submitted: Vec<DeleteTopic> = checked
         .iter()
         .flatten()
         .map(|topic| DeleteTopic {
@@ -43,70 +45,70 @@ pub(super) async fn handle(
         })
         .collect();
     let call = Call {
-        items: tried.len(),
+        items: submitted.len(),
         deadline: cx.controller_deadline(request.timeout_ms),
         validate_only: false,
-        command: Command::DeleteTopics { topics: tried },
+        command: Command::DeleteTopics { topics: submitted },
     };
     let deleted = execute(cx, call, |outcome| match outcome {
         Outcome::DeletedTopics(results) => Ok(results),
         other => Err(other),
     })
     .await;
-    let rows = asked
+    let rows = requested
         .into_iter()
-        .zip(answers(checked, deleted))
-        .map(|(topic, answer)| row(cx.version(), topic, answer.map(|(_, deleted)| deleted)));
+        .zip(merge_results(checked, deleted))
+        .map(|(topic, result)| row(cx.version(), topic, result.map(|(_, deleted)| deleted)));
     DeleteTopicsResponse::default()
         .with_responses(rows.collect())
         .with_unknown_tagged_fields(purged)
 }
 
 /// Returns the topics that the request lists more than once, whether by name or by id.
-fn duplicates(cx: &RequestContext, asked: &[DeleteTopicState]) -> BTreeSet<TopicId> {
+fn duplicate_ids(cx: &RequestContext, requested: &[DeleteTopicState]) -> BTreeSet<TopicId> {
     let image = cx.image();
-    let ids = asked.iter().filter_map(|topic| match &topic.name {
+    let ids = requested.iter().filter_map(|topic| match &topic.name {
         Some(name) => image.topic(name).map(|topic| topic.topic_id),
         None => TopicId::new(topic.topic_id),
     });
-    named_twice(ids)
+    find_duplicates(ids)
 }
 
 fn check(
     cx: &RequestContext,
     topic: &DeleteTopicState,
-    twice: &BTreeSet<TopicId>,
-) -> Result<TopicRef, Refusal> {
+    duplicates: &BTreeSet<TopicId>,
+) -> Result<TopicRef, Rejection> {
     if !cx.config().server.topics.delete_topic_enable {
         let code = if cx.version() < 3 {
             ErrorCode::InvalidRequest
         } else {
             ErrorCode::TopicDeletionDisabled
         };
-        return refuse(code, "delete.topic.enable is false");
+        return reject(code, "delete.topic.enable is false");
     }
     let image = cx.image();
     let (topic_ref, id) = match (&topic.name, TopicId::new(topic.topic_id)) {
         (Some(_), Some(_)) => {
-            return refuse(ErrorCode::InvalidRequest, "both a name and an id are given");
+            return reject(ErrorCode::InvalidRequest, "both a name and an id are given");
         }
         (Some(name), None) => {
             let id = image.topic(name).map(|topic| topic.topic_id);
             (TopicRef::Name(name.to_string()), id)
         }
         (None, Some(id)) => (TopicRef::Id(id), Some(id)),
-        (None, None) => return refuse(ErrorCode::InvalidRequest, "neither name nor id is given"),
+        (None, None) => return reject(ErrorCode::InvalidRequest, "neither name nor id is given"),
     };
-    if id.is_some_and(|id| twice.contains(&id)) {
-        return refuse(ErrorCode::InvalidRequest, "the topic is named twice");
+    if id.is_some_and(|id| duplicates.contains(&id)) {
+        return reject(ErrorCode::InvalidRequest, "duplicate topic in request");
     }
     Ok(topic_ref)
 }
 
 fn row(
     version: i16,
-    asked: DeleteTopicState,
-    result: Result<(String, TopicId), Refusal>,
+    requested: DeleteTopicState,
+    result: Result<(String, TopicId), Rejection>,
 ) -> DeletableTopicResult {
     match result {
         Ok((name, id)) => {
@@ -119,10 +121,10 @@ fn row(
         }
         Err((code, message)) => {
             let row = DeletableTopicResult::default()
-                .with_name(asked.name)
+                .with_name(requested.name)
                 .with_error_code(code.code());
             let row = if version >= 6 {
-                row.with_topic_id(asked.topic_id)
+                row.with_topic_id(requested.topic_id)
             } else {
                 row
             };

@@ -22,7 +22,7 @@ pub(super) async fn handle(
     cx: &RequestContext,
     request: DescribeClusterRequest,
 ) -> DescribeClusterResponse {
-    let refuse = |code: ErrorCode, message: &'static str| {
+    let reject = |code: ErrorCode, message: &'static str| {
         DescribeClusterResponse::default()
             .with_error_code(code.code())
             .with_error_message(Some(message.into()))
@@ -30,10 +30,10 @@ pub(super) async fn handle(
     match request.endpoint_type {
         ENDPOINTS_OF_BROKERS => {}
         ENDPOINTS_OF_CONTROLLERS => {
-            let message = "this is a broker's listener; controllers do not speak Kafka's protocol";
-            return refuse(ErrorCode::MismatchedEndpointType, message);
+            let message = "this is a broker listener; controllers do not serve the Kafka protocol";
+            return reject(ErrorCode::MismatchedEndpointType, message);
         }
-        _ => return refuse(ErrorCode::UnsupportedEndpointType, "unknown endpoint type"),
+        _ => return reject(ErrorCode::UnsupportedEndpointType, "unknown endpoint type"),
     }
     let (image, listener) = (cx.image(), cx.peer.listener.as_str());
     let listed = image

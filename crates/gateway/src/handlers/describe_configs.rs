@@ -19,9 +19,9 @@ use ottla_wire::{
 
 use super::{
     CountErrors,
-    config_changes::own_id,
+    config_changes::check_local_broker,
     configs::{kind, resource, source},
-    controller_call::Refusal,
+    controller_call::Rejection,
     count,
 };
 use crate::{
@@ -58,10 +58,10 @@ pub(super) async fn handle(
 fn entries(
     cx: &RequestContext,
     image: &Image,
-    asked: &DescribeConfigsResource,
-) -> Result<Vec<ConfigEntry>, Refusal> {
-    let name = asked.resource_name.as_str();
-    match asked.resource_type {
+    requested: &DescribeConfigsResource,
+) -> Result<Vec<ConfigEntry>, Rejection> {
+    let name = requested.resource_name.as_str();
+    match requested.resource_type {
         resource::TOPIC => topic(cx, image, name),
         resource::BROKER if name.is_empty() => {
             let set = image.configs_of(&ConfigResource::ClusterDefault);
@@ -82,7 +82,7 @@ fn entries(
     }
 }
 
-fn topic(cx: &RequestContext, image: &Image, name: &str) -> Result<Vec<ConfigEntry>, Refusal> {
+fn topic(cx: &RequestContext, image: &Image, name: &str) -> Result<Vec<ConfigEntry>, Rejection> {
     topic_names::check(name)
         .map_err(|reason| (ErrorCode::InvalidTopicException, reason.to_owned()))?;
     let topic =
@@ -104,8 +104,8 @@ fn topic(cx: &RequestContext, image: &Image, name: &str) -> Result<Vec<ConfigEnt
 }
 
 /// Returns this broker's log levels as config entries.
-fn loggers(cx: &RequestContext, name: &str) -> Result<Vec<ConfigEntry>, Refusal> {
-    own_id(cx, name)?;
+fn loggers(cx: &RequestContext, name: &str) -> Result<Vec<ConfigEntry>, Rejection> {
+    check_local_broker(cx, name)?;
     let levels = cx.config().loggers.levels();
     let entries = levels.into_iter().map(|(name, level)| ConfigEntry {
         name,
@@ -121,9 +121,9 @@ fn loggers(cx: &RequestContext, name: &str) -> Result<Vec<ConfigEntry>, Refusal>
 }
 
 /// Returns this broker's configs. A request for another broker's configs is rejected.
-fn broker(cx: &RequestContext, image: &Image, name: &str) -> Result<Vec<ConfigEntry>, Refusal> {
-    let own = own_id(cx, name)?;
-    let layers = DynamicLayers::of(image, own);
+fn broker(cx: &RequestContext, image: &Image, name: &str) -> Result<Vec<ConfigEntry>, Rejection> {
+    let own = check_local_broker(cx, name)?;
+    let layers = DynamicLayers::new(image, own);
     let facts = ClusterFacts {
         registered_brokers: image.brokers.len(),
     };
@@ -137,10 +137,10 @@ fn broker(cx: &RequestContext, image: &Image, name: &str) -> Result<Vec<ConfigEn
 
 fn rows(
     entries: Vec<ConfigEntry>,
-    asked: &DescribeConfigsResource,
+    requested: &DescribeConfigsResource,
     request: &DescribeConfigsRequest,
 ) -> Vec<DescribeConfigsResourceResult> {
-    let keys = asked
+    let keys = requested
         .configuration_keys
         .as_ref()
         .filter(|keys| !keys.is_empty());

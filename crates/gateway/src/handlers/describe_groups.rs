@@ -46,7 +46,7 @@ fn row(
         Err(GroupError::GroupIdNotFound) if version < 6 => row.with_group_state("Dead".into()),
         Err(error) => {
             let row = row
-                .with_group_state(dead_where_missing(&error).into())
+                .with_group_state(state_for_error(&error).into())
                 .with_error_code(error_code::group(&error).code());
             if version >= 6 {
                 row.with_error_message(Some(error.to_string().into()))
@@ -77,7 +77,7 @@ fn row(
     }
 }
 
-fn dead_where_missing(error: &GroupError) -> &'static str {
+fn state_for_error(error: &GroupError) -> &'static str {
     if *error == GroupError::GroupIdNotFound {
         "Dead"
     } else {

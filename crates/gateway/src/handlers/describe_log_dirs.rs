@@ -75,7 +75,7 @@ fn topics(
 
 fn partition(index: PartitionIndex, status: &ReplicaStatus) -> DescribeLogDirsPartition {
     // A follower's offset lag is its high watermark minus its log end offset.
-    let behind = match status.role {
+    let lag = match status.role {
         ReplicaRole::Leader => 0,
         ReplicaRole::Follower | ReplicaRole::Offline => {
             status.high_watermark.since(status.log_end_offset).max(0)
@@ -84,7 +84,7 @@ fn partition(index: PartitionIndex, status: &ReplicaStatus) -> DescribeLogDirsPa
     DescribeLogDirsPartition::default()
         .with_partition_index(index.get())
         .with_partition_size(i64::try_from(status.size_bytes).unwrap_or(i64::MAX))
-        .with_offset_lag(behind)
+        .with_offset_lag(lag)
 }
 
 impl CountErrors for DescribeLogDirsResponse {

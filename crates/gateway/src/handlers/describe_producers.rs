@@ -14,7 +14,7 @@ use ottla_wire::{
 
 use super::{
     CountErrors,
-    controller_call::{Refusal, refuse},
+    controller_call::{Rejection, reject},
     count,
 };
 use crate::{context::RequestContext, error_code, lookup};
@@ -28,16 +28,16 @@ pub(super) async fn handle(
     request: DescribeProducersRequest,
 ) -> DescribeProducersResponse {
     let image = cx.image();
-    let (mut seen, mut room) = (BTreeSet::new(), PRODUCERS_MAX);
+    let (mut seen, mut capacity) = (BTreeSet::new(), PRODUCERS_MAX);
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let mut rows = Vec::with_capacity(topic.partition_indexes.len());
         for index in topic.partition_indexes {
             let row = PartitionResponse::default().with_partition_index(index);
             let id = lookup::partition_by_name(&image, &topic.name, index);
-            rows.push(match describe(cx, id, &mut seen, room).await {
+            rows.push(match describe(cx, id, &mut seen, capacity).await {
                 Ok(producers) => {
-                    room -= producers.len();
+                    capacity -= producers.len();
                     row.with_active_producers(producers.iter().map(state).collect())
                 }
                 Err((code, message)) => row
@@ -45,8 +45,8 @@ pub(super) async fn handle(
                     .with_error_message(Some(message.into())),
             });
         }
-        let answered = TopicResponse::default().with_name(topic.name);
-        topics.push(answered.with_partitions(rows));
+        let result = TopicResponse::default().with_name(topic.name);
+        topics.push(result.with_partitions(rows));
     }
     DescribeProducersResponse::default().with_topics(topics)
 }
@@ -55,18 +55,18 @@ async fn describe(
     cx: &RequestContext,
     id: Result<PartitionId, ErrorCode>,
     seen: &mut BTreeSet<PartitionId>,
-    room: usize,
-) -> Result<Vec<ActiveProducer>, Refusal> {
-    let id = id.or_else(|code| refuse(code, "the partition does not exist"))?;
+    capacity: usize,
+) -> Result<Vec<ActiveProducer>, Rejection> {
+    let id = id.or_else(|code| reject(code, "the partition does not exist"))?;
     if !seen.insert(id) {
-        return refuse(ErrorCode::InvalidRequest, "duplicate partition in request");
+        return reject(ErrorCode::InvalidRequest, "duplicate partition in request");
     }
     let producers = cx.broker().describe_producers(id).await;
     let producers =
         producers.map_err(|error| (error_code::describe_producers(&error), error.to_string()))?;
-    if producers.len() > room {
+    if producers.len() > capacity {
         let message = "too many producers for one response: request fewer partitions";
-        return refuse(ErrorCode::PolicyViolation, message);
+        return reject(ErrorCode::PolicyViolation, message);
     }
     Ok(producers)
 }

@@ -6,7 +6,7 @@ use ottla_wire::{
     ErrorCode,
     messages::{
         BrokerId, DescribeQuorumRequest, DescribeQuorumResponse,
-        describe_quorum_request::TopicData as AskedTopic,
+        describe_quorum_request::TopicData as RequestedTopic,
         describe_quorum_response::{Node, PartitionData, ReplicaState, TopicData},
     },
 };
@@ -41,14 +41,14 @@ pub(super) async fn handle(
 }
 
 fn describe(
-    asked: &AskedTopic,
+    requested: &RequestedTopic,
     quorum: &QuorumDescription,
     version: i16,
     now: WallClockMs,
 ) -> TopicData {
-    let rows = asked.partitions.iter().map(|partition| {
+    let rows = requested.partitions.iter().map(|partition| {
         let row = PartitionData::default().with_partition_index(partition.partition_index);
-        if asked.topic_name.as_str() != METADATA_TOPIC || partition.partition_index != 0 {
+        if requested.topic_name.as_str() != METADATA_TOPIC || partition.partition_index != 0 {
             return row.with_error_code(ErrorCode::UnknownTopicOrPartition.code());
         }
         let states = |replicas: &[QuorumReplica]| {
@@ -64,19 +64,19 @@ fn describe(
             .with_observers(states(&quorum.observers))
     });
     TopicData::default()
-        .with_topic_name(asked.topic_name.clone())
+        .with_topic_name(requested.topic_name.clone())
         .with_partitions(rows.collect())
 }
 
 fn state(replica: &QuorumReplica, version: i16, now: WallClockMs) -> ReplicaState {
-    let answered = replica.last_answer_ms_ago.map_or(-1, |ago| {
+    let last_contact = replica.last_answer_ms_ago.map_or(-1, |ago| {
         now.0.saturating_sub(i64::try_from(ago).unwrap_or(i64::MAX))
     });
     let row = ReplicaState::default()
         .with_replica_id(BrokerId(replica.node_id.get()))
         .with_log_end_offset(replica.log_end_index.map_or(-1, index))
-        .with_last_fetch_timestamp(answered)
-        .with_last_caught_up_timestamp(answered);
+        .with_last_fetch_timestamp(last_contact)
+        .with_last_caught_up_timestamp(last_contact);
     if version >= 2 {
         row.with_replica_directory_id(replica.directory_id)
     } else {

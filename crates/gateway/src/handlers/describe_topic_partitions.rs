@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_ends_at_its_limit_and_says_where_to_go_on() {
+    fn a_full_page_returns_a_cursor() {
         let image = image();
         let mut page = Page {
             left: 4,
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_that_is_full_between_two_topics_goes_on_with_the_second() {
+    fn the_cursor_at_a_topic_boundary_names_the_next_topic() {
         let image = image();
         let mut page = Page {
             left: 3,

@@ -17,39 +17,39 @@ use ottla_wire::{
 
 use super::{
     CountErrors,
-    controller_call::{Refusal, execute_one, item_result, named_twice, refuse},
+    controller_call::{Rejection, execute_one, find_duplicates, item_result, reject},
     count,
 };
 use crate::context::RequestContext;
 
 /// The topic name, partition index and election result of one partition.
-type Answer = (String, i32, Result<(), Refusal>);
+type ElectionResult = (String, i32, Result<(), Rejection>);
 
 pub(super) async fn handle(
     cx: &RequestContext,
     request: ElectLeadersRequest,
 ) -> ElectLeadersResponse {
-    let asked = request.topic_partitions.as_deref().map(named);
+    let requested = request.topic_partitions.as_deref().map(flatten_partitions);
     let deadline = cx.controller_deadline(request.timeout_ms);
     let kind = match request.election_type {
         0 => Ok(ElectionKind::Preferred),
         1 => Ok(ElectionKind::Unclean),
-        other => refuse(
+        other => reject(
             ErrorCode::InvalidRequest,
-            format!("{other} is no election type"),
+            format!("unknown election type {other}"),
         ),
     };
-    let answers = match kind {
-        Ok(kind) => elect(cx, kind, asked.clone(), deadline).await,
-        Err(refusal) => Err(refusal),
+    let results = match kind {
+        Ok(kind) => elect(cx, kind, requested.clone(), deadline).await,
+        Err(rejection) => Err(rejection),
     };
-    match answers {
-        Ok(answers) => response(answers),
+    match results {
+        Ok(results) => response(results),
         Err((code, message)) => {
-            let answer = |(topic, partition): (String, i32)| {
-                (topic, partition, refuse(code, message.clone()))
+            let result = |(topic, partition): (String, i32)| {
+                (topic, partition, reject(code, message.clone()))
             };
-            let rows = asked.into_iter().flatten().map(answer);
+            let rows = requested.into_iter().flatten().map(result);
             let response = response(rows.collect());
             // ElectLeaders v0 has no top-level error code.
             match cx.version() {
@@ -60,7 +60,7 @@ pub(super) async fn handle(
     }
 }
 
-fn named(topics: &[TopicPartitions]) -> Vec<(String, i32)> {
+fn flatten_partitions(topics: &[TopicPartitions]) -> Vec<(String, i32)> {
     let all = topics.iter().flat_map(|topic| {
         let partitions = topic.partitions.iter();
         partitions.map(|partition| (topic.topic.to_string(), *partition))
@@ -72,20 +72,22 @@ fn named(topics: &[TopicPartitions]) -> Vec<(String, i32)> {
 async fn elect(
     cx: &RequestContext,
     kind: ElectionKind,
-    asked: Option<Vec<(String, i32)>>,
+    requested: Option<Vec<(String, i32)>>,
     deadline: Instant,
-) -> Result<Vec<Answer>, Refusal> {
-    let twice = named_twice(asked.iter().flatten().cloned());
+) -> Result<Vec<ElectionResult>, Rejection> {
+    let duplicates = find_duplicates(requested.iter().flatten().cloned());
     let index = |(topic, partition): (String, i32)| (topic, PartitionIndex(partition));
-    let once = asked.map(|asked| {
-        let once = asked.into_iter().collect::<BTreeSet<_>>();
-        let once = once.into_iter().filter(|one| !twice.contains(one));
-        once.map(index).collect()
+    let unique = requested.map(|requested| {
+        let unique = requested.into_iter().collect::<BTreeSet<_>>();
+        let unique = unique
+            .into_iter()
+            .filter(|partition| !duplicates.contains(partition));
+        unique.map(index).collect()
     });
     let command = Command::ElectLeaders {
         request: ElectLeaders {
             kind,
-            partitions: once,
+            partitions: unique,
         },
         live: BTreeSet::new(),
     };
@@ -94,21 +96,21 @@ async fn elect(
         other => Err(other),
     })
     .await?;
-    let answers = elected
+    let results = elected
         .into_iter()
-        .map(|(topic, partition, answer)| (topic, partition.get(), item_result(answer)));
-    let rejected = twice.into_iter().map(|(topic, partition)| {
-        let answer = refuse(ErrorCode::InvalidRequest, "the partition is named twice");
-        (topic, partition, answer)
+        .map(|(topic, partition, result)| (topic, partition.get(), item_result(result)));
+    let rejected = duplicates.into_iter().map(|(topic, partition)| {
+        let result = reject(ErrorCode::InvalidRequest, "duplicate partition in request");
+        (topic, partition, result)
     });
-    Ok(answers.chain(rejected).collect())
+    Ok(results.chain(rejected).collect())
 }
 
-fn response(answers: Vec<Answer>) -> ElectLeadersResponse {
+fn response(results: Vec<ElectionResult>) -> ElectLeadersResponse {
     let mut topics: BTreeMap<String, Vec<PartitionResult>> = BTreeMap::new();
-    for (topic, partition, answer) in answers {
+    for (topic, partition, result) in results {
         let row = PartitionResult::default().with_partition_id(partition);
-        let row = match answer {
+        let row = match result {
             Ok(()) => row,
             Err((code, message)) => row
                 .with_error_code(code.code())

@@ -18,10 +18,10 @@ use ottla_wire::{
 };
 
 use crate::{
-    connection::{Answer, Call, FREE_BYTES},
+    connection::{Call, FREE_BYTES, Response},
     context::RequestContext,
     error_code,
-    fetch_session::{PartitionKey, SessionRequest, Told, Wanted},
+    fetch_session::{FetchParams, PartitionKey, PartitionStatus, SessionRequest},
     leader_hint::{current_leader, node_endpoints},
     lookup,
     outbox::File,
@@ -38,16 +38,16 @@ pub(super) fn admit(cx: RequestContext, body: BytesMut) -> Result<Call<File>, De
     Ok(Call::Admitted(Box::pin(response)))
 }
 
-async fn handle(cx: &RequestContext, request: FetchRequest) -> Answer<File> {
+async fn handle(cx: &RequestContext, request: FetchRequest) -> Response<File> {
     let response = respond(cx, request).await;
     let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
     let errors = partitions
         .filter(|row| row.error_code != ErrorCode::None)
         .count();
-    cx.count(errors + usize::from(response.error_code != ErrorCode::None));
+    cx.record_metrics(errors + usize::from(response.error_code != ErrorCode::None));
     response
         .encode(cx.version(), cx.header.correlation_id)
-        .map_or_else(Answer::from, Answer::Chunks)
+        .map_or_else(Response::from, Response::Chunks)
 }
 
 async fn respond(cx: &RequestContext, request: FetchRequest) -> FetchResponse<File> {
@@ -61,28 +61,28 @@ async fn respond(cx: &RequestContext, request: FetchRequest) -> FetchResponse<Fi
         Ok(reader) => reader,
         Err(code) => return failed(code),
     };
-    let (limits, wanted, forgotten) = (
-        Limits::of(cx, &request),
-        wanted(&request, by_id),
+    let (limits, params, forgotten) = (
+        Limits::new(cx, &request),
+        params(&request, by_id),
         forgotten(&request, by_id),
     );
     let sessions = &cx.shared.sessions;
-    let begun = match sessions.begin(session, wanted, &forgotten, cx.arrived) {
-        Ok(begun) => begun,
+    let context = match sessions.begin(session, params, &forgotten, cx.arrived) {
+        Ok(context) => context,
         Err(error) => return failed(error_code::session(error)),
     };
-    let read = read(cx, &begun.partitions, reader, limits).await;
-    let told: Vec<Told> = read.iter().map(told).collect();
+    let read = read(cx, &context.partitions, reader, limits).await;
+    let status: Vec<PartitionStatus> = read.iter().map(status).collect();
     let fresh_id = || rand::random_range(1..=i32::MAX);
-    let (session_id, listed) = match sessions.end(&begun, &told, Instant::now(), fresh_id) {
+    let (session_id, listed) = match sessions.end(&context, &status, Instant::now(), fresh_id) {
         Ok(ended) => ended,
         Err(error) => return failed(error_code::session(error)),
     };
-    let rows = begun.partitions.into_iter().zip(read).zip(listed);
+    let rows = context.partitions.into_iter().zip(read).zip(listed);
     let rows = rows
         .filter(|(_, listed)| *listed)
         .map(|(((key, _), row), _)| (key.topic, row));
-    answer(cx, session_id, rows)
+    outcome(cx, session_id, rows)
 }
 
 /// Returns a Fetch response with a top-level error and no partitions.
@@ -125,7 +125,7 @@ struct Limits {
 }
 
 impl Limits {
-    fn of(cx: &RequestContext, request: &FetchRequest) -> Limits {
+    fn new(cx: &RequestContext, request: &FetchRequest) -> Limits {
         let bytes = |bytes: i32| usize::try_from(bytes).unwrap_or(0);
         let max_bytes = bytes(request.max_bytes).min(cx.config().server.network.fetch_max_bytes);
         let mut deadline = cx.deadline(request.max_wait_ms);
@@ -155,11 +155,11 @@ fn topic_key(by_id: bool, name: &TopicName, id: Uuid) -> TopicKey {
     }
 }
 
-fn wanted(request: &FetchRequest, by_id: bool) -> Vec<(PartitionKey, Wanted)> {
+fn params(request: &FetchRequest, by_id: bool) -> Vec<(PartitionKey, FetchParams)> {
     let partitions = request.topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|partition| {
             let topic = topic_key(by_id, &topic.topic, topic.topic_id);
-            let wanted = Wanted {
+            let params = FetchParams {
                 fetch_offset: partition.fetch_offset,
                 max_bytes: partition.partition_max_bytes,
                 current_leader_epoch: partition.current_leader_epoch,
@@ -170,7 +170,7 @@ fn wanted(request: &FetchRequest, by_id: bool) -> Vec<(PartitionKey, Wanted)> {
                     topic,
                     partition: partition.partition,
                 },
-                wanted,
+                params,
             )
         })
     });
@@ -192,30 +192,30 @@ type Row = FetchPartitionResponse<File>;
 /// Reads the partitions. Long-polls only if every requested partition is valid.
 async fn read(
     cx: &RequestContext,
-    partitions: &[(PartitionKey, Wanted)],
+    partitions: &[(PartitionKey, FetchParams)],
     reader: Reader,
     limits: Limits,
 ) -> Vec<Row> {
     let image = cx.image();
     let found: Vec<Result<FetchPartition, ErrorCode>> = partitions
         .iter()
-        .map(|(key, wanted)| fetch_partition(find(&image, key)?, wanted))
+        .map(|(key, params)| fetch_partition(find(&image, key)?, params))
         .collect();
-    let all_good = !found.is_empty() && found.iter().all(Result::is_ok);
+    let all_valid = !found.is_empty() && found.iter().all(Result::is_ok);
     let committed_only = limits.isolation == Isolation::ReadCommitted;
-    let mut answers = if found.iter().all(Result::is_err) {
+    let mut outcomes = if found.iter().all(Result::is_err) {
         Vec::new()
     } else {
         let request = |deadline| ottla_broker::FetchRequest {
             partitions: found.iter().flatten().cloned().collect(),
             max_bytes: limits.max_bytes,
-            min_bytes: if all_good { limits.min_bytes } else { 0 },
+            min_bytes: if all_valid { limits.min_bytes } else { 0 },
             deadline,
             isolation: limits.isolation,
             reader: reader.clone(),
         };
-        if all_good {
-            fetch_or_give_way(cx, request, limits.deadline).await
+        if all_valid {
+            long_poll(cx, request, limits.deadline).await
         } else {
             cx.broker().fetch(request(cx.arrived)).await
         }
@@ -227,8 +227,8 @@ async fn read(
         .zip(partitions)
         .map(|(found, (key, _))| match found {
             Err(code) => error_row(key.partition, code),
-            Ok(_) => match answers.next() {
-                Some(answer) => row(&image, cx.version(), key.partition, answer, committed_only),
+            Ok(_) => match outcomes.next() {
+                Some(outcome) => row(&image, cx.version(), key.partition, outcome, committed_only),
                 None => error_row(key.partition, ErrorCode::UnknownServerError),
             },
         });
@@ -237,7 +237,7 @@ async fn read(
 
 /// Long-polls until the deadline, but returns early if other requests are waiting for memory
 ///
-async fn fetch_or_give_way(
+async fn long_poll(
     cx: &RequestContext,
     request: impl Fn(Instant) -> ottla_broker::FetchRequest,
     deadline: Instant,
@@ -245,11 +245,11 @@ async fn fetch_or_give_way(
     let Some(budget) = &cx.shared.budget else {
         return cx.broker().fetch(request(deadline)).await;
     };
-    if !budget.is_missed() {
+    if !budget.is_contended() {
         tokio::select! {
             biased;
-            answers = cx.broker().fetch(request(deadline)) => return answers,
-            () = budget.missed() => {}
+            outcomes = cx.broker().fetch(request(deadline)) => return outcomes,
+            () = budget.contended() => {}
         }
     }
     cx.broker().fetch(request(cx.arrived)).await
@@ -259,13 +259,13 @@ fn find(image: &Image, key: &PartitionKey) -> Result<PartitionId, ErrorCode> {
     lookup::partition(lookup::topic(image, &key.topic)?, key.partition)
 }
 
-fn fetch_partition(id: PartitionId, wanted: &Wanted) -> Result<FetchPartition, ErrorCode> {
+fn fetch_partition(id: PartitionId, params: &FetchParams) -> Result<FetchPartition, ErrorCode> {
     Ok(FetchPartition {
         id,
-        offset: Offset::new(wanted.fetch_offset).ok_or(ErrorCode::OffsetOutOfRange)?,
-        max_bytes: usize::try_from(wanted.max_bytes).unwrap_or(0),
-        current_leader_epoch: LeaderEpoch::new(wanted.current_leader_epoch),
-        last_fetched_epoch: LeaderEpoch::new(wanted.last_fetched_epoch),
+        offset: Offset::new(params.fetch_offset).ok_or(ErrorCode::OffsetOutOfRange)?,
+        max_bytes: usize::try_from(params.max_bytes).unwrap_or(0),
+        current_leader_epoch: LeaderEpoch::new(params.current_leader_epoch),
+        last_fetched_epoch: LeaderEpoch::new(params.last_fetched_epoch),
     })
 }
 
@@ -284,8 +284,8 @@ fn error_row(partition_index: i32, error_code: ErrorCode) -> Row {
     }
 }
 
-fn row(image: &Image, version: i16, index: i32, answer: FetchResult, committed_only: bool) -> Row {
-    match answer.result {
+fn row(image: &Image, version: i16, index: i32, outcome: FetchResult, committed_only: bool) -> Row {
+    match outcome.result {
         Ok(fetched) => fetched_row(index, fetched, committed_only),
         Err(error) => {
             let code = error_code::fetch(&error, version);
@@ -295,7 +295,7 @@ fn row(image: &Image, version: i16, index: i32, answer: FetchResult, committed_o
                 ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch
             ) {
                 let hint = error_code::fetch_hint(&error);
-                row.current_leader = current_leader(image, answer.id, hint);
+                row.current_leader = current_leader(image, outcome.id, hint);
             }
             row
         }
@@ -333,12 +333,12 @@ fn fetched_row(index: i32, fetched: FetchedPartition, committed_only: bool) -> R
     }
 }
 
-fn told(row: &Row) -> Told {
-    Told {
+fn status(row: &Row) -> PartitionStatus {
+    PartitionStatus {
         high_watermark: row.high_watermark,
         log_start_offset: row.log_start_offset,
         has_records: !row.records.is_empty(),
-        must_tell: row.error_code != ErrorCode::None
+        must_include: row.error_code != ErrorCode::None
             || row.diverging_epoch.is_some()
             || row.preferred_read_replica >= 0,
     }
@@ -346,7 +346,7 @@ fn told(row: &Row) -> Told {
 
 /// Builds the Fetch response: groups adjacent partitions by topic and adds leader endpoints
 /// (KIP-951).
-fn answer(
+fn outcome(
     cx: &RequestContext,
     session_id: i32,
     rows: impl Iterator<Item = (TopicKey, Row)>,
@@ -388,11 +388,11 @@ mod tests {
     fn an_id_of_zero_is_an_unknown_id_and_never_a_name() {
         let topic = FetchTopic::default().with_partitions(vec![FetchPartition::default()]);
         let request = FetchRequest::default().with_topics(vec![topic]);
-        let (key, _) = wanted(&request, true).remove(0);
+        let (key, _) = params(&request, true).remove(0);
         assert_eq!(key.topic, TopicKey::Id(Uuid::nil()));
         let found = find(&Image::default(), &key);
         assert_eq!(found, Err(ErrorCode::UnknownTopicId));
-        let (key, _) = wanted(&request, false).remove(0);
+        let (key, _) = params(&request, false).remove(0);
         assert!(matches!(key.topic, TopicKey::Name(_)));
     }
 }

@@ -46,9 +46,9 @@ struct Found {
     port: u16,
 }
 
-type Refusal = (ErrorCode, &'static str);
+type Rejection = (ErrorCode, &'static str);
 
-async fn find(cx: &RequestContext, key_type: i8, key: &str) -> Result<Found, Refusal> {
+async fn find(cx: &RequestContext, key_type: i8, key: &str) -> Result<Found, Rejection> {
     match key_type {
         GROUP => {}
         TRANSACTION => {
@@ -65,7 +65,8 @@ async fn find(cx: &RequestContext, key_type: i8, key: &str) -> Result<Found, Ref
         .groups()
         .find_coordinator(key, cx.default_deadline())
         .await;
-    let node_id = found.map_err(|error| (error_code::group(&error), "no coordinator yet"))?;
+    let node_id =
+        found.map_err(|error| (error_code::group(&error), "coordinator not available"))?;
     let image = cx.image();
     let (_, endpoint) = live_endpoint(&image, node_id, &cx.peer.listener).ok_or((
         ErrorCode::CoordinatorNotAvailable,
@@ -78,7 +79,7 @@ async fn find(cx: &RequestContext, key_type: i8, key: &str) -> Result<Found, Ref
     })
 }
 
-fn coordinator(key: StrBytes, found: Result<Found, Refusal>) -> Coordinator {
+fn coordinator(key: StrBytes, found: Result<Found, Rejection>) -> Coordinator {
     let row = Coordinator::default().with_key(key);
     match found {
         Ok(Found {

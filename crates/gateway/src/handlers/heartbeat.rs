@@ -1,6 +1,6 @@
 //! Heartbeat: keeps a group member's session alive.
 
-use ottla_coordinator_runtime::groups::{GenerationId, HeartbeatRequest as Alive};
+use ottla_coordinator_runtime::groups::{GenerationId, HeartbeatRequest as GroupHeartbeat};
 use ottla_wire::{
     ErrorCode,
     messages::{HeartbeatRequest, HeartbeatResponse},
@@ -10,13 +10,13 @@ use super::{CountErrors, count};
 use crate::{context::RequestContext, error_code};
 
 pub(super) async fn handle(cx: &RequestContext, request: HeartbeatRequest) -> HeartbeatResponse {
-    let alive = Alive {
+    let heartbeat = GroupHeartbeat {
         group_id: request.group_id.to_string(),
         generation: (request.generation_id >= 0).then_some(GenerationId(request.generation_id)),
         member_id: request.member_id.to_string(),
         group_instance_id: request.group_instance_id.map(|id| id.to_string()),
     };
-    let result = cx.groups().call(alive).await;
+    let result = cx.groups().call(heartbeat).await;
     let code = result.map_or_else(|error| error_code::group(&error), |()| ErrorCode::None);
     HeartbeatResponse::default().with_error_code(code.code())
 }

@@ -14,7 +14,7 @@ use super::{
     CountErrors,
     config_changes::{alter, alteration, check, set, value},
     configs::{APPEND, DELETE, SET, SUBTRACT, resource},
-    controller_call::{Refusal, refuse},
+    controller_call::{Rejection, reject},
     count, logger_changes,
 };
 use crate::{config_layers::DynamicLayers, context::RequestContext, error_code};
@@ -25,11 +25,11 @@ pub(super) async fn handle(
 ) -> IncrementalAlterConfigsResponse {
     let image = cx.image();
     let validate_only = request.validate_only;
-    let rows = alter(cx, &request.resources, validate_only, |asked| {
-        if asked.resource_type == resource::BROKER_LOGGER {
-            return logger_changes::alter(cx, asked, validate_only).map(|()| None);
+    let rows = alter(cx, &request.resources, validate_only, |requested| {
+        if requested.resource_type == resource::BROKER_LOGGER {
+            return logger_changes::alter(cx, requested, validate_only).map(|()| None);
         }
-        alteration(cx, asked, |resource, config| {
+        alteration(cx, requested, |resource, config| {
             op(cx, &image, resource, config)
         })
         .map(Some)
@@ -42,7 +42,7 @@ fn op(
     image: &Image,
     resource: &ConfigResource,
     config: &AlterableConfig,
-) -> Result<AlterConfigOp, Refusal> {
+) -> Result<AlterConfigOp, Rejection> {
     let name = config.name.as_str();
     let value = || value(name, config.value.as_ref());
     match config.config_operation {
@@ -51,7 +51,7 @@ fn op(
         APPEND | SUBTRACT => {
             let value = value()?;
             let Some(base) = list_base_of(cx, image, resource, name) else {
-                return refuse(ErrorCode::InvalidConfig, format!("{name}: not a list"));
+                return reject(ErrorCode::InvalidConfig, format!("{name}: not a list"));
             };
             if config.config_operation == SUBTRACT {
                 return Ok(AlterConfigOp::Subtract { base, value });
@@ -59,7 +59,7 @@ fn op(
             check(resource, name, &value)?;
             Ok(AlterConfigOp::Append { base, value })
         }
-        other => refuse(
+        other => reject(
             ErrorCode::InvalidRequest,
             format!("{name}: unknown operation {other}"),
         ),
@@ -67,7 +67,7 @@ fn op(
 }
 
 /// Returns the operation that deletes a config. As in Kafka, the key may be unset or unknown.
-fn delete(resource: &ConfigResource, name: &str) -> Result<AlterConfigOp, Refusal> {
+fn delete(resource: &ConfigResource, name: &str) -> Result<AlterConfigOp, Rejection> {
     let scope = match resource {
         ConfigResource::Topic(_) => return Ok(AlterConfigOp::Delete),
         ConfigResource::Broker(_) => BrokerScope::One,
@@ -90,7 +90,7 @@ fn list_base_of(
 ) -> Option<String> {
     match resource {
         ConfigResource::Topic(_) => {
-            let layers = DynamicLayers::of(image, cx.broker().broker_id());
+            let layers = DynamicLayers::new(image, cx.broker().broker_id());
             list_base(name, layers.broker, layers.cluster, &cx.config().server)
         }
         ConfigResource::Broker(_)

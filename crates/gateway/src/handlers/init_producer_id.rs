@@ -14,19 +14,19 @@ pub(super) async fn handle(
     request: InitProducerIdRequest,
 ) -> InitProducerIdResponse {
     let response = InitProducerIdResponse::default();
-    let refuse = |response: InitProducerIdResponse, code: ErrorCode| {
+    let reject = |response: InitProducerIdResponse, code: ErrorCode| {
         response
             .with_error_code(code.code())
             .with_producer_id(ProducerId(-1))
             .with_producer_epoch(-1)
     };
     match request.transactional_id.as_ref().map(|id| id.as_str()) {
-        Some("") => return refuse(response, ErrorCode::InvalidRequest),
-        Some(_) => return refuse(response, ErrorCode::UnsupportedVersion),
+        Some("") => return reject(response, ErrorCode::InvalidRequest),
+        Some(_) => return reject(response, ErrorCode::UnsupportedVersion),
         None => {}
     }
     if (request.producer_id.0 < 0) != (request.producer_epoch < 0) {
-        return refuse(response, ErrorCode::InvalidRequest);
+        return reject(response, ErrorCode::InvalidRequest);
     }
     match cx.broker().next_producer_id().await {
         Ok(id) => response
@@ -35,7 +35,7 @@ pub(super) async fn handle(
         Err(error) => {
             tracing::warn!(%error, "allocate producer id");
             // Kafka returns the same retriable error while it waits for a block of producer ids.
-            refuse(response, ErrorCode::CoordinatorLoadInProgress)
+            reject(response, ErrorCode::CoordinatorLoadInProgress)
         }
     }
 }

@@ -34,7 +34,7 @@ pub(super) async fn handle(cx: &RequestContext, request: JoinGroupRequest) -> Jo
     };
     match cx.groups().call(JoinGroup::new(join)).await {
         Ok(joined) => accepted(version, joined),
-        Err(error) => refused(version, member_id, &error),
+        Err(error) => rejected(version, member_id, &error),
     }
 }
 
@@ -64,7 +64,7 @@ fn accepted(version: i16, joined: Joined) -> JoinGroupResponse {
     }
 }
 
-fn refused(version: i16, member_id: StrBytes, error: &GroupError) -> JoinGroupResponse {
+fn rejected(version: i16, member_id: StrBytes, error: &GroupError) -> JoinGroupResponse {
     let member_id = match error {
         GroupError::MemberIdRequired { member_id } => member_id.clone().into(),
         _ => member_id,

@@ -28,17 +28,17 @@ pub(super) async fn handle(
     request: ListConfigResourcesRequest,
 ) -> ListConfigResourcesResponse {
     // Version 0 (ListClientMetricsResources) lists only client metrics subscriptions.
-    let asked: BTreeSet<i8> = match (cx.version(), request.resource_types) {
+    let requested: BTreeSet<i8> = match (cx.version(), request.resource_types) {
         (0, _) => BTreeSet::from([resource::CLIENT_METRICS]),
         (_, types) if types.is_empty() => BTreeSet::from(LISTED),
         (_, types) => types.into_iter().collect(),
     };
     let response = ListConfigResourcesResponse::default();
-    if !asked.iter().all(|kind| LISTED.contains(kind)) {
+    if !requested.iter().all(|kind| LISTED.contains(kind)) {
         return response.with_error_code(ErrorCode::UnsupportedVersion.code());
     }
     let image = cx.image();
-    let rows = asked.into_iter().flat_map(|kind| {
+    let rows = requested.into_iter().flat_map(|kind| {
         names(&image, kind).into_iter().map(move |name| {
             Row::default()
                 .with_resource_type(kind)

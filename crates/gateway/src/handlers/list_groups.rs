@@ -19,8 +19,8 @@ pub(super) async fn handle(cx: &RequestContext, request: ListGroupsRequest) -> L
     };
     let version = cx.version();
     let listed = groups.into_iter().filter(|group| {
-        passes(&request.states_filter, group.state.as_str())
-            && passes(&request.types_filter, CLASSIC)
+        matches_filter(&request.states_filter, group.state.as_str())
+            && matches_filter(&request.types_filter, CLASSIC)
     });
     let rows = listed.map(|group| {
         let state = if version >= 4 {
@@ -39,7 +39,7 @@ pub(super) async fn handle(cx: &RequestContext, request: ListGroupsRequest) -> L
 }
 
 /// Returns whether `value` is in the filter, ignoring case. An empty filter matches everything.
-fn passes(filter: &[StrBytes], value: &str) -> bool {
+fn matches_filter(filter: &[StrBytes], value: &str) -> bool {
     filter.is_empty()
         || filter
             .iter()

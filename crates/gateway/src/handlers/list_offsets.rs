@@ -16,14 +16,14 @@ use ottla_wire::{
     },
 };
 
-use super::{CountErrors, controller_call::named_twice, count};
+use super::{CountErrors, controller_call::find_duplicates, count};
 use crate::{context::RequestContext, error_code, lookup};
 
 /// Timeout shared by all offset lookups of one request.
-const WAIT: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Kafka's debugging replica id, which may query the log start and end offsets of a follower.
-const DEBUGGER: i32 = -2;
+const DEBUG_REPLICA: i32 = -2;
 
 /// The parameters shared by all offset lookups of one request.
 struct Lookups<'a> {
@@ -44,45 +44,50 @@ pub(super) async fn handle(
             _ => Isolation::ReadUncommitted,
         },
         // Start the timeout now, because the request may have been queued behind a long poll.
-        deadline: Instant::now() + WAIT,
+        deadline: Instant::now() + TIMEOUT,
     };
-    let duplicates = named_twice(request.topics.iter().flat_map(|topic| {
+    let duplicates = find_duplicates(request.topics.iter().flat_map(|topic| {
         let partitions = topic.partitions.iter();
         partitions.map(|partition| (topic.name.as_str(), partition.partition_index))
     }));
-    let is_debugger = request.replica_id.0 == DEBUGGER;
+    let is_debugger = request.replica_id.0 == DEBUG_REPLICA;
     // Run the lookups concurrently, so that an unresponsive replica delays the request only once.
     let mut waiting = Vec::new();
     let mut topics = Vec::with_capacity(request.topics.len());
-    for (place, topic) in request.topics.iter().enumerate() {
+    for (topic_position, topic) in request.topics.iter().enumerate() {
         let mut rows = Vec::with_capacity(topic.partitions.len());
-        for asked in &topic.partitions {
-            let (name, index) = (topic.name.as_str(), asked.partition_index);
+        for requested in &topic.partitions {
+            let (name, index) = (topic.name.as_str(), requested.partition_index);
             let id = if duplicates.contains(&(name, index)) {
                 Err(ErrorCode::InvalidRequest)
             } else {
                 lookup::partition_by_name(&image, name, index)
             };
-            match (id, query(asked.timestamp, cx.version())) {
-                (Err(code), _) | (_, Err(code)) => rows.push(error_row(cx.version(), asked, code)),
-                (Ok(_), Ok(None)) => rows.push(empty_row(asked)),
+            match (id, query(requested.timestamp, cx.version())) {
+                (Err(code), _) | (_, Err(code)) => {
+                    rows.push(error_row(cx.version(), requested, code))
+                }
+                (Ok(_), Ok(None)) => rows.push(empty_row(requested)),
                 (Ok(id), Ok(Some(query))) => {
-                    if is_debugger && let Some(row) = own_end(cx, id, query, asked) {
+                    if is_debugger && let Some(row) = local_replica_offset(cx, id, query, requested)
+                    {
                         rows.push(row);
                         continue;
                     }
                     let row = rows.len();
-                    rows.push(empty_row(asked));
-                    let found = lookups.ask(id, query, asked);
-                    waiting.push(async move { (place, row, found.await) });
+                    rows.push(empty_row(requested));
+                    let found = lookups.query_broker(id, query, requested);
+                    waiting.push(async move { (topic_position, row, found.await) });
                 }
             }
         }
         let row = ListOffsetsTopicResponse::default().with_name(topic.name.clone());
         topics.push(row.with_partitions(rows));
     }
-    for (place, row, found) in join_all(waiting).await {
-        let rows = topics.get_mut(place).map(|topic| &mut topic.partitions);
+    for (topic_position, row, found) in join_all(waiting).await {
+        let rows = topics
+            .get_mut(topic_position)
+            .map(|topic| &mut topic.partitions);
         if let Some(slot) = rows.and_then(|rows| rows.get_mut(row)) {
             *slot = found;
         }
@@ -91,21 +96,21 @@ pub(super) async fn handle(
 }
 
 impl Lookups<'_> {
-    async fn ask(
+    async fn query_broker(
         &self,
         id: PartitionId,
         query: OffsetQuery,
-        asked: &ListOffsetsPartition,
+        requested: &ListOffsetsPartition,
     ) -> ListOffsetsPartitionResponse {
         let (broker, version) = (self.cx.broker(), self.cx.version());
-        let epoch = LeaderEpoch::new(asked.current_leader_epoch);
+        let epoch = LeaderEpoch::new(requested.current_leader_epoch);
         let found = broker
             .list_offset(id, epoch, query, self.isolation, self.deadline)
             .await;
         match found {
-            Ok(None) => empty_row(asked),
+            Ok(None) => empty_row(requested),
             Ok(Some(found)) => {
-                let row = empty_row(asked)
+                let row = empty_row(requested)
                     .with_offset(found.offset.get())
                     .with_timestamp(found.timestamp.unwrap_or(-1));
                 let epoch = found.leader_epoch.map_or(-1, LeaderEpoch::get);
@@ -115,18 +120,22 @@ impl Lookups<'_> {
                     row
                 }
             }
-            Err(error) => error_row(version, asked, error_code::list_offsets(&error, version)),
+            Err(error) => error_row(
+                version,
+                requested,
+                error_code::list_offsets(&error, version),
+            ),
         }
     }
 }
 
 /// Returns the local replica's log start or log end offset, or `None` for a timestamp query or a
 /// partition without a local replica.
-fn own_end(
+fn local_replica_offset(
     cx: &RequestContext,
     id: PartitionId,
     query: OffsetQuery,
-    asked: &ListOffsetsPartition,
+    requested: &ListOffsetsPartition,
 ) -> Option<ListOffsetsPartitionResponse> {
     let replica = cx.broker().replica_status(id)?;
     let offset = match query {
@@ -134,7 +143,7 @@ fn own_end(
         OffsetQuery::Earliest => replica.log_start_offset,
         OffsetQuery::MaxTimestamp | OffsetQuery::Timestamp(_) => return None,
     };
-    let row = empty_row(asked).with_offset(offset.get());
+    let row = empty_row(requested).with_offset(offset.get());
     Some(if cx.version() >= 4 {
         row.with_leader_epoch(replica.leader_epoch.get())
     } else {
@@ -142,9 +151,9 @@ fn own_end(
     })
 }
 
-fn empty_row(asked: &ListOffsetsPartition) -> ListOffsetsPartitionResponse {
+fn empty_row(requested: &ListOffsetsPartition) -> ListOffsetsPartitionResponse {
     ListOffsetsPartitionResponse::default()
-        .with_partition_index(asked.partition_index)
+        .with_partition_index(requested.partition_index)
         .with_offset(-1)
         .with_timestamp(-1)
 }

@@ -24,10 +24,10 @@ pub(super) async fn handle(
             .values()
             .filter_map(|topic| ongoing(topic, None))
             .collect(),
-        Some(asked) => {
-            let found = asked.iter().filter_map(|asked| {
-                let wanted = asked.partition_indexes.iter().copied().collect();
-                ongoing(image.topic(&asked.name)?, Some(&wanted))
+        Some(requested) => {
+            let found = requested.iter().filter_map(|requested| {
+                let wanted = requested.partition_indexes.iter().copied().collect();
+                ongoing(image.topic(&requested.name)?, Some(&wanted))
             });
             found.collect()
         }

@@ -4,9 +4,9 @@
 use ottla_wire::{ErrorCode, messages::incremental_alter_configs_request::AlterConfigsResource};
 
 use super::{
-    config_changes::{own_id, value},
+    config_changes::{check_local_broker, value},
     configs::{APPEND, DELETE, SET, SUBTRACT},
-    controller_call::{Refusal, refuse},
+    controller_call::{Rejection, reject},
 };
 use crate::{
     context::RequestContext,
@@ -16,16 +16,16 @@ use crate::{
 /// Validates log level changes and applies them unless `validate_only` is set.
 pub(super) fn alter(
     cx: &RequestContext,
-    asked: &AlterConfigsResource,
+    requested: &AlterConfigsResource,
     validate_only: bool,
-) -> Result<(), Refusal> {
-    own_id(cx, &asked.resource_name)?;
+) -> Result<(), Rejection> {
+    check_local_broker(cx, &requested.resource_name)?;
     let loggers = &cx.config().loggers;
-    let changes = checked(loggers.as_ref(), asked)?;
+    let changes = checked(loggers.as_ref(), requested)?;
     if validate_only || changes.is_empty() {
         return Ok(());
     }
-    tracing::info!(?changes, "log levels change");
+    tracing::info!(?changes, "changing log levels");
     loggers
         .change(&changes)
         .map_err(|reason| (ErrorCode::InvalidConfig, reason))
@@ -33,18 +33,15 @@ pub(super) fn alter(
 
 fn checked(
     loggers: &dyn Loggers,
-    asked: &AlterConfigsResource,
-) -> Result<Vec<(String, Option<LogLevel>)>, Refusal> {
-    let mut changes = Vec::with_capacity(asked.configs.len());
-    for config in &asked.configs {
+    requested: &AlterConfigsResource,
+) -> Result<Vec<(String, Option<LogLevel>)>, Rejection> {
+    let mut changes = Vec::with_capacity(requested.configs.len());
+    for config in &requested.configs {
         let name = config.name.as_str();
         let exists = loggers.exists(name);
         let level = match config.config_operation {
             SET | DELETE if !exists => {
-                return refuse(
-                    ErrorCode::InvalidConfig,
-                    format!("there is no logger {name}"),
-                );
+                return reject(ErrorCode::InvalidConfig, format!("unknown logger {name}"));
             }
             SET => {
                 let level = value(name, config.value.as_ref())?;
@@ -55,17 +52,17 @@ fn checked(
                 )
             }
             DELETE if name == ROOT_LOGGER => {
-                return refuse(ErrorCode::InvalidRequest, "the root logger keeps a level");
+                return reject(ErrorCode::InvalidRequest, "cannot unset the root log level");
             }
             DELETE => None,
             APPEND | SUBTRACT => {
-                return refuse(
+                return reject(
                     ErrorCode::InvalidRequest,
-                    format!("{name}: a level is no list"),
+                    format!("{name}: log levels do not support APPEND or SUBTRACT"),
                 );
             }
             other => {
-                return refuse(
+                return reject(
                     ErrorCode::InvalidRequest,
                     format!("{name}: unknown operation {other}"),
                 );
@@ -88,14 +85,14 @@ mod tests {
             .with_name(StrBytes::from_string(name.to_owned()))
             .with_config_operation(op)
             .with_value(level.map(|level| StrBytes::from_string(level.to_owned())));
-        let asked = AlterConfigsResource::default().with_configs(vec![config]);
-        checked(&FixedLoggers, &asked)
+        let requested = AlterConfigsResource::default().with_configs(vec![config]);
+        checked(&FixedLoggers, &requested)
             .map(|_| ())
             .map_err(|(code, _)| code)
     }
 
     #[test]
-    fn what_kafka_refuses_about_loggers_is_refused_with_its_codes() {
+    fn invalid_logger_changes_get_kafkas_error_codes() {
         use ErrorCode::{InvalidConfig, InvalidRequest};
         assert_eq!(change("root", SET, Some("DEBUG")), Ok(()));
         assert_eq!(change("root", SET, Some("LOUD")), Err(InvalidConfig));

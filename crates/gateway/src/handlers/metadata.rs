@@ -28,7 +28,7 @@ use crate::{
 
 /// Delay before checking for dead leaders. A client can notice a broker crash and request metadata
 /// before this broker sees its own replication stream break.
-const NOTICE: Duration = Duration::from_millis(3);
+const FAILURE_DETECTION_DELAY: Duration = Duration::from_millis(3);
 /// Maximum time to hold a Metadata response while a suspected dead leader is replaced. Responding
 /// without a leader would make clients back off for longer.
 const ELECTION_WAIT: Duration = Duration::from_millis(500);
@@ -39,17 +39,17 @@ const SUSPICION_POLL: Duration = Duration::from_millis(20);
 const FIRST_BROKER_WAIT: Duration = Duration::from_secs(5);
 
 pub(super) async fn handle(cx: &RequestContext, request: MetadataRequest) -> MetadataResponse {
-    some_broker_lives(cx).await;
+    wait_for_live_broker(cx).await;
     if leaders(&cx.image(), &request, cx.version())
         .iter()
         .any(|leader| cx.broker().follows(*leader))
     {
-        tokio::time::sleep(NOTICE).await;
-        let _ = tokio::time::timeout(ELECTION_WAIT, no_suspect_leads(cx, &request)).await;
+        tokio::time::sleep(FAILURE_DETECTION_DELAY).await;
+        let _ = tokio::time::timeout(ELECTION_WAIT, wait_for_elections(cx, &request)).await;
     }
     let (image, version) = (cx.image(), cx.version());
     let listener = cx.peer.listener.as_str();
-    let brokers = shown_brokers(&image, cx.broker().broker_id(), listener);
+    let brokers = advertised_brokers(&image, cx.broker().broker_id(), listener);
     let brokers = brokers.into_iter().filter_map(|broker| {
         let endpoint = endpoint(broker, listener)?;
         let row = MetadataResponseBroker::default()
@@ -77,7 +77,7 @@ pub(super) async fn handle(cx: &RequestContext, request: MetadataRequest) -> Met
 
 /// Waits until a live broker exists on the client's listener. A client that receives an empty
 /// broker list forgets all the brokers it knew.
-async fn some_broker_lives(cx: &RequestContext) {
+async fn wait_for_live_broker(cx: &RequestContext) {
     let has_broker = |image: &Image| {
         let mut live = image.live_brokers();
         live.any(|broker| endpoint(broker, &cx.peer.listener).is_some())
@@ -88,7 +88,11 @@ async fn some_broker_lives(cx: &RequestContext) {
 
 /// Returns the live brokers on `listener`, or this broker if there are none, so the client can
 /// retry.
-fn shown_brokers<'a>(image: &'a Image, own: BrokerId, listener: &str) -> Vec<&'a BrokerRecord> {
+fn advertised_brokers<'a>(
+    image: &'a Image,
+    own: BrokerId,
+    listener: &str,
+) -> Vec<&'a BrokerRecord> {
     let live = image.live_brokers().map(|broker| &**broker);
     let live: Vec<_> = live
         .filter(|broker| endpoint(broker, listener).is_some())
@@ -100,7 +104,7 @@ fn shown_brokers<'a>(image: &'a Image, own: BrokerId, listener: &str) -> Vec<&'a
 }
 
 /// Waits until no requested topic has a leader that is suspected to be dead.
-async fn no_suspect_leads(cx: &RequestContext, request: &MetadataRequest) {
+async fn wait_for_elections(cx: &RequestContext, request: &MetadataRequest) {
     let is_settled = |image: &Image| {
         let suspects = BTreeSet::from_iter(suspects(cx, image));
         suspects.is_empty() || suspects.is_disjoint(&leaders(image, request, cx.version()))
@@ -117,9 +121,9 @@ fn leaders(image: &Image, request: &MetadataRequest, version: i16) -> BTreeSet<B
         states.filter_map(|state| state.leader).collect()
     };
     match &request.topics {
-        Some(asked) if version > 0 || !asked.is_empty() => {
-            let topics = asked.iter().filter_map(|asked| {
-                match (TopicId::new(asked.topic_id), &asked.name) {
+        Some(requested) if version > 0 || !requested.is_empty() => {
+            let topics = requested.iter().filter_map(|requested| {
+                match (TopicId::new(requested.topic_id), &requested.name) {
                     (Some(id), _) => image.topics.get(&id),
                     (None, Some(name)) => image.topic(name),
                     (None, None) => None,
@@ -159,16 +163,16 @@ fn topics(
     };
     match &request.topics {
         None => image.topics.values().map(|topic| describe(topic)).collect(),
-        Some(asked) if asked.is_empty() && cx.version() == 0 => {
+        Some(requested) if requested.is_empty() && cx.version() == 0 => {
             image.topics.values().map(|topic| describe(topic)).collect()
         }
-        Some(asked) => {
+        Some(requested) => {
             // If any topic in the request has an id, all topic names are ignored.
-            let by_id = asked.iter().any(|topic| !topic.topic_id.is_nil());
-            let rows = once(asked, by_id).into_iter().map(|topic| {
+            let by_id = requested.iter().any(|topic| !topic.topic_id.is_nil());
+            let rows = deduplicate(requested, by_id).into_iter().map(|topic| {
                 match find(cx, image, request, topic, by_id) {
                     Ok(topic) => describe(&topic),
-                    Err(error) => refuse(topic, error),
+                    Err(error) => error_row(topic, error),
                 }
             });
             rows.collect()
@@ -178,10 +182,10 @@ fn topics(
 
 /// Removes duplicate topics, as Kafka does, so that a small request cannot produce a huge response.
 /// Names are ignored when topics are requested by id.
-fn once(asked: &[MetadataRequestTopic], by_id: bool) -> Vec<&MetadataRequestTopic> {
+fn deduplicate(requested: &[MetadataRequestTopic], by_id: bool) -> Vec<&MetadataRequestTopic> {
     let mut seen = BTreeSet::new();
-    let mut first = Vec::with_capacity(asked.len());
-    for topic in asked {
+    let mut first = Vec::with_capacity(requested.len());
+    for topic in requested {
         let name = topic.name.as_deref().filter(|_| !by_id);
         if seen.insert((topic.topic_id, name)) {
             first.push(topic);
@@ -194,17 +198,17 @@ fn find(
     cx: &RequestContext,
     image: &Image,
     request: &MetadataRequest,
-    asked: &MetadataRequestTopic,
+    requested: &MetadataRequestTopic,
     by_id: bool,
 ) -> Result<Arc<TopicImage>, ErrorCode> {
     // Topic ids appear in responses from version 10, but lookup by id requires version 12.
-    if cx.version() < 12 && (by_id || asked.name.is_none()) {
+    if cx.version() < 12 && (by_id || requested.name.is_none()) {
         return Err(ErrorCode::InvalidRequest);
     }
     if by_id {
-        return lookup::topic_by_id(image, asked.topic_id).cloned();
+        return lookup::topic_by_id(image, requested.topic_id).cloned();
     }
-    let name = asked.name.as_deref().ok_or(ErrorCode::InvalidRequest)?;
+    let name = requested.name.as_deref().ok_or(ErrorCode::InvalidRequest)?;
     if let Some(topic) = image.topic(name) {
         return Ok(Arc::clone(topic));
     }
@@ -219,12 +223,12 @@ fn find(
     Err(ErrorCode::UnknownTopicOrPartition)
 }
 
-fn refuse(asked: &MetadataRequestTopic, error: ErrorCode) -> MetadataResponseTopic {
-    let name = asked.name.clone();
+fn error_row(requested: &MetadataRequestTopic, error: ErrorCode) -> MetadataResponseTopic {
+    let name = requested.name.clone();
     let row = MetadataResponseTopic::default().with_error_code(error.code());
     match error {
         // An unknown topic id is returned with a null name, which version 12+ allows.
-        ErrorCode::UnknownTopicId => row.with_topic_id(asked.topic_id).with_name(None),
+        ErrorCode::UnknownTopicId => row.with_topic_id(requested.topic_id).with_name(None),
         _ => row
             .with_is_internal(
                 name.as_ref()
@@ -296,10 +300,10 @@ impl CountErrors for MetadataResponse {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn where_no_broker_is_in_service_the_one_that_answers_is_named() {
+    fn the_local_broker_is_listed_when_all_are_fenced() {
         use crate::endpoints::tests::image_of_brokers;
         let ids = |image: &Image| -> Vec<i32> {
-            let shown = shown_brokers(image, BrokerId(2), "CLIENTS");
+            let shown = advertised_brokers(image, BrokerId(2), "CLIENTS");
             shown.iter().map(|broker| broker.broker_id.get()).collect()
         };
         assert_eq!(ids(&image_of_brokers(3, &[2])), [1, 3]);
@@ -324,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn only_leaders_of_what_is_asked_about_are_waited_for() {
+    fn only_leaders_of_requested_topics_are_awaited() {
         let mut image = image_of_brokers(3, &[]);
         for (number, leader) in [(1, Some(1)), (2, Some(2)), (3, None)] {
             let topic = TopicImage {
@@ -335,33 +339,38 @@ mod tests {
             image.topic_ids.insert(topic.name.clone(), topic.topic_id);
             image.topics.insert(topic.topic_id, Arc::new(topic));
         }
-        let asked = |names: Option<&[&str]>, version| {
+        let requested = |names: Option<&[&str]>, version| {
             let topics = names.map(|names| {
                 let name = |name: &&str| TopicName((*name).to_owned().into());
-                let topic = |asked| MetadataRequestTopic::default().with_name(Some(name(asked)));
+                let topic =
+                    |requested| MetadataRequestTopic::default().with_name(Some(name(requested)));
                 names.iter().map(topic).collect()
             });
             let request = MetadataRequest::default().with_topics(topics);
             let leaders = leaders(&image, &request, version);
             leaders.into_iter().map(BrokerId::get).collect::<Vec<_>>()
         };
-        assert_eq!(asked(None, 12), [1, 2]);
-        assert_eq!(asked(Some(&[]), 12), [0; 0]);
-        assert_eq!(asked(Some(&[]), 0), [1, 2], "all, in the oldest version");
-        assert_eq!(asked(Some(&["t2", "t3", "none"]), 12), [2]);
+        assert_eq!(requested(None, 12), [1, 2]);
+        assert_eq!(requested(Some(&[]), 12), [0; 0]);
+        assert_eq!(
+            requested(Some(&[]), 0),
+            [1, 2],
+            "all, in the oldest version"
+        );
+        assert_eq!(requested(Some(&["t2", "t3", "none"]), 12), [2]);
     }
 
     #[test]
-    fn x12_a_topic_is_answered_once_whatever_else_is_said_of_it() {
-        let asked = |id, name: &str| {
+    fn x12_duplicate_topics_are_returned_once() {
+        let requested = |id, name: &str| {
             MetadataRequestTopic::default()
                 .with_topic_id(Uuid::from_u128(id))
                 .with_name(Some(TopicName(name.to_owned().into())))
         };
-        let by_id = [asked(1, "a"), asked(1, "b"), asked(2, "a")];
-        assert_eq!(once(&by_id, true), [&by_id[0], &by_id[2]]);
-        let by_name = [asked(0, "a"), asked(0, "b"), asked(0, "a")];
-        assert_eq!(once(&by_name, false), [&by_name[0], &by_name[1]]);
+        let by_id = [requested(1, "a"), requested(1, "b"), requested(2, "a")];
+        assert_eq!(deduplicate(&by_id, true), [&by_id[0], &by_id[2]]);
+        let by_name = [requested(0, "a"), requested(0, "b"), requested(0, "a")];
+        assert_eq!(deduplicate(&by_name, false), [&by_name[0], &by_name[1]]);
     }
 
     #[test]

@@ -19,17 +19,17 @@ pub(super) async fn handle(
     cx: &RequestContext,
     request: OffsetDeleteRequest,
 ) -> OffsetDeleteResponse {
-    let asked = request.topics.iter().map(|topic| {
+    let requested = request.topics.iter().map(|topic| {
         let indexes = topic.partitions.iter();
         let indexes = indexes.map(|partition| PartitionIndex(partition.partition_index));
         (topic.name.to_string(), indexes.collect())
     });
-    let asked: Vec<(String, Vec<PartitionIndex>)> = asked.collect();
+    let requested: Vec<(String, Vec<PartitionIndex>)> = requested.collect();
     let deleted = match cx
         .groups()
         .call(DeleteOffsets {
             group_id: request.group_id.to_string(),
-            topics: asked,
+            topics: requested,
         })
         .await
     {

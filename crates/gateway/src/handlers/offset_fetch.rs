@@ -38,7 +38,7 @@ async fn many_groups(cx: &RequestContext, mut request: OffsetFetchRequest) -> Of
     let is_first = |group: &OffsetFetchRequestGroup| seen.insert(group.group_id.clone());
     request.groups.retain(is_first);
     let require_stable = request.require_stable;
-    let asked = request.groups.iter().map(|group| FetchOffsetsRequest {
+    let requested = request.groups.iter().map(|group| FetchOffsetsRequest {
         group_id: group.group_id.to_string(),
         member: member(group),
         topics: group.topics.as_ref().map(|topics| {
@@ -49,7 +49,7 @@ async fn many_groups(cx: &RequestContext, mut request: OffsetFetchRequest) -> Of
         }),
         require_stable,
     });
-    let fetched = cx.groups().call_all(asked.collect()).await;
+    let fetched = cx.groups().call_all(requested.collect()).await;
     let groups = request
         .groups
         .into_iter()
@@ -71,13 +71,18 @@ async fn one_group(cx: &RequestContext, request: OffsetFetchRequest) -> OffsetFe
             .map(|topic| (topic.name.to_string(), indexes(&topic.partition_indexes)))
             .collect()
     });
-    let asked = FetchOffsetsRequest {
+    let requested = FetchOffsetsRequest {
         group_id: request.group_id.to_string(),
         member: None,
         topics,
         require_stable: request.require_stable,
     };
-    let fetched = cx.groups().call_all(vec![asked]).await.into_iter().next();
+    let fetched = cx
+        .groups()
+        .call_all(vec![requested])
+        .await
+        .into_iter()
+        .next();
     let response = OffsetFetchResponse::default();
     match fetched.unwrap_or(Err(GroupError::CoordinatorNotAvailable)) {
         Ok(topics) => response.with_topics(topics.into_iter().map(old_topic).collect()),
@@ -87,9 +92,9 @@ async fn one_group(cx: &RequestContext, request: OffsetFetchRequest) -> OffsetFe
                 return response.with_error_code(code.code());
             }
             // OffsetFetch v1 has no top-level error code, so set the error on every partition.
-            let asked = request.topics.unwrap_or_default();
+            let requested = request.topics.unwrap_or_default();
             response.with_topics(
-                asked
+                requested
                     .iter()
                     .map(|topic| failed_topic(topic, code))
                     .collect(),
@@ -210,7 +215,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_coordinator_that_is_not_there_is_looked_for_again() {
+    fn an_unavailable_coordinator_triggers_rediscovery() {
         let code = group_code(&GroupError::CoordinatorNotAvailable);
         assert_eq!(code, ErrorCode::NotCoordinator);
         let loading = group_code(&GroupError::CoordinatorLoadInProgress);

@@ -18,7 +18,7 @@ pub(super) async fn handle(
     for topic in request.topics {
         let mut rows = Vec::with_capacity(topic.partitions.len());
         for partition in &topic.partitions {
-            rows.push(one(cx, &topic.topic, partition).await);
+            rows.push(epoch_end_offset(cx, &topic.topic, partition).await);
         }
         let result = OffsetForLeaderTopicResult::default().with_topic(topic.topic);
         topics.push(result.with_partitions(rows));
@@ -26,20 +26,24 @@ pub(super) async fn handle(
     OffsetForLeaderEpochResponse::default().with_topics(topics)
 }
 
-async fn one(cx: &RequestContext, topic: &str, asked: &OffsetForLeaderPartition) -> EpochEndOffset {
+async fn epoch_end_offset(
+    cx: &RequestContext,
+    topic: &str,
+    requested: &OffsetForLeaderPartition,
+) -> EpochEndOffset {
     let row = EpochEndOffset::default()
-        .with_partition(asked.partition)
+        .with_partition(requested.partition)
         .with_leader_epoch(-1)
         .with_end_offset(-1);
-    let id = match lookup::partition_by_name(&cx.image(), topic, asked.partition) {
+    let id = match lookup::partition_by_name(&cx.image(), topic, requested.partition) {
         Ok(id) => id,
         Err(code) => return row.with_error_code(code.code()),
     };
     // A negative leader epoch is undefined, so its end offset is -1.
-    let Some(epoch) = LeaderEpoch::new(asked.leader_epoch) else {
+    let Some(epoch) = LeaderEpoch::new(requested.leader_epoch) else {
         return row;
     };
-    let current = LeaderEpoch::new(asked.current_leader_epoch);
+    let current = LeaderEpoch::new(requested.current_leader_epoch);
     match cx
         .broker()
         .offset_for_leader_epoch(id, current, epoch)

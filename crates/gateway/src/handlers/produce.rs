@@ -30,7 +30,7 @@ mod topics;
 mod validate;
 
 use crate::{
-    connection::{Admitted, Answer, Call, Room},
+    connection::{Admitted, Call, MemoryPermit, Response},
     context::RequestContext,
     error_code,
     leader_hint::{current_leader, node_endpoints},
@@ -39,7 +39,7 @@ use crate::{
 };
 pub(crate) use topics::METADATA_WAITS_MAX;
 use topics::{Topics, wait_for_metadata};
-use validate::{Validation, in_turn};
+use validate::{Validation, run_with_permit};
 
 /// The only client id that may produce to internal topics, as in Kafka.
 const ADMIN_CLIENT: &str = "__admin_client";
@@ -47,22 +47,22 @@ const ADMIN_CLIENT: &str = "__admin_client";
 /// Decodes a Produce request and queues its batches on their partitions.
 pub(super) fn admit(cx: RequestContext, body: BytesMut) -> Result<Call<File>, DecodeError> {
     let request = ProduceRequest::decode(body, cx.version())?;
-    let topics = Topics::of(&cx, &request);
-    if !topics.may_be_admitted(&cx, &request) {
-        return Ok(Call::Admitting(Box::new(|room| {
+    let topics = Topics::resolve(&cx, &request);
+    if !topics.is_ready(&cx, &request) {
+        return Ok(Call::Admitting(Box::new(|permit| {
             Box::pin(async move {
                 let topics = wait_for_metadata(&cx, &request, topics).await;
-                let validation = Validation::begin(Plan::new(&cx, request, topics));
-                validate_and_enqueue(cx, validation, room).await
+                let validation = Validation::begin(ResolvedRequest::new(&cx, request, topics));
+                validate_and_enqueue(cx, validation, permit).await
             })
         })));
     }
-    let validation = Validation::begin(Plan::new(&cx, request, topics));
+    let validation = Validation::begin(ResolvedRequest::new(&cx, request, topics));
     if validation.is_done() {
         return Ok(Call::Admitted(validation.finish(|| false).enqueue(cx)));
     }
-    Ok(Call::Admitting(Box::new(|room| {
-        Box::pin(validate_and_enqueue(cx, validation, room))
+    Ok(Call::Admitting(Box::new(|permit| {
+        Box::pin(validate_and_enqueue(cx, validation, permit))
     })))
 }
 
@@ -71,47 +71,47 @@ pub(super) fn admit(cx: RequestContext, body: BytesMut) -> Result<Call<File>, De
 async fn validate_and_enqueue(
     cx: RequestContext,
     validation: Validation,
-    room: Room,
+    permit: MemoryPermit,
 ) -> Admitted<File> {
     if validation.is_done() {
-        let answer = validation.finish(|| false).enqueue(cx);
-        return Admitted { answer, room };
+        let response = validation.finish(|| false).enqueue(cx);
+        return Admitted { response, permit };
     }
     let shared = &cx.shared;
-    let validated = in_turn(&shared.decompressions, &shared.tasks, room, |abandoned| {
+    let validated = run_with_permit(&shared.decompressions, &shared.tasks, permit, |abandoned| {
         validation.finish(|| abandoned.is_cancelled())
     });
     match validated.await {
-        Ok((valid, room)) => Admitted {
-            answer: valid.enqueue(cx),
-            room,
+        Ok((valid, permit)) => Admitted {
+            response: valid.enqueue(cx),
+            permit,
         },
         Err(error) => {
             tracing::error!(%error, "validate batches");
             Admitted {
-                answer: Box::pin(std::future::ready(Answer::Close)),
-                room: Room::default(),
+                response: Box::pin(std::future::ready(Response::Close)),
+                permit: MemoryPermit::default(),
             }
         }
     }
 }
 
 /// A Produce request whose partitions are resolved but whose batches are not yet validated.
-struct Plan {
+struct ResolvedRequest {
     version: i16,
     /// The required acknowledgements, or `None` if the request's `acks` is not 0, 1 or -1.
     acks: Option<Acks>,
     timeout_ms: i32,
     topics: Vec<TopicKey>,
-    slots: Vec<Slot>,
+    slots: Vec<PartitionEntry>,
 }
 
 /// One partition entry of a Produce request.
-struct Slot {
+struct PartitionEntry {
     /// Index of the partition's topic in the request's topic list.
     topic: usize,
     index: i32,
-    target: Result<Target, Refusal>,
+    target: Result<Target, Rejection>,
 }
 
 /// An existing partition, its validation rules and the records produced to it.
@@ -122,15 +122,15 @@ struct Target {
 }
 
 /// The error details for a rejected produce batch.
-struct Refusal {
+struct Rejection {
     code: ErrorCode,
     message: Option<String>,
     records: Vec<RecordError>,
 }
 
-impl From<ErrorCode> for Refusal {
-    fn from(code: ErrorCode) -> Refusal {
-        Refusal {
+impl From<ErrorCode> for Rejection {
+    fn from(code: ErrorCode) -> Rejection {
+        Rejection {
             code,
             message: None,
             records: Vec::new(),
@@ -138,8 +138,8 @@ impl From<ErrorCode> for Refusal {
     }
 }
 
-impl Refusal {
-    fn invalid(error: InvalidBatch) -> Refusal {
+impl Rejection {
+    fn invalid(error: InvalidBatch) -> Rejection {
         let code = error_code::invalid_batch(&error);
         let message = Some(error.to_string());
         let records = match error {
@@ -152,7 +152,7 @@ impl Refusal {
             | InvalidBatch::Undecodable(_)
             | InvalidBatch::Invalid(_) => Vec::new(),
         };
-        Refusal {
+        Rejection {
             code,
             message,
             records,
@@ -160,8 +160,8 @@ impl Refusal {
     }
 }
 
-impl Plan {
-    fn new(cx: &RequestContext, request: ProduceRequest, topics: Topics) -> Plan {
+impl ResolvedRequest {
+    fn new(cx: &RequestContext, request: ProduceRequest, topics: Topics) -> ResolvedRequest {
         let Topics { image, found } = topics;
         let acks = match request.acks {
             0 => Some(Acks::None),
@@ -199,7 +199,7 @@ impl Plan {
                         Err(code.into())
                     }
                 };
-                slots.push(Slot {
+                slots.push(PartitionEntry {
                     topic: topics.len(),
                     index,
                     target,
@@ -207,7 +207,7 @@ impl Plan {
             }
             topics.push(topic.topic);
         }
-        Plan {
+        ResolvedRequest {
             version: cx.version(),
             acks,
             timeout_ms: request.timeout_ms,
@@ -251,29 +251,29 @@ fn check_topic<'a>(
 }
 
 /// A validated Produce request whose accepted batches are ready to be appended.
-struct Valid {
+struct ValidatedRequest {
     acks: Acks,
-    wants_answer: bool,
+    needs_response: bool,
     timeout_ms: i32,
     topics: Vec<TopicKey>,
     /// The topic index, partition index and validation result of each partition. The `Ok` results
     /// correspond to `entries`, in order.
-    slots: Vec<(usize, i32, Result<PartitionId, Refusal>)>,
+    slots: Vec<(usize, i32, Result<PartitionId, Rejection>)>,
     entries: Vec<ProduceEntry>,
     /// Batches rejected with a retriable error. The producer's later batches must not overtake them
     /// (P-8).
-    come_again: Vec<(PartitionId, BatchHeader)>,
+    retriable: Vec<(PartitionId, BatchHeader)>,
 }
 
-impl Valid {
+impl ValidatedRequest {
     /// Queues all batches immediately and returns a future that waits for their acknowledgements.
-    fn enqueue(mut self, cx: RequestContext) -> BoxFuture<'static, Answer<File>> {
-        for (id, header) in &self.come_again {
+    fn enqueue(mut self, cx: RequestContext) -> BoxFuture<'static, Response<File>> {
+        for (id, header) in &self.retriable {
             cx.broker().record_rejected(&BatchTarget::Id(*id), header);
         }
         let entries = std::mem::take(&mut self.entries);
         if entries.is_empty() {
-            return Box::pin(async move { self.answer(&cx, Vec::new()) });
+            return Box::pin(async move { self.respond(&cx, Vec::new()) });
         }
         let produced = cx
             .broker()
@@ -281,7 +281,7 @@ impl Valid {
         Box::pin(async move {
             let mut results = produced.await;
             self.confirm_gaps(&cx, &mut results).await;
-            self.answer(&cx, results)
+            self.respond(&cx, results)
         })
     }
 
@@ -301,11 +301,11 @@ impl Valid {
             .await;
     }
 
-    fn answer(
+    fn respond(
         self,
         cx: &RequestContext,
         results: Vec<Result<Produced, ProduceError>>,
-    ) -> Answer<File> {
+    ) -> Response<File> {
         let image = cx.image();
         let mut results = results.into_iter();
         let mut leaders = Vec::new();
@@ -318,7 +318,7 @@ impl Valid {
         }
         for (topic, index, state) in self.slots {
             let row = match state {
-                Err(refusal) => refused(index, refusal),
+                Err(rejection) => rejected(index, rejection),
                 Ok(id) => match results.next() {
                     Some(Ok(produced)) => acknowledged(index, &produced),
                     Some(Err(error)) => failed(&image, cx.version(), index, id, &error),
@@ -343,16 +343,16 @@ impl Valid {
             let endpoints = node_endpoints(&image, &cx.peer.listener, leaders);
             response.node_endpoints = endpoints.into_iter().map(node_endpoint).collect();
         }
-        if self.wants_answer {
-            return cx.answer(&response);
+        if self.needs_response {
+            return cx.respond(&response);
         }
         // With acks=0, closing the connection is the only way to report an error.
         let errors = response.count_errors();
-        cx.count(errors);
+        cx.record_metrics(errors);
         if errors > 0 {
-            Answer::Close
+            Response::Close
         } else {
-            Answer::Nothing
+            Response::Nothing
         }
     }
 }
@@ -365,20 +365,20 @@ fn acknowledged(index: i32, produced: &Produced) -> PartitionProduceResponse {
         .with_log_start_offset(produced.log_start_offset.get())
 }
 
-fn refused(index: i32, refusal: Refusal) -> PartitionProduceResponse {
-    let records = refusal.records.into_iter().map(|record| {
+fn rejected(index: i32, rejection: Rejection) -> PartitionProduceResponse {
+    let records = rejection.records.into_iter().map(|record| {
         BatchIndexAndErrorMessage::default()
             .with_batch_index(record.batch_index)
             .with_batch_index_error_message(Some(record.message.into()))
     });
     PartitionProduceResponse::default()
         .with_index(index)
-        .with_error_code(refusal.code.code())
+        .with_error_code(rejection.code.code())
         .with_base_offset(-1)
         .with_log_append_time_ms(-1)
         .with_log_start_offset(-1)
         .with_record_errors(records.collect())
-        .with_error_message(refusal.message.map(Into::into))
+        .with_error_message(rejection.message.map(Into::into))
 }
 
 fn failed(
@@ -394,9 +394,9 @@ fn failed(
     {
         code = ErrorCode::NotLeaderOrFollower; // The partition has no replica on this broker.
     }
-    let mut row = refused(
+    let mut row = rejected(
         index,
-        Refusal {
+        Rejection {
             message: Some(error.to_string()),
             ..code.into()
         },

@@ -9,7 +9,7 @@ use ottla_wire::{
     strays::{StrayImport, StrayPartition, TaggedFields, decode, encode},
 };
 
-use super::controller_call::{Call, Refusal, execute, refuse};
+use super::controller_call::{Call, Rejection, execute, reject};
 use crate::context::RequestContext;
 
 /// Returns the tagged field that lists stray partitions, if the DescribeLogDirs request has one.
@@ -60,14 +60,14 @@ pub(super) async fn create<T: Clone>(
     call: Call,
     request: &TaggedFields,
     results: impl FnOnce(Outcome) -> Result<Vec<Result<T, CommandError>>, Outcome>,
-) -> Vec<Result<T, Refusal>> {
+) -> Vec<Result<T, Rejection>> {
     match with_imports(call.command, request) {
         Ok(command) => execute(cx, Call { command, ..call }, results).await,
-        Err(refusal) => vec![Err(refusal); call.items],
+        Err(rejection) => vec![Err(rejection); call.items],
     }
 }
 
-fn with_imports(command: Command, request: &TaggedFields) -> Result<Command, Refusal> {
+fn with_imports(command: Command, request: &TaggedFields) -> Result<Command, Rejection> {
     let Some(imports) = decode::<Vec<StrayImport>>(request) else {
         return Ok(command);
     };
@@ -83,7 +83,7 @@ fn with_imports(command: Command, request: &TaggedFields) -> Result<Command, Ref
             .insert(PartitionIndex(import.partition), source)
             .is_some()
         {
-            return refuse(ErrorCode::InvalidRequest, "a partition is imported twice");
+            return reject(ErrorCode::InvalidRequest, "a partition is imported twice");
         }
     }
     let (target, live) = match command {
@@ -99,7 +99,7 @@ fn with_imports(command: Command, request: &TaggedFields) -> Result<Command, Ref
         } if topics.len() == 1 => (ImportTarget::Partitions(topics.remove(0)), live),
         _ => {
             let message = "an import names exactly one topic and cannot be validate-only";
-            return refuse(ErrorCode::InvalidRequest, message);
+            return reject(ErrorCode::InvalidRequest, message);
         }
     };
     Ok(Command::ImportStrays {

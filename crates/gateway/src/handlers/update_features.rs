@@ -13,7 +13,7 @@ use ottla_wire::{
     },
 };
 
-use super::{CountErrors, api_versions::supported_levels, controller_call::Refusal, count};
+use super::{CountErrors, api_versions::supported_levels, controller_call::Rejection, count};
 use crate::context::RequestContext;
 
 /// The wire code for a feature upgrade. Codes 2 and 3 are a safe and an unsafe downgrade.
@@ -30,7 +30,7 @@ pub(super) async fn handle(
     let updates = &request.feature_updates;
     let failed = updates
         .iter()
-        .find_map(|update| check(update).err().map(|refusal| (update, refusal)));
+        .find_map(|update| check(update).err().map(|rejection| (update, rejection)));
     let Some((update, (code, reason))) = failed else {
         return UpdateFeaturesResponse::default();
     };
@@ -58,18 +58,18 @@ fn check(
     finalized: &BTreeMap<String, i16>,
     update: &FeatureUpdateKey,
     direction: i8,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     let (name, level) = (update.feature.as_str(), update.max_version_level);
     let invalid = |reason: String| Err((ErrorCode::InvalidUpdateVersion, reason));
     if !(UPGRADE..=UNSAFE_DOWNGRADE).contains(&direction) {
-        return invalid(format!("{direction} is no type of upgrade"));
+        return invalid(format!("unknown upgrade type {direction}"));
     }
     let Some((lowest, highest)) = supported_levels(name) else {
-        return invalid("the feature is not known".to_owned());
+        return invalid("unknown feature".to_owned());
     };
     if level < lowest || level > highest {
         return invalid(format!(
-            "level {level} is not among {lowest} to {highest}, which are supported"
+            "level {level} is outside the supported range {lowest} to {highest}"
         ));
     }
     let current = finalized.get(name).copied().unwrap_or(0);
@@ -81,15 +81,15 @@ fn check(
     }
     if level != current {
         return invalid(format!(
-            "the cluster works at level {current}, and cannot change to {level}"
+            "changing the finalized level from {current} to {level} is not supported"
         ));
     }
     Ok(())
 }
 
-fn row(update: &FeatureUpdateKey, answer: Result<(), Refusal>) -> UpdatableFeatureResult {
+fn row(update: &FeatureUpdateKey, result: Result<(), Rejection>) -> UpdatableFeatureResult {
     let row = UpdatableFeatureResult::default().with_feature(update.feature.clone());
-    match answer {
+    match result {
         Ok(()) => row,
         Err((code, reason)) => row
             .with_error_code(code.code())
@@ -113,21 +113,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_level_that_the_cluster_works_at_can_be_asked_for() {
+    fn only_the_finalized_level_is_accepted() {
         let finalized = BTreeMap::from([
             ("metadata.version".to_owned(), 27),
             ("eligible.leader.replicas.version".to_owned(), 1),
         ]);
-        let ask = |feature: &'static str, level: i16, direction: i8| {
+        let update_level = |feature: &'static str, level: i16, direction: i8| {
             let update = FeatureUpdateKey::default()
                 .with_feature(feature.into())
                 .with_max_version_level(level);
             check(&finalized, &update, direction).map_err(|(code, _)| code)
         };
         for direction in UPGRADE..=UNSAFE_DOWNGRADE {
-            assert_eq!(ask("metadata.version", 27, direction), Ok(()));
+            assert_eq!(update_level("metadata.version", 27, direction), Ok(()));
         }
-        let refused = Err(ErrorCode::InvalidUpdateVersion);
+        let rejected = Err(ErrorCode::InvalidUpdateVersion);
         for (feature, level, direction) in [
             ("metadata.version", 28, UPGRADE),
             ("metadata.version", 26, UPGRADE),
@@ -136,7 +136,11 @@ mod tests {
             ("eligible.leader.replicas.version", 0, UNSAFE_DOWNGRADE),
             ("group.version", 1, UPGRADE),
         ] {
-            assert_eq!(ask(feature, level, direction), refused, "{feature} {level}");
+            assert_eq!(
+                update_level(feature, level, direction),
+                rejected,
+                "{feature} {level}"
+            );
         }
     }
 

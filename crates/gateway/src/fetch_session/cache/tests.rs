@@ -13,8 +13,8 @@ fn key(partition: i32) -> PartitionKey {
     }
 }
 
-fn wanted(fetch_offset: i64) -> Wanted {
-    Wanted {
+fn params(fetch_offset: i64) -> FetchParams {
+    FetchParams {
         fetch_offset,
         max_bytes: 100,
         current_leader_epoch: -1,
@@ -22,12 +22,12 @@ fn wanted(fetch_offset: i64) -> Wanted {
     }
 }
 
-fn told(high_watermark: i64) -> Told {
-    Told {
+fn status(high_watermark: i64) -> PartitionStatus {
+    PartitionStatus {
         high_watermark,
         log_start_offset: 0,
         has_records: false,
-        must_tell: false,
+        must_include: false,
     }
 }
 
@@ -46,66 +46,66 @@ fn request(session_id: i32, session_epoch: i32) -> SessionRequest {
 
 /// Opens a fetch session with the given number of partitions, each at high watermark 10.
 fn open(sessions: &FetchSessions, partitions: i32, now: Instant) -> i32 {
-    let wanted = (0..partitions)
-        .map(|partition| (key(partition), wanted(0)))
+    let params = (0..partitions)
+        .map(|partition| (key(partition), params(0)))
         .collect();
-    let begun = sessions.begin(request(0, 0), wanted, &[], now).unwrap();
-    let told = vec![told(10); begun.partitions.len()];
-    sessions.end(&begun, &told, now, ids()).unwrap().0
+    let context = sessions.begin(request(0, 0), params, &[], now).unwrap();
+    let status = vec![status(10); context.partitions.len()];
+    sessions.end(&context, &status, now, ids()).unwrap().0
 }
 
 #[tokio::test]
-async fn an_incremental_answer_lists_only_news() {
+async fn an_incremental_response_lists_only_changed_partitions() {
     let (sessions, now) = (FetchSessions::new(10), Instant::now());
     let id = open(&sessions, 3, now);
     assert_ne!(id, 0);
 
-    let begun = sessions
+    let context = sessions
         .begin(request(id, 1), Vec::new(), &[], now)
         .unwrap();
-    assert_eq!(begun.partitions.len(), 3);
-    let answers = [
-        told(10),
-        told(11),
-        Told {
+    assert_eq!(context.partitions.len(), 3);
+    let results = [
+        status(10),
+        status(11),
+        PartitionStatus {
             has_records: true,
-            ..told(10)
+            ..status(10)
         },
     ];
-    let (same, listed) = sessions.end(&begun, &answers, now, ids()).unwrap();
+    let (same, listed) = sessions.end(&context, &results, now, ids()).unwrap();
     assert_eq!((same, listed), (id, vec![false, true, true]));
 
     // A partition that returned records moves to the end; a changed fetch offset does not reorder.
-    let update = vec![(key(0), wanted(7))];
-    let begun = sessions
+    let update = vec![(key(0), params(7))];
+    let context = sessions
         .begin(request(id, 2), update, &[key(1)], now)
         .unwrap();
     assert_eq!(
-        begun.partitions,
-        vec![(key(0), wanted(7)), (key(2), wanted(0))]
+        context.partitions,
+        vec![(key(0), params(7)), (key(2), params(0))]
     );
 }
 
 #[tokio::test]
-async fn the_success_after_an_error_is_told() {
+async fn the_first_success_after_an_error_is_included() {
     let (sessions, now) = (FetchSessions::new(10), Instant::now());
     let id = open(&sessions, 1, now);
-    let error = Told {
-        must_tell: true,
+    let error = PartitionStatus {
+        must_include: true,
         log_start_offset: -1,
-        ..told(-1)
+        ..status(-1)
     };
-    for (epoch, answer, listed) in [
-        (1, told(10), false),
+    for (epoch, result, listed) in [
+        (1, status(10), false),
         (2, error, true),
-        (3, told(10), true),
-        (4, told(10), false),
+        (3, status(10), true),
+        (4, status(10), false),
     ] {
-        let begun = sessions
+        let context = sessions
             .begin(request(id, epoch), Vec::new(), &[], now)
             .unwrap();
         assert_eq!(
-            sessions.end(&begun, &[answer], now, ids()).unwrap().1,
+            sessions.end(&context, &[result], now, ids()).unwrap().1,
             vec![listed],
             "{epoch}"
         );
@@ -113,7 +113,7 @@ async fn the_success_after_an_error_is_told() {
 }
 
 #[tokio::test]
-async fn wrong_ids_epochs_and_naming_are_refused() {
+async fn wrong_session_id_epoch_or_topic_key_is_rejected() {
     let (sessions, now) = (FetchSessions::new(10), Instant::now());
     let id = open(&sessions, 1, now);
     let begin = |request| {
@@ -134,7 +134,7 @@ async fn wrong_ids_epochs_and_naming_are_refused() {
 }
 
 #[tokio::test]
-async fn of_two_requests_at_once_the_first_is_told_that_its_epoch_is_over() {
+async fn a_concurrent_request_invalidates_the_earlier_one() {
     let (sessions, now) = (FetchSessions::new(10), Instant::now());
     let id = open(&sessions, 1, now);
     let first = sessions
@@ -143,9 +143,9 @@ async fn of_two_requests_at_once_the_first_is_told_that_its_epoch_is_over() {
     let second = sessions
         .begin(request(id, 2), Vec::new(), &[], now)
         .unwrap();
-    let error = sessions.end(&first, &[told(10)], now, ids()).unwrap_err();
+    let error = sessions.end(&first, &[status(10)], now, ids()).unwrap_err();
     assert_eq!(error, SessionError::InvalidEpoch);
-    assert!(sessions.end(&second, &[told(10)], now, ids()).is_ok());
+    assert!(sessions.end(&second, &[status(10)], now, ids()).is_ok());
 }
 
 #[tokio::test]
@@ -165,7 +165,7 @@ async fn a_session_ends_when_it_is_closed_or_empty() {
     assert_eq!(sessions.len(), 1);
     // A new full request replaces the old session.
     sessions
-        .begin(request(c, 0), vec![(key(0), wanted(0))], &[], now)
+        .begin(request(c, 0), vec![(key(0), params(0))], &[], now)
         .unwrap();
     assert_eq!(sessions.len(), 0);
 }
@@ -174,13 +174,13 @@ async fn a_session_ends_when_it_is_closed_or_empty() {
 async fn a_full_cache_evicts_the_idle_and_the_smaller() {
     let (sessions, now) = (FetchSessions::new(2), Instant::now());
     let (small, large) = (open(&sessions, 1, now), open(&sessions, 5, now));
-    assert_eq!(open(&sessions, 1, now), 0, "not smaller than any");
+    assert_eq!(open(&sessions, 1, now), 0, "no smaller session to evict");
     let medium = open(&sessions, 3, now);
     assert_ne!(medium, 0);
-    let gone = sessions
+    let evicted = sessions
         .begin(request(small, 1), Vec::new(), &[], now)
         .unwrap_err();
-    assert_eq!(gone, SessionError::NotFound);
+    assert_eq!(evicted, SessionError::NotFound);
     let later = now + Duration::from_secs(121);
     assert!(
         sessions
@@ -188,10 +188,10 @@ async fn a_full_cache_evicts_the_idle_and_the_smaller() {
             .is_ok()
     );
     assert_ne!(open(&sessions, 1, later), 0, "the medium one is idle");
-    let gone = sessions
+    let evicted = sessions
         .begin(request(medium, 1), Vec::new(), &[], later)
         .unwrap_err();
-    assert_eq!(gone, SessionError::NotFound);
+    assert_eq!(evicted, SessionError::NotFound);
 }
 
 #[tokio::test]
@@ -203,17 +203,17 @@ async fn the_epoch_wraps_to_one() {
 }
 
 #[test]
-fn a_session_does_not_grow_without_end() {
+fn session_size_is_bounded() {
     let sessions = FetchSessions::new(1);
     let now = Instant::now();
-    let part = |from: i32| -> Vec<(PartitionKey, Wanted)> {
+    let part = |from: i32| -> Vec<(PartitionKey, FetchParams)> {
         (from..from + 100_000)
-            .map(|p| (key(p), wanted(0)))
+            .map(|p| (key(p), params(0)))
             .collect()
     };
-    let begun = sessions.begin(request(0, 0), part(0), &[], now).unwrap();
-    let news = vec![told(0); begun.partitions.len()];
-    let (id, _) = sessions.end(&begun, &news, now, ids()).unwrap();
+    let context = sessions.begin(request(0, 0), part(0), &[], now).unwrap();
+    let changed = vec![status(0); context.partitions.len()];
+    let (id, _) = sessions.end(&context, &changed, now, ids()).unwrap();
     assert!(
         sessions
             .begin(request(id, 1), part(100_000), &[], now)
@@ -232,9 +232,9 @@ async fn x12_all_sessions_together_are_bounded() {
     let opened = (0..12).map(|_| open(&sessions, 100_000, now));
     let opened: Vec<i32> = opened.filter(|id| *id != 0).collect();
     assert_eq!(opened.len(), ALL_PARTITIONS_MAX / 100_000);
-    let grown = vec![(key(100_000), wanted(0))];
-    let begun = sessions.begin(request(opened[0], 1), grown, &[], now);
-    assert!(matches!(begun, Err(SessionError::NotFound)));
+    let grown = vec![(key(100_000), params(0))];
+    let context = sessions.begin(request(opened[0], 1), grown, &[], now);
+    assert!(matches!(context, Err(SessionError::NotFound)));
     // A new session can be created once the existing sessions are idle.
     let later = now + EVICTION_AGE * 2;
     assert_ne!(open(&sessions, 100_000, later), 0);

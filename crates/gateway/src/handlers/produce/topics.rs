@@ -12,7 +12,7 @@ use crate::{context::RequestContext, lookup};
 
 /// Maximum time that a Produce request waits for this broker's metadata to catch up with the
 /// client's.
-const LEADERSHIP_WAIT: Duration = Duration::from_millis(500);
+const METADATA_WAIT: Duration = Duration::from_millis(500);
 /// Maximum number of Produce requests waiting for metadata, so that requests for nonexistent topics
 /// cannot exhaust the memory budget.
 pub(crate) const METADATA_WAITS_MAX: usize = 64;
@@ -24,7 +24,7 @@ pub(super) struct Topics {
 }
 
 impl Topics {
-    pub(super) fn of(cx: &RequestContext, request: &ProduceRequest) -> Topics {
+    pub(super) fn resolve(cx: &RequestContext, request: &ProduceRequest) -> Topics {
         let image = cx.image();
         let topics = request.topics.iter();
         let found = topics.map(|topic| lookup::topic(&image, &topic.topic).cloned());
@@ -39,7 +39,7 @@ impl Topics {
     /// An unknown topic may have just been created; rejecting its first batch and accepting a later
     /// one would reorder records (P-8). With acks=0 the client never retries, so this broker must
     /// also lead every partition.
-    pub(super) fn may_be_admitted(&self, cx: &RequestContext, request: &ProduceRequest) -> bool {
+    pub(super) fn is_ready(&self, cx: &RequestContext, request: &ProduceRequest) -> bool {
         if request.acks != 0 {
             return self.found.iter().all(Result::is_ok);
         }
@@ -53,7 +53,7 @@ pub(super) async fn wait_for_metadata(
     request: &ProduceRequest,
     topics: Topics,
 ) -> Topics {
-    let Ok(_place) = cx.shared.metadata_waits.try_acquire() else {
+    let Ok(_permit) = cx.shared.metadata_waits.try_acquire() else {
         return topics;
     };
     let local = Some(cx.broker().broker_id());
@@ -66,9 +66,9 @@ pub(super) async fn wait_for_metadata(
         let mut topics = request.topics.iter();
         topics.all(|topic| lookup::topic(image, &topic.topic).is_ok())
     };
-    let deadline = Instant::now() + LEADERSHIP_WAIT;
+    let deadline = Instant::now() + METADATA_WAIT;
     cx.broker().image_until(is_ready, deadline).await;
-    Topics::of(cx, request)
+    Topics::resolve(cx, request)
 }
 
 /// Returns whether every partition in a Produce request exists and satisfies `predicate`.

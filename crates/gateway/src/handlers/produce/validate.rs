@@ -16,27 +16,27 @@ use ottla_records::{BatchHeader, DecompressionBudget, InvalidBatch, admit_client
 use ottla_types::{PartitionId, WallClockMs};
 use ottla_wire::ErrorCode;
 
-use super::{Plan, Refusal, Slot, Target, Valid};
-use crate::{clock::wall_clock, connection::Room};
+use super::{PartitionEntry, Rejection, ResolvedRequest, Target, ValidatedRequest};
+use crate::{clock::wall_clock, connection::MemoryPermit};
 
 /// Maximum number of per-record errors in one Produce response, which bounds the response size.
 const RECORD_ERRORS_MAX: usize = 10_000;
 
 /// Acquires a semaphore permit and runs `job` on a blocking thread. The job holds that permit and
 /// the request's memory until it returns. Its token is cancelled if the caller stops waiting.
-pub(super) async fn in_turn<T: Send + 'static>(
-    turns: &Arc<Semaphore>,
+pub(super) async fn run_with_permit<T: Send + 'static>(
+    semaphore: &Arc<Semaphore>,
     tasks: &TaskTracker,
-    room: Room,
+    permit: MemoryPermit,
     job: impl FnOnce(&CancellationToken) -> T + Send + 'static,
-) -> Result<(T, Room), JoinError> {
-    let turn = Arc::clone(turns).acquire_owned().await;
+) -> Result<(T, MemoryPermit), JoinError> {
+    let job_permit = Arc::clone(semaphore).acquire_owned().await;
     let abandoned = CancellationToken::new();
     let _waiting = abandoned.clone().drop_guard();
     let job = move || {
         let done = job(&abandoned);
-        drop(turn);
-        (done, room)
+        drop(job_permit);
+        (done, permit)
     };
     tasks.spawn_blocking(job).await
 }
@@ -47,25 +47,25 @@ pub(super) struct Validation {
     now: WallClockMs,
     version: i16,
     record_errors_left: usize,
-    pending: VecDeque<Slot>,
-    valid: Valid,
+    pending: VecDeque<PartitionEntry>,
+    valid: ValidatedRequest,
 }
 
 impl Validation {
     /// Validates batches on the connection's task until the inline decompression budget is used up.
-    pub(super) fn begin(plan: Plan) -> Validation {
+    pub(super) fn begin(plan: ResolvedRequest) -> Validation {
         let mut validation = Validation {
             now: wall_clock(),
             version: plan.version,
             record_errors_left: RECORD_ERRORS_MAX,
-            valid: Valid {
+            valid: ValidatedRequest {
                 slots: Vec::with_capacity(plan.slots.len()),
                 acks: plan.acks.unwrap_or(Acks::None),
-                wants_answer: plan.acks != Some(Acks::None),
+                needs_response: plan.acks != Some(Acks::None),
                 timeout_ms: plan.timeout_ms,
                 topics: plan.topics,
                 entries: Vec::with_capacity(plan.slots.len()),
-                come_again: Vec::new(),
+                retriable: Vec::new(),
             },
             pending: plan.slots.into(),
         };
@@ -78,7 +78,7 @@ impl Validation {
     }
 
     /// Validates the remaining batches, or skips them once the request `is_abandoned`.
-    pub(super) fn finish(mut self, is_abandoned: impl Fn() -> bool) -> Valid {
+    pub(super) fn finish(mut self, is_abandoned: impl Fn() -> bool) -> ValidatedRequest {
         self.run(DecompressionBudget::default(), is_abandoned);
         self.valid
     }
@@ -86,7 +86,7 @@ impl Validation {
     fn run(&mut self, mut budget: DecompressionBudget, is_abandoned: impl Fn() -> bool) {
         while let Some(slot) = self.pending.pop_front() {
             let state = match slot.target {
-                Err(refusal) => Err(refusal),
+                Err(rejection) => Err(rejection),
                 Ok(_) if is_abandoned() => Err(ErrorCode::RequestTimedOut.into()),
                 Ok(mut target) => {
                     let rules = target.rules.at(self.now, self.version);
@@ -95,26 +95,26 @@ impl Validation {
                         admit_client_batch_in_place(batch, &rules, compression, &mut budget);
                     if budget.is_inline() && matches!(admitted, Err(InvalidBatch::BudgetExceeded)) {
                         let target = Ok(target);
-                        self.pending.push_front(Slot { target, ..slot });
+                        self.pending.push_front(PartitionEntry { target, ..slot });
                         return;
                     }
-                    self.conclude(target, admitted)
+                    self.accept_or_reject(target, admitted)
                 }
             };
             self.valid.slots.push((slot.topic, slot.index, state));
         }
     }
 
-    fn conclude(
+    fn accept_or_reject(
         &mut self,
         target: Target,
         admitted: Result<BatchHeader, InvalidBatch>,
-    ) -> Result<PartitionId, Refusal> {
+    ) -> Result<PartitionId, Rejection> {
         let (id, batch) = (target.id, target.records);
-        let header = admitted.map_err(|error| self.refuse(id, &batch, error))?;
+        let header = admitted.map_err(|error| self.reject(id, &batch, error))?;
         if header.attributes.is_transactional() {
             let message = "transactions are not served by this broker yet";
-            return Err(Refusal {
+            return Err(Rejection {
                 message: Some(message.to_owned()),
                 ..ErrorCode::InvalidRecord.into()
             });
@@ -123,22 +123,22 @@ impl Validation {
         Ok(id)
     }
 
-    fn refuse(&mut self, id: PartitionId, batch: &[u8], error: InvalidBatch) -> Refusal {
+    fn reject(&mut self, id: PartitionId, batch: &[u8], error: InvalidBatch) -> Rejection {
         let header = BatchHeader::parse(batch).ok();
-        let again = header.filter(|header| comes_again(&error, header));
+        let retriable = header.filter(|header| is_retriable(&error, header));
         self.valid
-            .come_again
-            .extend(again.map(|header| (id, header)));
-        let mut refusal = Refusal::invalid(error);
-        refusal.records.truncate(self.record_errors_left);
-        refusal.records.shrink_to_fit();
-        self.record_errors_left -= refusal.records.len();
-        refusal
+            .retriable
+            .extend(retriable.map(|header| (id, header)));
+        let mut rejection = Rejection::invalid(error);
+        rejection.records.truncate(self.record_errors_left);
+        rejection.records.shrink_to_fit();
+        self.record_errors_left -= rejection.records.len();
+        rejection
     }
 }
 
 /// Returns whether an idempotent producer retries this batch with the same sequence numbers.
-fn comes_again(error: &InvalidBatch, header: &BatchHeader) -> bool {
+fn is_retriable(error: &InvalidBatch, header: &BatchHeader) -> bool {
     // Ignore an invalid negative sequence, which would block all of the producer's later batches.
     let is_idempotent = header.producer_id >= 0 && header.base_sequence >= 0;
     is_idempotent
@@ -176,25 +176,31 @@ mod tests {
         builder.build()
     }
 
-    fn validate(rules: TopicRules, batches: impl IntoIterator<Item = BytesMut>) -> Valid {
+    fn validate(
+        rules: TopicRules,
+        batches: impl IntoIterator<Item = BytesMut>,
+    ) -> ValidatedRequest {
         begin(rules, batches).finish(|| false)
     }
 
     fn begin(rules: TopicRules, batches: impl IntoIterator<Item = BytesMut>) -> Validation {
         let rules = Arc::new(rules);
-        let slots = batches.into_iter().zip(0..).map(|(records, index)| Slot {
-            topic: 0,
-            index,
-            target: Ok(Target {
-                id: PartitionId {
-                    topic_id: TopicId::new(uuid::Uuid::from_u128(1)).unwrap(),
-                    partition: PartitionIndex(index),
-                },
-                rules: Arc::clone(&rules),
-                records,
-            }),
-        });
-        let plan = Plan {
+        let slots = batches
+            .into_iter()
+            .zip(0..)
+            .map(|(records, index)| PartitionEntry {
+                topic: 0,
+                index,
+                target: Ok(Target {
+                    id: PartitionId {
+                        topic_id: TopicId::new(uuid::Uuid::from_u128(1)).unwrap(),
+                        partition: PartitionIndex(index),
+                    },
+                    rules: Arc::clone(&rules),
+                    records,
+                }),
+            });
+        let plan = ResolvedRequest {
             version: 9,
             acks: Some(Acks::All),
             timeout_ms: 1_000,
@@ -206,7 +212,7 @@ mod tests {
 
     #[test]
     fn x5_only_small_compressed_batches_are_validated_inline() {
-        let rules = TopicRules::of_size(1 << 20);
+        let rules = TopicRules::with_max_bytes(1 << 20);
         for codec in [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
             let zeros = |size| {
                 let mut builder = BatchBuilder::new(1).codec(codec);
@@ -224,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn p8_what_comes_again_is_remembered() {
+    fn p8_retriable_rejections_are_recorded() {
         let mut corrupt = batch(0, 1);
         let last = corrupt.len() - 1;
         corrupt[last] ^= 1;
@@ -238,43 +244,48 @@ mod tests {
             corrupt,
             batch(0, 1),
         ];
-        let valid = validate(TopicRules::of_size(400), batches);
-        let remembered = valid.come_again.iter().map(|(id, _)| id.partition.get());
+        let valid = validate(TopicRules::with_max_bytes(400), batches);
+        let remembered = valid.retriable.iter().map(|(id, _)| id.partition.get());
         assert_eq!(remembered.collect::<Vec<_>>(), [0, 3]);
         assert_eq!(valid.entries.len(), 1);
     }
 
     #[test]
-    fn x12_one_answer_tells_of_so_many_records_whatever_the_batches() {
-        let rules = TopicRules::of_size(1 << 20).compacted();
+    fn x12_record_errors_are_limited_per_response() {
+        let rules = TopicRules::with_max_bytes(1 << 20).compacted();
         let valid = validate(rules, (0..3).map(|_| batch(0, 6_000)));
-        let told = valid.slots.iter().map(|(_, _, state)| match state {
+        let reported = valid.slots.iter().map(|(_, _, state)| match state {
             Ok(id) => panic!("{id} has no keys"),
-            Err(refusal) => refusal.records.len(),
+            Err(rejection) => rejection.records.len(),
         });
-        assert_eq!(told.collect::<Vec<_>>(), [6_000, 4_000, 0]);
+        assert_eq!(reported.collect::<Vec<_>>(), [6_000, 4_000, 0]);
     }
 
     #[tokio::test]
-    async fn x5_a_job_that_nobody_waits_for_keeps_its_turn() {
-        let (turns, tasks) = (Arc::new(Semaphore::new(2)), TaskTracker::new());
-        let (begun, begins) = tokio::sync::oneshot::channel();
+    async fn x5_an_abandoned_job_keeps_its_permit() {
+        let (semaphore, tasks) = (Arc::new(Semaphore::new(2)), TaskTracker::new());
+        let (started, start_signal) = tokio::sync::oneshot::channel();
         let (end, ended) = mpsc::channel();
-        let (told, tells) = mpsc::channel();
-        let job = in_turn(&turns, &tasks, Room::default(), move |abandoned| {
-            begun.send(()).unwrap();
-            ended.recv().unwrap();
-            told.send(abandoned.is_cancelled()).unwrap();
-        });
+        let (reported, reports) = mpsc::channel();
+        let job = run_with_permit(
+            &semaphore,
+            &tasks,
+            MemoryPermit::default(),
+            move |abandoned| {
+                started.send(()).unwrap();
+                ended.recv().unwrap();
+                reported.send(abandoned.is_cancelled()).unwrap();
+            },
+        );
         tokio::select! {
-            _ = job => panic!("it has not ended"),
-            begun = begins => begun.unwrap(),
+            _ = job => panic!("the job finished early"),
+            started = start_signal => started.unwrap(),
         }
-        assert_eq!(turns.available_permits(), 1);
+        assert_eq!(semaphore.available_permits(), 1);
         end.send(()).unwrap();
         tasks.close();
         tasks.wait().await;
-        assert!(tells.recv().unwrap(), "it can know");
-        assert_eq!(turns.available_permits(), 2);
+        assert!(reports.recv().unwrap(), "the job must see the cancellation");
+        assert_eq!(semaphore.available_permits(), 2);
     }
 }
