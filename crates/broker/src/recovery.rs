@@ -58,94 +58,94 @@ pub(crate) fn recover(
     }
     let started = clock.now();
     let next = AtomicUsize::new(0);
-    let damaged = Mutex::new(Vec::new());
-    let truncated = AtomicUsize::new(0);
-    let counters = Mutex::new(UsedCounters::default());
-    let ahead = Mutex::new(Vec::new());
-    let logs: Vec<Mutex<Vec<RecoveredLog>>> = router
-        .all()
-        .iter()
-        .map(|_| Mutex::new(Vec::new()))
-        .collect();
+    let opened = Mutex::new(Vec::new());
     let image = Image::default();
-    let open_one = || {
+    let open_remaining = || {
         while let Some((topic, id)) = found.get(next.fetch_add(1, Ordering::Relaxed)) {
             let open = || {
                 // Use default settings. The topic's own config is applied once metadata arrives.
                 let settings = (config.topic_settings)(&image, topic);
                 log_dir.open_log(topic, *id, settings.log, clock.wall())
             };
-            match open_with_retries(open, topic, *id, stop) {
-                Ok((log, recovery)) => {
-                    if recovery.damaged_below_durable {
-                        warn!(%topic, partition = %id.partition, "log has lost flushed records");
-                        damaged.lock().push(*id);
-                    }
-                    if recovery.truncated_bytes > 0 {
-                        truncated.fetch_add(1, Ordering::Relaxed);
-                        info!(%topic, partition = %id.partition,
-                            bytes = recovery.truncated_bytes, end = %log.log_end_offset(),
-                            "truncated a torn tail");
-                    }
-                    // A damaged log keeps its checkpoint, which is the only evidence of the loss
-                    // until the controller has been notified.
-                    if recovery.checkpoint_ahead && !recovery.damaged_below_durable {
-                        ahead.lock().push(PartitionMarks {
-                            topic: topic.clone(),
-                            id: *id,
-                            recovery_point: log.flushed_offset(),
-                            log_start_offset: log.log_start_offset(),
-                            high_watermark: recovery.high_watermark,
-                        });
-                    }
-                    counters.lock().add(&log);
-                    logs[router.shard_of(*id)].lock().push(RecoveredLog {
-                        id: *id,
-                        topic: Arc::from(topic.as_str()),
-                        log,
-                        high_watermark: recovery.high_watermark,
-                        damaged: recovery.damaged_below_durable,
-                    });
-                }
-                // The replica stays offline. Its shard retries or removes the log once metadata
-                // arrives.
-                Err(error) => {
-                    damaged.lock().push(*id);
-                    error!(%topic, partition = %id.partition, %error, "recover log");
-                    let topic = Arc::from(topic.as_str());
-                    router.of(*id).post(Input::Unopened { id: *id, topic });
-                }
-            }
+            let result = open_with_retries(open, topic, *id, stop);
+            opened.lock().push((Arc::from(topic.as_str()), *id, result));
         }
     };
     std::thread::scope(|scope| {
         for _ in 1..config.recovery_threads.max(1) {
-            scope.spawn(open_one);
+            scope.spawn(open_remaining);
         }
-        open_one();
+        open_remaining();
     });
-    info!(
-        logs = found.len(),
-        truncated = truncated.into_inner(),
-        damaged = damaged.lock().len(),
-        ms = clock.now().ms_since(started),
-        "logs recovered"
-    );
+    let opened = opened.into_inner();
+    let logs = opened
+        .iter()
+        .filter_map(|(_, _, result)| result.as_ref().ok());
+    let truncated = logs
+        .filter(|(_, recovery)| recovery.truncated_bytes > 0)
+        .count();
+    let recovered = hand_to_shards(opened, log_dir, router);
+    let (damaged, ms) = (recovered.damaged.len(), clock.now().ms_since(started));
+    info!(logs = found.len(), truncated, damaged, ms, "logs recovered");
+    Ok(recovered)
+}
+
+/// A topic name, a partition, and the result of opening its log.
+type OpenedLog = (Arc<str>, PartitionId, Result<(Log, Recovery), LogError>);
+
+/// Corrects the checkpoints of the opened logs and posts each log to its shard.
+fn hand_to_shards(opened: Vec<OpenedLog>, log_dir: &LogDir, router: &Router) -> Recovered {
+    let (mut recovered, mut ahead) = (Recovered::default(), Vec::new());
+    let mut by_shard: Vec<Vec<RecoveredLog>> = router.all().iter().map(|_| Vec::new()).collect();
+    for (topic, id, result) in opened {
+        let (log, recovery) = match result {
+            Ok(opened) => opened,
+            // The replica stays offline. Its shard retries or removes the log once metadata arrives.
+            Err(error) => {
+                recovered.damaged.push(id);
+                error!(%topic, partition = %id.partition, %error, "recover log");
+                router.of(id).post(Input::Unopened { id, topic });
+                continue;
+            }
+        };
+        let (damaged, high_watermark) = (recovery.damaged_below_durable, recovery.high_watermark);
+        if recovery.truncated_bytes > 0 {
+            let (bytes, end) = (recovery.truncated_bytes, log.log_end_offset());
+            info!(%topic, partition = %id.partition, bytes, %end, "truncated a torn tail");
+        }
+        if damaged {
+            // Keep the checkpoint: it is the only evidence of the loss until the controller knows.
+            warn!(%topic, partition = %id.partition, "log has lost flushed records");
+            recovered.damaged.push(id);
+        } else if recovery.checkpoint_ahead {
+            ahead.push(PartitionMarks {
+                topic: topic.to_string(),
+                id,
+                recovery_point: log.flushed_offset(),
+                log_start_offset: log.log_start_offset(),
+                high_watermark,
+            });
+        }
+        recovered.counters.add(&log);
+        by_shard[router.shard_of(id)].push(RecoveredLog {
+            id,
+            topic,
+            log,
+            high_watermark,
+            damaged,
+        });
+    }
     // Lower checkpoints that exceed the log end before any new append. Otherwise the next startup
     // would treat the new records as flushed or committed.
-    let ahead = ahead.into_inner();
     if !ahead.is_empty()
         && let Err(error) = log_dir.write_checkpoints(&ahead)
     {
         warn!(%error, "lower checkpoints to the log end offsets");
     }
-    for (shard, logs) in logs.into_iter().enumerate() {
-        router.mailbox(shard).post(Input::Adopt(logs.into_inner()));
+    for (shard, logs) in by_shard.into_iter().enumerate() {
+        router.mailbox(shard).post(Input::Adopt(logs));
     }
-    Ok(Recovered {
-        damaged: damaged.into_inner(),
-        counters: counters.into_inner(),
-    })
+    recovered
 }
 
 /// Lists the partitions on disk, retrying transient errors (P-11). Skips unreadable partitions,
