@@ -139,14 +139,14 @@ async fn an_idempotent_retry_returns_the_original_offset() {
         broker.produce(entries, Acks::All, soon()).await.remove(0)
     };
     // Send five batches together, so that sequences are checked within one group commit.
-    let answers: Vec<_> = (0..5)
+    let responses: Vec<_> = (0..5)
         .map(|sequence| {
             let entries = vec![entry(id, &format!("s{sequence}"), Some((7, 0, sequence)))];
             leader.produce(entries, Acks::All, soon())
         })
         .collect();
-    for (sequence, answer) in answers.into_iter().enumerate() {
-        let produced = answer.await.remove(0).unwrap();
+    for (sequence, response) in responses.into_iter().enumerate() {
+        let produced = response.await.remove(0).unwrap();
         assert_eq!(produced.base_offset.get(), i64::try_from(sequence).unwrap());
     }
     assert_eq!(
@@ -206,10 +206,10 @@ async fn below_min_isr_acks_all_is_rejected_and_reads_continue() {
             .is_some_and(|status| status.isr.len() == 1)
     })
     .await;
-    let refused = produce(&leader, id, "two", Acks::All).await;
+    let rejected = produce(&leader, id, "two", Acks::All).await;
     assert!(
-        matches!(refused, Err(ProduceError::NotEnoughReplicas { .. })),
-        "{refused:?}"
+        matches!(rejected, Err(ProduceError::NotEnoughReplicas { .. })),
+        "{rejected:?}"
     );
     produce(&leader, id, "three", Acks::Leader).await.unwrap();
     assert_eq!(read_all(&leader, id, CONSUMER).await, ["one"], "P-5");
@@ -265,9 +265,9 @@ async fn a_controlled_shutdown_hands_over_and_restarts_clean() {
             .produce_all(partition(topic, number), "before")
             .await;
     }
-    let begun = Instant::now();
+    let started = Instant::now();
     cluster.stop(1).await;
-    assert!(begun.elapsed() < Duration::from_secs(10));
+    assert!(started.elapsed() < Duration::from_secs(10));
     for number in 0..6 {
         let id = partition(topic, number);
         assert_ne!(cluster.leader(id).await.broker_id().get(), 1);
@@ -344,12 +344,12 @@ async fn a_fetch_waits_for_records_and_is_woken_by_them() {
         leader.metrics_snapshot().fetch_purgatory_size == 1
     })
     .await;
-    let begun = Instant::now();
+    let started = Instant::now();
     produce(&leader, id, "here", Acks::Leader).await.unwrap();
-    let answer = waiting.await.unwrap().remove(0).result.unwrap();
-    assert!(!answer.records.is_empty());
+    let response = waiting.await.unwrap().remove(0).result.unwrap();
+    assert!(!response.records.is_empty());
     assert!(
-        begun.elapsed() < Duration::from_secs(2),
+        started.elapsed() < Duration::from_secs(2),
         "the append must wake the fetch"
     );
     wait_for("the fetch purgatory to empty", || {
@@ -364,8 +364,8 @@ async fn a_fetch_waits_for_records_and_is_woken_by_them() {
         deadline: Instant::now() + Duration::from_millis(50),
         ..request
     };
-    let answer = leader.fetch(empty).await.remove(0).result.unwrap();
-    assert!(answer.records.is_empty());
+    let response = leader.fetch(empty).await.remove(0).result.unwrap();
+    assert!(response.records.is_empty());
     let latest = leader
         .list_offset(
             id,
@@ -494,11 +494,11 @@ async fn p29_a_deposed_leader_does_not_report_a_stale_log_end() {
     );
     assert_eq!(gap, NotServed::NotLeader(None).into());
     let fetched = fetched.remove(0).result;
-    let unsure = matches!(
+    let not_leader = matches!(
         fetched,
         Err(FetchError::NotServed(NotServed::NotLeader(None)))
     );
-    assert!(unsure, "{fetched:?}");
+    assert!(not_leader, "{fetched:?}");
     assert_eq!(end, Err(NotServed::NotLeader(None).into()));
     assert_eq!(late, Err(NotServed::NotLeader(None).into()));
 }

@@ -13,13 +13,16 @@ async fn b118_controlled_shutdown_waits_for_a_controller_failover() {
     cluster.wait_in_sync(id, 2).await;
     let leader = cluster.leader(id).await.broker_id();
     let controller = &cluster.controller;
-    controller.be_away(true);
+    controller.set_unavailable(true);
     wait_for("the sessions to end", || controller.sessions() == 0).await;
     let back = async {
         tokio::time::sleep(Duration::from_millis(500)).await;
-        controller.be_away(false);
+        controller.set_unavailable(false);
     };
     tokio::join!(cluster.brokers[&leader.get()].controlled_shutdown(), back);
-    let heir = controller.image().partition(id).unwrap().leader;
-    assert!(heir.is_some_and(|heir| heir != leader), "P-31: {heir:?}");
+    let successor = controller.image().partition(id).unwrap().leader;
+    assert!(
+        successor.is_some_and(|successor| successor != leader),
+        "P-31: {successor:?}"
+    );
 }

@@ -105,12 +105,13 @@ async fn p28_corruption_found_by_a_scrub_is_repaired_from_a_healthy_replica() {
             )
         };
         assert_eq!(epochs(&before), epochs(&after));
-        let aside = segments(&cluster, bad, "rot");
-        assert!(aside.iter().all(|path| path.exists()));
+        let remaining = segments(&cluster, bad, "rot");
+        assert!(remaining.iter().all(|path| path.exists()));
         let left = std::fs::read_dir(cluster.dir(bad).join("rot-0")).unwrap();
         let left: Vec<_> = left.map(|entry| entry.unwrap().file_name()).collect();
-        let is_aside = |name: &std::ffi::OsString| name.to_string_lossy().ends_with("damaged");
-        assert!(!left.iter().any(is_aside), "{left:?}");
+        let is_quarantined =
+            |name: &std::ffi::OsString| name.to_string_lossy().ends_with("damaged");
+        assert!(!left.iter().any(is_quarantined), "{left:?}");
     }
 }
 
@@ -162,11 +163,11 @@ async fn fetch(broker: &BrokerHandle, id: PartitionId, at: Offset) -> Result<usi
         FetchedRecords::Memory(bytes) => bytes,
         FetchedRecords::File(slice) => slice.read().unwrap(),
     };
-    let sound = ottla_records::batches(&bytes).map(|batch| {
+    let verified = ottla_records::batches(&bytes).map(|batch| {
         let (_, batch) = batch.unwrap();
         assert!(ottla_records::check_crc(batch), "P-28");
     });
-    Ok(sound.count())
+    Ok(verified.count())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -78,16 +78,16 @@ async fn an_acknowledged_deletion_applies_to_every_live_replica() {
     let fetched = fetch(&leader, id, 17, 0).await.unwrap();
     assert_eq!(fetched.log_start_offset, o(17));
     assert!(!fetched.records.is_empty());
-    let refused = fetch(&leader, id, 16, 0).await.unwrap_err();
+    let rejected = fetch(&leader, id, 16, 0).await.unwrap_err();
     assert!(
-        matches!(refused, FetchError::OffsetOutOfRange { log_start, .. } if log_start == o(17))
+        matches!(rejected, FetchError::OffsetOutOfRange { log_start, .. } if log_start == o(17))
     );
     // Deleting below the log start offset is a no-op; above the high watermark it is an error.
     let delete = |before: Option<i64>| leader.delete_records(id, before.map(o), soon());
     assert_eq!(delete(Some(3)).await, Ok(o(17)));
     let high_watermark = o(30);
-    let refused = DeleteRecordsError::OffsetOutOfRange { high_watermark };
-    assert_eq!(delete(Some(31)).await, Err(refused));
+    let rejected = DeleteRecordsError::OffsetOutOfRange { high_watermark };
+    assert_eq!(delete(Some(31)).await, Err(rejected));
     assert_eq!(delete(None).await, Ok(high_watermark));
     assert!(fetch(&leader, id, 30, 0).await.unwrap().records.is_empty());
     fill(&cluster, id, 30..31).await;
@@ -106,10 +106,10 @@ async fn only_the_leader_deletes() {
         if broker.broker_id() == leader {
             continue;
         }
-        let refused = broker.delete_records(id, None, soon()).await.unwrap_err();
-        let named = matches!(refused, DeleteRecordsError::NotServed(NotServed::NotLeader(Some((named, _))))
+        let rejected = broker.delete_records(id, None, soon()).await.unwrap_err();
+        let named = matches!(rejected, DeleteRecordsError::NotServed(NotServed::NotLeader(Some((named, _))))
             if named == leader);
-        assert!(named, "{refused:?}");
+        assert!(named, "{rejected:?}");
     }
     let any = cluster.any();
     let nowhere = any.delete_records(partition(topic, 7), None, soon());
@@ -212,8 +212,8 @@ async fn a_deletion_waits_for_a_live_replica_that_lags() {
     let deleted = leader.delete_records(id, Some(o(4)), soon()).await;
     assert_eq!(deleted, Ok(o(4)), "deletion needs no disk space (P-23)");
     let deadline = Instant::now() + Duration::from_secs(1);
-    let answer = leader.delete_records(id, Some(o(8)), deadline).await;
-    assert_eq!(answer, Err(DeleteRecordsError::TimedOut));
+    let response = leader.delete_records(id, Some(o(8)), deadline).await;
+    assert_eq!(response, Err(DeleteRecordsError::TimedOut));
     assert_eq!(log_start(&leader, id), o(8), "deleted despite the timeout");
     drop(leader);
     cluster.kill(lagging).await;
@@ -244,8 +244,8 @@ async fn b69_a_deletion_waits_for_eligible_leader_replicas() {
     })
     .await;
     let deadline = Instant::now() + Duration::from_millis(500);
-    let answer = leader.delete_records(id, Some(o(8)), deadline).await;
-    assert_eq!(answer, Err(DeleteRecordsError::TimedOut), "R-17");
+    let response = leader.delete_records(id, Some(o(8)), deadline).await;
+    assert_eq!(response, Err(DeleteRecordsError::TimedOut), "R-17");
     let waiting = tokio::spawn({
         let leader = leader.clone();
         async move { leader.delete_records(id, Some(o(8)), soon()).await }
@@ -314,10 +314,10 @@ async fn a_fetch_waiting_below_the_new_log_start_fails_immediately() {
     })
     .await;
     leader.delete_records(id, Some(o(4)), soon()).await.unwrap();
-    let answer = waiting.await.unwrap().unwrap_err();
+    let response = waiting.await.unwrap().unwrap_err();
     assert!(
-        matches!(answer, FetchError::OffsetOutOfRange { .. }),
-        "{answer:?}"
+        matches!(response, FetchError::OffsetOutOfRange { .. }),
+        "{response:?}"
     );
     assert!(began.elapsed() < Duration::from_secs(5));
 }
@@ -347,20 +347,20 @@ async fn every_replica_describes_the_same_producers() {
         .clone();
     for broker in cluster.brokers.values() {
         let broker = broker.handle();
-        let told = broker.describe_producers(id).await;
+        let described = broker.describe_producers(id).await;
         if !replicas.contains(&broker.broker_id()) {
             assert!(matches!(
-                told,
+                described,
                 Err(DescribeProducersError::NotServed(NotServed::NotLeader(_)))
             ));
             continue;
         }
-        let told = told.unwrap().into_iter().map(|producer| {
+        let described = described.unwrap().into_iter().map(|producer| {
             assert_eq!(producer.producer_epoch.get(), 3);
             assert_eq!(producer.transaction_start_offset, None);
             (producer.producer_id.get(), producer.last_sequence)
         });
-        assert_eq!(told.collect::<Vec<_>>(), [(7, Some(0)), (9, Some(1))]);
+        assert_eq!(described.collect::<Vec<_>>(), [(7, Some(0)), (9, Some(1))]);
     }
     let nowhere = cluster.any().describe_producers(partition(topic, 7)).await;
     assert_eq!(

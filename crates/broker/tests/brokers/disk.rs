@@ -153,15 +153,15 @@ async fn p25_a_disk_failure_moves_leadership_without_losing_acknowledged_records
         let leader = cluster.leader(id).await;
         let failed = leader.broker_id().get();
         cluster.memory[&failed].set_faults(faults);
-        let refused = produce(&leader, id, "unacknowledged", Acks::All)
+        let rejected = produce(&leader, id, "unacknowledged", Acks::All)
             .await
             .unwrap_err();
         assert!(
             matches!(
-                refused,
+                rejected,
                 ProduceError::Storage | ProduceError::OutcomeUnknown
             ),
-            "{refused}"
+            "{rejected}"
         );
         for n in 0..10 {
             cluster.produce_all(id, &format!("after {n}")).await;
@@ -174,10 +174,10 @@ async fn p25_a_disk_failure_moves_leadership_without_losing_acknowledged_records
             leader.image().partition(id).unwrap().leader == record.leader
         })
         .await;
-        let sent_on = produce(&leader, id, "elsewhere", Acks::All).await;
-        let hint = matches!(sent_on, Err(ProduceError::NotServed(NotServed::NotLeader(Some((to, _)))))
+        let redirected = produce(&leader, id, "elsewhere", Acks::All).await;
+        let hint = matches!(redirected, Err(ProduceError::NotServed(NotServed::NotLeader(Some((to, _)))))
             if Some(to) == record.leader);
-        assert!(hint, "{sent_on:?}");
+        assert!(hint, "{redirected:?}");
         drop(leader);
         // Restart with the disk working again. The existing log is still valid.
         cluster.kill(failed).await;

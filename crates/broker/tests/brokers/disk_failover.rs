@@ -90,8 +90,8 @@ async fn a_broker_low_on_disk_space_leads_only_as_a_last_resort() {
     cluster.kill(2).await;
     cluster.kill(3).await;
     let leader = cluster.leader(partition(topic, 0)).await;
-    let refused = produce(&leader, partition(topic, 0), "lost", Acks::Leader).await;
-    assert_eq!(refused, Err(ProduceError::NoSpace));
+    let rejected = produce(&leader, partition(topic, 0), "lost", Acks::Leader).await;
+    assert_eq!(rejected, Err(ProduceError::NoSpace));
     cluster.start_broker(2).await;
     let image = || cluster.controller.image();
     wait_for("broker 2 to take over", || {
@@ -115,7 +115,7 @@ async fn a_broker_with_a_failed_directory_leaves_all_isrs_until_repaired() {
     let checkpoint = cluster.dir(1).join("replication-offset-checkpoint");
     let _ = std::fs::remove_file(&checkpoint);
     std::fs::create_dir_all(checkpoint.join("in-the-way")).unwrap();
-    let begun = Instant::now();
+    let started = Instant::now();
     let one = BrokerId(1);
     let records = |cluster: &Cluster| {
         let image = cluster.controller.image();
@@ -132,7 +132,7 @@ async fn a_broker_with_a_failed_directory_leaves_all_isrs_until_repaired() {
         records.all(|record| record.leader != Some(one) && !record.isr.contains(&one))
     })
     .await;
-    println!("moved within {:?}", begun.elapsed());
+    println!("moved within {:?}", started.elapsed());
     for id in &ids {
         cluster.produce_all(*id, "after").await;
     }

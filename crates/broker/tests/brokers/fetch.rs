@@ -13,7 +13,7 @@ const WAIT: Duration = Duration::from_secs(2);
 /// Fetches with both `min_bytes` and the partition's `max_bytes` set to `bytes`. Returns the
 /// response size and whether the fetch waited until its deadline.
 async fn fetch(broker: &BrokerHandle, id: PartitionId, offset: i64, bytes: usize) -> (usize, bool) {
-    let begun = Instant::now();
+    let started = Instant::now();
     let request = FetchRequest {
         partitions: vec![FetchPartition {
             id,
@@ -24,12 +24,12 @@ async fn fetch(broker: &BrokerHandle, id: PartitionId, offset: i64, bytes: usize
         }],
         max_bytes: 1 << 20,
         min_bytes: bytes,
-        deadline: begun + WAIT,
+        deadline: started + WAIT,
         isolation: Isolation::ReadUncommitted,
         reader: Reader::Consumer { rack: None },
     };
     let fetched = broker.fetch(request).await.remove(0).result.unwrap();
-    (fetched.records.len(), begun.elapsed() >= WAIT)
+    (fetched.records.len(), started.elapsed() >= WAIT)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

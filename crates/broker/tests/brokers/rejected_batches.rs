@@ -23,12 +23,12 @@ async fn p8_a_batch_cannot_overtake_a_throttled_batch() {
     for producer in 1..=200 {
         // The filler batch usually fills the shard's queue, so that the next batch is throttled.
         let filler = leader.produce(vec![entry(id, "x", None)], Acks::All, soon());
-        let refused = send(producer, 0).await.remove(0);
+        let rejected = send(producer, 0).await.remove(0);
         filler.await.remove(0).unwrap();
-        if refused.is_ok() {
+        if rejected.is_ok() {
             continue;
         }
-        assert_eq!(refused, Err(ProduceError::Throttled));
+        assert_eq!(rejected, Err(ProduceError::Throttled));
         throttled += 1;
         // The next sequence number must not be appended before the rejected one.
         let later = send(producer, 1).await.remove(0);
@@ -57,10 +57,10 @@ async fn p8_a_batch_cannot_overtake_one_rejected_before_the_broker_became_leader
     };
     // Simulate a client that learns of the next leader before that broker does.
     for broker in [1, 2, 3].into_iter().filter(|broker| *broker != leader) {
-        let refused = send(cluster.handle(broker), 0).await.unwrap_err();
+        let rejected = send(cluster.handle(broker), 0).await.unwrap_err();
         assert!(
-            matches!(refused, ProduceError::NotServed(NotServed::NotLeader(_))),
-            "{refused}"
+            matches!(rejected, ProduceError::NotServed(NotServed::NotLeader(_))),
+            "{rejected}"
         );
     }
     cluster.kill(leader).await;
@@ -86,10 +86,10 @@ async fn p8_a_batch_cannot_overtake_one_rejected_below_min_isr() {
     let leader = cluster.leader(id).await;
     let send = |sequence| {
         let batch = entry(id, "v", Some((7, 0, sequence)));
-        let answer = leader.produce(vec![batch], Acks::All, soon());
-        async move { answer.await.remove(0) }
+        let response = leader.produce(vec![batch], Acks::All, soon());
+        async move { response.await.remove(0) }
     };
-    let knows_of = |in_sync: usize| {
+    let has_isr_size = |in_sync: usize| {
         let status = leader.replica_status(id);
         status.is_some_and(|status| status.isr.len() == in_sync)
     };
@@ -99,14 +99,14 @@ async fn p8_a_batch_cannot_overtake_one_rejected_below_min_isr() {
     for other in &others {
         cluster.kill(*other).await;
     }
-    wait_for("the isr to shrink", || knows_of(1)).await;
-    let refused = send(1).await.unwrap_err();
+    wait_for("the isr to shrink", || has_isr_size(1)).await;
+    let rejected = send(1).await.unwrap_err();
     assert!(
-        matches!(refused, ProduceError::NotEnoughReplicas { .. }),
-        "{refused}"
+        matches!(rejected, ProduceError::NotEnoughReplicas { .. }),
+        "{rejected}"
     );
     cluster.start_broker(others[0]).await;
-    wait_for("the isr to grow", || knows_of(2)).await;
+    wait_for("the isr to grow", || has_isr_size(2)).await;
     assert_eq!(send(2).await, Err(ProduceError::EarlierBatchRejected));
     send(1).await.unwrap();
     send(2).await.unwrap();

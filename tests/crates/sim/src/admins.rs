@@ -25,7 +25,7 @@ const CLIENTS: usize = 3;
 const STEPS: u64 = 150;
 const NAMES: [&str; 2] = ["x", "y"];
 const CONFIG: &str = "retention.ms";
-const ANSWERED: u64 = 600;
+const RESPONSE_CHANCE: u64 = 600;
 
 /// Runs the admin clients and returns a violation for each untruthful response.
 pub(crate) fn play(seed: u64, trace: &mut Trace) -> Vec<Violation> {
@@ -33,7 +33,7 @@ pub(crate) fn play(seed: u64, trace: &mut Trace) -> Vec<Violation> {
         controllers: Controllers::default(),
         rng: Rng::new(seed ^ 0x0061_646d_696e),
         clients: Default::default(),
-        drawn: 0,
+        request_count: 0,
         trace,
         found: Vec::new(),
     };
@@ -49,7 +49,7 @@ struct Admins<'a> {
     rng: Rng,
     clients: [Option<Request>; CLIENTS],
     /// Number of requests generated so far.
-    drawn: u64,
+    request_count: u64,
     trace: &'a mut Trace,
     found: Vec<Violation>,
 }
@@ -71,7 +71,7 @@ struct Request {
 impl Admins<'_> {
     fn step(&mut self, now: u64, client: usize) {
         let Some(mut request) = self.clients[client].take() else {
-            self.clients[client] = self.ask();
+            self.clients[client] = self.new_request();
             return;
         };
         if let Some(outcome) = request.outcome.take() {
@@ -82,19 +82,19 @@ impl Admins<'_> {
                     .interpret(outcome, self.controllers.image()),
                 false => outcome,
             };
-            self.told(now, &request, outcome);
+            self.check_response(now, &request, outcome);
             return;
         }
-        let answered = self.rng.chance(ANSWERED);
-        if answered || self.rng.chance(500) {
+        let responded = self.rng.chance(RESPONSE_CHANCE);
+        if responded || self.rng.chance(500) {
             let (outcome, changed) = self.controllers.commit(&request.command);
             self.trace.line(now, || {
                 format!("admins: {:?} -> {outcome:?}", request.command)
             });
             request.changes += u32::from(changed);
-            request.outcome = answered.then_some(outcome);
+            request.outcome = responded.then_some(outcome);
         }
-        if !answered {
+        if !responded {
             if !request.unknown {
                 match request.repeated.pin() {
                     Some(command) => request.command = command.clone(),
@@ -109,7 +109,7 @@ impl Admins<'_> {
     }
 
     /// Creates a random admin request, sent through a broker whose metadata may be slightly stale.
-    fn ask(&mut self) -> Option<Request> {
+    fn new_request(&mut self) -> Option<Request> {
         let since = self.controllers.states().len() - 1;
         let known = since.saturating_sub(self.rng.index(3));
         let known = self.controllers.states().get(known)?.clone();
@@ -126,8 +126,8 @@ impl Admins<'_> {
 
     fn draw(&mut self) -> Option<Command> {
         let name = self.rng.pick(&NAMES)?.to_owned();
-        self.drawn += 1;
-        let (seed, live) = (self.drawn, controllers::live());
+        self.request_count += 1;
+        let (seed, live) = (self.request_count, controllers::live());
         let validate_only = false;
         let partition = PartitionIndex(0);
         let mut replicas = |_| BrokerId(i32::try_from(self.rng.index(BROKERS)).unwrap_or(0) + 1);
@@ -183,21 +183,22 @@ impl Admins<'_> {
     /// Checks an admin response. After a success, the change must have been in effect at some point
     /// since the request. After an error, nothing may have changed. An unknown outcome is always
     /// valid.
-    fn told(&mut self, now: u64, request: &Request, outcome: Outcome) {
-        let told = only(outcome);
+    fn check_response(&mut self, now: u64, request: &Request, outcome: Outcome) {
+        let response = single_result(outcome);
         self.trace.line(now, || {
-            format!("admins: response {told:?} to {:?}", request.command)
+            format!("admins: response {response:?} to {:?}", request.command)
         });
         let command = &request.command;
-        let what = match &told {
+        let message = match &response {
             Some(Ok(())) => {
                 let deletion = matches!(command, Command::DeleteTopics { .. });
                 let mut since = self.controllers.states()[request.since..].iter();
-                let so = match deletion {
+                let took_effect = match deletion {
                     true => request.changes == 1,
-                    false => since.any(|image| holds(command, image)),
+                    false => since.any(|image| is_in_effect(command, image)),
                 };
-                (!so).then(|| format!("reported success but never took effect: {command:?}"))
+                (!took_effect)
+                    .then(|| format!("reported success but never took effect: {command:?}"))
             }
             Some(Err(CommandError::OutcomeUnknown)) => None,
             Some(Err(error)) => (request.changes > 0)
@@ -205,12 +206,12 @@ impl Admins<'_> {
             None => Some(format!("no response to {command:?}")),
         };
         self.found
-            .extend(what.map(|what| Violation::new("C-10", what)));
+            .extend(message.map(|message| Violation::new("C-10", message)));
     }
 }
 
 /// Extracts the result from the outcome of a single-item command.
-fn only(outcome: Outcome) -> Option<Result<(), CommandError>> {
+fn single_result(outcome: Outcome) -> Option<Result<(), CommandError>> {
     match outcome {
         Outcome::Done => Some(Ok(())),
         Outcome::Refused(error) => Some(Err(error)),
@@ -224,14 +225,16 @@ fn only(outcome: Outcome) -> Option<Result<(), CommandError>> {
 }
 
 /// Returns whether the change that `command` requests is in effect in `image`.
-fn holds(command: &Command, image: &Image) -> bool {
+fn is_in_effect(command: &Command, image: &Image) -> bool {
     match command {
         Command::CreateTopics { topics, .. } => topics
             .iter()
             .all(|topic| image.topics.contains_key(&topic.topic_id)),
-        Command::CreatePartitions { topics, .. } => topics.iter().all(|asked| {
-            let count = image.topic(&asked.name).map(|topic| topic.partitions.len());
-            count.and_then(|count| i32::try_from(count).ok()) == Some(asked.count)
+        Command::CreatePartitions { topics, .. } => topics.iter().all(|requested| {
+            let count = image
+                .topic(&requested.name)
+                .map(|topic| topic.partitions.len());
+            count.and_then(|count| i32::try_from(count).ok()) == Some(requested.count)
         }),
         Command::AlterConfigs { alterations, .. } => alterations.iter().all(|one| {
             let value = image
@@ -241,18 +244,18 @@ fn holds(command: &Command, image: &Image) -> bool {
             wanted.all(|op| matches!(op, AlterConfigOp::Set(wanted) if Some(wanted) == value))
         }),
         Command::AlterPartitionReassignments { reassignments, .. } => {
-            reassignments.iter().all(|asked| {
-                let topic = image.topic(&asked.topic);
-                let record = topic.and_then(|topic| topic.partitions.get(&asked.partition));
-                record.is_some_and(|record| moves_as_asked(asked, record))
+            reassignments.iter().all(|requested| {
+                let topic = image.topic(&requested.topic);
+                let record = topic.and_then(|topic| topic.partitions.get(&requested.partition));
+                record.is_some_and(|record| matches_reassignment(requested, record))
             })
         }
         _ => false,
     }
 }
 
-fn moves_as_asked(asked: &Reassignment, record: &PartitionRecord) -> bool {
-    match &asked.replicas {
+fn matches_reassignment(requested: &Reassignment, record: &PartitionRecord) -> bool {
+    match &requested.replicas {
         Some(replicas) => record.target_replicas() == *replicas,
         None => !record.is_reassigning(),
     }

@@ -1,7 +1,7 @@
 //! Invariant checks, run after every event that may have changed a replica or the metadata.
 
+mod full_logs;
 mod seen;
-mod whole;
 
 use ottla_invariants::{Violation, check_marks, check_pair, check_replica};
 use ottla_metadata::Image;
@@ -9,13 +9,13 @@ use ottla_types::PartitionId;
 
 use crate::{compaction::Stored, world::World};
 
-pub(crate) use seen::{AllSeen, Seen};
-use seen::{facts_of, is_same, refreshed};
+pub(crate) use seen::{ReplicaState, ReplicaStates};
+use seen::{facts_of, is_unchanged, refreshed};
 
 impl World {
     /// Records a violation of the invariant `id`, which ends the run.
-    pub(crate) fn violated(&mut self, id: &'static str, what: String) {
-        self.found(vec![Violation::new(id, what)]);
+    pub(crate) fn violated(&mut self, id: &'static str, message: String) {
+        self.found(vec![Violation::new(id, message)]);
     }
 
     pub(crate) fn found(&mut self, found: Vec<Violation>) {
@@ -36,14 +36,14 @@ impl World {
         let Some(broker) = &self.nodes[node].broker else {
             return;
         };
-        let life = self.nodes[node].life;
+        let incarnation = self.nodes[node].incarnation;
         let replicas = broker.replicas();
         // Stop tracking replicas that were reassigned away from this node.
         let recovered = self.nodes[node].recovered;
         let (broker, watch) = (self.nodes[node].id, &mut self.watch);
         self.seen.retain(|(of, id), seen| {
             let here = replicas.iter().any(|replica| replica.id == *id);
-            let kept = *of != node || here || (seen.life != life && !recovered);
+            let kept = *of != node || here || (seen.incarnation != incarnation && !recovered);
             if !kept {
                 watch.forget_replica(broker, *id);
             }
@@ -53,21 +53,24 @@ impl World {
             let key = (node, replica.id);
             // The replica was removed and added again within one step. Its log is new, so a lower
             // log end offset is not a truncation.
-            let was = self.seen.get(&key).filter(|seen| seen.life == life);
+            let was = self
+                .seen
+                .get(&key)
+                .filter(|seen| seen.incarnation == incarnation);
             let was = was.and_then(|seen| seen.identity.as_ref());
             if was.is_some_and(|was| !was.ptr_eq(&replica.identity)) {
                 self.seen.remove(&key);
                 self.watch.forget_replica(self.nodes[node].id, replica.id);
             }
             let known = self.seen.get(&key);
-            if known.is_some_and(|seen| is_same(seen, life, &replica)) {
+            if known.is_some_and(|seen| is_unchanged(seen, incarnation, &replica)) {
                 continue;
             }
             let known = self.seen.remove(&key).unwrap_or_default();
-            if known.is_of(life) && known.epochs_from(replica.log_end_offset.get()) > 1 {
+            if known.is_from(incarnation) && known.epochs_from(replica.log_end_offset.get()) > 1 {
                 self.trace.reach("a truncation removed several epochs");
             }
-            let before = Seen {
+            let before = ReplicaState {
                 batches: Vec::new(),
                 epochs: Vec::new(),
                 identity: None,
@@ -78,10 +81,10 @@ impl World {
                 ..known
             };
             let originals = self.compaction.as_mut().map(|it| it.originals_at(self.now));
-            let seen = refreshed(known, life, &replica, originals);
+            let seen = refreshed(known, incarnation, &replica, originals);
             if seen.unreadable && !replica.failed {
-                let what = format!("broker {} {} cannot be read", node + 1, replica.id);
-                self.violated("S-7", what);
+                let message = format!("broker {} {} cannot be read", node + 1, replica.id);
+                self.violated("S-7", message);
             }
             self.compare(node, replica.id, &before, &seen, has_refilled);
             self.check_keys(node, replica.id, &before, &seen);
@@ -95,8 +98,8 @@ impl World {
         &mut self,
         node: usize,
         id: PartitionId,
-        before: &Seen,
-        after: &Seen,
+        before: &ReplicaState,
+        after: &ReplicaState,
         has_refilled: bool,
     ) {
         self.trace.mix(&[
@@ -107,40 +110,41 @@ impl World {
             after.flushed.unsigned_abs(),
             u64::from(after.leads),
         ]);
-        if before.life == after.life && after.log_end < before.log_end {
+        if before.incarnation == after.incarnation && after.log_end < before.log_end {
             self.trace.reach("a log was truncated");
             if before.log_start == before.log_end {
                 // An empty log was reset, so no records were lost. R-4 still applies if it is in
                 // the ISR.
                 self.trace.reach("an empty replica was reset");
-            } else if after.log_end < before.high_watermark && self.is_rotten(node, id) {
+            } else if after.log_end < before.high_watermark && self.is_corrupt(node, id) {
                 self.trace.reach("a corrupt replica was reset");
             } else if after.log_end < before.high_watermark
                 && !(has_refilled && self.may_refill(node, id, before))
-                && !self.losses.excuse(id, node, after.leader_epoch)
+                && !self.losses.permits_truncation(id, node, after.leader_epoch)
             {
                 let (end, mark) = (after.log_end, before.high_watermark);
-                let what = format!(
+                let message = format!(
                     "broker {} {id} truncates to {end}, below high watermark {mark}",
                     node + 1
                 );
-                self.violated("R-7", what);
+                self.violated("R-7", message);
             }
         }
         self.losses.adopted(id, node, after);
         if after.leads && !before.leads {
             self.trace.reach("a replica became leader");
         }
-        let goes_on = before.leads && after.leads && before.leader_epoch == after.leader_epoch;
+        let same_leadership =
+            before.leads && after.leads && before.leader_epoch == after.leader_epoch;
         // If the leader skipped a partition epoch, it may have committed under an ISR that was
         // never observed here.
         let all_seen = after.partition_epoch <= before.partition_epoch + 1;
         let too_few = all_seen && before.isr.max(after.isr) < self.params.min_isr;
-        if goes_on && too_few && after.high_watermark > before.high_watermark {
+        if same_leadership && too_few && after.high_watermark > before.high_watermark {
             let (from, to, isr) = (before.high_watermark, after.high_watermark, after.isr);
             let broker = node + 1;
-            let what = format!("broker {broker} {id} commits {from}..{to} with {isr} in sync");
-            self.violated("R-3", what);
+            let message = format!("broker {broker} {id} commits {from}..{to} with {isr} in sync");
+            self.violated("R-3", message);
         }
         let (now, p) = (self.now, id.partition);
         if before.leads != after.leads || before.leader_epoch != after.leader_epoch {
@@ -173,7 +177,7 @@ impl World {
 
     /// Returns whether a replica may discard its log because it has missed tombstones. An eligible
     /// leader replica (ELR) may not.
-    fn may_refill(&self, node: usize, id: PartitionId, seen: &Seen) -> bool {
+    fn may_refill(&self, node: usize, id: PartitionId, seen: &ReplicaState) -> bool {
         let record = self.controllers.image().partition(id);
         let is_eligible = record.is_some_and(|record| record.elr.contains(&self.nodes[node].id));
         let compaction = self.compaction.as_ref();
@@ -190,15 +194,15 @@ impl World {
         let facts = facts_of(seen, broker, id);
         // Normally check only newly appended batches. Check the whole log after a truncation or
         // compaction, and periodically.
-        let all = seen.anew || seen.stored.is_rewritten || seen.changes % 500 == 0;
+        let all = seen.was_reset || seen.stored.is_rewritten || seen.changes % 500 == 0;
         let floor = if all { 0 } else { old_end };
         if all {
             check_replica(&facts, &mut found);
         } else {
             check_marks(&facts, &mut found);
         }
-        let life = u64::from(self.nodes[node].life);
-        self.watch.observe(life, &facts, &mut found);
+        let incarnation = u64::from(self.nodes[node].incarnation);
+        self.watch.observe(incarnation, &facts, &mut found);
         if seen.leads && !self.losses.ended(id, seen.leader_epoch) {
             self.committed.observe(&facts, &mut found);
         }
@@ -213,9 +217,12 @@ impl World {
         self.check_members(id);
     }
 
-    fn is_current(&self, node: usize, seen: &Seen) -> bool {
+    fn is_current(&self, node: usize, seen: &ReplicaState) -> bool {
         let at = &self.nodes[node];
-        at.broker.is_some() && at.life == seen.life && !seen.unreadable && !at.spoiled
+        at.broker.is_some()
+            && at.incarnation == seen.incarnation
+            && !seen.unreadable
+            && !at.degraded
     }
 
     /// Checks that the leader and every other ISR member hold all committed records,
@@ -239,7 +246,11 @@ impl World {
                 .broker
                 .as_ref()
                 .and_then(|broker| broker.link().broker_epoch());
-            if own.is_none() || own != registered || at.life != seen.life || seen.unreadable {
+            if own.is_none()
+                || own != registered
+                || at.incarnation != seen.incarnation
+                || seen.unreadable
+            {
                 continue;
             }
             let facts = facts_of(seen, at.id, id);
@@ -249,7 +260,7 @@ impl World {
                 promises.led_from(id, seen.log_start, &mut found);
             }
             let statement = if leads { "R-5" } else { "R-4" };
-            let floor = seen.held;
+            let floor = seen.verified_up_to;
             self.committed
                 .check_holds(statement, &facts, floor, &mut found);
             if !self.params.page && seen.flushed < end {
@@ -261,7 +272,7 @@ impl World {
                     ),
                 ));
             }
-            seen.held = end;
+            seen.verified_up_to = end;
         }
         self.found(found);
     }
@@ -278,7 +289,7 @@ impl World {
             changed.push(id);
             self.watch
                 .named(id, record.leader_epoch.get(), record.leader, &mut found);
-            self.look_for_loss(id, record);
+            self.track_data_loss(id, record);
             let was_recovering = old.is_some_and(|old| old.recovering);
             if record.recovering && !was_recovering && !record.possible_loss {
                 found.push(Violation::new(
@@ -333,22 +344,22 @@ impl World {
     /// coordinator checkpoint may hit the failure first and does not report it.
     fn check_failed_disk(&mut self, node: usize) {
         let at = &mut self.nodes[node];
-        let (asked, Some(broker)) = (at.files.calls_after_failure(), &at.broker) else {
+        let (calls, Some(broker)) = (at.files.calls_after_failure(), &at.broker) else {
             return;
         };
-        if asked == 0 {
+        if calls == 0 {
             return;
         }
         let known = broker.handle().log_dir_info().failed;
-        let before = match at.asked_when_failed {
+        let before = match at.calls_before_detection {
             None if self.params.groups.is_none() => 0,
-            None if known => *at.asked_when_failed.insert(asked),
+            None if known => *at.calls_before_detection.insert(calls),
             None => return,
             Some(before) => before,
         };
-        if asked > before {
-            let what = format!("broker {} writes to a disk that has failed", at.id);
-            self.violated("S-6", what);
+        if calls > before {
+            let message = format!("broker {} writes to a disk that has failed", at.id);
+            self.violated("S-6", message);
         }
     }
 }

@@ -1,8 +1,8 @@
 //! Simulated clients: idempotent producers, consumers, ListOffsets and DeleteRecords.
 
 mod deletions;
+mod final_read;
 mod journal;
-mod last_read;
 mod producer_ids;
 mod producers;
 mod readers;
@@ -23,8 +23,8 @@ use crate::{
     world::World,
 };
 
-use journal::Asked;
 pub(crate) use journal::Journal;
+use journal::Operation;
 use producer_ids::ProducerIds;
 pub(crate) use producers::Producer;
 pub(crate) use readers::Reader;
@@ -41,7 +41,7 @@ pub(crate) enum PendingRequest {
     },
     End {
         id: PartitionId,
-        told: Option<Asked>,
+        operation: Option<Operation>,
         before: i64,
         pending: BoxFuture<'static, Option<Offset>>,
     },
@@ -88,7 +88,7 @@ pub(crate) enum ClientMessage {
         result: Result<Fetched, FetchError>,
     },
     /// A client requests the partition's latest offset (ListOffsets).
-    AskEnd {
+    ListOffsets {
         id: PartitionId,
     },
 }
@@ -96,7 +96,7 @@ pub(crate) enum ClientMessage {
 /// A fetch response as seen by a simulated consumer.
 pub(crate) struct Fetched {
     /// Whether all batches parse and pass their CRC check.
-    pub(crate) sound: bool,
+    pub(crate) is_valid: bool,
     pub(crate) batches: Vec<BatchFacts>,
     pub(crate) high_watermark: i64,
     pub(crate) log_start: i64,
@@ -105,7 +105,7 @@ pub(crate) struct Fetched {
 
 /// A partition's leader according to the clients' metadata cache.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Known {
+pub(crate) struct CachedLeader {
     pub(crate) leader: Option<usize>,
     pub(crate) epoch: i32,
 }
@@ -119,7 +119,7 @@ pub(crate) struct Clients {
     pub(crate) journal: Journal,
     /// Broken client connections. Further requests on them are dropped.
     pub(crate) broken: BTreeMap<u64, bool>,
-    pub(crate) known: BTreeMap<PartitionId, Known>,
+    pub(crate) known: BTreeMap<PartitionId, CachedLeader>,
     producer_ids: ProducerIds,
     /// Set at the end of a run: clients finish pending requests but start no new writes.
     pub(crate) stopping: bool,
@@ -127,7 +127,7 @@ pub(crate) struct Clients {
 
 impl PendingRequest {
     /// Returns whether this is a ListOffsets request for `partition`.
-    pub(crate) fn asks_end_of(&self, partition: PartitionId) -> bool {
+    pub(crate) fn lists_offsets_of(&self, partition: PartitionId) -> bool {
         matches!(self, PendingRequest::End { id, .. } if *id == partition)
     }
 }
@@ -150,10 +150,10 @@ impl Clients {
 impl World {
     /// Resets the clients of a partition after a power failure lost its records from offset `end`
     /// on.
-    pub(crate) fn clients_lost(&mut self, id: PartitionId, end: i64) {
+    pub(crate) fn reset_clients_after_loss(&mut self, id: PartitionId, end: i64) {
         for client in 0..self.clients.producers.len() {
             if self.clients.producers[client].id == id {
-                self.begin_anew(client);
+                self.restart_producer(client);
             }
         }
         let readers = self.clients.readers.iter_mut();
@@ -169,7 +169,7 @@ impl World {
             .filter(|node| {
                 self.nodes[*node].broker.is_some()
                     && self.nodes[*node].paused.is_none()
-                    && self.net.joins(Place::Clients, Place::Broker(*node))
+                    && self.net.is_connected(Place::Clients, Place::Broker(*node))
             })
             .collect();
         let Some(node) = self.rng.pick(&reachable) else {
@@ -185,16 +185,16 @@ impl World {
         let at = self.nodes.iter().position(|node| Some(node.id) == leader);
         let known = self.clients.known.entry(id).or_default();
         if epoch >= known.epoch {
-            *known = Known { leader: at, epoch };
+            *known = CachedLeader { leader: at, epoch };
         }
     }
 
-    pub(crate) fn known(&self, id: PartitionId) -> Known {
+    pub(crate) fn known(&self, id: PartitionId) -> CachedLeader {
         self.clients.known.get(&id).copied().unwrap_or_default()
     }
 
     /// Delivers the responses that a node's broker has completed.
-    pub(crate) fn collect_answers(&mut self, node: usize) {
+    pub(crate) fn collect_responses(&mut self, node: usize) {
         let mut requests = std::mem::take(&mut self.nodes[node].requests);
         requests.retain_mut(|request| self.poll_request(node, request).is_none());
         self.nodes[node].requests = requests;
@@ -219,7 +219,7 @@ impl World {
             }
             PendingRequest::End {
                 id,
-                told,
+                operation,
                 before,
                 pending,
             } => {
@@ -229,7 +229,7 @@ impl World {
                         .reach("a latest offset was confirmed and returned");
                     self.clients
                         .journal
-                        .end_told(self.now, told.take(), *id, end);
+                        .end_offset_returned(self.now, operation.take(), *id, end);
                     self.clients
                         .promises
                         .end_told(*id, end, *before, &mut found);
@@ -237,7 +237,7 @@ impl World {
                 }
             }
             PendingRequest::Delete { id, pending } => {
-                self.deletion_answered(*id, pending.now_or_never()?)
+                self.on_deletion_response(*id, pending.now_or_never()?)
             }
         }
         Some(())
@@ -251,7 +251,7 @@ impl World {
     /// Handles a client timer or message.
     pub(crate) fn client_event(&mut self, message: ClientMessage) {
         match message {
-            ClientMessage::Wake { client } => self.producer_wakes(client),
+            ClientMessage::Wake { client } => self.producer_tick(client),
             ClientMessage::Produce {
                 node,
                 client,
@@ -267,11 +267,11 @@ impl World {
                 token,
                 result,
             } => {
-                if self.net.passes(Place::Broker(node), Place::Clients) {
+                if self.net.can_send(Place::Broker(node), Place::Clients) {
                     self.produced(client, token, result);
                 }
             }
-            ClientMessage::Read { client } => self.reader_wakes(client),
+            ClientMessage::Read { client } => self.reader_tick(client),
             ClientMessage::Fetch {
                 node,
                 client,
@@ -283,17 +283,17 @@ impl World {
                 token,
                 result,
             } => {
-                if self.net.passes(Place::Broker(node), Place::Clients) {
+                if self.net.can_send(Place::Broker(node), Place::Clients) {
                     self.fetched(client, token, result);
                 }
             }
-            ClientMessage::AskEnd { id } => self.ask_end(id),
+            ClientMessage::ListOffsets { id } => self.list_offsets(id),
         }
     }
 
     /// Returns whether the node's broker is running and reachable by clients.
-    pub(crate) fn listens(&self, node: usize) -> bool {
-        self.nodes[node].broker.is_some() && self.net.passes(Place::Clients, Place::Broker(node))
+    pub(crate) fn accepts_clients(&self, node: usize) -> bool {
+        self.nodes[node].broker.is_some() && self.net.can_send(Place::Clients, Place::Broker(node))
     }
 }
 

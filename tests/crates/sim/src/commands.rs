@@ -92,7 +92,7 @@ impl World {
                     self.trace
                         .reach("a leader checked its leadership with the controller");
                 }
-                self.ask(node, Request::Execute { token, command });
+                self.send_to_controller(node, Request::Execute { token, command });
             }
         }
         self.nodes[node].link.commands.pending = pending;

@@ -146,7 +146,7 @@ impl World {
         let (passes, refills) = (metrics.cleaner_passes.get(), metrics.cleaner_refills.get());
         let before = compaction
             .counted
-            .insert((node, at.life), [passes, refills])
+            .insert((node, at.incarnation), [passes, refills])
             .unwrap_or_default();
         (before[0]..passes).for_each(|_| self.trace.reach("a compaction pass completed"));
         (before[1]..refills).for_each(|_| self.trace.reach("a compacted replica was refilled"));
@@ -160,7 +160,7 @@ impl World {
             return;
         };
         if std::mem::take(&mut compaction.has_swapped)
-            && !self.calm
+            && !self.faults_ended
             && compaction.rng.chance(compaction.params.swap_crashes)
         {
             let down = compaction.rng.between(50, 2_000) * MS;

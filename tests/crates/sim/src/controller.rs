@@ -18,10 +18,10 @@ use ottla_metadata::{
 use ottla_types::{BrokerEpoch, BrokerId};
 
 use crate::{
-    event::{Answer, Event, NodeEvent, Request},
-    follower::Follower,
+    event::{Event, NodeEvent, Request, Response},
     net::Place,
     params::{MS, Micros},
+    standby::Standby,
     world::World,
 };
 
@@ -32,7 +32,7 @@ const GRACE: Duration = Duration::from_millis(250);
 /// State of the simulated controller quorum.
 pub(crate) struct Controllers {
     pub(crate) state: ClusterState,
-    follower: Follower,
+    standby: Standby,
     /// The metadata records of each committed command, by log index.
     pub(crate) log: Vec<(u64, Arc<Vec<Record>>)>,
     pub(crate) term: u64,
@@ -46,7 +46,7 @@ impl Default for Controllers {
     fn default() -> Controllers {
         Controllers {
             state: ClusterState::default(),
-            follower: Follower::default(),
+            standby: Standby::default(),
             log: Vec::new(),
             term: 1,
             active: Some(0),
@@ -90,8 +90,8 @@ impl World {
         let applied = self.controllers.state.apply(index, &command);
         let mut found = Vec::new();
         let controllers = &mut self.controllers;
-        let (follower, state) = (&mut controllers.follower, &controllers.state);
-        follower.follow(index, &command, &applied, state, &mut found);
+        let (standby, state) = (&mut controllers.standby, &controllers.state);
+        standby.follow(index, &command, &applied, state, &mut found);
         self.found(found);
         let after = self.controllers.image().clone();
         let unfences = matches!(command, Command::UnfenceBroker { .. });
@@ -115,12 +115,14 @@ impl World {
                 show(outcome)
             )
         });
-        for what in after.violations() {
-            self.violated("C-7", what);
+        for message in after.violations() {
+            self.violated("C-7", message);
         }
-        for what in violations_between(&before, &after) {
-            let named = ["C-8", "C-11"].into_iter().find(|id| what.starts_with(*id));
-            self.violated(named.unwrap_or("C-6"), what);
+        for message in violations_between(&before, &after) {
+            let named = ["C-8", "C-11"]
+                .into_iter()
+                .find(|id| message.starts_with(*id));
+            self.violated(named.unwrap_or("C-6"), message);
         }
         // Append before checking: the check may restart producers, which commits further commands.
         self.controllers
@@ -140,15 +142,21 @@ impl World {
         if at.broker.is_none() || std::mem::replace(&mut at.link.metadata_scheduled, true) {
             return;
         }
-        let (life, what) = (at.life, NodeEvent::Metadata);
-        self.queue
-            .put(self.now + delay, Event::Node { node, life, what });
+        let (incarnation, kind) = (at.incarnation, NodeEvent::Metadata);
+        self.queue.put(
+            self.now + delay,
+            Event::Node {
+                node,
+                incarnation,
+                kind,
+            },
+        );
     }
 
     /// Delivers metadata to a broker, sometimes holding back the newest entries.
     pub(crate) fn metadata_arrives(&mut self, node: usize) {
         self.nodes[node].link.metadata_scheduled = false;
-        let passes = self.net.passes(Place::Controllers, Place::Broker(node));
+        let can_send = self.net.can_send(Place::Controllers, Place::Broker(node));
         // Occasionally send a snapshot, as if the controller had purged the missing entries.
         let purged = self.rng.chance(10);
         let index = self.controllers.index();
@@ -162,7 +170,7 @@ impl World {
         };
         let known = broker.handle().image().index;
         let mut same = true;
-        if passes {
+        if can_send {
             if known == 0 || purged || known + 100 < index {
                 let image = self.controllers.image().clone();
                 broker.link().replace_image(image.clone());
@@ -184,23 +192,30 @@ impl World {
         }
         let behind = broker.handle().image().index < index;
         if !same {
-            let what = format!("broker {node} has a diverged image at index {index}");
-            self.violated("C-2", what);
+            let message = format!("broker {node} has a diverged image at index {index}");
+            self.violated("C-2", message);
         }
         if behind {
-            let pause = if passes { 0 } else { 30 * MS };
+            let pause = if can_send { 0 } else { 30 * MS };
             let at = self.now + pause + self.rng.between(1, 5) * MS;
-            let life = self.nodes[node].life;
+            let incarnation = self.nodes[node].incarnation;
             self.nodes[node].link.metadata_scheduled = true;
-            let what = NodeEvent::Metadata;
-            self.queue.put(at, Event::Node { node, life, what });
+            let kind = NodeEvent::Metadata;
+            self.queue.put(
+                at,
+                Event::Node {
+                    node,
+                    incarnation,
+                    kind,
+                },
+            );
         }
         self.pump_soon(node);
     }
 
     /// Handles a broker's request at the controller.
-    pub(crate) fn requested(&mut self, from: usize, life: u32, request: Request) {
-        if !self.net.passes(Place::Broker(from), Place::Controllers) {
+    pub(crate) fn requested(&mut self, from: usize, incarnation: u32, request: Request) {
+        if !self.net.can_send(Place::Broker(from), Place::Controllers) {
             return;
         }
         let active = self.controllers.active.is_some();
@@ -208,12 +223,12 @@ impl World {
             Request::Execute { token, command } if active => {
                 let event = Event::Commit {
                     from,
-                    life,
+                    incarnation,
                     token,
                     term: self.controllers.term,
                     command,
                 };
-                let slow = !self.calm && self.rng.chance(self.params.slow_commands);
+                let slow = !self.faults_ended && self.rng.chance(self.params.slow_commands);
                 let takes = if slow {
                     self.trace.reach("a command took seconds to commit");
                     self.rng.between(100, 4_000) * MS
@@ -224,18 +239,18 @@ impl World {
             }
             Request::Execute { token, .. } => {
                 let decided = None;
-                self.answer(from, life, Answer::Executed { token, decided });
+                self.respond(from, incarnation, Response::Executed { token, decided });
             }
-            Request::Beat { epoch, beat } if active => self.beat(from, life, epoch, beat),
-            Request::Beat { .. } => self.answer(from, life, Answer::NotActive),
+            Request::Beat { epoch, beat } if active => self.beat(from, incarnation, epoch, beat),
+            Request::Beat { .. } => self.respond(from, incarnation, Response::NotActive),
         }
     }
 
     /// Commits a proposed command after its replication delay, unless a failover has lost it.
-    pub(crate) fn commit_comes(
+    pub(crate) fn on_commit_due(
         &mut self,
         from: usize,
-        life: u32,
+        incarnation: u32,
         token: u64,
         term: u64,
         command: Command,
@@ -246,7 +261,7 @@ impl World {
             // The entry survives in a voter's log, so the next active controller may commit it.
             let event = Event::Commit {
                 from,
-                life,
+                incarnation,
                 token,
                 term,
                 command: Box::new(command),
@@ -262,16 +277,20 @@ impl World {
         let decided = self.commit(command);
         if same {
             let decided = Some(decided);
-            self.answer(from, life, Answer::Executed { token, decided });
+            self.respond(from, incarnation, Response::Executed { token, decided });
         } else {
             self.trace
                 .reach("a command was committed and its response lost");
         }
     }
 
-    fn answer(&mut self, to: usize, life: u32, answer: Answer) {
+    fn respond(&mut self, to: usize, incarnation: u32, response: Response) {
         let delay = self.net.delay(&mut self.rng, &self.params);
-        let event = Event::Answer { to, life, answer };
+        let event = Event::Response {
+            to,
+            incarnation,
+            response,
+        };
         self.queue.put(self.now + delay, event);
     }
 
@@ -280,7 +299,7 @@ impl World {
         self.base + Duration::from_micros(self.now)
     }
 
-    fn beat(&mut self, from: usize, life: u32, epoch: BrokerEpoch, beat: Beat) {
+    fn beat(&mut self, from: usize, incarnation: u32, epoch: BrokerEpoch, beat: Beat) {
         let (id, now) = (self.nodes[from].id, self.instant());
         self.controllers.sync(now);
         let image = self.controllers.state.image();
@@ -292,7 +311,7 @@ impl World {
             return;
         };
         if registered != Some(epoch) {
-            self.answer(from, life, Answer::Stale { epoch });
+            self.respond(from, incarnation, Response::Stale { epoch });
             return;
         }
         if !sessions.has_stream(id) {
@@ -300,20 +319,20 @@ impl World {
         }
         sessions.beat(id, epoch, beat, now);
         let may_shut_down = sessions.may_shut_down(id, epoch, leads, index);
-        let standing = Answer::Standing(SessionState {
+        let accepted = Response::HeartbeatAccepted(SessionState {
             connected: true,
             unfenced: image.broker(id).is_some_and(|broker| !broker.fenced),
             may_shut_down,
             term,
         });
-        self.answer(from, life, standing);
-        self.look_at_sessions();
+        self.respond(from, incarnation, accepted);
+        self.check_sessions();
     }
 
     /// Closes a broker's heartbeat stream immediately, as when its process exits but the host stays
     /// up.
     pub(crate) fn session_broke(&mut self, node: usize) {
-        if !self.net.passes(Place::Broker(node), Place::Controllers) {
+        if !self.net.can_send(Place::Broker(node), Place::Controllers) {
             return;
         }
         let (id, now) = (self.nodes[node].id, self.instant());
@@ -339,17 +358,19 @@ impl World {
             let Some(node) = self.nodes.iter().position(|node| node.id == id) else {
                 continue;
             };
-            let joined = self.net.joins(Place::Broker(node), Place::Controllers);
+            let joined = self
+                .net
+                .is_connected(Place::Broker(node), Place::Controllers);
             let at = &self.nodes[node];
-            let answer = match (joined, &at.broker) {
+            let dial = match (joined, &at.broker) {
                 (false, _) => Dial::Unknown,
-                (true, None) if at.dark => Dial::Unknown,
+                (true, None) if at.powered_off => Dial::Unknown,
                 // The kernel accepts connections even while the process is paused.
                 (true, Some(_)) => Dial::Accepted,
                 (true, None) => Dial::Refused,
             };
             let probe = Probe {
-                answer,
+                answer: dial,
                 began: now,
                 node_lost: false,
             };
@@ -358,7 +379,7 @@ impl World {
     }
 
     /// Commits the commands that broker sessions call for, such as fencing and unfencing.
-    pub(crate) fn look_at_sessions(&mut self) {
+    pub(crate) fn check_sessions(&mut self) {
         let now = self.instant();
         self.controllers.sync(now);
         // Loop, because one committed command can make another due.
@@ -397,8 +418,8 @@ impl World {
         let since = self.controllers.active.unwrap_or(self.now);
         let led = Duration::from_micros(self.now - since);
         if silent && led < SESSION {
-            let what = format!("session expired {led:?} after a controller change");
-            self.violated("C-9", what);
+            let message = format!("session expired {led:?} after a controller change");
+            self.violated("C-9", message);
         }
     }
 
@@ -423,8 +444,8 @@ impl World {
 }
 
 /// Formats a value for the trace, truncated to 400 bytes.
-pub(crate) fn show(what: &impl std::fmt::Debug) -> String {
-    let mut line = format!("{what:?}");
+pub(crate) fn show(value: &impl std::fmt::Debug) -> String {
+    let mut line = format!("{value:?}");
     if line.len() > 400 {
         let cut = (0..=400).rev().find(|at| line.is_char_boundary(*at));
         line.truncate(cut.unwrap_or(0));

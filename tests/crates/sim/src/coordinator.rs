@@ -80,7 +80,7 @@ impl<S: StateMachine> DrivenCoordinator<S> {
     }
 
     /// Returns when the runtime needs its next step, on the broker's clock.
-    pub(crate) fn next_turn(&mut self) -> MonotonicMs {
+    pub(crate) fn next_step(&mut self) -> MonotonicMs {
         self.poll();
         if self.events.is_empty() {
             self.runtime.next_wake()
@@ -90,7 +90,7 @@ impl<S: StateMachine> DrivenCoordinator<S> {
     }
 
     /// Runs one step of the runtime with the oldest pending event.
-    pub(crate) fn turn(&mut self) {
+    pub(crate) fn step(&mut self) {
         self.poll();
         let event = self.events.pop_front().unwrap_or(Event::Time);
         for work in self.runtime.step(now(&self.clock), event) {

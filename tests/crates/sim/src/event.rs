@@ -12,13 +12,13 @@ use crate::{clients::ClientMessage, groups::GroupMessage, params::Micros};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NodeEvent {
     /// A shard processes its mailbox and timers.
-    Turn { shard: usize },
+    ShardStep { shard: usize },
     /// The simulator collects the broker's outgoing messages and disk jobs.
     Pump,
     /// A disk job completes.
     Disk { job: u64 },
     /// The broker polls its replica streams and controller link.
-    Tend,
+    Poll,
     /// The broker recovers its logs.
     Recover,
     /// The broker receives metadata from the controller.
@@ -31,22 +31,22 @@ pub(crate) enum NodeEvent {
 pub(crate) enum Event {
     Node {
         node: usize,
-        life: u32,
-        what: NodeEvent,
+        incarnation: u32,
+        kind: NodeEvent,
     },
     /// The next message on a replica stream arrives.
     Arrive { conn: u64, to_leader: bool },
     /// A broker's request arrives at the controller.
     Request {
         from: usize,
-        life: u32,
+        incarnation: u32,
         request: Request,
     },
     /// A controller response arrives at a broker.
-    Answer {
+    Response {
         to: usize,
-        life: u32,
-        answer: Answer,
+        incarnation: u32,
+        response: Response,
     },
     /// The active controller checks broker sessions for fencing.
     Controller,
@@ -55,7 +55,7 @@ pub(crate) enum Event {
     /// A proposed metadata command finishes replicating in the quorum.
     Commit {
         from: usize,
-        life: u32,
+        incarnation: u32,
         token: u64,
         term: u64,
         command: Box<Command>,
@@ -71,9 +71,9 @@ pub(crate) enum Event {
     /// A broker process starts.
     Start { node: usize },
     /// Fault injection ends.
-    Calm,
+    EndFaults,
     /// The simulator checks whether the cluster has converged after the faults.
-    Judge,
+    CheckConvergence,
 }
 
 /// A request from a broker to the controller.
@@ -90,14 +90,14 @@ pub(crate) enum Request {
 }
 
 /// A response from the controller to a broker.
-pub(crate) enum Answer {
+pub(crate) enum Response {
     /// A command's log index and outcome, or `None` if no controller was active.
     Executed {
         token: u64,
         decided: Option<(u64, Outcome)>,
     },
     /// The heartbeat was accepted.
-    Standing(SessionState),
+    HeartbeatAccepted(SessionState),
     /// The heartbeat's broker epoch is stale.
     Stale { epoch: BrokerEpoch },
     /// The heartbeat reached a controller that is not active.

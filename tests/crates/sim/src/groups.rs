@@ -3,11 +3,11 @@
 //! Only some seeds use groups. The coordinators are production code. Members follow Kafka's classic
 //! group protocol, and occasionally crash, pause or leave.
 
-mod answers;
 mod internal_topic;
 mod members;
-mod replaced;
 mod requests;
+mod responses;
+mod zombies;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,7 +37,7 @@ pub(crate) struct GroupParams {
     /// Mean interval between a member's offset commits.
     commit_every: Micros,
     /// Probability, per thousand timer ticks, that a member crashes, pauses or leaves.
-    trouble: u64,
+    fault_chance: u64,
     initial_delay_ms: u64,
     commit_timeout_ms: u64,
     retention_ms: u64,
@@ -59,7 +59,7 @@ impl GroupParams {
             session_ms: rng.between(400, 3_000),
             rebalance_ms: rng.between(500, 4_000),
             commit_every: rng.between(20, 300) * MS,
-            trouble: rng.below(8),
+            fault_chance: rng.below(8),
             initial_delay_ms: rng.below(2) * rng.below(600),
             commit_timeout_ms: rng.between(500, 5_000),
             retention_ms: if rng.chance(300) {
@@ -104,13 +104,13 @@ pub(crate) struct Groups {
     pub(crate) members: Vec<Member>,
     pub(crate) promises: ottla_invariants::Groups,
     /// Group requests that coordinators have not responded to yet.
-    pending: Vec<requests::Asked>,
+    pending: Vec<requests::PendingCall>,
     /// Time of the group coordinator's next step, by node and incarnation.
-    turn_at: BTreeMap<(usize, u32), Micros>,
+    step_at: BTreeMap<(usize, u32), Micros>,
     /// The offset up to which the checker has read each partition of the offsets topic.
     folded: BTreeMap<PartitionId, i64>,
     /// Coordinator activations observed so far: node, incarnation, partition and leader epoch.
-    begun: BTreeSet<(usize, u32, PartitionId, i32)>,
+    activated: BTreeSet<(usize, u32, PartitionId, i32)>,
 }
 
 impl World {
@@ -145,35 +145,42 @@ impl World {
         if self.params.groups.is_none() {
             return;
         }
-        self.collect_group_answers(node);
+        self.collect_group_responses(node);
         let at = &mut self.nodes[node];
         let Some(groups) = &mut at.groups else { return };
-        let next = groups.next_turn();
+        let next = groups.next_step();
         let when = if next <= at.clock.now() {
             self.now + self.rng.between(2, 200)
         } else {
             at.when(next, self.now) + MS
         };
-        let key = (node, at.life);
-        let known = self.groups.turn_at.get(&key);
+        let key = (node, at.incarnation);
+        let known = self.groups.step_at.get(&key);
         if known.is_none_or(|known| when < *known || *known < self.now) {
-            self.groups.turn_at.insert(key, when);
-            let ((node, life), what) = (key, NodeEvent::Groups);
-            self.queue.put(when, Event::Node { node, life, what });
+            self.groups.step_at.insert(key, when);
+            let ((node, incarnation), kind) = (key, NodeEvent::Groups);
+            self.queue.put(
+                when,
+                Event::Node {
+                    node,
+                    incarnation,
+                    kind,
+                },
+            );
         }
     }
 
     /// Runs one step of a node's group coordinator.
-    pub(crate) fn groups_turn(&mut self, node: usize) {
-        let key = (node, self.nodes[node].life);
-        if self.groups.turn_at.get(&key) != Some(&self.now) {
+    pub(crate) fn step_groups(&mut self, node: usize) {
+        let key = (node, self.nodes[node].incarnation);
+        if self.groups.step_at.get(&key) != Some(&self.now) {
             return;
         }
-        self.groups.turn_at.remove(&key);
+        self.groups.step_at.remove(&key);
         if let Some(groups) = &mut self.nodes[node].groups {
-            groups.turn();
+            groups.step();
         }
-        self.look_at_coordinators(node);
+        self.check_coordinators(node);
         self.pump(node);
     }
 }

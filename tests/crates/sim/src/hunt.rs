@@ -15,7 +15,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use ottla_sim::{Outcome, Params, run};
 
 /// Coverage points that a search over many seeds is expected to reach.
-const WANTED: [&str; 50] = [
+const COVERAGE_POINTS: [&str; 50] = [
     "a log was truncated",
     "a truncation removed several epochs",
     "a leader was elected",
@@ -34,7 +34,7 @@ const WANTED: [&str; 50] = [
     "eligible leader replicas existed",
     "a produce had an unknown outcome",
     "a produce request timed out",
-    "nobody knew what became of a proposal",
+    "an isr proposal had an unknown outcome",
     "a command was committed and its response lost",
     "recovery found damage",
     "records were corrupted",
@@ -79,7 +79,7 @@ pub(crate) struct Search {
 }
 
 #[derive(Default)]
-struct Sum {
+struct Totals {
     seeds: u64,
     steps: u64,
     acked: usize,
@@ -87,13 +87,13 @@ struct Sum {
     failed: Vec<(u64, String)>,
 }
 
-impl Sum {
+impl Totals {
     fn add(&mut self, seed: u64, outcome: &Outcome) {
         self.seeds += 1;
         self.steps += outcome.steps;
         self.acked += outcome.acked;
-        for (what, times) in &outcome.reached {
-            *self.reached.entry(what).or_default() += times;
+        for (point, times) in &outcome.reached {
+            *self.reached.entry(point).or_default() += times;
         }
         if let Some(violation) = outcome.failed() {
             self.failed.push((seed, violation.to_string()));
@@ -121,7 +121,7 @@ pub(crate) fn hunt(search: &Search) -> bool {
     let began = Instant::now();
     let limit = Duration::from_secs_f64(search.minutes.max(0.0) * 60.0);
     let bar = progress(limit);
-    let sum = Mutex::new(Sum::default());
+    let totals = Mutex::new(Totals::default());
     let work = || {
         while !stop.load(Ordering::Relaxed) && began.elapsed() < limit {
             let seed = next.fetch_add(1, Ordering::Relaxed);
@@ -132,15 +132,17 @@ pub(crate) fn hunt(search: &Search) -> bool {
                 continue;
             }
             let outcome = run(seed, false);
-            let Ok(mut sum) = sum.lock() else { return };
-            sum.add(seed, &outcome);
+            let Ok(mut totals) = totals.lock() else {
+                return;
+            };
+            totals.add(seed, &outcome);
             if let Some(violation) = outcome.failed() {
                 bar.suspend(|| println!("seed {seed} VIOLATES {violation}"));
                 stop.fetch_or(!search.keep_going, Ordering::Relaxed);
             }
             bar.set_position(began.elapsed().as_secs());
-            let failed = sum.failed.len();
-            bar.set_message(format!("{} seeds, {failed} fail", sum.seeds));
+            let failed = totals.failed.len();
+            bar.set_message(format!("{} seeds, {failed} fail", totals.seeds));
         }
     };
     std::thread::scope(|scope| {
@@ -149,41 +151,41 @@ pub(crate) fn hunt(search: &Search) -> bool {
         }
     });
     bar.finish_and_clear();
-    let Ok(sum) = sum.into_inner() else {
+    let Ok(totals) = totals.into_inner() else {
         return false;
     };
-    let good = report(&sum, began.elapsed(), search.demand_coverage);
-    let missing = search.seeds.map_or(0, |seeds| seeds - sum.seeds);
-    if missing > 0 && sum.failed.is_empty() {
+    let passed = report(&totals, began.elapsed(), search.demand_coverage);
+    let missing = search.seeds.map_or(0, |seeds| seeds - totals.seeds);
+    if missing > 0 && totals.failed.is_empty() {
         println!("time limit reached with {missing} seeds left to run");
         return false;
     }
-    good
+    passed
 }
 
-fn report(sum: &Sum, took: Duration, demand_coverage: bool) -> bool {
-    for (what, times) in &sum.reached {
-        println!("{times:>10}  {what}");
+fn report(totals: &Totals, took: Duration, demand_coverage: bool) -> bool {
+    for (point, times) in &totals.reached {
+        println!("{times:>10}  {point}");
     }
-    let missed: Vec<_> = WANTED
+    let missed: Vec<_> = COVERAGE_POINTS
         .iter()
-        .filter(|what| !sum.reached.contains_key(*what))
+        .filter(|point| !totals.reached.contains_key(*point))
         .collect();
-    for what in &missed {
-        println!("     NEVER  {what}");
+    for point in &missed {
+        println!("     NEVER  {point}");
     }
     println!(
         "{} seeds, {} events, {} batches acknowledged, {:.0} s; {} fail",
-        sum.seeds,
-        sum.steps,
-        sum.acked,
+        totals.seeds,
+        totals.steps,
+        totals.acked,
         took.as_secs_f64(),
-        sum.failed.len()
+        totals.failed.len()
     );
-    for (seed, violation) in &sum.failed {
+    for (seed, violation) in &totals.failed {
         println!("seed {seed} VIOLATES {violation}");
     }
-    sum.failed.is_empty() && (missed.is_empty() || !demand_coverage)
+    totals.failed.is_empty() && (missed.is_empty() || !demand_coverage)
 }
 
 fn progress(limit: Duration) -> ProgressBar {
@@ -202,7 +204,7 @@ pub(crate) fn known(file: &Path) -> bool {
             return false;
         }
     };
-    let mut good = true;
+    let mut passed = true;
     let mut count = 0;
     for line in text.lines() {
         let seed = line.split('#').next().unwrap_or_default().trim();
@@ -216,9 +218,9 @@ pub(crate) fn known(file: &Path) -> bool {
         count += 1;
         if let Some(violation) = run(seed, false).failed() {
             println!("seed {seed} VIOLATES {violation}");
-            good = false;
+            passed = false;
         }
     }
     println!("{count} known seeds");
-    good
+    passed
 }

@@ -13,11 +13,11 @@ mod clients;
 mod commands;
 mod compaction;
 mod controller;
+mod convergence;
 mod coordinator;
+mod corruption;
 mod event;
-mod follower;
 mod groups;
-mod healing;
 mod late;
 mod link;
 mod loss;
@@ -27,8 +27,8 @@ mod node;
 mod params;
 mod restore;
 mod rng;
-mod rot;
 mod shrink;
+mod standby;
 mod streams;
 #[cfg(test)]
 mod tests;
@@ -92,12 +92,12 @@ pub fn run_plan(params: Params, plan: Vec<Fault>, with_lines: bool) -> Outcome {
         world.found(found);
     }));
     if let Err(panic) = ran {
-        let said = panic
+        let text = panic
             .downcast_ref::<String>()
             .cloned()
-            .or_else(|| panic.downcast_ref::<&str>().map(|&said| said.to_owned()));
-        let what = said.unwrap_or_else(|| "a panic".to_owned());
-        world.violated("panic", what);
+            .or_else(|| panic.downcast_ref::<&str>().map(|&text| text.to_owned()));
+        let message = text.unwrap_or_else(|| "a panic".to_owned());
+        world.violated("panic", message);
     }
     Outcome {
         hash: world.trace.hash(),

@@ -7,18 +7,18 @@ use ottla_types::MonotonicMs;
 use uuid::Uuid;
 
 use crate::{
-    event::{Answer, Event, Request},
+    event::{Event, Request, Response},
     net::Place,
     params::{MS, Micros, SECOND},
     world::World,
 };
 
 const HEARTBEAT: Micros = 500 * MS;
-const REGISTER_AGAIN: Micros = SECOND;
-const PROPOSAL_LOST: &str = "nobody knew what became of a proposal";
+const REGISTRATION_TIMEOUT: Micros = SECOND;
+const PROPOSAL_LOST: &str = "an isr proposal had an unknown outcome";
 
 impl World {
-    pub(crate) fn ask(&mut self, node: usize, request: Request) {
+    pub(crate) fn send_to_controller(&mut self, node: usize, request: Request) {
         // Power failed during this step, so the broker never sent its output.
         if self.nodes[node].files.is_off() {
             return;
@@ -26,30 +26,30 @@ impl World {
         let delay = self.net.delay(&mut self.rng, &self.params);
         let event = Event::Request {
             from: node,
-            life: self.nodes[node].life,
+            incarnation: self.nodes[node].incarnation,
             request,
         };
         self.queue.put(self.now + delay, event);
     }
 
     /// Sends the broker's registration or heartbeat if one is due.
-    pub(crate) fn tend_link(&mut self, node: usize) {
+    pub(crate) fn poll_link(&mut self, node: usize) {
         let now = self.now;
         let Some(broker) = &self.nodes[node].broker else {
             return;
         };
         if let Some(registration) = broker.link().pending_registration() {
             let link = &self.nodes[node].link;
-            let waits = link.registering.is_some_and(|(_, incarnation, sent)| {
-                incarnation == registration.incarnation && now < sent + REGISTER_AGAIN
+            let waits = link.registering.is_some_and(|(_, incarnation_id, sent)| {
+                incarnation_id == registration.incarnation && now < sent + REGISTRATION_TIMEOUT
             });
             if waits || now < link.not_before {
                 return;
             }
-            let (token, incarnation) = (self.new_id(), registration.incarnation);
-            self.nodes[node].link.registering = Some((token, incarnation, now));
+            let (token, incarnation_id) = (self.new_id(), registration.incarnation);
+            self.nodes[node].link.registering = Some((token, incarnation_id, now));
             let command = Box::new(Command::RegisterBroker(registration));
-            self.ask(node, Request::Execute { token, command });
+            self.send_to_controller(node, Request::Execute { token, command });
             return;
         }
         self.heartbeat(node);
@@ -63,17 +63,19 @@ impl World {
         };
         let beat = broker.link().heartbeat();
         let due = self.now >= at.link.last_beat + HEARTBEAT;
-        let news = at.link.said.as_ref() != Some(&beat);
-        let elsewhere = at.link.term != self.controllers.term
+        let changed = at.link.last_status.as_ref() != Some(&beat);
+        let controller_changed = at.link.term != self.controllers.term
             && self.now >= at.link.last_beat + 20 * MS
-            && self.net.joins(Place::Broker(node), Place::Controllers);
-        if !(due || news || elsewhere) {
+            && self
+                .net
+                .is_connected(Place::Broker(node), Place::Controllers);
+        if !(due || changed || controller_changed) {
             return;
         }
         let link = &mut self.nodes[node].link;
         link.last_beat = self.now;
-        link.said = Some(beat.clone());
-        self.ask(node, Request::Beat { epoch, beat });
+        link.last_status = Some(beat.clone());
+        self.send_to_controller(node, Request::Beat { epoch, beat });
     }
 
     /// Sends the commands in a broker's outbox to the controller, and times out earlier ones.
@@ -88,13 +90,13 @@ impl World {
             if timed_out.is_some() && id.subject == Subject::Isr {
                 self.trace.reach(PROPOSAL_LOST);
             }
-            self.ask(node, Request::Execute { token, command });
+            self.send_to_controller(node, Request::Execute { token, command });
         }
     }
 
     /// Handles a controller response at a broker.
-    pub(crate) fn answered(&mut self, node: usize, answer: Answer) {
-        if !self.net.passes(Place::Controllers, Place::Broker(node)) {
+    pub(crate) fn on_controller_response(&mut self, node: usize, response: Response) {
+        if !self.net.can_send(Place::Controllers, Place::Broker(node)) {
             return;
         }
         let Some(link) = self.nodes[node]
@@ -104,31 +106,31 @@ impl World {
         else {
             return;
         };
-        match answer {
-            Answer::Executed { token, decided } => self.executed(node, token, decided),
-            Answer::Standing(state) => {
+        match response {
+            Response::Executed { token, decided } => self.on_command_response(node, token, decided),
+            Response::HeartbeatAccepted(state) => {
                 self.nodes[node].link.term = state.term;
                 link.on_heartbeat_accepted(state);
             }
-            Answer::Stale { epoch } => {
+            Response::Stale { epoch } => {
                 link.on_registration_stale(epoch);
                 self.trace.reach("a registration was stale");
             }
-            Answer::NotActive => {
+            Response::NotActive => {
                 self.nodes[node].link.last_beat = self.now.saturating_sub(HEARTBEAT - 30 * MS);
             }
         }
         self.pump_soon(node);
     }
 
-    fn executed(&mut self, node: usize, token: u64, decided: Option<(u64, Outcome)>) {
+    fn on_command_response(&mut self, node: usize, token: u64, decided: Option<(u64, Outcome)>) {
         let at = &mut self.nodes[node];
-        if let Some((known, incarnation, _)) = at.link.registering
+        if let Some((known, incarnation_id, _)) = at.link.registering
             && known == token
         {
             at.link.registering = None;
             at.link.not_before = self.now + 20 * MS;
-            self.registered(node, incarnation, decided);
+            self.on_registration_response(node, incarnation_id, decided);
             return;
         }
         if let Some(&(_, id)) = at.link.outbox.values().find(|(sent, _)| *sent == token)
@@ -146,13 +148,18 @@ impl World {
         at.link.commands.on_response(self.now, token, decided);
     }
 
-    fn registered(&mut self, node: usize, incarnation: Uuid, decided: Option<(u64, Outcome)>) {
+    fn on_registration_response(
+        &mut self,
+        node: usize,
+        incarnation_id: Uuid,
+        decided: Option<(u64, Outcome)>,
+    ) {
         let Some(broker) = &self.nodes[node].broker else {
             return;
         };
         match decided {
             Some((_, Outcome::Registered { broker_epoch })) => {
-                broker.on_registered(incarnation, broker_epoch);
+                broker.on_registered(incarnation_id, broker_epoch);
                 let id = self.nodes[node].id;
                 self.trace.line(self.now, || {
                     format!("broker {id} registered as {broker_epoch}")
@@ -160,12 +167,14 @@ impl World {
             }
             Some((_, Outcome::Refused(CommandError::RegisteredSince { present }))) => {
                 self.trace
-                    .reach("a registration had another one to replace");
-                broker.link().on_registration_conflict(incarnation, present);
+                    .reach("a registration conflicted with a newer one");
+                broker
+                    .link()
+                    .on_registration_conflict(incarnation_id, present);
                 self.nodes[node].link.not_before = self.now;
             }
             Some((_, outcome)) => {
-                self.trace.reach("a registration was refused");
+                self.trace.reach("a registration was rejected");
                 let id = self.nodes[node].id;
                 self.trace.line(self.now, || {
                     format!("broker {id} not registered: {outcome:?}")

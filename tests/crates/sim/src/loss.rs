@@ -9,15 +9,15 @@ use ottla_metadata::PartitionRecord;
 use ottla_types::PartitionId;
 
 use crate::{
-    check::Seen,
-    clients::{Journal, Known},
+    check::ReplicaState,
+    clients::{CachedLeader, Journal},
     params::{MS, Micros},
     world::World,
 };
 
 /// How long the controller may still consider a powered-off broker live: 5/8 of the session
 /// timeout.
-const UNNOTICED: Micros = 1_250 * MS;
+const DETECTION_DELAY: Micros = 1_250 * MS;
 
 /// Power failures and the records they lost.
 #[derive(Default)]
@@ -34,7 +34,12 @@ pub(crate) struct Losses {
 impl Losses {
     /// Returns whether a permitted data loss allows this replica to truncate below its high
     /// watermark.
-    pub(crate) fn excuse(&self, id: PartitionId, node: usize, leader_epoch: i32) -> bool {
+    pub(crate) fn permits_truncation(
+        &self,
+        id: PartitionId,
+        node: usize,
+        leader_epoch: i32,
+    ) -> bool {
         !self.ended(id, leader_epoch) && self.unaware.contains_key(&(id, node))
     }
 
@@ -54,7 +59,7 @@ impl Losses {
 
     /// Restores full checking of a replica once it follows the new leader and has truncated the
     /// lost records.
-    pub(crate) fn adopted(&mut self, id: PartitionId, node: usize, seen: &Seen) {
+    pub(crate) fn adopted(&mut self, id: PartitionId, node: usize, seen: &ReplicaState) {
         if !self.ended(id, seen.leader_epoch)
             && self
                 .unaware
@@ -68,16 +73,16 @@ impl Losses {
 
 impl World {
     /// Records which committed records are flushed on a node that is about to lose power.
-    pub(crate) fn note_kept(&mut self, node: usize) {
+    pub(crate) fn record_flushed(&mut self, node: usize) {
         if !self.params.page {
             return;
         }
-        let (broker, life) = (self.nodes[node].id, self.nodes[node].life);
+        let (broker, incarnation) = (self.nodes[node].id, self.nodes[node].incarnation);
         for ((of, id), seen) in &self.seen {
             let record = self.controllers.image().partition(*id);
             let is_member =
                 record.is_some_and(|it| it.isr.contains(&broker) || it.elr.contains(&broker));
-            if *of == node && seen.is_of(life) && is_member {
+            if *of == node && seen.is_from(incarnation) && is_member {
                 let kept = seen.flushed.min(self.committed.end(*id));
                 self.losses.kept.insert((*id, node), (kept, self.now));
             }
@@ -85,8 +90,8 @@ impl World {
     }
 
     /// Updates data loss tracking after the controller has changed a partition.
-    pub(crate) fn look_for_loss(&mut self, id: PartitionId, record: &PartitionRecord) {
-        self.note_forgotten(id, record);
+    pub(crate) fn track_data_loss(&mut self, id: PartitionId, record: &PartitionRecord) {
+        self.drop_fenced_replicas(id, record);
         let leader = self
             .nodes
             .iter()
@@ -109,7 +114,7 @@ impl World {
     /// Applies the exception in R-14: a replica fenced right after a power failure may lose its
     /// eligibility, because the controller has not yet noticed that the other replicas are down
     /// too.
-    fn note_forgotten(&mut self, id: PartitionId, record: &PartitionRecord) {
+    fn drop_fenced_replicas(&mut self, id: PartitionId, record: &PartitionRecord) {
         let (now, nodes) = (self.now, &self.nodes);
         let before = self.losses.kept.len();
         let cuts = self.losses.kept.iter().filter(|((of, _), _)| *of == id);
@@ -117,7 +122,9 @@ impl World {
         self.losses.kept.retain(|(of, node), _| {
             let broker = nodes[*node].id;
             let sets = [&record.isr, &record.elr, &record.last_known_elr];
-            *of != id || sets.iter().any(|set| set.contains(&broker)) || now >= last + UNNOTICED
+            *of != id
+                || sets.iter().any(|set| set.contains(&broker))
+                || now >= last + DETECTION_DELAY
         });
         if self.losses.kept.len() < before {
             self.trace
@@ -133,9 +140,11 @@ impl World {
         if let Some(((_, node), (kept, _))) = kept.max_by_key(|(_, (kept, _))| *kept)
             && *kept > end
         {
-            let (who, by) = (self.nodes[*node].id, self.nodes[leader].id);
-            let what = format!("broker {by} leads {id} up to {end}, broker {who} has up to {kept}");
-            self.violated("R-14", what);
+            let (holder, elected) = (self.nodes[*node].id, self.nodes[leader].id);
+            let message = format!(
+                "broker {elected} leads {id} up to {end}, broker {holder} has up to {kept}"
+            );
+            self.violated("R-14", message);
         }
         if end < self.committed.end(id) {
             self.trace
@@ -149,7 +158,7 @@ impl World {
         }
         // Point clients at the new leader. A surviving former leader would still serve the lost
         // records.
-        let known = Known {
+        let known = CachedLeader {
             leader: Some(leader),
             epoch,
         };
@@ -161,8 +170,9 @@ impl World {
         self.clients.promises.forget_above(id, end);
         self.clients.journal = Journal::default();
         for node in &mut self.nodes {
-            node.requests.retain(|request| !request.asks_end_of(id));
+            node.requests
+                .retain(|request| !request.lists_offsets_of(id));
         }
-        self.clients_lost(id, end);
+        self.reset_clients_after_loss(id, end);
     }
 }

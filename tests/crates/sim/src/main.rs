@@ -12,11 +12,11 @@ use ottla_sim::{Params, run, run_plan, shrink};
 #[command(about = "Simulate a whole cluster deterministically from a seed")]
 struct Arguments {
     #[command(subcommand)]
-    what: What,
+    command: Command,
 }
 
 #[derive(Subcommand)]
-enum What {
+enum Command {
     /// Run one seed; if it fails, minimize the faults and print the trace
     Replay {
         /// Seed to run
@@ -59,14 +59,14 @@ enum What {
 }
 
 fn main() -> ExitCode {
-    let good = match Arguments::parse().what {
-        What::Replay {
+    let passed = match Arguments::parse().command {
+        Command::Replay {
             seed,
             trace,
             no_shrink,
             lines,
         } => replay(seed, trace, no_shrink, lines),
-        What::Hunt {
+        Command::Hunt {
             minutes,
             from,
             seeds,
@@ -81,9 +81,9 @@ fn main() -> ExitCode {
             keep_going,
             demand_coverage,
         }),
-        What::Seeds { file } => hunt::known(&file),
+        Command::Seeds { file } => hunt::known(&file),
     };
-    if good {
+    if passed {
         ExitCode::SUCCESS
     } else {
         ExitCode::FAILURE
@@ -109,8 +109,8 @@ fn replay(seed: u64, trace: bool, no_shrink: bool, lines: usize) -> bool {
     for line in &outcome.lines[from..] {
         println!("{line}");
     }
-    for (what, times) in &outcome.reached {
-        println!("{times:>8}  {what}");
+    for (point, times) in &outcome.reached {
+        println!("{times:>8}  {point}");
     }
     println!(
         "seed {seed}: {} events, {} batches acknowledged, trace {:016x}",

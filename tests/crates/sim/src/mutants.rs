@@ -72,7 +72,7 @@ fn main() -> ExitCode {
     // Silence panic output: each run reports its panics as violations.
     std::panic::set_hook(Box::new(|_| {}));
     let (from, end) = (arguments.from, arguments.from + arguments.seeds);
-    let (mut good, mut last) = (true, from);
+    let (mut passed, mut last) = (true, from);
     for (mutant, expected) in EXPECTED {
         let name = format!("MU-{}", mutant.number());
         if !arguments.mutants.is_empty() && !arguments.mutants.contains(&name) {
@@ -80,13 +80,13 @@ fn main() -> ExitCode {
         }
         choose(Some(mutant));
         let found = search(&name, from..end, |id| expected.contains(&id));
-        good &= found.caught.is_some();
+        passed &= found.caught.is_some();
         last = last.max(from + found.seeds);
     }
     choose(None);
     // The same seeds must pass without any mutant.
-    let sound = search("none", from..last, |_| true);
-    if good && sound.caught.is_none() {
+    let baseline = search("none", from..last, |_| true);
+    if passed && baseline.caught.is_none() {
         ExitCode::SUCCESS
     } else {
         ExitCode::FAILURE
@@ -137,7 +137,7 @@ fn search(
     let line = json!({
         "mutant": name,
         "caught_by": caught.map(|(_, id, _)| id),
-        "says": caught.map(|(_, _, what)| what),
+        "says": caught.map(|(_, _, message)| message),
         "seed": caught.map(|(seed, ..)| seed),
         "seeds": sum.seeds,
         "events": sum.events,

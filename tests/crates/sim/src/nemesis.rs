@@ -58,8 +58,8 @@ impl World {
                 }
             }
             FaultKind::KillOthers => {
-                let spoiled = self.nodes.iter().position(|node| node.spoiled);
-                let kept = spoiled.unwrap_or(node);
+                let degraded = self.nodes.iter().position(|node| node.degraded);
+                let kept = degraded.unwrap_or(node);
                 for other in (0..self.nodes.len()).filter(|other| *other != kept) {
                     self.end(other, End::Kill, lasts + rng.below(SECOND));
                 }
@@ -87,23 +87,23 @@ impl World {
             }
             FaultKind::SyncError => {
                 // Durability is guaranteed only while at most one disk is faulty.
-                if self.may_spoil(node) {
-                    self.nodes[node].spoiled = true;
+                if self.may_damage_disk(node) {
+                    self.nodes[node].degraded = true;
                     self.with_faults(node, |faults| faults.fail_syncs = true);
                 }
             }
             FaultKind::SyncStall => {
                 self.nodes[node].stalled_until = self.now + lasts;
             }
-            FaultKind::Rot | FaultKind::Wipe => {
-                if self.may_spoil(node) {
+            FaultKind::CorruptIndex | FaultKind::Wipe => {
+                if self.may_damage_disk(node) {
                     self.end(node, End::Kill, lasts);
-                    self.spoil(node, kind, &mut rng);
+                    self.damage_disk(node, kind, &mut rng);
                 }
             }
-            FaultKind::RotRecords => {
-                if self.may_spoil(node) {
-                    self.rot_records(node, &mut rng);
+            FaultKind::CorruptRecords => {
+                if self.may_damage_disk(node) {
+                    self.corrupt_records(node, &mut rng);
                     if rng.chance(300) {
                         self.end(node, End::Kill, lasts / 4);
                     }
@@ -123,7 +123,7 @@ impl World {
                     self.delete_records(id);
                 }
             }
-            FaultKind::TopicAnew => self.delete_topic(&mut rng),
+            FaultKind::RecreateTopic => self.delete_topic(&mut rng),
             FaultKind::PreferredElection => {
                 if self.controllers.active.is_some() {
                     self.commit(Command::ElectLeaders {
@@ -143,16 +143,16 @@ impl World {
                 for (from, to) in self.cuts_of(fault, node) {
                     self.net.cut(from, to);
                 }
-                self.healing.insert(number, node);
+                self.active_faults.insert(number, node);
             }
         }
         if matches!(
             kind,
             FaultKind::Pause | FaultKind::DiskFull | FaultKind::SyncError
         ) {
-            self.healing.insert(number, node);
+            self.active_faults.insert(number, node);
         }
-        if self.healing.contains_key(&number) {
+        if self.active_faults.contains_key(&number) {
             self.queue.put(self.now + lasts, Event::Heal { number });
         }
     }
@@ -197,7 +197,7 @@ impl World {
     }
 
     pub(crate) fn heal(&mut self, number: usize) {
-        let Some(node) = self.healing.remove(&number) else {
+        let Some(node) = self.active_faults.remove(&number) else {
             return;
         };
         let Some(fault) = self.plan.get(number).copied() else {
@@ -224,7 +224,7 @@ impl World {
             }
             _ => {
                 for (from, to) in self.cuts_of(fault, node) {
-                    self.net.mend(from, to);
+                    self.net.unblock(from, to);
                 }
             }
         }
@@ -247,12 +247,12 @@ impl World {
         let partitions: Vec<_> = self.controllers.image().partitions().collect();
         if rng.chance(700) && !partitions.is_empty() {
             let (_, record) = partitions[rng.index(partitions.len())];
-            let who = if rng.chance(600) {
+            let broker = if rng.chance(600) {
                 record.leader
             } else {
                 rng.pick(&record.replicas)
             };
-            let at = self.nodes.iter().position(|node| Some(node.id) == who);
+            let at = self.nodes.iter().position(|node| Some(node.id) == broker);
             if let Some(at) = at {
                 return at;
             }
@@ -262,8 +262,8 @@ impl World {
 
     /// Returns whether this node's disk may be damaged: no disk is degraded yet, and every
     /// partition has an ISR member on another node (P-14).
-    pub(crate) fn may_spoil(&self, node: usize) -> bool {
-        if self.nodes.iter().any(|node| node.spoiled) {
+    pub(crate) fn may_damage_disk(&self, node: usize) -> bool {
+        if self.nodes.iter().any(|node| node.degraded) {
             return false;
         }
         let id = self.nodes[node].id;
@@ -275,38 +275,38 @@ impl World {
 
     /// Marks a degraded node as repaired once all ISRs are full again, which allows the next disk
     /// fault.
-    pub(crate) fn look_who_is_whole(&mut self) {
-        let spoiled = (0..self.nodes.len()).map(|node| {
-            self.nodes[node].spoiled
-                && (self.still_rots(node) || self.nodes[node].faults.fail_syncs)
+    pub(crate) fn mark_repaired_nodes(&mut self) {
+        let degraded = (0..self.nodes.len()).map(|node| {
+            self.nodes[node].degraded
+                && (self.has_corruption(node) || self.nodes[node].faults.fail_syncs)
         });
-        let spoiled: Vec<bool> = spoiled.collect();
+        let degraded: Vec<bool> = degraded.collect();
         let image = self.controllers.image();
         let full = image.partitions().all(|(_, record)| {
             record.leader.is_some() && record.isr.len() == record.replicas.len()
         });
-        for (node, spoiled) in self.nodes.iter_mut().zip(spoiled) {
+        for (node, degraded) in self.nodes.iter_mut().zip(degraded) {
             let registered = image.broker(node.id).map(|broker| broker.epoch);
             let own = node
                 .broker
                 .as_ref()
                 .and_then(|broker| broker.link().broker_epoch());
-            if full && node.spoiled && own.is_some() && own == registered {
-                node.spoiled = spoiled;
+            if full && node.degraded && own.is_some() && own == registered {
+                node.degraded = degraded;
             }
         }
-        self.net.hidden.take_if(|node| !self.nodes[*node].spoiled);
+        self.net.hidden.take_if(|node| !self.nodes[*node].degraded);
     }
 
     /// Marks a node's disk as degraded and drops the checkers' knowledge of its contents.
-    pub(crate) fn mark_spoiled(&mut self, node: usize) {
-        self.nodes[node].spoiled = true;
+    pub(crate) fn mark_degraded(&mut self, node: usize) {
+        self.nodes[node].degraded = true;
         self.watch.forget(self.nodes[node].id);
         self.seen.retain(|(of, _), _| *of != node);
     }
 
-    fn spoil(&mut self, node: usize, kind: FaultKind, rng: &mut Rng) {
-        self.mark_spoiled(node);
+    fn damage_disk(&mut self, node: usize, kind: FaultKind, rng: &mut Rng) {
+        self.mark_degraded(node);
         if kind == FaultKind::Wipe {
             self.nodes[node].files = MemFiles::with_seed(rng.draw());
             return;
@@ -382,18 +382,18 @@ impl World {
         self.trace
             .line(self.now, || format!("broker {id} crashes: {how:?}"));
         self.check_marker(node);
-        let tells = how == End::Kill;
-        self.end_streams(node, tells);
-        if tells {
+        let host_is_up = how == End::Kill;
+        self.end_streams(node, host_is_up);
+        if host_is_up {
             self.session_broke(node);
         }
-        if !tells {
-            self.note_kept(node);
+        if !host_is_up {
+            self.record_flushed(node);
         }
         let cut = self.rng.draw();
         let at = &mut self.nodes[node];
-        at.resume_lost();
-        at.dark = !tells;
+        at.drop_paused_events();
+        at.powered_off = !host_is_up;
         at.jobs.clear();
         at.requests.clear();
         at.hand_over = None;
@@ -412,13 +412,13 @@ impl World {
 
     /// Drains the shard mailboxes and checks the replicas before a graceful stop. Otherwise a valid
     /// truncation during the stop would look like data loss at the next start.
-    fn see_what_arrived(&mut self, node: usize) {
+    fn drain_mailboxes(&mut self, node: usize) {
         if let Some(broker) = &mut self.nodes[node].broker {
             for shard in 0..broker.shard_count() {
                 broker.step(shard);
             }
         }
-        self.as_written(node, |world| world.check_node(node));
+        self.without_corruption(node, |world| world.check_node(node));
     }
 
     /// Stops a broker gracefully, as at the end of controlled shutdown, and schedules its restart.
@@ -427,7 +427,7 @@ impl World {
         self.trace.line(self.now, || format!("broker {id} stops"));
         self.end_streams(node, true);
         self.session_broke(node);
-        self.see_what_arrived(node);
+        self.drain_mailboxes(node);
         let at = &mut self.nodes[node];
         at.jobs.clear();
         at.requests.clear();

@@ -30,18 +30,18 @@ impl Net {
         *self.cuts.entry((from, to)).or_default() += 1;
     }
 
-    pub(crate) fn mend(&mut self, from: Place, to: Place) {
+    pub(crate) fn unblock(&mut self, from: Place, to: Place) {
         if let Some(cuts) = self.cuts.get_mut(&(from, to)) {
             *cuts = cuts.saturating_sub(1);
         }
     }
 
-    pub(crate) fn mend_all(&mut self) {
+    pub(crate) fn unblock_all(&mut self) {
         self.cuts.clear();
     }
 
     /// Returns whether messages from `from` reach `to`.
-    pub(crate) fn passes(&self, from: Place, to: Place) -> bool {
+    pub(crate) fn can_send(&self, from: Place, to: Place) -> bool {
         if from == Place::Clients && self.hidden.map(Place::Broker) == Some(to) {
             return false;
         }
@@ -49,8 +49,8 @@ impl Net {
     }
 
     /// Returns whether two endpoints can reach each other in both directions.
-    pub(crate) fn joins(&self, one: Place, other: Place) -> bool {
-        self.passes(one, other) && self.passes(other, one)
+    pub(crate) fn is_connected(&self, one: Place, other: Place) -> bool {
+        self.can_send(one, other) && self.can_send(other, one)
     }
 
     /// Draws a random network delay for one message.

@@ -24,9 +24,9 @@ use crate::{
     clients::PendingRequest,
     commands::Commands,
     coordinator::DrivenCoordinator,
+    corruption::CorruptBatch,
     event::Event,
     params::{MS, Micros, Params},
-    rot::Rotten,
 };
 
 /// Transport state of a broker's controller link.
@@ -39,7 +39,7 @@ pub(crate) struct Link {
     pub(crate) term: u64,
     pub(crate) last_beat: Micros,
     /// Contents of the last heartbeat sent.
-    pub(crate) said: Option<Beat>,
+    pub(crate) last_status: Option<Beat>,
     pub(crate) commands: Commands,
     /// The outbox requests that await a response, with their tokens.
     pub(crate) outbox: BTreeMap<Subject, (u64, RequestId)>,
@@ -51,7 +51,7 @@ pub(crate) struct Node {
     pub(crate) id: BrokerId,
     pub(crate) files: MemFiles,
     /// Number of times the broker process has started.
-    pub(crate) life: u32,
+    pub(crate) incarnation: u32,
     pub(crate) broker: Option<DrivenBroker>,
     /// The group coordinator, while the broker runs in a simulation with groups.
     pub(crate) groups: Option<DrivenCoordinator<Coordinator>>,
@@ -63,7 +63,7 @@ pub(crate) struct Node {
     /// Events queued while the process is paused (as by SIGSTOP); `None` while it runs.
     pub(crate) paused: Option<Vec<Event>>,
     /// Scheduled steps of each shard: one for its timers, one for new input.
-    pub(crate) turn_at: Vec<[Option<Micros>; 2]>,
+    pub(crate) step_at: Vec<[Option<Micros>; 2]>,
     pub(crate) pump_at: Option<Micros>,
     pub(crate) jobs: BTreeMap<u64, Job>,
     pub(crate) stalled_until: Micros,
@@ -79,17 +79,17 @@ pub(crate) struct Node {
     /// The controlled shutdown in progress, after which the broker stops.
     pub(crate) hand_over: Option<BoxFuture<'static, ()>>,
     /// Whether the machine is powered off, so connections time out instead of being refused.
-    pub(crate) dark: bool,
+    pub(crate) powered_off: bool,
     /// Whether the node lost data to a disk fault and has not fully caught up since.
-    pub(crate) spoiled: bool,
+    pub(crate) degraded: bool,
     /// Number of writes and syncs attempted on the failed disk before the broker detected the
     /// failure.
-    pub(crate) asked_when_failed: Option<u64>,
+    pub(crate) calls_before_detection: Option<u64>,
     /// Batches corrupted by fault injection.
-    pub(crate) rotten: Vec<Rotten>,
+    pub(crate) corrupt: Vec<CorruptBatch>,
     /// Partitions with injected corruption at or since the last clean recovery. A power failure
     /// during quarantine can bring the corrupt segments back.
-    pub(crate) had_rot: BTreeSet<PartitionId>,
+    pub(crate) had_corruption: BTreeSet<PartitionId>,
     pub(crate) recovered: bool,
     /// Faults currently injected into the node's disk.
     pub(crate) faults: Faults,
@@ -103,7 +103,7 @@ impl Node {
         Node {
             id: BrokerId(id),
             files: MemFiles::with_seed(seed),
-            life: 0,
+            incarnation: 0,
             broker: None,
             groups: None,
             clock: Arc::new(DrivenClock::default()),
@@ -111,7 +111,7 @@ impl Node {
             drift,
             wall_offset_ms: 0,
             paused: None,
-            turn_at: Vec::new(),
+            step_at: Vec::new(),
             pump_at: None,
             jobs: BTreeMap::new(),
             stalled_until: 0,
@@ -122,11 +122,11 @@ impl Node {
             requests: Vec::new(),
             starting: false,
             hand_over: None,
-            dark: false,
-            spoiled: false,
-            asked_when_failed: None,
-            rotten: Vec::new(),
-            had_rot: BTreeSet::new(),
+            powered_off: false,
+            degraded: false,
+            calls_before_detection: None,
+            corrupt: Vec::new(),
+            had_corruption: BTreeSet::new(),
             recovered: false,
             faults: Faults::default(),
             exact_recovery: true,
@@ -134,7 +134,7 @@ impl Node {
     }
 
     /// Drops the events queued for a paused process that has crashed.
-    pub(crate) fn resume_lost(&mut self) {
+    pub(crate) fn drop_paused_events(&mut self) {
         self.paused = None;
     }
 
@@ -159,9 +159,9 @@ impl Node {
 
     /// Starts the broker process. Returns `false` if the log directory cannot be opened.
     pub(crate) fn start(&mut self, now: Micros, params: &Params) -> bool {
-        self.life += 1;
+        self.incarnation += 1;
         self.started = now;
-        self.dark = false;
+        self.powered_off = false;
         if params.expiring {
             // Reset the wall clock: a broker cannot detect a clock that is already wrong at
             // startup.
@@ -174,14 +174,15 @@ impl Node {
         self.call_not_before.clear();
         self.requests.clear();
         self.recovered = false;
-        self.asked_when_failed = None;
+        self.calls_before_detection = None;
         // Release any file handles and locks left by a failed start.
         self.files = self.files.after_kill();
         self.files.set_faults(self.faults.clone());
         self.pump_at = None;
         let config = config(self.id, &self.files, params);
-        self.turn_at = vec![[None; 2]; config.shard_count()];
-        let Ok(broker) = DrivenBroker::open(config, Arc::clone(&self.clock), self.life) else {
+        self.step_at = vec![[None; 2]; config.shard_count()];
+        let Ok(broker) = DrivenBroker::open(config, Arc::clone(&self.clock), self.incarnation)
+        else {
             return false;
         };
         self.link.commands = Commands::attach(broker.link());

@@ -26,10 +26,10 @@ pub struct Params {
     pub(crate) window_bytes: usize,
     pub(crate) producers: usize,
     /// Number of producers that use acks=1.
-    pub(crate) hasty: usize,
+    pub(crate) acks_one_producers: usize,
     pub(crate) delay: (Micros, Micros),
     /// Replica stream messages duplicated or reordered, per thousand.
-    pub(crate) unruly: u64,
+    pub(crate) stream_faults: u64,
     pub(crate) pause_between_sends: Micros,
     /// Controller commands that take up to seconds to commit, per thousand.
     pub(crate) slow_commands: u64,
@@ -69,15 +69,15 @@ pub(crate) enum FaultKind {
     SyncError,
     SyncStall,
     /// Flips a bit in an index, snapshot or leader epoch checkpoint.
-    Rot,
+    CorruptIndex,
     /// Flips a bit in a record batch below the recovery point.
-    RotRecords,
+    CorruptRecords,
     Wipe,
     ClockJump,
     Reassign,
     DeleteRecords,
     /// Deletes the topic and creates another with the same name.
-    TopicAnew,
+    RecreateTopic,
     PreferredElection,
     /// Copies a broker's disk, then restarts the broker.
     Backup,
@@ -106,13 +106,13 @@ pub(crate) const KINDS: [(FaultKind, &str); 25] = [
     (FaultKind::DiskFull, "disk-full"),
     (FaultKind::SyncError, "sync-error"),
     (FaultKind::SyncStall, "sync-stall"),
-    (FaultKind::Rot, "rot"),
-    (FaultKind::RotRecords, "rot-records"),
+    (FaultKind::CorruptIndex, "rot"),
+    (FaultKind::CorruptRecords, "rot-records"),
     (FaultKind::Wipe, "wipe"),
     (FaultKind::ClockJump, "clock-jump"),
     (FaultKind::Reassign, "reassign"),
     (FaultKind::DeleteRecords, "delete-records"),
-    (FaultKind::TopicAnew, "recreate-topic"),
+    (FaultKind::RecreateTopic, "recreate-topic"),
     (FaultKind::PreferredElection, "preferred-election"),
 ];
 
@@ -132,11 +132,11 @@ impl FaultKind {
 
     /// Returns whether this fault loses durable data on one disk. Surviving it requires
     /// `min.insync.replicas` of at least 2 (P-14, R-14).
-    fn spoils(self) -> bool {
+    fn damages_disk(self) -> bool {
         matches!(
             self,
-            FaultKind::Rot
-                | FaultKind::RotRecords
+            FaultKind::CorruptIndex
+                | FaultKind::CorruptRecords
                 | FaultKind::Wipe
                 | FaultKind::SyncError
                 | FaultKind::RestoreBackup
@@ -181,9 +181,9 @@ impl Params {
             lag_ms_max: rng.between(1_000, 6_000),
             window_bytes: 2_048 << rng.below(8),
             producers,
-            hasty: usize::from(rng.chance(300)).min(producers - 1),
+            acks_one_producers: usize::from(rng.chance(300)).min(producers - 1),
             delay: (low, low + rng.between(50, 3_000)),
-            unruly: if rng.chance(300) {
+            stream_faults: if rng.chance(300) {
                 rng.between(1, 30)
             } else {
                 0
@@ -210,8 +210,8 @@ impl Params {
 
     /// Returns whether a cluster with these parameters is guaranteed to survive this kind of fault.
     pub(crate) fn allows(&self, kind: FaultKind) -> bool {
-        let survives_page = !kind.spoils() && (self.groups.is_none() || !kind.cuts_power());
-        (!self.page || survives_page) && (self.min_isr > 1 || !kind.spoils())
+        let survives_page = !kind.damages_disk() && (self.groups.is_none() || !kind.cuts_power());
+        (!self.page || survives_page) && (self.min_isr > 1 || !kind.damages_disk())
     }
 
     /// Returns the seed's fault plan, ordered by time.

@@ -60,7 +60,7 @@ impl World {
             .broker
             .as_ref()
             .and_then(|broker| broker.link().broker_epoch());
-        let Some(epoch) = registration.filter(|_| !at.spoiled) else {
+        let Some(epoch) = registration.filter(|_| !at.degraded) else {
             return;
         };
         let logs = self.seen.iter().filter(|((of, _), _)| *of == node);
@@ -84,7 +84,7 @@ impl World {
         let served_since = broker.is_some_and(|it| {
             !it.fenced && it.epoch > backup.epoch && it.directory_epoch.will_record
         });
-        if !served_since || !self.may_spoil(backup.node) {
+        if !served_since || !self.may_damage_disk(backup.node) {
             return;
         }
         for other in (0..self.nodes.len()).filter(|other| *other != backup.node) {
@@ -106,7 +106,7 @@ impl World {
         let detectable = self.seen.iter().all(|((_, id), seen)| {
             seen.log_end == 0 || seen.high_watermark > backup.log_ends.get(id).copied().unwrap_or(0)
         });
-        if !detectable || !self.may_spoil(backup.node) {
+        if !detectable || !self.may_damage_disk(backup.node) {
             return;
         }
         for node in (0..self.nodes.len()).filter(|other| *other != backup.node) {
@@ -122,7 +122,7 @@ impl World {
 
     fn restore(&mut self, backup: Backup) {
         self.end(backup.node, End::Kill, 300 * MS);
-        self.mark_spoiled(backup.node);
+        self.mark_degraded(backup.node);
         self.nodes[backup.node].files = backup.files;
     }
 

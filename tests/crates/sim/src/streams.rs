@@ -30,7 +30,7 @@ enum ToLeader {
 #[derive(Clone)]
 enum ToFollower {
     Accepted,
-    Refused,
+    Rejected,
     Data(LeaderMessage),
     Closed,
 }
@@ -50,12 +50,12 @@ pub(crate) struct Conn {
     to_follower: VecDeque<ToFollower>,
     /// Arrival times of the last messages to the leader and to the follower.
     last: (Micros, Micros),
-    apart_since: Option<Micros>,
+    unreachable_since: Option<Micros>,
 }
 
 impl World {
     /// Opens the replica streams that a follower needs, and closes unused or timed-out ones.
-    pub(crate) fn tend_streams(&mut self, node: usize) {
+    pub(crate) fn poll_streams(&mut self, node: usize) {
         self.keep_alive(node);
         let Some(broker) = &self.nodes[node].broker else {
             return;
@@ -125,18 +125,18 @@ impl World {
                 to_leader: VecDeque::new(),
                 to_follower: VecDeque::new(),
                 last: (0, 0),
-                apart_since: None,
+                unreachable_since: None,
             },
         );
         self.send_to_leader(conn, ToLeader::Hello);
     }
 
-    fn send_to_leader(&mut self, conn: u64, what: ToLeader) {
+    fn send_to_leader(&mut self, conn: u64, packet: ToLeader) {
         let delay = self.net.delay(&mut self.rng, &self.params);
         let Some(stream) = self.conns.get_mut(&conn) else {
             return;
         };
-        stream.to_leader.push_back(what);
+        stream.to_leader.push_back(packet);
         stream.last.0 = (self.now + delay).max(stream.last.0);
         let event = Event::Arrive {
             conn,
@@ -145,12 +145,12 @@ impl World {
         self.queue.put(stream.last.0, event);
     }
 
-    fn send_to_follower(&mut self, conn: u64, what: ToFollower) {
+    fn send_to_follower(&mut self, conn: u64, packet: ToFollower) {
         let delay = self.net.delay(&mut self.rng, &self.params);
         let Some(stream) = self.conns.get_mut(&conn) else {
             return;
         };
-        stream.to_follower.push_back(what);
+        stream.to_follower.push_back(packet);
         stream.last.1 = (self.now + delay).max(stream.last.1);
         let event = Event::Arrive {
             conn,
@@ -175,12 +175,12 @@ impl World {
             return;
         };
         let (follower, leader) = (Place::Broker(stream.follower), Place::Broker(stream.leader));
-        let passes = if to_leader {
-            self.net.passes(follower, leader)
+        let can_send = if to_leader {
+            self.net.can_send(follower, leader)
         } else {
-            self.net.passes(leader, follower)
+            self.net.can_send(leader, follower)
         };
-        if !passes {
+        if !can_send {
             let later = self.now + self.rng.between(20, 60) * MS;
             self.queue.put(later, Event::Arrive { conn, to_leader });
             return;
@@ -202,21 +202,23 @@ impl World {
     }
 
     fn arrive_at_leader(&mut self, conn: u64) {
-        let unruly = self.unruly();
+        let stream_faults = self.stream_faults();
         let Some(stream) = self.conns.get_mut(&conn) else {
             return;
         };
-        if let (Some(true), Some(ToLeader::Data(_)), Some(ToLeader::Data(_))) =
-            (unruly, stream.to_leader.front(), stream.to_leader.get(1))
-        {
+        if let (Some(true), Some(ToLeader::Data(_)), Some(ToLeader::Data(_))) = (
+            stream_faults,
+            stream.to_leader.front(),
+            stream.to_leader.get(1),
+        ) {
             stream.to_leader.swap(0, 1);
         }
-        let Some(what) = stream.to_leader.pop_front() else {
+        let Some(packet) = stream.to_leader.pop_front() else {
             return;
         };
         let leader = stream.leader;
-        if unruly == Some(false) && matches!(what, ToLeader::Data(_)) {
-            let mut again = what.clone();
+        if stream_faults == Some(false) && matches!(packet, ToLeader::Data(_)) {
+            let mut again = packet.clone();
             if let ToLeader::Data(message) = &mut again {
                 // Flow-control credit is never duplicated by a real transport.
                 message.credit_bytes = 0;
@@ -228,7 +230,7 @@ impl World {
             };
             self.queue.put(self.now + self.rng.below(5 * MS), event);
         }
-        match what {
+        match packet {
             ToLeader::Hello => self.accept(conn, leader),
             ToLeader::Data(message) => {
                 let late = self.ends(conn).and_then(|ends| {
@@ -257,41 +259,41 @@ impl World {
         let Some(stream) = self.conns.get_mut(&conn) else {
             return;
         };
-        let answer = match (&self.nodes[leader].broker, &stream.call) {
+        let response = match (&self.nodes[leader].broker, &stream.call) {
             (Some(broker), Some(call)) => broker.accept(call),
             _ => None,
         };
-        match answer {
+        match response {
             Some(lane) => {
                 stream.downlink = Some(lane);
                 self.send_to_follower(conn, ToFollower::Accepted);
             }
             None => {
                 stream.leader_gone = true;
-                self.send_to_follower(conn, ToFollower::Refused);
+                self.send_to_follower(conn, ToFollower::Rejected);
             }
         }
     }
 
     fn arrive_at_follower(&mut self, conn: u64) {
-        let unruly = self.unruly();
+        let stream_faults = self.stream_faults();
         let Some(stream) = self.conns.get_mut(&conn) else {
             return;
         };
         if let (Some(true), Some(ToFollower::Data(_)), Some(ToFollower::Data(_))) = (
-            unruly,
+            stream_faults,
             stream.to_follower.front(),
             stream.to_follower.get(1),
         ) {
             stream.to_follower.swap(0, 1);
             self.trace.reach("a frame overtook another");
         }
-        let Some(what) = stream.to_follower.pop_front() else {
+        let Some(packet) = stream.to_follower.pop_front() else {
             return;
         };
         let follower = stream.follower;
-        if unruly == Some(false) && matches!(what, ToFollower::Data(_)) {
-            stream.to_follower.push_front(what.clone());
+        if stream_faults == Some(false) && matches!(packet, ToFollower::Data(_)) {
+            stream.to_follower.push_front(packet.clone());
             let event = Event::Arrive {
                 conn,
                 to_leader: false,
@@ -299,14 +301,14 @@ impl World {
             self.queue.put(self.now + self.rng.below(5 * MS), event);
             self.trace.reach("a frame was duplicated");
         }
-        match what {
+        match packet {
             ToFollower::Accepted => {
                 let call = stream.call.take();
                 if let (Some(call), Some(broker)) = (call, &self.nodes[follower].broker) {
                     stream.uplink = Some(broker.on_connected(call));
                 }
             }
-            ToFollower::Refused | ToFollower::Closed => self.follower_leaves(conn, false),
+            ToFollower::Rejected | ToFollower::Closed => self.follower_leaves(conn, false),
             ToFollower::Data(message) => {
                 let late = self.ends(conn).and_then(|ends| {
                     let wanted = self.may_be_late();
@@ -326,13 +328,20 @@ impl World {
 
     /// Returns the broker incarnations at both ends of a stream, if this run replays old messages.
     fn ends(&self, conn: u64) -> Option<Ends> {
-        let stream = self.conns.get(&conn).filter(|_| self.params.unruly > 0)?;
-        let life = |node: usize| (node, self.nodes[node].life);
-        Some((life(stream.follower), life(stream.leader), stream.lane))
+        let stream = self
+            .conns
+            .get(&conn)
+            .filter(|_| self.params.stream_faults > 0)?;
+        let incarnation = |node: usize| (node, self.nodes[node].incarnation);
+        Some((
+            incarnation(stream.follower),
+            incarnation(stream.leader),
+            stream.lane,
+        ))
     }
 
     fn may_be_late(&mut self) -> bool {
-        !self.calm && self.rng.chance(self.params.unruly * 10)
+        !self.faults_ended && self.rng.chance(self.params.stream_faults * 10)
     }
 
     fn reached_late(&mut self, late: bool) {
@@ -343,15 +352,18 @@ impl World {
     }
 
     /// Draws a delivery fault: `Some(true)` reorders a message, `Some(false)` duplicates it.
-    fn unruly(&mut self) -> Option<bool> {
-        if self.params.unruly == 0 || self.calm || !self.rng.chance(self.params.unruly) {
+    fn stream_faults(&mut self) -> Option<bool> {
+        if self.params.stream_faults == 0
+            || self.faults_ended
+            || !self.rng.chance(self.params.stream_faults)
+        {
             return None;
         }
         Some(self.rng.chance(500))
     }
 
     /// Closes the follower's end of a stream, optionally notifying the leader.
-    pub(crate) fn follower_leaves(&mut self, conn: u64, tell: bool) {
+    pub(crate) fn follower_leaves(&mut self, conn: u64, notify_peer: bool) {
         let Some(stream) = self.conns.get_mut(&conn) else {
             return;
         };
@@ -362,18 +374,18 @@ impl World {
         if self.nodes[node].calls.get(&key) == Some(&conn) {
             self.nodes[node].calls.remove(&key);
         }
-        if tell {
+        if notify_peer {
             self.send_to_leader(conn, ToLeader::Closed);
         }
     }
 
-    fn leader_leaves(&mut self, conn: u64, tell: bool) {
+    fn leader_leaves(&mut self, conn: u64, notify_peer: bool) {
         let Some(stream) = self.conns.get_mut(&conn) else {
             return;
         };
         stream.downlink = None;
         stream.leader_gone = true;
-        if tell {
+        if notify_peer {
             self.send_to_follower(conn, ToFollower::Closed);
         }
     }
@@ -384,15 +396,15 @@ impl World {
 
     /// Closes all streams of a broker that has exited. Peers are notified only if its machine is
     /// still up.
-    pub(crate) fn end_streams(&mut self, node: usize, tell: bool) {
+    pub(crate) fn end_streams(&mut self, node: usize, notify_peer: bool) {
         for conn in self.streams_of(node) {
             let Some(stream) = self.conns.get(&conn) else {
                 continue;
             };
             if stream.follower == node && !stream.follower_gone {
-                self.follower_leaves(conn, tell);
+                self.follower_leaves(conn, notify_peer);
             } else if stream.leader == node && !stream.leader_gone {
-                self.leader_leaves(conn, tell);
+                self.leader_leaves(conn, notify_peer);
             }
         }
     }
@@ -406,14 +418,16 @@ impl World {
             let (one, other) = (stream.follower, stream.leader);
             let silent =
                 |at: usize| self.nodes[at].paused.is_some() || self.nodes[at].broker.is_none();
-            let apart = !self.net.joins(Place::Broker(one), Place::Broker(other))
+            let unreachable = !self
+                .net
+                .is_connected(Place::Broker(one), Place::Broker(other))
                 || silent(one)
                 || silent(other);
-            if !apart {
-                stream.apart_since = None;
+            if !unreachable {
+                stream.unreachable_since = None;
                 continue;
             }
-            let since = *stream.apart_since.get_or_insert(self.now);
+            let since = *stream.unreachable_since.get_or_insert(self.now);
             if self.now < since + KEEP_ALIVE {
                 continue;
             }
@@ -467,9 +481,16 @@ impl World {
         let known = self.nodes[node].pump_at;
         if known.is_none_or(|known| at < known) {
             self.nodes[node].pump_at = Some(at);
-            let life = self.nodes[node].life;
-            let what = NodeEvent::Pump;
-            self.queue.put(at, Event::Node { node, life, what });
+            let incarnation = self.nodes[node].incarnation;
+            let kind = NodeEvent::Pump;
+            self.queue.put(
+                at,
+                Event::Node {
+                    node,
+                    incarnation,
+                    kind,
+                },
+            );
         }
     }
 }

@@ -25,8 +25,8 @@ fn reached<const N: usize>(
         let seed = params.seed;
         let outcome = run_plan(params, (4..12).map(fault).collect(), false);
         assert_eq!(outcome.violations, [], "seed {seed}");
-        for (count, what) in counts.iter_mut().zip(wanted) {
-            *count += outcome.reached.get(what).copied().unwrap_or(0);
+        for (count, point) in counts.iter_mut().zip(wanted) {
+            *count += outcome.reached.get(point).copied().unwrap_or(0);
         }
     }
     counts
@@ -39,9 +39,12 @@ fn p28_a_replica_with_corrupt_records_is_repaired() {
         "a corrupt replica was reset",
         "recovery found damage",
     ];
-    let [rotted, anew, recovered] = reached(FaultKind::RotRecords, false, wanted);
-    assert!(rotted > 5, "{rotted}");
-    assert!(anew + recovered > 5, "{anew} and {recovered} of {rotted}");
+    let [corrupted, reset, recovered] = reached(FaultKind::CorruptRecords, false, wanted);
+    assert!(corrupted > 5, "{corrupted}");
+    assert!(
+        reset + recovered > 5,
+        "{reset} and {recovered} of {corrupted}"
+    );
 }
 
 #[test]

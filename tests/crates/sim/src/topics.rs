@@ -21,7 +21,7 @@ pub(crate) const TOPIC: &str = "t";
 #[derive(Default)]
 pub(crate) struct Topics {
     /// Number of times the topic has been created.
-    made: u64,
+    created: u64,
     /// When to recreate the deleted topic; `None` while it exists.
     next: Option<Micros>,
 }
@@ -29,19 +29,22 @@ pub(crate) struct Topics {
 impl World {
     /// Creates the topic and starts the clients once all brokers are unfenced, or recreates a
     /// deleted topic when due.
-    pub(crate) fn make_topic(&mut self) {
+    pub(crate) fn create_topic_if_due(&mut self) {
         let in_service = self.controllers.image().live_brokers().count();
-        let first = self.topics.made == 0;
+        let first = self.topics.created == 0;
         let enough = if first { self.nodes.len() } else { 3 };
         let due = first || self.topics.next.is_some_and(|at| self.now >= at);
         if !due || in_service < enough || self.controllers.active.is_none() {
             return;
         }
-        let made = self.topics.made + 1;
-        let Some(topic_id) = TopicId::new(uuid::Uuid::from_u64_pair(7, 6 + made)) else {
+        let created = self.topics.created + 1;
+        let Some(topic_id) = TopicId::new(uuid::Uuid::from_u64_pair(7, 6 + created)) else {
             return;
         };
-        self.topics = Topics { made, next: None };
+        self.topics = Topics {
+            created,
+            next: None,
+        };
         if first {
             self.set_defaults();
         }
@@ -59,7 +62,7 @@ impl World {
         }
         for id in self.partitions.clone() {
             self.queue
-                .put(self.now, Event::Client(ClientMessage::AskEnd { id }));
+                .put(self.now, Event::Client(ClientMessage::ListOffsets { id }));
         }
     }
 
@@ -101,7 +104,7 @@ impl World {
     fn start_clients(&mut self) {
         for client in 0..self.params.producers {
             let id = self.partitions[client % self.partitions.len()];
-            let all = client >= self.params.hasty;
+            let all = client >= self.params.acks_one_producers;
             let producer = Producer::new(id, self.new_producer_id(), all);
             self.clients.producers.push(producer);
             self.queue
@@ -134,7 +137,7 @@ impl World {
         };
         self.topics.next = Some(self.now + pause);
         self.trace.reach("a topic was deleted");
-        self.make_topic();
+        self.create_topic_if_due();
     }
 
     /// Maps a partition of a deleted topic to the recreated topic. Succeeds only one time in ten,

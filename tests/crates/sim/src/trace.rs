@@ -39,8 +39,8 @@ impl Trace {
     }
 
     /// Counts a hit of the named coverage point.
-    pub(crate) fn reach(&mut self, what: &'static str) {
-        *self.reached.entry(what).or_default() += 1;
+    pub(crate) fn reach(&mut self, point: &'static str) {
+        *self.reached.entry(point).or_default() += 1;
     }
 
     pub(crate) fn hash(&self) -> u64 {

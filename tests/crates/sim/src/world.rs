@@ -9,7 +9,7 @@ use ottla_metadata::Command;
 use ottla_types::PartitionId;
 
 use crate::{
-    check::AllSeen,
+    check::ReplicaStates,
     clients::{ClientMessage, Clients},
     compaction::Compaction,
     controller::Controllers,
@@ -31,9 +31,9 @@ use crate::{
 /// Event limit per run. Exceeding it indicates a livelock.
 const STEPS_MAX: u64 = 2_000_000;
 /// Interval at which an idle broker is polled, which bounds how late its task timers fire.
-const TEND_EVERY: Micros = 25 * MS;
+const POLL_INTERVAL: Micros = 25 * MS;
 /// Maximum delay before a shard processes new input.
-const TURN_WITHIN: Micros = 60;
+const STEP_DELAY_MAX: Micros = 60;
 
 /// The complete state of a simulation run.
 pub(crate) struct World {
@@ -52,20 +52,20 @@ pub(crate) struct World {
     pub(crate) groups: Groups,
     pub(crate) compaction: Option<Compaction>,
     pub(crate) partitions: Vec<PartitionId>,
-    pub(crate) seen: AllSeen,
+    pub(crate) seen: ReplicaStates,
     pub(crate) watch: Watch,
     pub(crate) committed: Committed,
     pub(crate) losses: Losses,
     pub(crate) backup: Option<Backup>,
     pub(crate) violations: Vec<Violation>,
     pub(crate) trace: Trace,
-    pub(crate) healing: BTreeMap<usize, usize>,
+    pub(crate) active_faults: BTreeMap<usize, usize>,
     /// Whether fault injection has ended.
-    pub(crate) calm: bool,
+    pub(crate) faults_ended: bool,
     pub(crate) base: Instant,
-    pub(crate) calm_since: Micros,
+    pub(crate) faults_ended_at: Micros,
     /// Whether the cluster has converged once, apart from compaction.
-    pub(crate) has_healed: bool,
+    pub(crate) has_converged: bool,
     next_id: u64,
     pub(crate) steps: u64,
     pub(crate) done: bool,
@@ -94,18 +94,18 @@ impl World {
             groups: Groups::default(),
             compaction: Compaction::new(&params, &plan),
             partitions: Vec::new(),
-            seen: AllSeen::new(),
+            seen: ReplicaStates::new(),
             watch: Watch::default(),
             committed: Committed::default(),
             losses: Losses::default(),
             backup: None,
             violations: Vec::new(),
             trace: Trace::new(with_lines),
-            healing: BTreeMap::new(),
-            calm: false,
+            active_faults: BTreeMap::new(),
+            faults_ended: false,
             base,
-            calm_since: 0,
-            has_healed: false,
+            faults_ended_at: 0,
+            has_converged: false,
             next_id: 0,
             steps: 0,
             done: false,
@@ -129,7 +129,7 @@ impl World {
             };
             self.now = at.max(self.now);
             self.steps += 1;
-            self.happens(event);
+            self.dispatch(event);
             if self.steps > STEPS_MAX {
                 self.violated("R-19", "event limit exceeded".to_owned());
             }
@@ -152,10 +152,10 @@ impl World {
                 .put(self.plan[number].at, Event::Fault { number });
         }
         self.queue.put(0, Event::Controller);
-        self.queue.put(self.params.faults_until, Event::Calm);
+        self.queue.put(self.params.faults_until, Event::EndFaults);
     }
 
-    fn happens(&mut self, event: Event) {
+    fn dispatch(&mut self, event: Event) {
         let node = self.node_of(&event);
         if let Some(node) = node
             && let Some(waiting) = &mut self.nodes[node].paused
@@ -167,57 +167,66 @@ impl World {
             self.nodes[node].set_clock(self.now);
         }
         // Only shard steps and log recovery change replicas.
-        let turned = matches!(
+        let stepped = matches!(
             event,
             Event::Node {
-                what: NodeEvent::Turn { .. } | NodeEvent::Recover,
+                kind: NodeEvent::ShardStep { .. } | NodeEvent::Recover,
                 ..
             }
         );
         match event {
-            Event::Node { node, life, what } => {
-                if self.nodes[node].life == life && self.nodes[node].broker.is_some() {
-                    self.node_event(node, what);
+            Event::Node {
+                node,
+                incarnation,
+                kind,
+            } => {
+                if self.nodes[node].incarnation == incarnation && self.nodes[node].broker.is_some()
+                {
+                    self.node_event(node, kind);
                 }
             }
             Event::Arrive { conn, to_leader } => self.arrive(conn, to_leader),
             Event::Request {
                 from,
-                life,
+                incarnation,
                 request,
-            } => self.requested(from, life, request),
-            Event::Answer { to, life, answer } => {
-                if self.nodes[to].life == life && self.nodes[to].broker.is_some() {
-                    self.answered(to, answer);
+            } => self.requested(from, incarnation, request),
+            Event::Response {
+                to,
+                incarnation,
+                response,
+            } => {
+                if self.nodes[to].incarnation == incarnation && self.nodes[to].broker.is_some() {
+                    self.on_controller_response(to, response);
                 }
             }
             Event::Controller => {
                 self.probe_brokers();
-                self.look_at_sessions();
-                self.make_topic();
-                self.look_who_is_whole();
+                self.check_sessions();
+                self.create_topic_if_due();
+                self.mark_repaired_nodes();
                 self.queue.put(self.now + 20 * MS, Event::Controller);
             }
             Event::Elected { term } => self.controllers_elected(term),
             Event::Commit {
                 from,
-                life,
+                incarnation,
                 token,
                 term,
                 command,
-            } => self.commit_comes(from, life, token, term, *command),
+            } => self.on_commit_due(from, incarnation, token, term, *command),
             Event::Client(message) => self.client_event(message),
             Event::Group(message) => self.group_event(message),
             Event::Fault { number } => self.fault(number),
             Event::Heal { number } => self.heal(number),
             Event::Start { node } => self.start(node),
-            Event::Calm => self.calm_down(),
-            Event::Judge => self.judge(),
+            Event::EndFaults => self.end_faults(),
+            Event::CheckConvergence => self.check_convergence(),
         }
         if let Some(node) = node {
             self.cut_power_if_off(node);
-            if turned {
-                self.as_written(node, |world| world.check_node(node));
+            if stepped {
+                self.without_corruption(node, |world| world.check_node(node));
                 self.crash_in_swap(node);
             }
         }
@@ -228,19 +237,19 @@ impl World {
         match event {
             Event::Node { node, .. } => Some(*node),
             Event::Arrive { conn, to_leader } => self.receiver(*conn, *to_leader),
-            Event::Answer { to, .. } => Some(*to),
+            Event::Response { to, .. } => Some(*to),
             Event::Client(
                 ClientMessage::Produce { node, .. } | ClientMessage::Fetch { node, .. },
             )
-            | Event::Group(GroupMessage::Ask { node, .. }) => Some(*node),
+            | Event::Group(GroupMessage::Request { node, .. }) => Some(*node),
             _ => None,
         }
     }
 
-    fn node_event(&mut self, node: usize, what: NodeEvent) {
-        match what {
-            NodeEvent::Turn { shard } => {
-                let planned = &mut self.nodes[node].turn_at[shard];
+    fn node_event(&mut self, node: usize, kind: NodeEvent) {
+        match kind {
+            NodeEvent::ShardStep { shard } => {
+                let planned = &mut self.nodes[node].step_at[shard];
                 let Some(planned) = planned.iter_mut().find(|at| **at == Some(self.now)) else {
                     return;
                 };
@@ -257,26 +266,32 @@ impl World {
                 }
             }
             NodeEvent::Disk { job } => self.disk_done(node, job),
-            NodeEvent::Tend => {
+            NodeEvent::Poll => {
                 let hand_over = self.nodes[node].hand_over.as_mut();
                 if hand_over.is_some_and(|future| future.now_or_never().is_some()) {
                     return self.stop_now(node);
                 }
-                self.tend_link(node);
-                self.tend_streams(node);
-                self.node_later(node, TEND_EVERY, NodeEvent::Tend);
+                self.poll_link(node);
+                self.poll_streams(node);
+                self.node_later(node, POLL_INTERVAL, NodeEvent::Poll);
                 self.pump(node);
             }
             NodeEvent::Recover => self.recover(node),
             NodeEvent::Metadata => self.metadata_arrives(node),
-            NodeEvent::Groups => self.groups_turn(node),
+            NodeEvent::Groups => self.step_groups(node),
         }
     }
 
-    fn node_later(&mut self, node: usize, after: Micros, what: NodeEvent) {
-        let life = self.nodes[node].life;
-        self.queue
-            .put(self.now + after, Event::Node { node, life, what });
+    fn node_later(&mut self, node: usize, after: Micros, kind: NodeEvent) {
+        let incarnation = self.nodes[node].incarnation;
+        self.queue.put(
+            self.now + after,
+            Event::Node {
+                node,
+                incarnation,
+                kind,
+            },
+        );
     }
 
     fn disk_done(&mut self, node: usize, job: u64) {
@@ -298,7 +313,7 @@ impl World {
         if let Some(broker) = &mut self.nodes[node].broker {
             broker.poll_tasks();
         }
-        self.collect_answers(node);
+        self.collect_responses(node);
         self.pump_groups(node);
         self.poll_outbox(node);
         self.send_commands(node);
@@ -314,17 +329,27 @@ impl World {
             // Each shard has one step scheduled for new input and one for its next timer.
             let arrived = next <= at.clock.now();
             let (when, late) = if arrived {
-                (self.now + self.rng.between(2, TURN_WITHIN), TURN_WITHIN)
+                (
+                    self.now + self.rng.between(2, STEP_DELAY_MAX),
+                    STEP_DELAY_MAX,
+                )
             } else {
                 (at.when(next, self.now) + MS, 2 * MS)
             };
-            let planned = at.turn_at[shard][usize::from(arrived)];
+            let planned = at.step_at[shard][usize::from(arrived)];
             let planned = planned.filter(|planned| *planned >= self.now);
             if planned.is_none_or(|planned| planned > when + late) {
-                self.nodes[node].turn_at[shard][usize::from(arrived)] = Some(when);
-                let life = self.nodes[node].life;
-                let what = NodeEvent::Turn { shard };
-                self.queue.put(when, Event::Node { node, life, what });
+                self.nodes[node].step_at[shard][usize::from(arrived)] = Some(when);
+                let incarnation = self.nodes[node].incarnation;
+                let kind = NodeEvent::ShardStep { shard };
+                self.queue.put(
+                    when,
+                    Event::Node {
+                        node,
+                        incarnation,
+                        kind,
+                    },
+                );
             }
         }
     }
@@ -353,12 +378,13 @@ impl World {
             self.end(node, End::Kill, 500 * MS);
             return;
         }
-        let life = self.nodes[node].life;
-        self.trace
-            .line(now, || format!("broker {id} starts, incarnation {life}"));
+        let incarnation = self.nodes[node].incarnation;
+        self.trace.line(now, || {
+            format!("broker {id} starts, incarnation {incarnation}")
+        });
         let takes = self.rng.between(1, 300) * MS;
         self.node_later(node, takes, NodeEvent::Recover);
-        self.node_later(node, MS, NodeEvent::Tend);
+        self.node_later(node, MS, NodeEvent::Poll);
         self.nodes[node].link.metadata_scheduled = true;
         self.node_later(node, 2 * MS, NodeEvent::Metadata);
     }
@@ -376,7 +402,7 @@ impl World {
                 if damaged > 0 {
                     self.trace.reach("recovery found damage");
                 }
-                self.as_written(node, |world| {
+                self.without_corruption(node, |world| {
                     world.check_recovery(node, damaged > 0);
                 });
                 self.nodes[node].recovered = true;

@@ -368,10 +368,13 @@ pub(crate) async fn read_all(
     }
 }
 
-pub(crate) async fn wait_for(what: &str, mut holds: impl FnMut() -> bool) {
+pub(crate) async fn wait_for(condition: &str, mut holds: impl FnMut() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(15);
     while !holds() {
-        assert!(Instant::now() < deadline, "timed out waiting for {what}");
+        assert!(
+            Instant::now() < deadline,
+            "timed out waiting for {condition}"
+        );
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }

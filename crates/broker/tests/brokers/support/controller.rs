@@ -42,7 +42,7 @@ pub(crate) struct FakeController {
     index: watch::Sender<u64>,
     /// Whether a controller failover is being simulated: sessions are closed, but no broker is
     /// fenced.
-    away: watch::Sender<bool>,
+    unavailable: watch::Sender<bool>,
     pub(crate) address: String,
     stop: CancellationToken,
 }
@@ -53,7 +53,7 @@ impl FakeController {
         let controller = FakeController {
             state: Arc::default(),
             index: watch::Sender::new(0),
-            away: watch::Sender::new(false),
+            unavailable: watch::Sender::new(false),
             address: listener.local_addr().unwrap().to_string(),
             stop: CancellationToken::new(),
         };
@@ -104,13 +104,13 @@ impl FakeController {
 
     /// Starts or ends a simulated failover, during which all broker sessions are closed and
     /// rejected.
-    pub(crate) fn be_away(&self, away: bool) {
-        self.away.send_replace(away);
+    pub(crate) fn set_unavailable(&self, unavailable: bool) {
+        self.unavailable.send_replace(unavailable);
     }
 
     /// Returns the number of open broker sessions.
     pub(crate) fn sessions(&self) -> usize {
-        self.away.receiver_count()
+        self.unavailable.receiver_count()
     }
 
     fn is_muted(&self, broker: BrokerId) -> bool {
@@ -125,7 +125,7 @@ impl FakeController {
             let result = Some(heartbeat_reply::Result::Stale("not registered".to_owned()));
             return HeartbeatReply { result };
         };
-        self.hear_of_disks(beat, &broker);
+        self.apply_disk_status(beat, &broker);
         let mut may_shut_down = false;
         if beat.want_shutdown {
             if !broker.in_controlled_shutdown {
@@ -158,7 +158,7 @@ impl FakeController {
     }
 
     /// Applies the offline directories and disk space status in a heartbeat.
-    fn hear_of_disks(&self, beat: &Heartbeat, broker: &BrokerRecord) {
+    fn apply_disk_status(&self, beat: &Heartbeat, broker: &BrokerRecord) {
         let (broker_id, broker_epoch) = (broker.broker_id, broker.epoch);
         let directories: Vec<_> = beat
             .offline_directories
@@ -190,7 +190,7 @@ impl FakeController {
     /// period.
     async fn stream_broke(self, id: BrokerId, epoch: BrokerEpoch, number: u64) {
         tokio::time::sleep(Duration::from_millis(100)).await;
-        if *self.away.borrow() {
+        if *self.unavailable.borrow() {
             return;
         }
         {
@@ -235,7 +235,7 @@ impl Controller for FakeController {
         &self,
         request: Request<Streaming<Heartbeat>>,
     ) -> Result<Response<Self::SessionStream>, Status> {
-        if *self.away.borrow() {
+        if *self.unavailable.borrow() {
             return Err(Status::unavailable("away"));
         }
         let mut beats = request.into_inner();
@@ -243,10 +243,10 @@ impl Controller for FakeController {
         let controller = self.clone();
         tokio::spawn(async move {
             let mut from = None;
-            let mut away = controller.away.subscribe();
+            let mut unavailable = controller.unavailable.subscribe();
             while let Ok(Some(beat)) = tokio::select! {
                 beat = beats.message() => beat,
-                _ = away.wait_for(|away| *away) => Ok(None),
+                _ = unavailable.wait_for(|unavailable| *unavailable) => Ok(None),
             } {
                 let id = BrokerId(beat.broker_id);
                 if from.is_none() {
@@ -279,8 +279,8 @@ impl Controller for FakeController {
         let updates = futures::stream::unfold(
             (controller, indexes, from),
             move |(controller, mut indexes, from)| async move {
-                let told = |index: &u64| *index > from && !controller.is_muted(broker);
-                indexes.wait_for(told).await.ok()?;
+                let has_update = |index: &u64| *index > from && !controller.is_muted(broker);
+                indexes.wait_for(has_update).await.ok()?;
                 let (update, index) = {
                     let state = controller.state.lock();
                     let image = (from == 0).then(|| Bytes::from(encode(state.cluster.image())));

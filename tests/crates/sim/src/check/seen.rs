@@ -10,8 +10,8 @@ use crate::compaction::{Originals, Stored};
 
 /// The last observed state of one replica.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Seen {
-    pub(super) life: u32,
+pub(crate) struct ReplicaState {
+    pub(super) incarnation: u32,
     pub(super) generation: u64,
     pub(crate) leads: bool,
     pub(crate) leader_epoch: i32,
@@ -31,15 +31,15 @@ pub(crate) struct Seen {
     /// Whether reading the log failed at the last observation.
     pub(super) unreadable: bool,
     /// Offset up to which the log has already been verified against the committed records.
-    pub(super) held: i64,
+    pub(super) verified_up_to: i64,
     /// Number of observed changes, used to schedule periodic checks of the whole log.
     pub(super) changes: u64,
     /// Whether the log was reread from its start, after a restart or truncation.
-    pub(crate) anew: bool,
+    pub(crate) was_reset: bool,
     pub(super) identity: Option<Weak<dyn Any + Send + Sync>>,
 }
 
-impl Seen {
+impl ReplicaState {
     /// Returns the number of leader epochs that start at or after `offset`.
     pub(super) fn epochs_from(&self, offset: i64) -> usize {
         let later = self.epochs.iter().filter(|(_, start)| *start >= offset);
@@ -47,17 +47,21 @@ impl Seen {
     }
 
     /// Returns whether this is a readable observation from the given broker incarnation.
-    pub(crate) fn is_of(&self, life: u32) -> bool {
-        self.life == life && !self.unreadable
+    pub(crate) fn is_from(&self, incarnation: u32) -> bool {
+        self.incarnation == incarnation && !self.unreadable
     }
 }
 
 /// The observed state of all replicas, by node and partition.
-pub(crate) type AllSeen = BTreeMap<(usize, PartitionId), Seen>;
+pub(crate) type ReplicaStates = BTreeMap<(usize, PartitionId), ReplicaState>;
 
 /// Returns whether the replica is unchanged since it was last observed.
-pub(super) fn is_same(seen: &Seen, life: u32, replica: &ReplicaSnapshot) -> bool {
-    seen.life == life
+pub(super) fn is_unchanged(
+    seen: &ReplicaState,
+    incarnation: u32,
+    replica: &ReplicaSnapshot,
+) -> bool {
+    seen.incarnation == incarnation
         && seen.leads == replica.leads
         && seen.leader_epoch == replica.leader_epoch.get()
         && seen.log_start == replica.log_start_offset.get()
@@ -75,25 +79,25 @@ pub(super) fn is_same(seen: &Seen, life: u32, replica: &ReplicaSnapshot) -> bool
 
 /// Updates an observation from a replica snapshot, reading only newly appended batches.
 pub(super) fn refreshed(
-    mut seen: Seen,
-    life: u32,
+    mut seen: ReplicaState,
+    incarnation: u32,
     replica: &ReplicaSnapshot,
     originals: Option<&mut Originals>,
-) -> Seen {
+) -> ReplicaState {
     let generation = replica
         .reader
         .as_ref()
         .map_or(0, |reader| reader.generation());
-    if seen.life != life || seen.generation != generation || seen.unreadable {
+    if seen.incarnation != incarnation || seen.generation != generation || seen.unreadable {
         seen.batches.clear();
         seen.stored.offsets.clear();
-        seen.held = 0;
-        seen.anew = true;
+        seen.verified_up_to = 0;
+        seen.was_reset = true;
     } else {
-        seen.anew = false;
+        seen.was_reset = false;
     }
     seen.changes += 1;
-    seen.life = life;
+    seen.incarnation = incarnation;
     seen.identity = Some(replica.identity.clone());
     seen.generation = generation;
     seen.leads = replica.leads;
@@ -115,25 +119,29 @@ pub(super) fn refreshed(
     seen.unreadable = replica.failed
         || !match originals {
             Some(originals) => read_compacted(&mut seen, replica, originals),
-            None => read_on(&mut seen, replica, None),
+            None => read_new_batches(&mut seen, replica, None),
         };
     seen
 }
 
 /// Reads the new batches of a compacted log, and rereads the whole log if the cleaner has changed
 /// it.
-fn read_compacted(seen: &mut Seen, replica: &ReplicaSnapshot, originals: &mut Originals) -> bool {
+fn read_compacted(
+    seen: &mut ReplicaState,
+    replica: &ReplicaSnapshot,
+    originals: &mut Originals,
+) -> bool {
     let Some(reader) = &replica.reader else {
         return false;
     };
-    let mut is_readable = read_on(seen, replica, Some(originals));
-    seen.stored.is_rewritten = !seen.anew && seen.stored.size_bytes != reader.size_bytes();
+    let mut is_readable = read_new_batches(seen, replica, Some(originals));
+    seen.stored.is_rewritten = !seen.was_reset && seen.stored.size_bytes != reader.size_bytes();
     // Removing a record and adding a delete horizon can leave the log size unchanged, so compare
     // the cleaner's offsets too.
     if seen.stored.is_rewritten || seen.stored.marks != reader.cleaner_marks() {
         seen.batches.clear();
         seen.stored.offsets.clear();
-        is_readable = read_on(seen, replica, Some(originals));
+        is_readable = read_new_batches(seen, replica, Some(originals));
     }
     seen.stored.marks = reader.cleaner_marks();
     seen.stored.size_bytes = reader.size_bytes();
@@ -141,8 +149,8 @@ fn read_compacted(seen: &mut Seen, replica: &ReplicaSnapshot, originals: &mut Or
 }
 
 /// Reads from the last known batch to the log end. Returns `false` if the log is unreadable.
-fn read_on(
-    seen: &mut Seen,
+fn read_new_batches(
+    seen: &mut ReplicaState,
     replica: &ReplicaSnapshot,
     mut originals: Option<&mut Originals>,
 ) -> bool {
@@ -180,7 +188,11 @@ fn read_on(
 }
 
 /// Converts an observed replica into the input of the invariant checks.
-pub(super) fn facts_of(seen: &Seen, broker: BrokerId, partition: PartitionId) -> ReplicaFacts<'_> {
+pub(super) fn facts_of(
+    seen: &ReplicaState,
+    broker: BrokerId,
+    partition: PartitionId,
+) -> ReplicaFacts<'_> {
     ReplicaFacts {
         broker,
         partition,

@@ -15,14 +15,14 @@ impl World {
         let Some(node) = self.known(id).leader else {
             return;
         };
-        if !self.listens(node) || self.nodes[node].paused.is_some() {
+        if !self.accepts_clients(node) || self.nodes[node].paused.is_some() {
             return;
         }
         let (start, end) = (self.clients.promises.deleted(id), self.committed.end(id));
-        let Ok(room) = u64::try_from(end - start) else {
+        let Ok(available) = u64::try_from(end - start) else {
             return;
         };
-        let before = start + i64::try_from(self.rng.below(room / 2 + 1)).unwrap_or(0);
+        let before = start + i64::try_from(self.rng.below(available / 2 + 1)).unwrap_or(0);
         let Some(broker) = &self.nodes[node].broker else {
             return;
         };
@@ -39,14 +39,14 @@ impl World {
         self.pump_soon(node);
     }
 
-    pub(crate) fn deletion_answered(
+    pub(crate) fn on_deletion_response(
         &mut self,
         id: PartitionId,
-        answer: Result<Offset, DeleteRecordsError>,
+        response: Result<Offset, DeleteRecordsError>,
     ) {
         self.trace
-            .line(self.now, || format!("delete records of {id}: {answer:?}"));
-        if let Ok(low_watermark) = answer {
+            .line(self.now, || format!("delete records of {id}: {response:?}"));
+        if let Ok(low_watermark) = response {
             let promises = &mut self.clients.promises;
             promises.deletion_told(id, low_watermark.get());
             self.trace.reach("records were deleted");

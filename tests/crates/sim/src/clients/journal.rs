@@ -16,13 +16,13 @@ use ottla_verifier::{
 use crate::params::Micros;
 
 /// Process name, in the history, of the consumer that performs the final read.
-const LAST: &str = "last";
+const FINAL_READER: &str = "last";
 
 /// A recorded operation that has not completed yet.
 #[derive(Clone, Debug)]
-pub(crate) struct Asked {
+pub(crate) struct Operation {
     operation: OperationId,
-    who: String,
+    process: String,
     op: Op,
 }
 
@@ -52,73 +52,73 @@ impl Journal {
         id: PartitionId,
         value: Value,
         count: i64,
-    ) -> Option<Asked> {
+    ) -> Option<Operation> {
         self.recorder.as_ref()?;
         self.topics.insert(id.topic_id);
         let sends = Some(sent(id, value, count, None));
-        let who = format!("producer {}", value.0);
+        let process = format!("producer {}", value.0);
         let line = Line { sends, ..at(now) };
-        self.asks(who, Op::Send, line)
+        self.invoke(process, Op::Send, line)
     }
 
     /// Records that an acks=all batch was acknowledged at `offset`.
     pub(crate) fn acked(
         &mut self,
         now: Micros,
-        asked: Option<Asked>,
+        pending: Option<Operation>,
         id: PartitionId,
         value: Value,
         count: i64,
         offset: i64,
     ) {
-        if asked.is_none() {
+        if pending.is_none() {
             return;
         }
         let sends = Some(sent(id, value, count, Some(offset)));
-        self.answered(asked, Kind::Ok, Line { sends, ..at(now) });
+        self.complete(pending, Kind::Ok, Line { sends, ..at(now) });
     }
 
     /// Records that an operation's outcome is unknown or carries no durability guarantee.
-    pub(crate) fn unknown(&mut self, now: Micros, asked: Option<Asked>) {
-        self.answered(asked, Kind::Info, at(now));
+    pub(crate) fn unknown(&mut self, now: Micros, pending: Option<Operation>) {
+        self.complete(pending, Kind::Info, at(now));
     }
 
     /// Records that an operation definitely failed.
-    pub(crate) fn refused(&mut self, now: Micros, asked: Option<Asked>) {
-        self.answered(asked, Kind::Fail, at(now));
+    pub(crate) fn rejected(&mut self, now: Micros, pending: Option<Operation>) {
+        self.complete(pending, Kind::Fail, at(now));
     }
 
     /// Records a consumer's new assignment and start offsets.
-    pub(crate) fn reads_from(&mut self, now: Micros, who: &str, places: &[(PartitionId, i64)]) {
+    pub(crate) fn reads_from(&mut self, now: Micros, process: &str, places: &[(PartitionId, i64)]) {
         let Some(recorder) = &mut self.recorder else {
             return;
         };
         let places = places.iter().map(|(id, offset)| place(*id, Some(*offset)));
         let line = Line {
-            process: who.to_owned().into(),
+            process: process.to_owned().into(),
             op: Op::Assign,
             partitions: Some(places.collect()),
             ..at(now)
         };
         let written = recorder.note(&line);
-        self.keep(written);
+        self.record_error(written);
     }
 
     /// Records the start of a consumer poll.
-    pub(crate) fn polls(&mut self, now: Micros, who: &str) -> Option<Asked> {
-        self.asks(who.to_owned(), Op::Poll, at(now))
+    pub(crate) fn polls(&mut self, now: Micros, process: &str) -> Option<Operation> {
+        self.invoke(process.to_owned(), Op::Poll, at(now))
     }
 
     /// Records the result of a poll: the records of `batches` from offset `position` on.
     pub(crate) fn polled(
         &mut self,
         now: Micros,
-        asked: Option<Asked>,
+        pending: Option<Operation>,
         id: PartitionId,
         position: i64,
         batches: &[BatchFacts],
     ) {
-        if asked.is_none() {
+        if pending.is_none() {
             return;
         }
         let records = batches.iter().flat_map(|batch| read(batch, position));
@@ -128,31 +128,31 @@ impl Journal {
             records: records.collect(),
         };
         let polls = Some(vec![polled]);
-        self.answered(asked, Kind::Ok, Line { polls, ..at(now) });
+        self.complete(pending, Kind::Ok, Line { polls, ..at(now) });
     }
 
     /// Records the start of a ListOffsets request for the latest offset.
-    pub(crate) fn asks_end(&mut self, now: Micros, id: PartitionId) -> Option<Asked> {
+    pub(crate) fn lists_offsets(&mut self, now: Micros, id: PartitionId) -> Option<Operation> {
         self.recorder.as_ref()?;
         let line = Line {
             spec: Some(Spec::Latest),
             partitions: Some(vec![place(id, None)]),
             ..at(now)
         };
-        self.asks("offset reader".to_owned(), Op::ListOffsets, line)
+        self.invoke("offset reader".to_owned(), Op::ListOffsets, line)
     }
 
     /// Records a ListOffsets response.
-    pub(crate) fn end_told(
+    pub(crate) fn end_offset_returned(
         &mut self,
         now: Micros,
-        asked: Option<Asked>,
+        pending: Option<Operation>,
         id: PartitionId,
         end: i64,
     ) {
         let partitions = Some(vec![place(id, Some(end))]);
-        self.answered(
-            asked,
+        self.complete(
+            pending,
             Kind::Ok,
             Line {
                 partitions,
@@ -162,21 +162,21 @@ impl Journal {
     }
 
     /// Records the final read of each log, from its start offset to its end.
-    pub(crate) fn last_read(&mut self, now: Micros, logs: &[(PartitionId, i64, Vec<BatchFacts>)]) {
-        let whole = self.asks(LAST.to_owned(), Op::FinalRead, at(now));
+    pub(crate) fn final_read(&mut self, now: Micros, logs: &[(PartitionId, i64, Vec<BatchFacts>)]) {
+        let final_op = self.invoke(FINAL_READER.to_owned(), Op::FinalRead, at(now));
         let starts: Vec<_> = logs.iter().map(|(id, start, _)| (*id, *start)).collect();
-        self.reads_from(now, LAST, &starts);
+        self.reads_from(now, FINAL_READER, &starts);
         for (id, start, batches) in logs {
-            let asked = self.polls(now, LAST);
-            self.polled(now, asked, *id, *start, batches);
+            let pending = self.polls(now, FINAL_READER);
+            self.polled(now, pending, *id, *start, batches);
         }
         let bounds = logs.iter().map(|(id, start, batches)| {
             let end = batches.last().map_or(*start, |batch| batch.next);
             place(*id, None).between(start.unsigned_abs(), end.unsigned_abs())
         });
         let partitions = Some(bounds.collect());
-        self.answered(
-            whole,
+        self.complete(
+            final_op,
             Kind::Ok,
             Line {
                 partitions,
@@ -185,43 +185,47 @@ impl Journal {
         );
     }
 
-    fn asks(&mut self, who: String, op: Op, line: Line<'_>) -> Option<Asked> {
+    fn invoke(&mut self, process: String, op: Op, line: Line<'_>) -> Option<Operation> {
         let written = self.recorder.as_mut()?.invoke(&Line {
-            process: who.as_str().into(),
+            process: process.as_str().into(),
             op,
             ..line
         });
-        let operation = self.keep(written)?;
-        Some(Asked { operation, who, op })
+        let operation = self.record_error(written)?;
+        Some(Operation {
+            operation,
+            process,
+            op,
+        })
     }
 
-    fn answered(&mut self, asked: Option<Asked>, kind: Kind, line: Line<'_>) {
-        let (Some(asked), Some(recorder)) = (asked, &mut self.recorder) else {
+    fn complete(&mut self, pending: Option<Operation>, kind: Kind, line: Line<'_>) {
+        let (Some(pending), Some(recorder)) = (pending, &mut self.recorder) else {
             return;
         };
         let line = Line {
-            process: asked.who.into(),
-            op: asked.op,
+            process: pending.process.into(),
+            op: pending.op,
             ..line
         };
-        let written = recorder.complete(asked.operation, kind, &line);
-        self.keep(written);
+        let written = recorder.complete(pending.operation, kind, &line);
+        self.record_error(written);
     }
 
-    fn keep<T>(&mut self, written: io::Result<T>) -> Option<T> {
+    fn record_error<T>(&mut self, written: io::Result<T>) -> Option<T> {
         written
             .map_err(|error| self.failed.get_or_insert(error).kind())
             .ok()
     }
 
     /// Runs the history verifier and appends each anomaly to `found`.
-    pub(crate) fn judge(self, found: &mut Vec<Violation>) {
+    pub(crate) fn verify(self, found: &mut Vec<Violation>) {
         let Some(recorder) = self.recorder else {
             return;
         };
-        let mut wrong = |what: String| found.push(Violation::new("D-5", what));
+        let mut report = |message: String| found.push(Violation::new("D-5", message));
         if let Some(error) = self.failed {
-            return wrong(format!("the history cannot be written: {error}"));
+            return report(format!("the history cannot be written: {error}"));
         }
         let mut header = Header::new("a simulated cluster");
         for topic in self.topics {
@@ -232,17 +236,17 @@ impl Journal {
         file.extend(recorder.into_inner());
         let history = match read_history(file.as_slice()) {
             Ok(history) => history,
-            Err(error) => return wrong(format!("the history cannot be read: {error}")),
+            Err(error) => return report(format!("the history cannot be read: {error}")),
         };
         let groups = judge(&history).groups.into_iter();
         for group in groups.filter(|group| group.severity == Severity::Anomaly) {
-            let says = group.findings.first().map_or_else(String::new, |finding| {
+            let details = group.findings.first().map_or_else(String::new, |finding| {
                 let lines = finding.witness.iter();
                 let lines: Vec<&str> = lines.map(|witness| witness.says.as_str()).collect();
                 format!("{}: {}", finding.summary, lines.join("; "))
             });
-            let what = format!("{} ({} times): {says}", group.subject, group.count);
-            found.push(Violation::new(group.rule.name(), what));
+            let message = format!("{} ({} times): {details}", group.subject, group.count);
+            found.push(Violation::new(group.rule.name(), message));
         }
     }
 }
@@ -324,28 +328,28 @@ mod tests {
 
     /// Verifies a history in which two batches are acknowledged and the final read returns `last`.
     /// Returns the ids of the violated rules.
-    fn judged(last: Vec<BatchFacts>) -> Vec<&'static str> {
+    fn violated_rules(last: Vec<BatchFacts>) -> Vec<&'static str> {
         let mut journal = Journal::begin();
         for (now, sequence) in [(1, 0), (2, 2)] {
             let value = (9, 0, sequence);
-            let asked = journal.sends(now, id(), value, 2);
-            journal.acked(now, asked, id(), value, 2, i64::from(sequence));
+            let pending = journal.sends(now, id(), value, 2);
+            journal.acked(now, pending, id(), value, 2, i64::from(sequence));
         }
         journal.reads_from(3, "reader", &[(id(), 0)]);
-        let asked = journal.polls(4, "reader");
-        journal.polled(5, asked, id(), 1, &[batch(0, 0), batch(2, 2)]);
-        let asked = journal.asks_end(6, id());
-        journal.end_told(7, asked, id(), 4);
-        journal.last_read(8, &[(id(), 0, last)]);
+        let pending = journal.polls(4, "reader");
+        journal.polled(5, pending, id(), 1, &[batch(0, 0), batch(2, 2)]);
+        let pending = journal.lists_offsets(6, id());
+        journal.end_offset_returned(7, pending, id(), 4);
+        journal.final_read(8, &[(id(), 0, last)]);
         let mut found = Vec::new();
-        journal.judge(&mut found);
+        journal.verify(&mut found);
         found.iter().map(|violation| violation.id).collect()
     }
 
     #[test]
     fn d5_the_history_verifier_checks_simulated_clients() {
-        assert!(judged(vec![batch(0, 0), batch(2, 2)]).is_empty());
-        assert_eq!(judged(vec![batch(0, 0)]), ["K-4"]);
-        assert!(judged(vec![batch(0, 0), batch(2, 4)]).contains(&"K-1"));
+        assert!(violated_rules(vec![batch(0, 0), batch(2, 2)]).is_empty());
+        assert_eq!(violated_rules(vec![batch(0, 0)]), ["K-4"]);
+        assert!(violated_rules(vec![batch(0, 0), batch(2, 4)]).contains(&"K-1"));
     }
 }

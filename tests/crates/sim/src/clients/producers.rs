@@ -8,7 +8,7 @@ use ottla_records::{BatchBuilder, BatchHeader};
 use ottla_types::{PartitionId, ProducerEpoch, ProducerId};
 
 use crate::{
-    clients::{BROKER_TIMEOUT, ClientMessage, PendingRequest, journal::Asked},
+    clients::{BROKER_TIMEOUT, ClientMessage, PendingRequest, journal::Operation},
     event::Event,
     params::{MS, Micros, SECOND},
     world::World,
@@ -22,9 +22,9 @@ const DELIVERY_TIMEOUT: Micros = 25 * SECOND;
 struct Batch {
     sequence: i32,
     count: i64,
-    told: Option<Asked>,
+    operation: Option<Operation>,
     bytes: Vec<u8>,
-    made: Micros,
+    created_at: Micros,
     /// Request token and send time of the current attempt.
     sent: Option<(u64, Micros)>,
     retry_at: Micros,
@@ -65,17 +65,17 @@ impl Producer {
 }
 
 impl World {
-    pub(crate) fn producer_wakes(&mut self, client: usize) {
+    pub(crate) fn producer_tick(&mut self, client: usize) {
         if let Some(newer) = self.successor(self.clients.producers[client].id) {
-            self.begin_anew_at(client, newer);
+            self.restart_producer_at(client, newer);
         }
-        self.give_up_requests(client);
-        let make = {
+        self.expire_requests(client);
+        let has_capacity = {
             let producer = &self.clients.producers[client];
             !self.clients.stopping && producer.in_flight.len() < IN_FLIGHT_MAX
         };
-        if make {
-            self.make_batch(client);
+        if has_capacity {
+            self.create_batch(client);
         }
         self.send_batches(client);
         let pause = self.rng.between(1, self.params.pause_between_sends);
@@ -83,7 +83,7 @@ impl World {
         self.queue.put(self.now + pause, Event::Client(wake));
     }
 
-    fn make_batch(&mut self, client: usize) {
+    fn create_batch(&mut self, client: usize) {
         let (count, size) = (self.rng.between(1, 4), self.rng.between(5, 400));
         let now = self.now;
         let producer = &mut self.clients.producers[client];
@@ -111,9 +111,9 @@ impl World {
         producer.in_flight.push_back(Batch {
             sequence,
             count,
-            told: self.clients.journal.sends(now, id, value, count),
+            operation: self.clients.journal.sends(now, id, value, count),
             bytes: builder.build().to_vec(),
-            made: now,
+            created_at: now,
             sent: None,
             retry_at: now,
             acked: false,
@@ -122,7 +122,7 @@ impl World {
 
     /// Applies the request and delivery timeouts. A request timeout closes the connection, and all
     /// its in-flight batches are resent.
-    fn give_up_requests(&mut self, client: usize) {
+    fn expire_requests(&mut self, client: usize) {
         let now = self.now;
         let producer = &mut self.clients.producers[client];
         let late = producer.in_flight.iter().any(|batch| {
@@ -140,30 +140,30 @@ impl World {
             self.refresh(id);
         }
         let producer = &self.clients.producers[client];
-        let old = producer.in_flight.front().map(|batch| batch.made);
-        if old.is_some_and(|made| now > made + DELIVERY_TIMEOUT) {
+        let old = producer.in_flight.front().map(|batch| batch.created_at);
+        if old.is_some_and(|created_at| now > created_at + DELIVERY_TIMEOUT) {
             self.trace.reach("a producer hit its delivery timeout");
-            self.begin_anew(client);
+            self.restart_producer(client);
         }
     }
 
     /// Restarts a producer with a new producer id, abandoning its in-flight batches.
-    pub(crate) fn begin_anew(&mut self, client: usize) {
+    pub(crate) fn restart_producer(&mut self, client: usize) {
         let id = self.clients.producers[client].id;
-        self.begin_anew_at(client, id);
+        self.restart_producer_at(client, id);
     }
 
-    fn begin_anew_at(&mut self, client: usize, id: PartitionId) {
+    fn restart_producer_at(&mut self, client: usize, id: PartitionId) {
         let next = self.new_producer_id();
         let producer = &mut self.clients.producers[client];
         for batch in producer.in_flight.iter_mut().filter(|batch| !batch.acked) {
             let value = (producer.producer_id, 0, batch.sequence);
-            let surely = self.clients.promises.is_refused(producer.id, value);
-            let (told, journal) = (batch.told.take(), &mut self.clients.journal);
-            if surely {
-                journal.refused(self.now, told);
+            let definitely_failed = self.clients.promises.is_refused(producer.id, value);
+            let (operation, journal) = (batch.operation.take(), &mut self.clients.journal);
+            if definitely_failed {
+                journal.rejected(self.now, operation);
             } else {
-                journal.unknown(self.now, told);
+                journal.unknown(self.now, operation);
             }
         }
         *producer = Producer::new(id, next, producer.all);
@@ -235,7 +235,7 @@ impl World {
         id: PartitionId,
         all: bool,
     ) {
-        if !self.listens(node) || self.clients.broken.contains_key(&connection) {
+        if !self.accepts_clients(node) || self.clients.broken.contains_key(&connection) {
             // As with TCP, later requests on this connection are lost too.
             self.clients.broken.insert(connection, true);
             return;
@@ -271,8 +271,8 @@ impl World {
     ) {
         let now = self.now;
         let producer = &mut self.clients.producers[client];
-        let is_it = |batch: &Batch| batch.sent.is_some_and(|(sent, _)| sent == token);
-        let Some(at) = producer.in_flight.iter().position(is_it) else {
+        let has_token = |batch: &Batch| batch.sent.is_some_and(|(sent, _)| sent == token);
+        let Some(at) = producer.in_flight.iter().position(has_token) else {
             return;
         };
         let (id, all) = (producer.id, producer.all);
@@ -289,7 +289,7 @@ impl World {
                 let batch = &mut producer.in_flight[at];
                 batch.acked = true;
                 batch.sent = None;
-                let (told, count) = (batch.told.take(), batch.count);
+                let (operation, count) = (batch.operation.take(), batch.count);
                 while producer.in_flight.front().is_some_and(|batch| batch.acked) {
                     producer.in_flight.pop_front();
                 }
@@ -308,10 +308,10 @@ impl World {
                     format!("client {client}: {value:?} acknowledged at {offset}")
                 });
                 if !all {
-                    self.clients.journal.unknown(now, told);
+                    self.clients.journal.unknown(now, operation);
                 } else {
                     let journal = &mut self.clients.journal;
-                    journal.acked(now, told, id, value, count, offset);
+                    journal.acked(now, operation, id, value, count, offset);
                     let mut found = Vec::new();
                     let promises = &mut self.clients.promises;
                     promises.acked(id, value, offset, &mut found);
@@ -326,12 +326,12 @@ impl World {
                 self.trace.line(now, || {
                     format!("client {client}: {value:?} rejected: {error}")
                 });
-                self.refused(client, at, id, value, &error);
+                self.rejected(client, at, id, value, &error);
             }
         }
     }
 
-    fn refused(
+    fn rejected(
         &mut self,
         client: usize,
         at: usize,
@@ -360,7 +360,7 @@ impl World {
                         ),
                     )]);
                 }
-                self.begin_anew(client);
+                self.restart_producer(client);
                 return;
             }
             ProduceError::OutOfOrderSequence | ProduceError::EarlierBatchRejected => {

@@ -6,7 +6,7 @@ use ottla_records::check_crc;
 use ottla_types::{LeaderEpoch, Offset, PartitionId};
 
 use crate::{
-    clients::{ClientMessage, Fetched, PendingRequest, journal::Asked},
+    clients::{ClientMessage, Fetched, PendingRequest, journal::Operation},
     event::Event,
     params::{MS, Micros},
     world::World,
@@ -14,15 +14,15 @@ use crate::{
 
 const FETCH_TIMEOUT: Micros = 800 * MS;
 /// Consumer lag, in records, above which a consumer polls faster.
-const LATE: i64 = 1_000;
+const LAG_THRESHOLD: i64 = 1_000;
 
 /// A consumer of one partition.
 pub(crate) struct Reader {
     pub(crate) id: PartitionId,
     pub(crate) position: i64,
     last_epoch: Option<i32>,
-    asked: Option<(u64, Micros)>,
-    told: Option<Asked>,
+    in_flight: Option<(u64, Micros)>,
+    operation: Option<Operation>,
 }
 
 impl Reader {
@@ -31,8 +31,8 @@ impl Reader {
             id,
             position: 0,
             last_epoch: None,
-            asked: None,
-            told: None,
+            in_flight: None,
+            operation: None,
         }
     }
 }
@@ -62,30 +62,30 @@ impl World {
             .put(self.now, Event::Client(ClientMessage::Read { client }));
     }
 
-    pub(crate) fn reader_wakes(&mut self, client: usize) {
+    pub(crate) fn reader_tick(&mut self, client: usize) {
         let reader = &self.clients.readers[client];
         // A lagging consumer polls faster, because each fetch may return only one small segment.
-        let is_late = self.committed.end(reader.id) - reader.position > LATE;
-        let pause = self.rng.between(2, if is_late { 4 } else { 60 }) * MS;
+        let is_lagging = self.committed.end(reader.id) - reader.position > LAG_THRESHOLD;
+        let pause = self.rng.between(2, if is_lagging { 4 } else { 60 }) * MS;
         let wake = ClientMessage::Read { client };
         self.queue.put(self.now + pause, Event::Client(wake));
         if let Some(newer) = self.successor(self.clients.readers[client].id) {
-            let told = self.clients.readers[client].told.take();
+            let operation = self.clients.readers[client].operation.take();
             self.clients.readers[client] = Reader::new(newer);
             let journal = &mut self.clients.journal;
-            journal.unknown(self.now, told);
+            journal.unknown(self.now, operation);
             journal.reads_from(self.now, &name(client), &[(newer, 0)]);
         }
         let (now, id) = (self.now, self.clients.readers[client].id);
         if self.clients.readers[client]
-            .asked
-            .is_some_and(|(_, asked)| now < asked + FETCH_TIMEOUT)
+            .in_flight
+            .is_some_and(|(_, in_flight)| now < in_flight + FETCH_TIMEOUT)
         {
             return;
         }
-        if self.clients.readers[client].asked.take().is_some() {
-            let told = self.clients.readers[client].told.take();
-            self.clients.journal.unknown(now, told);
+        if self.clients.readers[client].in_flight.take().is_some() {
+            let operation = self.clients.readers[client].operation.take();
+            self.clients.journal.unknown(now, operation);
             self.refresh(id);
         }
         let Some(node) = self.known(id).leader else {
@@ -94,8 +94,8 @@ impl World {
         };
         let token = self.new_id();
         let reader = &mut self.clients.readers[client];
-        reader.asked = Some((token, now));
-        reader.told = self.clients.journal.polls(now, &name(client));
+        reader.in_flight = Some((token, now));
+        reader.operation = self.clients.journal.polls(now, &name(client));
         self.send_client(ClientMessage::Fetch {
             node,
             client,
@@ -104,7 +104,7 @@ impl World {
     }
 
     pub(crate) fn fetch_arrives(&mut self, node: usize, client: usize, token: u64) {
-        if !self.listens(node) {
+        if !self.accepts_clients(node) {
             return;
         }
         let reader = &self.clients.readers[client];
@@ -120,10 +120,10 @@ impl World {
         };
         let result = broker.fetch(&partition).map(|found| {
             let mut batches = Vec::new();
-            let mut sound = true;
+            let mut is_valid = true;
             if let FetchedRecords::Memory(bytes) = &found.records {
                 let (id, from) = (partition.id, partition.offset.get());
-                sound = self
+                is_valid = self
                     .fetched_facts(node, id, from, bytes, &mut batches)
                     .is_ok()
                     && ottla_records::batches(bytes)
@@ -131,7 +131,7 @@ impl World {
                         .all(|(_, batch)| check_crc(batch));
             }
             Fetched {
-                sound,
+                is_valid,
                 batches,
                 high_watermark: found.high_watermark.get(),
                 log_start: found.log_start_offset.get(),
@@ -153,16 +153,19 @@ impl World {
         result: Result<Fetched, FetchError>,
     ) {
         let reader = &mut self.clients.readers[client];
-        if reader.asked.is_none_or(|(asked, _)| asked != token) {
+        if reader
+            .in_flight
+            .is_none_or(|(in_flight, _)| in_flight != token)
+        {
             return;
         }
-        reader.asked = None;
-        let (now, told) = (self.now, reader.told.take());
+        reader.in_flight = None;
+        let (now, operation) = (self.now, reader.operation.take());
         let (id, position) = (reader.id, reader.position);
         let journal = &mut self.clients.journal;
         match &result {
-            Ok(fetched) => journal.polled(now, told, id, position, &fetched.batches),
-            Err(_) => journal.unknown(now, told),
+            Ok(fetched) => journal.polled(now, operation, id, position, &fetched.batches),
+            Err(_) => journal.unknown(now, operation),
         }
         match result {
             Ok(fetched) => self.take_records(client, &fetched),
@@ -190,12 +193,12 @@ impl World {
         let mut found = Vec::new();
         let reader = &mut self.clients.readers[client];
         let id = reader.id;
-        if !fetched.sound {
-            let what = format!(
+        if !fetched.is_valid {
+            let message = format!(
                 "{id}: corrupt records were served from offset {}",
                 reader.position
             );
-            found.push(Violation::new("P-28", what));
+            found.push(Violation::new("P-28", message));
         }
         if fetched.diverging {
             let (position, epoch) = (reader.position, reader.last_epoch);
@@ -235,15 +238,15 @@ impl World {
     }
 
     /// Requests the latest offset from a random broker, which may be a deposed leader (P-42).
-    pub(crate) fn ask_end(&mut self, id: PartitionId) {
+    pub(crate) fn list_offsets(&mut self, id: PartitionId) {
         if !self.partitions.contains(&id) {
             return;
         }
         let again = self.now + self.rng.between(50, 400) * MS;
         self.queue
-            .put(again, Event::Client(ClientMessage::AskEnd { id }));
+            .put(again, Event::Client(ClientMessage::ListOffsets { id }));
         let node = self.rng.index(self.nodes.len());
-        if !self.listens(node) || self.nodes[node].paused.is_some() {
+        if !self.accepts_clients(node) || self.nodes[node].paused.is_some() {
             return;
         }
         let Some(broker) = &self.nodes[node].broker else {
@@ -264,10 +267,10 @@ impl World {
             Some(latest.await.ok()??.offset)
         });
         let before = self.clients.promises.end(id);
-        let told = self.clients.journal.asks_end(self.now, id);
+        let operation = self.clients.journal.lists_offsets(self.now, id);
         self.nodes[node].requests.push(PendingRequest::End {
             id,
-            told,
+            operation,
             before,
             pending,
         });

@@ -8,7 +8,7 @@ use ottla_types::PartitionId;
 
 use super::{Compaction, NEVER_MS, Originals};
 use crate::{
-    check::Seen,
+    check::ReplicaState,
     params::{MS, Micros},
     world::World,
 };
@@ -29,10 +29,10 @@ impl Compaction {
 
     /// Finds the newest record that compaction wrongly removed or wrongly kept. Returns the
     /// invariant id, the offset and a description.
-    fn judge(
+    fn find_violation(
         &self,
         id: PartitionId,
-        seen: &Seen,
+        seen: &ReplicaState,
         now: Micros,
     ) -> Option<(&'static str, i64, &str)> {
         let marks = seen.stored.marks;
@@ -59,7 +59,7 @@ impl Compaction {
                 let later = keys.get(&record.key).copied();
                 keys.entry(record.key)
                     .or_insert(Latest { offset, is_stored });
-                let (statement, what) = match (is_stored, later) {
+                let (statement, message) = match (is_stored, later) {
                     (false, None) if !record.is_tombstone => {
                         ("L-2", "is the latest of its key and is missing")
                     }
@@ -77,7 +77,7 @@ impl Compaction {
                     }
                     _ => continue,
                 };
-                return Some((statement, offset, what));
+                return Some((statement, offset, message));
             }
         }
         None
@@ -85,7 +85,7 @@ impl Compaction {
 
     /// Returns the offset of a record that compaction has yet to remove, considering only batches
     /// appended before `until`.
-    fn uncleaned(&self, id: PartitionId, seen: &Seen, until: Micros) -> Option<i64> {
+    fn uncleaned(&self, id: PartitionId, seen: &ReplicaState, until: Micros) -> Option<i64> {
         let tombstones_expire = self.params.config.delete_retention_ms != NEVER_MS;
         let batches = self
             .originals
@@ -104,11 +104,17 @@ impl Compaction {
 
 impl World {
     /// Checks a compacted replica that has changed.
-    pub(crate) fn check_keys(&mut self, node: usize, id: PartitionId, before: &Seen, seen: &Seen) {
+    pub(crate) fn check_keys(
+        &mut self,
+        node: usize,
+        id: PartitionId,
+        before: &ReplicaState,
+        seen: &ReplicaState,
+    ) {
         let Some(compaction) = self
             .compaction
             .as_mut()
-            .filter(|_| seen.is_of(self.nodes[node].life))
+            .filter(|_| seen.is_from(self.nodes[node].incarnation))
         else {
             return;
         };
@@ -137,7 +143,7 @@ impl World {
             ));
         }
         compaction.has_swapped |= seen.stored.is_rewritten;
-        if seen.anew
+        if seen.was_reset
             || seen.stored.is_rewritten
             || marks != before.stored.marks
             || before.log_end < touched
@@ -151,11 +157,12 @@ impl World {
             // Those are committed, so it cannot be in the ISR.
             if touched <= seen.log_end
                 && !highest.lost_replacements
-                && let Some((statement, offset, what)) = compaction.judge(id, seen, self.now)
+                && let Some((statement, offset, message)) =
+                    compaction.find_violation(id, seen, self.now)
             {
-                let what =
-                    format!("broker {broker} {id}: the record at {offset} {what}; {marks:?}");
-                found.push(Violation::new(statement, what));
+                let message =
+                    format!("broker {broker} {id}: the record at {offset} {message}; {marks:?}");
+                found.push(Violation::new(statement, message));
             }
         }
         self.found(found);
@@ -196,7 +203,7 @@ impl World {
 
     /// Describes a replica that is not fully compacted yet. With `max.compaction.lag.ms`, all must
     /// get there without further writes (L-6).
-    pub(crate) fn missing_in_compaction(&self) -> Option<String> {
+    pub(crate) fn unfinished_compaction(&self) -> Option<String> {
         let compaction = self.compaction.as_ref().filter(|it| !it.clocks_jump)?;
         compaction.params.config.max_lag_ms?;
         self.seen.iter().find_map(|((node, id), seen)| {
@@ -204,7 +211,7 @@ impl World {
             let until = if self.partitions.contains(id) {
                 Micros::MAX
             } else {
-                self.calm_since
+                self.faults_ended_at
             };
             let offset = compaction.uncleaned(*id, seen, until)?;
             Some(format!(

@@ -96,11 +96,11 @@ impl Originals {
                 .all(|record| original.records.contains(record))
                 && records.is_sorted_by(|a, b| a.offset < b.offset);
             if !is_subset || !facts.has_header_of(&original.facts) {
-                let what = format!(
+                let message = format!(
                     "{id}: {facts:?} with {records:?} was appended as {:?} with {:?}",
                     original.facts, original.records
                 );
-                self.found.push(Violation::new("L-1", what));
+                self.found.push(Violation::new("L-1", message));
             }
             offsets.extend(records.iter().map(|record| record.offset));
             restored.push(original.facts);

@@ -124,26 +124,34 @@ impl World {
         let partition = partition_for_group(group, count);
         let mut all = self.groups.folded.keys();
         let id = *all.find(|id| id.partition == partition)?;
-        let begun = self.groups.begun.iter().filter(|begun| begun.2 == id);
-        Some((id, begun.map(|begun| begun.3).max()?))
+        let activated = self
+            .groups
+            .activated
+            .iter()
+            .filter(|activated| activated.2 == id);
+        Some((id, activated.map(|activated| activated.3).max()?))
     }
 
     /// Checks that each newly active coordinator has loaded all records committed in earlier leader
     /// epochs (G-6).
-    pub(super) fn look_at_coordinators(&mut self, node: usize) {
+    pub(super) fn check_coordinators(&mut self, node: usize) {
         let at = &mut self.nodes[node];
         let Some(groups) = &mut at.groups else { return };
         let mut found = Vec::new();
-        for begun in groups.runtime.active_partitions() {
-            let epoch = begun.leader_epoch.get();
-            if !self.groups.begun.insert((node, at.life, begun.id, epoch)) {
+        for activated in groups.runtime.active_partitions() {
+            let epoch = activated.leader_epoch.get();
+            if !self
+                .groups
+                .activated
+                .insert((node, at.incarnation, activated.id, epoch))
+            {
                 continue;
             }
             self.trace.reach("a coordinator began to serve");
-            let batches = self.committed.batches(begun.id).iter().rev();
+            let batches = self.committed.batches(activated.id).iter().rev();
             let earlier = batches.skip_while(|batch| batch.leader_epoch >= epoch);
             let committed = earlier.map(|batch| batch.next).next().unwrap_or(0);
-            let (partition, applied) = (begun.id.to_string(), begun.applied.get());
+            let (partition, applied) = (activated.id.to_string(), activated.applied.get());
             let (now, id) = (self.now, at.id);
             self.trace.line(now, || {
                 format!("broker {id} coordinates {partition} in {epoch} from {applied} on")

@@ -12,7 +12,7 @@ use ottla_types::PartitionIndex;
 
 use crate::{
     event::Event,
-    groups::{GroupMessage, GroupParams, replaced::Former, requests::Question},
+    groups::{GroupMessage, GroupParams, requests::GroupRequest, zombies::Zombie},
     net::Place,
     params::{MS, Micros, SECOND},
     topics::TOPIC,
@@ -29,7 +29,7 @@ pub(super) enum Stage {
     /// The member's process is down until the given time.
     Down(Micros),
     /// The member must send JoinGroup.
-    Out,
+    Unjoined,
     /// The member has joined a generation and must send SyncGroup.
     Joined(Joined),
     /// The member has its partition assignment.
@@ -41,9 +41,9 @@ pub(super) enum Stage {
 pub(super) struct InFlight {
     token: u64,
     node: usize,
-    life: u32,
+    incarnation: u32,
     pub(super) sent: Micros,
-    gives_up: Micros,
+    deadline: Micros,
     /// The group generation sent in the request.
     pub(super) generation: i32,
     pub(super) moment: Moment,
@@ -67,9 +67,9 @@ pub(crate) struct Member {
     next_beat: Micros,
     next_commit: Micros,
     /// Time until which the member's process is paused.
-    pub(super) silent_until: Micros,
+    pub(super) paused_until: Micros,
     /// An earlier process of this static member that is unaware it has been replaced.
-    pub(super) former: Option<Former>,
+    pub(super) zombie: Option<Zombie>,
 }
 
 impl Member {
@@ -80,26 +80,26 @@ impl Member {
             is_static,
             member_id: None,
             generation: 0,
-            stage: Stage::Out,
+            stage: Stage::Unjoined,
             owned: BTreeMap::new(),
             coordinator: None,
             request: None,
             beat: None,
             next_beat: 0,
             next_commit: 0,
-            silent_until: 0,
-            former: None,
+            paused_until: 0,
+            zombie: None,
         }
     }
 
     pub(super) fn waits_for(&self, token: u64) -> bool {
         let both = [&self.request, &self.beat];
-        let former = self.former.as_ref().and_then(|former| former.token);
-        both.into_iter().flatten().any(|sent| sent.token == token) || former == Some(token)
+        let zombie = self.zombie.as_ref().and_then(|zombie| zombie.token);
+        both.into_iter().flatten().any(|sent| sent.token == token) || zombie == Some(token)
     }
 
     /// Removes and returns the in-flight request with this token, unless it has timed out.
-    pub(super) fn answered(&mut self, token: u64) -> Option<InFlight> {
+    pub(super) fn take_in_flight(&mut self, token: u64) -> Option<InFlight> {
         let of_token = |sent: &mut InFlight| sent.token == token;
         let request = self.request.take_if(of_token);
         request.or_else(|| self.beat.take_if(of_token))
@@ -120,30 +120,30 @@ impl Member {
 }
 
 impl World {
-    pub(super) fn member_wakes(&mut self, member: usize) {
+    pub(super) fn member_tick(&mut self, member: usize) {
         let Some(params) = self.params.groups.clone() else {
             return;
         };
         let wake = self.now + self.rng.between(3, 40) * MS;
         self.queue
             .put(wake, Event::Group(GroupMessage::Wake { member }));
-        let (now, calm) = (self.now, self.calm);
+        let (now, faults_ended) = (self.now, self.faults_ended);
         let at = &mut self.groups.members[member];
-        if now < at.silent_until && !calm {
+        if now < at.paused_until && !faults_ended {
             return;
         }
         match at.stage {
-            Stage::Down(until) if now < until && !calm => return,
-            Stage::Down(_) => at.stage = Stage::Out,
+            Stage::Down(until) if now < until && !faults_ended => return,
+            Stage::Down(_) => at.stage = Stage::Unjoined,
             _ => {}
         }
-        if !calm && self.rng.chance(params.trouble) {
-            self.member_in_trouble(member, &params);
+        if !faults_ended && self.rng.chance(params.fault_chance) {
+            self.inject_member_fault(member, &params);
             return;
         }
-        self.give_up_group_requests(member);
+        self.expire_group_requests(member);
         self.find_coordinator(member);
-        self.replaced_member_wakes(member);
+        self.zombie_tick(member);
         let at = &self.groups.members[member];
         let in_generation = matches!(at.stage, Stage::Joined(_) | Stage::Stable);
         if in_generation && at.beat.is_none() && now >= at.next_beat {
@@ -155,7 +155,7 @@ impl World {
     }
 
     /// Makes a member crash, pause or leave its group.
-    fn member_in_trouble(&mut self, member: usize, params: &GroupParams) {
+    fn inject_member_fault(&mut self, member: usize, params: &GroupParams) {
         let (kind, now) = (self.rng.below(3), self.now);
         let long = self.rng.between(50, 3 * params.session_ms) * MS;
         let name = self.groups.members[member].name.clone();
@@ -174,16 +174,16 @@ impl World {
                     .clone()
                     .filter(|_| at.is_static && long.is_multiple_of(2))
                 {
-                    None => self.groups.members[member].silent_until = now + long,
+                    None => self.groups.members[member].paused_until = now + long,
                     Some(member_id) => {
-                        let former = Former {
+                        let zombie = Zombie {
                             member_id,
                             generation: at.generation,
                             at: now + long,
                             token: None,
                         };
                         self.restart_member(member, now + MS);
-                        self.groups.members[member].former = Some(former);
+                        self.groups.members[member].zombie = Some(zombie);
                     }
                 }
             }
@@ -198,11 +198,11 @@ impl World {
                     member_id: Some(member_id),
                     group_instance_id: at.instance(),
                 };
-                let question = Question::Leave(LeaveRequest {
+                let request = GroupRequest::Leave(LeaveRequest {
                     group_id: at.group.clone(),
                     members: vec![leaving],
                 });
-                self.ask_coordinator(member, question, BTreeMap::new(), REQUEST_TIMEOUT);
+                self.send_to_coordinator(member, request, BTreeMap::new(), REQUEST_TIMEOUT);
                 self.restart_member(member, now + long);
             }
         }
@@ -210,16 +210,16 @@ impl World {
 
     /// Restarts a member as a new process at the given time.
     pub(super) fn restart_member(&mut self, member: usize, at: Micros) {
-        self.give_up_partitions(member);
+        self.revoke_partitions(member);
         let old = &mut self.groups.members[member];
         let (group, name, is_static) = (old.group.clone(), old.name.clone(), old.is_static);
-        let former = old.former.take();
+        let zombie = old.zombie.take();
         *old = Member::new(group, name, is_static);
-        (old.stage, old.former) = (Stage::Down(at), former);
+        (old.stage, old.zombie) = (Stage::Down(at), zombie);
     }
 
     /// Revokes all partitions assigned to a member.
-    pub(super) fn give_up_partitions(&mut self, member: usize) {
+    pub(super) fn revoke_partitions(&mut self, member: usize) {
         let at = &mut self.groups.members[member];
         at.owned.clear();
         self.groups.promises.gave_up(&at.group, &at.name);
@@ -227,12 +227,12 @@ impl World {
 
     /// Abandons requests that timed out or lost their connection, and makes the member rediscover
     /// its coordinator.
-    fn give_up_group_requests(&mut self, member: usize) {
+    fn expire_group_requests(&mut self, member: usize) {
         let (now, nodes) = (self.now, &self.nodes);
         let at = &mut self.groups.members[member];
         let is_lost = |sent: &mut InFlight| {
             let node = &nodes[sent.node];
-            now > sent.gives_up || node.life != sent.life || node.broker.is_none()
+            now > sent.deadline || node.incarnation != sent.incarnation || node.broker.is_none()
         };
         let lost = [at.request.take_if(is_lost), at.beat.take_if(is_lost)];
         if lost.into_iter().flatten().next().is_some() {
@@ -246,7 +246,8 @@ impl World {
             return;
         }
         let node = self.rng.index(self.nodes.len());
-        if !self.net.joins(Place::Clients, Place::Broker(node)) || self.nodes[node].paused.is_some()
+        if !self.net.is_connected(Place::Clients, Place::Broker(node))
+            || self.nodes[node].paused.is_some()
         {
             return;
         }
@@ -258,38 +259,38 @@ impl World {
         at.coordinator = self.nodes.iter().position(|node| Some(node.id) == found);
     }
 
-    fn ask_coordinator(
+    fn send_to_coordinator(
         &mut self,
         member: usize,
-        question: Question,
+        request: GroupRequest,
         offsets: BTreeMap<i32, Option<i64>>,
         timeout: Micros,
     ) {
         let Some(node) = self.groups.members[member].coordinator else {
             return;
         };
-        let (token, life) = (self.new_id(), self.nodes[node].life);
+        let (token, incarnation) = (self.new_id(), self.nodes[node].incarnation);
         let at = &mut self.groups.members[member];
         let sent = InFlight {
             token,
             node,
-            life,
+            incarnation,
             sent: self.now,
-            gives_up: self.now + timeout,
+            deadline: self.now + timeout,
             generation: at.generation,
             moment: self.groups.promises.moment(&at.group),
             offsets,
         };
-        if matches!(question, Question::Heartbeat(_)) {
+        if matches!(request, GroupRequest::Heartbeat(_)) {
             at.beat = Some(sent);
         } else {
             at.request = Some(sent);
         }
-        self.send_to_group(GroupMessage::Ask {
+        self.send_to_group(GroupMessage::Request {
             node,
             member,
             token,
-            question: Box::new(question),
+            request: Box::new(request),
         });
     }
 
@@ -302,23 +303,23 @@ impl World {
             member_id: at.member_id.clone().unwrap_or_default(),
             group_instance_id: at.instance(),
         };
-        let question = Question::Heartbeat(request);
-        self.ask_coordinator(member, question, BTreeMap::new(), REQUEST_TIMEOUT);
+        let request = GroupRequest::Heartbeat(request);
+        self.send_to_coordinator(member, request, BTreeMap::new(), REQUEST_TIMEOUT);
     }
 
     fn next_request(&mut self, member: usize, params: &GroupParams) {
         let at = &self.groups.members[member];
         match &at.stage {
             Stage::Down(_) => {}
-            Stage::Out => {
+            Stage::Unjoined => {
                 let timeout = (params.rebalance_ms + params.session_ms) * MS + 2 * SECOND;
-                let question = Question::Join(join_request(at, params));
-                self.ask_coordinator(member, question, BTreeMap::new(), timeout);
+                let request = GroupRequest::Join(join_request(at, params));
+                self.send_to_coordinator(member, request, BTreeMap::new(), timeout);
             }
             Stage::Joined(joined) => {
-                let question = Question::Sync(sync_request(at, joined, self.params.partitions));
+                let request = GroupRequest::Sync(sync_request(at, joined, self.params.partitions));
                 let timeout = params.rebalance_ms * MS + SECOND;
-                self.ask_coordinator(member, question, BTreeMap::new(), timeout);
+                self.send_to_coordinator(member, request, BTreeMap::new(), timeout);
             }
             Stage::Stable if at.owned.values().any(Option::is_none) => {
                 self.fetch_offsets(member);
@@ -343,7 +344,7 @@ impl World {
             require_stable: true,
         };
         let floor = floor.collect();
-        self.ask_coordinator(member, Question::Fetch(request), floor, REQUEST_TIMEOUT);
+        self.send_to_coordinator(member, GroupRequest::Fetch(request), floor, REQUEST_TIMEOUT);
     }
 
     fn commit_offsets(&mut self, member: usize, params: &GroupParams) {
@@ -351,7 +352,7 @@ impl World {
         let pause = self.rng.between(1, 2 * params.commit_every);
         // Occasionally commit with the previous generation, like a request delayed past a
         // rebalance.
-        let late = i32::from(!self.calm && self.rng.chance(10));
+        let late = i32::from(!self.faults_ended && self.rng.chance(10));
         let at = &mut self.groups.members[member];
         at.next_commit = self.now + pause;
         let mut offsets = BTreeMap::new();
@@ -382,14 +383,14 @@ impl World {
             }],
         };
         let timeout = REQUEST_TIMEOUT + params.commit_every;
-        self.ask_coordinator(member, Question::Commit(request), offsets, timeout);
+        self.send_to_coordinator(member, GroupRequest::Commit(request), offsets, timeout);
         if let Some(sent) = &mut self.groups.members[member].request {
             sent.generation -= late;
         }
     }
 
     /// Describes why a consumer group has not stabilized yet, or returns `None` if all have.
-    pub(crate) fn missing_in_groups(&self) -> Option<String> {
+    pub(crate) fn unsettled_group(&self) -> Option<String> {
         let members = &self.groups.members;
         for member in members {
             let same = |other: &&Member| other.group == member.group;

@@ -18,10 +18,10 @@ use crate::{
 
 /// Maximum wait time counted between two polls of a node. A longer gap means that the node was
 /// paused.
-const LOOK: Micros = 300 * MS;
+const POLL_GAP_MAX: Micros = 300 * MS;
 
 /// A group member's request to its coordinator.
-pub(crate) enum Question {
+pub(crate) enum GroupRequest {
     Join(JoinRequest),
     Sync(SyncRequest),
     Heartbeat(HeartbeatRequest),
@@ -43,7 +43,7 @@ pub(crate) enum Reply {
 }
 
 /// Coordinator state when a heartbeat arrived, used to check the response.
-struct Grant {
+struct HeartbeatContext {
     group: String,
     /// Whether the coordinator had finished loading the group.
     known: bool,
@@ -57,21 +57,21 @@ type PendingGroup<T> = PendingResponse<T, GroupError>;
 enum Pending {
     Join(PendingGroup<Joined>),
     Sync(PendingGroup<Synced>),
-    Heartbeat(PendingGroup<()>, Grant),
+    Heartbeat(PendingGroup<()>, HeartbeatContext),
     Commit(PendingGroup<Vec<CommittedTopic>>),
     Fetch(PendingGroup<Vec<FetchedTopic>>),
     Leave(PendingGroup<Vec<Result<(), GroupError>>>),
 }
 
 /// A group request that a coordinator has not responded to yet.
-pub(super) struct Asked {
+pub(super) struct PendingCall {
     node: usize,
-    life: u32,
+    incarnation: u32,
     member: usize,
     token: u64,
     pending: Pending,
     /// When the request was last polled. `waited` sums the wait, excluding broker pauses.
-    looked: Micros,
+    polled_at: Micros,
     waited: Micros,
 }
 
@@ -80,14 +80,14 @@ pub(crate) enum GroupMessage {
     /// A group member's timer fires.
     Wake { member: usize },
     /// A request arrives at a coordinator.
-    Ask {
+    Request {
         node: usize,
         member: usize,
         token: u64,
-        question: Box<Question>,
+        request: Box<GroupRequest>,
     },
     /// A response arrives at a group member.
-    Answer {
+    Response {
         node: usize,
         member: usize,
         token: u64,
@@ -100,9 +100,9 @@ impl Pending {
         match self {
             Pending::Join(pending) => pending.take().map(Reply::Join),
             Pending::Sync(pending) => pending.take().map(Reply::Sync),
-            Pending::Heartbeat(pending, grant) => {
+            Pending::Heartbeat(pending, context) => {
                 let result = pending.take()?;
-                let known = grant.known && groups.coordinates(&grant.group);
+                let known = context.known && groups.coordinates(&context.group);
                 Some(Reply::Heartbeat(result, known))
             }
             Pending::Commit(pending) => pending.take().map(Reply::Commit),
@@ -116,31 +116,31 @@ impl World {
     /// Handles a group member's timer, request or response.
     pub(crate) fn group_event(&mut self, message: GroupMessage) {
         match message {
-            GroupMessage::Wake { member } => self.member_wakes(member),
-            GroupMessage::Ask {
+            GroupMessage::Wake { member } => self.member_tick(member),
+            GroupMessage::Request {
                 node,
                 member,
                 token,
-                question,
-            } => self.question_arrives(node, member, token, *question),
-            GroupMessage::Answer {
+                request,
+            } => self.on_group_request(node, member, token, *request),
+            GroupMessage::Response {
                 node,
                 member,
                 token,
                 reply,
             } => {
-                let silent_until = self.groups.members[member].silent_until;
-                if self.now < silent_until && !self.calm {
+                let paused_until = self.groups.members[member].paused_until;
+                if self.now < paused_until && !self.faults_ended {
                     // Hold the response until the paused member resumes.
-                    let answer = GroupMessage::Answer {
+                    let response = GroupMessage::Response {
                         node,
                         member,
                         token,
                         reply,
                     };
-                    self.queue.put(silent_until, Event::Group(answer));
-                } else if self.net.passes(Place::Broker(node), Place::Clients) {
-                    self.member_answered(member, token, *reply);
+                    self.queue.put(paused_until, Event::Group(response));
+                } else if self.net.can_send(Place::Broker(node), Place::Clients) {
+                    self.on_group_response(member, token, *reply);
                 }
             }
         }
@@ -151,114 +151,114 @@ impl World {
         self.queue.put(self.now + delay, Event::Group(message));
     }
 
-    fn question_arrives(&mut self, node: usize, member: usize, token: u64, question: Question) {
-        if !self.listens(node) {
+    fn on_group_request(&mut self, node: usize, member: usize, token: u64, request: GroupRequest) {
+        if !self.accepts_clients(node) {
             return;
         }
         // A broker may still process a request that the member has abandoned. Drop abandoned
         // commits, though: they could overwrite a newer commit, which would not be a broker bug.
-        let given_up = !self.groups.members[member].waits_for(token);
-        let is_commit = matches!(question, Question::Commit(_));
-        let is_leave = matches!(question, Question::Leave(_)); // Members never wait for LeaveGroup.
-        if given_up && (is_commit || (!is_leave && self.rng.chance(500))) {
+        let abandoned = !self.groups.members[member].waits_for(token);
+        let is_commit = matches!(request, GroupRequest::Commit(_));
+        let is_leave = matches!(request, GroupRequest::Leave(_)); // Members never wait for LeaveGroup.
+        if abandoned && (is_commit || (!is_leave && self.rng.chance(500))) {
             return;
         }
         let unique = self.new_id().to_string();
         let served = self.served(&self.groups.members[member].group);
         let at = &mut self.nodes[node];
         let Some(groups) = &mut at.groups else { return };
-        let pending = match question {
-            Question::Join(request) => Pending::Join(groups.call(JoinGroup {
+        let pending = match request {
+            GroupRequest::Join(request) => Pending::Join(groups.call(JoinGroup {
                 request,
                 id_suffix: unique,
             })),
-            Question::Sync(request) => Pending::Sync(groups.call(request)),
-            Question::Heartbeat(request) => {
+            GroupRequest::Sync(request) => Pending::Sync(groups.call(request)),
+            GroupRequest::Heartbeat(request) => {
                 let group = request.group_id.clone();
-                let grant = Grant {
+                let context = HeartbeatContext {
                     known: groups.coordinates(&group),
                     served,
                     group,
                 };
-                Pending::Heartbeat(groups.call(request), grant)
+                Pending::Heartbeat(groups.call(request), context)
             }
-            Question::Commit(request) => Pending::Commit(groups.call(request)),
-            Question::Fetch(request) => Pending::Fetch(groups.call(request)),
-            Question::Leave(request) => Pending::Leave(groups.call(request)),
+            GroupRequest::Commit(request) => Pending::Commit(groups.call(request)),
+            GroupRequest::Fetch(request) => Pending::Fetch(groups.call(request)),
+            GroupRequest::Leave(request) => Pending::Leave(groups.call(request)),
         };
-        self.groups.pending.push(Asked {
+        self.groups.pending.push(PendingCall {
             node,
-            life: at.life,
+            incarnation: at.incarnation,
             member,
             token,
             pending,
-            looked: self.now,
+            polled_at: self.now,
             waited: 0,
         });
         self.pump_soon(node);
     }
 
     /// Sends the responses that a node's group coordinator has completed.
-    pub(super) fn collect_group_answers(&mut self, node: usize) {
-        let life = self.nodes[node].life;
-        let limit = self.answer_limit();
-        for mut asked in std::mem::take(&mut self.groups.pending) {
-            if asked.node != node {
-                self.groups.pending.push(asked);
+    pub(super) fn collect_group_responses(&mut self, node: usize) {
+        let incarnation = self.nodes[node].incarnation;
+        let limit = self.response_time_limit();
+        for mut sent_request in std::mem::take(&mut self.groups.pending) {
+            if sent_request.node != node {
+                self.groups.pending.push(sent_request);
                 continue;
             }
-            if asked.life != life {
+            if sent_request.incarnation != incarnation {
                 continue; // The request was lost when the broker restarted.
             }
             let Some(groups) = &mut self.nodes[node].groups else {
                 continue;
             };
-            if let Some(reply) = asked.pending.take(groups) {
-                if let (Reply::Heartbeat(Ok(()), _), Pending::Heartbeat(_, grant)) =
-                    (&reply, &asked.pending)
+            if let Some(reply) = sent_request.pending.take(groups) {
+                if let (Reply::Heartbeat(Ok(()), _), Pending::Heartbeat(_, context)) =
+                    (&reply, &sent_request.pending)
                 {
-                    self.check_grant(node, grant);
+                    self.check_accepted_heartbeat(node, context);
                 }
-                self.send_to_group(GroupMessage::Answer {
+                self.send_to_group(GroupMessage::Response {
                     node,
-                    member: asked.member,
-                    token: asked.token,
+                    member: sent_request.member,
+                    token: sent_request.token,
                     reply: Box::new(reply),
                 });
                 continue;
             }
-            asked.waited += (self.now - asked.looked).min(LOOK);
-            asked.looked = self.now;
-            if asked.waited > limit {
-                let (member, ms) = (&self.groups.members[asked.member].name, limit / MS);
-                let what = format!("{member} has waited for a response for more than {ms} ms");
-                self.violated("G-5", what);
+            sent_request.waited += (self.now - sent_request.polled_at).min(POLL_GAP_MAX);
+            sent_request.polled_at = self.now;
+            if sent_request.waited > limit {
+                let (member, ms) = (&self.groups.members[sent_request.member].name, limit / MS);
+                let message = format!("{member} has waited for a response for more than {ms} ms");
+                self.violated("G-5", message);
                 return;
             }
-            self.groups.pending.push(asked);
+            self.groups.pending.push(sent_request);
         }
     }
 
     /// Checks that a coordinator that accepted a heartbeat had not already been replaced (P-29).
-    fn check_grant(&mut self, node: usize, grant: &Grant) {
-        let (Some((id, served)), Some(broker)) = (grant.served, &self.nodes[node].broker) else {
+    fn check_accepted_heartbeat(&mut self, node: usize, context: &HeartbeatContext) {
+        let (Some((id, served)), Some(broker)) = (context.served, &self.nodes[node].broker) else {
             return;
         };
         let image = broker.handle().image();
         let epoch = image.partition(id).map(|record| record.leader_epoch.get());
         if epoch.is_some_and(|epoch| epoch < served) {
-            let (broker, group) = (self.nodes[node].id, &grant.group);
-            let what = format!(
+            let (broker, group) = (self.nodes[node].id, &context.group);
+            let message = format!(
                 "broker {broker} accepts a heartbeat of {group} in epoch {epoch:?} of {id}, {served} \
                  was served before"
             );
-            self.violated("P-29", what);
+            self.violated("P-29", message);
         }
     }
 
     /// Returns the longest allowed coordinator response time: the rebalance, session and commit
     /// timeouts plus time to confirm leadership (G-5).
-    fn answer_limit(&self) -> Micros {
+    fn response_time_limit(&self) -> Micros {
         let params = self.params.groups.as_ref();
         let ms = params.map_or(0, |p| p.session_ms + p.rebalance_ms + p.commit_timeout_ms);
         ms * MS + 7 * SECOND

@@ -11,17 +11,17 @@ const SNAPSHOT_EVERY: usize = 40;
 const RESTART_EVERY: u64 = 17;
 
 /// The standby controller's in-memory state and its persisted snapshot and log.
-pub(crate) struct Follower {
+pub(crate) struct Standby {
     state: ClusterState,
     snapshot: Vec<u8>,
     /// Encoded commands since the last snapshot, with their log indexes.
     tail: Vec<(u64, Vec<u8>)>,
 }
 
-impl Default for Follower {
-    fn default() -> Follower {
+impl Default for Standby {
+    fn default() -> Standby {
         let state = ClusterState::default();
-        Follower {
+        Standby {
             snapshot: encode(&state),
             tail: Vec::new(),
             state,
@@ -29,7 +29,7 @@ impl Default for Follower {
     }
 }
 
-impl Follower {
+impl Standby {
     /// Applies a command and checks that the result and state match the active controller's.
     pub(crate) fn follow(
         &mut self,
@@ -92,14 +92,14 @@ mod tests {
 
     #[test]
     fn c2_a_diverged_controller_is_detected() {
-        let (mut leader, mut follower) = (ClusterState::default(), Follower::default());
+        let (mut leader, mut standby) = (ClusterState::default(), Standby::default());
         let mut found = Vec::new();
         for index in 1..100 {
             let command = Command::UnregisterBroker {
                 broker_id: BrokerId(1),
             };
             let applied = leader.apply(index, &command);
-            follower.follow(index, &command, &applied, &leader, &mut found);
+            standby.follow(index, &command, &applied, &leader, &mut found);
         }
         assert!(found.is_empty(), "{found:?}");
         let bootstrap = Command::Bootstrap {
@@ -108,7 +108,7 @@ mod tests {
             formation_id: uuid::Uuid::nil(),
         };
         let applied = leader.apply(100, &bootstrap);
-        follower.follow(
+        standby.follow(
             100,
             &bootstrap,
             &applied,
@@ -117,8 +117,8 @@ mod tests {
         );
         assert_eq!(found.len(), 1, "{found:?}");
         // Dropping a log entry must be detected at the next restart.
-        follower.tail.pop();
-        follower.restart(&mut found);
+        standby.tail.pop();
+        standby.restart(&mut found);
         assert_eq!(found.last().map(|violation| violation.id), Some("C-3"));
     }
 }

@@ -6,7 +6,7 @@ use ottla_invariants::{Violation, check_pair, check_replica};
 use ottla_types::PartitionId;
 
 use super::{
-    Seen,
+    ReplicaState,
     seen::{facts_of, refreshed},
 };
 use crate::world::World;
@@ -21,32 +21,32 @@ impl World {
         let mut found = Vec::new();
         let at = &self.nodes[node];
         let Some(broker) = &at.broker else { return };
-        let life = at.life;
+        let incarnation = at.incarnation;
         let exact = at.exact_recovery;
         for replica in broker.replicas() {
             let Some(before) = self.seen.get(&(node, replica.id)) else {
                 continue;
             };
-            if before.life == life || before.unreadable {
+            if before.incarnation == incarnation || before.unreadable {
                 continue;
             }
             let originals = self.compaction.as_mut().map(|it| it.originals_at(self.now));
-            let after = refreshed(Seen::default(), life, &replica, originals);
+            let after = refreshed(ReplicaState::default(), incarnation, &replica, originals);
             let (broker, id) = (at.id, replica.id);
             if after.unreadable && !replica.failed {
-                let what = format!("broker {broker} {id} recovered an unreadable log");
-                found.push(Violation::new("S-1", what));
+                let message = format!("broker {broker} {id} recovered an unreadable log");
+                found.push(Violation::new("S-1", message));
             }
             // Only injected corruption may remove flushed records (S-2).
-            let had_rot = self.is_rotten(node, id) || at.had_rot.contains(&id);
-            if damaged && had_rot {
+            let had_corruption = self.is_corrupt(node, id) || at.had_corruption.contains(&id);
+            if damaged && had_corruption {
                 continue;
             }
             let committed = before.flushed.min(before.high_watermark);
             let committed = committed.min(self.losses.counted_up_to(id, node));
             let kept = if exact {
                 before.flushed
-            } else if had_rot
+            } else if had_corruption
                 || committed <= self.clients.promises.deleted(id)
                 || self.may_refill(node, id, before)
             {
@@ -58,9 +58,9 @@ impl World {
             };
             if after.log_end < kept {
                 let (statement, end) = (if exact { "S-1" } else { "S-9" }, after.log_end);
-                let what =
+                let message =
                     format!("broker {broker} {id} recovered up to {end}, {kept} was on disk");
-                found.push(Violation::new(statement, what));
+                found.push(Violation::new(statement, message));
             }
             let first = before.batches.first().map_or(0, |batch| batch.base);
             let mut old = before.batches.iter().peekable();
@@ -86,9 +86,9 @@ impl World {
         if !damaged {
             let at = &mut self.nodes[node];
             // Keep tracking corruption that recovery did not read; the broker may find it later.
-            let rotten = &at.rotten;
-            let rots = |id: &PartitionId| rotten.iter().any(|bad| bad.id == *id);
-            at.had_rot.retain(rots);
+            let corrupt = &at.corrupt;
+            let is_corrupt = |id: &PartitionId| corrupt.iter().any(|bad| bad.id == *id);
+            at.had_corruption.retain(is_corrupt);
         }
     }
 
@@ -113,8 +113,8 @@ impl World {
         for node in &self.nodes {
             let paths = node.files.paths(Path::new("/"));
             if let Some(path) = paths.iter().find(|path| path.ends_with("ottla-stray")) {
-                let what = format!("broker {} kept {}", node.id, path.display());
-                found.push(Violation::new("S-20", what));
+                let message = format!("broker {} kept {}", node.id, path.display());
+                found.push(Violation::new("S-20", message));
             }
         }
         self.found(found);

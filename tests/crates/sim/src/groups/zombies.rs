@@ -8,18 +8,18 @@ use crate::{
     groups::{
         GroupMessage,
         members::Stage,
-        requests::{Question, Reply},
+        requests::{GroupRequest, Reply},
     },
     params::{Micros, SECOND},
     world::World,
 };
 
 /// Interval between a zombie member's heartbeats.
-const AGAIN: Micros = SECOND;
+const HEARTBEAT_INTERVAL: Micros = SECOND;
 
 /// A zombie: the process that previously used a static member's instance id.
 #[derive(Clone, Debug)]
-pub(super) struct Former {
+pub(super) struct Zombie {
     pub(super) member_id: String,
     pub(super) generation: i32,
     /// Time of the zombie member's next heartbeat.
@@ -30,41 +30,36 @@ pub(super) struct Former {
 
 impl World {
     /// Sends a zombie member's heartbeat, once its replacement has joined the group.
-    pub(super) fn replaced_member_wakes(&mut self, member: usize) {
+    pub(super) fn zombie_tick(&mut self, member: usize) {
         let (now, token) = (self.now, self.new_id());
         let at = &mut self.groups.members[member];
         let joined = matches!(at.stage, Stage::Joined(_) | Stage::Stable);
-        let (Some(node), Some(former)) = (at.coordinator, at.former.as_mut()) else {
+        let (Some(node), Some(zombie)) = (at.coordinator, at.zombie.as_mut()) else {
             return;
         };
-        if !joined || now < former.at {
+        if !joined || now < zombie.at {
             return;
         }
-        (former.at, former.token) = (now + AGAIN, Some(token));
+        (zombie.at, zombie.token) = (now + HEARTBEAT_INTERVAL, Some(token));
         let request = HeartbeatRequest {
             group_id: at.group.clone(),
-            generation: GenerationId::new(former.generation),
-            member_id: former.member_id.clone(),
+            generation: GenerationId::new(zombie.generation),
+            member_id: zombie.member_id.clone(),
             group_instance_id: Some(at.name.clone()),
         };
-        self.send_to_group(GroupMessage::Ask {
+        self.send_to_group(GroupMessage::Request {
             node,
             member,
             token,
-            question: Box::new(Question::Heartbeat(request)),
+            request: Box::new(GroupRequest::Heartbeat(request)),
         });
     }
 
     /// Handles a response to a zombie member's heartbeat. Returns `false` for any other response.
-    pub(super) fn replaced_member_answered(
-        &mut self,
-        member: usize,
-        token: u64,
-        reply: &Reply,
-    ) -> bool {
+    pub(super) fn on_zombie_response(&mut self, member: usize, token: u64, reply: &Reply) -> bool {
         let at = &mut self.groups.members[member];
-        let of_token = |former: &mut Former| former.token == Some(token);
-        let Some(former) = at.former.take_if(of_token) else {
+        let of_token = |zombie: &mut Zombie| zombie.token == Some(token);
+        let Some(zombie) = at.zombie.take_if(of_token) else {
             return false;
         };
         match reply {
@@ -72,10 +67,10 @@ impl World {
                 self.trace.reach("a static member was fenced");
             }
             Reply::Heartbeat(Ok(()), true) => {
-                let (name, group, old) = (&at.name, &at.group, &former.member_id);
-                let what =
+                let (name, group, old) = (&at.name, &at.group, &zombie.member_id);
+                let message =
                     format!("{group}: replaced member {old} of instance {name} was not fenced");
-                self.found(vec![Violation::new("G-2", what)]);
+                self.found(vec![Violation::new("G-2", message)]);
             }
             Reply::Heartbeat(
                 Ok(())
@@ -85,7 +80,7 @@ impl World {
                     | GroupError::CoordinatorLoadInProgress,
                 ),
                 _,
-            ) => at.former = Some(former),
+            ) => at.zombie = Some(zombie),
             _ => {}
         }
         true

@@ -17,57 +17,57 @@ use crate::{rng::Rng, topics::TOPIC, world::World};
 const UNCHECKED: std::ops::Range<usize> = 12..16;
 
 /// A batch with an injected bit flip.
-pub(crate) struct Rotten {
+pub(crate) struct CorruptBatch {
     pub(crate) id: PartitionId,
     path: PathBuf,
     position: usize,
-    sound: Vec<u8>,
-    rotten: Vec<u8>,
+    original: Vec<u8>,
+    corrupt: Vec<u8>,
     /// The offset after the batch's last record.
     next: i64,
 }
 
-impl Rotten {
+impl CorruptBatch {
     /// Writes the corrupt bytes. Returns `false` if the batch is no longer in the file.
-    fn spoil(&self, files: &MemFiles) -> bool {
-        files.swap(&self.path, self.position, &self.sound, &self.rotten)
+    fn inject(&self, files: &MemFiles) -> bool {
+        files.swap(&self.path, self.position, &self.original, &self.corrupt)
     }
 
-    fn mend(&self, files: &MemFiles) -> bool {
-        files.swap(&self.path, self.position, &self.rotten, &self.sound)
+    fn undo(&self, files: &MemFiles) -> bool {
+        files.swap(&self.path, self.position, &self.corrupt, &self.original)
     }
 
-    fn is_there(&self, files: &MemFiles) -> bool {
-        self.mend(files) && self.spoil(files)
+    fn is_present(&self, files: &MemFiles) -> bool {
+        self.undo(files) && self.inject(files)
     }
 }
 
 impl World {
     /// Flips a bit in a random batch below the recovery point, if the node has such a batch.
-    pub(crate) fn rot_records(&mut self, node: usize, rng: &mut Rng) {
+    pub(crate) fn corrupt_records(&mut self, node: usize, rng: &mut Rng) {
         let here = self.seen.keys().filter(|(of, _)| *of == node);
         let here: Vec<PartitionId> = here.map(|(_, id)| *id).collect();
-        let Some(rotten) = rng
+        let Some(corrupt) = rng
             .pick(&here)
-            .and_then(|id| self.some_batch(node, id, rng))
+            .and_then(|id| self.pick_batch(node, id, rng))
         else {
             return;
         };
         let at = &mut self.nodes[node];
-        if rotten.spoil(&at.files) {
-            let (broker, id, next, path) = (at.id, rotten.id, rotten.next, &rotten.path);
+        if corrupt.inject(&at.files) {
+            let (broker, id, next, path) = (at.id, corrupt.id, corrupt.next, &corrupt.path);
             self.trace.line(self.now, || {
                 let file = path.display();
                 format!("broker {broker} {id}: the batch before {next} is corrupted in {file}")
             });
             self.trace.reach("records were corrupted");
-            at.spoiled = true;
-            at.had_rot.insert(id);
-            at.rotten.push(rotten);
+            at.degraded = true;
+            at.had_corruption.insert(id);
+            at.corrupt.push(corrupt);
         }
     }
 
-    fn some_batch(&self, node: usize, id: PartitionId, rng: &mut Rng) -> Option<Rotten> {
+    fn pick_batch(&self, node: usize, id: PartitionId, rng: &mut Rng) -> Option<CorruptBatch> {
         let files = &self.nodes[node].files;
         let is_client_topic = self.partitions.contains(&id);
         let topic = if is_client_topic {
@@ -99,9 +99,9 @@ impl World {
         if candidates.is_empty() {
             return None;
         }
-        let (path, position, sound, next) = candidates.swap_remove(rng.index(candidates.len()));
-        let mut rotten = sound.clone();
-        let mut byte = rng.index(rotten.len() - UNCHECKED.len());
+        let (path, position, original, next) = candidates.swap_remove(rng.index(candidates.len()));
+        let mut corrupt = original.clone();
+        let mut byte = rng.index(corrupt.len() - UNCHECKED.len());
         if byte >= UNCHECKED.start {
             byte += UNCHECKED.len();
         }
@@ -110,44 +110,44 @@ impl World {
         {
             return None;
         }
-        rotten[byte] ^= 1 << rng.below(8);
-        Some(Rotten {
+        corrupt[byte] ^= 1 << rng.below(8);
+        Some(CorruptBatch {
             id,
             path,
             position,
-            sound,
-            rotten,
+            original,
+            corrupt,
             next,
         })
     }
 
     /// Runs a check with the node's injected corruption temporarily undone.
-    pub(crate) fn as_written(&mut self, node: usize, look: impl FnOnce(&mut World)) {
+    pub(crate) fn without_corruption(&mut self, node: usize, check: impl FnOnce(&mut World)) {
         let at = &mut self.nodes[node];
-        let rotten = std::mem::take(&mut at.rotten);
-        let mended: Vec<bool> = rotten.iter().map(|bad| bad.mend(&at.files)).collect();
-        self.nodes[node].rotten = rotten;
-        look(self);
+        let corrupt = std::mem::take(&mut at.corrupt);
+        let undone: Vec<bool> = corrupt.iter().map(|bad| bad.undo(&at.files)).collect();
+        self.nodes[node].corrupt = corrupt;
+        check(self);
         let at = &self.nodes[node];
-        for (bad, mended) in at.rotten.iter().zip(mended) {
-            if mended {
-                bad.spoil(&at.files);
+        for (bad, undone) in at.corrupt.iter().zip(undone) {
+            if undone {
+                bad.inject(&at.files);
             }
         }
     }
 
     /// Returns whether a replica has injected corruption, or had it until very recently.
-    pub(crate) fn is_rotten(&self, node: usize, id: PartitionId) -> bool {
-        self.nodes[node].rotten.iter().any(|bad| bad.id == id)
+    pub(crate) fn is_corrupt(&self, node: usize, id: PartitionId) -> bool {
+        self.nodes[node].corrupt.iter().any(|bad| bad.id == id)
     }
 
     /// Stops tracking repaired batches. Returns whether corruption remains above a log start
     /// offset.
-    pub(crate) fn still_rots(&mut self, node: usize) -> bool {
+    pub(crate) fn has_corruption(&mut self, node: usize) -> bool {
         let at = &mut self.nodes[node];
         let files = &at.files;
-        at.rotten.retain(|bad| bad.is_there(files));
-        at.rotten.iter().any(|bad| {
+        at.corrupt.retain(|bad| bad.is_present(files));
+        at.corrupt.iter().any(|bad| {
             let seen = self.seen.get(&(node, bad.id));
             seen.is_none_or(|seen| seen.log_start < bad.next)
         })

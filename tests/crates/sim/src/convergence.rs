@@ -18,13 +18,13 @@ const CLEAN_LIMIT: Micros = 600 * SECOND;
 
 impl World {
     /// Ends all faults and restarts every broker that is down.
-    pub(crate) fn calm_down(&mut self) {
-        self.calm = true;
-        self.calm_since = self.now;
+    pub(crate) fn end_faults(&mut self) {
+        self.faults_ended = true;
+        self.faults_ended_at = self.now;
         self.trace.line(self.now, || "FAULTS ENDED".to_owned());
         self.plan.clear();
-        self.net.mend_all();
-        self.healing.clear();
+        self.net.unblock_all();
+        self.active_faults.clear();
         for node in 0..self.nodes.len() {
             self.resume(node);
             // Let a controlled shutdown in progress finish, because the controller may already have
@@ -40,34 +40,35 @@ impl World {
             let term = self.controllers.term;
             self.controllers_elected(term);
         }
-        self.queue.put(self.now + 2 * SECOND, Event::Judge);
+        self.queue
+            .put(self.now + 2 * SECOND, Event::CheckConvergence);
     }
 
     /// Ends the run if the cluster has converged, or reports R-19 once the time limit has passed.
-    pub(crate) fn judge(&mut self) {
+    pub(crate) fn check_convergence(&mut self) {
         self.clients.stopping = true;
         let missing = self.missing();
-        self.has_healed |= missing.is_none();
-        let missing = missing.or_else(|| self.missing_in_compaction());
+        self.has_converged |= missing.is_none();
+        let missing = missing.or_else(|| self.unfinished_compaction());
         if missing.is_none() {
             self.finish();
             return;
         }
-        let limit = if self.has_healed {
+        let limit = if self.has_converged {
             CLEAN_LIMIT
         } else {
             HEAL_LIMIT
         };
-        if self.now > self.calm_since + limit {
+        if self.now > self.faults_ended_at + limit {
             self.violated("R-19", missing.unwrap_or_default());
             return;
         }
-        self.queue.put(self.now + 200 * MS, Event::Judge);
+        self.queue.put(self.now + 200 * MS, Event::CheckConvergence);
     }
 
     /// Describes the first reason why the cluster has not converged, if any.
     fn missing(&mut self) -> Option<String> {
-        if let Some(node) = (0..self.nodes.len()).find(|node| self.still_rots(*node)) {
+        if let Some(node) = (0..self.nodes.len()).find(|node| self.has_corruption(*node)) {
             return Some(format!("broker {} keeps damaged records", node + 1));
         }
         if self.partitions.is_empty() {
@@ -101,7 +102,7 @@ impl World {
         if let Some(leftover) = self.leftover() {
             return Some(leftover);
         }
-        if let Some(missing) = self.missing_in_groups() {
+        if let Some(missing) = self.unsettled_group() {
             return Some(missing);
         }
         let busy = self.clients.producers.iter().position(|p| !p.is_idle());
@@ -132,8 +133,8 @@ impl World {
         self.done = true;
         self.check_all();
         let mut found = Vec::new();
-        self.last_read();
-        std::mem::take(&mut self.clients.journal).judge(&mut found);
+        self.final_read();
+        std::mem::take(&mut self.clients.journal).verify(&mut found);
         for id in self.partitions.clone() {
             let leader = self.leader_of(id);
             if let Some(seen) = leader.and_then(|node| self.seen.get(&(node, id))) {

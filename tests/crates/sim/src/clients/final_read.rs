@@ -8,7 +8,7 @@ use crate::world::World;
 
 impl World {
     /// Reads every partition from its leader. The cluster is idle by now, so no retries are needed.
-    pub(crate) fn last_read(&mut self) {
+    pub(crate) fn final_read(&mut self) {
         let mut logs = Vec::new();
         for id in self.partitions.clone() {
             let leader = self.leader_of(id);
@@ -19,7 +19,7 @@ impl World {
                 logs.push((id, start, self.read_all(node, id, start)));
             }
         }
-        self.clients.journal.last_read(self.now, &logs);
+        self.clients.journal.final_read(self.now, &logs);
     }
 
     fn read_all(&mut self, node: usize, id: PartitionId, start: i64) -> Vec<BatchFacts> {

@@ -15,44 +15,44 @@ use crate::{
 };
 
 impl World {
-    pub(super) fn member_answered(&mut self, member: usize, token: u64, reply: Reply) {
-        if self.replaced_member_answered(member, token, &reply) {
+    pub(super) fn on_group_response(&mut self, member: usize, token: u64, reply: Reply) {
+        if self.on_zombie_response(member, token, &reply) {
             return;
         }
-        let Some(asked) = self.groups.members[member].answered(token) else {
+        let Some(sent_request) = self.groups.members[member].take_in_flight(token) else {
             return;
         };
         let at = &self.groups.members[member];
         let generation = u64::try_from(at.generation).unwrap_or(0);
         self.trace.mix(&[7, member as u64, generation]);
         // The member may have joined a newer generation since it sent the request.
-        let is_late = at.generation != asked.generation;
+        let is_late = at.generation != sent_request.generation;
         match reply {
-            Reply::Join(Ok(joined)) => self.joined(member, &asked, joined),
-            Reply::Sync(Ok(synced)) => self.synced(member, &asked, &synced),
+            Reply::Join(Ok(joined)) => self.joined(member, &sent_request, joined),
+            Reply::Sync(Ok(synced)) => self.synced(member, &sent_request, &synced),
             Reply::Heartbeat(Ok(()), known) => {
                 if known {
-                    self.granted(member, &asked);
+                    self.granted(member, &sent_request);
                     let (at, promises) = (&self.groups.members[member], &mut self.groups.promises);
-                    promises.settled(&at.group, &at.name, asked.sent / MS);
+                    promises.settled(&at.group, &at.name, sent_request.sent / MS);
                 } else {
                     self.trace
                         .reach("a heartbeat reached a loading coordinator");
                 }
             }
-            Reply::Commit(Ok(topics)) => self.commit_answered(member, &asked, &topics),
-            Reply::Fetch(Ok(topics)) => self.offsets_fetched(member, &asked, &topics),
+            Reply::Commit(Ok(topics)) => self.on_commit_response(member, &sent_request, &topics),
+            Reply::Fetch(Ok(topics)) => self.offsets_fetched(member, &sent_request, &topics),
             Reply::Leave => {}
             Reply::Heartbeat(Err(_), _) if is_late => {}
             Reply::Join(Err(error))
             | Reply::Sync(Err(error))
             | Reply::Heartbeat(Err(error), _)
             | Reply::Commit(Err(error))
-            | Reply::Fetch(Err(error)) => self.group_refused(member, &error),
+            | Reply::Fetch(Err(error)) => self.on_group_error(member, &error),
         }
     }
 
-    fn joined(&mut self, member: usize, asked: &InFlight, joined: Joined) {
+    fn joined(&mut self, member: usize, sent_request: &InFlight, joined: Joined) {
         let mut found = Vec::new();
         let at = &mut self.groups.members[member];
         let generation = joined.generation.get();
@@ -66,7 +66,7 @@ impl World {
         });
         self.groups.promises.joined(
             group,
-            asked.moment,
+            sent_request.moment,
             (generation, name_of(&joined.leader)),
             leads.then(|| names.collect()),
             &mut found,
@@ -78,7 +78,7 @@ impl World {
         self.found(found);
     }
 
-    fn synced(&mut self, member: usize, asked: &InFlight, synced: &Synced) {
+    fn synced(&mut self, member: usize, sent_request: &InFlight, synced: &Synced) {
         let mut found = Vec::new();
         let Some(patience) = self.params.groups.as_ref().map(GroupParams::patience) else {
             return;
@@ -93,15 +93,15 @@ impl World {
             member: name,
             generation,
             partitions: &partitions,
-            asked_ms: asked.sent / MS,
+            asked_ms: sent_request.sent / MS,
             patience,
         };
         let promises = &mut self.groups.promises;
         promises.granted(
             &at.group,
             name,
-            (generation, asked.moment),
-            asked.sent / MS,
+            (generation, sent_request.moment),
+            sent_request.sent / MS,
             &mut found,
         );
         promises.assigned(&at.group, &given, now / MS, &mut found);
@@ -111,36 +111,41 @@ impl World {
     }
 
     /// Checks that the coordinator was right to accept a request with this generation (G-2).
-    fn granted(&mut self, member: usize, asked: &InFlight) {
+    fn granted(&mut self, member: usize, sent_request: &InFlight) {
         let mut found = Vec::new();
         let at = &self.groups.members[member];
         self.groups.promises.granted(
             &at.group,
             &at.name,
-            (asked.generation, asked.moment),
-            asked.sent / MS,
+            (sent_request.generation, sent_request.moment),
+            sent_request.sent / MS,
             &mut found,
         );
         self.found(found);
     }
 
-    fn commit_answered(&mut self, member: usize, asked: &InFlight, topics: &[CommittedTopic]) {
+    fn on_commit_response(
+        &mut self,
+        member: usize,
+        sent_request: &InFlight,
+        topics: &[CommittedTopic],
+    ) {
         let each = || topics.iter().flat_map(|topic| &topic.partitions);
         // A commit in which every partition failed proves nothing: a deposed coordinator may send
         // that too.
         if each().any(|(_, result)| result.is_ok()) {
-            self.granted(member, asked);
+            self.granted(member, sent_request);
         }
         let mut found = Vec::new();
         let at = &self.groups.members[member];
         for (partition, result) in each() {
             let partition = partition.get();
-            let offset = asked.offsets.get(&partition).copied().flatten();
+            let offset = sent_request.offsets.get(&partition).copied().flatten();
             match (result, offset) {
                 (Ok(()), Some(offset)) => {
                     let promises = &mut self.groups.promises;
-                    let what = (partition, offset);
-                    promises.committed(&at.group, asked.moment, what, &mut found);
+                    let message = (partition, offset);
+                    promises.committed(&at.group, sent_request.moment, message, &mut found);
                     self.trace.reach("an offset was committed");
                 }
                 // The broker's metadata may not include the topic yet.
@@ -157,15 +162,15 @@ impl World {
         self.found(found);
     }
 
-    fn offsets_fetched(&mut self, member: usize, asked: &InFlight, topics: &[FetchedTopic]) {
+    fn offsets_fetched(&mut self, member: usize, sent_request: &InFlight, topics: &[FetchedTopic]) {
         let mut found = Vec::new();
         let at = &mut self.groups.members[member];
         for fetched in topics.iter().flat_map(|topic| &topic.partitions) {
             let partition = fetched.partition.get();
             let offset = fetched.committed.as_ref().map(|committed| committed.offset);
-            let before = asked.offsets.get(&partition).copied().flatten();
+            let before = sent_request.offsets.get(&partition).copied().flatten();
             let promises = &mut self.groups.promises;
-            let asked_at = (asked.moment, before);
+            let asked_at = (sent_request.moment, before);
             promises.told(&at.group, partition, asked_at, offset, &mut found);
             if before.is_some() {
                 self.trace.reach("a member resumed from a committed offset");
@@ -177,9 +182,9 @@ impl World {
         self.found(found);
     }
 
-    fn group_refused(&mut self, member: usize, error: &GroupError) {
+    fn on_group_error(&mut self, member: usize, error: &GroupError) {
         let at = &mut self.groups.members[member];
-        if at.stage != Stage::Out {
+        if at.stage != Stage::Unjoined {
             // Abandon the in-flight request, which belongs to the member's previous state.
             at.request = None;
         }
@@ -196,18 +201,18 @@ impl World {
                 self.trace.reach("a coordinator was loading");
             }
             GroupError::RebalanceInProgress => {
-                at.stage = Stage::Out;
-                self.give_up_partitions(member);
+                at.stage = Stage::Unjoined;
+                self.revoke_partitions(member);
                 self.trace.reach("a member had to rejoin");
             }
             GroupError::IllegalGeneration => {
-                at.stage = Stage::Out;
-                self.give_up_partitions(member);
+                at.stage = Stage::Unjoined;
+                self.revoke_partitions(member);
                 self.trace.reach("an old generation was rejected");
             }
             GroupError::UnknownMemberId | GroupError::GroupIdNotFound => {
-                (at.stage, at.member_id) = (Stage::Out, None);
-                self.give_up_partitions(member);
+                (at.stage, at.member_id) = (Stage::Unjoined, None);
+                self.revoke_partitions(member);
                 self.trace.reach("a member had expired");
             }
             GroupError::FencedInstanceId => {
@@ -224,8 +229,8 @@ impl World {
             | GroupError::OffsetMetadataTooLarge
             | GroupError::UnknownTopicOrPartition
             | GroupError::RecordTooLarge => {
-                let what = format!("a valid request of {name} was rejected: {error}");
-                self.violated("G-2", what);
+                let message = format!("a valid request of {name} was rejected: {error}");
+                self.violated("G-2", message);
             }
         }
     }
