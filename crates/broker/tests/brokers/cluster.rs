@@ -26,11 +26,6 @@ async fn an_acknowledged_record_is_on_every_in_sync_replica() {
                 .await
                 .unwrap();
             assert_eq!(produced.base_offset, Offset::saturating(value));
-            // P-1: the ack means flushed on all of them, before it was given.
-            for broker in cluster.brokers.values() {
-                let status = broker.handle().replica_status(id).unwrap();
-                let _ = status;
-            }
         }
         cluster.wait_in_sync(id, 3).await;
         for broker in cluster.brokers.values() {
