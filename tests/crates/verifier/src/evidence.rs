@@ -1,4 +1,5 @@
-//! Whether a run was hard enough to prove anything: a check that had nothing to look at is no pass.
+//! Checks that a run had enough operations and faults for the absence of anomalies to be
+//! meaningful.
 
 use std::collections::BTreeSet;
 
@@ -10,29 +11,29 @@ use crate::{
     history::{History, NEVER, NO_PARTITION, Outcome},
 };
 
-/// The share of operations that must be ok, in per cent.
+/// The minimum percentage of operations that must succeed.
 const OK_PERCENT: u64 = 60;
-/// Operations that must have been in flight while a fault was.
+/// The minimum number of operations that must overlap a fault.
 const IN_FAULTS: u64 = 100;
 
-/// What a run had to offer.
+/// Coverage statistics of a test run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Evidence {
-    /// Operations in all.
+    /// The total number of client operations.
     pub operations: u64,
-    /// Those that are ok.
+    /// The number of operations that succeeded.
     pub ok: u64,
-    /// Those in flight while a fault was.
+    /// The number of operations that were in flight during a fault.
     pub in_faults: u64,
-    /// Records sent.
+    /// The number of records sent.
     pub sends: u64,
-    /// Records read, each as often as it was.
+    /// The number of records read, counting repeated reads.
     pub reads: u64,
-    /// Faults that a probe saw in force, by name.
+    /// The names of the faults that a probe confirmed to be in effect.
     pub faults_seen: BTreeSet<String>,
 }
 
-/// Counts, and notes every reason why the run proves too little.
+/// Computes the coverage statistics and records each reason why the run is inconclusive.
 pub(crate) fn weigh(history: &History, findings: &mut Findings) -> Evidence {
     let evidence = count(history);
     let unproven = &mut findings.unproven;
@@ -44,7 +45,7 @@ pub(crate) fn weigh(history: &History, findings: &mut Findings) -> Evidence {
         }
     }
     if evidence.operations == 0 {
-        unproven.push(String::from("there is no operation"));
+        unproven.push(String::from("the history has no operations"));
     } else if evidence.ok * 100 < evidence.operations * OK_PERCENT {
         unproven.push(format!(
             "{} of {} operations are ok, less than {OK_PERCENT} %",
@@ -83,7 +84,7 @@ fn count(history: &History) -> Evidence {
     for operation in &history.operations {
         evidence.operations += 1;
         evidence.ok += u64::from(operation.outcome == Outcome::Ok);
-        // The first window that ends after the operation began.
+        // Find the first fault interval that ends after the operation started.
         let window = windows.partition_point(|(_, stop)| *stop <= operation.invoked_at);
         let meets = windows
             .get(window)
@@ -99,7 +100,7 @@ fn count(history: &History) -> Evidence {
     evidence
 }
 
-/// The times with a fault, apart from each other and in order.
+/// Returns the sorted, disjoint time intervals during which any fault was active.
 fn windows(history: &History) -> Vec<(u64, u64)> {
     let mut marks: Vec<_> = history.faults.iter().collect();
     marks.sort_by_key(|mark| mark.time);
@@ -129,7 +130,7 @@ fn windows(history: &History) -> Vec<(u64, u64)> {
     windows
 }
 
-/// Partitions that something was acknowledged in and no final read has covered.
+/// Returns the partitions that have acknowledged records but no final read.
 fn without_final_read(history: &History) -> Vec<u32> {
     let mut written: BTreeSet<u32> = BTreeSet::new();
     for send in &history.sends {

@@ -1,29 +1,29 @@
-//! What the rules find, each with the lines of the history that show it.
+//! Rule violations, each with the history lines that demonstrate it.
 
 use std::{collections::BTreeMap, fmt};
 
 use serde::Serialize;
 
-/// Findings of one rule about one subject that are kept with their witness; more are only counted.
+/// The number of findings kept in full per rule and subject; further ones are only counted.
 const KEPT: usize = 4;
 
 macro_rules! rules {
     ($($id:ident = $number:literal, $title:literal;)+) => {
         /// A rule of `docs/internals/verifier.md`.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-        #[expect(missing_docs, reason = "the titles say it")]
+        #[expect(missing_docs, reason = "each rule has a title")]
         pub enum RuleId { $($id,)+ }
 
         impl RuleId {
-            /// All rules, in order.
+            /// All verifier rules, ordered by number.
             pub const ALL: &[Self] = &[$(Self::$id,)+];
 
-            /// What has gone wrong where the rule fires.
+            /// Returns a short description of the anomaly that the rule detects.
             pub const fn title(self) -> &'static str {
                 match self { $(Self::$id => $title,)+ }
             }
 
-            /// As the documentation calls it, such as `K-1`.
+            /// Returns the rule's id as used in the documentation, such as `K-1`.
             pub const fn name(self) -> &'static str {
                 match self { $(Self::$id => concat!("K-", $number),)+ }
             }
@@ -67,55 +67,55 @@ impl Serialize for RuleId {
     }
 }
 
-/// Whether a finding breaks a promise.
+/// Whether a finding violates a guarantee or is only informational.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Severity {
-    /// It does.
+    /// The finding violates a guarantee.
     Anomaly,
-    /// It is allowed, and worth knowing.
+    /// The behaviour is allowed but worth reporting.
     Report,
 }
 
-/// One line of the history, in words.
+/// A history line that is evidence for a finding.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct Witness {
-    /// Its number in the file.
+    /// The line number in the history file.
     pub line: u32,
-    /// What it says about the finding.
+    /// A human-readable description of the line.
     pub says: String,
 }
 
-/// One breach of a rule.
+/// One violation of a verifier rule.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Finding {
-    /// What is wrong, in one line.
+    /// A one-line description of the violation.
     pub summary: String,
-    /// The lines that show it, in the order of the file.
+    /// The history lines that demonstrate the violation, in file order.
     pub witness: Vec<Witness>,
 }
 
-/// All findings of one rule about one partition, name or group.
+/// All findings of one rule for one partition, resource or consumer group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Group {
-    /// The rule.
+    /// The rule that produced the findings.
     pub rule: RuleId,
-    /// Whether it breaks a promise.
+    /// Whether the findings violate a guarantee.
     pub severity: Severity,
-    /// What it is about, such as `topic-3`.
+    /// The affected partition, resource or group, such as `topic-3`.
     pub subject: String,
-    /// How many there are.
+    /// The total number of findings, including those not kept.
     pub count: u64,
-    /// The first of them.
+    /// The first few findings, in full.
     pub findings: Vec<Finding>,
 }
 
-/// Collects findings.
+/// Collects the findings of all rules, grouped by rule and subject.
 #[derive(Debug, Default)]
 pub struct Findings {
     groups: BTreeMap<(Severity, RuleId, String), Group>,
     disabled: Vec<RuleId>,
-    /// Why the history does not prove what it could.
+    /// The reasons why the run is inconclusive.
     pub(crate) unproven: Vec<String>,
 }
 
@@ -127,7 +127,8 @@ impl Findings {
         }
     }
 
-    /// Something that breaks a promise; what is said of it is put together only if it is kept.
+    /// Records a violated guarantee. The closure builds the description only if the finding is
+    /// kept.
     pub(crate) fn anomaly(
         &mut self,
         rule: RuleId,
@@ -164,7 +165,7 @@ impl Findings {
         }
     }
 
-    /// All groups: anomalies first, then by rule and subject.
+    /// Returns the grouped findings: anomalies first, then ordered by rule and subject.
     pub(crate) fn into_groups(self) -> Vec<Group> {
         self.groups.into_values().collect()
     }

@@ -1,4 +1,4 @@
-//! The file format of a history: JSON lines, a [`Header`] first, then one [`Line`] an event.
+//! The file format of a history: JSON lines, a [`Header`] first, then one [`Line`] per event.
 //!
 //! ```text
 //! {"history":1,"run":"two sends","faults":[],"wanted":[]}
@@ -11,11 +11,11 @@
 //!
 //! # Events
 //!
-//! `time` is a monotonic clock in nanoseconds, the same for all writers, and never goes back within a
-//! `process`. An operation that the cluster answers has two lines: `invoke`, then `ok` (done), `fail`
-//! (surely not done) or `info` (unknown; in doubt use this). The two are joined by `process`, `op` and
-//! `id`, so a process may have several operations in flight; one that never ends counts as `info`.
-//! Everything else is one line of kind `info` without an `id`.
+//! `time` is in nanoseconds on a monotonic clock shared by all writers, and never decreases within a
+//! `process`. A request has two lines: `invoke`, then `ok` (took effect), `fail` (definitely did not)
+//! or `info` (unknown; use this when in doubt). The lines are paired by `process`, `op` and `id`, so
+//! a process may have several operations in flight. One that never completes counts as `info`. Every
+//! other event is a single line of kind `info` without an `id`.
 //!
 //! | op | invoke | ok | fail, info |
 //! |---|---|---|---|
@@ -27,38 +27,36 @@
 //! | `final-read` | | `partitions` with `start`, `end` | `error` |
 //! | `admin` | `action` (`create`, `delete`, `configure`, `describe`), `name`, `configs` | `exists`, `configs` (of `describe`) | `error` |
 //!
-//! | op of one line | fields |
+//! | single-line op | fields |
 //! |---|---|
-//! | `assign` | `partitions`: all that the process reads from now on, each with the `offset` it begins at where known |
-//! | `subscribe` | `topics` (empty: no longer), `group` |
+//! | `assign` | `partitions`: the complete new assignment, each with its starting `offset` if known |
+//! | `subscribe` | `topics` (empty to unsubscribe), `group` |
 //! | `seek` | `partitions` |
-//! | `crash-client` | the process has ended, in whatever way |
+//! | `crash-client` | none; the process exited or crashed |
 //! | `ownership` | `group`, `change` (`assigned`, `revoked`, `lost`), `partitions`, as the member `process` sees it |
 //! | `fault` | `fault`, `phase` (`start`, `probe`, `stop`), `target`, `in_force`, `seen` |
 //! | `event` | `event` (`leader-change`, `isr-shrink`, `isr-growth`, `truncation`, `coordinator-move`), `partitions`, `seen` |
 //!
-//! # What a writer has to know
+//! # Rules for writers
 //!
-//! * A value is sent once: unique per partition for the whole run, per topic where the partition of an
-//!   `invoke` is left out because the client's partitioner chooses. It is a string or an integer (`7` is
-//!   the same as `"7"`).
-//! * A record for a compacted topic has a `key` in its `invoke` line, and `"tombstone":true` if it deletes
-//!   that key. A tombstone needs a unique `value` too, which the client can carry in a record header.
-//! * The records of one `send` share one outcome. Records that may fare differently are operations of
-//!   their own.
-//! * Only an acks=all success is `ok`; acks=0 and acks=1 promise nothing, so their success is `info`.
-//! * A producer is one process; its order of sending is the order of its `invoke` lines. After a client
-//!   has given up on a record, what it had in flight may be sent again in a new producer epoch: such
-//!   sends say `"idempotent":false` in either line.
-//! * `records` in `polls` are `[offset, value]` or `[offset, value, leader epoch]`, in the order of
-//!   delivery. `rebalanced` names the partitions that came or went in that poll.
-//! * Commits are recorded all, automatic ones included, or none of that group.
-//! * `describe` only where the answer is known to be the newest: brokers answer from images that may
-//!   be a little old.
-//! * A final read: a fresh process writes the `invoke` of `final-read`, asks for starts and ends of the
-//!   logs, polls from there to there, and writes `ok` with these bounds once it has read up to each end.
-//! * A process has one poll at a time. A client that cannot tell `revoked` from `lost` writes `lost`.
-//! * A topic that is deleted and made anew is another topic: give its second life another name.
+//! * Each value must be unique within its partition for the whole run, or within its topic if the
+//!   `invoke` line omits the partition. A value is a string or an integer (`7` equals `"7"`).
+//! * A record for a compacted topic has a `key` in its `invoke` line, and `"tombstone":true` if it
+//!   deletes that key. A tombstone also needs a unique `value`, carried in a header for example.
+//! * The records of one `send` share one outcome. Use separate operations if outcomes can differ.
+//! * Only an acks=all success is `ok`. A success with acks=0 or acks=1 is `info`.
+//! * Each producer is one process, and its send order is the order of its `invoke` lines. After a
+//!   delivery timeout a client may resend in-flight records in a new producer epoch; mark those
+//!   sends `"idempotent":false` in either line.
+//! * `records` in `polls` are `[offset, value]` or `[offset, value, leader epoch]`, in delivery
+//!   order. `rebalanced` lists the partitions assigned or revoked during that poll.
+//! * Record either all of a group's commits, including automatic ones, or none.
+//! * Record `describe` only if the response is known to be current: broker metadata can be stale.
+//! * For a final read, a new process invokes `final-read`, lists the start and end offsets, polls
+//!   those ranges completely, and then writes `ok` with the ranges.
+//! * A process has one poll in flight. A client that cannot distinguish `revoked` from `lost`
+//!   writes `lost`.
+//! * Record a deleted and recreated topic under a different name.
 
 mod fields;
 mod header;

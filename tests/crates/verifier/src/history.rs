@@ -1,8 +1,9 @@
-//! A history in memory: columns of operations, records sent and read, and what else happened.
+//! The in-memory form of a history: tables of operations, sent and read records, and other events.
 //!
 //! # Invariants
-//! * Operations stand in the order of their `invoke` lines, reads and steps in the order of delivery.
-//! * A record of [`History::sends`] whose partition is unknown was neither acknowledged nor read.
+//! * Operations are ordered by their `invoke` lines; reads and consumer steps are in delivery
+//!   order.
+//! * A record in [`History::sends`] whose partition is unknown was neither acknowledged nor read.
 
 mod builder;
 mod completion;
@@ -22,16 +23,16 @@ use builder::Builder;
 pub(crate) use names::Names;
 pub(crate) use topics::Topics;
 
-/// No offset, epoch, time or line is known.
+/// The sentinel for an unknown offset.
 pub(crate) const NO_OFFSET: u64 = u64::MAX;
 pub(crate) const NO_EPOCH: u32 = u32::MAX;
 pub(crate) const NEVER: u64 = u64::MAX;
 pub(crate) const NO_PARTITION: u32 = u32::MAX;
 
-/// Why a history could not be read.
+/// An error in reading a history file.
 #[derive(Debug, thiserror::Error)]
 pub enum HistoryError {
-    /// A line is not as the format says, or contradicts an earlier one.
+    /// A line violates the format or contradicts an earlier line.
     #[error(transparent)]
     Format(#[from] FormatError),
     /// The file could not be read.
@@ -39,10 +40,10 @@ pub enum HistoryError {
     Io(#[from] io::Error),
 }
 
-/// Everything that a run's history says.
+/// The parsed and indexed history of a test run.
 #[derive(Debug)]
 pub struct History {
-    /// Its first line.
+    /// The history's header line.
     pub header: Header,
     pub(crate) lines: u64,
     pub(crate) last_time: u64,
@@ -64,30 +65,31 @@ pub struct History {
     pub(crate) ownership: Vec<Ownership>,
     pub(crate) faults: Vec<FaultMark>,
     pub(crate) events: BTreeMap<EventName, u64>,
-    /// The error of an operation, as a number of `texts`.
+    /// The error message of each failed operation, as an id in `texts`.
     pub(crate) errors: BTreeMap<u32, u32>,
-    /// Sends by partition, topic and value.
+    /// Indexes into `sends`, sorted by partition, topic and value.
     writers: Vec<u32>,
-    /// Reads by partition, in the order of delivery, and where each partition begins in there.
+    /// Indexes into `reads`, grouped by partition in delivery order. `read_starts` locates each
+    /// group.
     reads_of: Vec<u32>,
     read_starts: Vec<u32>,
     /// Sends of unknown outcome whose records were read.
     seen: HashMap<u32, Seen>,
 }
 
-/// Who read a record of a send of unknown outcome.
+/// Evidence that a consumer read a record whose send has an unknown outcome.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Seen {
-    /// Whether a poll that is ok did.
+    /// Whether a successful poll returned the record.
     pub(crate) by_ok_poll: bool,
 }
 
-/// What became of an operation.
+/// The outcome of a client operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Outcome {
     Ok,
     Fail,
-    /// Unknown: the client was told so, or the operation never ended.
+    /// The outcome is unknown: the error was indefinite, or the operation never completed.
     Info,
 }
 
@@ -98,7 +100,7 @@ pub(crate) struct Operation {
     pub(crate) outcome: Outcome,
     pub(crate) idempotent: bool,
     pub(crate) invoked_line: u32,
-    /// The line of `invoke` where there is no other.
+    /// The line number of the completion, or of the invocation if the operation never completed.
     pub(crate) completed_line: u32,
     pub(crate) invoked_at: u64,
     pub(crate) completed_at: u64,
@@ -110,7 +112,7 @@ pub(crate) struct Send {
     pub(crate) topic: u32,
     pub(crate) partition: u32,
     pub(crate) value: u32,
-    /// A number of [`History::texts`].
+    /// The record's key, as an id in [`History::texts`].
     pub(crate) key: Option<u32>,
     pub(crate) is_tombstone: bool,
     pub(crate) offset: u64,
@@ -126,7 +128,7 @@ pub(crate) struct Read {
     pub(crate) offset: u64,
 }
 
-/// One poll, its reads as a range of [`History::reads`].
+/// One poll operation, with its records as an index range of [`History::reads`].
 #[derive(Debug)]
 pub(crate) struct Poll {
     pub(crate) operation: u32,
@@ -134,7 +136,7 @@ pub(crate) struct Poll {
     pub(crate) rebalanced: Box<[u32]>,
 }
 
-/// What a consumer did besides polling.
+/// A consumer event other than a poll: assign, subscribe, seek or crash.
 #[derive(Debug)]
 pub(crate) struct Control {
     pub(crate) process: u32,
@@ -145,7 +147,7 @@ pub(crate) struct Control {
 
 #[derive(Debug)]
 pub(crate) enum ControlKind {
-    /// The partitions, each with its first offset where known.
+    /// The assigned partitions, each with its starting offset if known.
     Assign(Box<[(u32, Option<u64>)]>),
     Subscribe {
         group: Option<u32>,
@@ -155,7 +157,7 @@ pub(crate) enum ControlKind {
     Crash,
 }
 
-/// Polls and controls of all processes, in the order of their lines.
+/// A consumer's poll or control event, as an index into the corresponding table.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Step {
     Poll(u32),
@@ -171,7 +173,7 @@ pub(crate) struct GroupOffset {
     pub(crate) offset: u64,
 }
 
-/// The end of a log, as an answer told it.
+/// A log end offset returned by ListOffsets.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LogEnd {
     pub(crate) operation: u32,
@@ -179,7 +181,7 @@ pub(crate) struct LogEnd {
     pub(crate) offset: u64,
 }
 
-/// One partition of a final read.
+/// The offset range of one partition that a final read covered.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct FinalRead {
     pub(crate) operation: u32,
@@ -188,16 +190,16 @@ pub(crate) struct FinalRead {
     pub(crate) end: u64,
 }
 
-/// Configs by key; none: the default.
+/// Interned config values by interned key; `None` means the default value.
 pub(crate) type Configs = BTreeMap<u32, Option<u32>>;
 
-/// An operation on a name.
+/// An admin operation on a named resource.
 #[derive(Debug)]
 pub(crate) struct AdminCall {
     pub(crate) operation: u32,
     pub(crate) action: Action,
     pub(crate) name: u32,
-    /// Written, or (of `describe`) read.
+    /// The configs that the operation set, or that `describe` returned.
     pub(crate) configs: Configs,
     pub(crate) exists: Option<bool>,
 }
@@ -221,7 +223,7 @@ pub(crate) struct FaultMark {
     pub(crate) in_force: Option<bool>,
 }
 
-/// Reads a whole history; the first line that is wrong ends it.
+/// Reads a whole history, failing at the first invalid line.
 pub fn read_history(mut input: impl BufRead) -> Result<History, HistoryError> {
     let mut text = Vec::new();
     input.read_until(b'\n', &mut text)?;
@@ -245,7 +247,7 @@ impl History {
         &self.reads[poll.reads.0 as usize..poll.reads.1 as usize]
     }
 
-    /// The sends to a partition, by value.
+    /// Returns the indexes of the records sent to a partition, sorted by value id.
     pub(crate) fn writers(&self, partition: u32) -> &[u32] {
         let partition_of = |send: &u32| self.sends[*send as usize].partition;
         let start = self
@@ -257,14 +259,14 @@ impl History {
         &self.writers[start..end]
     }
 
-    /// The reads of a partition, in the order of delivery.
+    /// Returns the indexes of the records read from a partition, in delivery order.
     pub(crate) fn reads_of(&self, partition: u32) -> &[u32] {
         let partition = partition as usize;
         let (start, end) = (self.read_starts[partition], self.read_starts[partition + 1]);
         &self.reads_of[start as usize..end as usize]
     }
 
-    /// Whether anybody read a record of this send; asked of sends that are not ok.
+    /// For a send with an unknown outcome, returns whether any consumer read one of its records.
     pub(crate) fn seen(&self, operation: u32) -> Option<Seen> {
         self.seen.get(&operation).copied()
     }
@@ -273,7 +275,7 @@ impl History {
         self.processes.get(self.operation(operation).process)
     }
 
-    /// Whether the operation was carried out as far as the history tells.
+    /// Returns whether the operation completed successfully.
     pub(crate) fn is_ok(&self, operation: u32) -> bool {
         self.operation(operation).outcome == Outcome::Ok
     }

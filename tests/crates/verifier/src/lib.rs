@@ -1,18 +1,16 @@
-//! Judges the history of a run: what clients asked for, what they were told, what they read.
+//! Checks the recorded client operations of a test run for consistency anomalies.
 //!
-//! The checker knows nothing of servers. A history is a file of JSON lines that any client can write
-//! ([`mod@format`]); [`read_history`] takes it in, [`judge`] applies the rules K-1 to K-26 of
-//! `docs/internals/verifier.md` and asks whether the run was hard enough to prove anything.
+//! The verifier does not depend on the server. A history is a JSON Lines file that any client can
+//! write ([`mod@format`]). [`read_history`] parses it, and [`verify`] applies the rules in
+//! `docs/internals/verifier.md` and checks that the run had enough coverage.
 //!
 //! # Invariants
-//! * What a client was not told is no evidence: an operation of unknown outcome never makes a rule fire
-//!   by its own silence.
-//! * A finding carries its witness: the few lines of the history that show it.
-//! * No input panics; a malformed line is an error that names line and field.
-//! * Memory grows with the operations and records of a history, about a hundred bytes for each, and
-//!   time with their number times its logarithm.
+//! * An unknown outcome alone never triggers a rule.
+//! * Every finding includes the history lines that demonstrate it.
+//! * No input causes a panic; a malformed line gives an error with its line number and field.
+//! * Memory is about 100 bytes per operation or record, and time is O(n log n).
 //!
-//! Start with [`mod@format`], then [`History`], then the list of the rules in `rules.rs`.
+//! Start with [`mod@format`], then [`History`], then the list of rules in `rules.rs`.
 
 mod evidence;
 mod finding;

@@ -1,16 +1,16 @@
-//! What a history knows of one partition's log: which values stand at which offsets, and who says so.
+//! Reconstructs one partition's log from a history: which value was observed at which offset.
 //!
-//! Entries come from every poll (what a client was given must be right even if the poll was part of
-//! something that failed), and from sends that told an offset and were ok, or unknown and seen.
+//! Observations come from every poll, including failed ones, and from sends that reported an offset
+//! and either succeeded or were later read.
 
 use crate::history::{History, NO_OFFSET, Outcome, Read, Send};
 
-/// Who says that a value stands at an offset.
+/// The read or send that observed a value at an offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Source {
-    /// A number of [`History::reads`].
+    /// An index into [`History::reads`].
     Read(u32),
-    /// A number of [`History::sends`].
+    /// An index into [`History::sends`].
     Send(u32),
 }
 
@@ -22,25 +22,25 @@ pub(crate) struct Entry {
     pub(crate) source: Source,
 }
 
-/// All that is known of one value.
+/// All observations of one record value in a partition.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ValueGroup<'a> {
     pub(crate) value: u32,
-    /// The send of this value.
+    /// The index of the send that produced this value.
     pub(crate) writer: Option<u32>,
-    /// Numbers of entries, by offset.
+    /// The indexes of the value's log entries, sorted by offset.
     pub(crate) entries: &'a [u32],
 }
 
-/// One partition's log.
+/// One partition's log as reconstructed from client observations.
 pub(crate) struct Log<'h> {
     pub(crate) history: &'h History,
     pub(crate) partition: u32,
-    /// By offset, then value.
+    /// All observations of the partition, sorted by offset and then value.
     pub(crate) entries: Vec<Entry>,
-    /// Numbers of entries, by value, then offset.
+    /// Indexes into `entries`, sorted by value and then offset.
     by_value: Vec<u32>,
-    /// Every known offset once: its place here is its index.
+    /// The distinct observed offsets, in ascending order.
     pub(crate) offsets: Vec<u64>,
 }
 
@@ -91,7 +91,7 @@ impl<'h> Log<'h> {
         &self.entries[number as usize]
     }
 
-    /// Every value that was sent or stands somewhere, in no order that means anything.
+    /// Returns every value that was sent to or observed in the partition, in unspecified order.
     pub(crate) fn values(&self) -> impl Iterator<Item = ValueGroup<'_>> {
         let mut entries = self
             .by_value
@@ -120,7 +120,7 @@ impl<'h> Log<'h> {
         })
     }
 
-    /// The read behind an entry that comes from a poll.
+    /// Returns the read that produced a log entry, or `None` if the entry comes from a send.
     pub(crate) fn read(&self, entry: &Entry) -> Option<&'h Read> {
         match entry.source {
             Source::Read(number) => Some(&self.history.reads[number as usize]),
@@ -128,13 +128,13 @@ impl<'h> Log<'h> {
         }
     }
 
-    /// Whether an entry comes from a poll that is ok.
+    /// Returns whether a log entry was observed by a successful poll.
     pub(crate) fn is_ok_read(&self, entry: &Entry) -> bool {
         self.read(entry)
             .is_some_and(|read| self.history.is_ok(read.operation))
     }
 
-    /// Whether the record of this send must be in the log: it was acknowledged, or read.
+    /// Returns whether a sent record must be in the log, because its send was acknowledged or read.
     pub(crate) fn must(&self, send: u32) -> bool {
         let operation = self.history.sends[send as usize].operation;
         match self.history.operation(operation).outcome {

@@ -1,4 +1,4 @@
-//! A verdict as text for people and as JSON for scripts.
+//! Formats a verdict as text or JSON.
 
 use std::fmt::Write;
 
@@ -7,12 +7,12 @@ use crate::{
     verdict::{Decision, Verdict},
 };
 
-/// The verdict as one JSON object.
+/// Formats the verdict as one JSON object.
 pub fn json(verdict: &Verdict) -> Result<String, serde_json::Error> {
     serde_json::to_string_pretty(verdict)
 }
 
-/// The verdict in words, each finding with its witness below.
+/// Formats the verdict as text, with the supporting history lines below each finding.
 pub fn text(verdict: &Verdict) -> String {
     let mut out = String::new();
     for group in &verdict.groups {

@@ -1,4 +1,4 @@
-//! Writes a history: joins the lines of an operation, and refuses what the reader would refuse.
+//! Writes a history file, assigning operation ids and validating each line's fields.
 
 use std::{
     borrow::Cow,
@@ -9,7 +9,7 @@ use crate::format::{FormatError, Header, Kind, Line, Op};
 
 /// Writes lines to `out`, each with one `write`: several processes may append to one file.
 ///
-/// The caller brings the time, which must not go back within a process.
+/// The caller supplies the time, which must not decrease within a process.
 ///
 /// ```
 /// use ottla_verifier::{Recorder, format::{Header, Kind, Line, Op, Polled, Record, Value}};
@@ -34,19 +34,20 @@ pub struct Recorder<W: Write> {
     buffer: Vec<u8>,
 }
 
-/// An operation under way; it ends by [`Recorder::complete`], or never, which means "unknown".
+/// The id of an operation in flight. Its outcome is unknown unless [`Recorder::complete`] is
+/// called.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct OperationId(u64);
 
 impl<W: Write> Recorder<W> {
-    /// Writes the header.
+    /// Creates a recorder and writes the history's header line.
     pub fn new(out: W, header: &Header) -> io::Result<Self> {
         let mut recorder = Self::appending(out);
         recorder.write(header)?;
         Ok(recorder)
     }
 
-    /// For a file that has its header already.
+    /// Creates a recorder for a history file that already has a header.
     pub const fn appending(out: W) -> Self {
         Self {
             out,
@@ -56,7 +57,7 @@ impl<W: Write> Recorder<W> {
         }
     }
 
-    /// An operation begins; `kind` and `id` of the line are set here.
+    /// Records the start of an operation, setting the line's `kind` and `id`.
     pub fn invoke(&mut self, line: &Line<'_>) -> io::Result<OperationId> {
         let id = self.next_id;
         self.line(Line {
@@ -68,7 +69,8 @@ impl<W: Write> Recorder<W> {
         Ok(OperationId(id))
     }
 
-    /// It ends, with the process and op that it began with.
+    /// Records an operation's outcome. The line must have the same process and op as the
+    /// invocation.
     pub fn complete(&mut self, id: OperationId, kind: Kind, line: &Line<'_>) -> io::Result<()> {
         self.line(Line {
             kind,
@@ -77,7 +79,7 @@ impl<W: Write> Recorder<W> {
         })
     }
 
-    /// An event of one line.
+    /// Records a single-line event, such as a fault or a seek.
     pub fn note(&mut self, line: &Line<'_>) -> io::Result<()> {
         self.line(Line {
             kind: Kind::Info,
@@ -85,7 +87,7 @@ impl<W: Write> Recorder<W> {
         })
     }
 
-    /// What was written to.
+    /// Returns the underlying writer.
     pub fn into_inner(self) -> W {
         self.out
     }
@@ -106,7 +108,7 @@ impl<W: Write> Recorder<W> {
 }
 
 impl<'a> Line<'a> {
-    /// A line with nothing but what all lines have.
+    /// Creates a history line without any optional fields.
     pub fn new(time: u64, process: impl Into<Cow<'a, str>>, op: Op) -> Self {
         Self {
             time,

@@ -1,7 +1,7 @@
-//! The rules, and the order in which they are applied.
+//! The verifier's rules and the order in which they run.
 //!
-//! Most look at one partition's log at a time, which bounds the memory that they need; the others look
-//! at the history of each consumer, group, name or log end.
+//! Most rules check one partition's log at a time, which bounds their memory. The others check the
+//! whole history of each consumer, group or resource.
 
 mod aborted;
 mod admin;
@@ -19,9 +19,9 @@ mod send_order;
 
 use crate::{finding::Findings, history::History, log::Log};
 
-/// A rule or family of rules about one partition's log.
+/// A rule that checks one partition's reconstructed log.
 type OfLog = fn(&Log<'_>, &mut Findings);
-/// A rule or family of rules about everything else.
+/// A rule that checks the whole history.
 type OfHistory = fn(&History, &Known, &mut Findings);
 
 const OF_LOG: &[OfLog] = &[
@@ -43,7 +43,8 @@ const OF_HISTORY: &[OfHistory] = &[
     lag::check,     // K-26
 ];
 
-/// The known offsets of every partition, in order; of a compacted one, those that every reader must see.
+/// The sorted observed offsets of every partition. For a compacted partition, only those that
+/// compaction cannot have removed.
 pub(crate) struct Known {
     offsets: Vec<Vec<u64>>,
 }
@@ -55,20 +56,20 @@ impl Known {
             .is_ok()
     }
 
-    /// How many known offsets of a partition lie between two offsets, both excluded.
+    /// Counts a partition's observed offsets strictly between `after` and `before`.
     fn between(&self, partition: u32, after: u64, before: u64) -> u64 {
         count_between(&self.offsets[partition as usize], after, before)
     }
 }
 
-/// How many of these ordered offsets lie between two offsets, both excluded.
+/// Counts the sorted `offsets` that lie strictly between `after` and `before`.
 fn count_between(offsets: &[u64], after: u64, before: u64) -> u64 {
     let first = offsets.partition_point(|offset| *offset <= after);
     let last = offsets.partition_point(|offset| *offset < before);
     last.saturating_sub(first) as u64
 }
 
-/// Applies every rule.
+/// Applies every verifier rule to the history.
 pub(crate) fn check(history: &History, findings: &mut Findings) {
     let mut known = Known {
         offsets: Vec::new(),

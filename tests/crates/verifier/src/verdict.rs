@@ -1,4 +1,4 @@
-//! The verdict on a history: what was found, and whether it was looked for hard enough.
+//! The result of verifying a history: the findings and the run's coverage.
 
 use serde::Serialize;
 
@@ -9,20 +9,20 @@ use crate::{
     rules,
 };
 
-/// In one word.
+/// The overall result of verifying a history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Decision {
-    /// Nothing is wrong, and the run was hard enough to tell.
+    /// No anomaly was found, and the run had enough coverage.
     Valid,
-    /// Promises were broken.
+    /// At least one guarantee was violated.
     Anomalies,
-    /// Nothing wrong was found, and too little was looked at.
+    /// No anomaly was found, but the run had too little coverage to be conclusive.
     Unproven,
 }
 
 impl Decision {
-    /// The exit code of the program; 2 is for input that cannot be read.
+    /// Returns the process exit code for this result. Code 2 is reserved for unreadable input.
     pub const fn exit_code(self) -> u8 {
         match self {
             Self::Valid => 0,
@@ -32,27 +32,27 @@ impl Decision {
     }
 }
 
-/// Everything there is to say of a history.
+/// The complete result of verifying a history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Verdict {
-    /// What the run is called.
+    /// The name of the test run.
     pub run: String,
-    /// In one word.
+    /// The overall result of verifying a history.
     pub decision: Decision,
-    /// Broken promises first, then what is only reported.
+    /// The grouped findings: anomalies first, then informational reports.
     pub groups: Vec<Group>,
-    /// Why the run proves too little.
+    /// The reasons why the run is inconclusive.
     pub unproven: Vec<String>,
-    /// What there was to look at.
+    /// The run's coverage statistics.
     pub evidence: Evidence,
 }
 
-/// Applies every rule and weighs the evidence.
+/// Applies every rule to the history and checks the run's coverage.
 pub fn judge(history: &History) -> Verdict {
     judge_without(history, &[])
 }
 
-/// Leaves rules out: for tests of the rules, which must need each of them.
+/// Verifies a history with some rules disabled, for testing the rules themselves.
 pub fn judge_without(history: &History, disabled: &[RuleId]) -> Verdict {
     let mut findings = Findings::without(disabled);
     rules::check(history, &mut findings);

@@ -1,4 +1,4 @@
-//! Lines of the history in words, for the witness of a finding.
+//! Describes history lines in plain text, as evidence for findings.
 
 use crate::{
     finding::Witness,
@@ -11,7 +11,7 @@ impl History {
         format!("{:?}", self.values.get(value))
     }
 
-    /// What a send was told.
+    /// Describes the outcome of a send.
     pub(crate) fn send_said(&self, send: u32) -> Witness {
         let send = &self.sends[send as usize];
         let operation = self.operation(send.operation);
@@ -32,7 +32,7 @@ impl History {
         }
     }
 
-    /// That a send began.
+    /// Describes the invocation of a send.
     pub(crate) fn send_began(&self, send: u32) -> Witness {
         let send = &self.sends[send as usize];
         let operation = self.operation(send.operation);
@@ -43,7 +43,7 @@ impl History {
         }
     }
 
-    /// What a poll delivered.
+    /// Describes a record that a poll returned.
     pub(crate) fn read_said(&self, read: &Read) -> Witness {
         let value = self.value_name(read.value);
         let place = place(read.offset, read.epoch);
@@ -57,7 +57,7 @@ impl History {
         }
     }
 
-    /// What an operation's last line means.
+    /// Attaches a description to an operation's completion line.
     pub(crate) fn said(&self, operation: u32, what: &str) -> Witness {
         Witness {
             line: self.operation(operation).completed_line,
@@ -65,7 +65,7 @@ impl History {
         }
     }
 
-    /// `: ERROR`, where one is known.
+    /// Returns the operation's error formatted as `: ERROR`, or an empty string.
     pub(crate) fn error_of(&self, operation: u32) -> String {
         match self.errors.get(&operation) {
             Some(error) => format!(": {}", self.texts.get(*error)),

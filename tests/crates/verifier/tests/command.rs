@@ -1,4 +1,4 @@
-//! The command: its exit codes, and where its words go.
+//! Tests the exit codes and output streams of the `ottla-verifier` command.
 
 use std::{
     io::Write,
@@ -15,7 +15,7 @@ fn run(arguments: &[&str], input: &str) -> Output {
         .spawn()
         .expect("the command starts");
     let mut stdin = child.stdin.take().expect("it has an input");
-    // It may end without reading all of it.
+    // The command may exit before reading all of its input.
     let _ = stdin.write_all(input.as_bytes());
     drop(stdin);
     child.wait_with_output().expect("the command ends")

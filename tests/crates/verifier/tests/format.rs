@@ -1,7 +1,7 @@
-//! The writers and the reader agree: `golden/format/every-op.jsonl` has a line of every kind, which the
-//! recorder here writes and which `tests/selftest/test_history.py` writes with the Python module.
+//! Tests that the history writers and the parser agree. `golden/format/every-op.jsonl` has every
+//! kind of line; both the Rust recorder and `tests/selftest/test_history.py` must reproduce it.
 
-#![allow(clippy::unwrap_used, reason = "a test may: it fails by panicking")]
+#![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 use std::{collections::BTreeMap, fs, path::Path};
 
@@ -96,7 +96,7 @@ fn the_recorder_writes_what_the_reader_reads() {
     assert_eq!(written.len(), golden.len());
 }
 
-/// Sends, polls and what consumers do besides.
+/// Records sample sends, polls and consumer events.
 fn write_clients(writer: &mut Writer) {
     let asked = Line {
         sends: Some(vec![send("a", None, None), send("b", Some(1), None)]),
@@ -156,7 +156,7 @@ fn write_clients(writer: &mut Writer) {
     writer.recorder.note(&line).unwrap();
 }
 
-/// Offsets, names, members and faults.
+/// Records sample offset, admin, ownership and fault events.
 fn write_rest(writer: &mut Writer) {
     let places = |offset: Option<u64>| {
         let place = Place::new("t", 0);
@@ -264,7 +264,7 @@ fn contradictions_between_lines_are_errors() {
         ),
         (
             vec![send, send],
-            "line 3: id: `send` 1 of this process is under way already",
+            "line 3: id: `send` 1 of this process is already in flight",
         ),
         (
             vec![r#"{"time":1,"process":"p","kind":"ok","op":"commit-offset","id":1}"#],
@@ -272,7 +272,7 @@ fn contradictions_between_lines_are_errors() {
         ),
         (
             vec![send, &poll.replace("\"time\":1", "\"time\":0")],
-            "line 3: time: goes back",
+            "line 3: time: is earlier",
         ),
         (
             vec![poll, &poll.replace("\"id\":2", "\"id\":3")],
@@ -297,7 +297,7 @@ fn contradictions_between_lines_are_errors() {
                 send,
                 r#"{"time":1,"process":"p","kind":"ok","op":"send","id":1,"sends":[]}"#,
             ],
-            "line 3: sends: 0 records answer 1 sent",
+            "line 3: sends: 0 records completed, 1 sent",
         ),
     ] {
         let text = format!("{header}\n{}\n", lines.join("\n"));

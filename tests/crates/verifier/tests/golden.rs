@@ -1,10 +1,10 @@
-//! Histories made by hand, and what the checker says of each, word by word.
+//! Compares the verifier's output for hand-written histories with golden files.
 //!
-//! `kNN-fires*` must fire rule K-NN; `kNN-near*`, which just do not, and `kNN-info*`, which rest on
-//! operations of unknown outcome, must be valid. `UPDATE_GOLDEN=1` writes what is expected anew: read
-//! the difference.
+//! `kNN-fires*` must trigger rule K-NN. `kNN-near*` (near misses) and `kNN-info*` (unknown
+//! outcomes) must be valid. Set `UPDATE_GOLDEN=1` to regenerate the expected files, then review the
+//! diff.
 
-#![allow(clippy::unwrap_used, reason = "a test may: it fails by panicking")]
+#![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 use std::{collections::BTreeSet, fs, path::PathBuf};
 
@@ -16,7 +16,7 @@ fn directory() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("golden")
 }
 
-/// The names of all golden histories.
+/// Returns the names of all golden histories.
 fn names() -> Vec<String> {
     let mut names: Vec<String> = fs::read_dir(directory())
         .unwrap()
@@ -49,7 +49,7 @@ fn anomalies(verdict: &Verdict) -> BTreeSet<RuleId> {
         .collect()
 }
 
-/// The rule that a golden history is about, as its name says.
+/// Returns the rule that a golden history tests, based on its file name.
 fn rule_of(name: &str) -> Option<RuleId> {
     let number = name.strip_prefix('k')?.get(..2)?.trim_start_matches('0');
     let id = format!("K-{number}");

@@ -1,6 +1,7 @@
-//! Histories of a reference log are valid; with one edit they show exactly what the edit breaks.
+//! Property tests: histories from a correct reference log are valid, and each corrupting edit
+//! triggers exactly the expected rules.
 
-#![allow(clippy::unwrap_used, reason = "a test may: it fails by panicking")]
+#![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 #[path = "reference/edits.rs"]
 mod edits;

@@ -1,4 +1,4 @@
-//! The command: reads a history, prints the verdict, ends with its exit code.
+//! The `ottla-verifier` command: checks a history file, prints the verdict and sets the exit code.
 
 use std::{
     fs::File,
@@ -10,12 +10,12 @@ use std::{
 use clap::{Parser, ValueEnum};
 use ottla_verifier::{Decision, HistoryError, Verdict, json, judge, read_history, text};
 
-/// Input that cannot be read; clap ends with the same for a command line that cannot be.
+/// The exit code for unreadable input. clap uses the same code for usage errors.
 const BAD_INPUT: u8 = 2;
 
 const AFTER: &str = "\
-Exit codes: 0 valid, 1 anomalies, 2 the history cannot be read, 3 unproven: nothing is wrong, and the \
-run proves too little.
+Exit codes: 0 valid, 1 anomalies, 2 the history cannot be read, 3 unproven: no anomaly, but the \
+run had too little coverage.
 
 Examples:
   ottla-verifier run.jsonl
@@ -24,22 +24,22 @@ Examples:
 
 docs/internals/verifier.md has the rules and the format.";
 
-/// Judges the history of a run: lost, doubled, reordered, or never proven
+/// Check a test run's history for lost, duplicated or reordered records
 #[derive(Debug, Parser)]
 #[command(version, after_help = AFTER)]
 struct Arguments {
-    /// The history, JSON lines; `-` is standard input
+    /// History file in JSON Lines format, or `-` for standard input
     history: PathBuf,
-    /// How the verdict looks
+    /// Output format
     #[arg(long, short, value_enum, default_value_t = Format::Text)]
     output: Format,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum Format {
-    /// For people
+    /// Human-readable text
     Text,
-    /// One object, for scripts
+    /// A single JSON object
     Json,
 }
 
@@ -61,7 +61,7 @@ fn main() -> ExitCode {
         out.write_all(shown.as_bytes())?;
         out.flush()
     });
-    // Whoever does not read all of it still gets the exit code.
+    // Ignore a closed pipe: the exit code still reports the verdict.
     if let Err(error) = written
         && error.kind() != io::ErrorKind::BrokenPipe
     {

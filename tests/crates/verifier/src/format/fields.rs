@@ -1,27 +1,27 @@
-//! Which fields a line of an operation has: what must be there, what may, and nothing else.
+//! The required and optional fields of a history line, for each operation and stage.
 
 use super::{FormatError, Kind, Line, Op};
 
-/// Where in its operation a line stands, which decides about its fields.
+/// The stage of an operation that a history line records, which determines the allowed fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// It begins.
+    /// The operation starts.
     Invoke,
-    /// It succeeded.
+    /// The operation succeeded.
     Ok,
-    /// It failed, or its outcome is unknown.
+    /// The operation failed, or its outcome is unknown.
     NotOk,
-    /// The operation has one line.
+    /// The event is recorded as a single line, with no separate completion.
     Single,
 }
 
-/// Names of fields that must be there, and of those that may.
+/// The names of the required fields and of the optional fields.
 type Fields = (&'static [&'static str], &'static [&'static str]);
 
-/// Whether a line has a field.
+/// A predicate that tests whether a history line has a particular field.
 type IsThere = fn(&Line<'_>) -> bool;
 
-/// Every optional field of a line.
+/// The operation-specific fields of a history line, each with its presence test.
 const FIELDS: &[(&str, IsThere)] = &[
     ("error", |line| line.error.is_some()),
     ("sends", |line| line.sends.is_some()),
@@ -46,7 +46,8 @@ const FIELDS: &[(&str, IsThere)] = &[
 ];
 
 impl Op {
-    /// Whether the operation is told in one line.
+    /// Returns whether the operation is recorded as one line instead of an invocation and a
+    /// completion.
     pub const fn is_single(self) -> bool {
         match self {
             Self::Send
@@ -103,7 +104,8 @@ impl Op {
 }
 
 impl Line<'_> {
-    /// Where in its operation this line stands, once its kind and its fields are as they must be.
+    /// Validates the line's kind and fields, and returns the stage of the operation that it
+    /// records.
     pub fn stage(&self, line: u64) -> Result<Stage, FormatError> {
         let (kind, op) = (self.kind, self.op);
         let wrong =
@@ -133,7 +135,7 @@ impl Line<'_> {
                 return wrong(name, format!("missing: `{op}` of kind `{kind}` needs it"));
             }
             if there && !required.contains(name) && !optional.contains(name) {
-                return wrong(name, format!("`{op}` of kind `{kind}` does not have it"));
+                return wrong(name, format!("`{op}` of kind `{kind}` does not allow it"));
             }
         }
         Ok(stage)

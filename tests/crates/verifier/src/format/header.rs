@@ -1,4 +1,4 @@
-//! The first line of a history: what the run set out to do.
+//! The header line of a history file, which describes the planned run.
 
 use std::collections::BTreeMap;
 
@@ -8,23 +8,24 @@ use super::EventName;
 
 /// The version of the format that this crate reads and writes.
 const VERSION: u32 = 1;
-/// F-6: faults end, and within this time everything is well again.
+/// The default time within which the cluster must recover after the last fault (F-6).
 const HEAL_LIMIT_MS: u64 = 60_000;
 
-/// The plan of a run.
+/// The plan of a test run: its faults, required events and topic settings.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Header {
-    /// The version of the format: 1.
+    /// The version of the history format, currently 1.
     #[serde(deserialize_with = "this_version")]
     pub history: u32,
-    /// What the run is called.
+    /// The name of the test run.
     pub run: String,
-    /// The planned faults, by the names that `fault` lines use: each must be seen in force.
+    /// The names of the planned faults. The run is inconclusive unless each is confirmed to be in
+    /// effect.
     pub faults: Vec<String>,
-    /// Events without which the run proves too little.
+    /// Cluster events that must occur for the run to be conclusive.
     pub wanted: Vec<EventName>,
-    /// Topics that are not plain ones.
+    /// The settings of topics that are transactional, compacted or subject to retention.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub topics: BTreeMap<String, TopicSettings>,
     /// Milliseconds after the last fault within which every consumer must have caught up (F-6).
@@ -33,7 +34,7 @@ pub struct Header {
 }
 
 impl Header {
-    /// A run without faults that wants nothing.
+    /// Creates a header with no planned faults or required events.
     pub fn new(run: impl Into<String>) -> Self {
         Self {
             history: VERSION,
@@ -46,17 +47,17 @@ impl Header {
     }
 }
 
-/// What the rules have to know of a topic.
+/// The topic properties that determine which verifier rules apply.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TopicSettings {
-    /// Offsets may hold control records, which nobody reads.
+    /// Whether transaction markers may occupy offsets that consumers never see.
     #[serde(default)]
     pub transactional: bool,
-    /// Records may be compacted away.
+    /// Whether compaction may remove records.
     #[serde(default)]
     pub compacted: bool,
-    /// Records may go from the front: retention, DeleteRecords.
+    /// Whether retention or DeleteRecords may advance the log start offset.
     #[serde(default)]
     pub trimmed: bool,
 }

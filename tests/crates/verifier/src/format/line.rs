@@ -1,4 +1,4 @@
-//! One event as it stands in the file: a flat object, whose fields depend on its operation.
+//! One event of a history file: a flat JSON object whose fields depend on the operation.
 
 use std::{borrow::Cow, collections::BTreeMap, fmt};
 
@@ -6,85 +6,85 @@ use serde::{Deserialize, Serialize};
 
 use super::{Place, Polled, SendRecord};
 
-/// One line of a history.
+/// One event line of a history file.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Line<'a> {
-    /// Monotonic nanoseconds.
+    /// The time of the event in monotonic nanoseconds.
     pub time: u64,
     /// The client that the event belongs to.
     #[serde(borrow)]
     pub process: Cow<'a, str>,
-    /// Where in its operation the event stands.
+    /// Whether the line starts an operation or reports its outcome.
     pub kind: Kind,
-    /// What was asked for.
+    /// The type of operation or event.
     pub op: Op,
-    /// Joins the lines of one operation.
+    /// The id that pairs an operation's invocation line with its completion line.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<u64>,
-    /// Why it did not succeed.
+    /// The error of an operation that did not succeed.
     #[serde(default, skip_serializing_if = "Option::is_none", borrow)]
     pub error: Option<Cow<'a, str>>,
-    /// Records sent.
+    /// The records of a `send` operation.
     #[serde(default, skip_serializing_if = "Option::is_none", borrow)]
     pub sends: Option<Vec<SendRecord<'a>>>,
-    /// Whether a retry of the send is recognized (default: true).
+    /// Whether the broker deduplicates retries of this send (default: true).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub idempotent: Option<bool>,
     /// Records read, in the order of delivery.
     #[serde(default, skip_serializing_if = "Option::is_none", borrow)]
     pub polls: Option<Vec<Polled<'a>>>,
-    /// Partitions that came or went while the poll ran.
+    /// The partitions that were assigned or revoked during the poll.
     #[serde(default, skip_serializing_if = "Option::is_none", borrow)]
     pub rebalanced: Option<Vec<Place<'a>>>,
     /// The partitions that the operation is about.
     #[serde(default, skip_serializing_if = "Option::is_none", borrow)]
     pub partitions: Option<Vec<Place<'a>>>,
-    /// The topics subscribed to.
+    /// The topics of a `subscribe` event.
     #[serde(default, skip_serializing_if = "Option::is_none", borrow)]
     pub topics: Option<Vec<Cow<'a, str>>>,
-    /// The consumer group.
+    /// The consumer group id.
     #[serde(default, skip_serializing_if = "Option::is_none", borrow)]
     pub group: Option<Cow<'a, str>>,
-    /// Which offset was asked for.
+    /// The kind of offset that a `list-offsets` operation requests.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub spec: Option<Spec>,
-    /// What a member learned about partitions of its group.
+    /// A change in a group member's partition assignment.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub change: Option<Change>,
-    /// What is done to a name.
+    /// The action that an admin operation performs on a resource.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub action: Option<Action>,
-    /// The topic, group or whatever else is administered.
+    /// The name of the resource (such as a topic or group) of an admin operation.
     #[serde(default, skip_serializing_if = "Option::is_none", borrow)]
     pub name: Option<Cow<'a, str>>,
-    /// Whether a described name exists.
+    /// Whether the described resource exists.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exists: Option<bool>,
-    /// Configs set (`null`: back to the default), or described.
+    /// The configs that were set or described; `null` means the default value.
     #[serde(default, skip_serializing_if = "Option::is_none", borrow)]
     pub configs: Option<BTreeMap<Cow<'a, str>, Option<Cow<'a, str>>>>,
     /// The fault's name, as planned in the header.
     #[serde(default, skip_serializing_if = "Option::is_none", borrow)]
     pub fault: Option<Cow<'a, str>>,
-    /// Whether it starts, is looked at, or stops.
+    /// Whether the fault starts, is probed or stops.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub phase: Option<Phase>,
-    /// Who it is done to; two faults of one name at once need two targets.
+    /// The fault's target. Concurrent faults with the same name need distinct targets.
     #[serde(default, skip_serializing_if = "Option::is_none", borrow)]
     pub target: Option<Cow<'a, str>>,
-    /// What a probe found: whether the fault is real.
+    /// Whether a probe confirmed that the fault is in effect.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub in_force: Option<bool>,
-    /// What was seen, in words.
+    /// A free-text observation about a fault or cluster event.
     #[serde(default, skip_serializing_if = "Option::is_none", borrow)]
     pub seen: Option<Cow<'a, str>>,
-    /// An event of the cluster.
+    /// The cluster event that was observed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub event: Option<EventName>,
 }
 
-/// A fieldless enum that the file spells in kebab-case.
+/// Defines a fieldless enum that is serialized and displayed with the given names.
 macro_rules! words {
     ($(#[$about:meta])* $name:ident { $($(#[$doc:meta])* $variant:ident = $word:literal,)+ }) => {
         $(#[$about])*
@@ -102,63 +102,63 @@ macro_rules! words {
 }
 
 words! {
-    /// Where in its operation an event stands.
+    /// Whether a history line starts an operation or reports its outcome.
     #[derive(Default)]
     Kind {
-        /// It begins.
+        /// The line records the start of the operation or fault.
         Invoke = "invoke",
-        /// It is done.
+        /// The operation succeeded.
         Ok = "ok",
-        /// It is surely not done, and never will be.
+        /// The operation definitely did not take effect and never will.
         Fail = "fail",
-        /// Its outcome is unknown; also the kind of all events of one line.
+        /// The operation's outcome is unknown. Single-line events also use this kind.
         #[default]
         Info = "info",
     }
 }
 
 words! {
-    /// What a client asked for, or what happened.
+    /// The type of client operation or event in a history line.
     #[derive(Default)]
     Op {
-        /// Records are sent.
+        /// A producer sends records.
         Send = "send",
-        /// Records are asked for.
+        /// A consumer polls for records.
         Poll = "poll",
-        /// The consumer reads these partitions from now on.
+        /// A consumer is manually assigned a set of partitions.
         Assign = "assign",
         /// The consumer joins a group.
         Subscribe = "subscribe",
         /// The consumer moves its position.
         Seek = "seek",
-        /// A group's positions are stored.
+        /// A client commits a group's offsets.
         CommitOffset = "commit-offset",
-        /// A group's positions are asked for.
+        /// A client fetches a group's committed offsets.
         CommittedOffset = "committed-offset",
-        /// Ends or beginnings of logs are asked for.
+        /// A client sends a ListOffsets request.
         ListOffsets = "list-offsets",
-        /// A fresh client reads everything up to a known end.
+        /// A new consumer reads the logs from start to end after the workload.
         FinalRead = "final-read",
-        /// A name is created, deleted, configured or described.
+        /// An admin client creates, deletes, configures or describes a resource.
         Admin = "admin",
-        /// A client has ended.
+        /// A client process exited or crashed.
         CrashClient = "crash-client",
-        /// A member of a group got partitions or gave them up.
+        /// A group member gained or lost partitions.
         Ownership = "ownership",
         /// A fault starts, is probed or stops.
         Fault = "fault",
-        /// Something happened inside the cluster.
+        /// A cluster event, such as a leader change, was observed.
         #[default]
         Event = "event",
     }
 }
 
 words! {
-    /// Which offset is asked for.
+    /// The kind of offset that a ListOffsets request queries.
     Spec {
-        /// The end that consumers see.
+        /// The end offset visible to consumers.
         Latest = "latest",
-        /// The first offset that can be read.
+        /// The log start offset.
         Earliest = "earliest",
         /// The first offset at or after a time.
         Timestamp = "timestamp",
@@ -166,45 +166,45 @@ words! {
 }
 
 words! {
-    /// What a member learned about partitions of its group.
+    /// A change in a group member's partition assignment.
     Change {
-        /// They are its own.
+        /// The partitions were assigned to the member.
         Assigned = "assigned",
-        /// It gives them up.
+        /// The member gave up the partitions in a rebalance.
         Revoked = "revoked",
-        /// They were taken from it some time ago.
+        /// The member learned that it had already lost the partitions.
         Lost = "lost",
     }
 }
 
 words! {
-    /// What is done to a name.
+    /// The action that an admin operation performs on a resource.
     Action {
-        /// It comes into being.
+        /// The resource is created.
         Create = "create",
-        /// It goes.
+        /// The resource is deleted.
         Delete = "delete",
-        /// Configs are set.
+        /// The resource's configs are altered.
         Configure = "configure",
-        /// Its existence and configs are read.
+        /// The resource's existence and configs are read.
         Describe = "describe",
     }
 }
 
 words! {
-    /// Where a fault stands.
+    /// The phase of an injected fault.
     Phase {
-        /// It begins.
+        /// The line records the start of the operation or fault.
         Start = "start",
-        /// It is looked at.
+        /// A probe checks whether the fault is in effect.
         Probe = "probe",
-        /// It ends.
+        /// The fault is removed.
         Stop = "stop",
     }
 }
 
 words! {
-    /// An event of the cluster that a run may have to show.
+    /// A cluster event that a run can be required to exercise.
     EventName {
         /// A partition is led by another broker or in a new epoch.
         LeaderChange = "leader-change",
@@ -212,9 +212,9 @@ words! {
         IsrShrink = "isr-shrink",
         /// A replica joined an ISR.
         IsrGrowth = "isr-growth",
-        /// A replica cut its log.
+        /// A replica truncated its log.
         Truncation = "truncation",
-        /// A group is served by another broker.
+        /// A group's coordinator moved to another broker.
         CoordinatorMove = "coordinator-move",
     }
 }

@@ -1,18 +1,18 @@
-//! From text to [`Header`] and [`Line`], with errors that name the field.
+//! Parses the [`Header`] and [`Line`]s of a history, with errors that name the invalid field.
 
 use serde::Deserialize;
 
 use super::{Header, Line};
 
-/// A line that is not as the format says.
+/// An error for a history line that violates the format.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}: {field}: {message}")]
 pub struct FormatError {
-    /// Its number, from 1.
+    /// The 1-based line number.
     pub line: u64,
     /// The path of the field, such as `sends[0].offset`.
     pub field: String,
-    /// What is wrong with it.
+    /// The reason why the field is invalid.
     pub message: String,
 }
 
@@ -26,17 +26,17 @@ impl FormatError {
     }
 }
 
-/// The first line of a history.
+/// Parses the first line of a history file.
 pub fn parse_header(text: &[u8]) -> Result<Header, FormatError> {
     serde_json::from_slice(text).map_err(|_| explain::<Header>(text, 1))
 }
 
-/// Any other line, whose number is `number`; [`Line::stage`] checks which fields it has.
+/// Parses the event at line `number`. Use [`Line::stage`] to validate its fields.
 pub fn parse_line(text: &[u8], number: u64) -> Result<Line<'_>, FormatError> {
     serde_json::from_slice(text).map_err(|_| explain::<Line<'_>>(text, number))
 }
 
-/// Reads the line once more and finds out which field it is that is wrong.
+/// Parses an invalid line again with path tracking, to find the field that caused the error.
 fn explain<'a, T: Deserialize<'a>>(text: &'a [u8], line: u64) -> FormatError {
     let mut deserializer = serde_json::Deserializer::from_slice(text);
     let found = serde_path_to_error::deserialize::<_, T>(&mut deserializer);
@@ -47,7 +47,7 @@ fn explain<'a, T: Deserialize<'a>>(text: &'a [u8], line: u64) -> FormatError {
             String::from("more text follows the object"),
         ),
     };
-    // Numbers of lines within the one line would only confuse.
+    // Drop serde's line number, which is relative to this one line.
     let message = match message.rsplit_once(" at line ") {
         Some((message, column)) => match column.split_once(" column ") {
             Some((_, column)) => format!("{message} (column {column})"),
@@ -64,7 +64,7 @@ fn explain<'a, T: Deserialize<'a>>(text: &'a [u8], line: u64) -> FormatError {
     FormatError::new(line, field, message)
 }
 
-/// serde names a field that is missing or unknown in its message only.
+/// Extracts the name of a missing or unknown field from serde's error message.
 fn missing_field(message: &str) -> Option<&str> {
     let named = message
         .strip_prefix("missing field `")
@@ -116,7 +116,7 @@ mod tests {
             ),
             (
                 r#"{"time":1,"process":"p","kind":"invoke","op":"poll","id":1,"group":"g"}"#,
-                "line 7: group: `poll` of kind `invoke` does not have it",
+                "line 7: group: `poll` of kind `invoke` does not allow it",
             ),
             (
                 r#"{"time":1,"process":"p","kind":"ok","op":"poll","id":1,"polls":[{"topic":"t","partition":0,"records":[[1,"a"],[2,true]]}]}"#,

@@ -1,4 +1,4 @@
-//! The parts of a line: records sent and read, and places in logs.
+//! The nested objects of a history line: sent records, polled records and partition references.
 
 use std::{borrow::Cow, fmt};
 
@@ -12,29 +12,30 @@ use serde::{
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Value<'a>(pub Cow<'a, str>);
 
-/// A record that is sent; after the answer with its offset and leader epoch where known.
+/// A produced record. A completion line adds its offset and leader epoch, if known.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SendRecord<'a> {
-    /// Its topic.
+    /// The topic that the record is sent to.
     #[serde(borrow)]
     pub topic: Cow<'a, str>,
-    /// Its partition; unknown before the answer where the client chooses.
+    /// The record's partition; absent from the invocation if the client's partitioner chooses it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partition: Option<u32>,
-    /// What tells it from all other records of the partition.
+    /// The record's value, which must be unique within the partition.
     #[serde(borrow)]
     pub value: Value<'a>,
-    /// Its key, in a compacted topic. Only that of the `invoke` line counts.
+    /// The record's key in a compacted topic. It is read only from the `invoke` line.
     #[serde(default, borrow, skip_serializing_if = "Option::is_none")]
     pub key: Option<Value<'a>>,
-    /// It deletes its key. `value` then only identifies it, for example from a record header.
+    /// Whether the record is a tombstone. `value` is then only an id, carried in a record header
+    /// for example.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub tombstone: bool,
-    /// Where it was acknowledged.
+    /// The offset at which the broker acknowledged the record.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub offset: Option<u64>,
-    /// The leader epoch that acknowledged it.
+    /// The epoch of the leader that acknowledged the record.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub epoch: Option<u32>,
 }
@@ -43,12 +44,12 @@ pub struct SendRecord<'a> {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Polled<'a> {
-    /// Their topic.
+    /// The topic name.
     #[serde(borrow)]
     pub topic: Cow<'a, str>,
-    /// Their partition.
+    /// The partition index.
     pub partition: u32,
-    /// The records.
+    /// The polled records, in delivery order.
     #[serde(borrow)]
     pub records: Vec<Record<'a>>,
 }
@@ -56,36 +57,36 @@ pub struct Polled<'a> {
 /// A record that was read: `[offset, value]` or `[offset, value, leader epoch]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record<'a> {
-    /// Where it stands.
+    /// The record's offset.
     pub offset: u64,
-    /// What it is.
+    /// The record's value.
     pub value: Value<'a>,
-    /// The leader epoch of its batch.
+    /// The leader epoch of the record's batch.
     pub epoch: Option<u32>,
 }
 
-/// A partition, with an offset or bounds where the operation has them.
+/// A topic partition, with an offset or an offset range if the operation has one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Place<'a> {
-    /// The topic.
+    /// The topic name.
     #[serde(borrow)]
     pub topic: Cow<'a, str>,
-    /// The partition's number.
+    /// The partition index.
     pub partition: u32,
-    /// A position in its log.
+    /// An offset in the partition, such as a committed offset or a consumer position.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub offset: Option<u64>,
-    /// The first offset of a final read.
+    /// The offset at which the final read started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub start: Option<u64>,
-    /// One after its last offset.
+    /// The exclusive end offset of the final read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub end: Option<u64>,
 }
 
 impl<'a> Place<'a> {
-    /// A partition.
+    /// Creates a partition reference without offsets.
     pub fn new(topic: &'a str, partition: u32) -> Self {
         Self {
             topic: Cow::Borrowed(topic),
@@ -94,7 +95,7 @@ impl<'a> Place<'a> {
         }
     }
 
-    /// With a position.
+    /// Returns the partition reference with the given offset.
     #[must_use]
     pub fn at(self, offset: u64) -> Self {
         Self {
@@ -103,7 +104,7 @@ impl<'a> Place<'a> {
         }
     }
 
-    /// With the bounds of a final read.
+    /// Returns the partition reference with the offset range of a final read.
     #[must_use]
     pub fn between(self, start: u64, end: u64) -> Self {
         Self {

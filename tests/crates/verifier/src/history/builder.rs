@@ -1,4 +1,4 @@
-//! Takes in one line after the other and joins the lines of each operation.
+//! Builds a history line by line, pairing each invocation with its completion.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -9,24 +9,25 @@ use super::{Control, ControlKind, History, NEVER, Names, Operation, Outcome, Ste
 /// A history under construction.
 pub(super) struct Builder {
     pub(super) history: History,
-    /// Operations without a second line yet: what they are about, by process, op and id.
+    /// The operations that have not completed yet, by process, operation type and id.
     open: HashMap<(u32, Op, u64), Open>,
     /// The time of the last line of each process.
     last_times: Vec<u64>,
-    /// Whether each process has a poll under way.
+    /// Whether each process has a poll in flight.
     polling: Vec<bool>,
 }
 
-/// Where the parts of an open operation begin.
+/// The data that an invocation leaves for its completion line.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Open {
     pub(super) operation: u32,
-    /// The first of its records, commits, partitions, … in the column of its op.
+    /// The index of the operation's first send or admin call. `committed-offset` stores its group
+    /// id here, and `list-offsets` stores 1 for `latest`.
     pub(super) first: u32,
     pub(super) count: u32,
 }
 
-/// The line that is being taken in.
+/// The number, time and process of the history line being parsed.
 #[derive(Clone, Copy)]
 pub(super) struct At {
     pub(super) line: u64,
@@ -39,7 +40,7 @@ impl At {
         FormatError::new(self.line, field, message)
     }
 
-    /// Its number as columns keep it; [`Builder::take`] has checked that it fits.
+    /// Returns the line number as a `u32`; [`Builder::take`] has checked that it fits.
     pub(super) fn short_line(self) -> u32 {
         u32::try_from(self.line).unwrap_or(u32::MAX)
     }
@@ -110,7 +111,7 @@ impl Builder {
         }
     }
 
-    /// Whatever never ended has an unknown outcome.
+    /// Builds the history's indexes. Operations that never completed keep an unknown outcome.
     pub(super) fn finish(mut self) -> Result<History, FormatError> {
         self.open.clear();
         super::resolve::resolve(&mut self.history)?;
@@ -125,7 +126,7 @@ impl Builder {
         }
         let last = &mut self.last_times[process];
         if at.time < *last {
-            let message = format!("goes back from {last}, the time of the process before");
+            let message = format!("is earlier than {last}, the process's previous time");
             return Err(at.error("time", message));
         }
         *last = at.time;
@@ -161,7 +162,7 @@ impl Builder {
             count,
         };
         if self.open.insert((at.process, line.op, id), open).is_some() {
-            let message = format!("`{}` {id} of this process is under way already", line.op);
+            let message = format!("`{}` {id} of this process is already in flight", line.op);
             return Err(at.error("id", message));
         }
         Ok(())
@@ -170,7 +171,7 @@ impl Builder {
     fn complete(&mut self, at: At, line: &Line<'_>) -> Result<(), FormatError> {
         let id = line.id.unwrap_or_default();
         let Some(open) = self.open.remove(&(at.process, line.op, id)) else {
-            let message = format!("no `{}` {id} of this process is under way", line.op);
+            let message = format!("no `{}` {id} of this process is in flight", line.op);
             return Err(at.error("id", message));
         };
         if line.op == Op::Poll {

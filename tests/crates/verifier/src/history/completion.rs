@@ -1,4 +1,4 @@
-//! What the second line of an operation adds to the columns.
+//! Adds the data of an operation's completion line to the history's tables.
 
 use crate::format::{Action, FormatError, Line, Op, Place};
 
@@ -73,7 +73,7 @@ impl Builder {
             return Ok(());
         };
         if sends.len() != open.count as usize {
-            let message = format!("{} records answer {} sent", sends.len(), open.count);
+            let message = format!("{} records completed, {} sent", sends.len(), open.count);
             return Err(at.error("sends", message));
         }
         for (number, told) in sends.iter().enumerate() {
@@ -93,7 +93,7 @@ impl Builder {
                     return Err(at.error(field("partition"), "is not where the record was sent to"));
                 }
                 None if send.partition == NO_PARTITION && outcome == Outcome::Ok => {
-                    return Err(at.error(field("partition"), "missing: `ok` knows it"));
+                    return Err(at.error(field("partition"), "missing: `ok` requires it"));
                 }
                 Some(_) | None => {}
             }
@@ -137,12 +137,12 @@ impl Builder {
                 ("configs", line.configs.is_some()),
             ];
             return match told.iter().find(|(_, is_told)| *is_told) {
-                Some((field, _)) => Err(at.error(*field, "only `describe` is told this")),
+                Some((field, _)) => Err(at.error(*field, "only `describe` returns this")),
                 None => Ok(()),
             };
         }
         let Some(exists) = line.exists else {
-            return Err(at.error("exists", "missing: `describe` is told this"));
+            return Err(at.error("exists", "missing: `describe` requires it"));
         };
         let configs = self.configs(at, line)?;
         let call = &mut self.history.admin[open.first as usize];

@@ -1,4 +1,4 @@
-//! What the first line of an operation, or its only one, adds to the columns.
+//! Adds the data of invocation lines and single-line events to the history's tables.
 
 use crate::format::{Action, FormatError, Line, Op, Phase, Place};
 
@@ -8,7 +8,8 @@ use super::{
 };
 
 impl Builder {
-    /// Where the operation's parts begin in their column, and how many they are.
+    /// Stores an invocation's data and returns the `first` and `count` values that its completion
+    /// needs.
     pub(super) fn fill_invoke(
         &mut self,
         at: At,
@@ -46,12 +47,12 @@ impl Builder {
         let first = short(at, "sends", self.history.sends.len())?;
         let sends = line.sends.as_deref().unwrap_or_default();
         if sends.is_empty() {
-            return Err(at.error("sends", "at least one record is sent"));
+            return Err(at.error("sends", "must contain at least one record"));
         }
         for (number, send) in sends.iter().enumerate() {
             if send.offset.is_some() {
                 let field = format!("sends[{number}].offset");
-                return Err(at.error(field, "only the answer knows it"));
+                return Err(at.error(field, "not allowed in an invocation"));
             }
             let topic = self.topic(at, "sends", &send.topic)?;
             let value = self.value(at, "sends", &send.value.0)?;
@@ -119,7 +120,7 @@ impl Builder {
             return Err(at.error("configs", "missing: `configure` needs it"));
         }
         if matches!(action, Action::Delete | Action::Describe) && line.configs.is_some() {
-            return Err(at.error("configs", format!("`{action}` sets none")));
+            return Err(at.error("configs", format!("`{action}` takes no configs")));
         }
         let configs = self.configs(at, line)?;
         self.history.admin.push(AdminCall {
@@ -145,7 +146,7 @@ impl Builder {
         Ok(configs)
     }
 
-    /// Events of one line that are no consumer's.
+    /// Stores a single-line ownership, fault or cluster event.
     pub(super) fn fill_single(&mut self, at: At, line: &Line<'_>) -> Result<(), FormatError> {
         match line.op {
             Op::Ownership => {
@@ -198,7 +199,7 @@ impl Builder {
     }
 }
 
-/// A length as columns keep it.
+/// Converts a table length to `u32`, failing if the history is too large.
 pub(super) fn short(at: At, field: &str, length: usize) -> Result<u32, FormatError> {
-    u32::try_from(length).map_err(|_| at.error(field, "a history has 2^32 of these at most"))
+    u32::try_from(length).map_err(|_| at.error(field, "exceeds the limit of 2^32 entries"))
 }

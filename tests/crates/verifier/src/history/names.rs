@@ -1,21 +1,22 @@
-//! Strings that come again and again, kept once each.
+//! A string interner.
 
 use std::hash::{BuildHasher, RandomState};
 
 use hashbrown::HashTable;
 
-/// Gives each different string a number, in the order of coming. All text is in one buffer.
+/// Assigns consecutive ids to distinct strings and stores all of them in one buffer.
 #[derive(Debug, Default)]
 pub(crate) struct Names {
     text: String,
-    /// Where each name ends in `text`.
+    /// The end position of each interned string in `text`.
     ends: Vec<usize>,
     numbers: HashTable<u32>,
     hasher: RandomState,
 }
 
 impl Names {
-    /// The number of a name, new or not; `None` when there are more names than numbers.
+    /// Returns the string's id, assigning one if it is new. Returns `None` if the ids are
+    /// exhausted.
     pub(crate) fn intern(&mut self, name: &str) -> Option<u32> {
         let hash = self.hasher.hash_one(name);
         let (text, ends) = (&self.text, &self.ends);
@@ -37,7 +38,7 @@ impl Names {
         Some(number)
     }
 
-    /// The number of a name that came before.
+    /// Returns the id of a string that is already interned.
     pub(crate) fn find(&self, name: &str) -> Option<u32> {
         let hash = self.hasher.hash_one(name);
         let found = self
@@ -46,12 +47,12 @@ impl Names {
         found.copied()
     }
 
-    /// The name of a number.
+    /// Returns the interned string with the given id.
     pub(crate) fn get(&self, number: u32) -> &str {
         get(&self.text, &self.ends, number)
     }
 
-    /// How many different names there are.
+    /// Returns the number of distinct strings.
     pub(crate) fn len(&self) -> usize {
         self.ends.len()
     }

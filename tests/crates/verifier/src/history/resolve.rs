@@ -1,4 +1,4 @@
-//! What only the whole history tells: partitions that the client chose, and who wrote what.
+//! Post-processes a complete history: infers unknown partitions and builds the indexes.
 
 use std::collections::HashMap;
 
@@ -15,7 +15,7 @@ pub(super) fn resolve(history: &mut History) -> Result<(), FormatError> {
     Ok(())
 }
 
-/// A record whose partition the client chose and never told is where it was read.
+/// Infers the partition of each send that did not report one from where its value was read.
 fn find_partitions(history: &mut History) {
     let unknown = |send: &Send| send.partition == NO_PARTITION;
     let mut sends: HashMap<(u32, u32), usize> = HashMap::new();
@@ -38,7 +38,7 @@ fn find_partitions(history: &mut History) {
     }
 }
 
-/// Reads by partition: a counting sort, which keeps their order.
+/// Indexes the reads by partition with a stable counting sort.
 fn index_reads(history: &mut History) {
     let partitions = history.topics.partitions() as usize;
     let mut starts = vec![0_u32; partitions + 1];
@@ -87,7 +87,7 @@ fn index_writers(history: &mut History) -> Result<(), FormatError> {
     Ok(())
 }
 
-/// Which sends of unknown outcome took place, as somebody read a record of theirs.
+/// Finds the sends with an unknown outcome that took effect, because a consumer read their records.
 fn find_seen(history: &mut History) {
     let is_unknown = |operation: &super::Operation| {
         operation.op == Op::Send && operation.outcome == Outcome::Info

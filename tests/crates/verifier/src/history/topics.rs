@@ -1,4 +1,4 @@
-//! Topics and partitions by number.
+//! Assigns numeric ids to the topics and partitions of a history.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -18,12 +18,12 @@ pub(crate) struct Topics {
 #[derive(Debug)]
 struct Partition {
     topic: u32,
-    /// `topic-number`, as findings name it.
+    /// The partition's name in findings, such as `topic-3`.
     label: Box<str>,
 }
 
 impl Topics {
-    /// The number of a topic.
+    /// Returns the topic's numeric id, assigning one if it is new.
     pub(crate) fn topic(
         &mut self,
         name: &str,
@@ -37,7 +37,7 @@ impl Topics {
         Some(topic)
     }
 
-    /// The number of a partition.
+    /// Returns the partition's history-wide id, assigning one if it is new.
     pub(crate) fn partition(&mut self, topic: u32, number: u32) -> u32 {
         if let Some(partition) = self.numbers.get(&(topic, number)) {
             return *partition;
@@ -49,7 +49,7 @@ impl Topics {
         partition
     }
 
-    /// How many partitions there are.
+    /// Returns the number of partitions across all topics.
     pub(crate) fn partitions(&self) -> u32 {
         u32::try_from(self.partitions.len()).unwrap_or(super::NO_PARTITION)
     }

@@ -1,4 +1,4 @@
-//! K-5: nobody reads what was surely never written: its send failed, or there was none.
+//! K-5: no consumer reads a record that was never sent or whose send definitely failed.
 
 use crate::{
     finding::{Finding, Findings, RuleId},
@@ -30,7 +30,7 @@ pub(super) fn check(log: &Log<'_>, findings: &mut Findings) {
                 witness: vec![history.send_said(send), history.entry_said(read)],
             },
             None => Finding {
-                summary: format!("{value} was read, and nobody sent it"),
+                summary: format!("{value} was read but never sent"),
                 witness: vec![history.entry_said(read)],
             },
         });

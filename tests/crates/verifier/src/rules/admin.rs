@@ -1,7 +1,7 @@
-//! K-25: operations on one name take effect one after the other, each between its two lines.
+//! K-25: the admin operations on each resource are linearizable.
 //!
-//! A search for such an order, as Wing, Gong and Lowe do it: bounded in effort, and "unknown" where the
-//! bound is hit.
+//! The check uses the search of Wing, Gong and Lowe. It reports an unknown result if it exceeds its
+//! step limit.
 
 mod model;
 mod search;
@@ -42,8 +42,8 @@ pub(super) fn check(history: &History, _: &Known, findings: &mut Findings) {
     }
 }
 
-/// The fewest successive operations that cannot be put in order: nothing after the first contradiction,
-/// and nothing before that is not needed for it.
+/// Builds a finding from a minimal run of consecutive operations that is not linearizable, ending
+/// at the first contradiction.
 fn explain(history: &History, calls: &[Call<'_>]) -> Finding {
     let fails = |calls: &[Call<'_>]| search::order(calls) == Found::None;
     let mut answers: Vec<u64> = calls.iter().filter_map(|call| call.ends_at).collect();
@@ -70,7 +70,8 @@ fn explain(history: &History, calls: &[Call<'_>]) -> Finding {
     }
 }
 
-/// The operations as they were known at a time: what was not answered yet is open.
+/// Returns the operations as of time `until`, treating those not yet completed as having an unknown
+/// outcome.
 fn known_at<'h>(calls: &[Call<'h>], until: u64) -> Vec<Call<'h>> {
     let begun = calls.iter().filter(|call| call.begins_at <= until);
     let known = begun.filter_map(|call| {

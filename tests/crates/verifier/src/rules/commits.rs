@@ -1,7 +1,7 @@
-//! K-20: a committed offset is never read lower than one that was acknowledged before, unless a later
-//! commit explains it.
+//! K-20: a fetched group offset is never lower than a previously acknowledged commit, unless a
+//! later commit set it.
 //!
-//! A commit of unknown outcome may take effect at any time after it began.
+//! A commit with an unknown outcome may take effect at any time after its invocation.
 
 use std::collections::BTreeMap;
 
@@ -38,7 +38,7 @@ pub(super) fn check(history: &History, _: &Known, findings: &mut Findings) {
     }
 }
 
-/// One group's offset of one partition, its reads in the order of being asked.
+/// Checks the offset fetches of one group and partition. `reads` must be sorted by invocation time.
 fn check_one(
     history: &History,
     commits: &[&GroupOffset],
@@ -57,7 +57,7 @@ fn check_one(
     let mut by_answer: Vec<&GroupOffset> = acked.collect();
     by_answer.sort_by_key(|commit| at(commit).completed_at);
     let mut answered = by_answer.into_iter().peekable();
-    // Of the commits acknowledged so far, those that none of the others surely followed.
+    // Track the acknowledged commits that no other commit has definitely superseded.
     let mut latest_begin = 0;
     let mut standing: Vec<&GroupOffset> = Vec::new();
     for read in reads {
@@ -69,7 +69,7 @@ fn check_one(
                 standing.push(commit);
             }
         }
-        // No offset at all is lower than every other.
+        // A missing offset counts as lower than any committed offset.
         let is_lower =
             |commit: &&&GroupOffset| read.offset == NO_OFFSET || read.offset < commit.offset;
         let Some(higher) = standing.iter().find(is_lower) else {
@@ -111,7 +111,7 @@ fn report(history: &History, higher: &GroupOffset, read: &GroupOffset, findings:
             ),
             history.said(
                 read.operation,
-                &format!("was told that the offset is {found}"),
+                &format!("fetched committed offset {found}"),
             ),
         ],
     });

@@ -1,4 +1,4 @@
-//! K-23: leader epochs rise with offsets, and an offset has one.
+//! K-23: leader epochs never decrease with offsets, and each offset has exactly one epoch.
 
 use crate::{
     finding::{Finding, Findings, RuleId},
@@ -9,7 +9,8 @@ use crate::{
 pub(super) fn check(log: &Log<'_>, findings: &mut Findings) {
     let history = log.history;
     let mut highest: Option<&Entry> = None;
-    // What a poll gives is the batch's own epoch; what a send is told is who answered it.
+    // Check only reads: a poll reports the batch's epoch, whereas a send reports the responding
+    // leader's.
     let read = |entry: &&Entry| matches!(entry.source, Source::Read(_));
     for entry in log
         .entries

@@ -1,6 +1,7 @@
-//! K-4: the final read finds all that was acknowledged or seen. K-18 at its two ends.
+//! K-4: the final read contains every record that was acknowledged or read earlier. K-18: it has no
+//! offset gap at its start or end.
 //!
-//! Without a final read that reached the end, what nobody read is only reported.
+//! Without a completed final read, unread records are reported but are not anomalies.
 
 use crate::{
     finding::{Finding, Findings, RuleId, Severity},
@@ -27,7 +28,7 @@ pub(super) fn check(log: &Log<'_>, findings: &mut Findings) {
     }
 }
 
-/// Where the log began when it was read at the end, if it was.
+/// Returns the log start offset seen by the partition's last final read, if there was one.
 pub(super) fn start(log: &Log<'_>) -> Option<u64> {
     last_final_read(log).map(|last| last.start)
 }
@@ -42,7 +43,7 @@ pub(super) fn last_final_read(log: &Log<'_>) -> Option<FinalRead> {
         .copied()
 }
 
-/// Whether a poll is part of a final read.
+/// Returns whether a record was polled as part of the given final read.
 pub(super) fn is_part(log: &Log<'_>, last: &FinalRead, read: &Read) -> bool {
     let (whole, poll) = (
         log.history.operation(last.operation),
@@ -115,7 +116,7 @@ fn unread(log: &Log<'_>, findings: &mut Findings) {
     }
 }
 
-/// Offsets that are missing before the first record of the final read, or after its last.
+/// Checks for missing offsets before the first record and after the last record of the final read.
 fn ends(log: &Log<'_>, last: &FinalRead, findings: &mut Findings) {
     let history = log.history;
     let mut reads = log.entries.iter().filter_map(|entry| log.read(entry));
@@ -148,7 +149,7 @@ fn ends(log: &Log<'_>, last: &FinalRead, findings: &mut Findings) {
     }
 }
 
-/// How many offsets of a range are known.
+/// Counts the observed offsets in `from..to`.
 fn known(log: &Log<'_>, from: u64, to: u64) -> u64 {
     let before = |end: u64| log.offsets.partition_point(|offset| *offset < end) as u64;
     before(to) - before(from)

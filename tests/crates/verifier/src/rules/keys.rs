@@ -1,5 +1,5 @@
-//! Compacted topics. K-27: the final read has the latest value of every key. K-28: it has no value for
-//! a key that was deleted.
+//! Rules for compacted topics. K-27: the final read has the latest value of every key. K-28: the
+//! final read has no live value for a deleted key.
 
 use std::collections::BTreeMap;
 
@@ -10,12 +10,13 @@ use crate::{
     log::{Entry, Log},
 };
 
-/// The records of one key.
+/// The observed records of one key in a compacted partition.
 #[derive(Default)]
 struct Key<'l> {
-    /// Every acknowledgement and read that gives an offset, by offset.
+    /// The key's records whose offsets are known from an acknowledgement or read, sorted by offset.
     placed: Vec<(&'l Entry, &'l Send)>,
-    /// A send may be in the log at an unknown offset, and may have superseded all the others.
+    /// Whether a record with this key may be in the log at an unknown offset, possibly superseding
+    /// all others.
     has_unplaced: bool,
 }
 
@@ -39,7 +40,7 @@ fn keys<'l>(log: &'l Log<'_>) -> BTreeMap<u32, Key<'l>> {
     keys
 }
 
-/// The offsets that compaction can never have removed, in order.
+/// Returns the sorted offsets that compaction cannot have removed.
 pub(super) fn lasting_offsets(log: &Log<'_>) -> Vec<u64> {
     let latest = keys(log)
         .into_values()
@@ -64,7 +65,7 @@ pub(super) fn check(log: &Log<'_>, findings: &mut Findings) {
         let Some((newest, _)) = key.placed.last() else {
             continue;
         };
-        // A record that became known during the final read need not be in it.
+        // The final read need not contain a record that was first observed after that read started.
         let known_before = key.placed.iter().find(|(entry, send)| {
             let operation = log
                 .read(entry)

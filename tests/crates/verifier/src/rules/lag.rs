@@ -1,8 +1,8 @@
-//! K-26: once the last fault is over, every consumer reads, within F-6, all that was in the log then.
+//! K-26: within the recovery limit (F-6) after the last fault, every consumer reads all records
+//! acknowledged before that fault ended.
 //!
-//! A consumer under `assign` is judged alone, a group by what its members read together. Who left, was
-//! assigned anew or sought meanwhile is not judged, nor who never read a partition and never told where
-//! it would begin.
+//! A manually assigned consumer is checked alone, and a group by its members' combined reads. A
+//! consumer is exempt if it left, was reassigned or seeked, or if its position is unknown.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -14,23 +14,23 @@ use crate::{
 
 use super::Known;
 
-/// Where a consumer is in a partition: the next offset that it will read, and the line that shows it.
+/// A consumer's next offset in a partition, and the history line that shows it.
 #[derive(Clone, Copy, Debug)]
 struct Position {
     next: u64,
     line: u32,
 }
 
-/// What a process reads, from a moment on.
+/// A consumer's subscription or manual assignment, and when it took effect.
 #[derive(Debug)]
 struct Reader {
     since: u64,
     subscription: Option<(u32, Box<[u32]>)>,
-    /// Under `assign`.
+    /// The consumer's position in each manually assigned partition, if known.
     positions: HashMap<u32, Option<Position>>,
 }
 
-/// The times that matter.
+/// The recovery window, from the end of the last fault to the catch-up deadline.
 #[derive(Clone, Copy)]
 struct Window {
     healed_at: u64,
@@ -87,7 +87,8 @@ pub(super) fn check(history: &History, known: &Known, findings: &mut Findings) {
     }
 }
 
-/// The highest offset of each partition that is known to be in the log at this time, and its witness.
+/// Returns each partition's highest offset acknowledged by `time`, with the history line that shows
+/// it.
 fn ends_at(history: &History, offsets: &Known, time: u64) -> BTreeMap<u32, (u64, Witness)> {
     let mut sends: HashMap<u32, (u64, u32)> = HashMap::new();
     let known = |operation: u32| {
@@ -109,8 +110,8 @@ fn ends_at(history: &History, offsets: &Known, time: u64) -> BTreeMap<u32, (u64,
         .collect()
 }
 
-/// The consumers that were there all the time of the window, and the positions of all groups at its
-/// end.
+/// Returns the consumers that ran throughout the recovery window, and every group's positions at
+/// its end.
 fn follow(
     history: &History,
     window: Window,
@@ -224,7 +225,7 @@ fn judge(
             sent.clone(),
             Witness {
                 line: position.line,
-                says: format!("{who} goes on at offset {}", position.next),
+                says: format!("{who} is at offset {}", position.next),
             },
         ],
     });

@@ -1,4 +1,4 @@
-//! K-19: the end of a log, once told, is never told lower.
+//! K-19: the log end offset that ListOffsets returns never decreases.
 
 use std::collections::BTreeMap;
 
@@ -37,7 +37,7 @@ pub(super) fn check(history: &History, _: &Known, findings: &mut Findings) {
                 summary: format!("the log's end was {}, then {}", higher.offset, end.offset),
                 witness: [higher, end]
                     .map(|end| {
-                        let what = format!("was told that the log ends at {}", end.offset);
+                        let what = format!("received log end offset {}", end.offset);
                         history.said(end.operation, &what)
                     })
                     .into(),

@@ -1,4 +1,4 @@
-//! K-3: what must be there is read by whoever reads past it.
+//! K-3: an acknowledged record must have been read if any later offset was read.
 
 use crate::{
     finding::{Finding, Findings, RuleId},
@@ -8,14 +8,14 @@ use crate::{
 pub(super) fn check(log: &Log<'_>, findings: &mut Findings) {
     let settings = log.history.topics.settings(log.partition);
     if settings.compacted {
-        return; // A later record of the same key may have taken its place.
+        return; // Compaction may legitimately remove unread records.
     }
     let Some(furthest) = furthest_read(log) else {
         return;
     };
     let gone_below = if settings.trimmed {
         let Some(start) = super::final_read::start(log) else {
-            return; // Nobody knows what was deleted before somebody read it.
+            return; // Without a final read, the range deleted by retention is unknown.
         };
         start
     } else {
@@ -52,7 +52,8 @@ pub(super) fn check(log: &Log<'_>, findings: &mut Findings) {
     }
 }
 
-/// The read that is furthest in the log, each value counted where it stands first.
+/// Returns the highest-offset entry among the values that were read, counting each value at its
+/// first offset.
 fn furthest_read<'l>(log: &'l Log<'_>) -> Option<&'l Entry> {
     let mut furthest: Option<&Entry> = None;
     for group in log.values() {
@@ -64,7 +65,7 @@ fn furthest_read<'l>(log: &'l Log<'_>) -> Option<&'l Entry> {
             continue;
         };
         if furthest.is_none_or(|furthest| first.offset > furthest.offset) {
-            // Where the value stands twice, its first offset is what counts.
+            // For a duplicated value, use its first offset.
             furthest = Some(if read.offset == first.offset {
                 read
             } else {

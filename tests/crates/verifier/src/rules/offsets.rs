@@ -1,4 +1,5 @@
-//! K-1: an offset has one value. K-2: a value has one offset. K-22: it is the acknowledged one.
+//! K-1: each offset holds one value. K-2: each value has one offset. K-22: a value is read at its
+//! acknowledged offset.
 
 use crate::{
     finding::{Finding, Findings, RuleId, Severity},
@@ -37,7 +38,8 @@ fn inconsistent(log: &Log<'_>, findings: &mut Findings) {
     }
 }
 
-/// A writer whose retries nobody recognizes may write twice.
+/// Checks for a value at several offsets. Duplicates from a non-idempotent producer are only
+/// reported.
 fn duplicate(log: &Log<'_>, group: ValueGroup<'_>, findings: &mut Findings) {
     let history = log.history;
     let (Some(first), Some(last)) = (group.entries.first(), group.entries.last()) else {
@@ -53,7 +55,7 @@ fn duplicate(log: &Log<'_>, group: ValueGroup<'_>, findings: &mut Findings) {
     };
     findings.add(severity, RuleId::K2, log.label(), || Finding {
         summary: format!(
-            "{} stands at offsets {} and {}",
+            "{} appears at offsets {} and {}",
             history.value_name(group.value),
             first.offset,
             last.offset

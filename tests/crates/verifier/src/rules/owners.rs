@@ -1,7 +1,7 @@
-//! K-21: in a group a partition has one owner at a time.
+//! K-21: within a group, a partition has at most one owner at a time.
 //!
-//! A member owns a partition from `assigned` to `revoked`. One that lost it, crashed, or never said
-//! more learned too late that it was out: it counts as owner up to its last acknowledged commit.
+//! A member owns a partition from `assigned` to `revoked`. Without a `revoked` event (the member
+//! lost the partition or crashed), ownership counts only up to its last acknowledged commit.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -13,7 +13,7 @@ use crate::{
 
 use super::Known;
 
-/// A member's time with a partition.
+/// The interval during which a group member owned a partition.
 #[derive(Clone, Copy, Debug)]
 struct Tenure {
     process: u32,
@@ -23,10 +23,10 @@ struct Tenure {
     until_line: u32,
 }
 
-/// What happens to a member, in the order of time.
+/// An event that starts, extends or ends a member's ownership of partitions.
 enum Event<'h> {
     Change(Change, &'h [u32], u32),
-    /// A commit of the group was acknowledged, for this partition.
+    /// An acknowledged offset commit for this group and partition, which proves ownership.
     Proof(u32, u32),
     Crash,
 }
@@ -37,7 +37,7 @@ pub(super) fn check(history: &History, _: &Known, findings: &mut Findings) {
     }
     for ((group, partition), mut tenures) in tenures(history) {
         tenures.sort_by_key(|tenure| (tenure.since, tenure.until));
-        // The latest end of any tenure so far, and of any by another member.
+        // Track the ownership interval that ends last, and one that belongs to a different member.
         let mut latest: Option<Tenure> = None;
         let mut other: Option<Tenure> = None;
         for tenure in tenures {
@@ -65,7 +65,7 @@ pub(super) fn check(history: &History, _: &Known, findings: &mut Findings) {
     }
 }
 
-/// Every tenure, by group and partition.
+/// Returns all ownership intervals, by group and partition.
 fn tenures(history: &History) -> BTreeMap<(u32, u32), Vec<Tenure>> {
     let mut open: HashMap<(u32, u32, u32), Tenure> = HashMap::new();
     let mut all: BTreeMap<(u32, u32), Vec<Tenure>> = BTreeMap::new();
@@ -117,7 +117,7 @@ fn tenures(history: &History) -> BTreeMap<(u32, u32), Vec<Tenure>> {
     all
 }
 
-/// Time, line, process and what happened, in order.
+/// Returns the ownership events as (time, line, process, event), in time order.
 fn events(history: &History) -> Vec<(u64, u32, u32, Event<'_>)> {
     let mut events: Vec<_> = history
         .ownership
@@ -133,7 +133,7 @@ fn events(history: &History) -> Vec<(u64, u32, u32, Event<'_>)> {
         .filter(|commit| history.is_ok(commit.operation))
     {
         let operation = history.operation(commit.operation);
-        // The coordinator knew the member at some time after the commit began.
+        // An acknowledged commit proves group membership at least until the commit's invocation.
         let proof = Event::Proof(commit.group, commit.partition);
         events.push((
             operation.invoked_at,
@@ -163,7 +163,7 @@ fn report(
     let subject = format!("{} of group {group}", history.topics.label(partition));
     let name = |tenure: Tenure| history.processes.get(tenure.process);
     findings.anomaly(RuleId::K21, &subject, || Finding {
-        summary: format!("{} and {} own it at once", name(before), name(after)),
+        summary: format!("{} and {} own it concurrently", name(before), name(after)),
         witness: [before, after]
             .into_iter()
             .flat_map(|tenure| {

@@ -1,8 +1,8 @@
-//! K-7 to K-10: a consumer sees records in order, none skipped, none again, within a poll and from one
-//! poll to the next. K-18: no offset is missing between two that it reads.
+//! K-7 to K-10: a consumer neither skips nor repeats records, within a poll or between polls. K-18:
+//! consecutive reads have no offset gap.
 //!
-//! A consumer under `subscribe` may not have been told of every rebalance: between its polls these are
-//! only reported. A poll that is not ok may have moved the position.
+//! A subscribed consumer may not observe every rebalance, so violations between its polls are only
+//! reported. A failed poll may have moved the consumer's position.
 
 use std::collections::HashMap;
 
@@ -13,7 +13,7 @@ use crate::{
 
 use super::Known;
 
-/// Where each consumer is.
+/// One consumer's subscription mode and read positions.
 #[derive(Default)]
 struct Consumer<'h> {
     is_subscribed: bool,
@@ -86,7 +86,7 @@ fn check_poll<'h>(
     }
 }
 
-/// Two successive reads of a partition, not of two successive offsets.
+/// Two consecutive reads of a partition whose offsets are not consecutive.
 struct Pair<'h> {
     history: &'h History,
     before: &'h Read,
@@ -118,7 +118,7 @@ impl Pair<'_> {
         let known = known.between(partition, before, read);
         if known > 0 {
             let summary =
-                format!("offset {read} was read after {before}, {known} known ones between");
+                format!("offset {read} was read after {before}, {known} known offsets skipped");
             self.add(skip, severity, findings, summary);
         }
         let settings = self.history.topics.settings(partition);

@@ -1,6 +1,7 @@
-//! K-12, K-13: what one producer sends later stands later, within a send and from send to send.
+//! K-12, K-13: a producer's records appear in the log in send order, within one send and across
+//! sends.
 //!
-//! Without idempotence a retry may overtake: that is only reported.
+//! A non-idempotent producer's retries may be reordered, which is only reported.
 
 use std::collections::HashMap;
 
@@ -17,7 +18,7 @@ pub(super) fn check(log: &Log<'_>, findings: &mut Findings) {
         .values()
         .filter_map(|group| Some((group.writer?, log.entry(*group.entries.first()?).offset)))
         .collect();
-    sent.sort_unstable(); // Numbers of sends go in the order of `invoke`.
+    sent.sort_unstable(); // Send indexes follow invocation order.
     let mut latest: HashMap<u32, (u32, u64)> = HashMap::new();
     for (send, offset) in sent {
         let operation = history.sends[send as usize].operation;
@@ -40,7 +41,7 @@ pub(super) fn check(log: &Log<'_>, findings: &mut Findings) {
         };
         findings.add(severity, rule, log.label(), || Finding {
             summary: format!(
-                "{} was sent after {} and stands before it, at offset {offset} and not after {before}",
+                "{} was sent after {} but precedes it, at offset {offset} and not after {before}",
                 history.value_name(history.sends[send as usize].value),
                 history.value_name(history.sends[earlier as usize].value),
             ),
@@ -54,7 +55,7 @@ pub(super) fn check(log: &Log<'_>, findings: &mut Findings) {
     }
 }
 
-/// Who says that the record of a send stands where it does.
+/// Returns the history line that shows a sent record at the given offset.
 fn stands(log: &Log<'_>, send: u32, offset: u64) -> crate::finding::Witness {
     let value = log.history.sends[send as usize].value;
     let first = log

@@ -1,4 +1,4 @@
-//! Edits that break a valid history, each with the rules that it must make fire.
+//! Edits that corrupt a valid history, each with the verifier rules that it must trigger.
 
 use ottla_verifier::{
     RuleId,
@@ -8,7 +8,8 @@ use ottla_verifier::{
 
 use crate::world::{PARTITIONS, World, acked};
 
-/// Does its edit at one of the places where it can, and says what must fire; `None`: nowhere.
+/// Corrupts a history at one position and returns the rules that must trigger, or `None` if the
+/// edit does not apply.
 type Edit = fn(&mut World, usize) -> Option<&'static [RuleId]>;
 
 pub(crate) const EDITS: &[(&str, Edit)] = &[
@@ -53,13 +54,13 @@ pub(crate) const EDITS: &[(&str, Edit)] = &[
     ),
 ];
 
-/// One of the candidates.
+/// Returns the candidate at index `pick` modulo the number of candidates.
 fn choose<T>(candidates: Vec<T>, pick: usize) -> Option<T> {
     let count = candidates.len();
     candidates.into_iter().nth(pick.checked_rem(count)?)
 }
 
-/// Numbers of the lines that tell a poll's records, by process and partition.
+/// Returns the indexes of the lines in which a process polled records from a partition.
 fn polls(world: &World, process: &str, partition: u32) -> Vec<usize> {
     let lines = world.lines.iter().enumerate();
     let of = lines.filter(|(_, line)| {
@@ -86,7 +87,8 @@ fn count(world: &World, line: usize) -> usize {
         .sum()
 }
 
-/// Places (line, record) in polls of the final read, with so many records before and after in the poll.
+/// Returns the (line, record) indexes in the final read that have at least `before` and `after`
+/// neighbours in their poll.
 fn places(world: &World, before: usize, after: usize) -> Vec<(usize, usize)> {
     let lines = (0..PARTITIONS).flat_map(|partition| polls(world, "reader", partition));
     lines
@@ -97,7 +99,7 @@ fn places(world: &World, before: usize, after: usize) -> Vec<(usize, usize)> {
         .collect()
 }
 
-/// Successive polls of the final read of one partition.
+/// Returns the pairs of consecutive polls of the same partition in the final read.
 fn pairs(world: &World) -> Vec<(usize, usize)> {
     let of = |partition| {
         let polls = polls(world, "reader", partition);
@@ -131,7 +133,7 @@ fn drop_unknown_everywhere(world: &mut World, pick: usize) -> Option<&'static [R
     drop_everywhere(world, pick, false).then_some(&[K18])
 }
 
-/// Drops a record that is within a poll of both consumers.
+/// Removes a record that both consumers received in the middle of a poll.
 fn drop_everywhere(world: &mut World, pick: usize, is_acked: bool) -> bool {
     let acked = acked(&world.lines);
     let mut candidates = Vec::new();
@@ -202,7 +204,7 @@ fn alter_epoch(world: &mut World, pick: usize) -> Option<&'static [RuleId]> {
     Some(&[K23])
 }
 
-/// Numbers of the lines that answer sends in this way.
+/// Returns the indexes of the send completion lines with the given outcome.
 fn answers(world: &World, kind: Kind) -> Vec<usize> {
     let lines = world.lines.iter().enumerate();
     let of = lines.filter(|(_, line)| line.op == Op::Send && line.kind == kind);
@@ -213,7 +215,7 @@ fn sends(world: &mut World, line: usize) -> &mut Vec<SendRecord<'static>> {
     world.lines[line].sends.as_mut().unwrap()
 }
 
-/// The line where the send that is answered here began.
+/// Returns the index of the invocation line that matches a completion line.
 fn beginning(world: &World, answer: usize) -> usize {
     let same = |line: &Line<'_>| line.kind == Kind::Invoke && line.id == world.lines[answer].id;
     world.lines.iter().position(same).unwrap()
@@ -241,7 +243,8 @@ fn alter_ack(world: &mut World, pick: usize) -> Option<&'static [RuleId]> {
             .iter()
             .any(|record| record.offset == offset)
     });
-    // Past the end of the log it stands alone, and nobody ever reads as far.
+    // An acknowledged offset past the log end conflicts with no value, but consumers never reach
+    // it.
     Some(if is_read {
         &[K1, K2, K22]
     } else {
@@ -284,7 +287,8 @@ fn swap_within_send(world: &mut World, pick: usize) -> Option<&'static [RuleId]>
     Some(&[K12])
 }
 
-/// Answers of an op, each with the highest offset that an earlier one of the same partition told.
+/// Returns the successful completions of an operation type, each with the highest offset in earlier
+/// `before` lines for the same partition.
 fn after_higher(world: &World, told: Op, before: Op, before_kind: Kind) -> Vec<(usize, u64)> {
     let mut found = Vec::new();
     for (number, line) in world.lines.iter().enumerate() {
@@ -329,10 +333,10 @@ fn swap_owners(world: &mut World, pick: usize) -> Option<&'static [RuleId]> {
     let revoked = revoked.filter(|(_, line)| line.change == Some(Change::Revoked));
     let first = choose(revoked.map(|(number, _)| number).collect(), pick)?;
     let mut next = world.lines[first + 1].clone();
-    // Who is assigned next is another member.
+    // The line after a revocation assigns the partition to a different member.
     std::mem::swap(&mut next.time, &mut world.lines[first].time);
     world.lines[first + 1] = std::mem::replace(&mut world.lines[first], next);
-    // The new owner has to give it up in turn, or nobody knows how long it had it.
+    // The overlap is provable only if the new owner also revokes the partition later.
     let process = world.lines[first].process.clone();
     let gives_up = world.lines[first..]
         .iter()
@@ -376,7 +380,7 @@ fn drop_last_polls(world: &mut World, pick: usize) -> Option<&'static [RuleId]> 
         }
     }
     for line in choose(candidates, pick)?.into_iter().rev() {
-        world.lines.drain(line - 1..=line); // The poll's two lines.
+        world.lines.drain(line - 1..=line); // Remove the poll's invocation and completion.
     }
     Some(&[K26])
 }

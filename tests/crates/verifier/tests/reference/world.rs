@@ -1,4 +1,4 @@
-//! A log in memory with producers and consumers that write down what they see.
+//! A correct in-memory log whose producers and consumers record a history.
 
 use std::collections::BTreeMap;
 
@@ -9,17 +9,17 @@ use ottla_verifier::format::{
 pub(crate) const TOPIC: &str = "t";
 pub(crate) const PARTITIONS: u32 = 2;
 const MS: u64 = 1_000_000;
-/// Records of a poll, but for the last ones.
+/// The minimum number of records per poll, except when draining the log.
 const POLL: usize = 4;
 
-/// A record of the log.
+/// A record in the reference log.
 #[derive(Clone)]
 struct Stored {
     value: String,
     epoch: u32,
 }
 
-/// What has happened so far.
+/// The state of the reference log and the history recorded so far.
 #[derive(Default)]
 pub(crate) struct World {
     pub(crate) lines: Vec<Line<'static>>,
@@ -32,12 +32,12 @@ pub(crate) struct World {
     committed: Option<u64>,
     owner: Option<u32>,
     exists: bool,
-    /// Sends appended and not answered.
+    /// The completion lines of sends that are still in flight.
     open: Vec<Line<'static>>,
 }
 
 impl World {
-    /// Plays a script: each number is one deed.
+    /// Runs a script in which each number encodes one client action.
     pub(crate) fn play(script: &[u32]) -> Self {
         let mut world = Self {
             logs: vec![Vec::new(); PARTITIONS as usize],
@@ -46,7 +46,7 @@ impl World {
             ..Self::default()
         };
         world.assign("c");
-        // Something of everything, whatever the script says.
+        // Start with sends from every producer to every partition, regardless of the script.
         for deed in 0..16 {
             world.send(deed, 0);
         }
@@ -101,7 +101,7 @@ impl World {
                 epoch: None,
             });
         }
-        // 0 to 9: most are stored and told so.
+        // Seven in ten sends succeed; the others fail or have an unknown outcome.
         let (stored, kind) = match outcome % 10 {
             0..7 => (true, Kind::Ok),
             7 => (true, Kind::Info),
@@ -145,7 +145,7 @@ impl World {
         });
     }
 
-    /// Reads on, if there are as many records as that.
+    /// Polls the next records if at least `at_least` are available, and returns whether it did.
     fn poll(&mut self, process: &'static str, partition: u32, at_least: usize) -> bool {
         let log = &self.logs[partition as usize];
         let from = self.read[partition as usize];
@@ -271,7 +271,7 @@ impl World {
         self.call(asked, Kind::Fail, |line| line.error = Some(error.into()));
     }
 
-    /// Both lines of an operation.
+    /// Records an operation's invocation and completion lines.
     fn call(&mut self, asked: Line<'static>, kind: Kind, answer: impl FnOnce(&mut Line<'static>)) {
         self.ids += 1;
         let id = Some(self.ids);
@@ -305,7 +305,7 @@ impl World {
     }
 }
 
-/// The lines as a file, with a header.
+/// Serializes the lines as a history file with a header.
 pub(crate) fn file(lines: &[Line<'_>]) -> Vec<u8> {
     let mut header = Header::new("reference");
     header.heal_limit_ms = 1_000;
@@ -321,7 +321,7 @@ pub(crate) fn file(lines: &[Line<'_>]) -> Vec<u8> {
     file
 }
 
-/// Where each record was acknowledged, or that it was acknowledged nowhere, by partition and value.
+/// Returns the offset of each acknowledged record, by partition and value.
 pub(crate) fn acked(lines: &[Line<'_>]) -> BTreeMap<(u32, String), u64> {
     let done = lines
         .iter()

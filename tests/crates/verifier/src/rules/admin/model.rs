@@ -1,4 +1,4 @@
-//! A name as a small state machine: it exists or not, with the configs that were set.
+//! The sequential model of a resource for the linearizability check: its existence and its configs.
 
 use std::collections::BTreeMap;
 
@@ -7,25 +7,27 @@ use crate::{
     history::{AdminCall, Configs, History, Outcome},
 };
 
-/// `None`: the name does not exist. Configs that were never set are not known, and match anything.
+/// A resource's configs, or `None` if it does not exist. A config that was never set matches any
+/// observed value.
 pub(super) type State = Option<BTreeMap<u32, u32>>;
 
-/// What an operation does and shows.
+/// The effect of an admin operation on the resource model.
 #[derive(Clone, Debug)]
 enum Effect<'h> {
     Create(&'h Configs),
     Delete,
     Configure(&'h Configs),
-    /// It changes nothing, and shows whether the name exists.
+    /// A read-only observation of whether the resource exists, optionally with its configs.
     Exists(bool, Option<&'h Configs>),
 }
 
-/// One operation on a name that tells something.
+/// An admin operation that changes or observes a resource.
 #[derive(Clone, Debug)]
 pub(super) struct Call<'h> {
     pub(super) operation: u32,
     pub(super) begins_at: u64,
-    /// Open operations may take effect at any time later, or never.
+    /// The completion time; `None` if the outcome is unknown, so the operation may take effect
+    /// later or never.
     pub(super) ends_at: Option<u64>,
     effect: Effect<'h>,
     action: Action,
@@ -51,7 +53,8 @@ impl<'h> Call<'h> {
             Outcome::Ok => Some(made),
             Outcome::Info => made.open(),
             Outcome::Fail => {
-                // A refusal does nothing; some tell what was there.
+                // A rejected operation changes nothing, but some errors reveal whether the resource
+                // existed.
                 let error = history.error_of(call.operation);
                 let exists = if error.contains("ALREADY_EXISTS") {
                     true
@@ -66,7 +69,8 @@ impl<'h> Call<'h> {
         }
     }
 
-    /// The same while its outcome is unknown; what only reads tells nothing then.
+    /// Returns this operation with an unknown outcome, or `None` if it is read-only and so
+    /// constrains nothing.
     pub(super) fn open(self) -> Option<Self> {
         match self.effect {
             Effect::Exists(..) => None,
@@ -77,7 +81,8 @@ impl<'h> Call<'h> {
         }
     }
 
-    /// The state after it, if it can happen in this one.
+    /// Applies the operation to `state`. Returns `None` if the operation is impossible in that
+    /// state.
     pub(super) fn step(&self, state: &State) -> Option<State> {
         match (&self.effect, state) {
             (Effect::Create(configs), None) => Some(Some(set(&BTreeMap::new(), configs))),

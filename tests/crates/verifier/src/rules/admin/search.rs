@@ -1,25 +1,26 @@
-//! Looks for an order of operations in which each happens between its begin and its end.
+//! Searches for a linearization: an order in which each operation takes effect between its
+//! invocation and completion.
 
 use std::collections::{BTreeMap, HashSet};
 
 use super::model::{Call, State};
 
-/// Operations tried before the search gives up.
+/// The maximum number of steps in a linearizability search.
 pub(super) const STEPS_MAX: u32 = 250_000;
 
-/// The answer of a search.
+/// The result of a linearizability search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Found {
-    /// There is an order.
+    /// The operations are linearizable.
     Order,
-    /// There is none.
+    /// The operations are not linearizable.
     None,
-    /// The search was given up.
+    /// The search exceeded its step limit.
     Unknown,
 }
 
-/// A begin or an end, in a list linked both ways, from which operations are lifted once they are
-/// placed.
+/// An invocation or completion in a doubly linked list. Linearized operations are unlinked from the
+/// list.
 #[derive(Clone, Copy, Debug)]
 struct Entry {
     call: usize,
@@ -28,7 +29,8 @@ struct Entry {
     before: usize,
 }
 
-/// Whether there is an order. The name may exist or not at the beginning.
+/// Searches for a linearization, trying both an initially missing and an initially existing
+/// resource.
 pub(super) fn order(calls: &[Call<'_>]) -> Found {
     let mut steps = 0;
     let mut answer = Found::None;
@@ -44,13 +46,13 @@ pub(super) fn order(calls: &[Call<'_>]) -> Found {
 
 struct Search<'c, 'h> {
     calls: &'c [Call<'h>],
-    /// The first is a head that is no event, and the end of the list.
+    /// The nodes of the linked list of events. Index 0 is the sentinel at both ends.
     entries: Vec<Entry>,
-    /// The place of each call's begin and end; 0: it has no end.
+    /// The list index of each operation's completion; 0 if it never completed.
     ends: Vec<usize>,
     placed: Vec<u64>,
     state: State,
-    /// What was placed, with the state before.
+    /// The backtracking stack: each linearized operation with the state before it.
     path: Vec<(usize, State)>,
     tried: HashSet<(Vec<u64>, State)>,
 }
@@ -64,7 +66,7 @@ impl<'c, 'h> Search<'c, 'h> {
                 events.push((end, true, number));
             }
         }
-        events.sort_unstable(); // At one time begins come first: such operations overlap.
+        events.sort_unstable(); // Invocations sort before completions with the same time.
         let head = Entry {
             call: usize::MAX,
             is_end: false,
@@ -99,14 +101,15 @@ impl<'c, 'h> Search<'c, 'h> {
 
     fn run(mut self, steps: &mut u32) -> Found {
         let mut at = self.entries[0].next;
-        // At the end of the list no end is left: what remains is open and need not have happened.
+        // Reaching the sentinel means success: the remaining operations never completed and need
+        // not have happened.
         while at != 0 {
             *steps += 1;
             if *steps > STEPS_MAX {
                 return Found::Unknown;
             }
             if self.entries[at].is_end {
-                // An operation has ended and has no place yet: the last choice was wrong.
+                // An operation completed before it could be linearized, so backtrack.
                 let Some((begin, state)) = self.path.pop() else {
                     return Found::None;
                 };
@@ -122,7 +125,8 @@ impl<'c, 'h> Search<'c, 'h> {
         Found::Order
     }
 
-    /// Lets the call that begins here happen now, unless it cannot, or that was tried before.
+    /// Tries to linearize the operation invoked at `begin` next. Fails if the model forbids it or
+    /// the resulting state was already explored.
     fn place(&mut self, begin: usize) -> bool {
         let call = self.entries[begin].call;
         let Some(after) = self.calls[call].step(&self.state) else {
@@ -158,7 +162,7 @@ impl<'c, 'h> Search<'c, 'h> {
         self.entries[next].before = before;
     }
 
-    /// Undoes the last `unlink`, which left the neighbours in the entry.
+    /// Undoes the last `unlink`, using the neighbour indexes that the node still holds.
     fn link(&mut self, place: usize) {
         let Entry { next, before, .. } = self.entries[place];
         self.entries[before].next = place;
