@@ -1,4 +1,5 @@
-//! Hosted groups on a log in memory that two brokers share: rounds, failovers, appends that fail.
+//! Tests of the runtime with groups on an in-memory cluster: rebalances, failovers and failed
+//! appends.
 
 mod client;
 mod cluster;

@@ -1,8 +1,9 @@
-//! The committed base: the fold of an offsets partition's records below its high watermark.
+//! The committed state of one offsets partition: the result of applying its records up to the high
+//! watermark.
 //!
-//! Every replica keeps it, so that the next leader starts with it (G-6). It is a function of the
-//! records alone, but for the instants at which they were first seen here: those bound how early
-//! an offset may expire, without asking the wall clock (G-8, P-22).
+//! Every replica maintains this state, so a new leader starts warm (G-6). It depends only on the
+//! records, except for the monotonic time at which each was applied. Offset expiry uses that time
+//! instead of the wall clock (G-8, P-22).
 
 use std::{collections::BTreeMap, ops::Bound};
 
@@ -10,22 +11,22 @@ use ottla_types::{LeaderEpoch, MonotonicMs, PartitionIndex, ProducerId, TopicId,
 
 use crate::record::{GroupMetadataValue, OffsetCommitValue, OffsetsRecord};
 
-/// The stored offset of one partition.
+/// A group's committed offset for one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommittedOffset {
     /// The offset of the next record to read.
     pub offset: i64,
-    /// The epoch of the last record read.
+    /// The leader epoch of the last consumed record (KIP-320).
     pub leader_epoch: Option<LeaderEpoch>,
-    /// The client's own words.
+    /// The metadata string that the client attached to the commit.
     pub metadata: String,
-    /// When it was committed.
+    /// The wall-clock time of the commit.
     pub commit_timestamp: WallClockMs,
-    /// When it lapses, if the client said so.
+    /// The expiry time, if the commit request set its own retention.
     pub expire_timestamp: Option<WallClockMs>,
-    /// Which topic of that name, where known.
+    /// The topic id, if known, which distinguishes a recreated topic with the same name.
     pub topic_id: Option<TopicId>,
-    /// When this process first saw it.
+    /// The monotonic time at which this process applied the commit record.
     pub seen_at: MonotonicMs,
 }
 
@@ -53,7 +54,8 @@ impl CommittedOffset {
         }
     }
 
-    /// How long it is kept after it began to age.
+    /// Returns the offset's retention period: the one set by the commit request, or else the
+    /// default.
     pub(crate) fn retention_ms(&self, default_ms: u64) -> u64 {
         match self.expire_timestamp {
             Some(expire) => {
@@ -64,17 +66,17 @@ impl CommittedOffset {
     }
 }
 
-/// What is stored of one group.
+/// The committed metadata and offsets of one group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CommittedGroup {
-    /// Its last stored generation, and when this process first saw it.
+    /// The latest group metadata record and the time at which this process applied it.
     pub metadata: Option<(MonotonicMs, GroupMetadataValue)>,
-    /// Its offsets by topic.
+    /// The committed offsets by topic name and partition.
     pub offsets: BTreeMap<String, BTreeMap<PartitionIndex, CommittedOffset>>,
 }
 
 impl CommittedGroup {
-    /// The offset of one partition.
+    /// Returns the group's committed offset for a partition.
     #[must_use]
     pub fn offset(&self, topic: &str, partition: PartitionIndex) -> Option<&CommittedOffset> {
         self.offsets.get(topic)?.get(&partition)
@@ -84,7 +86,7 @@ impl CommittedGroup {
         self.metadata.is_none() && self.offsets.is_empty()
     }
 
-    /// True if there was one.
+    /// Removes a committed offset and returns whether it existed.
     fn remove_offset(&mut self, topic: &str, partition: PartitionIndex) -> bool {
         let Some(partitions) = self.offsets.get_mut(topic) else {
             return false;
@@ -97,18 +99,18 @@ impl CommittedGroup {
     }
 }
 
-/// Everything stored in one offsets partition.
+/// The committed groups and offsets of one `__consumer_offsets` partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CommittedState {
     groups: BTreeMap<String, CommittedGroup>,
-    /// How many offsets they have stored.
+    /// The number of committed offsets across all groups.
     offset_count: usize,
-    /// Offsets of open transactions, in the order in which they were written (G-7).
+    /// The offset commit records of each producer's open transaction, in log order (G-7).
     open: BTreeMap<ProducerId, Vec<OffsetsRecord>>,
 }
 
 impl CommittedState {
-    /// Folds in one record.
+    /// Applies a committed non-transactional record.
     pub fn apply(&mut self, now: MonotonicMs, record: OffsetsRecord) {
         match record {
             OffsetsRecord::Offset {
@@ -158,12 +160,12 @@ impl CommittedState {
         }
     }
 
-    /// Keeps a record of a transaction until its outcome is known.
+    /// Buffers a transactional record until the producer's commit or abort marker arrives.
     pub fn apply_transactional(&mut self, producer_id: ProducerId, record: OffsetsRecord) {
         self.open.entry(producer_id).or_default().push(record);
     }
 
-    /// A transaction's marker: its records count from here, or never did.
+    /// Applies the producer's buffered records on commit, or discards them on abort.
     pub fn end_transaction(&mut self, now: MonotonicMs, producer_id: ProducerId, commit: bool) {
         for record in self.open.remove(&producer_id).unwrap_or_default() {
             if commit {
@@ -172,7 +174,7 @@ impl CommittedState {
         }
     }
 
-    /// Whether an open transaction would move the group's offset of this partition.
+    /// Returns whether an open transaction has a pending offset for this group and partition.
     #[must_use]
     pub fn is_unstable(&self, group_id: &str, topic: &str, partition: PartitionIndex) -> bool {
         self.open.values().flatten().any(|record| match record {
@@ -186,7 +188,7 @@ impl CommittedState {
         })
     }
 
-    /// Whether an open transaction would move any offset of the group.
+    /// Returns whether an open transaction has any pending offset for this group.
     #[must_use]
     pub fn has_open_transaction(&self, group_id: &str) -> bool {
         self.open.values().flatten().any(|record| match record {
@@ -195,14 +197,14 @@ impl CommittedState {
         })
     }
 
-    /// What is stored of one group.
+    /// Returns the committed metadata and offsets of one group.
     #[must_use]
     pub fn group(&self, group_id: &str) -> Option<&CommittedGroup> {
         self.groups.get(group_id)
     }
 
-    /// What is stored of the first group after `after`, or of the first of all, as the records from
-    /// which another base can be built; with the group's id.
+    /// Returns the id of the first group after `after` (or the first group) and the records that
+    /// rebuild its committed state.
     #[must_use]
     pub fn records_after(&self, after: Option<&str>) -> Option<(&str, Vec<OffsetsRecord>)> {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
@@ -226,20 +228,20 @@ impl CommittedState {
         Some((group_id, metadata.into_iter().chain(offsets).collect()))
     }
 
-    /// Records of transactions that are still open, in the order in which they were written.
+    /// Returns the records of open transactions, in log order for each producer.
     pub fn open_records(&self) -> impl Iterator<Item = (ProducerId, &OffsetsRecord)> {
         self.open
             .iter()
             .flat_map(|(producer_id, records)| records.iter().map(|record| (*producer_id, record)))
     }
 
-    /// How many offsets are stored.
+    /// Returns the number of committed offsets across all groups.
     #[must_use]
     pub fn offset_count(&self) -> usize {
         self.offset_count
     }
 
-    /// Every stored group.
+    /// Returns all committed groups, ordered by group id.
     pub fn groups(&self) -> impl Iterator<Item = (&String, &CommittedGroup)> {
         self.groups.iter()
     }

@@ -1,6 +1,6 @@
-//! What an operator sets about groups, as plain values.
+//! Limits and timeouts for consumer groups.
 
-/// The rules of groups and offsets; the defaults are Kafka's.
+/// The broker settings for groups and offsets, with Kafka's defaults.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupRules {
     /// `group.min.session.timeout.ms`.
@@ -11,7 +11,7 @@ pub struct GroupRules {
     pub initial_rebalance_delay_ms: u64,
     /// `group.max.size`.
     pub group_size_max: usize,
-    /// Most bytes of a group as it is stored: what fits one batch of the internal topic.
+    /// Maximum size of a group metadata record, which must fit in one batch of the offsets topic.
     pub group_bytes_max: usize,
     /// `offset.metadata.max.bytes`.
     pub offset_metadata_bytes_max: usize,
@@ -33,10 +33,10 @@ impl Default for GroupRules {
     }
 }
 
-/// How long a new member's join may stay parked before it is given up: its session timeout does
-/// not count yet, because its connection is muted and it could not send heartbeats.
+/// How long a new member's JoinGroup may wait before the member is removed. The session timeout
+/// does not apply yet, because the client cannot send heartbeats while it waits.
 pub(crate) const NEW_MEMBER_JOIN_TIMEOUT_MS: u64 = 5 * 60_000;
 
-/// A member id that was given out comes back at once or never: a longer session does not prolong
-/// this.
+/// Upper bound on how long a pending member id (KIP-394) stays valid, regardless of the session
+/// timeout. Clients rejoin with the id immediately or not at all.
 pub(crate) const PENDING_ID_TIMEOUT_MS: u64 = 60_000;

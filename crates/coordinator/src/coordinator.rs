@@ -1,8 +1,8 @@
-//! The coordinator of the groups of one offsets partition.
+//! The state machine for all groups of one offsets partition.
 //!
-//! On a follower it is only the committed base, folded as records arrive. On the leader it also
-//! drives live groups, which begin as the base says and run ahead of it: whatever they promise is
-//! answered when its record has come down into the base. Losing the leadership drops them (G-6).
+//! On a follower it holds only the committed state. On the leader it also holds live groups, which
+//! start from the committed state and run ahead of it. A response that depends on a record waits
+//! until that record is committed. Losing the leadership discards the live groups (G-6).
 
 mod admin;
 mod doubts;
@@ -23,21 +23,21 @@ use crate::{
 
 use self::{doubts::Doubts, given_ids::GivenIds};
 
-/// The longest group id that a record's key can hold.
+/// Maximum length of a group id that fits in a record key.
 const GROUP_ID_BYTES_MAX: usize = 32_767;
 
-/// Which topics exist, as the host's metadata says.
+/// The topic metadata that the group coordinator needs.
 pub trait Topics {
-    /// The identity of the topic of this name.
+    /// Returns the id of the topic with this name.
     fn topic_id(&self, name: &str) -> Option<TopicId>;
-    /// Whether the topic exists and has this partition.
+    /// Returns whether the topic exists and has this partition.
     fn has_partition(&self, name: &str, partition: PartitionIndex) -> bool;
-    /// Whether the topic that had this name and id is known to be deleted. The default suits
-    /// metadata that never forgets a topic (S-20).
+    /// Returns whether the topic with this name and id is known to be deleted. The default treats
+    /// any missing topic as deleted, which is safe only if metadata cannot be lost (S-20).
     fn is_deleted(&self, name: &str, topic_id: TopicId) -> bool {
         self.topic_id(name) != Some(topic_id)
     }
-    /// The id of the topic whose log this partition continues, if it was imported from a stray.
+    /// Returns the partition's previous topic id if its log was imported from a stray directory.
     fn former_topic_id(&self, _name: &str, _partition: PartitionIndex) -> Option<TopicId> {
         None
     }
@@ -49,8 +49,8 @@ pub struct Coordinator {
     rules: GroupRules,
     committed: CommittedState,
     groups: BTreeMap<String, Group>,
-    /// When each group next wants to be woken. A deadline that has since moved to later stays
-    /// until it fires: sessions are prolonged far more often than they end.
+    /// Each group's next timer deadline. An entry is not updated when its deadline moves later,
+    /// because heartbeats extend sessions far more often than sessions expire.
     deadlines: BTreeSet<(MonotonicMs, String)>,
     scheduled: BTreeMap<String, MonotonicMs>,
     given_ids: GivenIds,
@@ -60,7 +60,7 @@ pub struct Coordinator {
 }
 
 impl Coordinator {
-    /// A coordinator that has seen no record yet.
+    /// Creates an inactive coordinator with no groups.
     #[must_use]
     pub fn new(rules: GroupRules) -> Coordinator {
         Coordinator {
@@ -76,15 +76,16 @@ impl Coordinator {
         }
     }
 
-    /// The committed base.
+    /// Returns the state built from committed records.
     #[must_use]
     pub fn committed(&self) -> &CommittedState {
         &self.committed
     }
 
-    /// Folds in a committed record. Records arrive in the order of the log, each once.
+    /// Applies a committed record. The caller passes records in log order.
     pub fn apply(&mut self, now: Now, record: OffsetsRecord) {
-        // A commit that seemed to have failed: its group may have been forgotten meanwhile.
+        // An offset commit that timed out can still be committed after its group was dropped, so
+        // recreate the group.
         if self.active
             && let OffsetsRecord::Offset {
                 group_id,
@@ -99,18 +100,19 @@ impl Coordinator {
         self.committed.apply(now.monotonic, record);
     }
 
-    /// Folds in a committed record of a transaction that is still open (G-7).
+    /// Buffers a replicated record of a transaction that is still open (G-7).
     pub fn apply_transactional(&mut self, producer_id: ProducerId, record: OffsetsRecord) {
         self.committed.apply_transactional(producer_id, record);
     }
 
-    /// Folds in the end of a transaction.
+    /// Applies a transaction's commit or abort marker.
     pub fn end_transaction(&mut self, now: Now, producer_id: ProducerId, commit: bool) {
         self.committed
             .end_transaction(now.monotonic, producer_id, commit);
     }
 
-    /// This broker leads the partition and has applied all of it: groups come to life.
+    /// Starts serving by loading live groups from the committed state. Call this on the leader
+    /// after the whole log has been applied.
     pub fn activate(&mut self, now: Now) {
         self.forget_groups();
         self.active = true;
@@ -127,7 +129,8 @@ impl Coordinator {
         }
     }
 
-    /// The leadership is gone: everybody who waits is told, and what was pending is dropped.
+    /// Stops serving: fails all waiting requests with `NotCoordinator` and discards uncommitted
+    /// state.
     pub fn deactivate(&mut self) {
         self.active = false;
         let error = GroupError::NotCoordinator;
@@ -148,18 +151,19 @@ impl Coordinator {
         self.doubts = Doubts::default();
     }
 
-    /// What is to be done since the last call, in order.
+    /// Removes and returns the effects emitted since the last call, in order.
     pub fn take_effects(&mut self) -> Vec<Effect<OffsetsRecord, Reply>> {
         self.outbox.take_effects()
     }
 
-    /// When [`Coordinator::on_time`] next has something to do.
+    /// Returns when [`Coordinator::on_time`] must be called next.
     #[must_use]
     pub fn next_deadline(&self) -> Option<MonotonicMs> {
         self.deadlines.first().map(|(at, _)| *at)
     }
 
-    /// Whatever was due by now happens; each group has one turn, even if it wants another at once.
+    /// Fires all due timers. Each group runs at most once per call, even if it sets a timer that is
+    /// already due.
     pub fn on_time(&mut self, now: Now) {
         let first_later = (now.monotonic.plus_ms(1), String::new());
         let later = self.deadlines.split_off(&first_later);
@@ -172,16 +176,16 @@ impl Coordinator {
         }
     }
 
-    /// For `ms` milliseconds this process could not hear anybody (it was paused, say): silence
-    /// within them ends no session.
+    /// Extends every member's session by `ms` milliseconds, after a process stall during which no
+    /// heartbeat could be received.
     pub fn extend_sessions(&mut self, ms: u64) {
         for group in self.groups.values_mut() {
             group.extend_sessions(ms);
         }
     }
 
-    /// The records of an [`Effect::Persist`] are committed, and were given to
-    /// [`Coordinator::apply`] before; or they may not be.
+    /// Handles the result of an [`Effect::Persist`]. On success the records must already have been
+    /// passed to [`Coordinator::apply`]. After a failure they may still be committed later.
     pub fn on_persisted(&mut self, now: Now, token: PersistToken, result: Result<(), GroupError>) {
         let Some(purpose) = self.outbox.take_pending(token) else {
             return;
@@ -237,7 +241,8 @@ impl Coordinator {
         }
     }
 
-    /// A member wants into a group. `unique` makes its id unique, should it need a new one.
+    /// Handles a JoinGroup request. `unique` is the suffix for the member id if one has to be
+    /// generated.
     pub fn join(&mut self, now: Now, request: &JoinRequest, unique: &str, token: ReplyToken) {
         if let Err(error) = self.check_join(request) {
             self.outbox.join(token, Err(error));
@@ -281,14 +286,14 @@ impl Coordinator {
         if !allowed.contains(&request.session_timeout_ms) {
             return Err(GroupError::InvalidSessionTimeout);
         }
-        // An id names a member of a group that exists, a fresh one creates it.
+        // Only a join without a member id may create the group.
         if request.member_id.is_some() && !self.groups.contains_key(&request.group_id) {
             return Err(GroupError::UnknownMemberId);
         }
         check_size(&self.rules, request)
     }
 
-    /// A member asks for its assignment.
+    /// Handles a SyncGroup request. The reply is emitted once the leader's assignment is committed.
     pub fn sync(&mut self, now: Now, request: &SyncRequest, token: ReplyToken) {
         let result = check_group_id(&request.group_id);
         match (result, self.groups.get_mut(&request.group_id)) {
@@ -301,7 +306,7 @@ impl Coordinator {
         }
     }
 
-    /// A member is alive.
+    /// Handles a Heartbeat request, extending the member's session.
     pub fn heartbeat(&mut self, now: Now, request: &HeartbeatRequest) -> Result<(), GroupError> {
         check_group_id(&request.group_id)?;
         let group = self
@@ -311,7 +316,7 @@ impl Coordinator {
         group.heartbeat(now, request)
     }
 
-    /// Members leave; one answer for each.
+    /// Handles a LeaveGroup request and returns one result per member.
     pub fn leave(
         &mut self,
         now: Now,
@@ -329,15 +334,14 @@ impl Coordinator {
         answer
     }
 
-    /// After a step of a group: forget it if nothing of it is left, else note its deadline.
+    /// Removes the group if it has no state worth keeping, and reschedules its timer.
     fn settle(&mut self, group_id: &str) {
         let is_unused = |group: &Group| group.is_idle() && !group.had_generation();
         let vestigial = self.groups.get(group_id).is_some_and(is_unused)
             && self.committed.group(group_id).is_none();
         if vestigial {
-            // A group that was only asked about, or whose first commit failed, was never stored.
-            // One whose removal from the log is on its way is kept by its state; one that had a
-            // generation may be on its way into the log, and its number is not used again (G-4).
+            // This group was never stored. A group that has had a generation is kept instead: its
+            // record may still be in flight, and the generation id must not be reused (G-4).
             self.groups.remove(group_id);
         }
         self.schedule(group_id);
@@ -374,7 +378,7 @@ fn check_group_id(group_id: &str) -> Result<(), GroupError> {
     Ok(())
 }
 
-/// Answers whoever waits for this to be stored.
+/// Fails the request that waits for this write, if there is one.
 fn answer_with(purpose: Purpose, error: &GroupError, out: &mut Outbox) {
     let error = error.clone();
     match purpose {
@@ -388,7 +392,7 @@ fn answer_with(purpose: Purpose, error: &GroupError, out: &mut Outbox) {
         Purpose::DeleteOffsets { token, .. } => {
             out.reply(token, Reply::DeleteOffsets(Err(error)));
         }
-        // Their waiters are parked in the group itself, or there are none.
+        // These writes have no waiting request, or the group's members hold the reply tokens.
         Purpose::Generation { .. }
         | Purpose::Assignment { .. }
         | Purpose::DeleteGroup { token: None, .. }

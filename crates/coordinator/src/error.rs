@@ -1,14 +1,14 @@
-//! Why a group request was refused.
+//! The errors of the group APIs.
 
 use crate::effect::CoordinatorError;
 
-/// One list for all group APIs: Kafka's clients treat these errors alike wherever they appear.
+/// An error of any group API.
 ///
-/// Unless said otherwise nothing was changed. A request answered with one of the first three may
-/// still take effect if its record had already been appended; repeating it is safe.
+/// A request that fails with `CoordinatorNotAvailable` or `NotCoordinator` may still take effect if
+/// its record was already appended. Retrying it is safe.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum GroupError {
-    /// The internal topic has no leader here yet, or its replicas did not store the record in time.
+    /// The offsets partition has no leader yet, or the record was not replicated in time.
     #[error("the coordinator is not available")]
     CoordinatorNotAvailable,
     /// The coordinator has just moved and has not yet applied its whole log (G-6).
@@ -17,52 +17,53 @@ pub enum GroupError {
     /// Another broker coordinates this group.
     #[error("this broker does not coordinate the group")]
     NotCoordinator,
-    /// A group id is missing.
+    /// The group id is empty or too long.
     #[error("the group id is empty")]
     InvalidGroupId,
     /// The member is not, or no longer, in the group.
     #[error("unknown member id")]
     UnknownMemberId,
-    /// The member speaks of another generation (G-2).
+    /// The request's generation id is not the group's current one (G-2).
     #[error("not the current generation")]
     IllegalGeneration,
-    /// The member must join again.
+    /// The group is rebalancing, and the member must rejoin.
     #[error("the group is rebalancing")]
     RebalanceInProgress,
     /// Another member took over this `group.instance.id` (KIP-345).
     #[error("the group instance id is held by another member")]
     FencedInstanceId,
-    /// No protocol, or not the protocol type, in common with the group.
+    /// The member's protocol type differs from the group's, or they have no protocol in common.
     #[error("inconsistent group protocol")]
     InconsistentGroupProtocol,
-    /// Outside `group.min.session.timeout.ms` and `group.max.session.timeout.ms`.
+    /// The session timeout is outside `group.min.session.timeout.ms` to
+    /// `group.max.session.timeout.ms`.
     #[error("the session timeout is out of bounds")]
     InvalidSessionTimeout,
-    /// `group.max.size` is reached.
+    /// The group has reached `group.max.size`, or its metadata record has no space for the member.
     #[error("the group is full")]
     GroupMaxSizeReached,
-    /// Join again under this id (KIP-394).
+    /// The client must rejoin with the assigned member id (KIP-394).
     #[error("join again as member {member_id:?}")]
     MemberIdRequired {
-        /// The id that was given to the member.
+        /// The member id that the coordinator assigned.
         member_id: String,
     },
-    /// No such group.
+    /// The group does not exist.
     #[error("no such group")]
     GroupIdNotFound,
-    /// The group has members.
+    /// The operation requires a group without members.
     #[error("the group is not empty")]
     NonEmptyGroup,
-    /// A member subscribes to the topic.
+    /// The offset cannot be deleted because a member subscribes to its topic.
     #[error("the group is subscribed to the topic")]
     GroupSubscribedToTopic,
-    /// `offset.metadata.max.bytes` is exceeded.
+    /// The commit's metadata string exceeds `offset.metadata.max.bytes`.
     #[error("the offset's metadata is too large")]
     OffsetMetadataTooLarge,
-    /// No such topic or partition.
+    /// The topic or partition does not exist.
     #[error("unknown topic or partition")]
     UnknownTopicOrPartition,
-    /// What would have to be stored does not fit one batch of the internal topic.
+    /// The request's record does not fit in one batch of the offsets topic.
     #[error("the record is too large")]
     RecordTooLarge,
 }

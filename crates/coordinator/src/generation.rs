@@ -1,14 +1,14 @@
-//! The number of a group's rebalance round.
+//! The generation id of a classic consumer group.
 
 use std::fmt;
 
-/// One rebalance round of a group; rises with each, and is durable before a member hears of it
-/// (G-4).
+/// A group's generation id. Each rebalance increments it, and it is durable before any member
+/// receives it (G-4).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct GenerationId(pub i32);
 
 impl GenerationId {
-    /// Makes a generation; a negative number (a sentinel of the wire) gives `None`.
+    /// Creates a generation id, or returns `None` for the protocol's negative sentinel.
     #[must_use]
     pub const fn new(value: i32) -> Option<GenerationId> {
         if value < 0 {
@@ -18,14 +18,13 @@ impl GenerationId {
         }
     }
 
-    /// The number as the wire carries it.
+    /// Returns the generation id as it is encoded in the protocol.
     #[must_use]
     pub const fn get(self) -> i32 {
         self.0
     }
 
-    /// The next round. After the largest number comes 1: two billion rounds later nobody is left
-    /// who could confuse the two.
+    /// Returns the next generation id, wrapping to 1 after `i32::MAX`.
     #[must_use]
     pub const fn next(self) -> GenerationId {
         match self.0.checked_add(1) {

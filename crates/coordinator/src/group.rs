@@ -1,10 +1,11 @@
-//! One classic consumer group: who is in it, in which generation, with which assignment.
+//! The state machine of one classic consumer group: members, generation and assignment.
 //!
 //! # Invariants
-//! * A generation is stored before a join is answered with it, an assignment before a sync is
-//!   (G-4), so no two coordinators ever give out one generation with different members.
-//! * Members get assignments of the current generation only, all from its one leader (G-3).
-//! * In `Empty` and `Dead` there are no members; in `Stable` nobody waits for an answer.
+//! * A generation is committed before any JoinGroup response carries it, and an assignment before
+//!   any SyncGroup response (G-4). No two coordinators issue the same generation with different
+//!   members.
+//! * Members receive only assignments computed by the current generation's leader (G-3).
+//! * `Empty` and `Dead` groups have no members; a `Stable` group has no parked requests.
 
 mod commit;
 mod describe;
@@ -28,23 +29,23 @@ pub(crate) use self::{commit::accepted, room::check_size};
 
 use self::{member::Member, round::JoinTimer};
 
-/// Where a group stands.
+/// The state of a classic consumer group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GroupState {
-    /// No members; offsets perhaps.
+    /// The group has no members but may have committed offsets.
     Empty,
     /// Waiting for members to join the next generation.
     PreparingRebalance,
-    /// The generation is formed; waiting for its assignment.
+    /// The join phase has ended, and the group waits for the leader's assignment.
     CompletingRebalance,
-    /// Everybody has, or can have, an assignment.
+    /// The assignment is committed and available to every member.
     Stable,
-    /// Being removed.
+    /// The group is being deleted.
     Dead,
 }
 
 impl GroupState {
-    /// The name that tools show.
+    /// Returns the state's name as used in DescribeGroups and ListGroups responses.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -57,12 +58,12 @@ impl GroupState {
     }
 }
 
-/// A group as its coordinator drives it.
+/// The in-memory state of a group on the active coordinator.
 #[derive(Debug)]
 pub(crate) struct Group {
     pub(crate) id: String,
     state: GroupState,
-    /// When it entered its state.
+    /// The time at which the group entered its current state.
     state_since: MonotonicMs,
     state_timestamp: WallClockMs,
     protocol_type: Option<String>,
@@ -70,27 +71,29 @@ pub(crate) struct Group {
     protocol: Option<String>,
     leader: Option<String>,
     members: BTreeMap<String, Member>,
-    /// Holders of `group.instance.id`s.
+    /// The current member id for each `group.instance.id`.
     static_members: BTreeMap<String, String>,
-    /// Ids given out that have not come back yet (KIP-394), until when.
+    /// Member ids that were issued but not yet used to join (KIP-394), with their expiry times.
     pending_members: BTreeMap<String, MonotonicMs>,
-    /// None of them lapses before this: there may be too many to look through at every step.
+    /// A lower bound on the expiry times in `pending_members`, which avoids scanning them at every
+    /// step.
     pending_until: Option<MonotonicMs>,
     join_timer: Option<JoinTimer>,
-    /// `CompletingRebalance` only: the generation is committed and its joins are answered.
+    /// In `CompletingRebalance`, whether the generation is committed and the JoinGroup responses
+    /// were sent.
     generation_stored: bool,
-    /// Members of this generation that have not asked for their assignment, and until when.
+    /// The members of the current generation that have not sent SyncGroup yet.
     pending_sync: BTreeSet<String>,
     sync_deadline: Option<MonotonicMs>,
-    /// The leader's assignment while it is being stored.
+    /// The group leader's assignment, while its record is being written.
     assigning: Option<BTreeMap<String, Bytes>>,
-    /// Offsets on their way into the log, by how many records.
+    /// The number of in-flight offset commit records for each partition.
     pending_offsets: BTreeMap<(String, PartitionIndex), usize>,
     next_join_order: u64,
 }
 
 impl Group {
-    /// A group without members.
+    /// Creates an empty group.
     pub(crate) fn new(id: &str, now: Now) -> Group {
         Group {
             id: id.to_owned(),
@@ -115,8 +118,8 @@ impl Group {
         }
     }
 
-    /// A group as it was stored: its members go on with heartbeats, their sessions start now.
-    /// A generation without an assignment (no leader) begins a new round instead.
+    /// Restores a group from its metadata record and restarts the members' sessions. If the record
+    /// has no assignment (no leader), the group starts a rebalance.
     pub(crate) fn load(
         id: &str,
         now: Now,
@@ -160,25 +163,25 @@ impl Group {
         self.state_timestamp = now.wall;
     }
 
-    /// Takes the group out of service while its removal is being stored.
+    /// Marks the group `Dead` while its tombstones are being written.
     pub(crate) fn kill(&mut self, now: Now) {
         self.set_state(now, GroupState::Dead);
         self.pending_members.clear();
     }
 
-    /// The removal could not be stored.
+    /// Returns the group to `Empty` after writing its tombstones failed.
     pub(crate) fn revive(&mut self, now: Now) {
         self.set_state(now, GroupState::Empty);
     }
 
-    /// Nothing waits for this group and nobody is about to join it.
+    /// Returns whether the group has no members, pending member ids or in-flight offset commits.
     pub(crate) fn is_idle(&self) -> bool {
         self.state == GroupState::Empty
             && self.pending_members.is_empty()
             && self.pending_offsets.is_empty()
     }
 
-    /// Whether a generation was ever formed, stored or not.
+    /// Returns whether the group ever formed a generation, committed or not.
     pub(crate) fn had_generation(&self) -> bool {
         self.generation != GenerationId::default()
     }
@@ -196,7 +199,7 @@ impl Group {
         self.members.insert(member.member_id.clone(), member);
     }
 
-    /// Takes a member out; whoever waits for it hears that it is unknown and may join anew.
+    /// Removes a member and fails its parked requests with `UnknownMemberId`.
     fn remove_member(&mut self, member_id: &str, out: &mut Outbox) {
         let Some(mut member) = self.members.remove(member_id) else {
             return;
@@ -216,7 +219,8 @@ impl Group {
         self.leader.as_deref() == Some(member_id)
     }
 
-    /// The member of this id, unless it is a stranger or lost its instance id to another (G-2).
+    /// Returns the member, or an error if it is unknown or another member now holds its instance id
+    /// (G-2).
     fn check_member(
         &mut self,
         member_id: &str,
@@ -244,7 +248,7 @@ impl Group {
         }
     }
 
-    /// The longest that any member needs to rejoin.
+    /// Returns the largest rebalance timeout of any member.
     fn rebalance_timeout_ms(&self) -> u64 {
         self.members
             .values()
@@ -253,7 +257,8 @@ impl Group {
             .unwrap_or(0)
     }
 
-    /// The group as a record. Without `assignments` it only reserves the generation.
+    /// Builds the group metadata record. Without `assignments` the record only reserves the
+    /// generation id.
     fn record(&self, assignments: Option<&BTreeMap<String, Bytes>>) -> OffsetsRecord {
         let none = Bytes::new();
         let assigned = |member: &Member| {
@@ -281,14 +286,14 @@ impl Group {
         }
     }
 
-    /// Answers everybody who waits: this broker no longer coordinates the group.
+    /// Fails all parked requests because this broker no longer coordinates the group.
     pub(crate) fn abandon(&mut self, error: &GroupError, out: &mut Outbox) {
         for member in self.members.values_mut() {
             member.fail(error, out);
         }
     }
 
-    /// Tokens of everybody who waits, for checks in tests.
+    /// Returns the reply tokens of all parked JoinGroup and SyncGroup requests.
     #[cfg(test)]
     pub(crate) fn waiting(&self) -> Vec<crate::ReplyToken> {
         let of = |member: &Member| [member.awaiting_join, member.awaiting_sync];

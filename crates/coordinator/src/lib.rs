@@ -1,15 +1,15 @@
-//! Consumer groups: membership, assignments and offsets as pure state machines, and the records
-//! of `__consumer_offsets` that they persist.
+//! Pure state machines for consumer groups and their offsets, and the record formats of
+//! `__consumer_offsets`.
 //!
-//! Inputs carry the time at which they happened; consequences come back as [`Effect`]s. No clock,
-//! no randomness, no I/O: the host (the broker's `groups`) stores records and delivers answers.
+//! Inputs carry their time, and outputs are [`Effect`]s. This crate has no clock, randomness or
+//! I/O: `ottla-coordinator-runtime` writes the records and delivers the responses.
 //!
 //! # Invariants
-//! * An answer that promises something waits until the record behind it is committed (G-1, G-4).
-//! * Requests of an old generation, a stranger or a fenced instance move nothing (G-2).
-//! * Reads are answered from the committed base alone; whatever is pending can be dropped (G-6).
+//! * A response that depends on a record waits until that record is committed (G-1, G-4).
+//! * Requests from an old generation, an unknown member or a fenced instance change nothing (G-2).
+//! * Offsets are fetched from committed state only, so uncommitted state can be discarded (G-6).
 //!
-//! Start at [`Coordinator`], which serves one offsets partition, then `group.rs`, the state
+//! Start at [`Coordinator`], which serves one offsets partition, then read `group.rs`, the state
 //! machine of one group.
 
 mod committed;

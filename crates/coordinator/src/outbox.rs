@@ -1,4 +1,4 @@
-//! What a step of the coordinator asks its host to do.
+//! Collects the group coordinator's effects and tracks its in-flight writes.
 
 use crate::{
     Effect, GenerationId, GroupError, PersistToken, ReplyToken,
@@ -6,40 +6,40 @@ use crate::{
     request::{CommittedTopic, Joined, Synced},
 };
 
-/// One answer of [`crate::Coordinator::delete_offsets`].
+/// The topic, partition and result for one entry of an OffsetDelete request.
 pub type DeletedOffset = (String, ottla_types::PartitionIndex, Result<(), GroupError>);
 
-/// An answer that had to wait.
+/// A deferred response to a group request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
-    /// To a join.
+    /// The response to JoinGroup.
     Join(Result<Joined, GroupError>),
-    /// To a sync.
+    /// The response to SyncGroup.
     Sync(Result<Synced, GroupError>),
-    /// To an offset commit.
+    /// The response to OffsetCommit.
     Commit(Result<Vec<CommittedTopic>, GroupError>),
-    /// To the deletion of a group.
+    /// The response for one group of DeleteGroups.
     DeleteGroup(Result<(), GroupError>),
-    /// To the deletion of offsets.
+    /// The response to OffsetDelete.
     DeleteOffsets(Result<Vec<DeletedOffset>, GroupError>),
 }
 
-/// What a stored record was for.
+/// The reason for an in-flight write, which determines what happens when it completes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
-    /// A new generation, before its members hear of it (G-4).
+    /// A new generation, written before the JoinGroup responses are sent (G-4).
     Generation {
         group_id: String,
         generation: GenerationId,
     },
-    /// The assignment of a generation, before anybody gets it.
+    /// A generation's assignment, written before the SyncGroup responses are sent.
     Assignment {
         group_id: String,
         generation: GenerationId,
     },
-    /// A static member's new id.
+    /// The new member id of a restarted static member.
     StaticMember { token: ReplyToken, joined: Joined },
-    /// A generation without members; nobody waits.
+    /// A generation without members. No request waits for this write.
     EmptyGeneration,
     /// An offset commit.
     Commit {
@@ -47,21 +47,21 @@ pub(crate) enum Purpose {
         token: ReplyToken,
         answer: Vec<CommittedTopic>,
     },
-    /// A group's removal, by an administrator or because nothing of it is left.
+    /// A group's deletion, by DeleteGroups or by expiry.
     DeleteGroup {
         group_id: String,
         token: Option<ReplyToken>,
     },
-    /// Removal of single offsets by an administrator.
+    /// Tombstones for an OffsetDelete request.
     DeleteOffsets {
         token: ReplyToken,
         answer: Vec<DeletedOffset>,
     },
-    /// Removal of offsets that expired or whose topic is gone; nobody waits.
+    /// Tombstones for expired offsets or deleted topics. No request waits for this write.
     Housekeeping,
 }
 
-/// Collects effects, and remembers what each persist is for.
+/// The effects not yet taken by the runtime, and the purpose of each in-flight write.
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
     effects: Vec<Effect<OffsetsRecord, Reply>>,
@@ -98,8 +98,8 @@ impl Outbox {
         self.pending.remove(&token)
     }
 
-    /// Everything pending, oldest first; nothing of it will be appended any more, and later
-    /// outcomes of it will be ignored.
+    /// Cancels all pending writes and returns their purposes, oldest first. Results that arrive for
+    /// them later are ignored.
     pub(crate) fn drop_pending(&mut self) -> Vec<Purpose> {
         self.effects
             .retain(|effect| matches!(effect, Effect::Reply(..)));

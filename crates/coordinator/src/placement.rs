@@ -1,12 +1,11 @@
-//! Which partition of `__consumer_offsets` holds a group.
+//! Maps a group id to its partition of `__consumer_offsets`.
 
 use ottla_types::PartitionIndex;
 
-/// The partition that holds the group among `partitions` of them: Java's `String.hashCode` over
-/// UTF-16 code units, its absolute value (that of the smallest integer being zero), modulo.
+/// Returns the group's partition as Kafka computes it: the absolute value of Java's
+/// `String.hashCode` (zero for `i32::MIN`), modulo `partitions`.
 ///
-/// Clients never compute this, but tools that read the internal topic do, and it must stay put for
-/// as long as the topic exists.
+/// The mapping must never change: stored groups and tools that read the topic depend on it.
 #[must_use]
 pub fn partition_for_group(group_id: &str, partitions: i32) -> PartitionIndex {
     let hash = java_hash_code(group_id);

@@ -1,8 +1,7 @@
-//! The records of `__consumer_offsets`, byte for byte Kafka's.
+//! The records of `__consumer_offsets`, in Kafka's binary format.
 //!
-//! A key begins with its type, a value with the version of its schema; a missing value removes
-//! what the key names. Every version ever written is read; the newest that Kafka itself writes is
-//! written.
+//! A key starts with its record type and a value with its schema version; a null value is a
+//! tombstone. All versions can be decoded. Encoding uses the version that Kafka writes.
 
 mod group_metadata;
 mod offset_commit;
@@ -23,63 +22,63 @@ const OFFSET_COMMIT_LEGACY: i16 = 0;
 const OFFSET_COMMIT: i16 = 1;
 const GROUP_METADATA: i16 = 2;
 
-/// Bytes that are not a record of a kind we know.
+/// An error in decoding a record of `__consumer_offsets`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
-    /// It ends too early.
+    /// The key or value is truncated.
     #[error("record ends too early")]
     Short,
-    /// A field has an impossible value.
+    /// The named field has an invalid value.
     #[error("malformed {0}")]
     Malformed(&'static str),
     /// Bytes are left over after the last field.
     #[error("{0} bytes after the last field")]
     Trailing(usize),
-    /// A newer schema of a value than we read.
+    /// The value's schema version is not supported.
     #[error("version {version} of {value} is newer than {newest}")]
     UnsupportedVersion {
-        /// Which value.
+        /// The name of the value schema.
         value: &'static str,
-        /// Its version.
+        /// The schema version found in the record.
         version: i16,
-        /// The newest known.
+        /// The newest supported schema version.
         newest: i16,
     },
 }
 
-/// A string or byte array is longer than the schema can say.
+/// An encoding error: a string or byte array exceeds the schema's length limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a field of {bytes} bytes does not fit the record's schema")]
 pub struct EncodeError {
-    /// Its length.
+    /// The length of the oversized field.
     pub bytes: usize,
 }
 
-/// One fact about a group.
+/// A decoded record of `__consumer_offsets`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OffsetsRecord {
-    /// The offset of one partition; without a value it is removed.
+    /// An offset commit for one partition, or its tombstone.
     Offset {
-        /// The group.
+        /// The group id.
         group_id: String,
-        /// The topic, by name.
+        /// The topic name.
         topic: String,
-        /// The partition.
+        /// The partition index.
         partition: PartitionIndex,
-        /// The offset.
+        /// The committed offset; `None` for a tombstone.
         value: Option<OffsetCommitValue>,
     },
-    /// The group's generation and members; without a value the group is removed.
+    /// A classic group's metadata, or its tombstone.
     Group {
-        /// The group.
+        /// The group id.
         group_id: String,
-        /// The members.
+        /// The group's generation and members; `None` for a tombstone.
         value: Option<GroupMetadataValue>,
     },
 }
 
 impl OffsetsRecord {
-    /// Key and value as they stand in the log.
+    /// Encodes the record's key and value for the log.
     pub fn encode(&self) -> Result<(Bytes, Option<Bytes>), EncodeError> {
         let mut key = Vec::with_capacity(64);
         let value = match self {
@@ -104,7 +103,8 @@ impl OffsetsRecord {
         Ok((key.into(), value.map(Bytes::from)))
     }
 
-    /// Reads a record back; `None` for a type of key that belongs to other kinds of groups.
+    /// Decodes a record. Returns `None` for an unknown key type, such as those of newer group
+    /// protocols.
     pub fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<OffsetsRecord>, DecodeError> {
         let mut reader = Reader::new(key);
         let record = match reader.i16()? {

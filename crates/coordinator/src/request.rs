@@ -1,6 +1,6 @@
-//! What members and tools ask of a group, and what they are answered.
+//! The requests and responses of the group coordinator.
 //!
-//! Domain words only: an empty id or a generation of -1 on the wire is `None` here.
+//! These types have no wire sentinels: an empty member id or a generation of -1 is `None` here.
 
 use bytes::Bytes;
 
@@ -8,253 +8,256 @@ use ottla_types::{LeaderEpoch, PartitionIndex};
 
 use crate::{CommittedOffset, GenerationId, GroupError, GroupState};
 
-/// A name of an assignment strategy with what the member says about itself under it.
+/// An assignment protocol that a member supports, with the member's metadata for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Protocol {
-    /// For example `range`.
+    /// The protocol name, for example `range`.
     pub name: String,
     /// The subscription, opaque to the coordinator.
     pub metadata: Bytes,
 }
 
-/// A member wants into the next generation.
+/// A JoinGroup request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JoinRequest {
-    /// The group.
+    /// The group id.
     pub group_id: String,
-    /// The id given earlier.
+    /// The member id that the coordinator assigned; `None` on the first join.
     pub member_id: Option<String>,
     /// `group.instance.id` of a static member.
     pub group_instance_id: Option<String>,
-    /// `client.id`, the beginning of a new member's id.
+    /// The `client.id`, used as the prefix of a generated member id.
     pub client_id: String,
-    /// Where the member connects from, as `/address`.
+    /// The client's address, formatted as `/address`.
     pub client_host: String,
-    /// How long the member may be silent.
+    /// How long the member may go without a heartbeat.
     pub session_timeout_ms: i32,
-    /// How long the member needs to rejoin; version 0 had none and means the session timeout.
+    /// How long the coordinator waits for the member to rejoin. `None` (JoinGroup v0) means the
+    /// session timeout.
     pub rebalance_timeout_ms: Option<i32>,
-    /// For example `consumer` or `connect`.
+    /// The protocol type, for example `consumer` or `connect`.
     pub protocol_type: String,
-    /// What the member supports, the most preferred first.
+    /// The protocols that the member supports, in order of preference.
     pub protocols: Vec<Protocol>,
-    /// A new dynamic member must come back with an id before it is admitted (KIP-394).
+    /// Whether a new dynamic member must rejoin with an assigned id before it is admitted
+    /// (KIP-394).
     pub member_id_required: bool,
-    /// A returning static leader can be told to keep the assignment (KIP-814).
+    /// Whether the client understands the `skip_assignment` flag (KIP-814).
     pub skip_assignment_supported: bool,
 }
 
-/// A member in the answer to the leader.
+/// A member listed in the group leader's JoinGroup response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JoinedMember {
-    /// Its id.
+    /// The member id.
     pub member_id: String,
-    /// Its instance id, if static.
+    /// The `group.instance.id` of a static member.
     pub group_instance_id: Option<String>,
-    /// Its subscription under the chosen protocol.
+    /// The member's subscription metadata for the selected protocol.
     pub metadata: Bytes,
 }
 
-/// The member is in this generation.
+/// A successful JoinGroup response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Joined {
-    /// The generation.
+    /// The generation that the member joined.
     pub generation: GenerationId,
     /// The group's protocol type.
     pub protocol_type: String,
-    /// The chosen protocol.
+    /// The selected protocol (assignment strategy).
     pub protocol: String,
-    /// The member that computes the assignment.
+    /// The member id of the group leader, which computes the assignment.
     pub leader: String,
-    /// The member's own id.
+    /// The id of the member that joined.
     pub member_id: String,
-    /// The leader need not assign anew (KIP-814).
+    /// Whether the group leader must keep the existing assignment (KIP-814).
     pub skip_assignment: bool,
-    /// All members, for the leader only.
+    /// All members of the group; empty unless the recipient is the group leader.
     pub members: Vec<JoinedMember>,
 }
 
-/// A member asks for its assignment; the leader brings everybody's.
+/// A SyncGroup request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SyncRequest {
-    /// The group.
+    /// The group id.
     pub group_id: String,
-    /// The generation joined.
+    /// The generation id from the member's JoinGroup response.
     pub generation: Option<GenerationId>,
-    /// Who asks.
+    /// The sender's member id.
     pub member_id: String,
-    /// Its instance id, if static.
+    /// The `group.instance.id` of a static member.
     pub group_instance_id: Option<String>,
-    /// Must be the group's, if given.
+    /// The protocol type, which must match the group's if present.
     pub protocol_type: Option<String>,
-    /// Must be the chosen one, if given.
+    /// The protocol name, which must match the selected one if present.
     pub protocol: Option<String>,
-    /// Assignments by member id, from the leader.
+    /// The assignments by member id. Only the group leader sends them.
     pub assignments: Vec<(String, Bytes)>,
 }
 
-/// A member's assignment.
+/// A successful SyncGroup response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Synced {
     /// The group's protocol type.
     pub protocol_type: Option<String>,
-    /// The chosen protocol.
+    /// The selected protocol (assignment strategy).
     pub protocol: Option<String>,
     /// The assignment, opaque to the coordinator.
     pub assignment: Bytes,
 }
 
-/// A member says that it is alive.
+/// A Heartbeat request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HeartbeatRequest {
-    /// The group.
+    /// The group id.
     pub group_id: String,
-    /// The generation it lives in.
+    /// The generation that the member last joined.
     pub generation: Option<GenerationId>,
-    /// Who.
+    /// The sender's member id.
     pub member_id: String,
-    /// Its instance id, if static.
+    /// The `group.instance.id` of a static member.
     pub group_instance_id: Option<String>,
 }
 
-/// One member that leaves, or is made to by an administrator.
+/// A member named in a LeaveGroup request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeavingMember {
-    /// Its id; `None` when an administrator names the instance only.
+    /// The member id; `None` if an admin client removes a static member by instance id.
     pub member_id: Option<String>,
-    /// Its instance id, if static.
+    /// The `group.instance.id` of a static member.
     pub group_instance_id: Option<String>,
 }
 
-/// Members leave.
+/// A LeaveGroup request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaveRequest {
-    /// The group.
+    /// The group id.
     pub group_id: String,
-    /// Who leaves.
+    /// The members to remove from the group.
     pub members: Vec<LeavingMember>,
 }
 
 /// One partition of an offset commit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommitPartition {
-    /// The partition.
+    /// The partition index.
     pub partition: PartitionIndex,
     /// The offset of the next record to read, stored as the client sent it.
     pub offset: i64,
-    /// The epoch of the last record read (KIP-320).
+    /// The leader epoch of the last consumed record (KIP-320).
     pub leader_epoch: Option<LeaderEpoch>,
-    /// The client's own words.
+    /// The metadata string that the client attached to the commit.
     pub metadata: String,
 }
 
 /// One topic of an offset commit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommitTopic {
-    /// The topic.
+    /// The topic name.
     pub name: String,
-    /// Its partitions.
+    /// The offsets of the topic's partitions.
     pub partitions: Vec<CommitPartition>,
 }
 
-/// A member, or a tool, stores offsets.
+/// An OffsetCommit request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommitRequest {
-    /// The group.
+    /// The group id.
     pub group_id: String,
-    /// The generation the member lives in.
+    /// The generation that the member last joined; `None` for a commit from outside the group.
     pub generation: Option<GenerationId>,
-    /// Who.
+    /// The sender's member id.
     pub member_id: Option<String>,
-    /// Its instance id, if static.
+    /// The `group.instance.id` of a static member.
     pub group_instance_id: Option<String>,
-    /// A retention of its own, from requests before version 5.
+    /// A retention period for these offsets, which OffsetCommit supports before version 5.
     pub retention_ms: Option<i64>,
-    /// The offsets.
+    /// The offsets to commit, by topic.
     pub topics: Vec<CommitTopic>,
 }
 
-/// The fate of one topic of an offset commit.
+/// The results for one topic of an OffsetCommit request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommittedTopic {
-    /// The topic.
+    /// The topic name.
     pub name: String,
-    /// Its partitions, in the order of the request.
+    /// The result for each partition, in request order.
     pub partitions: Vec<(PartitionIndex, Result<(), GroupError>)>,
 }
 
-/// A member, or a tool, asks for stored offsets.
+/// An OffsetFetch request for one group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchOffsetsRequest {
-    /// The group.
+    /// The group id.
     pub group_id: String,
     /// Member id and epoch of a KIP-848 member; classic groups do not check them.
     pub member: Option<(String, i32)>,
-    /// The partitions wanted, `None` for all that are stored.
+    /// The partitions to fetch offsets for; `None` fetches all of the group's offsets.
     pub topics: Option<Vec<(String, Vec<PartitionIndex>)>>,
-    /// Say so if a transaction that would move the offset is still open (G-7).
+    /// Whether to flag offsets that have a pending transactional commit (KIP-447, G-7).
     pub require_stable: bool,
 }
 
-/// The stored offset of one partition.
+/// One partition of an OffsetFetch response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchedOffset {
-    /// The partition.
+    /// The partition index.
     pub partition: PartitionIndex,
-    /// What is stored, if anything.
+    /// The committed offset, if there is one.
     pub committed: Option<CommittedOffset>,
-    /// An open transaction would move it, and the caller asked for stable offsets.
+    /// Whether the request set `require_stable` and an open transaction has a pending offset for
+    /// this partition.
     pub unstable: bool,
 }
 
-/// The stored offsets of one topic.
+/// One topic of an OffsetFetch response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchedTopic {
-    /// The topic.
+    /// The topic name.
     pub name: String,
-    /// Its partitions.
+    /// The offsets of the topic's partitions.
     pub partitions: Vec<FetchedOffset>,
 }
 
-/// One line of a list of groups.
+/// One group in a ListGroups response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupListing {
-    /// The group.
+    /// The group id.
     pub group_id: String,
-    /// Empty for a group that only stores offsets.
+    /// The protocol type; empty for a group that only stores offsets.
     pub protocol_type: String,
-    /// Its state.
+    /// The group's current state.
     pub state: GroupState,
 }
 
-/// A member as tools see it.
+/// One member in a DescribeGroups response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DescribedMember {
-    /// Its id.
+    /// The member id.
     pub member_id: String,
-    /// Its instance id, if static.
+    /// The `group.instance.id` of a static member.
     pub group_instance_id: Option<String>,
-    /// `client.id`.
+    /// The member's `client.id`.
     pub client_id: String,
-    /// Where it connects from.
+    /// The address from which the member connected.
     pub client_host: String,
-    /// Its subscription under the chosen protocol; empty unless the group is stable.
+    /// The member's subscription for the selected protocol; empty unless the group is stable.
     pub metadata: Bytes,
-    /// Its assignment; empty unless the group is stable.
+    /// The member's encoded assignment; empty unless the group is stable.
     pub assignment: Bytes,
 }
 
-/// A group as tools see it.
+/// One group in a DescribeGroups response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupDescription {
-    /// The group.
+    /// The group id.
     pub group_id: String,
-    /// Its state.
+    /// The group's current state.
     pub state: GroupState,
-    /// Empty for a group that only stores offsets.
+    /// The protocol type; empty for a group that only stores offsets.
     pub protocol_type: String,
     /// The chosen protocol; empty unless the group is stable.
     pub protocol: String,
-    /// Its members.
+    /// The group's current members.
     pub members: Vec<DescribedMember>,
 }

@@ -1,4 +1,4 @@
-//! Scenarios of one coordinator, and random histories with the invariants checked after each step.
+//! Scenario tests and property tests of the group state machine.
 
 mod admin;
 mod doubts;

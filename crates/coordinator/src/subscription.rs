@@ -1,13 +1,12 @@
-//! Which topics a member of a `consumer` group subscribes to.
+//! Parses the subscribed topics from a consumer's protocol metadata.
 //!
-//! The coordinator treats subscriptions as opaque, with one exception: offsets of topics that
-//! nobody subscribes to may be deleted or expire. Clients of every age and kind write these bytes,
-//! so whatever does not parse is "unknown", never an error.
+//! The coordinator needs them only to decide which offsets may expire or be deleted. Clients write
+//! this metadata, so a parse failure means "unknown" and is not an error.
 
 use std::collections::BTreeSet;
 
-/// The topics of a consumer protocol subscription: version i16, topics as an array of strings, and
-/// fields that do not matter here. `None` if it is not one.
+/// Returns the topics of a consumer protocol subscription (an i16 version, then an array of topic
+/// names), or `None` if it cannot be parsed.
 #[must_use]
 pub fn subscribed_topics(metadata: &[u8]) -> Option<BTreeSet<String>> {
     let (version, rest) = metadata.split_first_chunk::<2>()?;

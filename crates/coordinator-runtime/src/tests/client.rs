@@ -1,4 +1,4 @@
-//! What the tests ask of a broker.
+//! Client-side helpers for the coordinator tests.
 
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ pub(super) fn commit_request(topic: &str, partition: i32, offset: i64) -> Commit
     }
 }
 
-/// Commits one offset of the group that has no members.
+/// Commits one offset for the test group without being a member.
 pub(super) async fn commit(
     handle: &GroupsHandle,
     topic: &str,
@@ -43,7 +43,7 @@ pub(super) async fn commit(
     answer[0].partitions[0].1.clone()
 }
 
-/// The stored offset, if the broker may say.
+/// Fetches the test group's committed offset for one partition.
 pub(super) async fn fetch(
     handle: &GroupsHandle,
     topic: &str,
@@ -62,7 +62,7 @@ pub(super) async fn fetch(
         .map(|committed| committed.offset))
 }
 
-/// Repeats while another broker coordinates or is about to.
+/// Retries a call for up to 10 s while it fails with a retriable coordinator error.
 pub(super) async fn eventually<T, F: Future<Output = Result<T, GroupError>>>(
     mut ask: impl FnMut() -> F,
 ) -> T {

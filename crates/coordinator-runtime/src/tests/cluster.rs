@@ -1,4 +1,4 @@
-//! A cluster of brokers in memory: one log per offsets partition, an image, and who leads.
+//! An in-memory cluster of two brokers that share one log per offsets partition.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -41,13 +41,13 @@ use fake_log::FakeLog;
 pub(super) const BROKERS: [BrokerId; 2] = [BrokerId(1), BrokerId(2)];
 pub(super) const GROUP: &str = "g";
 
-/// What becomes of appends.
+/// The outcome that the fake log gives to appends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fate {
     Committed,
-    /// Refused before the append.
+    /// The append is rejected and nothing is written.
     Refused,
-    /// Appended, not committed until something else is; the appender hears of a time-out.
+    /// The batch is written but the append times out. The next successful append commits the batch.
     Unknown,
 }
 
@@ -56,10 +56,10 @@ struct Log {
     batches: Vec<(Offset, Offset, Bytes)>,
     end: Offset,
     high_watermark: Offset,
-    /// How far each broker knows the high watermark.
+    /// The high watermark as known to each broker.
     known: BTreeMap<BrokerId, Offset>,
     epoch_start: Offset,
-    /// Batches below count as removed by compaction.
+    /// Batches below this offset count as removed by compaction.
     purged: Offset,
 }
 
@@ -68,18 +68,18 @@ struct State {
     image: Arc<Image>,
     logs: BTreeMap<PartitionId, Log>,
     fate: Fate,
-    /// Followers hear nothing of new high watermarks.
+    /// Whether followers stop receiving high watermark updates.
     followers_lag: bool,
-    /// A broker that has heard of nothing since then: it believes in this image.
+    /// The paused broker, if any, and the stale metadata image that it still sees.
     paused: Option<(BrokerId, Arc<Image>)>,
     produced_batches: usize,
     /// Batches read by standbys and loading coordinators.
     read_batches: usize,
-    /// Where each broker's checkpoints go.
+    /// The directory that holds the brokers' checkpoints.
     root: tempfile::TempDir,
 }
 
-/// The shared world.
+/// The metadata and logs that the fake brokers share.
 #[derive(Debug)]
 pub(super) struct Cluster {
     state: Mutex<State>,
@@ -197,8 +197,8 @@ impl Cluster {
         self.apply(vec![Record::RemoveTopic { topic_id }]);
     }
 
-    /// Moves every offsets partition to this broker, in a new epoch. What was appended but not
-    /// committed is on all replicas here, so it stays.
+    /// Makes the broker leader of every offsets partition in a new epoch. Uncommitted batches
+    /// survive the change.
     pub(super) fn lead(&self, leader: BrokerId) {
         let records = {
             let mut state = self.lock();
@@ -222,7 +222,7 @@ impl Cluster {
         self.apply(records);
     }
 
-    /// Compaction removes everything written so far, which must all have been deleted.
+    /// Simulates compaction removing all records so far. Every key must already have been deleted.
     pub(super) fn purge(&self) {
         for log in self.lock().logs.values_mut() {
             log.purged = log.end;
@@ -244,7 +244,7 @@ impl Cluster {
         self.wake();
     }
 
-    /// From now on the broker hears of nothing, and nobody of it.
+    /// Isolates the broker, so that it sees no further metadata changes.
     pub(super) fn pause(&self, broker: BrokerId) {
         let mut state = self.lock();
         state.paused = Some((broker, Arc::clone(&state.image)));
@@ -266,7 +266,7 @@ impl Cluster {
         self.lock().produced_batches
     }
 
-    /// Appends a batch that no coordinator wrote to every offsets partition; this broker leads them.
+    /// Appends an arbitrary batch to every offsets partition through the given leader.
     pub(super) async fn append_foreign(self: &Arc<Self>, leader: BrokerId, batch: &BytesMut) {
         let log = self.log_of(leader);
         let entry = |id| ProduceEntry {
@@ -281,7 +281,7 @@ impl Cluster {
         }
     }
 
-    /// Gives every record another history: the same offsets in an epoch of their own.
+    /// Rewrites every batch's leader epoch to simulate a diverged log.
     pub(super) fn rewrite_logs(&self, epoch: LeaderEpoch) {
         for log in self.lock().logs.values_mut() {
             for (base, _, batch) in &mut log.batches {
@@ -292,7 +292,7 @@ impl Cluster {
         }
     }
 
-    /// How many batches were read since the last call.
+    /// Returns the number of batches read since the last call.
     pub(super) fn take_read_batches(&self) -> usize {
         std::mem::take(&mut self.lock().read_batches)
     }
@@ -306,7 +306,7 @@ impl Cluster {
         self.host_with(broker_id, config)
     }
 
-    /// The offsets partitions as this broker reaches them.
+    /// Returns the given broker's view of the cluster.
     pub(super) fn log_of(self: &Arc<Self>, broker_id: BrokerId) -> Arc<dyn BrokerAccess> {
         Arc::new(FakeLog {
             cluster: Arc::clone(self),
@@ -320,7 +320,7 @@ impl Cluster {
 }
 
 impl State {
-    /// What a broker takes for the truth.
+    /// Returns the metadata image that a broker sees, which is stale if the broker is paused.
     fn image_of(&self, broker: BrokerId) -> Arc<Image> {
         match &self.paused {
             Some((paused, image)) if *paused == broker => Arc::clone(image),
@@ -330,7 +330,7 @@ impl State {
 }
 
 impl Log {
-    /// Everything is on every replica and known to be.
+    /// Advances the high watermark to the log end on all brokers.
     fn commit(&mut self) {
         self.high_watermark = self.end;
         self.known.values_mut().for_each(|known| *known = self.end);

@@ -1,4 +1,4 @@
-//! One broker: rounds, commits, appends that fail, topics that go.
+//! Single-broker tests: rebalances, commits, failed appends and deleted topics.
 
 use std::time::Duration;
 
@@ -70,7 +70,7 @@ pub(super) fn heartbeat_request(joined: &Joined) -> HeartbeatRequest {
     }
 }
 
-/// A cluster whose offsets partitions one broker leads.
+/// Starts a cluster in which one broker leads all offsets partitions.
 async fn alone() -> (std::sync::Arc<Cluster>, Groups, GroupsHandle) {
     let cluster = Cluster::new();
     cluster.create_topic("t", 10);
@@ -95,7 +95,7 @@ async fn looking_for_a_coordinator_creates_the_internal_topic() {
         Err(GroupError::NotCoordinator)
     );
     let deadline = Instant::now() + Duration::from_secs(5);
-    // "polygenelubricants" hashes to partition 0 of any number, which the first broker leads.
+    // This group id always hashes to partition 0, which the first broker leads.
     let found = eventually(|| handle.find_coordinator("polygenelubricants", deadline)).await;
     assert_eq!(found, BROKERS[0]);
     groups.stop().await;
@@ -286,7 +286,7 @@ async fn a_failed_append_is_told_and_an_unknown_one_comes_back_through_the_log()
     );
     assert_eq!(fetch(&handle, "t", 1).await, Ok(None));
     cluster.set_fate(Fate::Committed);
-    // The next append commits it too; both are folded in the order of the log.
+    // The next append also commits the one that timed out, and both are applied in log order.
     assert_eq!(commit(&handle, "t", 0, 4).await, Ok(()));
     assert_eq!(fetch(&handle, "t", 1).await, Ok(Some(3)));
     assert_eq!(fetch(&handle, "t", 0).await, Ok(Some(4)));
@@ -329,7 +329,7 @@ async fn stopping_answers_everybody_who_waits() {
     };
     let second = handle.call(JoinGroup::new(slow)).await;
     assert!(matches!(second, Err(GroupError::MemberIdRequired { .. })));
-    // The round's generation cannot be stored, so this one is told, and waits no longer.
+    // The generation record cannot be written, so the join fails instead of waiting.
     let refused = handle
         .call(JoinGroup::new(join_request(Some(member_id))))
         .await;

@@ -1,4 +1,4 @@
-//! Coordinators move between two brokers that share a log (G-6, P-44).
+//! Tests of coordinator failover between two brokers (G-6, P-44).
 
 use std::{sync::Arc, time::Duration};
 
@@ -66,13 +66,13 @@ async fn a_member_goes_on_with_another_coordinator() {
     );
     request.topics[0].partitions[0].offset = 78;
     second.call(request.clone()).await.unwrap();
-    // The former coordinator says so.
+    // The previous coordinator now responds with `NotCoordinator`.
     let give_up = Instant::now() + Duration::from_secs(5);
     while first.call(heartbeat_request(&joined)).await != Err(GroupError::NotCoordinator) {
         assert!(Instant::now() < give_up);
         sleep(Duration::from_millis(2)).await;
     }
-    // Back again: what the other one stored is here.
+    // After failing back, the first broker has the offset that the second one committed.
     cluster.lead(BROKERS[0]);
     assert_eq!(eventually(|| fetch(&first, "t", 0)).await, Some(78));
     for groups in groups {
@@ -158,7 +158,7 @@ async fn a_new_coordinator_says_nothing_before_it_knows_everything() {
     assert_eq!(
         second.call(heartbeat_request(&joined)).await,
         Ok(()),
-        "it may be alive"
+        "heartbeats succeed while loading"
     );
     cluster.set_followers_lag(false);
     let asked = Instant::now();
@@ -184,7 +184,7 @@ async fn a_request_waits_while_its_coordinator_is_being_loaded() {
     request.member_id = Some(joined.member_id.clone());
     first.call(request.clone()).await.unwrap();
     cluster.lead(BROKERS[1]);
-    // It knows that it leads: a heartbeat is answered while it loads.
+    // Wait until the broker knows that it leads: it accepts heartbeats while loading.
     eventually(|| second.call(heartbeat_request(&joined))).await;
     request.topics[0].partitions[0].offset = 6;
     let (fetched, committed, ()) =
@@ -199,7 +199,7 @@ async fn a_request_waits_while_its_coordinator_is_being_loaded() {
     }
 }
 
-/// A coordinator that was paused while another took over: whatever it says of now is not said.
+/// A coordinator that was replaced while paused must not serve requests from its stale state.
 #[tokio::test]
 async fn a_paused_coordinator_grants_nothing() {
     let Two {
@@ -240,7 +240,7 @@ async fn a_paused_coordinator_grants_nothing() {
     }
 }
 
-/// Nobody hears of a leader that was cut off before it had loaded: it may not keep members going.
+/// A leader that is isolated while loading must not keep accepting heartbeats.
 #[tokio::test]
 async fn p29_a_coordinator_cut_off_while_it_loads_grants_nothing() {
     let Two {
@@ -268,7 +268,8 @@ async fn p29_a_coordinator_cut_off_while_it_loads_grants_nothing() {
     }
 }
 
-/// what nobody can read is passed over, or its partition would stand still for good.
+/// Undecodable batches are skipped, because they would otherwise block the partition permanently
+///
 #[tokio::test]
 async fn batches_that_are_not_understood_stop_no_coordinator() {
     let Two {
@@ -346,8 +347,8 @@ async fn a_restarted_broker_reads_everything_again() {
     restarted.stop().await;
 }
 
-/// Clients commit rising offsets while coordinators move and appends fail: an acknowledged one
-/// never goes back.
+/// Clients commit increasing offsets during failovers and append failures. A fetched offset must
+/// never be below an acknowledged one.
 #[tokio::test]
 async fn acknowledged_offsets_survive_any_number_of_moves() {
     let Two {
@@ -412,7 +413,7 @@ async fn l3_a_standby_that_missed_a_purged_tombstone_forgets_the_deleted_offset(
             groups: [one, mut standby],
             handles: [first, second],
         } = two().await;
-        // The standby has provably applied the offset.
+        // Fail over and back, to be sure that the standby has applied the offset.
         assert_eq!(commit(&first, "t", 0, 5).await, Ok(()));
         cluster.lead(BROKERS[1]);
         assert_eq!(eventually(|| fetch(&second, "t", 0)).await, Some(5));
@@ -422,7 +423,7 @@ async fn l3_a_standby_that_missed_a_purged_tombstone_forgets_the_deleted_offset(
         cluster.set_followers_lag(true);
         assert_eq!(first.call(DeleteGroup(GROUP.to_owned())).await, Ok(()));
         if restarts {
-            standby.stop().await; // Its checkpoint has the offset.
+            standby.stop().await; // The standby stops before it sees the tombstone.
             cluster.purge();
             standby = cluster.host(BROKERS[1]);
         } else {

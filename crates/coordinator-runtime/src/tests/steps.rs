@@ -1,4 +1,4 @@
-//! The owner alone, one step after another: what must not fall between two events of one step.
+//! Drives the sans-IO runtime directly, to test races within a single step.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -20,7 +20,7 @@ struct Steps {
 }
 
 impl Steps {
-    /// The first broker, which leads the one offsets partition.
+    /// Creates a runtime on the broker that leads the only offsets partition.
     async fn new(cluster: &Arc<Cluster>) -> Steps {
         cluster.create_topic(OFFSETS_TOPIC, 1);
         let log = cluster.log_of(BROKERS[0]);
@@ -41,7 +41,7 @@ impl Steps {
         steps
     }
 
-    /// One event with all that follows from it.
+    /// Feeds an event to the runtime and completes all resulting work.
     async fn run(&mut self, event: Event<Coordinator>) {
         let mut events = VecDeque::from([event]);
         while let Some(event) = events.pop_front() {
@@ -66,7 +66,7 @@ impl Steps {
     }
 }
 
-/// None if there is none yet.
+/// A call's result, or `None` if the response has not been sent yet.
 type Answer<T> = Option<Result<T, GroupError>>;
 
 #[tokio::test]
@@ -80,7 +80,7 @@ async fn a_sync_is_answered_though_the_leadership_ends_in_the_step_that_serves_i
     };
     let joined = steps.ask(join(Some(member_id))).await.unwrap().unwrap();
     for ends in [false, true] {
-        // The owner looks at its replicas again.
+        // Advance the clock so that the next step polls the replica's role.
         steps.now.monotonic = steps.now.monotonic.plus_ms(500);
         if ends {
             cluster.lead(BROKERS[1]);

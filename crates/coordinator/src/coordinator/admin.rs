@@ -1,4 +1,4 @@
-//! What administrators ask: list, describe, delete.
+//! Administrative operations: listing, describing and deleting groups and offsets.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ use crate::{
 use super::{Coordinator, Topics, check_group_id};
 
 impl Coordinator {
-    /// Every group that is not being removed.
+    /// Lists all groups except those being deleted.
     pub fn list(&self) -> impl Iterator<Item = GroupListing> {
         let living = self
             .groups
@@ -22,12 +22,12 @@ impl Coordinator {
         living.map(Group::listing)
     }
 
-    /// The state of every group, those that are being removed too.
+    /// Returns the state of every group, including those being deleted.
     pub fn states(&self) -> impl Iterator<Item = GroupState> {
         self.groups.values().map(Group::state)
     }
 
-    /// One group with its members.
+    /// Describes a group and its members, or fails with `GroupIdNotFound`.
     pub fn describe(&self, group_id: &str) -> Result<GroupDescription, GroupError> {
         check_group_id(group_id)?;
         match self.groups.get(group_id) {
@@ -36,7 +36,8 @@ impl Coordinator {
         }
     }
 
-    /// Removes a group without members, and all its offsets: answered when that is committed.
+    /// Deletes an empty group and its offsets. The reply is emitted once the tombstones are
+    /// committed.
     pub fn delete_group(&mut self, now: Now, group_id: &str, token: ReplyToken) {
         let result = check_group_id(group_id).and_then(|()| match self.groups.get(group_id) {
             None => Err(GroupError::GroupIdNotFound),
@@ -52,7 +53,7 @@ impl Coordinator {
         }
     }
 
-    /// Writes tombstones for everything that is stored of the group or on its way there.
+    /// Writes tombstones for the group's metadata and for all its committed and in-flight offsets.
     pub(super) fn remove_group(&mut self, now: Now, group_id: &str, token: Option<ReplyToken>) {
         let Some(group) = self.groups.get_mut(group_id) else {
             return;
@@ -103,7 +104,8 @@ impl Coordinator {
         self.settle(group_id);
     }
 
-    /// Removes single offsets that no member needs: answered when that is committed.
+    /// Deletes offsets of topics that no member subscribes to (KIP-496). The reply is emitted once
+    /// the tombstones are committed.
     pub fn delete_offsets(
         &mut self,
         group_id: &str,
@@ -143,8 +145,8 @@ impl Coordinator {
         }
     }
 
-    /// Topics that a member of the group subscribes to; every topic of the request counts as one
-    /// of them while a member's subscription cannot be read.
+    /// Returns the topics that the group's members subscribe to. If any subscription cannot be
+    /// parsed, every topic counts as subscribed.
     fn undeletable_topics(&self, group_id: &str) -> Result<Subscribed, GroupError> {
         check_group_id(group_id)?;
         let group = self

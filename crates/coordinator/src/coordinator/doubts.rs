@@ -1,7 +1,7 @@
-//! Offset commits that failed without a word on whether they were stored.
+//! Tracks offset commits whose write failed with an unknown outcome.
 //!
-//! They may be in the log and be committed later, but not after anything that was appended later:
-//! once such a record is committed, whatever was in doubt is known.
+//! Such a record may be in the log and become committed later. Its outcome is known as soon as any
+//! later write is committed.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,8 @@ use ottla_types::PartitionIndex;
 
 use crate::PersistToken;
 
-/// The partitions of such commits by group, each with its last one.
+/// The partitions with an in-doubt offset commit, by group, each with the token of its latest
+/// failed write.
 #[derive(Debug, Default)]
 pub(super) struct Doubts(BTreeMap<String, BTreeMap<(String, PartitionIndex), PersistToken>>);
 
@@ -24,7 +25,7 @@ impl Doubts {
         group.extend(offsets.map(|offset| (offset, token)));
     }
 
-    /// The records of this token are committed.
+    /// Clears the in-doubt commits that were written before the given committed write.
     pub(super) fn end_before(&mut self, stored: PersistToken) {
         self.0.retain(|_, offsets| {
             offsets.retain(|_, token| *token > stored);
@@ -40,7 +41,7 @@ impl Doubts {
         self.0.contains_key(group_id)
     }
 
-    /// The partitions in doubt of one group.
+    /// Returns the partitions for which the group has an in-doubt offset commit.
     pub(super) fn of(&self, group_id: &str) -> impl Iterator<Item = &(String, PartitionIndex)> {
         self.0.get(group_id).into_iter().flat_map(BTreeMap::keys)
     }

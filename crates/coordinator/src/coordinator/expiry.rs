@@ -1,7 +1,7 @@
-//! Offsets that nobody needs any more (G-8).
+//! Expiry of committed offsets and empty groups (G-8).
 //!
-//! Ages are measured on the monotonic clock from the instant at which this process first saw the
-//! fact: a jump of the wall clock deletes nothing, and a restart can only make offsets live longer.
+//! Age is measured on the monotonic clock, from when this process applied the record. A wall-clock
+//! jump therefore deletes nothing, and a restart can only delay expiry.
 
 use std::collections::BTreeSet;
 
@@ -13,13 +13,13 @@ use crate::{
 
 use super::{Coordinator, Topics, admin::tombstone};
 
-/// What may age in a group.
+/// Which of a group's offsets are eligible for expiry.
 enum Aging {
-    /// Nothing: its members may need everything.
+    /// No offset may expire, because the members may still need any of them.
     Nothing,
-    /// All offsets, from this instant or their commit, whichever is later.
+    /// All offsets may expire, measured from this time or their commit time, whichever is later.
     AllSince(MonotonicMs),
-    /// Offsets of topics that no member subscribes to, from their commit.
+    /// Only offsets outside these subscribed topics may expire, measured from their commit time.
     Unsubscribed(BTreeSet<String>),
 }
 
@@ -56,16 +56,16 @@ impl Aging {
 }
 
 impl Coordinator {
-    /// Writes tombstones for offsets past their retention or of topics that are gone, and for
-    /// groups of which nothing is left. To be called now and then on the leader.
+    /// Writes tombstones for expired offsets, offsets of deleted topics, and empty groups without
+    /// offsets. The leader calls this periodically.
     pub fn expire(&mut self, now: Now, topics: &dyn Topics) {
         let ids: Vec<String> = self.groups.keys().cloned().collect();
         for group_id in ids {
             self.expire_group(now, &group_id, topics);
         }
         if !self.doubts.is_empty() {
-            // It changes nothing, as a group without a name has no generation. But once it is
-            // committed all that came before it is known.
+            // Write a no-op tombstone (the empty group id never has metadata). Once it is
+            // committed, the outcome of all earlier in-doubt commits is known.
             let nothing = OffsetsRecord::Group {
                 group_id: String::new(),
                 value: None,
@@ -79,11 +79,11 @@ impl Coordinator {
             return;
         };
         if self.doubts.has_group(group_id) {
-            return; // A newer offset may be in the log: the tombstone would remove that one.
+            return; // A tombstone could delete a newer, in-doubt offset.
         }
         let Some(stored) = self.committed.group(group_id) else {
             if group.is_idle() && group.had_generation() {
-                self.remove_group(now, group_id, None); // Its last generation may be in the log yet.
+                self.remove_group(now, group_id, None); // Its metadata may be in the log.
             } else {
                 self.settle(group_id);
             }
@@ -110,8 +110,8 @@ impl Coordinator {
         }
     }
 
-    /// Topics were deleted: so are their offsets, in every group. Where a newer one is on its way into
-    /// the log, the tombstone would remove that one: [`Coordinator::expire`] looks again later.
+    /// Deletes the offsets of deleted topics in all groups. An offset with a newer commit in flight
+    /// is left to [`Coordinator::expire`], because the tombstone would delete the newer one.
     pub fn on_topics_changed(&mut self, topics: &dyn Topics) {
         let mut orphans: Vec<(String, Vec<(String, PartitionIndex)>)> = Vec::new();
         for (group_id, stored) in self.committed.groups() {
@@ -156,7 +156,7 @@ fn offsets_of(
     })
 }
 
-/// The offset's topic was deleted; another may have taken its name.
+/// Returns whether the offset's topic was deleted, even if a new topic has the same name.
 fn is_orphan(topic: &str, offset: &CommittedOffset, topics: &dyn Topics) -> bool {
     match offset.topic_id {
         Some(stored) => topics.is_deleted(topic, stored),

@@ -1,16 +1,16 @@
-//! Member ids that were given out and have not come back (KIP-394).
+//! Bounds the member ids that were issued but not yet used to join (KIP-394).
 //!
-//! Anybody gets one for the asking, with a group around it: only so many are kept, and the oldest
-//! go first. Whoever comes back with one of those is told to begin anew.
+//! Any client can request ids, and each may create a group. The oldest ids are evicted first; a
+//! client that joins with an evicted id gets `UNKNOWN_MEMBER_ID` and starts again.
 
 use std::collections::VecDeque;
 
-/// Far more than ever come back at the same time.
+/// Maximum number of pending member ids, far above any legitimate number.
 const COUNT_MAX: usize = 10_000;
-/// A client may name group and member at great length.
+/// Maximum total size of pending group and member ids, whose length the client controls.
 const BYTES_MAX: usize = 4 << 20;
 
-/// Groups and member ids, oldest first; some may have come back or lapsed already.
+/// Issued (group id, member id) pairs, oldest first. Some may already be used or expired.
 #[derive(Debug, Default)]
 pub(super) struct GivenIds {
     ids: VecDeque<(String, String)>,

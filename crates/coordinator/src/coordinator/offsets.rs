@@ -1,8 +1,8 @@
 //! Committing and fetching offsets.
 //!
 //! # Invariant
-//! * A partition is stored and answered once, however often a request names it: what stands for it in
-//!   memory is much longer than its number.
+//! * A partition that a request repeats is stored and returned only once, so a small request cannot
+//!   cause a large allocation.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +17,7 @@ use crate::{
 use super::{Coordinator, GROUP_ID_BYTES_MAX, Topics};
 
 impl Coordinator {
-    /// A member, or a tool, stores offsets: answered when they are committed (G-1).
+    /// Handles an OffsetCommit request. The reply is emitted once the records are committed (G-1).
     pub fn commit_offsets(
         &mut self,
         now: Now,
@@ -75,13 +75,13 @@ impl Coordinator {
     }
 
     fn check_commit(&mut self, now: Now, request: &CommitRequest) -> Result<(), GroupError> {
-        // The empty id is allowed here, and names a group like any other.
+        // Unlike the membership APIs, OffsetCommit accepts an empty group id.
         if request.group_id.len() > GROUP_ID_BYTES_MAX {
             return Err(GroupError::InvalidGroupId);
         }
         match self.groups.get_mut(&request.group_id) {
             Some(group) => group.check_commit(now, request),
-            // Nobody can be in a generation of a group that does not exist.
+            // Only a commit without a generation may create the group.
             None if request.generation.is_some() => Err(GroupError::GroupIdNotFound),
             None => Ok(()),
         }
@@ -102,7 +102,7 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Stored offsets, from the committed base alone (G-1, P-44).
+    /// Handles an OffsetFetch request, using only committed state (G-1, P-44).
     #[must_use]
     pub fn fetch_offsets(
         &self,
@@ -114,7 +114,7 @@ impl Coordinator {
             partition,
             committed: stored
                 .and_then(|group| group.offset(topic, partition))
-                // An offset in a topic's former life says nothing about its namesake.
+                // Hide an offset that belongs to a deleted topic with the same name.
                 .filter(|offset| match (offset.topic_id, topics.topic_id(topic)) {
                     (Some(stored), Some(current)) => {
                         stored == current
@@ -148,7 +148,7 @@ impl Coordinator {
     }
 }
 
-/// Of a partition that is named more than once, the last offset counts.
+/// Returns the last entry for each partition of a commit request that may repeat partitions.
 fn last_named(topics: &[CommitTopic]) -> BTreeMap<(&str, PartitionIndex), &CommitPartition> {
     let partitions = topics.iter().flat_map(|topic| {
         let of_topic = topic.partitions.iter();

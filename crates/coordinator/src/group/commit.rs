@@ -1,4 +1,4 @@
-//! Who may commit offsets, and which of them are on their way into the log.
+//! Validates offset commits against group membership and tracks in-flight commits.
 
 use ottla_mutants::{Mutant, active};
 use ottla_types::PartitionIndex;
@@ -8,7 +8,8 @@ use crate::{CommitRequest, CommittedTopic, GroupError};
 use super::{Group, GroupState, Now};
 
 impl Group {
-    /// Whether the request may move offsets now (G-2); a member that may has shown life.
+    /// Checks that the sender may commit offsets now (G-2). A valid commit also extends the
+    /// member's session.
     pub(crate) fn check_commit(
         &mut self,
         now: Now,
@@ -21,7 +22,7 @@ impl Group {
             return Ok(());
         }
         if request.generation.is_none() && self.state == GroupState::Empty {
-            // An administrator, or a consumer that assigns its own partitions.
+            // The commit comes from an admin tool or a consumer with manual assignment.
             return Ok(());
         }
         let anonymous = request.generation.is_none()
@@ -42,14 +43,14 @@ impl Group {
         Ok(())
     }
 
-    /// Offsets that were accepted and are on their way into the log.
+    /// Records the accepted offsets of a commit as in flight.
     pub(crate) fn add_pending_offsets(&mut self, topics: &[CommittedTopic]) {
         for key in accepted(topics) {
             *self.pending_offsets.entry(key).or_default() += 1;
         }
     }
 
-    /// They arrived, or did not.
+    /// Removes a commit's offsets from the in-flight set after its write succeeded or failed.
     pub(crate) fn remove_pending_offsets(&mut self, topics: &[CommittedTopic]) {
         for key in accepted(topics) {
             if let Some(count) = self.pending_offsets.get_mut(&key) {
@@ -71,7 +72,7 @@ impl Group {
     }
 }
 
-/// The partitions whose offsets are stored, or shall be.
+/// Returns the partitions of a commit that passed validation.
 pub(crate) fn accepted(
     topics: &[CommittedTopic],
 ) -> impl Iterator<Item = (String, PartitionIndex)> {

@@ -1,4 +1,4 @@
-//! A group as tools and the rules of expiry see it.
+//! Read-only views of a group, for the admin APIs and for offset expiry.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ use super::{Group, GroupState};
 const CONSUMER: &str = "consumer";
 
 impl Group {
-    /// One line of a list.
+    /// Returns the group's entry for a ListGroups response.
     pub(crate) fn listing(&self) -> GroupListing {
         GroupListing {
             group_id: self.id.clone(),
@@ -22,7 +22,7 @@ impl Group {
         }
     }
 
-    /// Members with their subscriptions and assignments, which are shown only while they hold.
+    /// Describes the group. Subscriptions and assignments are included only in state `Stable`.
     pub(crate) fn describe(&self) -> GroupDescription {
         let protocol = match self.state {
             GroupState::Stable => self.protocol.clone(),
@@ -51,18 +51,18 @@ impl Group {
         }
     }
 
-    /// True of a group that has, or had, members that speak the consumer protocol.
+    /// Returns whether the group's protocol type is `consumer`.
     pub(crate) fn is_consumer_group(&self) -> bool {
         self.protocol_type.as_deref() == Some(CONSUMER)
     }
 
-    /// True of a group that only stores offsets and never had a member.
+    /// Returns whether the group only stores offsets and has never had a member.
     pub(crate) fn is_simple(&self) -> bool {
         self.protocol_type.is_none()
     }
 
-    /// Every topic that any member says it subscribes to under any protocol; `None` if one of
-    /// them cannot be read.
+    /// Returns the union of all members' subscribed topics under all protocols, or `None` if a
+    /// subscription cannot be parsed.
     pub(crate) fn subscribed_topics(&self) -> Option<BTreeSet<String>> {
         let mut topics = BTreeSet::new();
         for protocol in self.members.values().flat_map(|member| &member.protocols) {
@@ -71,7 +71,7 @@ impl Group {
         Some(topics)
     }
 
-    /// When it entered its state.
+    /// Returns when the group entered its current state.
     pub(crate) fn state_since(&self) -> MonotonicMs {
         self.state_since
     }

@@ -1,4 +1,4 @@
-//! Who may join, and whether that begins a round (KIP-345, KIP-394, KIP-814).
+//! JoinGroup handling: admits members and decides whether to rebalance (KIP-345, KIP-394, KIP-814).
 
 use crate::{
     GroupError, GroupRules, JoinRequest, Joined, JoinedMember, ReplyToken,
@@ -10,8 +10,8 @@ use crate::{
 use super::{Group, GroupState, Now, member::Member};
 
 impl Group {
-    /// A member wants into the next generation. `unique` makes a new member's id unique. Returned
-    /// is an id that it was only given, to come back with.
+    /// Handles a JoinGroup request; `unique` is the suffix for a generated member id. Returns that
+    /// id if the client must rejoin with it (KIP-394).
     pub(crate) fn join(
         &mut self,
         now: Now,
@@ -63,12 +63,12 @@ impl Group {
         self.pending_until = Some(self.pending_until.map_or(until, |at| at.min(until)));
     }
 
-    /// Whether this id was given out and has not come back.
+    /// Returns whether this member id was issued but not yet used to join.
     pub(crate) fn awaits_id(&self, member_id: &str) -> bool {
         self.pending_members.contains_key(member_id)
     }
 
-    /// An id that was given out is not waited for any more.
+    /// Evicts a pending member id, which may allow the join phase to complete.
     pub(crate) fn forget_id(
         &mut self,
         now: Now,
@@ -90,7 +90,7 @@ impl Group {
             return Err(GroupError::CoordinatorNotAvailable);
         }
         if !self.has_room_for(rules, request) {
-            // It does not come in again: a smaller `group.max.size` sheds members by and by.
+            // Remove the rejected member, so that a group shrinks to a lowered `group.max.size`.
             if let Some(member_id) = &request.member_id {
                 self.pending_members.remove(member_id);
                 self.remove_member(member_id, out);
@@ -122,7 +122,8 @@ impl Group {
         }
     }
 
-    /// One protocol in common with all members is enough.
+    /// Returns whether the request has the group's protocol type and a protocol that all members
+    /// support.
     fn supports_protocols(&self, request: &JoinRequest) -> bool {
         if self.state == GroupState::Empty {
             return !request.protocol_type.is_empty() && !request.protocols.is_empty();
@@ -136,7 +137,7 @@ impl Group {
                 .any(|protocol| suits(&protocol.name))
     }
 
-    /// Takes in a new member.
+    /// Adds a new member and starts or advances a rebalance.
     fn admit(
         &mut self,
         now: Now,
@@ -157,7 +158,7 @@ impl Group {
         self.rebalance_or_complete(now, rules, out);
     }
 
-    /// A known member comes back.
+    /// Handles a JoinGroup request from an existing member.
     fn rejoin(
         &mut self,
         now: Now,
@@ -174,7 +175,7 @@ impl Group {
         let same = member.protocols == request.protocols;
         match state {
             GroupState::PreparingRebalance => {}
-            // The round's answer was perhaps lost: it is given again, once it may be.
+            // The JoinGroup response may have been lost, so send it again.
             GroupState::CompletingRebalance if same && generation_stored => {
                 member.alive(now.monotonic);
                 out.join(token, Ok(self.joined(member_id, false)));
@@ -200,7 +201,8 @@ impl Group {
         Ok(())
     }
 
-    /// A static member starts, or starts again under a new id (KIP-345).
+    /// Handles a static member that joins without a member id, either for the first time or after a
+    /// restart (KIP-345).
     #[allow(
         clippy::too_many_arguments,
         reason = "one step of `join`, which carries them all"
@@ -223,7 +225,8 @@ impl Group {
         let Some(mut member) = self.members.remove(&old_id) else {
             return;
         };
-        // The former holder is fenced at once, before its replacement is even stored.
+        // Fence the previous holder of the instance id immediately, before its replacement is
+        // stored.
         member.fail(&GroupError::FencedInstanceId, out);
         let was_leader = self.is_leader(&old_id);
         let same_topics = self.subscribes_alike(&member, request);
@@ -260,8 +263,8 @@ impl Group {
         self.rebalance_or_complete(now, rules, out);
     }
 
-    /// A consumer that comes back with other topics needs another assignment. Whatever is not a
-    /// consumer's subscription counts as unchanged: it may hold state that every restart changes.
+    /// Returns whether a restarted static member subscribes to the same topics as before. Metadata
+    /// of other protocol types counts as unchanged, because it may differ on every restart.
     fn subscribes_alike(&self, member: &Member, request: &JoinRequest) -> bool {
         let Some(protocol) = &self.protocol else {
             return false;
@@ -283,7 +286,8 @@ impl Group {
         }
     }
 
-    /// The new id is stored before anybody is told; the group goes on undisturbed.
+    /// Stores a static member's new member id without a rebalance, and responds once it is
+    /// committed.
     fn store_static_member(
         &mut self,
         request: &JoinRequest,
@@ -294,7 +298,8 @@ impl Group {
     ) {
         let joined = match formerly_leader_as {
             Some(_) if request.skip_assignment_supported => self.joined(member_id, true),
-            // Older clients would assign anew if they thought that they lead.
+            // Report the old member id as leader, so that a pre-KIP-814 client does not compute a
+            // new assignment.
             Some(old_id) => Joined {
                 leader: old_id,
                 members: Vec::new(),
@@ -312,7 +317,7 @@ impl Group {
         out.persist(vec![record], purpose);
     }
 
-    /// The answer to a member of the current generation; only the leader hears of the others.
+    /// Builds the JoinGroup response for a member. Only the group leader receives the member list.
     pub(super) fn joined(&self, member_id: &str, skip_assignment: bool) -> Joined {
         let protocol = self.protocol.clone().unwrap_or_default();
         let describe = |member: &Member| JoinedMember {

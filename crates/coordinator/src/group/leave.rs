@@ -1,11 +1,11 @@
-//! Members leave, or are made to.
+//! LeaveGroup handling.
 
 use crate::{GroupError, GroupRules, LeavingMember, outbox::Outbox};
 
 use super::{Group, GroupState, Now};
 
 impl Group {
-    /// Takes members out, each with an answer of its own; then a round if anyone left.
+    /// Removes the members and rebalances if any was removed. Returns one result per member.
     pub(crate) fn leave(
         &mut self,
         now: Now,
@@ -24,7 +24,8 @@ impl Group {
         if self.members.len() < before {
             self.rebalance_or_complete(now, rules, out);
         } else {
-            // One whose id was never used leaves nobody with less; a round may have waited for it.
+            // Removing only a pending member id needs no rebalance, but may let the join phase
+            // complete.
             self.complete_if_everybody_joined(now, rules, out);
         }
         Ok(answers)
@@ -33,7 +34,7 @@ impl Group {
     fn leave_one(&mut self, leaving: &LeavingMember, out: &mut Outbox) -> Result<(), GroupError> {
         let instance = leaving.group_instance_id.as_deref();
         let member_id = match &leaving.member_id {
-            // An administrator names the instance only.
+            // An admin client identifies a static member by its instance id alone.
             None => {
                 let holder = instance.and_then(|instance| self.static_members.get(instance));
                 holder.cloned().ok_or(GroupError::UnknownMemberId)?

@@ -8,7 +8,7 @@ use ottla_types::MonotonicMs;
 
 use crate::{GroupError, JoinRequest, MemberMetadata, Protocol, ReplyToken, outbox::Outbox};
 
-/// A member with its session, and whom it owes an answer.
+/// A group member with its session and its parked requests.
 #[derive(Debug)]
 pub(super) struct Member {
     pub(super) member_id: String,
@@ -17,23 +17,25 @@ pub(super) struct Member {
     pub(super) client_host: String,
     pub(super) session_timeout_ms: i32,
     pub(super) rebalance_timeout_ms: i32,
-    /// The most preferred first.
+    /// The protocols that the member supports, in order of preference.
     pub(super) protocols: Vec<Protocol>,
     pub(super) assignment: Bytes,
-    /// How long its last assignment would have been that was too large to be stored.
+    /// The size of the member's last assignment if the group record was too large to store;
+    /// otherwise zero.
     pub(super) refused_assignment_bytes: usize,
-    /// It rejoined this round and waits for the generation.
+    /// The member's parked JoinGroup request.
     pub(super) awaiting_join: Option<ReplyToken>,
-    /// It waits for its assignment.
+    /// The member's parked SyncGroup request.
     pub(super) awaiting_sync: Option<ReplyToken>,
     pub(super) session_deadline: MonotonicMs,
-    /// It has not been told its first generation yet.
+    /// Whether the member still waits for its first JoinGroup response.
     pub(super) is_new: bool,
-    /// The member that joined first leads.
+    /// The member's position in join order. The earliest member is preferred as group leader.
     pub(super) join_order: u64,
 }
 
-/// So many are looked through faster than sorted; a client may name thousands.
+/// Up to this many protocols are searched linearly. Longer lists use a set, since a client can send
+/// thousands.
 const FEW_PROTOCOLS: usize = 8;
 
 fn positive_ms(ms: i32) -> u64 {
@@ -62,7 +64,8 @@ impl Member {
         }
     }
 
-    /// A member as it was stored. Only its subscription under the chosen protocol is known.
+    /// Restores a member from the group metadata record, which holds only the selected protocol's
+    /// subscription.
     pub(super) fn load(
         now: MonotonicMs,
         stored: &MemberMetadata,
@@ -103,7 +106,7 @@ impl Member {
         }
     }
 
-    /// Takes over what a rejoin says about the member.
+    /// Updates the member's timeouts and protocols from a JoinGroup request.
     pub(super) fn update(&mut self, request: &JoinRequest) {
         self.session_timeout_ms = request.session_timeout_ms;
         self.rebalance_timeout_ms = request
@@ -112,24 +115,25 @@ impl Member {
         self.protocols.clone_from(&request.protocols);
     }
 
-    /// Never zero: a round that is over at once would begin anew at once.
+    /// Returns the rebalance timeout in milliseconds, at least 1 so that the join timer cannot
+    /// spin.
     pub(super) fn rebalance_timeout(&self) -> u64 {
         positive_ms(self.rebalance_timeout_ms).max(1)
     }
 
-    /// It showed life.
+    /// Restarts the member's session timeout.
     pub(super) fn alive(&mut self, now: MonotonicMs) {
         self.session_deadline = now.plus_ms(positive_ms(self.session_timeout_ms));
     }
 
-    /// Whether it fell silent. A member whose join or sync is parked cannot send heartbeats, so
-    /// it counts as alive; one that is new has a long deadline of its own.
+    /// Returns whether the member's session has expired. A member with a parked request cannot send
+    /// heartbeats and does not expire, except a new member, which has a longer deadline.
     pub(super) fn is_silent(&self, now: MonotonicMs) -> bool {
         let parked = self.awaiting_join.is_some() || self.awaiting_sync.is_some();
         self.session_deadline <= now && (self.is_new || !parked)
     }
 
-    /// Its subscription under this protocol.
+    /// Returns the member's subscription metadata for the given protocol.
     pub(super) fn metadata(&self, protocol: &str) -> Bytes {
         let named = self
             .protocols
@@ -140,7 +144,7 @@ impl Member {
             .unwrap_or_default()
     }
 
-    /// Leaves the names of protocols that it supports, too.
+    /// Removes from `names` the protocols that this member does not support.
     pub(super) fn keep_supported(&self, names: &mut BTreeSet<&str>) {
         let own = self.protocols.iter().map(|protocol| protocol.name.as_str());
         if self.protocols.len() <= FEW_PROTOCOLS {
@@ -151,22 +155,23 @@ impl Member {
         }
     }
 
-    /// Parks its join. An earlier one of the same member was given up by the client; it is
-    /// answered all the same, so that nobody waits for ever.
+    /// Parks a JoinGroup request. The member's earlier parked one, if any, fails with
+    /// `RebalanceInProgress`.
     pub(super) fn park_join(&mut self, token: ReplyToken, out: &mut Outbox) {
         if let Some(earlier) = self.awaiting_join.replace(token) {
             out.join(earlier, Err(GroupError::RebalanceInProgress));
         }
     }
 
-    /// Parks its sync, like [`Member::park_join`].
+    /// Parks a SyncGroup request. The member's earlier parked one, if any, fails with
+    /// `RebalanceInProgress`.
     pub(super) fn park_sync(&mut self, token: ReplyToken, out: &mut Outbox) {
         if let Some(earlier) = self.awaiting_sync.replace(token) {
             out.sync(earlier, Err(GroupError::RebalanceInProgress));
         }
     }
 
-    /// Answers whatever it waits for with an error.
+    /// Fails the member's parked requests with the given error.
     pub(super) fn fail(&mut self, error: &GroupError, out: &mut Outbox) {
         if let Some(token) = self.awaiting_join.take() {
             out.join(token, Err(error.clone()));

@@ -1,20 +1,20 @@
-//! How much room there is for members: a group is stored as one record, which has to fit a batch.
+//! Size limits for group members. A group is stored as one record, which must fit in one batch.
 
 use crate::{GroupError, GroupRules, JoinRequest, Protocol, outbox::Outbox};
 
 use super::{Group, member::Member};
 
-/// What a record holds of a group beside its names and members, and what a batch adds to it.
+/// Allowance for a group record's fixed fields and for the batch framing.
 const GROUP_OVERHEAD_BYTES: usize = 256;
-/// What it holds of a member beside names, subscription and assignment.
+/// Allowance for a member's fixed fields in the group record.
 const MEMBER_OVERHEAD_BYTES: usize = 24;
 
-/// A record's names are at most 32,767 bytes long; a member's id has 37 more than what it is made
-/// of.
+/// Maximum length of a client id or instance id. A member id adds 37 bytes to it and must fit in a
+/// 32,767-byte string.
 const NAME_BYTES_MAX: usize = 32_000;
 
-/// Whether what a member says about itself can be kept. One protocol's share is at most half of a
-/// record: the rest is for the others and for what they are assigned.
+/// Checks that a joining member's ids and metadata can be stored. One protocol may use at most half
+/// of the group record, leaving space for other members and assignments.
 pub(crate) fn check_size(rules: &GroupRules, request: &JoinRequest) -> Result<(), GroupError> {
     let instance = request.group_instance_id.as_ref().map_or(0, String::len);
     if request.client_id.len().max(instance) > NAME_BYTES_MAX {
@@ -30,15 +30,15 @@ pub(crate) fn check_size(rules: &GroupRules, request: &JoinRequest) -> Result<()
     Ok(())
 }
 
-/// Protocols without name and metadata take memory, too.
+/// Returns a protocol's size in memory, which is non-zero even if its name and metadata are empty.
 fn kept_bytes(protocol: &Protocol) -> usize {
     size_of::<Protocol>() + protocol.name.len() + protocol.metadata.len()
 }
 
 impl Group {
-    /// Puts out members until the others can be stored, with assignments as large as they have now,
-    /// or were when they could not be stored: one too many would keep all of them from their next
-    /// generation. Who came first stays.
+    /// Evicts the members that do not fit in the group record, preferring those that joined first.
+    /// Assignment sizes are estimated from the previous generation. Without this, one extra member
+    /// would block the whole group's rebalance.
     pub(super) fn put_out_who_has_no_room(&mut self, rules: &GroupRules, out: &mut Outbox) {
         let protocol = self.select_protocol().unwrap_or_default();
         let names = [Some(&self.id), self.protocol_type.as_ref(), Some(&protocol)];

@@ -1,4 +1,4 @@
-//! A rebalance round: from the first join to the generation that its members are told.
+//! The join phase of a rebalance, from the first JoinGroup request to the new generation.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,16 +11,17 @@ use crate::{
 
 use super::{Group, GroupState, Now};
 
-/// When a round stops waiting for members.
+/// The timer that ends the join phase of a rebalance.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum JoinTimer {
-    /// The group was empty: it waits for more members to start, longer while they keep coming.
+    /// The initial rebalance delay of a previously empty group, extended while new members keep
+    /// arriving.
     Initial {
         at: MonotonicMs,
         remaining_ms: u64,
         new_member_added: bool,
     },
-    /// Members have until then to rejoin.
+    /// The rebalance timeout, by which existing members must rejoin.
     Round { at: MonotonicMs },
 }
 
@@ -48,7 +49,7 @@ impl Group {
                 .all(|member| member.awaiting_join.is_some())
     }
 
-    /// Begins a round, or ends one that was only waiting for this.
+    /// Starts a rebalance, or completes the current join phase if all members have joined.
     pub(super) fn rebalance_or_complete(&mut self, now: Now, rules: &GroupRules, out: &mut Outbox) {
         match self.state {
             GroupState::Empty | GroupState::CompletingRebalance | GroupState::Stable => {
@@ -59,7 +60,8 @@ impl Group {
         }
     }
 
-    /// Somebody may have been the last that a round waited for. The initial delay is not cut short.
+    /// Completes the join phase if all members have joined, unless the initial rebalance delay is
+    /// running.
     pub(super) fn complete_if_everybody_joined(
         &mut self,
         now: Now,
@@ -103,7 +105,8 @@ impl Group {
         }
     }
 
-    /// The round's time is up.
+    /// Handles expiry of the join timer by extending the initial delay or completing the join
+    /// phase.
     pub(super) fn on_join_timer(&mut self, now: Now, rules: &GroupRules, out: &mut Outbox) {
         match self.join_timer {
             Some(JoinTimer::Initial {
@@ -123,8 +126,8 @@ impl Group {
         }
     }
 
-    /// Ends the round: whoever is here forms the next generation. It is stored before any member
-    /// is told (G-4).
+    /// Ends the join phase and forms the next generation, which is committed before any member
+    /// receives it (G-4).
     fn complete_join(&mut self, now: Now, rules: &GroupRules, out: &mut Outbox) {
         self.join_timer = None;
         let late: Vec<String> = self
@@ -138,7 +141,8 @@ impl Group {
         }
         self.put_out_who_has_no_room(rules, out);
         if !self.members.is_empty() && !self.elect_leader() {
-            // Only static members are left and none has rejoined: their sessions decide.
+            // Only static members remain and none has rejoined. Wait until they rejoin or their
+            // sessions expire.
             self.restart_round_timer(now);
             return;
         }
@@ -163,7 +167,8 @@ impl Group {
         out.persist(vec![self.record(None)], purpose);
     }
 
-    /// The leader stays if it rejoined; else the first that joined leads.
+    /// Keeps the group leader if it rejoined, or else picks the oldest member that did. Returns
+    /// false if no member has rejoined.
     fn elect_leader(&mut self) -> bool {
         let joined = |id: &String| {
             self.members
@@ -187,7 +192,7 @@ impl Group {
         }
     }
 
-    /// Names of the protocols that every member supports.
+    /// Returns the names of the protocols that every member supports.
     pub(super) fn common_protocols(&self) -> BTreeSet<&str> {
         let mut members = self.members.values();
         let first = members.next().into_iter();
@@ -199,7 +204,8 @@ impl Group {
         common
     }
 
-    /// Each member votes for the protocol it prefers among those that all support.
+    /// Selects the group's protocol: each member votes for its most preferred one among those that
+    /// all support.
     pub(super) fn select_protocol(&self) -> Option<String> {
         let common = self.common_protocols();
         let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
@@ -212,12 +218,12 @@ impl Group {
                 *votes.entry(name).or_default() += 1;
             }
         }
-        // Of equals the first by name wins, so that every replay decides alike.
+        // Break ties by protocol name so that the result is deterministic.
         let best = votes.into_iter().rev().max_by_key(|(_, count)| *count);
         best.map(|(name, _)| name.to_owned())
     }
 
-    /// The generation is stored, or may not be.
+    /// Handles the result of writing a new generation's record.
     pub(crate) fn on_generation_persisted(
         &mut self,
         now: Now,
@@ -229,12 +235,13 @@ impl Group {
             && self.generation == generation
             && !self.generation_stored;
         if !current {
-            return; // Another round has begun; its own generation will be told.
+            return; // A newer rebalance has superseded this generation.
         }
         match result {
             Ok(()) => self.tell_generation(now, out),
             Err(error) => {
-                // The number may be in the log, so it is never used again: the next round's is higher.
+                // The failed write may still be in the log, so the next rebalance uses a higher
+                // generation id.
                 for member in self.members.values_mut() {
                     member.is_new = false;
                     member.alive(now.monotonic);

@@ -1,4 +1,4 @@
-//! Signs of life, and what happens without them.
+//! Heartbeats, session expiry and the other timers of a group.
 
 use ottla_mutants::{Mutant, active};
 use ottla_types::MonotonicMs;
@@ -8,7 +8,7 @@ use crate::{GroupError, GroupRules, HeartbeatRequest, outbox::Outbox};
 use super::{Group, GroupState, Now, round::JoinTimer};
 
 impl Group {
-    /// A member is alive; it may be told to join again.
+    /// Extends the member's session. Returns `RebalanceInProgress` if the member must rejoin.
     pub(crate) fn heartbeat(
         &mut self,
         now: Now,
@@ -34,7 +34,7 @@ impl Group {
         }
     }
 
-    /// The next instant at which [`Group::on_time`] has something to do.
+    /// Returns the group's earliest timer deadline.
     pub(crate) fn next_deadline(&self) -> Option<MonotonicMs> {
         let sessions = self.members.values().map(|member| member.session_deadline);
         sessions
@@ -44,7 +44,7 @@ impl Group {
             .min()
     }
 
-    /// Whatever was due by now happens.
+    /// Fires the group's due timers: pending member ids, sessions, and the join and sync deadlines.
     pub(crate) fn on_time(&mut self, now: Now, rules: &GroupRules, out: &mut Outbox) {
         if self.pending_until.is_some_and(|at| at <= now.monotonic) {
             self.pending_members
@@ -72,7 +72,7 @@ impl Group {
             if member.is_silent(now.monotonic) {
                 silent.push(member.member_id.clone());
             } else if member.session_deadline <= now.monotonic {
-                member.alive(now.monotonic); // Parked: it cannot speak, so it is not asked to.
+                member.alive(now.monotonic); // A parked member cannot send heartbeats.
             }
         }
         for member_id in &silent {
@@ -81,7 +81,8 @@ impl Group {
         !silent.is_empty()
     }
 
-    /// Members that joined the generation but never fetched their assignment hold everybody up.
+    /// Removes the members that did not send SyncGroup within the rebalance timeout, and
+    /// rebalances.
     fn on_sync_deadline(&mut self, now: Now, rules: &GroupRules, out: &mut Outbox) {
         self.sync_deadline = None;
         let missing = std::mem::take(&mut self.pending_sync);
@@ -94,7 +95,7 @@ impl Group {
         self.rebalance_or_complete(now, rules, out);
     }
 
-    /// Moves every session on, after a stretch in which nobody could be heard.
+    /// Extends every member's session by the length of a process stall.
     pub(crate) fn extend_sessions(&mut self, ms: u64) {
         for member in self.members.values_mut() {
             member.session_deadline = member.session_deadline.plus_ms(ms);

@@ -1,4 +1,4 @@
-//! The second half of a round: the leader's assignment is stored, then everybody gets their part.
+//! The sync phase of a rebalance: stores the group leader's assignment, then distributes it.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,8 @@ use crate::{
 use super::{Group, GroupState, Now};
 
 impl Group {
-    /// A member asks for its assignment; the leader brings everybody's.
+    /// Handles a SyncGroup request. The group leader's request carries the assignments of all
+    /// members.
     pub(crate) fn sync(
         &mut self,
         now: Now,
@@ -28,7 +29,7 @@ impl Group {
             GroupState::Empty => Err(GroupError::UnknownMemberId),
             GroupState::Dead => Err(GroupError::CoordinatorNotAvailable),
             GroupState::PreparingRebalance => Err(GroupError::RebalanceInProgress),
-            // Nobody was told this generation yet: whoever names it guessed.
+            // No member has received this generation id yet, so the request cannot be valid.
             GroupState::CompletingRebalance if !self.generation_stored => {
                 Err(GroupError::IllegalGeneration)
             }
@@ -66,7 +67,8 @@ impl Group {
         if let Some(member) = self.members.get_mut(&request.member_id) {
             member.park_sync(token, out);
         }
-        // One assignment a generation: a leader that repeats itself waits for the first (G-3).
+        // Accept only the leader's first assignment in a generation; a retry waits for that one
+        // (G-3).
         if !self.is_leader(&request.member_id) || self.assigning.is_some() {
             return;
         }
@@ -97,7 +99,7 @@ impl Group {
         out.persist(vec![record], purpose);
     }
 
-    /// The assignment is stored, or may not be.
+    /// Handles the result of writing the assignment record.
     pub(crate) fn on_assignment_persisted(
         &mut self,
         now: Now,
@@ -107,7 +109,7 @@ impl Group {
         out: &mut Outbox,
     ) {
         if self.state != GroupState::CompletingRebalance || self.generation != generation {
-            return; // Its waiters were told when the next round began.
+            return; // A newer rebalance has already failed the parked SyncGroup requests.
         }
         let Some(assignments) = self.assigning.take() else {
             return;
@@ -125,7 +127,8 @@ impl Group {
             }
         }
         if let Err(error) = result {
-            // Nobody has been given it; the next round assigns anew, among fewer if need be.
+            // No member received the assignment. Rebalance, evicting members if the record was too
+            // large.
             let error = if too_large {
                 &GroupError::RebalanceInProgress
             } else {
@@ -164,7 +167,7 @@ impl Group {
         })
     }
 
-    /// Whoever waits for an assignment of this generation gets none.
+    /// Ends the sync phase and fails all parked SyncGroup requests.
     pub(super) fn end_sync_phase(&mut self, error: &GroupError, out: &mut Outbox) {
         self.assigning = None;
         self.pending_sync.clear();

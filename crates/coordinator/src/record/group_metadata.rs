@@ -14,49 +14,49 @@ use super::{
 const NEWEST: i16 = 4;
 const WRITTEN: i16 = 3;
 
-/// A generation of a group with its members and their assignments.
+/// A group's generation with its members and their assignments.
 ///
-/// A value with members but no leader is a generation whose assignment was not stored yet: it
-/// reserves the number (G-4), and a coordinator that loads it begins a new round.
+/// A value with members but no leader only reserves the generation id (G-4). A coordinator that
+/// loads such a value starts a rebalance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupMetadataValue {
-    /// For example `consumer`.
+    /// The group's protocol type, for example `consumer`.
     pub protocol_type: String,
-    /// The generation.
+    /// The group's generation id.
     pub generation: GenerationId,
-    /// The chosen protocol.
+    /// The selected protocol (assignment strategy).
     pub protocol: Option<String>,
-    /// The member that assigned.
+    /// The member id of the group leader.
     pub leader: Option<String>,
-    /// When the group entered its state; absent in old versions.
+    /// When the group entered its current state; absent before schema version 2.
     pub current_state_timestamp: Option<WallClockMs>,
-    /// The members.
+    /// The members of this generation.
     pub members: Vec<MemberMetadata>,
 }
 
-/// One member of a stored generation.
+/// One member in a group metadata record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberMetadata {
-    /// Its id.
+    /// The member id.
     pub member_id: String,
-    /// Its instance id, if static.
+    /// The `group.instance.id` of a static member.
     pub group_instance_id: Option<String>,
-    /// `client.id`.
+    /// The member's `client.id`.
     pub client_id: String,
-    /// Where it connected from.
+    /// The address from which the member connected.
     pub client_host: String,
-    /// How long it needs to rejoin.
+    /// How long the coordinator waits for this member to rejoin in a rebalance.
     pub rebalance_timeout_ms: i32,
-    /// How long it may be silent.
+    /// How long the member may go without a heartbeat.
     pub session_timeout_ms: i32,
-    /// Its subscription under the chosen protocol.
+    /// The member's subscription metadata for the selected protocol.
     pub subscription: Bytes,
-    /// Its assignment.
+    /// The member's encoded assignment.
     pub assignment: Bytes,
 }
 
 impl GroupMetadataValue {
-    /// Version 3: Kafka reads version 4 but does not write it.
+    /// Encodes the value as schema version 3. Kafka reads version 4 but does not write it.
     pub(super) fn encode(&self) -> Result<Vec<u8>, EncodeError> {
         let members = i32::try_from(self.members.len()).map_err(|_| EncodeError {
             bytes: self.members.len(),
@@ -116,7 +116,7 @@ impl GroupMetadataValue {
         } else {
             reader.array_length()?
         };
-        // A member takes more than a byte: no count can ask for more room than the record's size.
+        // Bound the allocation by the record's size, because the member count is untrusted.
         let mut members = Vec::with_capacity(count.min(reader.remaining() / 16));
         for _ in 0..count {
             members.push(MemberMetadata::decode(&mut reader, version)?);

@@ -13,26 +13,26 @@ use super::{
 const NEWEST: i16 = 4;
 const TAG_TOPIC_ID: u32 = 0;
 
-/// One committed offset as it is stored.
+/// The value of an offset commit record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OffsetCommitValue {
     /// The offset of the next record to read.
     pub offset: i64,
-    /// The epoch of the last record read; not stored together with an expiry of its own.
+    /// The leader epoch of the last consumed record; not stored if `expire_timestamp` is set.
     pub leader_epoch: Option<LeaderEpoch>,
-    /// The client's own words.
+    /// The metadata string that the client attached to the commit.
     pub metadata: String,
-    /// When it was committed.
+    /// The wall-clock time of the commit.
     pub commit_timestamp: WallClockMs,
-    /// When it lapses, if the client said so.
+    /// The expiry time, if the commit request set its own retention.
     pub expire_timestamp: Option<WallClockMs>,
-    /// Which topic of that name; not stored together with an expiry of its own.
+    /// The id of the consumed topic; not stored if `expire_timestamp` is set.
     pub topic_id: Option<TopicId>,
 }
 
 impl OffsetCommitValue {
-    /// Version 4, or version 1 for a commit with an expiry of its own, as Kafka does: later
-    /// versions have no place for it.
+    /// Encodes the value as schema version 4. Like Kafka, uses version 1 if there is an expiry
+    /// timestamp, which later versions lack.
     pub(super) fn encode(&self) -> Result<Vec<u8>, EncodeError> {
         let mut out = Vec::with_capacity(48 + self.metadata.len());
         match self.expire_timestamp {

@@ -1,4 +1,4 @@
-//! Round trips, and bytes that Kafka 4.3.1 itself wrote.
+//! Round-trip tests of the record formats, and test vectors produced by Kafka 4.3.1.
 
 use bytes::Bytes;
 use proptest::prelude::*;

@@ -1,6 +1,6 @@
-//! Kafka's primitive encodings, as far as the records of `__consumer_offsets` need them.
+//! The Kafka primitive encodings that the records of `__consumer_offsets` use.
 //!
-//! Nothing is trusted: lengths are checked against what is there before anything is allocated.
+//! Every length is checked against the remaining input before allocating.
 
 use bytes::{BufMut, Bytes};
 
@@ -128,7 +128,7 @@ impl<'a> Reader<'a> {
             .ok_or(DecodeError::Malformed("array"))
     }
 
-    /// Gives each tagged field to `field`, which may ignore it: tags are added without a version.
+    /// Passes each tagged field to the callback, which should ignore unknown tags (KIP-482).
     pub(super) fn tagged_fields(
         &mut self,
         mut field: impl FnMut(u32, Reader<'a>) -> Result<(), DecodeError>,
@@ -178,7 +178,7 @@ pub(super) fn put_uvarint(out: &mut Vec<u8>, mut value: u32) {
 }
 
 pub(super) fn put_compact_string(out: &mut Vec<u8>, text: &str) -> Result<(), EncodeError> {
-    // The limit is that of the older encodings, as in Kafka: every version can store it.
+    // As in Kafka, compact strings have the same 32,767-byte limit as ordinary strings.
     i16::try_from(text.len()).map_err(|_| EncodeError { bytes: text.len() })?;
     let length = u32::try_from(text.len()).map_err(|_| EncodeError { bytes: text.len() })?;
     put_uvarint(out, length + 1);

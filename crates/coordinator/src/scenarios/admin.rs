@@ -1,4 +1,4 @@
-//! Listing, describing and deleting.
+//! Tests of listing, describing and deleting groups and offsets.
 
 use ottla_types::PartitionIndex;
 
@@ -82,14 +82,14 @@ fn only_an_empty_group_is_deleted_with_all_its_offsets() {
     assert_eq!(
         world.committed(late),
         Err(GroupError::CoordinatorNotAvailable),
-        "it is going"
+        "the group is being deleted"
     );
     world.finish_append(Fate::Refused);
     world.settle();
     let unavailable = Reply::DeleteGroup(Err(GroupError::CoordinatorNotAvailable));
     assert_eq!(world.replies[&failed], unavailable);
     assert_eq!(world.offset("t"), Some(1));
-    // A commit on its way into the log is deleted too.
+    // Deleting the group also deletes an offset whose commit is still in flight.
     let racing = world.commit(&commit_request(None, "u", 9));
     let done = delete(&mut world);
     world.prompt = true;

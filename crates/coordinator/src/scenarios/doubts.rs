@@ -1,9 +1,9 @@
-//! Commits that were stored although nobody could say so.
+//! Tests of offset commits that report a failure but are committed later.
 
 use super::world::*;
 use crate::{GroupError, GroupState, OffsetsRecord, Reply};
 
-/// A commit that fails; its record may come into the base later.
+/// Fails an offset commit and returns its record, so that the test can apply it later.
 fn fail_commit(world: &mut World, topic: &str, offset: i64) -> OffsetsRecord {
     world.prompt = false;
     let reply = world.commit(&commit_request(None, topic, offset));
@@ -45,7 +45,7 @@ fn a_commit_that_is_stored_late_does_not_bring_a_deleted_group_back() {
     let token = world.token();
     world.coordinator.delete_group(world.now, GROUP, token);
     world.settle();
-    // It lies before the tombstones in the log.
+    // The failed commit precedes the tombstones in the log.
     world.coordinator.apply(world.now, late);
     world.prompt = true;
     world.settle();
@@ -69,7 +69,7 @@ fn g1_a_tombstone_for_an_old_offset_takes_no_newer_one_along() {
     world.settle();
     let stored = world.coordinator.committed().group(GROUP).unwrap();
     assert_eq!(stored.offsets["t"].len(), 1);
-    // What came after it is committed: nothing is in doubt any more.
+    // A later write has been committed, so the failed commit is no longer in doubt.
     world.coordinator.on_topics_changed(&world.topics);
     world.settle();
     assert!(world.coordinator.committed().group(GROUP).is_none());

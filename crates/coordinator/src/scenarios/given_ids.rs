@@ -1,4 +1,4 @@
-//! Members that ask for an id and never come back.
+//! Tests of clients that request a member id and never join with it.
 
 use super::world::*;
 use crate::{GroupError, JoinRequest};
@@ -37,7 +37,7 @@ fn only_so_many_ids_are_kept_and_the_oldest_go_first() {
     assert_eq!(world.coordinator.states().count(), 10_000);
     let late = world.rejoin(&first);
     assert_eq!(world.joined(late), Err(GroupError::UnknownMemberId));
-    // Whoever comes back at once is let in all the same.
+    // A client that rejoins immediately is still admitted.
     let (_, token) = world.new_member("b");
     world.advance(2 * DELAY_MS);
     assert!(world.joined(token).is_ok());

@@ -1,4 +1,4 @@
-//! Joining, syncing, living and leaving.
+//! Tests of JoinGroup, SyncGroup, Heartbeat and LeaveGroup.
 
 use super::world::*;
 use crate::{
@@ -133,7 +133,7 @@ fn joins_that_cannot_be_are_refused() {
         refused(&mut world, other),
         GroupError::InconsistentGroupProtocol
     );
-    assert_eq!(world.heartbeat(&joined[0]), Ok(()), "nobody was disturbed");
+    assert_eq!(world.heartbeat(&joined[0]), Ok(()), "no rebalance started");
 }
 
 #[test]
@@ -172,7 +172,7 @@ fn a_newcomer_starts_a_round_that_ends_when_everybody_rejoined() {
             .all(|joined| joined.generation == GenerationId(2))
     );
     assert_eq!(joined[0].leader, old[0].member_id, "the leader stays");
-    // G-2: the old generation is over.
+    // Requests with the previous generation id are rejected (G-2).
     assert_eq!(world.heartbeat(&old[0]), Err(GroupError::IllegalGeneration));
     let late = world.sync(&sync_request(&old[1]));
     assert_eq!(world.synced(late), Err(GroupError::IllegalGeneration));
@@ -187,7 +187,7 @@ fn a_member_that_does_not_rejoin_in_time_is_left_behind() {
     let b = world.rejoin(&old[1].member_id);
     for _ in 0..REBALANCE_MS / 5_000 {
         assert!(!world.replies.contains_key(&c));
-        // It is alive, it just does not rejoin.
+        // The member keeps sending heartbeats but does not rejoin.
         assert_eq!(
             world.heartbeat(&old[0]),
             Err(GroupError::RebalanceInProgress)
@@ -208,7 +208,7 @@ fn g4_an_empty_generation_on_its_way_into_the_log_is_not_repeated() {
     let mut world = World::new();
     world.prompt = false;
     let (_, _) = world.new_member("a");
-    world.advance(1_000_000); // It forms a generation, falls silent, and nothing is stored yet.
+    world.advance(1_000_000); // The member joins and expires before any write completes.
     let (_, _) = world.new_member("b");
     world.advance(DELAY_MS);
     world.prompt = true;
@@ -277,7 +277,7 @@ fn nobody_hears_of_a_generation_before_it_is_stored() {
     world.finish_append(Fate::Unknown);
     world.settle();
     assert_eq!(world.joined(a), Err(GroupError::CoordinatorNotAvailable));
-    // The number may be in the log: the next round has a higher one.
+    // The failed write may be in the log, so the next rebalance uses a higher generation id.
     let member_id = world.coordinator.describe(GROUP).unwrap().members[0]
         .member_id
         .clone();
@@ -300,7 +300,7 @@ fn nobody_gets_an_assignment_before_it_is_stored() {
     assert_eq!(
         world.synced(first),
         Err(GroupError::RebalanceInProgress),
-        "given up"
+        "superseded by the retry"
     );
     assert_eq!(world.appends.len(), 1, "one generation, one assignment");
     world.finish_append(Fate::Refused);
@@ -322,7 +322,7 @@ fn a_join_during_the_store_waits_for_the_next_generation() {
     let (_, a) = world.new_member("a");
     world.advance(DELAY_MS);
     let (_, b) = world.new_member("b");
-    world.finish_append(Fate::Committed); // Of generation 1, which nobody will see.
+    world.finish_append(Fate::Committed); // Commits the superseded generation 1.
     world.settle();
     assert!(!world.replies.contains_key(&a));
     world.prompt = true;

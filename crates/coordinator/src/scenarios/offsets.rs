@@ -1,4 +1,4 @@
-//! Committing, fetching and keeping offsets.
+//! Tests of committing, fetching and expiring offsets.
 
 use ottla_types::{PartitionIndex, ProducerId};
 
@@ -58,7 +58,7 @@ fn who_may_commit() {
     let token = world.commit(&commit_request(Some(&joined[0]), "t", 3));
     assert!(world.committed(token).is_ok());
     assert_eq!(world.offset("t"), Some(3));
-    // While a round is prepared members may still commit; it keeps them alive.
+    // Members may still commit offsets during `PreparingRebalance`.
     let (_, c) = world.new_member("c");
     let token = world.commit(&commit_request(Some(&joined[0]), "t", 4));
     assert!(world.committed(token).is_ok());
@@ -179,10 +179,10 @@ fn offsets_expire_when_the_group_was_empty_for_the_retention() {
     }
     world.coordinator.expire(world.now, &world.topics);
     world.settle();
-    assert_eq!(world.offset("t"), Some(1), "it is subscribed to");
-    assert_eq!(world.offset("u"), None, "nobody subscribes to it");
+    assert_eq!(world.offset("t"), Some(1), "the topic is subscribed");
+    assert_eq!(world.offset("u"), None, "the topic is not subscribed");
     world.advance(SESSION_MS + REBALANCE_MS);
-    // A wall clock that jumps expires nothing (G-8).
+    // A wall-clock jump does not expire offsets (G-8).
     world.now.wall.0 += i64::try_from(2 * retention).unwrap();
     world.coordinator.expire(world.now, &world.topics);
     world.settle();
@@ -193,7 +193,7 @@ fn offsets_expire_when_the_group_was_empty_for_the_retention() {
     assert_eq!(world.offset("t"), None);
     assert!(
         world.coordinator.committed().group(GROUP).is_none(),
-        "the group went with them"
+        "the group expired with its offsets"
     );
     assert!(world.coordinator.live_group(GROUP).is_none());
 }

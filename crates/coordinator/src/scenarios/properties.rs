@@ -1,4 +1,4 @@
-//! Random clients, a log that fails, coordinators that come and go.
+//! Property tests with random client requests, write failures and coordinator failovers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,18 +28,18 @@ enum Op {
     Commit {
         client: usize,
     },
-    /// A request with what this client knew before its last join.
+    /// The client sends requests with its previous generation id.
     Stale {
         client: usize,
     },
     Leave {
         client: usize,
     },
-    /// The client does what a client would do next.
+    /// The client takes the next step of the group protocol correctly.
     Behave {
         client: usize,
     },
-    /// The client's process starts anew.
+    /// The client process restarts and loses its member id.
     Restart {
         client: usize,
     },
@@ -65,7 +65,7 @@ fn op() -> impl Strategy<Value = Op> {
     ]
 }
 
-/// What a client knows.
+/// A simulated client's view of its group membership.
 #[derive(Clone, Debug, Default)]
 struct Client {
     instance: Option<String>,
@@ -80,7 +80,7 @@ struct Checked {
     world: World,
     clients: Vec<Client>,
     seen: BTreeSet<ReplyToken>,
-    /// Who leads each generation that anybody was told of, and which assignment it got.
+    /// The group leader of each generation that appeared in a JoinGroup response.
     told: BTreeMap<GenerationId, String>,
     assigned: BTreeMap<GenerationId, Bytes>,
     commits: BTreeMap<ReplyToken, i64>,
@@ -164,7 +164,7 @@ impl Checked {
             .joining
             .is_some_and(|token| !self.world.replies.contains_key(&token))
         {
-            return; // One at a time, as clients do.
+            return; // A client has at most one JoinGroup in flight.
         }
         let topics: &[&str] = if topics { &["t"] } else { &["t", "u"] };
         let request = JoinRequest {
@@ -248,7 +248,7 @@ impl Checked {
         self.clients[client].joined = None;
     }
 
-    /// Reads new answers and checks the invariants.
+    /// Processes new responses and checks the invariants.
     fn check(&mut self) {
         let new: Vec<(ReplyToken, Reply)> = self
             .world
@@ -282,7 +282,7 @@ impl Checked {
         );
         if let Some(group) = self.world.coordinator.live_group(GROUP) {
             if group.state() == GroupState::Stable {
-                assert_eq!(group.waiting(), [], "somebody waits in a stable group");
+                assert_eq!(group.waiting(), [], "a request is parked in a stable group");
             }
             let members = group.describe().members.len();
             if matches!(group.state(), GroupState::Empty | GroupState::Dead) {
@@ -297,7 +297,7 @@ impl Checked {
             .iter()
             .position(|client| client.joining == Some(token));
         if let Ok(joined) = &result {
-            // G-4: stored before anybody hears of it.
+            // A generation must be stored before any member receives it (G-4).
             assert!(is_stored(&self.world.log, joined.generation), "{joined:?}");
             if !joined.skip_assignment && !joined.members.is_empty() {
                 let leader = self
@@ -347,9 +347,9 @@ impl Checked {
             return;
         };
         if assignment.is_empty() {
-            return; // The leader forgot this one.
+            return; // The group leader assigned nothing to this member.
         }
-        // G-3: one generation, one assignment.
+        // Each generation has exactly one assignment (G-3).
         let given = self
             .assigned
             .entry(generation)
@@ -367,13 +367,13 @@ impl Checked {
         );
     }
 
-    /// Everybody behaves from here on: the group must become stable in time (G-5).
+    /// Checks that the group becomes stable in time once all clients follow the protocol (G-5).
     fn check_converges(&mut self) {
         self.world.prompt = true;
         self.world.settle();
         self.check();
         let mut waited = 0;
-        // A parked join of a client that is gone keeps its member for the join timeout.
+        // A dead client's parked JoinGroup keeps its member in the group until the join timeout.
         while waited < 5 * 60_000 + 2 * (REBALANCE_MS + SESSION_MS) {
             for client in 0..CLIENTS {
                 self.behave(client);
@@ -414,13 +414,13 @@ impl Checked {
         self.check();
     }
 
-    /// At the end nobody is left without an answer.
+    /// Checks that every request has received a response after a final failover.
     fn check_everybody_answered(&mut self) {
         self.world.fail_over();
         for asked in 1..=self.world.asked {
             assert!(
                 self.world.replies.contains_key(&ReplyToken(asked)),
-                "no answer to {asked}"
+                "no response to {asked}"
             );
         }
     }

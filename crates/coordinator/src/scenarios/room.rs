@@ -1,4 +1,4 @@
-//! Members that say more about themselves than can be stored.
+//! Tests of members whose metadata is too large for the group record.
 
 use bytes::Bytes;
 
@@ -16,7 +16,7 @@ fn world() -> World {
     })
 }
 
-/// A new member joins whose subscription under each of so many protocols is so long.
+/// Joins a new member that offers `protocols` protocols, each with `bytes` bytes of metadata.
 fn join_with(world: &mut World, client_id: &str, protocols: usize, bytes: usize) -> ReplyToken {
     let protocol = |number: usize| Protocol {
         name: if number == 0 { "range" } else { "" }.to_owned(),
@@ -57,7 +57,7 @@ fn x12_a_member_too_many_does_not_keep_the_others_from_their_next_generation() {
     assert!(value.unwrap().len() < GROUP_BYTES_MAX);
 }
 
-/// The leader of this generation gives each member so much; returned is what members were told.
+/// Syncs the group with an assignment of `bytes` bytes per member and returns the responses.
 fn assign(world: &mut World, joined: &[Joined], bytes: usize) -> Vec<Result<Synced, GroupError>> {
     let assignment = Bytes::from(vec![0; bytes]);
     let requests = joined.iter().map(|joined| SyncRequest {

@@ -1,4 +1,4 @@
-//! Members with a `group.instance.id` (KIP-345, KIP-814).
+//! Tests of static members, which have a `group.instance.id` (KIP-345, KIP-814).
 
 use super::world::*;
 use crate::{
@@ -42,7 +42,7 @@ fn a_restarted_follower_takes_its_place_without_a_round() {
     assert_eq!(again.generation, GenerationId(1));
     assert_ne!(again.member_id, joined[1].member_id);
     assert_eq!(again.leader, joined[0].member_id);
-    // Its assignment waits for it under the new id.
+    // The restarted member receives its previous assignment under its new member id.
     let synced = world.sync(&sync_request(&again));
     let assignment = world.synced(synced).unwrap().assignment;
     assert_eq!(
@@ -57,7 +57,7 @@ fn a_restarted_follower_takes_its_place_without_a_round() {
     };
     let result = world.coordinator.heartbeat(world.now, &fenced);
     assert_eq!(result, Err(GroupError::FencedInstanceId));
-    // G-2: nor can the former holder move offsets.
+    // The fenced member cannot commit offsets either (G-2).
     let mut stale = commit_request(Some(&joined[1]), "t", 1);
     stale.group_instance_id = Some("i2".to_owned());
     let token = world.commit(&stale);
@@ -73,7 +73,7 @@ fn a_restarted_leader_may_skip_the_assignment() {
     assert!(again.skip_assignment);
     assert_eq!(again.leader, again.member_id);
     assert_eq!(again.members.len(), 2);
-    // An older client is told that its former self leads, so that it does not assign.
+    // A pre-KIP-814 client sees its old member id as leader, so it does not compute an assignment.
     let old = JoinRequest {
         skip_assignment_supported: false,
         ..static_join("i1")
@@ -177,7 +177,7 @@ fn a_round_without_any_time_does_not_keep_the_coordinator_from_others() {
     });
     world.prompt = false;
     world.advance(2 * DELAY_MS);
-    // The generation is not stored, and another round begins for a member that has not rejoined.
+    // The generation write fails, which starts a new join phase that the member has not joined.
     world.finish_append(Fate::Refused);
     world.settle();
     for _ in 0..10 {

@@ -1,4 +1,4 @@
-//! A coordinator with a log that a test can make slow or failing.
+//! A test harness: one coordinator with a log whose appends can be delayed or failed.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -57,13 +57,13 @@ impl Topics for TestTopics {
     }
 }
 
-/// What becomes of an append.
+/// The outcome that a test chooses for an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fate {
     Committed,
-    /// Refused: nothing was written.
+    /// The append is rejected and nothing is written.
     Refused,
-    /// Written and committed, but the coordinator never learns of it.
+    /// The records are committed, but the append reports a failure.
     Unknown,
 }
 
@@ -76,7 +76,7 @@ pub(super) struct World {
     pub(super) log: Vec<OffsetsRecord>,
     /// Appends whose outcome is not known yet.
     pub(super) appends: VecDeque<(PersistToken, Vec<OffsetsRecord>)>,
-    /// Commit appends at once.
+    /// Whether appends are committed immediately.
     pub(super) prompt: bool,
     pub(super) replies: BTreeMap<ReplyToken, Reply>,
     pub(super) asked: u64,
@@ -126,7 +126,7 @@ impl World {
                 match effect {
                     Effect::Reply(token, reply) => {
                         let earlier = self.replies.insert(token, reply);
-                        assert_eq!(earlier, None, "two answers to {token:?}");
+                        assert_eq!(earlier, None, "two responses to {token:?}");
                     }
                     Effect::Persist(token, records) => self.appends.push_back((token, records)),
                 }
@@ -137,7 +137,7 @@ impl World {
         }
     }
 
-    /// The oldest append meets its fate.
+    /// Completes the oldest pending append with the given outcome.
     pub(super) fn finish_append(&mut self, fate: Fate) {
         let Some((token, records)) = self.appends.pop_front() else {
             return;
@@ -162,7 +162,7 @@ impl World {
         self.coordinator.on_persisted(self.now, token, result);
     }
 
-    /// Time passes, timers fire in their order.
+    /// Advances the clocks by `ms` milliseconds, firing timers in order.
     pub(super) fn advance(&mut self, ms: u64) {
         let end = self.now.monotonic.plus_ms(ms);
         while let Some(at) = self.coordinator.next_deadline().filter(|at| *at <= end) {
@@ -179,10 +179,10 @@ impl World {
         self.now.wall.0 += i64::try_from(ms).unwrap();
     }
 
-    /// Another coordinator takes over with what is committed.
+    /// Replaces the coordinator with a new one that replays the committed log.
     pub(super) fn fail_over(&mut self) {
         self.coordinator.deactivate();
-        // Whatever is on its way may or may not have been written: here it was not.
+        // In this harness, in-flight appends are lost on failover.
         self.appends.clear();
         self.settle();
         let mut successor = Coordinator::new(self.rules.clone());
@@ -208,7 +208,7 @@ impl World {
         }
     }
 
-    /// A new dynamic member gets its id and asks to join.
+    /// Obtains a member id for a new dynamic member and sends its second JoinGroup.
     pub(super) fn new_member(&mut self, client_id: &str) -> (String, ReplyToken) {
         let token = self.join(&join_request(client_id));
         let Err(GroupError::MemberIdRequired { member_id }) = self.joined(token) else {
@@ -256,7 +256,7 @@ impl World {
         result
     }
 
-    /// A stable group of dynamic members; the first leads.
+    /// Creates a stable group of dynamic members, with the first as leader.
     pub(super) fn stable(&mut self, client_ids: &[&str]) -> Vec<Joined> {
         let tokens: Vec<_> = client_ids.iter().map(|id| self.new_member(id).1).collect();
         self.advance(2 * DELAY_MS);
@@ -265,7 +265,7 @@ impl World {
         joined
     }
 
-    /// Everybody syncs, the followers first; the assignment names generation and member.
+    /// Sends SyncGroup for all members, the leader last, and checks their assignments.
     pub(super) fn sync_all(&mut self, joined: &[Joined]) {
         let (leaders, followers): (Vec<_>, Vec<_>) = joined
             .iter()
@@ -298,7 +298,7 @@ impl World {
         }
     }
 
-    /// The stored offset of partition 0 of a topic.
+    /// Returns the group's committed offset for partition 0 of a topic.
     pub(super) fn offset(&self, topic: &str) -> Option<i64> {
         let request = FetchOffsetsRequest {
             group_id: GROUP.to_owned(),
@@ -314,7 +314,7 @@ impl World {
     }
 }
 
-/// A consumer's subscription.
+/// Encodes a consumer protocol subscription to the given topics.
 pub(super) fn subscription(topics: &[&str]) -> Bytes {
     let mut out = vec![0, 1];
     out.extend(i32::try_from(topics.len()).unwrap().to_be_bytes());

@@ -1,4 +1,4 @@
-//! The offsets partitions of the cluster in memory, as the groups of one broker reach them.
+//! Implements [`BrokerAccess`] for one broker of the in-memory cluster.
 
 use super::*;
 use ottla_broker::NotServed;
@@ -62,7 +62,8 @@ impl FakeLog {
                 Some(log) => {
                     let high_watermark = log.known[&self.broker_id];
                     let mut bytes = Vec::new();
-                    // As the lineage of a real log: the epoch of the last record must be the same.
+                    // Like a real log, report divergence if the reader's last fetched epoch does
+                    // not match.
                     let ends_here = log.batches.iter().find(|b| b.1 == partition.offset);
                     let epoch = ends_here.and_then(|(_, _, batch)| {
                         BatchHeader::parse(batch).unwrap().leader_epoch()
