@@ -3,7 +3,7 @@
 
 mod client;
 mod cluster;
+mod failover;
 mod hosting;
-mod moves;
 mod outbound;
 mod steps;

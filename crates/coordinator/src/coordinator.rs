@@ -5,10 +5,10 @@
 //! until that record is committed. Losing the leadership discards the live groups (G-6).
 
 mod admin;
-mod doubts;
 mod expiry;
-mod given_ids;
+mod in_doubt;
 mod offsets;
+mod pending_ids;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,7 +21,7 @@ use crate::{
     outbox::{Outbox, Purpose},
 };
 
-use self::{doubts::Doubts, given_ids::GivenIds};
+use self::{in_doubt::InDoubtCommits, pending_ids::PendingIds};
 
 /// Maximum length of a group id that fits in a record key.
 const GROUP_ID_BYTES_MAX: usize = 32_767;
@@ -53,8 +53,8 @@ pub struct Coordinator {
     /// because heartbeats extend sessions far more often than sessions expire.
     deadlines: BTreeSet<(MonotonicMs, String)>,
     scheduled: BTreeMap<String, MonotonicMs>,
-    given_ids: GivenIds,
-    doubts: Doubts,
+    pending_ids: PendingIds,
+    in_doubt: InDoubtCommits,
     outbox: Outbox,
     active: bool,
 }
@@ -69,8 +69,8 @@ impl Coordinator {
             groups: BTreeMap::new(),
             deadlines: BTreeSet::new(),
             scheduled: BTreeMap::new(),
-            given_ids: GivenIds::default(),
-            doubts: Doubts::default(),
+            pending_ids: PendingIds::default(),
+            in_doubt: InDoubtCommits::default(),
             outbox: Outbox::default(),
             active: false,
         }
@@ -138,7 +138,7 @@ impl Coordinator {
             group.abandon(&error, &mut self.outbox);
         }
         for purpose in self.outbox.drop_pending() {
-            answer_with(purpose, &error, &mut self.outbox);
+            fail_waiter(purpose, &error, &mut self.outbox);
         }
         self.forget_groups();
     }
@@ -147,8 +147,8 @@ impl Coordinator {
         self.groups.clear();
         self.deadlines.clear();
         self.scheduled.clear();
-        self.given_ids = GivenIds::default();
-        self.doubts = Doubts::default();
+        self.pending_ids = PendingIds::default();
+        self.in_doubt = InDoubtCommits::default();
     }
 
     /// Removes and returns the effects emitted since the last call, in order.
@@ -172,7 +172,7 @@ impl Coordinator {
             if let Some(group) = self.groups.get_mut(&group_id) {
                 group.on_time(now, &self.rules, &mut self.outbox);
             }
-            self.settle(&group_id);
+            self.reschedule_or_remove(&group_id);
         }
     }
 
@@ -191,7 +191,7 @@ impl Coordinator {
             return;
         };
         if result.is_ok() {
-            self.doubts.end_before(token);
+            self.in_doubt.resolve_before(token);
         }
         let persisted = token;
         let out = &mut self.outbox;
@@ -203,7 +203,7 @@ impl Coordinator {
                 if let Some(group) = self.groups.get_mut(&group_id) {
                     group.on_generation_persisted(now, generation, &result, out);
                 }
-                self.settle(&group_id);
+                self.reschedule_or_remove(&group_id);
             }
             Purpose::Assignment {
                 group_id,
@@ -212,7 +212,7 @@ impl Coordinator {
                 if let Some(group) = self.groups.get_mut(&group_id) {
                     group.on_assignment_persisted(now, &self.rules, generation, &result, out);
                 }
-                self.settle(&group_id);
+                self.reschedule_or_remove(&group_id);
             }
             Purpose::StaticMember { token, joined } => {
                 out.join(token, result.map(|()| joined));
@@ -220,22 +220,22 @@ impl Coordinator {
             Purpose::Commit {
                 group_id,
                 token,
-                answer,
+                response,
             } => {
                 if let Some(group) = self.groups.get_mut(&group_id) {
-                    group.remove_pending_offsets(&answer);
+                    group.remove_pending_offsets(&response);
                 }
                 if result.is_err() {
-                    self.doubts.add(persisted, &group_id, accepted(&answer));
+                    self.in_doubt.add(persisted, &group_id, accepted(&response));
                 }
-                out.reply(token, Reply::Commit(result.map(|()| answer)));
-                self.settle(&group_id);
+                out.reply(token, Reply::Commit(result.map(|()| response)));
+                self.reschedule_or_remove(&group_id);
             }
             Purpose::DeleteGroup { group_id, token } => {
                 self.on_group_deleted(now, &group_id, token, result);
             }
-            Purpose::DeleteOffsets { token, answer } => {
-                out.reply(token, Reply::DeleteOffsets(result.map(|()| answer)));
+            Purpose::DeleteOffsets { token, response } => {
+                out.reply(token, Reply::DeleteOffsets(result.map(|()| response)));
             }
             Purpose::EmptyGeneration | Purpose::Housekeeping => {}
         }
@@ -254,28 +254,28 @@ impl Coordinator {
             .entry(group_id.clone())
             .or_insert_with(|| Group::new(group_id, now));
         let given = group.join(now, &self.rules, request, unique, token, &mut self.outbox);
-        self.settle(group_id);
+        self.reschedule_or_remove(group_id);
         if let Some(member_id) = given {
-            self.given_ids.push(group_id.clone(), member_id);
+            self.pending_ids.push(group_id.clone(), member_id);
             self.forget_oldest_ids(now);
         }
     }
 
     fn forget_oldest_ids(&mut self, now: Now) {
-        while let Some((group_id, member_id)) = self.given_ids.oldest() {
+        while let Some((group_id, member_id)) = self.pending_ids.oldest() {
             let group = self.groups.get_mut(group_id);
             let group = group.filter(|group| group.awaits_id(member_id));
-            if group.is_some() && !self.given_ids.are_too_many() {
+            if group.is_some() && !self.pending_ids.is_over_limit() {
                 return;
             }
             let was_awaited = group.is_some();
             if let Some(group) = group {
                 group.forget_id(now, &self.rules, member_id, &mut self.outbox);
             }
-            if let Some((group_id, _)) = self.given_ids.pop_oldest()
+            if let Some((group_id, _)) = self.pending_ids.pop_oldest()
                 && was_awaited
             {
-                self.settle(&group_id);
+                self.reschedule_or_remove(&group_id);
             }
         }
     }
@@ -301,7 +301,7 @@ impl Coordinator {
             (Ok(()), None) => self.outbox.sync(token, Err(GroupError::UnknownMemberId)),
             (Ok(()), Some(group)) => {
                 group.sync(now, request, token, &mut self.outbox);
-                self.settle(&request.group_id);
+                self.reschedule_or_remove(&request.group_id);
             }
         }
     }
@@ -329,17 +329,17 @@ impl Coordinator {
                 request.members.len()
             ]);
         };
-        let answer = group.leave(now, &self.rules, &request.members, &mut self.outbox);
-        self.settle(&request.group_id);
-        answer
+        let response = group.leave(now, &self.rules, &request.members, &mut self.outbox);
+        self.reschedule_or_remove(&request.group_id);
+        response
     }
 
     /// Removes the group if it has no state worth keeping, and reschedules its timer.
-    fn settle(&mut self, group_id: &str) {
+    fn reschedule_or_remove(&mut self, group_id: &str) {
         let is_unused = |group: &Group| group.is_idle() && !group.had_generation();
-        let vestigial = self.groups.get(group_id).is_some_and(is_unused)
+        let removable = self.groups.get(group_id).is_some_and(is_unused)
             && self.committed.group(group_id).is_none();
-        if vestigial {
+        if removable {
             // This group was never stored. A group that has had a generation is kept instead: its
             // record may still be in flight, and the generation id must not be reused (G-4).
             self.groups.remove(group_id);
@@ -379,7 +379,7 @@ fn check_group_id(group_id: &str) -> Result<(), GroupError> {
 }
 
 /// Fails the request that waits for this write, if there is one.
-fn answer_with(purpose: Purpose, error: &GroupError, out: &mut Outbox) {
+fn fail_waiter(purpose: Purpose, error: &GroupError, out: &mut Outbox) {
     let error = error.clone();
     match purpose {
         Purpose::StaticMember { token, .. } => out.join(token, Err(error)),

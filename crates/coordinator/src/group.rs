@@ -12,9 +12,9 @@ mod describe;
 mod join;
 mod leave;
 mod member;
-mod room;
-mod round;
+mod rebalance;
 mod session;
+mod size_limit;
 mod sync;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,9 +25,9 @@ use ottla_types::{MonotonicMs, PartitionIndex, WallClockMs};
 
 use crate::{GenerationId, GroupError, GroupMetadataValue, Now, OffsetsRecord, outbox::Outbox};
 
-pub(crate) use self::{commit::accepted, room::check_size};
+pub(crate) use self::{commit::accepted, size_limit::check_size};
 
-use self::{member::Member, round::JoinTimer};
+use self::{member::Member, rebalance::JoinTimer};
 
 /// The state of a classic consumer group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -147,7 +147,7 @@ impl Group {
             None => {
                 group.state = GroupState::PreparingRebalance;
                 let at = now.monotonic.plus_ms(group.rebalance_timeout_ms());
-                group.join_timer = Some(JoinTimer::Round { at });
+                group.join_timer = Some(JoinTimer::Rebalance { at });
             }
         }
         group
@@ -296,7 +296,7 @@ impl Group {
     /// Returns the reply tokens of all parked JoinGroup and SyncGroup requests.
     #[cfg(test)]
     pub(crate) fn waiting(&self) -> Vec<crate::ReplyToken> {
-        let of = |member: &Member| [member.awaiting_join, member.awaiting_sync];
-        self.members.values().flat_map(of).flatten().collect()
+        let tokens = |member: &Member| [member.awaiting_join, member.awaiting_sync];
+        self.members.values().flat_map(tokens).flatten().collect()
     }
 }

@@ -45,7 +45,7 @@ pub(crate) enum Purpose {
     Commit {
         group_id: String,
         token: ReplyToken,
-        answer: Vec<CommittedTopic>,
+        response: Vec<CommittedTopic>,
     },
     /// A group's deletion, by DeleteGroups or by expiry.
     DeleteGroup {
@@ -55,7 +55,7 @@ pub(crate) enum Purpose {
     /// Tombstones for an OffsetDelete request.
     DeleteOffsets {
         token: ReplyToken,
-        answer: Vec<DeletedOffset>,
+        response: Vec<DeletedOffset>,
     },
     /// Tombstones for expired offsets or deleted topics. No request waits for this write.
     Housekeeping,

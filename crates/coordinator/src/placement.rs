@@ -24,7 +24,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn groups_lie_where_kafka_puts_them() {
+    fn group_partitioning_matches_kafka() {
         let vectors = [
             ("", 0),
             ("a", 47),

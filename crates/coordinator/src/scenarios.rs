@@ -1,11 +1,11 @@
 //! Scenario tests and property tests of the group state machine.
 
 mod admin;
-mod doubts;
-mod given_ids;
+mod in_doubt;
 mod membership;
 mod offsets;
+mod pending_ids;
 mod properties;
-mod room;
+mod size_limit;
 mod static_members;
 mod world;

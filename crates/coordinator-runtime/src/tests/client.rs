@@ -37,10 +37,10 @@ pub(super) async fn commit(
     partition: i32,
     offset: i64,
 ) -> Result<(), GroupError> {
-    let answer = handle
+    let response = handle
         .call(commit_request(topic, partition, offset))
         .await?;
-    answer[0].partitions[0].1.clone()
+    response[0].partitions[0].1.clone()
 }
 
 /// Fetches the test group's committed offset for one partition.
@@ -55,8 +55,8 @@ pub(super) async fn fetch(
         topics: Some(vec![(topic.to_owned(), vec![PartitionIndex(partition)])]),
         require_stable: true,
     };
-    let answer = handle.call_all(vec![request]).await.remove(0)?;
-    Ok(answer[0].partitions[0]
+    let response = handle.call_all(vec![request]).await.remove(0)?;
+    Ok(response[0].partitions[0]
         .committed
         .as_ref()
         .map(|committed| committed.offset))
@@ -64,12 +64,12 @@ pub(super) async fn fetch(
 
 /// Retries a call for up to 10 s while it fails with a retriable coordinator error.
 pub(super) async fn eventually<T, F: Future<Output = Result<T, GroupError>>>(
-    mut ask: impl FnMut() -> F,
+    mut send: impl FnMut() -> F,
 ) -> T {
     let give_up = Instant::now() + Duration::from_secs(10);
     loop {
-        match ask().await {
-            Ok(answer) => return answer,
+        match send().await {
+            Ok(response) => return response,
             Err(
                 error @ (GroupError::NotCoordinator
                 | GroupError::CoordinatorLoadInProgress

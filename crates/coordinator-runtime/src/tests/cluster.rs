@@ -34,19 +34,19 @@ use crate::{
     groups::{Groups, GroupsConfig},
 };
 
-mod fake_log;
+mod fake_broker;
 
-use fake_log::FakeLog;
+use fake_broker::FakeBroker;
 
 pub(super) const BROKERS: [BrokerId; 2] = [BrokerId(1), BrokerId(2)];
 pub(super) const GROUP: &str = "g";
 
 /// The outcome that the fake log gives to appends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Fate {
+pub(super) enum AppendOutcome {
     Committed,
     /// The append is rejected and nothing is written.
-    Refused,
+    Rejected,
     /// The batch is written but the append times out. The next successful append commits the batch.
     Unknown,
 }
@@ -67,7 +67,7 @@ struct Log {
 struct State {
     image: Arc<Image>,
     logs: BTreeMap<PartitionId, Log>,
-    fate: Fate,
+    outcome: AppendOutcome,
     /// Whether followers stop receiving high watermark updates.
     followers_lag: bool,
     /// The paused broker, if any, and the stale metadata image that it still sees.
@@ -104,7 +104,7 @@ impl Cluster {
             state: Mutex::new(State {
                 image: Arc::default(),
                 logs: BTreeMap::new(),
-                fate: Fate::Committed,
+                outcome: AppendOutcome::Committed,
                 followers_lag: false,
                 paused: None,
                 produced_batches: 0,
@@ -229,8 +229,8 @@ impl Cluster {
         }
     }
 
-    pub(super) fn set_fate(&self, fate: Fate) {
-        self.lock().fate = fate;
+    pub(super) fn set_append_outcome(&self, outcome: AppendOutcome) {
+        self.lock().outcome = outcome;
     }
 
     pub(super) fn set_followers_lag(&self, lag: bool) {
@@ -268,7 +268,7 @@ impl Cluster {
 
     /// Appends an arbitrary batch to every offsets partition through the given leader.
     pub(super) async fn append_foreign(self: &Arc<Self>, leader: BrokerId, batch: &BytesMut) {
-        let log = self.log_of(leader);
+        let log = self.broker(leader);
         let entry = |id| ProduceEntry {
             id,
             batch: batch.clone(),
@@ -307,15 +307,15 @@ impl Cluster {
     }
 
     /// Returns the given broker's view of the cluster.
-    pub(super) fn log_of(self: &Arc<Self>, broker_id: BrokerId) -> Arc<dyn BrokerAccess> {
-        Arc::new(FakeLog {
+    pub(super) fn broker(self: &Arc<Self>, broker_id: BrokerId) -> Arc<dyn BrokerAccess> {
+        Arc::new(FakeBroker {
             cluster: Arc::clone(self),
             broker_id,
         })
     }
 
     pub(super) fn host_with(self: &Arc<Self>, broker_id: BrokerId, config: GroupsConfig) -> Groups {
-        Groups::start(self.log_of(broker_id), config, CancellationToken::new())
+        Groups::start(self.broker(broker_id), config, CancellationToken::new())
     }
 }
 

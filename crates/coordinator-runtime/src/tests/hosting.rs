@@ -71,7 +71,7 @@ pub(super) fn heartbeat_request(joined: &Joined) -> HeartbeatRequest {
 }
 
 /// Starts a cluster in which one broker leads all offsets partitions.
-async fn alone() -> (std::sync::Arc<Cluster>, Groups, GroupsHandle) {
+async fn single_broker() -> (std::sync::Arc<Cluster>, Groups, GroupsHandle) {
     let cluster = Cluster::new();
     cluster.create_topic("t", 10);
     let groups = cluster.host(BROKERS[0]);
@@ -113,12 +113,12 @@ async fn the_internal_topic_waits_for_the_brokers_of_a_new_cluster() {
     let deadline = Instant::now() + Duration::from_secs(5);
     let found = handle.find_coordinator(GROUP, deadline).await;
     assert_eq!(found, Err(GroupError::CoordinatorNotAvailable));
-    assert!(cluster.log_of(BROKERS[0]).image().topics.is_empty());
+    assert!(cluster.broker(BROKERS[0]).image().topics.is_empty());
     groups.stop().await;
 }
 
 #[tokio::test]
-async fn nobody_waits_long_for_an_internal_topic_that_cannot_be_created() {
+async fn find_coordinator_fails_fast_if_the_topic_cannot_be_created() {
     let cluster = Cluster::new();
     let groups = cluster.host(BROKERS[0]);
     cluster.pause(BROKERS[0]);
@@ -132,7 +132,7 @@ async fn nobody_waits_long_for_an_internal_topic_that_cannot_be_created() {
 
 #[tokio::test]
 async fn a_member_joins_syncs_commits_and_leaves() {
-    let (_cluster, groups, handle) = alone().await;
+    let (_cluster, groups, handle) = single_broker().await;
     let joined = join(&handle).await;
     assert_eq!(joined.leader, joined.member_id);
     let synced = handle.call(sync_request(&joined)).await.unwrap();
@@ -189,7 +189,7 @@ async fn a_member_joins_syncs_commits_and_leaves() {
 
 #[tokio::test]
 async fn commits_of_many_clients_share_appends() {
-    let (cluster, groups, handle) = alone().await;
+    let (cluster, groups, handle) = single_broker().await;
     let before = cluster.produced_batches();
     let commits = (0..400).map(|offset| {
         let handle = handle.clone();
@@ -211,7 +211,7 @@ async fn commits_of_many_clients_share_appends() {
 }
 
 #[tokio::test]
-async fn a_large_commit_spreads_over_batches_and_an_impossible_one_is_refused() {
+async fn a_large_commit_spans_batches_and_an_oversized_record_is_rejected() {
     let cluster = Cluster::new();
     cluster.create_topic("t", 500);
     let config = GroupsConfig {
@@ -244,16 +244,16 @@ async fn a_large_commit_spreads_over_batches_and_an_impossible_one_is_refused() 
 }
 
 #[tokio::test]
-async fn x12_a_partition_that_is_named_many_times_is_answered_once() {
-    let (_cluster, groups, handle) = alone().await;
+async fn x12_a_repeated_partition_appears_once_in_the_response() {
+    let (_cluster, groups, handle) = single_broker().await;
     let mut request = commit_request("t", 3, 5);
     let again = commit_request("t", 3, 7).topics.remove(0);
     request.topics[0]
         .partitions
         .extend(again.partitions.clone());
     request.topics.push(again);
-    let answer = handle.call(request).await.unwrap();
-    let rows = answer.iter().flat_map(|topic| &topic.partitions);
+    let response = handle.call(request).await.unwrap();
+    let rows = response.iter().flat_map(|topic| &topic.partitions);
     assert_eq!(rows.count(), 1);
     let request = FetchOffsetsRequest {
         group_id: GROUP.to_owned(),
@@ -261,8 +261,11 @@ async fn x12_a_partition_that_is_named_many_times_is_answered_once() {
         topics: Some(vec![("t".to_owned(), vec![PartitionIndex(3); 3]); 2]),
         require_stable: true,
     };
-    let answer = handle.call_all(vec![request]).await.remove(0).unwrap();
-    let rows: Vec<_> = answer.iter().flat_map(|topic| &topic.partitions).collect();
+    let response = handle.call_all(vec![request]).await.remove(0).unwrap();
+    let rows: Vec<_> = response
+        .iter()
+        .flat_map(|topic| &topic.partitions)
+        .collect();
     assert_eq!(rows.len(), 1);
     let committed = rows[0].committed.as_ref().unwrap();
     assert_eq!(committed.offset, 7, "the last one counts");
@@ -270,22 +273,22 @@ async fn x12_a_partition_that_is_named_many_times_is_answered_once() {
 }
 
 #[tokio::test]
-async fn a_failed_append_is_told_and_an_unknown_one_comes_back_through_the_log() {
-    let (cluster, groups, handle) = alone().await;
+async fn failed_appends_are_reported_and_replayed_if_they_commit_later() {
+    let (cluster, groups, handle) = single_broker().await;
     assert_eq!(commit(&handle, "t", 0, 1).await, Ok(()));
-    cluster.set_fate(Fate::Refused);
+    cluster.set_append_outcome(AppendOutcome::Rejected);
     assert_eq!(
         commit(&handle, "t", 0, 2).await,
         Err(GroupError::CoordinatorNotAvailable)
     );
     assert_eq!(fetch(&handle, "t", 0).await, Ok(Some(1)));
-    cluster.set_fate(Fate::Unknown);
+    cluster.set_append_outcome(AppendOutcome::Unknown);
     assert_eq!(
         commit(&handle, "t", 1, 3).await,
         Err(GroupError::CoordinatorNotAvailable)
     );
     assert_eq!(fetch(&handle, "t", 1).await, Ok(None));
-    cluster.set_fate(Fate::Committed);
+    cluster.set_append_outcome(AppendOutcome::Committed);
     // The next append also commits the one that timed out, and both are applied in log order.
     assert_eq!(commit(&handle, "t", 0, 4).await, Ok(()));
     assert_eq!(fetch(&handle, "t", 1).await, Ok(Some(3)));
@@ -294,8 +297,8 @@ async fn a_failed_append_is_told_and_an_unknown_one_comes_back_through_the_log()
 }
 
 #[tokio::test]
-async fn offsets_go_with_their_topic() {
-    let (cluster, groups, handle) = alone().await;
+async fn deleting_a_topic_deletes_its_offsets() {
+    let (cluster, groups, handle) = single_broker().await;
     let doomed = cluster.create_topic("doomed", 1);
     eventually(|| async {
         match commit(&handle, "doomed", 0, 5).await {
@@ -316,9 +319,9 @@ async fn offsets_go_with_their_topic() {
 }
 
 #[tokio::test]
-async fn stopping_answers_everybody_who_waits() {
-    let (cluster, groups, handle) = alone().await;
-    cluster.set_fate(Fate::Refused);
+async fn calls_fail_after_a_rejected_write_and_after_shutdown() {
+    let (cluster, groups, handle) = single_broker().await;
+    cluster.set_append_outcome(AppendOutcome::Rejected);
     let joined = handle.call(JoinGroup::new(join_request(None))).await;
     let Err(GroupError::MemberIdRequired { member_id }) = joined else {
         panic!("{joined:?}")
@@ -330,10 +333,10 @@ async fn stopping_answers_everybody_who_waits() {
     let second = handle.call(JoinGroup::new(slow)).await;
     assert!(matches!(second, Err(GroupError::MemberIdRequired { .. })));
     // The generation record cannot be written, so the join fails instead of waiting.
-    let refused = handle
+    let rejected = handle
         .call(JoinGroup::new(join_request(Some(member_id))))
         .await;
-    assert_eq!(refused, Err(GroupError::CoordinatorNotAvailable));
+    assert_eq!(rejected, Err(GroupError::CoordinatorNotAvailable));
     groups.stop().await;
     assert_eq!(
         handle.list().await,

@@ -105,7 +105,7 @@ async fn a_completion_reaches_only_the_leadership_that_sent_the_request() {
         sender.try_send(complete).unwrap();
         completion.map(move |id| (token, id.unwrap())).boxed()
     };
-    let (broker, config) = (cluster.log_of(BROKERS[0]), GroupsConfig::default());
+    let (broker, config) = (cluster.broker(BROKERS[0]), GroupsConfig::default());
     let service = Service::<Ids>::start_with_sender(broker, config, CancellationToken::new(), send);
     let handle = service.handle();
     eventually(|| handle.scan(|ids| ids.stored.clone())).await;

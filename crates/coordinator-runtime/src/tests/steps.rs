@@ -23,7 +23,7 @@ impl Steps {
     /// Creates a runtime on the broker that leads the only offsets partition.
     async fn new(cluster: &Arc<Cluster>) -> Steps {
         cluster.create_topic(OFFSETS_TOPIC, 1);
-        let log = cluster.log_of(BROKERS[0]);
+        let log = cluster.broker(BROKERS[0]);
         let replicas = Arc::clone(&log);
         let status_of = Box::new(move |id| replicas.replica_status(id));
         let config = GroupsConfig {
@@ -59,7 +59,7 @@ impl Steps {
         }
     }
 
-    async fn ask<C: Call<Coordinator>>(&mut self, call: C) -> Answer<C::Response> {
+    async fn send<C: Call<Coordinator>>(&mut self, call: C) -> Response<C::Response> {
         let (request, mut response) = Request::call(call);
         self.run(Event::Requests(vec![request])).await;
         response.take()
@@ -67,18 +67,18 @@ impl Steps {
 }
 
 /// A call's result, or `None` if the response has not been sent yet.
-type Answer<T> = Option<Result<T, GroupError>>;
+type Response<T> = Option<Result<T, GroupError>>;
 
 #[tokio::test]
-async fn a_sync_is_answered_though_the_leadership_ends_in_the_step_that_serves_it() {
+async fn a_sync_gets_a_response_if_leadership_ends_in_the_same_step() {
     let cluster = Cluster::new();
     let mut steps = Steps::new(&cluster).await;
     let join = |member_id| JoinGroup::new(join_request(member_id));
-    let given = steps.ask(join(None)).await;
+    let given = steps.send(join(None)).await;
     let Some(Err(GroupError::MemberIdRequired { member_id })) = given else {
         panic!("{given:?}")
     };
-    let joined = steps.ask(join(Some(member_id))).await.unwrap().unwrap();
+    let joined = steps.send(join(Some(member_id))).await.unwrap().unwrap();
     for ends in [false, true] {
         // Advance the clock so that the next step polls the replica's role.
         steps.now.monotonic = steps.now.monotonic.plus_ms(500);
@@ -86,7 +86,7 @@ async fn a_sync_is_answered_though_the_leadership_ends_in_the_step_that_serves_i
             cluster.lead(BROKERS[1]);
         }
         let request = sync_request(&joined);
-        let synced = steps.ask(request).await;
+        let synced = steps.send(request).await;
         match synced {
             Some(Ok(_)) if !ends => {}
             Some(Err(GroupError::NotCoordinator)) if ends => {}

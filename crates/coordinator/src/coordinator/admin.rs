@@ -60,7 +60,7 @@ impl Coordinator {
         };
         let mut offsets: BTreeSet<(String, PartitionIndex)> =
             group.pending_offsets().cloned().collect();
-        offsets.extend(self.doubts.of(group_id).cloned());
+        offsets.extend(self.in_doubt.partitions_of(group_id).cloned());
         if let Some(stored) = self.committed.group(group_id) {
             let partitions = stored.offsets.iter().flat_map(|(topic, partitions)| {
                 partitions
@@ -101,7 +101,7 @@ impl Coordinator {
         if let Some(token) = token {
             self.outbox.reply(token, Reply::DeleteGroup(result));
         }
-        self.settle(group_id);
+        self.reschedule_or_remove(group_id);
     }
 
     /// Deletes offsets of topics that no member subscribes to (KIP-496). The reply is emitted once
@@ -120,7 +120,7 @@ impl Coordinator {
                 return;
             }
         };
-        let mut answer: Vec<DeletedOffset> = Vec::new();
+        let mut response: Vec<DeletedOffset> = Vec::new();
         let mut records = Vec::new();
         for (topic, partitions) in wanted {
             for partition in partitions {
@@ -134,14 +134,14 @@ impl Coordinator {
                     }
                     Ok(())
                 };
-                answer.push((topic.clone(), *partition, result));
+                response.push((topic.clone(), *partition, result));
             }
         }
         if records.is_empty() {
-            self.outbox.reply(token, Reply::DeleteOffsets(Ok(answer)));
+            self.outbox.reply(token, Reply::DeleteOffsets(Ok(response)));
         } else {
             self.outbox
-                .persist(records, Purpose::DeleteOffsets { token, answer });
+                .persist(records, Purpose::DeleteOffsets { token, response });
         }
     }
 
@@ -171,9 +171,9 @@ impl Coordinator {
                 .get(group_id)
                 .is_some_and(|group| group.has_pending_offset(topic, partition))
             || self
-                .doubts
-                .of(group_id)
-                .any(|(of, index)| of == topic && *index == partition)
+                .in_doubt
+                .partitions_of(group_id)
+                .any(|(name, index)| name == topic && *index == partition)
     }
 }
 

@@ -14,7 +14,7 @@ use crate::{
 use super::{Coordinator, Topics, admin::tombstone};
 
 /// Which of a group's offsets are eligible for expiry.
-enum Aging {
+enum ExpiryPolicy {
     /// No offset may expire, because the members may still need any of them.
     Nothing,
     /// All offsets may expire, measured from this time or their commit time, whichever is later.
@@ -23,18 +23,18 @@ enum Aging {
     Unsubscribed(BTreeSet<String>),
 }
 
-impl Aging {
-    fn of(group: &Group) -> Aging {
+impl ExpiryPolicy {
+    fn for_group(group: &Group) -> ExpiryPolicy {
         match group.state() {
-            GroupState::Empty if group.is_simple() => Aging::AllSince(MonotonicMs(0)),
-            GroupState::Empty => Aging::AllSince(group.state_since()),
+            GroupState::Empty if group.is_simple() => ExpiryPolicy::AllSince(MonotonicMs(0)),
+            GroupState::Empty => ExpiryPolicy::AllSince(group.state_since()),
             GroupState::Stable if group.is_consumer_group() => group
                 .subscribed_topics()
-                .map_or(Aging::Nothing, Aging::Unsubscribed),
+                .map_or(ExpiryPolicy::Nothing, ExpiryPolicy::Unsubscribed),
             GroupState::Stable
             | GroupState::PreparingRebalance
             | GroupState::CompletingRebalance
-            | GroupState::Dead => Aging::Nothing,
+            | GroupState::Dead => ExpiryPolicy::Nothing,
         }
     }
 
@@ -46,10 +46,10 @@ impl Aging {
         retention_ms: u64,
     ) -> bool {
         let since = match self {
-            Aging::Nothing => return false,
-            Aging::AllSince(since) => (*since).max(offset.seen_at),
-            Aging::Unsubscribed(topics) if topics.contains(topic) => return false,
-            Aging::Unsubscribed(_) => offset.seen_at,
+            ExpiryPolicy::Nothing => return false,
+            ExpiryPolicy::AllSince(since) => (*since).max(offset.seen_at),
+            ExpiryPolicy::Unsubscribed(topics) if topics.contains(topic) => return false,
+            ExpiryPolicy::Unsubscribed(_) => offset.seen_at,
         };
         now.ms_since(since) >= offset.retention_ms(retention_ms)
     }
@@ -63,14 +63,14 @@ impl Coordinator {
         for group_id in ids {
             self.expire_group(now, &group_id, topics);
         }
-        if !self.doubts.is_empty() {
+        if !self.in_doubt.is_empty() {
             // Write a no-op tombstone (the empty group id never has metadata). Once it is
             // committed, the outcome of all earlier in-doubt commits is known.
-            let nothing = OffsetsRecord::Group {
+            let no_op = OffsetsRecord::Group {
                 group_id: String::new(),
                 value: None,
             };
-            self.outbox.persist(vec![nothing], Purpose::Housekeeping);
+            self.outbox.persist(vec![no_op], Purpose::Housekeeping);
         }
     }
 
@@ -78,27 +78,27 @@ impl Coordinator {
         let Some(group) = self.groups.get(group_id) else {
             return;
         };
-        if self.doubts.has_group(group_id) {
+        if self.in_doubt.has_group(group_id) {
             return; // A tombstone could delete a newer, in-doubt offset.
         }
         let Some(stored) = self.committed.group(group_id) else {
             if group.is_idle() && group.had_generation() {
                 self.remove_group(now, group_id, None); // Its metadata may be in the log.
             } else {
-                self.settle(group_id);
+                self.reschedule_or_remove(group_id);
             }
             return;
         };
         if group.state() == GroupState::Dead || self.committed.has_open_transaction(group_id) {
             return;
         }
-        let aging = Aging::of(group);
+        let policy = ExpiryPolicy::for_group(group);
         let retention = self.rules.offsets_retention_ms;
         let due: Vec<(String, PartitionIndex)> = offsets_of(stored)
             .filter(|(topic, partition, offset)| {
                 !group.has_pending_offset(topic, *partition)
                     && (is_orphan(topic, offset, topics)
-                        || aging.has_expired(now.monotonic, topic, offset, retention))
+                        || policy.has_expired(now.monotonic, topic, offset, retention))
             })
             .map(|(topic, partition, _)| (topic.clone(), partition))
             .collect();
@@ -115,25 +115,25 @@ impl Coordinator {
     pub fn on_topics_changed(&mut self, topics: &dyn Topics) {
         let mut orphans: Vec<(String, Vec<(String, PartitionIndex)>)> = Vec::new();
         for (group_id, stored) in self.committed.groups() {
-            if self.committed.has_open_transaction(group_id) || self.doubts.has_group(group_id) {
+            if self.committed.has_open_transaction(group_id) || self.in_doubt.has_group(group_id) {
                 continue;
             }
             let group = self.groups.get(group_id);
             let is_pending = |topic: &str, partition| {
                 group.is_some_and(|group| group.has_pending_offset(topic, partition))
             };
-            let of_group: Vec<_> = offsets_of(stored)
+            let offsets: Vec<_> = offsets_of(stored)
                 .filter(|(topic, partition, offset)| {
                     is_orphan(topic, offset, topics) && !is_pending(topic, *partition)
                 })
                 .map(|(topic, partition, _)| (topic.clone(), partition))
                 .collect();
-            if !of_group.is_empty() {
-                orphans.push((group_id.clone(), of_group));
+            if !offsets.is_empty() {
+                orphans.push((group_id.clone(), offsets));
             }
         }
-        for (group_id, of_group) in orphans {
-            self.write_tombstones(&group_id, of_group);
+        for (group_id, offsets) in orphans {
+            self.write_tombstones(&group_id, offsets);
         }
     }
 

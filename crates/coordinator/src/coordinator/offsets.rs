@@ -29,9 +29,9 @@ impl Coordinator {
             self.outbox.reply(token, Reply::Commit(Err(error)));
             return;
         }
-        let last = last_named(&request.topics);
+        let last = last_entries(&request.topics);
         let mut records = Vec::new();
-        let mut answer = Vec::with_capacity(request.topics.len());
+        let mut response = Vec::with_capacity(request.topics.len());
         for topic in &request.topics {
             let mut partitions = Vec::with_capacity(topic.partitions.len());
             let is_last = |partition: &&CommitPartition| {
@@ -51,13 +51,13 @@ impl Coordinator {
                 }
                 partitions.push((partition.partition, result));
             }
-            answer.push(CommittedTopic {
+            response.push(CommittedTopic {
                 name: topic.name.clone(),
                 partitions,
             });
         }
         if records.is_empty() {
-            self.outbox.reply(token, Reply::Commit(Ok(answer)));
+            self.outbox.reply(token, Reply::Commit(Ok(response)));
             return;
         }
         let group_id = request.group_id.clone();
@@ -65,11 +65,11 @@ impl Coordinator {
             .groups
             .entry(group_id.clone())
             .or_insert_with(|| Group::new(&group_id, now));
-        group.add_pending_offsets(&answer);
+        group.add_pending_offsets(&response);
         let purpose = Purpose::Commit {
             group_id,
             token,
-            answer,
+            response,
         };
         self.outbox.persist(records, purpose);
     }
@@ -149,7 +149,7 @@ impl Coordinator {
 }
 
 /// Returns the last entry for each partition of a commit request that may repeat partitions.
-fn last_named(topics: &[CommitTopic]) -> BTreeMap<(&str, PartitionIndex), &CommitPartition> {
+fn last_entries(topics: &[CommitTopic]) -> BTreeMap<(&str, PartitionIndex), &CommitPartition> {
     let partitions = topics.iter().flat_map(|topic| {
         let of_topic = topic.partitions.iter();
         of_topic.map(|partition| ((topic.name.as_str(), partition.partition), partition))

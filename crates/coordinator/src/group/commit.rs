@@ -38,7 +38,7 @@ impl Group {
             return Err(GroupError::RebalanceInProgress);
         }
         if let Some(member) = self.members.get_mut(member_id) {
-            member.alive(now.monotonic);
+            member.renew_session(now.monotonic);
         }
         Ok(())
     }

@@ -23,7 +23,7 @@ impl Group {
     ) -> Option<String> {
         if let Err(error) = self.check_joinable(rules, request, out) {
             out.join(token, Err(error));
-            self.complete_if_everybody_joined(now, rules, out);
+            self.complete_if_all_joined(now, rules, out);
             return None;
         }
         let mut given = None;
@@ -77,7 +77,7 @@ impl Group {
         out: &mut Outbox,
     ) {
         self.pending_members.remove(member_id);
-        self.complete_if_everybody_joined(now, rules, out);
+        self.complete_if_all_joined(now, rules, out);
     }
 
     fn check_joinable(
@@ -89,7 +89,7 @@ impl Group {
         if self.state == GroupState::Dead {
             return Err(GroupError::CoordinatorNotAvailable);
         }
-        if !self.has_room_for(rules, request) {
+        if !self.has_capacity_for(rules, request) {
             // Remove the rejected member, so that a group shrinks to a lowered `group.max.size`.
             if let Some(member_id) = &request.member_id {
                 self.pending_members.remove(member_id);
@@ -103,7 +103,7 @@ impl Group {
         Ok(())
     }
 
-    fn has_room_for(&self, rules: &GroupRules, request: &JoinRequest) -> bool {
+    fn has_capacity_for(&self, rules: &GroupRules, request: &JoinRequest) -> bool {
         let member = request
             .member_id
             .as_ref()
@@ -177,7 +177,7 @@ impl Group {
             GroupState::PreparingRebalance => {}
             // The JoinGroup response may have been lost, so send it again.
             GroupState::CompletingRebalance if same && generation_stored => {
-                member.alive(now.monotonic);
+                member.renew_session(now.monotonic);
                 out.join(token, Ok(self.joined(member_id, false)));
                 return Ok(());
             }
@@ -187,7 +187,7 @@ impl Group {
             }
             GroupState::CompletingRebalance => {}
             GroupState::Stable if same && !is_leader => {
-                member.alive(now.monotonic);
+                member.renew_session(now.monotonic);
                 out.join(token, Ok(self.joined(member_id, false)));
                 return Ok(());
             }
@@ -195,7 +195,7 @@ impl Group {
             GroupState::Empty | GroupState::Dead => return Err(GroupError::UnknownMemberId),
         }
         member.update(request);
-        member.alive(now.monotonic);
+        member.renew_session(now.monotonic);
         member.park_join(token, out);
         self.rebalance_or_complete(now, rules, out);
         Ok(())
@@ -229,12 +229,12 @@ impl Group {
         // stored.
         member.fail(&GroupError::FencedInstanceId, out);
         let was_leader = self.is_leader(&old_id);
-        let same_topics = self.subscribes_alike(&member, request);
+        let same_topics = self.has_same_subscription(&member, request);
         member.member_id.clone_from(&member_id);
         member.client_id.clone_from(&request.client_id);
         member.client_host.clone_from(&request.client_host);
         member.update(request);
-        member.alive(now.monotonic);
+        member.renew_session(now.monotonic);
         self.static_members
             .insert(instance.to_owned(), member_id.clone());
         if was_leader {
@@ -265,7 +265,7 @@ impl Group {
 
     /// Returns whether a restarted static member subscribes to the same topics as before. Metadata
     /// of other protocol types counts as unchanged, because it may differ on every restart.
-    fn subscribes_alike(&self, member: &Member, request: &JoinRequest) -> bool {
+    fn has_same_subscription(&self, member: &Member, request: &JoinRequest) -> bool {
         let Some(protocol) = &self.protocol else {
             return false;
         };
@@ -292,11 +292,11 @@ impl Group {
         &mut self,
         request: &JoinRequest,
         member_id: &str,
-        formerly_leader_as: Option<String>,
+        old_leader_id: Option<String>,
         token: ReplyToken,
         out: &mut Outbox,
     ) {
-        let joined = match formerly_leader_as {
+        let joined = match old_leader_id {
             Some(_) if request.skip_assignment_supported => self.joined(member_id, true),
             // Report the old member id as leader, so that a pre-KIP-814 client does not compute a
             // new assignment.

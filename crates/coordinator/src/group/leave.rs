@@ -17,7 +17,7 @@ impl Group {
             return Err(GroupError::CoordinatorNotAvailable);
         }
         let before = self.members.len();
-        let answers: Vec<_> = leaving
+        let responses: Vec<_> = leaving
             .iter()
             .map(|member| self.leave_one(member, out))
             .collect();
@@ -26,9 +26,9 @@ impl Group {
         } else {
             // Removing only a pending member id needs no rebalance, but may let the join phase
             // complete.
-            self.complete_if_everybody_joined(now, rules, out);
+            self.complete_if_all_joined(now, rules, out);
         }
-        Ok(answers)
+        Ok(responses)
     }
 
     fn leave_one(&mut self, leaving: &LeavingMember, out: &mut Outbox) -> Result<(), GroupError> {

@@ -22,7 +22,7 @@ pub(super) struct Member {
     pub(super) assignment: Bytes,
     /// The size of the member's last assignment if the group record was too large to store;
     /// otherwise zero.
-    pub(super) refused_assignment_bytes: usize,
+    pub(super) rejected_assignment_bytes: usize,
     /// The member's parked JoinGroup request.
     pub(super) awaiting_join: Option<ReplyToken>,
     /// The member's parked SyncGroup request.
@@ -55,7 +55,7 @@ impl Member {
                 .unwrap_or(request.session_timeout_ms),
             protocols: request.protocols.clone(),
             assignment: Bytes::new(),
-            refused_assignment_bytes: 0,
+            rejected_assignment_bytes: 0,
             awaiting_join: None,
             awaiting_sync: None,
             session_deadline: deadline,
@@ -84,7 +84,7 @@ impl Member {
             rebalance_timeout_ms: stored.rebalance_timeout_ms,
             protocols: protocol.map(known).into_iter().collect(),
             assignment: stored.assignment.clone(),
-            refused_assignment_bytes: 0,
+            rejected_assignment_bytes: 0,
             awaiting_join: None,
             awaiting_sync: None,
             session_deadline: now.plus_ms(positive_ms(stored.session_timeout_ms)),
@@ -122,13 +122,13 @@ impl Member {
     }
 
     /// Restarts the member's session timeout.
-    pub(super) fn alive(&mut self, now: MonotonicMs) {
+    pub(super) fn renew_session(&mut self, now: MonotonicMs) {
         self.session_deadline = now.plus_ms(positive_ms(self.session_timeout_ms));
     }
 
     /// Returns whether the member's session has expired. A member with a parked request cannot send
     /// heartbeats and does not expire, except a new member, which has a longer deadline.
-    pub(super) fn is_silent(&self, now: MonotonicMs) -> bool {
+    pub(super) fn is_expired(&self, now: MonotonicMs) -> bool {
         let parked = self.awaiting_join.is_some() || self.awaiting_sync.is_some();
         self.session_deadline <= now && (self.is_new || !parked)
     }

@@ -5,7 +5,7 @@ use ottla_types::MonotonicMs;
 
 use crate::{GroupError, GroupRules, HeartbeatRequest, outbox::Outbox};
 
-use super::{Group, GroupState, Now, round::JoinTimer};
+use super::{Group, GroupState, Now, rebalance::JoinTimer};
 
 impl Group {
     /// Extends the member's session. Returns `RebalanceInProgress` if the member must rejoin.
@@ -24,7 +24,7 @@ impl Group {
         self.check_member(&request.member_id, request.group_instance_id.as_deref())?;
         self.check_generation(request.generation)?;
         if let Some(member) = self.members.get_mut(&request.member_id) {
-            member.alive(now.monotonic);
+            member.renew_session(now.monotonic);
         }
         match state {
             GroupState::Empty => Err(GroupError::UnknownMemberId),
@@ -51,8 +51,8 @@ impl Group {
                 .retain(|_, until| *until > now.monotonic);
             self.pending_until = self.pending_members.values().min().copied();
         }
-        self.complete_if_everybody_joined(now, rules, out);
-        if self.remove_silent_members(now, out) {
+        self.complete_if_all_joined(now, rules, out);
+        if self.remove_expired_members(now, out) {
             self.rebalance_or_complete(now, rules, out);
         }
         if self
@@ -66,19 +66,19 @@ impl Group {
         }
     }
 
-    fn remove_silent_members(&mut self, now: Now, out: &mut Outbox) -> bool {
-        let mut silent = Vec::new();
+    fn remove_expired_members(&mut self, now: Now, out: &mut Outbox) -> bool {
+        let mut expired = Vec::new();
         for member in self.members.values_mut() {
-            if member.is_silent(now.monotonic) {
-                silent.push(member.member_id.clone());
+            if member.is_expired(now.monotonic) {
+                expired.push(member.member_id.clone());
             } else if member.session_deadline <= now.monotonic {
-                member.alive(now.monotonic); // A parked member cannot send heartbeats.
+                member.renew_session(now.monotonic); // A parked member cannot send heartbeats.
             }
         }
-        for member_id in &silent {
+        for member_id in &expired {
             self.remove_member(member_id, out);
         }
-        !silent.is_empty()
+        !expired.is_empty()
     }
 
     /// Removes the members that did not send SyncGroup within the rebalance timeout, and

@@ -51,8 +51,8 @@ impl Group {
         }
         self.check_member(&request.member_id, request.group_instance_id.as_deref())?;
         self.check_generation(request.generation)?;
-        let differs = |asked: &Option<String>, ours: &Option<String>| {
-            asked.is_some() && ours.is_some() && asked != ours
+        let differs = |requested: &Option<String>, ours: &Option<String>| {
+            requested.is_some() && ours.is_some() && requested != ours
         };
         if differs(&request.protocol_type, &self.protocol_type)
             || differs(&request.protocol, &self.protocol)
@@ -120,10 +120,10 @@ impl Group {
                 continue;
             };
             if too_large {
-                member.refused_assignment_bytes = assignment.len();
+                member.rejected_assignment_bytes = assignment.len();
             } else if result.is_ok() {
                 member.assignment = assignment;
-                member.refused_assignment_bytes = 0;
+                member.rejected_assignment_bytes = 0;
             }
         }
         if let Err(error) = result {
@@ -159,7 +159,7 @@ impl Group {
             .members
             .get_mut(member_id)
             .ok_or(GroupError::UnknownMemberId)?;
-        member.alive(now.monotonic);
+        member.renew_session(now.monotonic);
         Ok(Synced {
             protocol_type,
             protocol,

@@ -130,7 +130,7 @@ fn every_version_of_group_metadata_that_kafka_wrote_is_read() {
 }
 
 #[test]
-fn what_is_written_is_what_kafka_writes() {
+fn encoding_matches_kafka() {
     let record = OffsetsRecord::Offset {
         group_id: "g".to_owned(),
         topic: "t".to_owned(),
@@ -170,7 +170,7 @@ fn keys_of_other_kinds_of_groups_are_skipped() {
 }
 
 #[test]
-fn a_string_too_long_for_the_schema_is_refused_not_cut() {
+fn an_oversized_string_is_rejected_not_truncated() {
     let record = OffsetsRecord::Group {
         group_id: "x".repeat(40_000),
         value: None,

@@ -20,7 +20,7 @@ fn delete_offset(world: &mut World, topic: &str) -> Result<Result<(), GroupError
         .delete_offsets(GROUP, &wanted, &world.topics, token);
     world.settle();
     match world.replies.remove(&token) {
-        Some(Reply::DeleteOffsets(result)) => result.map(|mut answer| answer.remove(0).2),
+        Some(Reply::DeleteOffsets(result)) => result.map(|mut response| response.remove(0).2),
         other => panic!("{other:?}"),
     }
 }
@@ -76,7 +76,7 @@ fn only_an_empty_group_is_deleted_with_all_its_offsets() {
         Reply::DeleteGroup(Err(GroupError::NonEmptyGroup))
     );
     world.advance(2 * SESSION_MS + REBALANCE_MS);
-    world.prompt = false;
+    world.auto_commit = false;
     let failed = delete(&mut world);
     let late = world.commit(&commit_request(None, "t", 2));
     assert_eq!(
@@ -84,7 +84,7 @@ fn only_an_empty_group_is_deleted_with_all_its_offsets() {
         Err(GroupError::CoordinatorNotAvailable),
         "the group is being deleted"
     );
-    world.finish_append(Fate::Refused);
+    world.finish_append(AppendOutcome::Rejected);
     world.settle();
     let unavailable = Reply::DeleteGroup(Err(GroupError::CoordinatorNotAvailable));
     assert_eq!(world.replies[&failed], unavailable);
@@ -92,7 +92,7 @@ fn only_an_empty_group_is_deleted_with_all_its_offsets() {
     // Deleting the group also deletes an offset whose commit is still in flight.
     let racing = world.commit(&commit_request(None, "u", 9));
     let done = delete(&mut world);
-    world.prompt = true;
+    world.auto_commit = true;
     world.settle();
     assert!(world.committed(racing).is_ok());
     assert_eq!(world.replies[&done], Reply::DeleteGroup(Ok(())));

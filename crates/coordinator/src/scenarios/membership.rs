@@ -38,7 +38,7 @@ fn two_new_members_form_the_first_generation_after_the_initial_delay() {
 }
 
 #[test]
-fn the_initial_delay_ends_with_the_rebalance_timeout_however_many_come() {
+fn the_initial_delay_is_capped_by_the_rebalance_timeout() {
     let mut world = World::new();
     let (_, first) = world.new_member("m0");
     for at in 1..30 {
@@ -49,7 +49,7 @@ fn the_initial_delay_ends_with_the_rebalance_timeout_however_many_come() {
 }
 
 #[test]
-fn an_id_given_out_lapses_after_the_session_timeout() {
+fn a_pending_id_expires_after_the_session_timeout() {
     let mut world = World::new();
     let token = world.join(&join_request("a"));
     let Err(GroupError::MemberIdRequired { member_id }) = world.joined(token) else {
@@ -65,7 +65,7 @@ fn an_id_given_out_lapses_after_the_session_timeout() {
 }
 
 #[test]
-fn clients_before_version_4_are_admitted_at_once() {
+fn clients_before_version_4_are_admitted_immediately() {
     let mut world = World::new();
     let request = JoinRequest {
         member_id_required: false,
@@ -77,12 +77,12 @@ fn clients_before_version_4_are_admitted_at_once() {
 }
 
 #[test]
-fn joins_that_cannot_be_are_refused() {
+fn invalid_joins_are_rejected() {
     let mut world = World::with_rules(GroupRules {
         group_size_max: 1,
         ..GroupRules::default()
     });
-    let refused = |world: &mut World, request: JoinRequest| {
+    let rejected = |world: &mut World, request: JoinRequest| {
         let token = world.join(&request);
         world.joined(token).unwrap_err()
     };
@@ -91,18 +91,18 @@ fn joins_that_cannot_be_are_refused() {
         session_timeout_ms: 1,
         ..request()
     };
-    assert_eq!(refused(&mut world, bad), GroupError::InvalidSessionTimeout);
+    assert_eq!(rejected(&mut world, bad), GroupError::InvalidSessionTimeout);
     let bad = JoinRequest {
         group_id: String::new(),
         ..request()
     };
-    assert_eq!(refused(&mut world, bad), GroupError::InvalidGroupId);
+    assert_eq!(rejected(&mut world, bad), GroupError::InvalidGroupId);
     let bad = JoinRequest {
         member_id: Some("stranger".to_owned()),
         ..request()
     };
     assert_eq!(
-        refused(&mut world, bad.clone()),
+        rejected(&mut world, bad.clone()),
         GroupError::UnknownMemberId
     );
     let empty = JoinRequest {
@@ -110,11 +110,11 @@ fn joins_that_cannot_be_are_refused() {
         ..request()
     };
     assert_eq!(
-        refused(&mut world, empty),
+        rejected(&mut world, empty),
         GroupError::InconsistentGroupProtocol
     );
     let joined = world.stable(&["a"]);
-    assert_eq!(refused(&mut world, bad), GroupError::GroupMaxSizeReached);
+    assert_eq!(rejected(&mut world, bad), GroupError::GroupMaxSizeReached);
     world.rules.group_size_max = 2;
     world.fail_over();
     let other = JoinRequest {
@@ -122,7 +122,7 @@ fn joins_that_cannot_be_are_refused() {
         ..request()
     };
     assert_eq!(
-        refused(&mut world, other),
+        rejected(&mut world, other),
         GroupError::InconsistentGroupProtocol
     );
     let other = JoinRequest {
@@ -130,14 +130,14 @@ fn joins_that_cannot_be_are_refused() {
         ..request()
     };
     assert_eq!(
-        refused(&mut world, other),
+        rejected(&mut world, other),
         GroupError::InconsistentGroupProtocol
     );
     assert_eq!(world.heartbeat(&joined[0]), Ok(()), "no rebalance started");
 }
 
 #[test]
-fn the_protocol_most_prefer_among_the_common_ones_wins() {
+fn the_common_protocol_with_most_votes_is_selected() {
     let mut world = World::new();
     let offer = |names: [&str; 3]| names.map(|name| protocol(name, &["t"])).to_vec();
     let mut tokens = Vec::new();
@@ -154,7 +154,7 @@ fn the_protocol_most_prefer_among_the_common_ones_wins() {
 }
 
 #[test]
-fn a_newcomer_starts_a_round_that_ends_when_everybody_rejoined() {
+fn a_new_member_starts_a_rebalance_that_ends_when_all_rejoin() {
     let mut world = World::new();
     let old = world.stable(&["a", "b"]);
     let (_, c) = world.new_member("c");
@@ -180,7 +180,7 @@ fn a_newcomer_starts_a_round_that_ends_when_everybody_rejoined() {
 }
 
 #[test]
-fn a_member_that_does_not_rejoin_in_time_is_left_behind() {
+fn a_member_that_does_not_rejoin_in_time_is_removed() {
     let mut world = World::new();
     let old = world.stable(&["a", "b"]);
     let (_, c) = world.new_member("c");
@@ -204,14 +204,14 @@ fn a_member_that_does_not_rejoin_in_time_is_left_behind() {
 }
 
 #[test]
-fn g4_an_empty_generation_on_its_way_into_the_log_is_not_repeated() {
+fn g4_an_in_flight_generation_id_is_not_reused() {
     let mut world = World::new();
-    world.prompt = false;
+    world.auto_commit = false;
     let (_, _) = world.new_member("a");
     world.advance(1_000_000); // The member joins and expires before any write completes.
     let (_, _) = world.new_member("b");
     world.advance(DELAY_MS);
-    world.prompt = true;
+    world.auto_commit = true;
     world.settle();
     let generations: Vec<_> = world
         .log
@@ -226,7 +226,7 @@ fn g4_an_empty_generation_on_its_way_into_the_log_is_not_repeated() {
 }
 
 #[test]
-fn a_silent_member_is_removed_and_the_others_start_a_round() {
+fn session_expiry_removes_the_member_and_starts_a_rebalance() {
     let mut world = World::new();
     let joined = world.stable(&["a", "b"]);
     world.advance(SESSION_MS / 2);
@@ -267,14 +267,14 @@ fn members_that_never_sync_are_removed() {
 }
 
 #[test]
-fn nobody_hears_of_a_generation_before_it_is_stored() {
+fn join_responses_wait_for_the_generation_record() {
     let mut world = World::new();
-    world.prompt = false;
+    world.auto_commit = false;
     let (_, a) = world.new_member("a");
     world.advance(DELAY_MS);
     assert_eq!(world.appends.len(), 1);
     assert!(!world.replies.contains_key(&a), "G-4");
-    world.finish_append(Fate::Unknown);
+    world.finish_append(AppendOutcome::Unknown);
     world.settle();
     assert_eq!(world.joined(a), Err(GroupError::CoordinatorNotAvailable));
     // The failed write may be in the log, so the next rebalance uses a higher generation id.
@@ -282,18 +282,18 @@ fn nobody_hears_of_a_generation_before_it_is_stored() {
         .member_id
         .clone();
     let again = world.rejoin(&member_id);
-    world.finish_append(Fate::Committed);
+    world.finish_append(AppendOutcome::Committed);
     world.settle();
     assert_eq!(world.joined(again).unwrap().generation, GenerationId(2));
 }
 
 #[test]
-fn nobody_gets_an_assignment_before_it_is_stored() {
+fn sync_responses_wait_for_the_assignment_record() {
     let mut world = World::new();
     let (_, a) = world.new_member("a");
     world.advance(DELAY_MS);
     let joined = world.joined(a).unwrap();
-    world.prompt = false;
+    world.auto_commit = false;
     let first = world.sync(&sync_request(&joined));
     assert!(!world.replies.contains_key(&first));
     let again = world.sync(&sync_request(&joined));
@@ -303,7 +303,7 @@ fn nobody_gets_an_assignment_before_it_is_stored() {
         "superseded by the retry"
     );
     assert_eq!(world.appends.len(), 1, "one generation, one assignment");
-    world.finish_append(Fate::Refused);
+    world.finish_append(AppendOutcome::Rejected);
     world.settle();
     assert_eq!(
         world.synced(again),
@@ -316,23 +316,23 @@ fn nobody_gets_an_assignment_before_it_is_stored() {
 }
 
 #[test]
-fn a_join_during_the_store_waits_for_the_next_generation() {
+fn a_join_during_the_generation_write_waits_for_the_next_generation() {
     let mut world = World::new();
-    world.prompt = false;
+    world.auto_commit = false;
     let (_, a) = world.new_member("a");
     world.advance(DELAY_MS);
     let (_, b) = world.new_member("b");
-    world.finish_append(Fate::Committed); // Commits the superseded generation 1.
+    world.finish_append(AppendOutcome::Committed); // Commits the superseded generation 1.
     world.settle();
     assert!(!world.replies.contains_key(&a));
-    world.prompt = true;
+    world.auto_commit = true;
     world.settle();
     assert_eq!(world.joined(a).unwrap().generation, GenerationId(2));
     assert_eq!(world.joined(b).unwrap().generation, GenerationId(2));
 }
 
 #[test]
-fn an_unchanged_follower_gets_the_current_generation_the_leader_a_new_round() {
+fn an_unchanged_rejoin_starts_a_rebalance_only_for_the_leader() {
     let mut world = World::new();
     let joined = world.stable(&["a", "b"]);
     let follower = world.rejoin(&joined[1].member_id);
@@ -344,7 +344,7 @@ fn an_unchanged_follower_gets_the_current_generation_the_leader_a_new_round() {
 }
 
 #[test]
-fn leaving_members_are_answered_one_by_one() {
+fn leave_returns_one_result_per_member() {
     let mut world = World::new();
     let joined = world.stable(&["a", "b"]);
     let leaving = |id: &str| LeavingMember {
@@ -355,8 +355,8 @@ fn leaving_members_are_answered_one_by_one() {
         group_id: GROUP.to_owned(),
         members: vec![leaving(&joined[1].member_id), leaving("stranger")],
     };
-    let answer = world.coordinator.leave(world.now, &request);
-    assert_eq!(answer, Ok(vec![Ok(()), Err(GroupError::UnknownMemberId)]));
+    let response = world.coordinator.leave(world.now, &request);
+    assert_eq!(response, Ok(vec![Ok(()), Err(GroupError::UnknownMemberId)]));
     assert_eq!(
         world.heartbeat(&joined[0]),
         Err(GroupError::RebalanceInProgress)
@@ -371,7 +371,7 @@ fn leaving_members_are_answered_one_by_one() {
 }
 
 #[test]
-fn members_go_on_under_another_coordinator() {
+fn a_stable_group_survives_a_failover() {
     let mut world = World::new();
     let joined = world.stable(&["a", "b"]);
     world.fail_over();
@@ -392,7 +392,7 @@ fn members_go_on_under_another_coordinator() {
 }
 
 #[test]
-fn a_generation_without_assignment_begins_anew_under_another_coordinator() {
+fn a_generation_without_assignment_rebalances_after_a_failover() {
     let mut world = World::new();
     let (_, a) = world.new_member("a");
     world.advance(DELAY_MS);
@@ -405,11 +405,11 @@ fn a_generation_without_assignment_begins_anew_under_another_coordinator() {
 }
 
 #[test]
-fn losing_the_leadership_answers_everybody() {
+fn losing_the_leadership_fails_all_waiting_requests() {
     let mut world = World::new();
     let joined = world.stable(&["a", "b"]);
     let (_, waiting) = world.new_member("c");
-    world.prompt = false;
+    world.auto_commit = false;
     let commit = world.commit(&commit_request(Some(&joined[0]), "t", 5));
     world.fail_over();
     assert_eq!(world.joined(waiting), Err(GroupError::NotCoordinator));
@@ -428,7 +428,7 @@ fn a_stall_of_the_process_ends_no_session() {
 }
 
 #[test]
-fn an_id_that_leaves_unused_disturbs_nobody() {
+fn leaving_with_a_pending_id_starts_no_rebalance() {
     let mut world = World::new();
     let joined = world.stable(&["a"]);
     let token = world.join(&join_request("b"));
@@ -442,8 +442,8 @@ fn an_id_that_leaves_unused_disturbs_nobody() {
             group_instance_id: None,
         }],
     };
-    let answer = world.coordinator.leave(world.now, &request);
-    assert_eq!(answer, Ok(vec![Ok(())]));
+    let response = world.coordinator.leave(world.now, &request);
+    assert_eq!(response, Ok(vec![Ok(())]));
     assert_eq!(state(&world), GroupState::Stable);
     assert_eq!(world.heartbeat(&joined[0]), Ok(()));
 }

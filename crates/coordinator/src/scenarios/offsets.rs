@@ -13,21 +13,21 @@ fn fails(world: &mut World, request: &CommitRequest) -> GroupError {
 }
 
 #[test]
-fn a_commit_is_answered_and_seen_when_it_is_committed() {
+fn an_offset_is_acknowledged_and_visible_only_once_committed() {
     let mut world = World::new();
-    world.prompt = false;
+    world.auto_commit = false;
     let token = world.commit(&commit_request(None, "t", 7));
     assert!(!world.replies.contains_key(&token), "G-1");
     assert_eq!(world.offset("t"), None);
-    world.finish_append(Fate::Committed);
+    world.finish_append(AppendOutcome::Committed);
     world.settle();
     assert!(world.committed(token).is_ok());
     assert_eq!(world.offset("t"), Some(7));
-    let refused = world.commit(&commit_request(None, "t", 8));
-    world.finish_append(Fate::Refused);
+    let rejected = world.commit(&commit_request(None, "t", 8));
+    world.finish_append(AppendOutcome::Rejected);
     world.settle();
     assert_eq!(
-        world.committed(refused),
+        world.committed(rejected),
         Err(GroupError::CoordinatorNotAvailable)
     );
     assert_eq!(world.offset("t"), Some(7));
@@ -36,7 +36,7 @@ fn a_commit_is_answered_and_seen_when_it_is_committed() {
 }
 
 #[test]
-fn who_may_commit() {
+fn commits_are_validated_against_member_and_generation() {
     let mut world = World::new();
     let stranger = CommitRequest {
         generation: Some(GenerationId(1)),
@@ -73,7 +73,7 @@ fn who_may_commit() {
 }
 
 #[test]
-fn each_partition_of_a_commit_has_its_own_fate() {
+fn each_partition_of_a_commit_has_its_own_result() {
     let mut world = World::new();
     let mut request = commit_request(None, "t", 1);
     let partition = |partition, metadata: String| CommitPartition {
@@ -89,8 +89,8 @@ fn each_partition_of_a_commit_has_its_own_fate() {
         .partitions
         .push(partition(99, String::new()));
     let token = world.commit(&request);
-    let answer = world.committed(token).unwrap();
-    let results: Vec<_> = answer[0]
+    let response = world.committed(token).unwrap();
+    let results: Vec<_> = response[0]
         .partitions
         .iter()
         .map(|(_, result)| result.clone())
@@ -152,16 +152,16 @@ fn a_recreated_topic_does_not_inherit_offsets() {
 }
 
 #[test]
-fn g1_a_deleted_topic_takes_no_offset_of_its_namesake_along() {
+fn g1_topic_deletion_keeps_the_offsets_of_a_recreated_topic() {
     let mut world = World::new();
     world.commit(&commit_request(None, "t", 1));
     world.topics.create("t");
-    world.prompt = false;
+    world.auto_commit = false;
     world.commit(&commit_request(None, "t", 2));
     // Some other topic is deleted before the new offset is committed.
     let (coordinator, topics) = (&mut world.coordinator, &world.topics);
     coordinator.on_topics_changed(topics);
-    world.prompt = true;
+    world.auto_commit = true;
     world.settle();
     assert_eq!(world.offset("t"), Some(2));
 }
@@ -199,7 +199,7 @@ fn offsets_expire_when_the_group_was_empty_for_the_retention() {
 }
 
 #[test]
-fn a_commit_with_a_retention_of_its_own_keeps_it() {
+fn a_per_commit_retention_overrides_the_default() {
     let mut world = World::new();
     let mut request = commit_request(None, "t", 1);
     request.retention_ms = Some(1_000);
@@ -212,7 +212,7 @@ fn a_commit_with_a_retention_of_its_own_keeps_it() {
 }
 
 #[test]
-fn offsets_of_a_transaction_count_from_its_end() {
+fn transactional_offsets_take_effect_at_the_commit_marker() {
     let mut world = World::new();
     world.commit(&commit_request(None, "t", 1));
     let stored = world.log[0].clone();

@@ -81,7 +81,7 @@ struct Checked {
     clients: Vec<Client>,
     seen: BTreeSet<ReplyToken>,
     /// The group leader of each generation that appeared in a JoinGroup response.
-    told: BTreeMap<GenerationId, String>,
+    leaders: BTreeMap<GenerationId, String>,
     assigned: BTreeMap<GenerationId, Bytes>,
     commits: BTreeMap<ReplyToken, i64>,
     next_offset: i64,
@@ -92,14 +92,14 @@ struct Checked {
 impl Checked {
     fn new() -> Checked {
         let mut world = World::new();
-        world.prompt = false;
+        world.auto_commit = false;
         let mut clients = vec![Client::default(); CLIENTS];
         clients[0].instance = Some("static".to_owned());
         Checked {
             world,
             clients,
             seen: BTreeSet::new(),
-            told: BTreeMap::new(),
+            leaders: BTreeMap::new(),
             assigned: BTreeMap::new(),
             commits: BTreeMap::new(),
             next_offset: 0,
@@ -142,10 +142,10 @@ impl Checked {
                     ..Client::default()
                 };
             }
-            Op::Append(fate) => self.world.finish_append(match fate % 8 {
-                0 => Fate::Refused,
-                1 => Fate::Unknown,
-                _ => Fate::Committed,
+            Op::Append(outcome) => self.world.finish_append(match outcome % 8 {
+                0 => AppendOutcome::Rejected,
+                1 => AppendOutcome::Unknown,
+                _ => AppendOutcome::Committed,
             }),
             Op::Advance(ms) => self.world.advance(*ms),
             Op::FailOver => self.world.fail_over(),
@@ -155,7 +155,7 @@ impl Checked {
     }
 
     fn newest(&self) -> GenerationId {
-        self.told.keys().next_back().copied().unwrap_or_default()
+        self.leaders.keys().next_back().copied().unwrap_or_default()
     }
 
     fn join(&mut self, client: usize, topics: bool) {
@@ -301,7 +301,7 @@ impl Checked {
             assert!(is_stored(&self.world.log, joined.generation), "{joined:?}");
             if !joined.skip_assignment && !joined.members.is_empty() {
                 let leader = self
-                    .told
+                    .leaders
                     .entry(joined.generation)
                     .or_insert(joined.leader.clone());
                 assert_eq!(*leader, joined.leader, "two leaders in one generation");
@@ -327,7 +327,7 @@ impl Checked {
                 {
                     client.before = client.joined.take();
                 }
-                self.told
+                self.leaders
                     .entry(joined.generation)
                     .or_insert(joined.leader.clone());
                 client.joined = Some(joined);
@@ -369,7 +369,7 @@ impl Checked {
 
     /// Checks that the group becomes stable in time once all clients follow the protocol (G-5).
     fn check_converges(&mut self) {
-        self.world.prompt = true;
+        self.world.auto_commit = true;
         self.world.settle();
         self.check();
         let mut waited = 0;
@@ -415,12 +415,12 @@ impl Checked {
     }
 
     /// Checks that every request has received a response after a final failover.
-    fn check_everybody_answered(&mut self) {
+    fn check_all_responded(&mut self) {
         self.world.fail_over();
-        for asked in 1..=self.world.asked {
+        for request_count in 1..=self.world.request_count {
             assert!(
-                self.world.replies.contains_key(&ReplyToken(asked)),
-                "no response to {asked}"
+                self.world.replies.contains_key(&ReplyToken(request_count)),
+                "no response to {request_count}"
             );
         }
     }
@@ -447,6 +447,6 @@ proptest! {
             checked.step(op);
         }
         checked.check_converges();
-        checked.check_everybody_answered();
+        checked.check_all_responded();
     }
 }

@@ -27,16 +27,16 @@ fn static_group(world: &mut World, instances: &[&str]) -> Vec<Joined> {
 }
 
 #[test]
-fn a_restarted_follower_takes_its_place_without_a_round() {
+fn a_restarted_follower_rejoins_without_a_rebalance() {
     let mut world = World::new();
     let joined = static_group(&mut world, &["i1", "i2"]);
-    world.prompt = false;
+    world.auto_commit = false;
     let token = world.join(&static_join("i2"));
     assert!(
         !world.replies.contains_key(&token),
         "the new id is stored first"
     );
-    world.finish_append(Fate::Committed);
+    world.finish_append(AppendOutcome::Committed);
     world.settle();
     let again = world.joined(token).unwrap();
     assert_eq!(again.generation, GenerationId(1));
@@ -86,7 +86,7 @@ fn a_restarted_leader_may_skip_the_assignment() {
 }
 
 #[test]
-fn other_topics_after_a_restart_start_a_round() {
+fn a_changed_subscription_after_a_restart_starts_a_rebalance() {
     let mut world = World::new();
     let joined = static_group(&mut world, &["i1", "i2"]);
     let changed = JoinRequest {
@@ -102,7 +102,7 @@ fn other_topics_after_a_restart_start_a_round() {
 }
 
 #[test]
-fn a_static_member_is_kept_through_a_round_it_sleeps_through() {
+fn a_static_member_that_misses_a_rebalance_is_kept() {
     let mut world = World::new();
     let joined = static_group(&mut world, &["i1", "i2"]);
     let (_, c) = world.new_member("c");
@@ -141,9 +141,9 @@ fn an_administrator_removes_a_static_member_by_its_instance() {
             },
         ],
     };
-    let answer = world.coordinator.leave(world.now, &request).unwrap();
+    let response = world.coordinator.leave(world.now, &request).unwrap();
     assert_eq!(
-        answer,
+        response,
         [
             Ok(()),
             Err(GroupError::UnknownMemberId),
@@ -158,7 +158,7 @@ fn an_administrator_removes_a_static_member_by_its_instance() {
 }
 
 #[test]
-fn a_restart_during_a_round_replaces_the_waiting_member() {
+fn a_restart_during_a_rebalance_replaces_the_waiting_member() {
     let mut world = World::new();
     let first = world.join(&static_join("i1"));
     let second = world.join(&static_join("i1"));
@@ -169,16 +169,16 @@ fn a_restart_during_a_round_replaces_the_waiting_member() {
 }
 
 #[test]
-fn a_round_without_any_time_does_not_keep_the_coordinator_from_others() {
+fn a_zero_rebalance_timeout_does_not_cause_a_busy_loop() {
     let mut world = World::new();
     world.join(&JoinRequest {
         rebalance_timeout_ms: Some(0),
         ..static_join("i1")
     });
-    world.prompt = false;
+    world.auto_commit = false;
     world.advance(2 * DELAY_MS);
     // The generation write fails, which starts a new join phase that the member has not joined.
-    world.finish_append(Fate::Refused);
+    world.finish_append(AppendOutcome::Rejected);
     world.settle();
     for _ in 0..10 {
         world.advance(1);

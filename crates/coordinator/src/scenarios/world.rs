@@ -59,10 +59,10 @@ impl Topics for TestTopics {
 
 /// The outcome that a test chooses for an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Fate {
+pub(super) enum AppendOutcome {
     Committed,
     /// The append is rejected and nothing is written.
-    Refused,
+    Rejected,
     /// The records are committed, but the append reports a failure.
     Unknown,
 }
@@ -77,9 +77,9 @@ pub(super) struct World {
     /// Appends whose outcome is not known yet.
     pub(super) appends: VecDeque<(PersistToken, Vec<OffsetsRecord>)>,
     /// Whether appends are committed immediately.
-    pub(super) prompt: bool,
+    pub(super) auto_commit: bool,
     pub(super) replies: BTreeMap<ReplyToken, Reply>,
-    pub(super) asked: u64,
+    pub(super) request_count: u64,
 }
 
 impl World {
@@ -102,24 +102,24 @@ impl World {
             topics: TestTopics::with(&["t", "u"]),
             log: Vec::new(),
             appends: VecDeque::new(),
-            prompt: true,
+            auto_commit: true,
             replies: BTreeMap::new(),
-            asked: 0,
+            request_count: 0,
         };
         world.coordinator.activate(world.now);
         world
     }
 
     pub(super) fn token(&mut self) -> ReplyToken {
-        self.asked += 1;
-        ReplyToken(self.asked)
+        self.request_count += 1;
+        ReplyToken(self.request_count)
     }
 
     /// Performs effects until none is left.
     pub(super) fn settle(&mut self) {
         loop {
             let effects = self.coordinator.take_effects();
-            if effects.is_empty() && (!self.prompt || self.appends.is_empty()) {
+            if effects.is_empty() && (!self.auto_commit || self.appends.is_empty()) {
                 return;
             }
             for effect in effects {
@@ -131,14 +131,14 @@ impl World {
                     Effect::Persist(token, records) => self.appends.push_back((token, records)),
                 }
             }
-            while self.prompt && !self.appends.is_empty() {
-                self.finish_append(Fate::Committed);
+            while self.auto_commit && !self.appends.is_empty() {
+                self.finish_append(AppendOutcome::Committed);
             }
         }
     }
 
     /// Completes the oldest pending append with the given outcome.
-    pub(super) fn finish_append(&mut self, fate: Fate) {
+    pub(super) fn finish_append(&mut self, outcome: AppendOutcome) {
         let Some((token, records)) = self.appends.pop_front() else {
             return;
         };
@@ -149,15 +149,17 @@ impl World {
             self.coordinator.on_persisted(self.now, token, result);
             return;
         }
-        if fate != Fate::Refused {
+        if outcome != AppendOutcome::Rejected {
             for record in records {
                 self.log.push(record.clone());
                 self.coordinator.apply(self.now, record);
             }
         }
-        let result = match fate {
-            Fate::Committed => Ok(()),
-            Fate::Refused | Fate::Unknown => Err(GroupError::CoordinatorNotAvailable),
+        let result = match outcome {
+            AppendOutcome::Committed => Ok(()),
+            AppendOutcome::Rejected | AppendOutcome::Unknown => {
+                Err(GroupError::CoordinatorNotAvailable)
+            }
         };
         self.coordinator.on_persisted(self.now, token, result);
     }

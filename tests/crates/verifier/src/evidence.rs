@@ -34,7 +34,7 @@ pub struct Evidence {
 }
 
 /// Computes the coverage statistics and records each reason why the run is inconclusive.
-pub(crate) fn weigh(history: &History, findings: &mut Findings) -> Evidence {
+pub(crate) fn check_coverage(history: &History, findings: &mut Findings) -> Evidence {
     let evidence = count(history);
     let unproven = &mut findings.unproven;
     for fault in &history.header.faults {

@@ -20,7 +20,7 @@ use std::{
 use crate::format::{Action, Change, EventName, FormatError, Header, Op, Phase, parse_header};
 
 use builder::Builder;
-pub(crate) use names::Names;
+pub(crate) use names::Interner;
 pub(crate) use topics::Topics;
 
 /// The sentinel for an unknown offset.
@@ -47,9 +47,9 @@ pub struct History {
     pub header: Header,
     pub(crate) lines: u64,
     pub(crate) last_time: u64,
-    pub(crate) processes: Names,
-    pub(crate) values: Names,
-    pub(crate) texts: Names,
+    pub(crate) processes: Interner,
+    pub(crate) values: Interner,
+    pub(crate) texts: Interner,
     pub(crate) topics: Topics,
     pub(crate) operations: Vec<Operation>,
     pub(crate) sends: Vec<Send>,
@@ -142,7 +142,7 @@ pub(crate) struct Control {
     pub(crate) process: u32,
     pub(crate) line: u32,
     pub(crate) time: u64,
-    pub(crate) what: ControlKind,
+    pub(crate) kind: ControlKind,
 }
 
 #[derive(Debug)]

@@ -28,4 +28,4 @@ pub use finding::{Finding, Findings, Group, RuleId, Severity, Witness};
 pub use history::{History, HistoryError, read_history};
 pub use print::{json, text};
 pub use recorder::{OperationId, Recorder};
-pub use verdict::{Decision, Verdict, judge, judge_without};
+pub use verdict::{Decision, Verdict, verify, verify_without};

@@ -135,7 +135,7 @@ impl<'h> Log<'h> {
     }
 
     /// Returns whether a sent record must be in the log, because its send was acknowledged or read.
-    pub(crate) fn must(&self, send: u32) -> bool {
+    pub(crate) fn must_exist(&self, send: u32) -> bool {
         let operation = self.history.sends[send as usize].operation;
         match self.history.operation(operation).outcome {
             Outcome::Ok => true,

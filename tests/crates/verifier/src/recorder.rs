@@ -93,14 +93,14 @@ impl<W: Write> Recorder<W> {
     }
 
     fn line(&mut self, line: Line<'_>) -> io::Result<()> {
-        let refused = |error: FormatError| io::Error::new(io::ErrorKind::InvalidInput, error);
-        line.stage(self.lines + 1).map_err(refused)?;
+        let rejected = |error: FormatError| io::Error::new(io::ErrorKind::InvalidInput, error);
+        line.stage(self.lines + 1).map_err(rejected)?;
         self.write(&line)
     }
 
-    fn write(&mut self, what: &impl serde::Serialize) -> io::Result<()> {
+    fn write(&mut self, value: &impl serde::Serialize) -> io::Result<()> {
         self.buffer.clear();
-        serde_json::to_writer(&mut self.buffer, what)?;
+        serde_json::to_writer(&mut self.buffer, value)?;
         self.buffer.push(b'\n');
         self.lines += 1;
         self.out.write_all(&self.buffer)
@@ -124,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_that_the_reader_would_refuse_is_not_written() {
+    fn an_invalid_line_is_not_written() {
         let mut recorder = Recorder::appending(Vec::new());
         let error = recorder
             .invoke(&Line::new(1, "p", Op::Send))

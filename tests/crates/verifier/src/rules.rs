@@ -20,11 +20,11 @@ mod send_order;
 use crate::{finding::Findings, history::History, log::Log};
 
 /// A rule that checks one partition's reconstructed log.
-type OfLog = fn(&Log<'_>, &mut Findings);
+type LogRule = fn(&Log<'_>, &mut Findings);
 /// A rule that checks the whole history.
-type OfHistory = fn(&History, &Known, &mut Findings);
+type HistoryRule = fn(&History, &ObservedOffsets, &mut Findings);
 
-const OF_LOG: &[OfLog] = &[
+const LOG_RULES: &[LogRule] = &[
     offsets::check,    // K-1, K-2, K-22
     lost::check,       // K-3
     final_read::check, // K-4, K-18 at the ends of a final read
@@ -34,7 +34,7 @@ const OF_LOG: &[OfLog] = &[
     keys::check,       // K-27, K-28
 ];
 
-const OF_HISTORY: &[OfHistory] = &[
+const HISTORY_RULES: &[HistoryRule] = &[
     polls::check,   // K-7 to K-10, K-18
     log_end::check, // K-19
     commits::check, // K-20
@@ -45,11 +45,11 @@ const OF_HISTORY: &[OfHistory] = &[
 
 /// The sorted observed offsets of every partition. For a compacted partition, only those that
 /// compaction cannot have removed.
-pub(crate) struct Known {
+pub(crate) struct ObservedOffsets {
     offsets: Vec<Vec<u64>>,
 }
 
-impl Known {
+impl ObservedOffsets {
     fn contains(&self, partition: u32, offset: u64) -> bool {
         self.offsets[partition as usize]
             .binary_search(&offset)
@@ -71,23 +71,23 @@ fn count_between(offsets: &[u64], after: u64, before: u64) -> u64 {
 
 /// Applies every verifier rule to the history.
 pub(crate) fn check(history: &History, findings: &mut Findings) {
-    let mut known = Known {
+    let mut known = ObservedOffsets {
         offsets: Vec::new(),
     };
     for partition in 0..history.topics.partitions() {
         let log = Log::new(history, partition);
-        for rule in OF_LOG {
+        for rule in LOG_RULES {
             rule(&log, findings);
         }
         known
             .offsets
             .push(if history.topics.settings(partition).compacted {
-                keys::lasting_offsets(&log)
+                keys::retained_offsets(&log)
             } else {
                 log.offsets
             });
     }
-    for rule in OF_HISTORY {
+    for rule in HISTORY_RULES {
         rule(history, &known, findings);
     }
 }

@@ -48,15 +48,15 @@ pub struct Verdict {
 }
 
 /// Applies every rule to the history and checks the run's coverage.
-pub fn judge(history: &History) -> Verdict {
-    judge_without(history, &[])
+pub fn verify(history: &History) -> Verdict {
+    verify_without(history, &[])
 }
 
 /// Verifies a history with some rules disabled, for testing the rules themselves.
-pub fn judge_without(history: &History, disabled: &[RuleId]) -> Verdict {
+pub fn verify_without(history: &History, disabled: &[RuleId]) -> Verdict {
     let mut findings = Findings::without(disabled);
     rules::check(history, &mut findings);
-    let evidence = evidence::weigh(history, &mut findings);
+    let evidence = evidence::check_coverage(history, &mut findings);
     let unproven = std::mem::take(&mut findings.unproven);
     let groups = findings.into_groups();
     let decision = if groups

@@ -12,7 +12,7 @@ impl History {
     }
 
     /// Describes the outcome of a send.
-    pub(crate) fn send_said(&self, send: u32) -> Witness {
+    pub(crate) fn send_witness(&self, send: u32) -> Witness {
         let send = &self.sends[send as usize];
         let operation = self.operation(send.operation);
         let process = self.process_of(send.operation);
@@ -33,7 +33,7 @@ impl History {
     }
 
     /// Describes the invocation of a send.
-    pub(crate) fn send_began(&self, send: u32) -> Witness {
+    pub(crate) fn invocation_witness(&self, send: u32) -> Witness {
         let send = &self.sends[send as usize];
         let operation = self.operation(send.operation);
         let process = self.process_of(send.operation);
@@ -44,24 +44,24 @@ impl History {
     }
 
     /// Describes a record that a poll returned.
-    pub(crate) fn read_said(&self, read: &Read) -> Witness {
+    pub(crate) fn read_witness(&self, read: &Read) -> Witness {
         let value = self.value_name(read.value);
         let place = place(read.offset, read.epoch);
-        self.said(read.operation, &format!("read {value}{place}"))
+        self.witness(read.operation, &format!("read {value}{place}"))
     }
 
-    pub(crate) fn entry_said(&self, entry: &Entry) -> Witness {
+    pub(crate) fn entry_witness(&self, entry: &Entry) -> Witness {
         match entry.source {
-            Source::Read(read) => self.read_said(&self.reads[read as usize]),
-            Source::Send(send) => self.send_said(send),
+            Source::Read(read) => self.read_witness(&self.reads[read as usize]),
+            Source::Send(send) => self.send_witness(send),
         }
     }
 
     /// Attaches a description to an operation's completion line.
-    pub(crate) fn said(&self, operation: u32, what: &str) -> Witness {
+    pub(crate) fn witness(&self, operation: u32, description: &str) -> Witness {
         Witness {
             line: self.operation(operation).completed_line,
-            says: format!("{} {what}", self.process_of(operation)),
+            says: format!("{} {description}", self.process_of(operation)),
         }
     }
 

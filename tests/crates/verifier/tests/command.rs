@@ -45,7 +45,7 @@ fn the_exit_code_is_the_verdict() {
 }
 
 #[test]
-fn json_from_standard_input_says_the_same() {
+fn standard_input_and_json_output_give_the_same_verdict() {
     let history = std::fs::read_to_string(golden("k20-fires.jsonl")).expect("the golden is there");
     let output = run(&["--output", "json", "-"], &history);
     assert_eq!(output.status.code(), Some(1));

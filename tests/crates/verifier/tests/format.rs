@@ -11,7 +11,7 @@ use ottla_verifier::{
         Action, Change, EventName, Header, Kind, Line, Op, Phase, Place, Polled, Record,
         SendRecord, Spec, TopicSettings, Value, parse_header, parse_line,
     },
-    judge, read_history,
+    read_history, verify,
 };
 
 fn golden() -> Vec<u8> {
@@ -30,23 +30,23 @@ impl Writer {
         Line::new(self.time, process, op)
     }
 
-    fn call(&mut self, asked: Line<'static>, kind: Kind, answered: Line<'static>) {
-        let id = self.recorder.invoke(&asked).unwrap();
+    fn call(&mut self, invocation: Line<'static>, kind: Kind, completed: Line<'static>) {
+        let id = self.recorder.invoke(&invocation).unwrap();
         self.time += 10;
-        let answered = Line {
+        let completed = Line {
             time: self.time,
-            process: asked.process,
-            op: asked.op,
-            ..answered
+            process: invocation.process,
+            op: invocation.op,
+            ..completed
         };
-        self.recorder.complete(id, kind, &answered).unwrap();
+        self.recorder.complete(id, kind, &completed).unwrap();
     }
 }
 
 fn send(
     value: &'static str,
     partition: Option<u32>,
-    told: Option<(u64, u32)>,
+    reported: Option<(u64, u32)>,
 ) -> SendRecord<'static> {
     SendRecord {
         topic: "t".into(),
@@ -54,8 +54,8 @@ fn send(
         value: Value(value.into()),
         key: None,
         tombstone: false,
-        offset: told.map(|(offset, _)| offset),
-        epoch: told.map(|(_, epoch)| epoch),
+        offset: reported.map(|(offset, _)| offset),
+        epoch: reported.map(|(_, epoch)| epoch),
     }
 }
 
@@ -98,28 +98,28 @@ fn the_recorder_writes_what_the_reader_reads() {
 
 /// Records sample sends, polls and consumer events.
 fn write_clients(writer: &mut Writer) {
-    let asked = Line {
+    let invocation = Line {
         sends: Some(vec![send("a", None, None), send("b", Some(1), None)]),
         idempotent: Some(false),
         ..writer.at("p", Op::Send)
     };
-    let answered = Line {
+    let completed = Line {
         sends: Some(vec![
             send("a", Some(0), Some((5, 2))),
             send("b", Some(1), None),
         ]),
         ..Line::default()
     };
-    writer.call(asked, Kind::Ok, answered);
-    let asked = Line {
+    writer.call(invocation, Kind::Ok, completed);
+    let invocation = Line {
         sends: Some(vec![send("7", Some(0), None)]),
         ..writer.at("p", Op::Send)
     };
-    let answered = Line {
+    let completed = Line {
         error: Some("zu groß".into()),
         ..Line::default()
     };
-    writer.call(asked, Kind::Fail, answered);
+    writer.call(invocation, Kind::Fail, completed);
     for (op, topics) in [
         (Op::Assign, None),
         (Op::Seek, None),
@@ -141,8 +141,8 @@ fn write_clients(writer: &mut Writer) {
         value: Value(value.into()),
         epoch,
     });
-    let asked = writer.at("c", Op::Poll);
-    let answered = Line {
+    let invocation = writer.at("c", Op::Poll);
+    let completed = Line {
         polls: Some(vec![Polled {
             topic: "t".into(),
             partition: 0,
@@ -151,7 +151,7 @@ fn write_clients(writer: &mut Writer) {
         rebalanced: Some(vec![Place::new("t", 0)]),
         ..Line::default()
     };
-    writer.call(asked, Kind::Info, answered);
+    writer.call(invocation, Kind::Info, completed);
     let line = writer.at("c", Op::CrashClient);
     writer.recorder.note(&line).unwrap();
 }
@@ -162,7 +162,7 @@ fn write_rest(writer: &mut Writer) {
         let place = Place::new("t", 0);
         Some(vec![Place { offset, ..place }])
     };
-    for (op, asked_at, told) in [
+    for (op, requested_at, reported) in [
         (Op::CommitOffset, Some(5), None),
         (Op::CommittedOffset, None, Some(places(None))),
         (Op::ListOffsets, None, Some(places(Some(9)))),
@@ -172,21 +172,21 @@ fn write_rest(writer: &mut Writer) {
             Some(Some(vec![Place::new("t", 0).between(5, 9)])),
         ),
     ] {
-        let asked = Line {
+        let invocation = Line {
             group: matches!(op, Op::CommitOffset | Op::CommittedOffset).then(|| "g".into()),
             spec: (op == Op::ListOffsets).then_some(Spec::Latest),
             partitions: if op == Op::FinalRead {
                 None
             } else {
-                places(asked_at)
+                places(requested_at)
             },
             ..writer.at("c", op)
         };
-        let answered = Line {
-            partitions: told.flatten(),
+        let completed = Line {
+            partitions: reported.flatten(),
             ..Line::default()
         };
-        writer.call(asked, Kind::Ok, answered);
+        writer.call(invocation, Kind::Ok, completed);
     }
     let configs = BTreeMap::from([("k".into(), Some("v".into())), ("l".into(), None)]);
     for (action, kind) in [
@@ -194,19 +194,19 @@ fn write_rest(writer: &mut Writer) {
         (Action::Describe, Kind::Ok),
     ] {
         let describes = action == Action::Describe;
-        let asked = Line {
+        let invocation = Line {
             action: Some(action),
             name: Some("t".into()),
             configs: (!describes).then(|| configs.clone()),
             ..writer.at("a", Op::Admin)
         };
-        let answered = Line {
+        let completed = Line {
             exists: describes.then_some(true),
             configs: describes.then(|| configs.clone()),
             error: (!describes).then(|| "INVALID_CONFIG".into()),
             ..Line::default()
         };
-        writer.call(asked, kind, answered);
+        writer.call(invocation, kind, completed);
     }
     let notes = [
         Line {
@@ -235,19 +235,19 @@ fn write_rest(writer: &mut Writer) {
 }
 
 #[test]
-fn no_damage_panics_and_every_error_names_a_line() {
+fn corrupt_input_never_panics_and_errors_name_a_line() {
     let whole = golden();
     for place in 0..whole.len() {
         for byte in [b'"', b'9', b'-', b'{', b',', b'\n', 0xff] {
             let mut damaged = whole.clone();
             damaged[place] = byte;
             match read_history(damaged.as_slice()) {
-                Ok(history) => drop(judge(&history)),
+                Ok(history) => drop(verify(&history)),
                 Err(error) => assert!(error.to_string().starts_with("line "), "{error}"),
             }
         }
         if let Ok(history) = read_history(&whole[..place]) {
-            drop(judge(&history));
+            drop(verify(&history));
         }
     }
 }
@@ -301,9 +301,9 @@ fn contradictions_between_lines_are_errors() {
         ),
     ] {
         let text = format!("{header}\n{}\n", lines.join("\n"));
-        let said = read_history(text.as_bytes())
+        let message = read_history(text.as_bytes())
             .expect_err(expected)
             .to_string();
-        assert!(said.starts_with(expected), "{said}");
+        assert!(message.starts_with(expected), "{message}");
     }
 }

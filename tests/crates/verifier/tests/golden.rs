@@ -9,7 +9,7 @@
 use std::{collections::BTreeSet, fs, path::PathBuf};
 
 use ottla_verifier::{
-    Decision, RuleId, Severity, Verdict, judge, judge_without, read_history, text,
+    Decision, RuleId, Severity, Verdict, read_history, text, verify, verify_without,
 };
 
 fn directory() -> PathBuf {
@@ -33,9 +33,9 @@ fn verdict_without(name: &str, disabled: &[RuleId]) -> Verdict {
     let text = fs::read(directory().join(format!("{name}.jsonl"))).unwrap();
     let history = read_history(text.as_slice()).unwrap_or_else(|error| panic!("{name}: {error}"));
     if disabled.is_empty() {
-        judge(&history)
+        verify(&history)
     } else {
-        judge_without(&history, disabled)
+        verify_without(&history, disabled)
     }
 }
 
@@ -60,20 +60,20 @@ fn rule_of(name: &str) -> Option<RuleId> {
 }
 
 #[test]
-fn every_golden_history_is_judged_as_written_beside_it() {
+fn every_golden_history_matches_its_expected_output() {
     for name in names() {
-        let said = text(&verdict_without(&name, &[]));
+        let message = text(&verdict_without(&name, &[]));
         let path = directory().join(format!("{name}.expected"));
         if std::env::var_os("UPDATE_GOLDEN").is_some() {
-            fs::write(&path, &said).unwrap();
+            fs::write(&path, &message).unwrap();
         }
         let expected = fs::read_to_string(&path).unwrap_or_default();
-        assert_eq!(said, expected, "{name}");
+        assert_eq!(message, expected, "{name}");
     }
 }
 
 #[test]
-fn what_fires_fires_and_what_is_near_or_unknown_is_valid() {
+fn violations_are_detected_and_near_misses_are_valid() {
     for name in names() {
         let Some(rule) = rule_of(&name) else { continue };
         let verdict = verdict_without(&name, &[]);
@@ -95,7 +95,7 @@ fn what_fires_fires_and_what_is_near_or_unknown_is_valid() {
 }
 
 #[test]
-fn every_rule_has_each_kind_and_nothing_else_finds_what_it_finds() {
+fn every_rule_has_all_golden_kinds_and_can_be_disabled_alone() {
     let names = names();
     for rule in RuleId::ALL {
         let of_rule = || names.iter().filter(|name| rule_of(name) == Some(*rule));

@@ -10,16 +10,16 @@ mod world;
 
 use std::collections::BTreeSet;
 
-use ottla_verifier::{RuleId, Severity, Verdict, format::Line, judge, read_history, text};
+use ottla_verifier::{RuleId, Severity, Verdict, format::Line, read_history, text, verify};
 use proptest::prelude::*;
 
 use edits::EDITS;
 use world::World;
 
-fn judged(lines: &[Line<'_>]) -> Verdict {
+fn verify_lines(lines: &[Line<'_>]) -> Verdict {
     let file = world::file(lines);
     let history = read_history(file.as_slice()).unwrap_or_else(|error| panic!("{error}"));
-    judge(&history)
+    verify(&history)
 }
 
 fn found(verdict: &Verdict) -> BTreeSet<RuleId> {
@@ -39,13 +39,13 @@ fn script() -> impl Strategy<Value = Vec<u32>> {
 proptest! {
     #[test]
     fn a_reference_log_shows_no_anomaly(script in script()) {
-        let verdict = judged(&World::play(&script).lines);
+        let verdict = verify_lines(&World::play(&script).lines);
         prop_assert!(verdict.groups.is_empty(), "{}", text(&verdict));
         prop_assert!(verdict.unproven.is_empty(), "{}", text(&verdict));
     }
 
     #[test]
-    fn one_edit_shows_exactly_what_it_breaks(
+    fn each_edit_triggers_exactly_the_expected_rules(
         script in script(),
         edit in 0..EDITS.len(),
         pick in any::<usize>(),
@@ -53,7 +53,7 @@ proptest! {
         let mut world = World::play(&script);
         let (name, edit) = EDITS[edit];
         if let Some(expected) = edit(&mut world, pick) {
-            let verdict = judged(&world.lines);
+            let verdict = verify_lines(&world.lines);
             let expected: BTreeSet<RuleId> = expected.iter().copied().collect();
             prop_assert_eq!(found(&verdict), expected, "{}:\n{}", name, text(&verdict));
         }

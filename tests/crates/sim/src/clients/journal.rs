@@ -10,7 +10,7 @@ use ottla_types::{PartitionId, TopicId};
 use ottla_verifier::{
     OperationId, Recorder, Severity,
     format::{self, Header, Kind, Line, Op, Place, Polled, Record, SendRecord, Spec},
-    judge, read_history,
+    read_history, verify,
 };
 
 use crate::params::Micros;
@@ -238,7 +238,7 @@ impl Journal {
             Ok(history) => history,
             Err(error) => return report(format!("the history cannot be read: {error}")),
         };
-        let groups = judge(&history).groups.into_iter();
+        let groups = verify(&history).groups.into_iter();
         for group in groups.filter(|group| group.severity == Severity::Anomaly) {
             let details = group.findings.first().map_or_else(String::new, |finding| {
                 let lines = finding.witness.iter();

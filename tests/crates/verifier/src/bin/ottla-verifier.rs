@@ -8,7 +8,7 @@ use std::{
 };
 
 use clap::{Parser, ValueEnum};
-use ottla_verifier::{Decision, HistoryError, Verdict, json, judge, read_history, text};
+use ottla_verifier::{Decision, HistoryError, Verdict, json, read_history, text, verify};
 
 /// The exit code for unreadable input. clap uses the same code for usage errors.
 const BAD_INPUT: u8 = 2;
@@ -79,5 +79,5 @@ fn verdict(arguments: &Arguments) -> Result<Verdict, HistoryError> {
             File::open(&arguments.history)?,
         )),
     };
-    Ok(judge(&read_history(input)?))
+    Ok(verify(&read_history(input)?))
 }

@@ -19,10 +19,10 @@ pub enum Stage {
 type Fields = (&'static [&'static str], &'static [&'static str]);
 
 /// A predicate that tests whether a history line has a particular field.
-type IsThere = fn(&Line<'_>) -> bool;
+type IsPresent = fn(&Line<'_>) -> bool;
 
 /// The operation-specific fields of a history line, each with its presence test.
-const FIELDS: &[(&str, IsThere)] = &[
+const FIELDS: &[(&str, IsPresent)] = &[
     ("error", |line| line.error.is_some()),
     ("sends", |line| line.sends.is_some()),
     ("idempotent", |line| line.idempotent.is_some()),
@@ -129,12 +129,12 @@ impl Line<'_> {
             );
         }
         let (required, optional) = op.fields(stage);
-        for (name, is_there) in FIELDS {
-            let there = is_there(self);
-            if !there && required.contains(name) {
+        for (name, is_present) in FIELDS {
+            let present = is_present(self);
+            if !present && required.contains(name) {
                 return wrong(name, format!("missing: `{op}` of kind `{kind}` needs it"));
             }
-            if there && !required.contains(name) && !optional.contains(name) {
+            if present && !required.contains(name) && !optional.contains(name) {
                 return wrong(name, format!("`{op}` of kind `{kind}` does not allow it"));
             }
         }

@@ -127,17 +127,20 @@ mod tests {
                 "line 7: polls[0].records[0]",
             ),
         ] {
-            let said = error(text);
-            assert!(said.starts_with(expected), "{text}: {said}");
+            let message = error(text);
+            assert!(message.starts_with(expected), "{text}: {message}");
         }
     }
 
     #[test]
-    fn a_header_of_another_version_is_refused() {
+    fn an_unknown_header_version_is_rejected() {
         let text = br#"{"history":2,"run":"r","faults":[],"wanted":[]}"#;
-        let said = parse_header(text)
+        let message = parse_header(text)
             .expect_err("version 2 is not known")
             .to_string();
-        assert!(said.starts_with("line 1: history: version 2"), "{said}");
+        assert!(
+            message.starts_with("line 1: history: version 2"),
+            "{message}"
+        );
     }
 }

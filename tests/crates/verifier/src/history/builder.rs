@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use crate::format::{FormatError, Header, Kind, Line, Op, Place, Stage, parse_line};
 
-use super::{Control, ControlKind, History, NEVER, Names, Operation, Outcome, Step, Topics};
+use super::{Control, ControlKind, History, Interner, NEVER, Operation, Outcome, Step, Topics};
 
 /// A history under construction.
 pub(super) struct Builder {
@@ -29,19 +29,19 @@ pub(super) struct Open {
 
 /// The number, time and process of the history line being parsed.
 #[derive(Clone, Copy)]
-pub(super) struct At {
+pub(super) struct LineContext {
     pub(super) line: u64,
     pub(super) time: u64,
     pub(super) process: u32,
 }
 
-impl At {
+impl LineContext {
     pub(super) fn error(self, field: impl Into<String>, message: impl Into<String>) -> FormatError {
         FormatError::new(self.line, field, message)
     }
 
     /// Returns the line number as a `u32`; [`Builder::take`] has checked that it fits.
-    pub(super) fn short_line(self) -> u32 {
+    pub(super) fn line_number(self) -> u32 {
         u32::try_from(self.line).unwrap_or(u32::MAX)
     }
 }
@@ -52,9 +52,9 @@ impl Builder {
             header,
             lines: 1,
             last_time: 0,
-            processes: Names::default(),
-            values: Names::default(),
-            texts: Names::default(),
+            processes: Interner::default(),
+            values: Interner::default(),
+            texts: Interner::default(),
             topics: Topics::default(),
             operations: Vec::new(),
             sends: Vec::new(),
@@ -89,7 +89,7 @@ impl Builder {
         let number = self.history.lines;
         let line = parse_line(text, number)?;
         let stage = line.stage(number)?;
-        let unnamed = At {
+        let unnamed = LineContext {
             line: number,
             time: line.time,
             process: 0,
@@ -102,7 +102,7 @@ impl Builder {
         }
         let process = self.history.processes.intern(&line.process);
         let process = process.ok_or_else(|| unnamed.error("process", "too many processes"))?;
-        let at = At { process, ..unnamed };
+        let at = LineContext { process, ..unnamed };
         self.keep_time(at)?;
         match stage {
             Stage::Invoke => self.invoke(at, &line),
@@ -118,7 +118,7 @@ impl Builder {
         Ok(self.history)
     }
 
-    fn keep_time(&mut self, at: At) -> Result<(), FormatError> {
+    fn keep_time(&mut self, at: LineContext) -> Result<(), FormatError> {
         let process = at.process as usize;
         if process == self.last_times.len() {
             self.last_times.push(at.time);
@@ -134,11 +134,11 @@ impl Builder {
         Ok(())
     }
 
-    fn polling(&mut self, at: At) -> &mut bool {
+    fn polling(&mut self, at: LineContext) -> &mut bool {
         &mut self.polling[at.process as usize]
     }
 
-    fn invoke(&mut self, at: At, line: &Line<'_>) -> Result<(), FormatError> {
+    fn invoke(&mut self, at: LineContext, line: &Line<'_>) -> Result<(), FormatError> {
         if line.op == Op::Poll && std::mem::replace(self.polling(at), true) {
             return Err(at.error("op", "a process has one poll at a time"));
         }
@@ -150,8 +150,8 @@ impl Builder {
             op: line.op,
             outcome: Outcome::Info,
             idempotent: line.idempotent.unwrap_or(true),
-            invoked_line: at.short_line(),
-            completed_line: at.short_line(),
+            invoked_line: at.line_number(),
+            completed_line: at.line_number(),
             invoked_at: at.time,
             completed_at: NEVER,
         });
@@ -168,7 +168,7 @@ impl Builder {
         Ok(())
     }
 
-    fn complete(&mut self, at: At, line: &Line<'_>) -> Result<(), FormatError> {
+    fn complete(&mut self, at: LineContext, line: &Line<'_>) -> Result<(), FormatError> {
         let id = line.id.unwrap_or_default();
         let Some(open) = self.open.remove(&(at.process, line.op, id)) else {
             let message = format!("no `{}` {id} of this process is in flight", line.op);
@@ -184,7 +184,7 @@ impl Builder {
         };
         let operation = &mut self.history.operations[open.operation as usize];
         operation.outcome = outcome;
-        operation.completed_line = at.short_line();
+        operation.completed_line = at.line_number();
         operation.completed_at = at.time;
         operation.idempotent &= line.idempotent.unwrap_or(true);
         if let Some(error) = &line.error {
@@ -194,8 +194,8 @@ impl Builder {
         self.fill_completion(at, open, outcome, line)
     }
 
-    fn single(&mut self, at: At, line: &Line<'_>) -> Result<(), FormatError> {
-        let what = match line.op {
+    fn single(&mut self, at: LineContext, line: &Line<'_>) -> Result<(), FormatError> {
+        let kind = match line.op {
             Op::Assign => self.assign(at, line)?,
             Op::Seek => ControlKind::Seek(self.places(at, "partitions", &line.partitions)?),
             Op::CrashClient => {
@@ -221,14 +221,14 @@ impl Builder {
         self.history.steps.push(Step::Control(control));
         self.history.controls.push(Control {
             process: at.process,
-            line: at.short_line(),
+            line: at.line_number(),
             time: at.time,
-            what,
+            kind,
         });
         Ok(())
     }
 
-    fn assign(&mut self, at: At, line: &Line<'_>) -> Result<ControlKind, FormatError> {
+    fn assign(&mut self, at: LineContext, line: &Line<'_>) -> Result<ControlKind, FormatError> {
         let mut assigned = Vec::new();
         for place in line.partitions.iter().flatten() {
             let partition = self.place(at, "partitions", &place.topic, place.partition)?;
@@ -237,24 +237,39 @@ impl Builder {
         Ok(ControlKind::Assign(assigned.into()))
     }
 
-    pub(super) fn topic(&mut self, at: At, field: &str, name: &str) -> Result<u32, FormatError> {
+    pub(super) fn topic(
+        &mut self,
+        at: LineContext,
+        field: &str,
+        name: &str,
+    ) -> Result<u32, FormatError> {
         let topic = self.history.topics.topic(name, &self.history.header.topics);
         topic.ok_or_else(|| at.error(field, "too many topics"))
     }
 
-    pub(super) fn text(&mut self, at: At, field: &str, text: &str) -> Result<u32, FormatError> {
+    pub(super) fn text(
+        &mut self,
+        at: LineContext,
+        field: &str,
+        text: &str,
+    ) -> Result<u32, FormatError> {
         let text = self.history.texts.intern(text);
         text.ok_or_else(|| at.error(field, "too many different texts"))
     }
 
-    pub(super) fn value(&mut self, at: At, field: &str, value: &str) -> Result<u32, FormatError> {
+    pub(super) fn value(
+        &mut self,
+        at: LineContext,
+        field: &str,
+        value: &str,
+    ) -> Result<u32, FormatError> {
         let value = self.history.values.intern(value);
         value.ok_or_else(|| at.error(field, "too many different values"))
     }
 
     pub(super) fn place(
         &mut self,
-        at: At,
+        at: LineContext,
         field: &str,
         topic: &str,
         partition: u32,
@@ -265,7 +280,7 @@ impl Builder {
 
     pub(super) fn places(
         &mut self,
-        at: At,
+        at: LineContext,
         field: &str,
         places: &Option<Vec<Place<'_>>>,
     ) -> Result<Box<[u32]>, FormatError> {

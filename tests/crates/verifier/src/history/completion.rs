@@ -4,14 +4,14 @@ use crate::format::{Action, FormatError, Line, Op, Place};
 
 use super::{
     FinalRead, GroupOffset, LogEnd, NO_EPOCH, NO_OFFSET, NO_PARTITION, Outcome, Poll, Read, Step,
-    builder::{At, Builder, Open},
-    fill::short,
+    builder::{Builder, LineContext, Open},
+    fill::to_index,
 };
 
 impl Builder {
     pub(super) fn fill_completion(
         &mut self,
-        at: At,
+        at: LineContext,
         open: Open,
         outcome: Outcome,
         line: &Line<'_>,
@@ -64,7 +64,7 @@ impl Builder {
 
     fn complete_sends(
         &mut self,
-        at: At,
+        at: LineContext,
         open: Open,
         outcome: Outcome,
         line: &Line<'_>,
@@ -76,18 +76,18 @@ impl Builder {
             let message = format!("{} records completed, {} sent", sends.len(), open.count);
             return Err(at.error("sends", message));
         }
-        for (number, told) in sends.iter().enumerate() {
+        for (number, reported) in sends.iter().enumerate() {
             let field = |name: &str| format!("sends[{number}].{name}");
-            let topic = self.topic(at, "sends", &told.topic)?;
-            let value = self.history.values.find(&told.value.0);
-            let told_partition = told
+            let topic = self.topic(at, "sends", &reported.topic)?;
+            let value = self.history.values.find(&reported.value.0);
+            let reported_partition = reported
                 .partition
                 .map(|partition| self.history.topics.partition(topic, partition));
             let send = &mut self.history.sends[open.first as usize + number];
             if value != Some(send.value) || topic != send.topic {
                 return Err(at.error(field("value"), "is not the record that was sent"));
             }
-            match told_partition {
+            match reported_partition {
                 Some(partition) if send.partition == NO_PARTITION => send.partition = partition,
                 Some(partition) if send.partition != partition => {
                     return Err(at.error(field("partition"), "is not where the record was sent to"));
@@ -97,14 +97,19 @@ impl Builder {
                 }
                 Some(_) | None => {}
             }
-            send.offset = told.offset.unwrap_or(NO_OFFSET);
-            send.epoch = told.epoch.unwrap_or(NO_EPOCH);
+            send.offset = reported.offset.unwrap_or(NO_OFFSET);
+            send.epoch = reported.epoch.unwrap_or(NO_EPOCH);
         }
         Ok(())
     }
 
-    fn complete_poll(&mut self, at: At, open: Open, line: &Line<'_>) -> Result<(), FormatError> {
-        let first = short(at, "polls", self.history.reads.len())?;
+    fn complete_poll(
+        &mut self,
+        at: LineContext,
+        open: Open,
+        line: &Line<'_>,
+    ) -> Result<(), FormatError> {
+        let first = to_index(at, "polls", self.history.reads.len())?;
         for polled in line.polls.iter().flatten() {
             let partition = self.place(at, "polls", &polled.topic, polled.partition)?;
             for record in &polled.records {
@@ -119,24 +124,29 @@ impl Builder {
             }
         }
         let rebalanced = self.places(at, "rebalanced", &line.rebalanced)?;
-        let poll = short(at, "polls", self.history.polls.len())?;
+        let poll = to_index(at, "polls", self.history.polls.len())?;
         self.history.steps.push(Step::Poll(poll));
         self.history.polls.push(Poll {
             operation: open.operation,
-            reads: (first, short(at, "polls", self.history.reads.len())?),
+            reads: (first, to_index(at, "polls", self.history.reads.len())?),
             rebalanced,
         });
         Ok(())
     }
 
-    fn complete_admin(&mut self, at: At, open: Open, line: &Line<'_>) -> Result<(), FormatError> {
+    fn complete_admin(
+        &mut self,
+        at: LineContext,
+        open: Open,
+        line: &Line<'_>,
+    ) -> Result<(), FormatError> {
         let is_describe = self.history.admin[open.first as usize].action == Action::Describe;
         if !is_describe {
-            let told = [
+            let reported = [
                 ("exists", line.exists.is_some()),
                 ("configs", line.configs.is_some()),
             ];
-            return match told.iter().find(|(_, is_told)| *is_told) {
+            return match reported.iter().find(|(_, is_present)| *is_present) {
                 Some((field, _)) => Err(at.error(*field, "only `describe` returns this")),
                 None => Ok(()),
             };
@@ -153,7 +163,7 @@ impl Builder {
 
     fn complete_final_read(
         &mut self,
-        at: At,
+        at: LineContext,
         open: Open,
         places: &[Place<'_>],
     ) -> Result<(), FormatError> {

@@ -4,7 +4,7 @@ use crate::format::{Action, FormatError, Line, Op, Phase, Place};
 
 use super::{
     AdminCall, Configs, FaultMark, GroupOffset, NO_EPOCH, NO_OFFSET, NO_PARTITION, Ownership, Send,
-    builder::{At, Builder},
+    builder::{Builder, LineContext},
 };
 
 impl Builder {
@@ -12,7 +12,7 @@ impl Builder {
     /// needs.
     pub(super) fn fill_invoke(
         &mut self,
-        at: At,
+        at: LineContext,
         operation: u32,
         line: &Line<'_>,
     ) -> Result<(u32, u32), FormatError> {
@@ -40,11 +40,11 @@ impl Builder {
 
     fn fill_sends(
         &mut self,
-        at: At,
+        at: LineContext,
         operation: u32,
         line: &Line<'_>,
     ) -> Result<(u32, u32), FormatError> {
-        let first = short(at, "sends", self.history.sends.len())?;
+        let first = to_index(at, "sends", self.history.sends.len())?;
         let sends = line.sends.as_deref().unwrap_or_default();
         if sends.is_empty() {
             return Err(at.error("sends", "must contain at least one record"));
@@ -81,12 +81,12 @@ impl Builder {
                 epoch: NO_EPOCH,
             });
         }
-        Ok((first, short(at, "sends", sends.len())?))
+        Ok((first, to_index(at, "sends", sends.len())?))
     }
 
     fn fill_commits(
         &mut self,
-        at: At,
+        at: LineContext,
         operation: u32,
         line: &Line<'_>,
         places: &[Place<'_>],
@@ -109,11 +109,11 @@ impl Builder {
 
     fn fill_admin(
         &mut self,
-        at: At,
+        at: LineContext,
         operation: u32,
         line: &Line<'_>,
     ) -> Result<(u32, u32), FormatError> {
-        let first = short(at, "op", self.history.admin.len())?;
+        let first = to_index(at, "op", self.history.admin.len())?;
         let name = self.text(at, "name", line.name.as_deref().unwrap_or_default())?;
         let action = line.action.unwrap_or(Action::Describe);
         if action == Action::Configure && line.configs.is_none() {
@@ -133,7 +133,11 @@ impl Builder {
         Ok((first, 1))
     }
 
-    pub(super) fn configs(&mut self, at: At, line: &Line<'_>) -> Result<Configs, FormatError> {
+    pub(super) fn configs(
+        &mut self,
+        at: LineContext,
+        line: &Line<'_>,
+    ) -> Result<Configs, FormatError> {
         let mut configs = Configs::new();
         for (key, value) in line.configs.iter().flatten() {
             let key = self.text(at, "configs", key)?;
@@ -147,7 +151,11 @@ impl Builder {
     }
 
     /// Stores a single-line ownership, fault or cluster event.
-    pub(super) fn fill_single(&mut self, at: At, line: &Line<'_>) -> Result<(), FormatError> {
+    pub(super) fn fill_single(
+        &mut self,
+        at: LineContext,
+        line: &Line<'_>,
+    ) -> Result<(), FormatError> {
         match line.op {
             Op::Ownership => {
                 let group = self.text(at, "group", line.group.as_deref().unwrap_or_default())?;
@@ -157,7 +165,7 @@ impl Builder {
                 };
                 self.history.ownership.push(Ownership {
                     process: at.process,
-                    line: at.short_line(),
+                    line: at.line_number(),
                     time: at.time,
                     group,
                     change,
@@ -200,6 +208,6 @@ impl Builder {
 }
 
 /// Converts a table length to `u32`, failing if the history is too large.
-pub(super) fn short(at: At, field: &str, length: usize) -> Result<u32, FormatError> {
+pub(super) fn to_index(at: LineContext, field: &str, length: usize) -> Result<u32, FormatError> {
     u32::try_from(length).map_err(|_| at.error(field, "exceeds the limit of 2^32 entries"))
 }

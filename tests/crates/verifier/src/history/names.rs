@@ -6,7 +6,7 @@ use hashbrown::HashTable;
 
 /// Assigns consecutive ids to distinct strings and stores all of them in one buffer.
 #[derive(Debug, Default)]
-pub(crate) struct Names {
+pub(crate) struct Interner {
     text: String,
     /// The end position of each interned string in `text`.
     ends: Vec<usize>,
@@ -14,7 +14,7 @@ pub(crate) struct Names {
     hasher: RandomState,
 }
 
-impl Names {
+impl Interner {
     /// Returns the string's id, assigning one if it is new. Returns `None` if the ids are
     /// exhausted.
     pub(crate) fn intern(&mut self, name: &str) -> Option<u32> {
@@ -69,8 +69,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_has_one_number() {
-        let mut names = Names::default();
+    fn equal_strings_get_the_same_id() {
+        let mut names = Interner::default();
         let numbers: Vec<_> = ["a", "", "b", "a", ""]
             .map(|name| names.intern(name))
             .into();

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, HashMap};
 
 use crate::format::TopicSettings;
 
-use super::Names;
+use super::Interner;
 
 /// All topics and partitions that a history names.
 #[derive(Debug, Default)]
 pub(crate) struct Topics {
-    names: Names,
+    names: Interner,
     settings: Vec<TopicSettings>,
     numbers: HashMap<(u32, u32), u32>,
     partitions: Vec<Partition>,

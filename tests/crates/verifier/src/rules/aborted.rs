@@ -27,11 +27,11 @@ pub(super) fn check(log: &Log<'_>, findings: &mut Findings) {
         findings.anomaly(RuleId::K5, log.label(), || match failed {
             Some(send) => Finding {
                 summary: format!("{value} was read, and its send failed"),
-                witness: vec![history.send_said(send), history.entry_said(read)],
+                witness: vec![history.send_witness(send), history.entry_witness(read)],
             },
             None => Finding {
                 summary: format!("{value} was read but never sent"),
-                witness: vec![history.entry_said(read)],
+                witness: vec![history.entry_witness(read)],
             },
         });
     }

@@ -13,11 +13,11 @@ use crate::{
     history::{AdminCall, History},
 };
 
-use super::Known;
+use super::ObservedOffsets;
 use model::Call;
 use search::Found;
 
-pub(super) fn check(history: &History, _: &Known, findings: &mut Findings) {
+pub(super) fn check(history: &History, _: &ObservedOffsets, findings: &mut Findings) {
     let mut names: BTreeMap<&str, Vec<&AdminCall>> = BTreeMap::new();
     for call in &history.admin {
         names
@@ -46,11 +46,11 @@ pub(super) fn check(history: &History, _: &Known, findings: &mut Findings) {
 /// at the first contradiction.
 fn explain(history: &History, calls: &[Call<'_>]) -> Finding {
     let fails = |calls: &[Call<'_>]| search::order(calls) == Found::None;
-    let mut answers: Vec<u64> = calls.iter().filter_map(|call| call.ends_at).collect();
-    answers.sort_unstable();
-    answers.dedup();
-    let first_wrong = answers.partition_point(|until| !fails(&known_at(calls, *until)));
-    let mut left = match answers.get(first_wrong) {
+    let mut completions: Vec<u64> = calls.iter().filter_map(|call| call.ends_at).collect();
+    completions.sort_unstable();
+    completions.dedup();
+    let first_wrong = completions.partition_point(|until| !fails(&known_at(calls, *until)));
+    let mut left = match completions.get(first_wrong) {
         Some(until) => known_at(calls, *until),
         None => calls.to_vec(),
     };
@@ -75,8 +75,8 @@ fn explain(history: &History, calls: &[Call<'_>]) -> Finding {
 fn known_at<'h>(calls: &[Call<'h>], until: u64) -> Vec<Call<'h>> {
     let begun = calls.iter().filter(|call| call.begins_at <= until);
     let known = begun.filter_map(|call| {
-        let answered = call.ends_at.is_some_and(|end| end <= until);
-        if answered {
+        let completed = call.ends_at.is_some_and(|end| end <= until);
+        if completed {
             Some(call.clone())
         } else {
             call.clone().open()

@@ -10,9 +10,9 @@ use crate::{
     history::{GroupOffset, History, NO_OFFSET, Outcome},
 };
 
-use super::Known;
+use super::ObservedOffsets;
 
-pub(super) fn check(history: &History, _: &Known, findings: &mut Findings) {
+pub(super) fn check(history: &History, _: &ObservedOffsets, findings: &mut Findings) {
     let mut reads: BTreeMap<(u32, u32), Vec<&GroupOffset>> = BTreeMap::new();
     for read in &history.committed {
         reads
@@ -54,15 +54,16 @@ fn check_one(
         .iter()
         .copied()
         .filter(|commit| history.is_ok(commit.operation));
-    let mut by_answer: Vec<&GroupOffset> = acked.collect();
-    by_answer.sort_by_key(|commit| at(commit).completed_at);
-    let mut answered = by_answer.into_iter().peekable();
+    let mut by_completion: Vec<&GroupOffset> = acked.collect();
+    by_completion.sort_by_key(|commit| at(commit).completed_at);
+    let mut completed = by_completion.into_iter().peekable();
     // Track the acknowledged commits that no other commit has definitely superseded.
     let mut latest_begin = 0;
     let mut standing: Vec<&GroupOffset> = Vec::new();
     for read in reads {
-        let asked_at = at(read).invoked_at;
-        while let Some(commit) = answered.next_if(|commit| at(commit).completed_at < asked_at) {
+        let requested_at = at(read).invoked_at;
+        while let Some(commit) = completed.next_if(|commit| at(commit).completed_at < requested_at)
+        {
             latest_begin = latest_begin.max(at(commit).invoked_at);
             standing.retain(|other| at(other).completed_at >= latest_begin);
             if at(commit).completed_at >= latest_begin {
@@ -105,14 +106,11 @@ fn report(history: &History, higher: &GroupOffset, read: &GroupOffset, findings:
             higher.offset
         ),
         witness: vec![
-            history.said(
+            history.witness(
                 higher.operation,
                 &format!("committed offset {}", higher.offset),
             ),
-            history.said(
-                read.operation,
-                &format!("fetched committed offset {found}"),
-            ),
+            history.witness(read.operation, &format!("fetched committed offset {found}")),
         ],
     });
 }

@@ -30,7 +30,7 @@ pub(super) fn check(log: &Log<'_>, findings: &mut Findings) {
                     "offset {} is of epoch {}, offset {} of epoch {}",
                     before.offset, before.epoch, entry.offset, entry.epoch
                 ),
-                witness: vec![history.entry_said(before), history.entry_said(entry)],
+                witness: vec![history.entry_witness(before), history.entry_witness(entry)],
             });
         }
         if entry.epoch >= before.epoch {

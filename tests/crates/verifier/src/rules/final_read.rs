@@ -18,9 +18,9 @@ pub(super) fn check(log: &Log<'_>, findings: &mut Findings) {
         return;
     };
     if !settings.compacted {
-        let gone_below = if settings.trimmed { last.start } else { 0 };
+        let deleted_below = if settings.trimmed { last.start } else { 0 };
         for group in log.values() {
-            vanished(log, &last, gone_below, group, findings);
+            check_present(log, &last, deleted_below, group, findings);
         }
     }
     if !settings.compacted && !settings.transactional {
@@ -54,10 +54,10 @@ pub(super) fn is_part(log: &Log<'_>, last: &FinalRead, read: &Read) -> bool {
         && poll.completed_line < whole.completed_line
 }
 
-fn vanished(
+fn check_present(
     log: &Log<'_>,
     last: &FinalRead,
-    gone_below: u64,
+    deleted_below: u64,
     group: ValueGroup<'_>,
     findings: &mut Findings,
 ) {
@@ -69,7 +69,7 @@ fn vanished(
         return;
     }
     let offset = entries().next_back().map(|entry| entry.offset);
-    if gone_below > 0 && offset.is_none_or(|offset| offset < gone_below) {
+    if deleted_below > 0 && offset.is_none_or(|offset| offset < deleted_below) {
         return;
     }
     let before = |operation: u32| history.operation(operation).completed_at < began;
@@ -80,18 +80,18 @@ fn vanished(
     let seen = entries()
         .filter_map(|entry| log.read(entry))
         .find(|read| before(read.operation));
-    let (told, witness) = match (acked, seen) {
-        (Some(send), _) => ("acknowledged", history.send_said(send)),
-        (None, Some(read)) => ("read", history.read_said(read)),
+    let (reported, witness) = match (acked, seen) {
+        (Some(send), _) => ("acknowledged", history.send_witness(send)),
+        (None, Some(read)) => ("read", history.read_witness(read)),
         (None, None) => return,
     };
     findings.anomaly(RuleId::K4, log.label(), || Finding {
         summary: format!(
-            "{} was {told}, and the final read up to offset {} lacks it",
+            "{} was {reported}, and the final read up to offset {} lacks it",
             history.value_name(group.value),
             last.end
         ),
-        witness: vec![witness, end_said(log, last)],
+        witness: vec![witness, final_read_witness(log, last)],
     });
 }
 
@@ -111,7 +111,7 @@ fn unread(log: &Log<'_>, findings: &mut Findings) {
                 "{} was acknowledged and never read; no final read reached the end",
                 history.value_name(group.value)
             ),
-            witness: vec![history.send_said(send)],
+            witness: vec![history.send_witness(send)],
         });
     }
 }
@@ -141,9 +141,9 @@ fn ends(log: &Log<'_>, last: &FinalRead, findings: &mut Findings) {
         findings.anomaly(RuleId::K18, log.label(), || Finding {
             summary: format!("the final read found nothing from offset {from} up to {to}"),
             witness: beside
-                .map(|read| history.read_said(read))
+                .map(|read| history.read_witness(read))
                 .into_iter()
-                .chain([end_said(log, last)])
+                .chain([final_read_witness(log, last)])
                 .collect(),
         });
     }
@@ -155,8 +155,8 @@ fn known(log: &Log<'_>, from: u64, to: u64) -> u64 {
     before(to) - before(from)
 }
 
-pub(super) fn end_said(log: &Log<'_>, last: &FinalRead) -> crate::finding::Witness {
+pub(super) fn final_read_witness(log: &Log<'_>, last: &FinalRead) -> crate::finding::Witness {
     debug_assert!(last.end != NO_OFFSET, "bounds are numbers of the file");
-    let what = format!("has read from offset {} up to {}", last.start, last.end);
-    log.history.said(last.operation, &what)
+    let description = format!("has read from offset {} up to {}", last.start, last.end);
+    log.history.witness(last.operation, &description)
 }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::final_read::{end_said, is_part, last_final_read};
+use super::final_read::{final_read_witness, is_part, last_final_read};
 use crate::{
     finding::{Finding, Findings, RuleId},
     history::{Outcome, Send},
@@ -41,7 +41,7 @@ fn keys<'l>(log: &'l Log<'_>) -> BTreeMap<u32, Key<'l>> {
 }
 
 /// Returns the sorted offsets that compaction cannot have removed.
-pub(super) fn lasting_offsets(log: &Log<'_>) -> Vec<u64> {
+pub(super) fn retained_offsets(log: &Log<'_>) -> Vec<u64> {
     let latest = keys(log)
         .into_values()
         .filter(|key| !key.has_unplaced)
@@ -84,7 +84,7 @@ pub(super) fn check(log: &Log<'_>, findings: &mut Findings) {
             if let Some((old, _)) = read.filter(|(_, send)| !send.is_tombstone) {
                 findings.anomaly(RuleId::K28, log.label(), || Finding {
                     summary: format!("key {name:?} was deleted at offset {offset}, and the final read leaves it at {}", history.value_name(old.value)),
-                    witness: vec![history.entry_said(latest), history.entry_said(old)],
+                    witness: vec![history.entry_witness(latest), history.entry_witness(old)],
                 });
             }
             continue;
@@ -96,7 +96,10 @@ pub(super) fn check(log: &Log<'_>, findings: &mut Findings) {
                     "{} is the latest value of key {name:?}, and the final read lacks it",
                     history.value_name(latest.value)
                 ),
-                witness: vec![history.entry_said(latest), end_said(log, &last)],
+                witness: vec![
+                    history.entry_witness(latest),
+                    final_read_witness(log, &last),
+                ],
             });
         }
     }

@@ -12,7 +12,7 @@ use crate::{
     history::{ControlKind, History, NO_OFFSET, Step},
 };
 
-use super::Known;
+use super::ObservedOffsets;
 
 /// A consumer's next offset in a partition, and the history line that shows it.
 #[derive(Clone, Copy, Debug)]
@@ -37,7 +37,7 @@ struct Window {
     due_at: u64,
 }
 
-pub(super) fn check(history: &History, known: &Known, findings: &mut Findings) {
+pub(super) fn check(history: &History, known: &ObservedOffsets, findings: &mut Findings) {
     let stops = history
         .faults
         .iter()
@@ -57,7 +57,7 @@ pub(super) fn check(history: &History, known: &Known, findings: &mut Findings) {
             let (Some(position), Some(end)) = (position, ends.get(partition)) else {
                 continue;
             };
-            judge(
+            check_position(
                 history,
                 window,
                 *partition,
@@ -68,28 +68,32 @@ pub(super) fn check(history: &History, known: &Known, findings: &mut Findings) {
             );
         }
     }
-    let mut judged = BTreeMap::new();
+    let mut group_positions = BTreeMap::new();
     for reader in readers.values() {
         let Some((group, topics)) = &reader.subscription else {
             continue;
         };
-        for ((of, partition), position) in &groups {
-            if of == group && topics.contains(&history.topics.topic_of(*partition)) {
-                judged.insert((*group, *partition), *position);
+        for ((group_id, partition), position) in &groups {
+            if group_id == group && topics.contains(&history.topics.topic_of(*partition)) {
+                group_positions.insert((*group, *partition), *position);
             }
         }
     }
-    for ((group, partition), position) in judged {
+    for ((group, partition), position) in group_positions {
         if let Some(end) = ends.get(&partition) {
             let name = format!("group {}", history.texts.get(group));
-            judge(history, window, partition, position, end, &name, findings);
+            check_position(history, window, partition, position, end, &name, findings);
         }
     }
 }
 
 /// Returns each partition's highest offset acknowledged by `time`, with the history line that shows
 /// it.
-fn ends_at(history: &History, offsets: &Known, time: u64) -> BTreeMap<u32, (u64, Witness)> {
+fn ends_at(
+    history: &History,
+    offsets: &ObservedOffsets,
+    time: u64,
+) -> BTreeMap<u32, (u64, Witness)> {
     let mut sends: HashMap<u32, (u64, u32)> = HashMap::new();
     let known = |operation: u32| {
         history.is_ok(operation) && history.operation(operation).completed_at <= time
@@ -103,7 +107,7 @@ fn ends_at(history: &History, offsets: &Known, time: u64) -> BTreeMap<u32, (u64,
             *highest = (*highest).max((send.offset, number));
         }
     }
-    let witness = |(offset, send): (u64, u32)| (offset, history.send_said(send));
+    let witness = |(offset, send): (u64, u32)| (offset, history.send_witness(send));
     sends
         .into_iter()
         .map(|(partition, highest)| (partition, witness(highest)))
@@ -168,7 +172,7 @@ fn apply(readers: &mut BTreeMap<u32, Reader>, control: &crate::history::Control)
         subscription: None,
         positions: HashMap::new(),
     };
-    match &control.what {
+    match &control.kind {
         ControlKind::Crash => {
             readers.remove(&control.process);
             return;
@@ -195,13 +199,13 @@ fn apply(readers: &mut BTreeMap<u32, Reader>, control: &crate::history::Control)
     readers.insert(control.process, reader);
 }
 
-fn judge(
+fn check_position(
     history: &History,
     window: Window,
     partition: u32,
     position: Position,
     (end, sent): &(u64, Witness),
-    who: &str,
+    consumer: &str,
     findings: &mut Findings,
 ) {
     if position.next > *end {
@@ -210,22 +214,22 @@ fn judge(
     let label = history.topics.label(partition);
     if history.last_time < window.due_at {
         findings.unproven.push(format!(
-            "K-26: {who} had not read {label} up to offset {end} when the history ended, before the limit of {} ms",
+            "K-26: {consumer} had not read {label} up to offset {end} when the history ended, before the limit of {} ms",
             history.header.heal_limit_ms
         ));
         return;
     }
-    let subject = format!("{label} of {who}");
+    let subject = format!("{label} of {consumer}");
     findings.anomaly(RuleId::K26, &subject, || Finding {
         summary: format!(
-            "{} ms after the last fault {who} is at offset {} and has not read {end}",
+            "{} ms after the last fault {consumer} is at offset {} and has not read {end}",
             history.header.heal_limit_ms, position.next
         ),
         witness: vec![
             sent.clone(),
             Witness {
                 line: position.line,
-                says: format!("{who} is at offset {}", position.next),
+                says: format!("{consumer} is at offset {}", position.next),
             },
         ],
     });

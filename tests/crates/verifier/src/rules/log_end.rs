@@ -7,25 +7,25 @@ use crate::{
     history::{History, LogEnd},
 };
 
-use super::Known;
+use super::ObservedOffsets;
 
-pub(super) fn check(history: &History, _: &Known, findings: &mut Findings) {
+pub(super) fn check(history: &History, _: &ObservedOffsets, findings: &mut Findings) {
     let mut by_partition: BTreeMap<u32, Vec<&LogEnd>> = BTreeMap::new();
     for end in &history.log_ends {
         by_partition.entry(end.partition).or_default().push(end);
     }
     for (partition, ends) in by_partition {
-        let mut by_answer = ends.clone();
-        by_answer.sort_by_key(|end| history.operation(end.operation).completed_at);
-        let mut by_question = ends;
-        by_question.sort_by_key(|end| history.operation(end.operation).invoked_at);
-        let mut answered = by_answer.into_iter().peekable();
+        let mut by_completion = ends.clone();
+        by_completion.sort_by_key(|end| history.operation(end.operation).completed_at);
+        let mut by_invocation = ends;
+        by_invocation.sort_by_key(|end| history.operation(end.operation).invoked_at);
+        let mut completed = by_completion.into_iter().peekable();
         let mut highest: Option<&LogEnd> = None;
-        for end in by_question {
-            let asked_at = history.operation(end.operation).invoked_at;
+        for end in by_invocation {
+            let requested_at = history.operation(end.operation).invoked_at;
             let is_before =
-                |other: &&LogEnd| history.operation(other.operation).completed_at < asked_at;
-            while let Some(before) = answered.next_if(is_before) {
+                |other: &&LogEnd| history.operation(other.operation).completed_at < requested_at;
+            while let Some(before) = completed.next_if(is_before) {
                 if highest.is_none_or(|highest| before.offset > highest.offset) {
                     highest = Some(before);
                 }
@@ -37,8 +37,8 @@ pub(super) fn check(history: &History, _: &Known, findings: &mut Findings) {
                 summary: format!("the log's end was {}, then {}", higher.offset, end.offset),
                 witness: [higher, end]
                     .map(|end| {
-                        let what = format!("received log end offset {}", end.offset);
-                        history.said(end.operation, &what)
+                        let description = format!("received log end offset {}", end.offset);
+                        history.witness(end.operation, &description)
                     })
                     .into(),
             });

@@ -13,7 +13,7 @@ pub(super) fn check(log: &Log<'_>, findings: &mut Findings) {
     let Some(furthest) = furthest_read(log) else {
         return;
     };
-    let gone_below = if settings.trimmed {
+    let deleted_below = if settings.trimmed {
         let Some(start) = super::final_read::start(log) else {
             return; // Without a final read, the range deleted by retention is unknown.
         };
@@ -23,7 +23,7 @@ pub(super) fn check(log: &Log<'_>, findings: &mut Findings) {
     };
     let history = log.history;
     for group in log.values() {
-        let Some(send) = group.writer.filter(|send| log.must(*send)) else {
+        let Some(send) = group.writer.filter(|send| log.must_exist(*send)) else {
             continue;
         };
         let Some(last) = group.entries.last().map(|entry| log.entry(*entry)) else {
@@ -33,7 +33,7 @@ pub(super) fn check(log: &Log<'_>, findings: &mut Findings) {
             .entries
             .iter()
             .any(|entry| log.is_ok_read(log.entry(*entry)));
-        if read || last.offset > furthest.offset || last.offset < gone_below {
+        if read || last.offset > furthest.offset || last.offset < deleted_below {
             continue;
         }
         findings.anomaly(RuleId::K3, log.label(), || Finding {
@@ -44,9 +44,9 @@ pub(super) fn check(log: &Log<'_>, findings: &mut Findings) {
                 furthest.offset
             ),
             witness: vec![
-                history.send_said(send),
-                history.entry_said(last),
-                history.entry_said(furthest),
+                history.send_witness(send),
+                history.entry_witness(last),
+                history.entry_witness(furthest),
             ],
         });
     }

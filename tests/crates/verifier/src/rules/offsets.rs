@@ -11,7 +11,7 @@ pub(super) fn check(log: &Log<'_>, findings: &mut Findings) {
     inconsistent(log, findings);
     for group in log.values() {
         duplicate(log, group, findings);
-        elsewhere(log, group, findings);
+        check_acked_offset(log, group, findings);
     }
 }
 
@@ -33,7 +33,7 @@ fn inconsistent(log: &Log<'_>, findings: &mut Findings) {
                 history.value_name(first.value),
                 history.value_name(other.value)
             ),
-            witness: vec![history.entry_said(first), history.entry_said(other)],
+            witness: vec![history.entry_witness(first), history.entry_witness(other)],
         });
     }
 }
@@ -60,15 +60,15 @@ fn duplicate(log: &Log<'_>, group: ValueGroup<'_>, findings: &mut Findings) {
             first.offset,
             last.offset
         ),
-        witness: vec![history.entry_said(first), history.entry_said(last)],
+        witness: vec![history.entry_witness(first), history.entry_witness(last)],
     });
 }
 
-fn elsewhere(log: &Log<'_>, group: ValueGroup<'_>, findings: &mut Findings) {
+fn check_acked_offset(log: &Log<'_>, group: ValueGroup<'_>, findings: &mut Findings) {
     let history = log.history;
     let Some(send) = group.writer else { return };
-    let told = &history.sends[send as usize];
-    if told.offset == NO_OFFSET || !history.is_ok(told.operation) {
+    let reported = &history.sends[send as usize];
+    if reported.offset == NO_OFFSET || !history.is_ok(reported.operation) {
         return;
     }
     let mut reads = group.entries.iter().map(|entry| log.entry(*entry));
@@ -79,17 +79,17 @@ fn elsewhere(log: &Log<'_>, group: ValueGroup<'_>, findings: &mut Findings) {
     let Some(first) = reads.peek().copied() else {
         return;
     };
-    if reads.any(|entry| entry.offset == told.offset) {
+    if reads.any(|entry| entry.offset == reported.offset) {
         return;
     }
     findings.anomaly(RuleId::K22, log.label(), || Finding {
         summary: format!(
             "{} was acknowledged at offset {} and is read at offset {}",
             history.value_name(group.value),
-            told.offset,
+            reported.offset,
             first.offset
         ),
-        witness: vec![history.send_said(send), history.entry_said(first)],
+        witness: vec![history.send_witness(send), history.entry_witness(first)],
     });
 }
 

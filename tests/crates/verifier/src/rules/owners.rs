@@ -11,7 +11,7 @@ use crate::{
     history::{ControlKind, History},
 };
 
-use super::Known;
+use super::ObservedOffsets;
 
 /// The interval during which a group member owned a partition.
 #[derive(Clone, Copy, Debug)]
@@ -31,7 +31,7 @@ enum Event<'h> {
     Crash,
 }
 
-pub(super) fn check(history: &History, _: &Known, findings: &mut Findings) {
+pub(super) fn check(history: &History, _: &ObservedOffsets, findings: &mut Findings) {
     if history.ownership.is_empty() {
         return;
     }
@@ -143,7 +143,7 @@ fn events(history: &History) -> Vec<(u64, u32, u32, Event<'_>)> {
         ));
     }
     for control in &history.controls {
-        if matches!(control.what, ControlKind::Crash) {
+        if matches!(control.kind, ControlKind::Crash) {
             events.push((control.time, control.line, control.process, Event::Crash));
         }
     }

@@ -11,7 +11,7 @@ use crate::{
     history::{ControlKind, History, Poll, Read, Step},
 };
 
-use super::Known;
+use super::ObservedOffsets;
 
 /// One consumer's subscription mode and read positions.
 #[derive(Default)]
@@ -21,14 +21,14 @@ struct Consumer<'h> {
     last: HashMap<u32, &'h Read>,
 }
 
-pub(super) fn check(history: &History, known: &Known, findings: &mut Findings) {
+pub(super) fn check(history: &History, known: &ObservedOffsets, findings: &mut Findings) {
     let mut consumers: HashMap<u32, Consumer<'_>> = HashMap::new();
     for step in &history.steps {
         match *step {
             Step::Control(control) => {
                 let control = &history.controls[control as usize];
                 let consumer = consumers.entry(control.process).or_default();
-                match &control.what {
+                match &control.kind {
                     ControlKind::Seek(partitions) => {
                         for partition in partitions {
                             consumer.last.remove(partition);
@@ -56,7 +56,7 @@ pub(super) fn check(history: &History, known: &Known, findings: &mut Findings) {
 
 fn check_poll<'h>(
     history: &'h History,
-    known: &Known,
+    known: &ObservedOffsets,
     consumer: &mut Consumer<'h>,
     poll: &Poll,
     findings: &mut Findings,
@@ -82,7 +82,7 @@ fn check_poll<'h>(
             before,
             read,
         };
-        pair.judge(known, within, consumer.is_subscribed && !within, findings);
+        pair.check(known, within, consumer.is_subscribed && !within, findings);
     }
 }
 
@@ -94,7 +94,13 @@ struct Pair<'h> {
 }
 
 impl Pair<'_> {
-    fn judge(self, known: &Known, within: bool, report_only: bool, findings: &mut Findings) {
+    fn check(
+        self,
+        known: &ObservedOffsets,
+        within: bool,
+        report_only: bool,
+        findings: &mut Findings,
+    ) {
         let (before, read) = (self.before.offset, self.read.offset);
         let (skip, back) = match within {
             true => (RuleId::K7, RuleId::K8),
@@ -134,8 +140,8 @@ impl Pair<'_> {
         findings.add(severity, rule, label, || Finding {
             summary,
             witness: vec![
-                self.history.read_said(self.before),
-                self.history.read_said(self.read),
+                self.history.read_witness(self.before),
+                self.history.read_witness(self.read),
             ],
         });
     }

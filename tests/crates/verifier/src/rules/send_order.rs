@@ -46,23 +46,23 @@ pub(super) fn check(log: &Log<'_>, findings: &mut Findings) {
                 history.value_name(history.sends[earlier as usize].value),
             ),
             witness: vec![
-                history.send_began(earlier),
-                history.send_began(send),
-                stands(log, earlier, before),
-                stands(log, send, offset),
+                history.invocation_witness(earlier),
+                history.invocation_witness(send),
+                offset_witness(log, earlier, before),
+                offset_witness(log, send, offset),
             ],
         });
     }
 }
 
 /// Returns the history line that shows a sent record at the given offset.
-fn stands(log: &Log<'_>, send: u32, offset: u64) -> crate::finding::Witness {
+fn offset_witness(log: &Log<'_>, send: u32, offset: u64) -> crate::finding::Witness {
     let value = log.history.sends[send as usize].value;
     let first = log
         .entries
         .partition_point(|entry| (entry.offset, entry.value) < (offset, value));
     match log.entries.get(first) {
-        Some(entry) => log.history.entry_said(entry),
-        None => log.history.send_said(send),
+        Some(entry) => log.history.entry_witness(entry),
+        None => log.history.send_witness(send),
     }
 }

@@ -63,7 +63,7 @@ fn choose<T>(candidates: Vec<T>, pick: usize) -> Option<T> {
 /// Returns the indexes of the lines in which a process polled records from a partition.
 fn polls(world: &World, process: &str, partition: u32) -> Vec<usize> {
     let lines = world.lines.iter().enumerate();
-    let of = lines.filter(|(_, line)| {
+    let matching = lines.filter(|(_, line)| {
         line.process == process
             && line
                 .polls
@@ -71,7 +71,7 @@ fn polls(world: &World, process: &str, partition: u32) -> Vec<usize> {
                 .flatten()
                 .any(|p| p.partition == partition)
     });
-    of.map(|(number, _)| number).collect()
+    matching.map(|(number, _)| number).collect()
 }
 
 fn records(world: &mut World, line: usize) -> &mut Vec<Record<'static>> {
@@ -101,14 +101,14 @@ fn places(world: &World, before: usize, after: usize) -> Vec<(usize, usize)> {
 
 /// Returns the pairs of consecutive polls of the same partition in the final read.
 fn pairs(world: &World) -> Vec<(usize, usize)> {
-    let of = |partition| {
+    let matching = |partition| {
         let polls = polls(world, "reader", partition);
         polls
             .windows(2)
             .map(|pair| (pair[0], pair[1]))
             .collect::<Vec<_>>()
     };
-    (0..PARTITIONS).flat_map(of).collect()
+    (0..PARTITIONS).flat_map(matching).collect()
 }
 
 fn drop_within(world: &mut World, pick: usize) -> Option<&'static [RuleId]> {
@@ -205,10 +205,10 @@ fn alter_epoch(world: &mut World, pick: usize) -> Option<&'static [RuleId]> {
 }
 
 /// Returns the indexes of the send completion lines with the given outcome.
-fn answers(world: &World, kind: Kind) -> Vec<usize> {
+fn completions(world: &World, kind: Kind) -> Vec<usize> {
     let lines = world.lines.iter().enumerate();
-    let of = lines.filter(|(_, line)| line.op == Op::Send && line.kind == kind);
-    of.map(|(number, _)| number).collect()
+    let matching = lines.filter(|(_, line)| line.op == Op::Send && line.kind == kind);
+    matching.map(|(number, _)| number).collect()
 }
 
 fn sends(world: &mut World, line: usize) -> &mut Vec<SendRecord<'static>> {
@@ -216,25 +216,25 @@ fn sends(world: &mut World, line: usize) -> &mut Vec<SendRecord<'static>> {
 }
 
 /// Returns the index of the invocation line that matches a completion line.
-fn beginning(world: &World, answer: usize) -> usize {
-    let same = |line: &Line<'_>| line.kind == Kind::Invoke && line.id == world.lines[answer].id;
+fn beginning(world: &World, completion: usize) -> usize {
+    let same = |line: &Line<'_>| line.kind == Kind::Invoke && line.id == world.lines[completion].id;
     world.lines.iter().position(same).unwrap()
 }
 
 fn flip_ok(world: &mut World, pick: usize) -> Option<&'static [RuleId]> {
-    let line = choose(answers(world, Kind::Ok), pick)?;
+    let line = choose(completions(world, Kind::Ok), pick)?;
     world.lines[line].kind = Kind::Fail;
     Some(&[K5])
 }
 
 fn flip_fail(world: &mut World, pick: usize) -> Option<&'static [RuleId]> {
-    let line = choose(answers(world, Kind::Fail), pick)?;
+    let line = choose(completions(world, Kind::Fail), pick)?;
     world.lines[line].kind = Kind::Ok;
     Some(&[K4])
 }
 
 fn alter_ack(world: &mut World, pick: usize) -> Option<&'static [RuleId]> {
-    let line = choose(answers(world, Kind::Ok), pick)?;
+    let line = choose(completions(world, Kind::Ok), pick)?;
     let send = sends(world, line).last_mut()?;
     let (partition, offset) = (send.partition?, send.offset? + 1);
     send.offset = Some(offset);
@@ -253,7 +253,7 @@ fn alter_ack(world: &mut World, pick: usize) -> Option<&'static [RuleId]> {
 }
 
 fn swap_sends(world: &mut World, pick: usize) -> Option<&'static [RuleId]> {
-    let mut single = answers(world, Kind::Ok);
+    let mut single = completions(world, Kind::Ok);
     single.retain(|line| world.lines[*line].sends.as_ref().unwrap().len() == 1);
     let mut candidates = Vec::new();
     for first in &single {
@@ -278,7 +278,7 @@ fn swap_sends(world: &mut World, pick: usize) -> Option<&'static [RuleId]> {
 }
 
 fn swap_within_send(world: &mut World, pick: usize) -> Option<&'static [RuleId]> {
-    let mut double = answers(world, Kind::Ok);
+    let mut double = completions(world, Kind::Ok);
     double.retain(|line| world.lines[*line].sends.as_ref().unwrap().len() == 2);
     let line = choose(double, pick)?;
     let began = beginning(world, line);
@@ -289,10 +289,10 @@ fn swap_within_send(world: &mut World, pick: usize) -> Option<&'static [RuleId]>
 
 /// Returns the successful completions of an operation type, each with the highest offset in earlier
 /// `before` lines for the same partition.
-fn after_higher(world: &World, told: Op, before: Op, before_kind: Kind) -> Vec<(usize, u64)> {
+fn after_higher(world: &World, reported: Op, before: Op, before_kind: Kind) -> Vec<(usize, u64)> {
     let mut found = Vec::new();
     for (number, line) in world.lines.iter().enumerate() {
-        if line.op != told || line.kind != Kind::Ok {
+        if line.op != reported || line.kind != Kind::Ok {
             continue;
         }
         let partition = line.partitions.as_ref().unwrap()[0].partition;
@@ -310,15 +310,15 @@ fn after_higher(world: &World, told: Op, before: Op, before_kind: Kind) -> Vec<(
 }
 
 fn alter_end(world: &mut World, pick: usize) -> Option<&'static [RuleId]> {
-    let told = after_higher(world, Op::ListOffsets, Op::ListOffsets, Kind::Ok);
-    let (line, highest) = choose(told, pick)?;
+    let reported = after_higher(world, Op::ListOffsets, Op::ListOffsets, Kind::Ok);
+    let (line, highest) = choose(reported, pick)?;
     world.lines[line].partitions.as_mut().unwrap()[0].offset = Some(highest - 1);
     Some(&[K19])
 }
 
 fn alter_committed(world: &mut World, pick: usize) -> Option<&'static [RuleId]> {
-    let told = after_higher(world, Op::CommittedOffset, Op::CommitOffset, Kind::Invoke);
-    let (line, highest) = choose(told, pick)?;
+    let reported = after_higher(world, Op::CommittedOffset, Op::CommitOffset, Kind::Invoke);
+    let (line, highest) = choose(reported, pick)?;
     let lower = if pick.is_multiple_of(3) {
         None
     } else {
@@ -346,12 +346,12 @@ fn swap_owners(world: &mut World, pick: usize) -> Option<&'static [RuleId]> {
 
 fn flip_create(world: &mut World, pick: usize) -> Option<&'static [RuleId]> {
     let lines = world.lines.iter().enumerate();
-    let refused = lines.filter(|(number, line)| {
+    let rejected = lines.filter(|(number, line)| {
         line.op == Op::Admin
             && line.kind == Kind::Fail
             && world.lines[number - 1].action == Some(Action::Create)
     });
-    let line = choose(refused.map(|(number, _)| number).collect(), pick)?;
+    let line = choose(rejected.map(|(number, _)| number).collect(), pick)?;
     world.lines[line].kind = Kind::Ok;
     world.lines[line].error = None;
     Some(&[K25])

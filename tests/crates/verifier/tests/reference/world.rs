@@ -47,12 +47,12 @@ impl World {
         };
         world.assign("c");
         // Start with sends from every producer to every partition, regardless of the script.
-        for deed in 0..16 {
-            world.send(deed, 0);
+        for detail in 0..16 {
+            world.send(detail, 0);
         }
-        script.iter().for_each(|number| world.deed(*number));
+        script.iter().for_each(|number| world.run_action(*number));
         while !world.open.is_empty() {
-            world.answer(0);
+            world.completion(0);
         }
         world.note(Line {
             fault: Some("none".into()),
@@ -67,18 +67,18 @@ impl World {
         world
     }
 
-    fn deed(&mut self, number: u32) {
-        let (what, detail) = (number % 20, number / 20);
-        match what {
+    fn run_action(&mut self, number: u32) {
+        let (action, detail) = (number % 20, number / 20);
+        match action {
             0..8 => self.send(detail, detail / 64),
-            8..11 => self.answer(detail as usize),
+            8..11 => self.completion(detail as usize),
             11..14 => {
                 self.poll("c", detail % PARTITIONS, POLL);
             }
             14 => self.epoch += 1,
             15 => self.list(detail % PARTITIONS),
             16 => self.commit(u64::from(detail % 7)),
-            17 => self.ask_committed(),
+            17 => self.fetch_committed(),
             18 => self.move_ownership(detail),
             _ => self.administer(detail),
         }
@@ -130,7 +130,7 @@ impl World {
         self.open.push(line);
     }
 
-    fn answer(&mut self, which: usize) {
+    fn completion(&mut self, which: usize) {
         if !self.open.is_empty() {
             let line = self.open.remove(which % self.open.len());
             self.push(line);
@@ -198,35 +198,35 @@ impl World {
 
     fn list(&mut self, partition: u32) {
         let end = self.logs[partition as usize].len() as u64;
-        let asked = Line {
+        let invocation = Line {
             spec: Some(Spec::Latest),
             partitions: Some(vec![Place::new(TOPIC, partition)]),
             ..Line::new(0, "lister", Op::ListOffsets)
         };
-        self.call(asked, Kind::Ok, |line| {
+        self.call(invocation, Kind::Ok, |line| {
             line.partitions = Some(vec![Place::new(TOPIC, partition).at(end)]);
         });
     }
 
     fn commit(&mut self, more: u64) {
         let offset = self.committed.map_or(more, |before| before + more + 1);
-        let asked = Line {
+        let invocation = Line {
             group: Some("offsets".into()),
             partitions: Some(vec![Place::new(TOPIC, 0).at(offset)]),
             ..Line::new(0, "member", Op::CommitOffset)
         };
         self.committed = Some(offset);
-        self.call(asked, Kind::Ok, |_| ());
+        self.call(invocation, Kind::Ok, |_| ());
     }
 
-    fn ask_committed(&mut self) {
-        let asked = Line {
+    fn fetch_committed(&mut self) {
+        let invocation = Line {
             group: Some("offsets".into()),
             partitions: Some(vec![Place::new(TOPIC, 0)]),
             ..Line::new(0, "member", Op::CommittedOffset)
         };
         let offset = self.committed;
-        self.call(asked, Kind::Ok, |line| {
+        self.call(invocation, Kind::Ok, |line| {
             let place = Place::new(TOPIC, 0);
             line.partitions = Some(vec![Place { offset, ..place }]);
         });
@@ -254,39 +254,46 @@ impl World {
             Action::Delete
         };
         let works = self.exists == (action == Action::Delete);
-        let asked = Line {
+        let invocation = Line {
             action: Some(action),
             name: Some("n".into()),
             ..Line::new(0, "admin", Op::Admin)
         };
         if works {
             self.exists = !self.exists;
-            self.call(asked, Kind::Ok, |_| ());
+            self.call(invocation, Kind::Ok, |_| ());
             return;
         }
         let error = match action {
             Action::Create => "TOPIC_ALREADY_EXISTS",
             _ => "UNKNOWN_TOPIC_OR_PARTITION",
         };
-        self.call(asked, Kind::Fail, |line| line.error = Some(error.into()));
+        self.call(invocation, Kind::Fail, |line| {
+            line.error = Some(error.into())
+        });
     }
 
     /// Records an operation's invocation and completion lines.
-    fn call(&mut self, asked: Line<'static>, kind: Kind, answer: impl FnOnce(&mut Line<'static>)) {
+    fn call(
+        &mut self,
+        invocation: Line<'static>,
+        kind: Kind,
+        completion: impl FnOnce(&mut Line<'static>),
+    ) {
         self.ids += 1;
         let id = Some(self.ids);
-        let mut answered = Line {
+        let mut completed = Line {
             id,
             kind,
-            ..Line::new(0, asked.process.clone(), asked.op)
+            ..Line::new(0, invocation.process.clone(), invocation.op)
         };
-        answer(&mut answered);
+        completion(&mut completed);
         self.push(Line {
             id,
             kind: Kind::Invoke,
-            ..asked
+            ..invocation
         });
-        self.push(answered);
+        self.push(completed);
     }
 
     fn note(&mut self, line: Line<'static>) {

@@ -42,7 +42,7 @@ impl<'h> Call<'h> {
             Action::Configure => Effect::Configure(&call.configs),
             Action::Describe => Effect::Exists(call.exists.unwrap_or(false), Some(&call.configs)),
         };
-        let made = Self {
+        let call = Self {
             operation: call.operation,
             begins_at: operation.invoked_at,
             ends_at: Some(operation.completed_at),
@@ -50,8 +50,8 @@ impl<'h> Call<'h> {
             action: call.action,
         };
         match operation.outcome {
-            Outcome::Ok => Some(made),
-            Outcome::Info => made.open(),
+            Outcome::Ok => Some(call),
+            Outcome::Info => call.open(),
             Outcome::Fail => {
                 // A rejected operation changes nothing, but some errors reveal whether the resource
                 // existed.
@@ -64,7 +64,7 @@ impl<'h> Call<'h> {
                     return None;
                 };
                 let effect = Effect::Exists(exists, None);
-                Some(Self { effect, ..made })
+                Some(Self { effect, ..call })
             }
         }
     }

@@ -33,15 +33,15 @@ struct Entry {
 /// resource.
 pub(super) fn order(calls: &[Call<'_>]) -> Found {
     let mut steps = 0;
-    let mut answer = Found::None;
+    let mut completion = Found::None;
     for first in [None, Some(BTreeMap::new())] {
         match Search::new(calls, first).run(&mut steps) {
             Found::Order => return Found::Order,
-            Found::Unknown => answer = Found::Unknown,
+            Found::Unknown => completion = Found::Unknown,
             Found::None => {}
         }
     }
-    answer
+    completion
 }
 
 struct Search<'c, 'h> {

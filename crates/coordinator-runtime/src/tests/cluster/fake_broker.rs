@@ -4,22 +4,22 @@ use super::*;
 use ottla_broker::NotServed;
 
 /// The cluster as one broker sees it.
-pub(super) struct FakeLog {
+pub(super) struct FakeBroker {
     pub(super) cluster: Arc<Cluster>,
     pub(super) broker_id: BrokerId,
 }
 
-impl FakeLog {
+impl FakeBroker {
     fn append(&self, mut entry: ProduceEntry) -> Result<Produced, ProduceError> {
         let mut state = self.cluster.lock();
-        let (fate, lag) = (state.fate, state.followers_lag);
+        let (outcome, lag) = (state.outcome, state.followers_lag);
         let record = state.image.partition(entry.id).cloned();
         let record = record.ok_or(ProduceError::NotServed(NotServed::UnknownPartition))?;
         if record.leader != Some(self.broker_id) {
             let leader = record.leader.map(|leader| (leader, record.leader_epoch));
             return Err(NotServed::NotLeader(leader).into());
         }
-        if fate == Fate::Refused {
+        if outcome == AppendOutcome::Rejected {
             return Err(ProduceError::NotEnoughReplicas {
                 in_sync: 1,
                 required: 2,
@@ -35,7 +35,7 @@ impl FakeLog {
         log.end = base_offset.plus(i64::from(entry.header.record_count));
         log.batches
             .push((base_offset, log.end, entry.batch.freeze()));
-        if fate == Fate::Unknown {
+        if outcome == AppendOutcome::Unknown {
             return Err(ProduceError::TimedOut);
         }
         log.high_watermark = log.end;
@@ -55,7 +55,7 @@ impl FakeLog {
         let mut state = self.cluster.lock();
         let mut read = 0;
         let mut any = false;
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         for partition in &request.partitions {
             let result = match state.logs.get(&partition.id) {
                 None => Err(FetchError::NotServed(NotServed::UnknownPartition)),
@@ -70,7 +70,7 @@ impl FakeLog {
                     });
                     let foreign = partition
                         .last_fetched_epoch
-                        .is_some_and(|asked| epoch != Some(asked));
+                        .is_some_and(|requested| epoch != Some(requested));
                     for (_, next, batch) in &log.batches {
                         if *next > partition.offset.max(log.purged) && *next <= high_watermark {
                             bytes.extend_from_slice(batch);
@@ -93,17 +93,17 @@ impl FakeLog {
                 }
             };
             any |= result.is_err();
-            answers.push(FetchResult {
+            responses.push(FetchResult {
                 id: partition.id,
                 result,
             });
         }
         state.read_batches += read;
-        (answers, any)
+        (responses, any)
     }
 }
 
-impl BrokerAccess for FakeLog {
+impl BrokerAccess for FakeBroker {
     fn broker_id(&self) -> BrokerId {
         self.broker_id
     }
@@ -166,15 +166,15 @@ impl BrokerAccess for FakeLog {
 
     fn fetch(&self, request: FetchRequest) -> BoxFuture<'static, Vec<FetchResult>> {
         let mut moved = self.cluster.moved.subscribe();
-        let log = FakeLog {
+        let log = FakeBroker {
             cluster: Arc::clone(&self.cluster),
             broker_id: self.broker_id,
         };
         async move {
             loop {
-                let (answers, any) = log.read(&request);
+                let (responses, any) = log.read(&request);
                 if any || timeout_at(request.deadline, moved.changed()).await.is_err() {
-                    return answers;
+                    return responses;
                 }
             }
         }
@@ -217,11 +217,11 @@ impl BrokerAccess for FakeLog {
         deadline: Instant,
     ) -> BoxFuture<'static, Result<(u64, Outcome), ControllerError>> {
         if self.cluster.is_paused(self.broker_id) {
-            let unanswered = async move {
+            let timed_out = async move {
                 sleep_until(deadline).await;
                 Err(ControllerError::TimedOut)
             };
-            return unanswered.boxed();
+            return timed_out.boxed();
         }
         let Command::CreateTopics { topics, live, .. } = command else {
             return async { Err(ControllerError::TimedOut) }.boxed();

@@ -22,13 +22,13 @@ pub(super) enum JoinTimer {
         new_member_added: bool,
     },
     /// The rebalance timeout, by which existing members must rejoin.
-    Round { at: MonotonicMs },
+    Rebalance { at: MonotonicMs },
 }
 
 impl JoinTimer {
     pub(super) fn at(self) -> MonotonicMs {
         match self {
-            JoinTimer::Initial { at, .. } | JoinTimer::Round { at } => at,
+            JoinTimer::Initial { at, .. } | JoinTimer::Rebalance { at } => at,
         }
     }
 }
@@ -41,7 +41,7 @@ impl Group {
             .count()
     }
 
-    fn everybody_joined(&self) -> bool {
+    fn all_joined(&self) -> bool {
         self.pending_members.is_empty()
             && self
                 .members
@@ -55,21 +55,21 @@ impl Group {
             GroupState::Empty | GroupState::CompletingRebalance | GroupState::Stable => {
                 self.prepare_rebalance(now, rules, out);
             }
-            GroupState::PreparingRebalance => self.complete_if_everybody_joined(now, rules, out),
+            GroupState::PreparingRebalance => self.complete_if_all_joined(now, rules, out),
             GroupState::Dead => {}
         }
     }
 
     /// Completes the join phase if all members have joined, unless the initial rebalance delay is
     /// running.
-    pub(super) fn complete_if_everybody_joined(
+    pub(super) fn complete_if_all_joined(
         &mut self,
         now: Now,
         rules: &GroupRules,
         out: &mut Outbox,
     ) {
         let initial = matches!(self.join_timer, Some(JoinTimer::Initial { .. }));
-        if self.state == GroupState::PreparingRebalance && !initial && self.everybody_joined() {
+        if self.state == GroupState::PreparingRebalance && !initial && self.all_joined() {
             self.complete_join(now, rules, out);
         }
     }
@@ -87,13 +87,13 @@ impl Group {
             });
             return;
         }
-        self.restart_round_timer(now);
-        self.complete_if_everybody_joined(now, rules, out);
+        self.restart_join_timer(now);
+        self.complete_if_all_joined(now, rules, out);
     }
 
-    pub(super) fn restart_round_timer(&mut self, now: Now) {
+    pub(super) fn restart_join_timer(&mut self, now: Now) {
         let at = now.monotonic.plus_ms(self.rebalance_timeout_ms());
-        self.join_timer = Some(JoinTimer::Round { at });
+        self.join_timer = Some(JoinTimer::Rebalance { at });
     }
 
     pub(super) fn prolong_initial_delay(&mut self) {
@@ -139,11 +139,11 @@ impl Group {
         for member_id in late {
             self.remove_member(&member_id, out);
         }
-        self.put_out_who_has_no_room(rules, out);
+        self.evict_members_over_size_limit(rules, out);
         if !self.members.is_empty() && !self.elect_leader() {
             // Only static members remain and none has rejoined. Wait until they rejoin or their
             // sessions expire.
-            self.restart_round_timer(now);
+            self.restart_join_timer(now);
             return;
         }
         self.generation = self.generation.next();
@@ -238,22 +238,22 @@ impl Group {
             return; // A newer rebalance has superseded this generation.
         }
         match result {
-            Ok(()) => self.tell_generation(now, out),
+            Ok(()) => self.send_join_responses(now, out),
             Err(error) => {
                 // The failed write may still be in the log, so the next rebalance uses a higher
                 // generation id.
                 for member in self.members.values_mut() {
                     member.is_new = false;
-                    member.alive(now.monotonic);
+                    member.renew_session(now.monotonic);
                     member.fail(error, out);
                 }
                 self.set_state(now, GroupState::PreparingRebalance);
-                self.restart_round_timer(now);
+                self.restart_join_timer(now);
             }
         }
     }
 
-    fn tell_generation(&mut self, now: Now, out: &mut Outbox) {
+    fn send_join_responses(&mut self, now: Now, out: &mut Outbox) {
         self.generation_stored = true;
         self.pending_sync = self.members.keys().cloned().collect();
         self.sync_deadline = Some(now.monotonic.plus_ms(self.rebalance_timeout_ms()));
@@ -262,7 +262,7 @@ impl Group {
             let joined = self.joined(&member_id, false);
             if let Some(member) = self.members.get_mut(&member_id) {
                 member.is_new = false;
-                member.alive(now.monotonic);
+                member.renew_session(now.monotonic);
                 if let Some(token) = member.awaiting_join.take() {
                     out.join(token, Ok(joined));
                 }

@@ -13,13 +13,13 @@ use crate::groups::{
     DeleteGroup, DescribeGroup, GroupError, GroupState, Groups, GroupsHandle, JoinGroup,
 };
 
-struct Two {
+struct TwoBrokers {
     cluster: Arc<Cluster>,
     groups: [Groups; 2],
     handles: [GroupsHandle; 2],
 }
 
-async fn two() -> Two {
+async fn two() -> TwoBrokers {
     let cluster = Cluster::new();
     cluster.create_topic("t", 10);
     let groups = BROKERS.map(|broker| cluster.host(broker));
@@ -28,7 +28,7 @@ async fn two() -> Two {
     eventually(|| handles[0].find_coordinator(GROUP, deadline)).await;
     cluster.lead(BROKERS[0]);
     eventually(|| fetch(&handles[0], "t", 0)).await;
-    Two {
+    TwoBrokers {
         cluster,
         groups,
         handles,
@@ -36,8 +36,8 @@ async fn two() -> Two {
 }
 
 #[tokio::test]
-async fn a_member_goes_on_with_another_coordinator() {
-    let Two {
+async fn a_member_continues_after_a_failover() {
+    let TwoBrokers {
         cluster,
         groups,
         handles: [first, second],
@@ -81,8 +81,8 @@ async fn a_member_goes_on_with_another_coordinator() {
 }
 
 #[tokio::test]
-async fn a_parked_join_is_answered_when_the_coordinator_moves() {
-    let Two {
+async fn a_parked_join_fails_when_the_coordinator_moves() {
+    let TwoBrokers {
         cluster,
         groups,
         handles: [first, _],
@@ -113,18 +113,18 @@ async fn a_parked_join_is_answered_when_the_coordinator_moves() {
         sleep(Duration::from_millis(2)).await;
     }
     cluster.lead(BROKERS[1]);
-    let answers = timeout(Duration::from_secs(5), waiting.join_all())
+    let responses = timeout(Duration::from_secs(5), waiting.join_all())
         .await
         .unwrap();
-    assert_eq!(answers, [Err(GroupError::NotCoordinator)]);
+    assert_eq!(responses, [Err(GroupError::NotCoordinator)]);
     for groups in groups {
         groups.stop().await;
     }
 }
 
 #[tokio::test]
-async fn a_new_coordinator_says_nothing_before_it_knows_everything() {
-    let Two {
+async fn a_new_coordinator_serves_no_offsets_until_loaded() {
+    let TwoBrokers {
         cluster,
         groups,
         handles: [first, second],
@@ -137,19 +137,19 @@ async fn a_new_coordinator_says_nothing_before_it_knows_everything() {
     request.member_id = Some(joined.member_id.clone());
     first.call(request).await.unwrap();
     cluster.lead(BROKERS[1]);
-    let ask = |delay: u64| {
+    let send = |delay: u64| {
         let second = &second;
         async move {
             sleep(Duration::from_millis(2 * delay)).await;
             fetch(second, "t", 0).await
         }
     };
-    for early in join_all((0..20).map(ask)).await {
-        let refused = [
+    for early in join_all((0..20).map(send)).await {
+        let rejected = [
             Err(GroupError::CoordinatorLoadInProgress),
             Err(GroupError::NotCoordinator),
         ];
-        assert!(refused.contains(&early), "G-6: {early:?}");
+        assert!(rejected.contains(&early), "G-6: {early:?}");
     }
     assert_eq!(
         second.list().await,
@@ -161,9 +161,9 @@ async fn a_new_coordinator_says_nothing_before_it_knows_everything() {
         "heartbeats succeed while loading"
     );
     cluster.set_followers_lag(false);
-    let asked = Instant::now();
+    let started = Instant::now();
     assert_eq!(eventually(|| fetch(&second, "t", 0)).await, Some(5));
-    assert!(asked.elapsed() < Duration::from_secs(1), "one round trip");
+    assert!(started.elapsed() < Duration::from_secs(1), "one round trip");
     for groups in groups {
         groups.stop().await;
     }
@@ -171,7 +171,7 @@ async fn a_new_coordinator_says_nothing_before_it_knows_everything() {
 
 #[tokio::test]
 async fn a_request_waits_while_its_coordinator_is_being_loaded() {
-    let Two {
+    let TwoBrokers {
         cluster,
         groups,
         handles: [first, second],
@@ -202,7 +202,7 @@ async fn a_request_waits_while_its_coordinator_is_being_loaded() {
 /// A coordinator that was replaced while paused must not serve requests from its stale state.
 #[tokio::test]
 async fn a_paused_coordinator_grants_nothing() {
-    let Two {
+    let TwoBrokers {
         cluster,
         groups,
         handles: [first, second],
@@ -218,7 +218,7 @@ async fn a_paused_coordinator_grants_nothing() {
     assert_eq!(eventually(|| fetch(&second, "t", 0)).await, Some(5));
     request.topics[0].partitions[0].offset = 6;
     second.call(request).await.unwrap();
-    let ask = || async {
+    let send = || async {
         tokio::join!(
             fetch(&first, "t", 0),
             first.call(heartbeat_request(&joined)),
@@ -227,9 +227,9 @@ async fn a_paused_coordinator_grants_nothing() {
     };
     let fetched = timeout(Duration::from_millis(100), fetch(&first, "t", 0)).await;
     assert!(fetched.is_err(), "P-29, P-44: {fetched:?}");
-    let early = timeout(Duration::from_millis(100), ask()).await;
+    let early = timeout(Duration::from_millis(100), send()).await;
     assert!(early.is_err(), "P-29, G-3: {early:?}");
-    let resumed = async { tokio::join!(ask(), async { cluster.resume() }).0 };
+    let resumed = async { tokio::join!(send(), async { cluster.resume() }).0 };
     let (fetched, alive, synced) = timeout(Duration::from_secs(5), resumed).await.unwrap();
     assert_eq!(fetched, Err(GroupError::NotCoordinator));
     assert_eq!(alive, Err(GroupError::NotCoordinator));
@@ -243,7 +243,7 @@ async fn a_paused_coordinator_grants_nothing() {
 /// A leader that is isolated while loading must not keep accepting heartbeats.
 #[tokio::test]
 async fn p29_a_coordinator_cut_off_while_it_loads_grants_nothing() {
-    let Two {
+    let TwoBrokers {
         cluster,
         groups,
         handles: [first, second],
@@ -271,8 +271,8 @@ async fn p29_a_coordinator_cut_off_while_it_loads_grants_nothing() {
 /// Undecodable batches are skipped, because they would otherwise block the partition permanently
 ///
 #[tokio::test]
-async fn batches_that_are_not_understood_stop_no_coordinator() {
-    let Two {
+async fn undecodable_batches_are_skipped() {
+    let TwoBrokers {
         cluster,
         groups,
         handles: [first, second],
@@ -296,7 +296,7 @@ async fn batches_that_are_not_understood_stop_no_coordinator() {
 
 #[tokio::test]
 async fn a_restarted_broker_replays_the_tail_only_if_its_checkpoint_fits_the_log() {
-    let Two {
+    let TwoBrokers {
         cluster,
         groups: [one, two],
         handles: [first, _],
@@ -328,7 +328,7 @@ async fn a_restarted_broker_replays_the_tail_only_if_its_checkpoint_fits_the_log
 
 #[tokio::test]
 async fn a_restarted_broker_reads_everything_again() {
-    let Two {
+    let TwoBrokers {
         cluster,
         groups: [one, two],
         handles: [first, _],
@@ -350,8 +350,8 @@ async fn a_restarted_broker_reads_everything_again() {
 /// Clients commit increasing offsets during failovers and append failures. A fetched offset must
 /// never be below an acknowledged one.
 #[tokio::test]
-async fn acknowledged_offsets_survive_any_number_of_moves() {
-    let Two {
+async fn acknowledged_offsets_survive_repeated_failovers() {
+    let TwoBrokers {
         cluster,
         groups,
         handles,
@@ -382,20 +382,20 @@ async fn acknowledged_offsets_survive_any_number_of_moves() {
     let mover = async {
         let mut turn = 0usize;
         while Instant::now() < end {
-            let fate = [
-                Fate::Committed,
-                Fate::Unknown,
-                Fate::Committed,
-                Fate::Refused,
+            let outcome = [
+                AppendOutcome::Committed,
+                AppendOutcome::Unknown,
+                AppendOutcome::Committed,
+                AppendOutcome::Rejected,
             ][turn % 4];
-            cluster.set_fate(fate);
+            cluster.set_append_outcome(outcome);
             if turn.is_multiple_of(3) {
                 cluster.lead(BROKERS[turn / 3 % 2]);
             }
             turn += 1;
             sleep(Duration::from_millis(7)).await;
         }
-        cluster.set_fate(Fate::Committed);
+        cluster.set_append_outcome(AppendOutcome::Committed);
     };
     let clients = futures::future::join_all((0..8).map(client));
     let (acks, ()) = futures::join!(clients, mover);
@@ -408,7 +408,7 @@ async fn acknowledged_offsets_survive_any_number_of_moves() {
 #[tokio::test]
 async fn l3_a_standby_that_missed_a_purged_tombstone_forgets_the_deleted_offset() {
     for restarts in [false, true] {
-        let Two {
+        let TwoBrokers {
             cluster,
             groups: [one, mut standby],
             handles: [first, second],

@@ -20,7 +20,7 @@ pub(crate) fn check_size(rules: &GroupRules, request: &JoinRequest) -> Result<()
     if request.client_id.len().max(instance) > NAME_BYTES_MAX {
         return Err(GroupError::RecordTooLarge);
     }
-    let sizes = request.protocols.iter().map(kept_bytes);
+    let sizes = request.protocols.iter().map(memory_bytes);
     let (largest, all) = sizes.fold((0, 0usize), |(largest, all), size| {
         (size.max(largest), all.saturating_add(size))
     });
@@ -31,7 +31,7 @@ pub(crate) fn check_size(rules: &GroupRules, request: &JoinRequest) -> Result<()
 }
 
 /// Returns a protocol's size in memory, which is non-zero even if its name and metadata are empty.
-fn kept_bytes(protocol: &Protocol) -> usize {
+fn memory_bytes(protocol: &Protocol) -> usize {
     size_of::<Protocol>() + protocol.name.len() + protocol.metadata.len()
 }
 
@@ -39,23 +39,23 @@ impl Group {
     /// Evicts the members that do not fit in the group record, preferring those that joined first.
     /// Assignment sizes are estimated from the previous generation. Without this, one extra member
     /// would block the whole group's rebalance.
-    pub(super) fn put_out_who_has_no_room(&mut self, rules: &GroupRules, out: &mut Outbox) {
+    pub(super) fn evict_members_over_size_limit(&mut self, rules: &GroupRules, out: &mut Outbox) {
         let protocol = self.select_protocol().unwrap_or_default();
         let names = [Some(&self.id), self.protocol_type.as_ref(), Some(&protocol)];
         let names: usize = names.into_iter().flatten().map(String::len).sum();
         let mut taken = GROUP_OVERHEAD_BYTES + names;
         let mut by_age: Vec<&Member> = self.members.values().collect();
         by_age.sort_unstable_by_key(|member| member.join_order);
-        let mut without_room = Vec::new();
+        let mut evicted = Vec::new();
         for member in by_age {
             let size = stored_bytes(member, &protocol);
             if taken + size > rules.group_bytes_max {
-                without_room.push(member.member_id.clone());
+                evicted.push(member.member_id.clone());
             } else {
                 taken += size;
             }
         }
-        for member_id in without_room {
+        for member_id in evicted {
             if let Some(member) = self.members.get_mut(&member_id) {
                 member.fail(&GroupError::GroupMaxSizeReached, out);
             }
@@ -67,7 +67,10 @@ impl Group {
 fn stored_bytes(member: &Member, protocol: &str) -> usize {
     let instance = member.group_instance_id.as_ref().map_or(0, String::len);
     let names = member.member_id.len() + member.client_id.len() + member.client_host.len();
-    let assignment = member.assignment.len().max(member.refused_assignment_bytes);
+    let assignment = member
+        .assignment
+        .len()
+        .max(member.rejected_assignment_bytes);
     let given = member.metadata(protocol).len() + assignment;
     MEMBER_OVERHEAD_BYTES + instance + names + given
 }

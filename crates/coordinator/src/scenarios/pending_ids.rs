@@ -3,7 +3,7 @@
 use super::world::*;
 use crate::{GroupError, JoinRequest};
 
-fn ask(world: &mut World, group_id: String) -> String {
+fn send(world: &mut World, group_id: String) -> String {
     let request = JoinRequest {
         group_id,
         session_timeout_ms: world.rules.session_timeout_max_ms,
@@ -17,9 +17,9 @@ fn ask(world: &mut World, group_id: String) -> String {
 }
 
 #[test]
-fn an_id_given_out_lapses_within_a_minute_however_long_the_session() {
+fn a_pending_id_expires_within_a_minute_regardless_of_session_timeout() {
     let mut world = World::new();
-    ask(&mut world, GROUP.to_owned());
+    send(&mut world, GROUP.to_owned());
     world.advance(59_999);
     assert!(world.coordinator.live_group(GROUP).is_some());
     world.advance(1);
@@ -28,11 +28,11 @@ fn an_id_given_out_lapses_within_a_minute_however_long_the_session() {
 }
 
 #[test]
-fn only_so_many_ids_are_kept_and_the_oldest_go_first() {
+fn pending_ids_are_bounded_and_evicted_oldest_first() {
     let mut world = World::new();
-    let first = ask(&mut world, GROUP.to_owned());
+    let first = send(&mut world, GROUP.to_owned());
     for number in 0..10_000 {
-        ask(&mut world, format!("g{number}"));
+        send(&mut world, format!("g{number}"));
     }
     assert_eq!(world.coordinator.states().count(), 10_000);
     let late = world.rejoin(&first);
@@ -47,7 +47,7 @@ fn only_so_many_ids_are_kept_and_the_oldest_go_first() {
 fn ids_in_groups_with_long_names_do_not_fill_the_memory() {
     let mut world = World::new();
     for number in 0..300 {
-        ask(&mut world, format!("{number:032000}"));
+        send(&mut world, format!("{number:032000}"));
     }
     let kept = world.coordinator.states().count();
     assert!((100..150).contains(&kept), "{kept}");

@@ -12,9 +12,11 @@ use crate::PersistToken;
 /// The partitions with an in-doubt offset commit, by group, each with the token of its latest
 /// failed write.
 #[derive(Debug, Default)]
-pub(super) struct Doubts(BTreeMap<String, BTreeMap<(String, PartitionIndex), PersistToken>>);
+pub(super) struct InDoubtCommits(
+    BTreeMap<String, BTreeMap<(String, PartitionIndex), PersistToken>>,
+);
 
-impl Doubts {
+impl InDoubtCommits {
     pub(super) fn add(
         &mut self,
         token: PersistToken,
@@ -26,7 +28,7 @@ impl Doubts {
     }
 
     /// Clears the in-doubt commits that were written before the given committed write.
-    pub(super) fn end_before(&mut self, stored: PersistToken) {
+    pub(super) fn resolve_before(&mut self, stored: PersistToken) {
         self.0.retain(|_, offsets| {
             offsets.retain(|_, token| *token > stored);
             !offsets.is_empty()
@@ -42,7 +44,10 @@ impl Doubts {
     }
 
     /// Returns the partitions for which the group has an in-doubt offset commit.
-    pub(super) fn of(&self, group_id: &str) -> impl Iterator<Item = &(String, PartitionIndex)> {
+    pub(super) fn partitions_of(
+        &self,
+        group_id: &str,
+    ) -> impl Iterator<Item = &(String, PartitionIndex)> {
         self.0.get(group_id).into_iter().flat_map(BTreeMap::keys)
     }
 }

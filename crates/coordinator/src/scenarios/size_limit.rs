@@ -30,7 +30,7 @@ fn join_with(world: &mut World, client_id: &str, protocols: usize, bytes: usize)
 }
 
 #[test]
-fn x12_nothing_is_kept_of_a_member_that_leaves_no_room_for_an_assignment() {
+fn x12_oversized_member_metadata_is_rejected_and_not_retained() {
     let mut world = world();
     for (protocols, bytes) in [(1, 60_000_000), (1, 5_000), (3, 4_000), (1_000, 0)] {
         let token = join_with(&mut world, "a", protocols, bytes);
@@ -43,7 +43,7 @@ fn x12_nothing_is_kept_of_a_member_that_leaves_no_room_for_an_assignment() {
 }
 
 #[test]
-fn x12_a_member_too_many_does_not_keep_the_others_from_their_next_generation() {
+fn x12_a_member_that_does_not_fit_does_not_block_the_rebalance() {
     let mut world = world();
     let stable = world.stable(&["a", "b"]);
     let new = ["c", "d", "e"].map(|client_id| join_with(&mut world, client_id, 1, 4_000));
@@ -81,17 +81,17 @@ fn x12_an_assignment_too_large_to_store_is_tried_again_with_fewer_members() {
     let tokens = ["a", "b", "c"].map(|client_id| world.new_member(client_id).1);
     world.advance(2 * DELAY_MS);
     let joined = tokens.map(|token| world.joined(token).unwrap());
-    let told = assign(&mut world, &joined, 4_000);
-    assert_eq!(told, vec![Err(GroupError::RebalanceInProgress); 3]);
+    let responses = assign(&mut world, &joined, 4_000);
+    assert_eq!(responses, vec![Err(GroupError::RebalanceInProgress); 3]);
     let tokens = joined.map(|joined| world.rejoin(&joined.member_id));
     let [a, b, c] = tokens.map(|token| world.joined(token));
     assert_eq!(c, Err(GroupError::GroupMaxSizeReached));
-    let told = assign(&mut world, &[a.unwrap(), b.unwrap()], 4_000);
-    assert!(told.iter().all(Result::is_ok), "{told:?}");
+    let responses = assign(&mut world, &[a.unwrap(), b.unwrap()], 4_000);
+    assert!(responses.iter().all(Result::is_ok), "{responses:?}");
 }
 
 #[test]
-fn x12_a_name_too_long_to_store_keeps_nobody_else_out() {
+fn x12_an_oversized_client_id_is_rejected() {
     let mut world = world();
     let token = join_with(&mut world, &"a".repeat(32_760), 1, 10);
     assert_eq!(world.joined(token), Err(GroupError::RecordTooLarge));

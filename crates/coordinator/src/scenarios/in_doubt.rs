@@ -5,7 +5,7 @@ use crate::{GroupError, GroupState, OffsetsRecord, Reply};
 
 /// Fails an offset commit and returns its record, so that the test can apply it later.
 fn fail_commit(world: &mut World, topic: &str, offset: i64) -> OffsetsRecord {
-    world.prompt = false;
+    world.auto_commit = false;
     let reply = world.commit(&commit_request(None, topic, offset));
     let (token, mut records) = world.appends.pop_front().unwrap();
     let error = GroupError::CoordinatorNotAvailable;
@@ -19,7 +19,7 @@ fn fail_commit(world: &mut World, topic: &str, offset: i64) -> OffsetsRecord {
 fn delete(world: &mut World) -> Reply {
     let token = world.token();
     world.coordinator.delete_group(world.now, GROUP, token);
-    world.prompt = true;
+    world.auto_commit = true;
     world.settle();
     world.replies[&token].clone()
 }
@@ -47,14 +47,14 @@ fn a_commit_that_is_stored_late_does_not_bring_a_deleted_group_back() {
     world.settle();
     // The failed commit precedes the tombstones in the log.
     world.coordinator.apply(world.now, late);
-    world.prompt = true;
+    world.auto_commit = true;
     world.settle();
     assert_eq!(world.replies[&token], Reply::DeleteGroup(Ok(())));
     assert!(world.coordinator.committed().group(GROUP).is_none());
 }
 
 #[test]
-fn g1_a_tombstone_for_an_old_offset_takes_no_newer_one_along() {
+fn g1_expiry_does_not_delete_a_newer_in_doubt_offset() {
     let mut world = World::new();
     let retention = world.rules.offsets_retention_ms;
     world.commit(&commit_request(None, "t", 1));
@@ -65,7 +65,7 @@ fn g1_a_tombstone_for_an_old_offset_takes_no_newer_one_along() {
     world.coordinator.on_topics_changed(&world.topics);
     world.settle();
     world.coordinator.apply(world.now, late);
-    world.prompt = true;
+    world.auto_commit = true;
     world.settle();
     let stored = world.coordinator.committed().group(GROUP).unwrap();
     assert_eq!(stored.offsets["t"].len(), 1);

@@ -12,12 +12,12 @@ const BYTES_MAX: usize = 4 << 20;
 
 /// Issued (group id, member id) pairs, oldest first. Some may already be used or expired.
 #[derive(Debug, Default)]
-pub(super) struct GivenIds {
+pub(super) struct PendingIds {
     ids: VecDeque<(String, String)>,
     bytes: usize,
 }
 
-impl GivenIds {
+impl PendingIds {
     pub(super) fn push(&mut self, group_id: String, member_id: String) {
         self.bytes += group_id.len() + member_id.len();
         self.ids.push_back((group_id, member_id));
@@ -33,7 +33,7 @@ impl GivenIds {
         Some((group_id, member_id))
     }
 
-    pub(super) fn are_too_many(&self) -> bool {
+    pub(super) fn is_over_limit(&self) -> bool {
         self.ids.len() > COUNT_MAX || self.bytes > BYTES_MAX
     }
 }
