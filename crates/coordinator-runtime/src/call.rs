@@ -20,6 +20,14 @@ pub trait Call<S: StateMachine>: Send + 'static {
     /// Returns the coordinator key (a group id, for example), whose hash selects the partition.
     fn key(&self) -> &str;
 
+    /// Checks the call before it is routed, so that every broker rejects it with the same error.
+    ///
+    /// # Errors
+    /// The call is invalid regardless of the coordinator's state.
+    fn validate(&self) -> Result<(), S::Error> {
+        Ok(())
+    }
+
     /// Returns the response to give while the partition is loading. With `None` the call waits
     /// briefly for the load to finish and then fails with `LoadInProgress`.
     fn response_while_loading(&self) -> Option<Self::Response> {
@@ -81,6 +89,8 @@ pub struct Request<S: StateMachine>(pub(crate) RequestKind<S>);
 pub(crate) enum RequestKind<S: StateMachine> {
     Call(Box<dyn AnyCall<S>>),
     Scan(Scan<S>),
+    /// A call that failed validation and already has its response.
+    Invalid,
 }
 
 type Scan<S> = Box<dyn FnOnce(Result<Vec<&S>, CoordinatorError>) + Send>;
@@ -89,7 +99,13 @@ impl<S: StateMachine> Request<S> {
     /// Creates a request that runs `call` on the partition of its key.
     pub fn call<C: Call<S>>(call: C) -> (Request<S>, PendingResponse<C::Response, S::Error>) {
         let (sender, receiver) = oneshot::channel();
-        let kind = RequestKind::Call(Box::new(Envelope { call, sender }));
+        let kind = match call.validate() {
+            Ok(()) => RequestKind::Call(Box::new(Envelope { call, sender })),
+            Err(error) => {
+                drop(sender.send(Err(error)));
+                RequestKind::Invalid
+            }
+        };
         (Request(kind), PendingResponse(receiver))
     }
 

@@ -257,6 +257,7 @@ impl<S: StateMachine> Runtime<S> {
                 scan(Err(CoordinatorError::LoadInProgress))
             }
             RequestKind::Scan(scan) => scan(Ok(self.machines().collect())),
+            RequestKind::Invalid => {}
         }
     }
 

@@ -371,7 +371,8 @@ impl Coordinator {
     }
 }
 
-fn check_group_id(group_id: &str) -> Result<(), GroupError> {
+/// Fails with `InvalidGroupId` if a group id is empty or too long for a record key.
+pub fn check_group_id(group_id: &str) -> Result<(), GroupError> {
     if group_id.is_empty() || group_id.len() > GROUP_ID_BYTES_MAX {
         return Err(GroupError::InvalidGroupId);
     }

@@ -27,7 +27,7 @@ mod subscription;
 
 pub use committed::{CommittedGroup, CommittedOffset, CommittedState};
 pub use config::GroupRules;
-pub use coordinator::{Coordinator, Topics};
+pub use coordinator::{Coordinator, Topics, check_group_id};
 pub use effect::{CoordinatorError, Effect, Now, PersistToken, ReplyToken};
 pub use error::GroupError;
 pub use generation::GenerationId;

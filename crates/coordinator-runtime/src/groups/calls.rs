@@ -3,7 +3,7 @@
 use ottla_coordinator::{
     CommitRequest, CommittedTopic, Coordinator, DeletedOffset, FetchOffsetsRequest, FetchedTopic,
     GroupDescription, GroupError, HeartbeatRequest, JoinRequest, Joined, LeaveRequest, Reply,
-    ReplyToken, SyncRequest, Synced,
+    ReplyToken, SyncRequest, Synced, check_group_id,
 };
 use ottla_types::PartitionIndex;
 
@@ -42,6 +42,10 @@ impl Call<Coordinator> for JoinGroup {
         &self.request.group_id
     }
 
+    fn validate(&self) -> Result<(), GroupError> {
+        check_group_id(self.key())
+    }
+
     fn serve(self, groups: &mut Coordinator, cx: Context<'_>, token: ReplyToken) -> Outcome<Self> {
         groups.join(cx.now, &self.request, &self.id_suffix, token);
         deferred!(Reply::Join)
@@ -56,6 +60,10 @@ impl Call<Coordinator> for SyncRequest {
         &self.group_id
     }
 
+    fn validate(&self) -> Result<(), GroupError> {
+        check_group_id(self.key())
+    }
+
     fn serve(self, groups: &mut Coordinator, cx: Context<'_>, token: ReplyToken) -> Outcome<Self> {
         groups.sync(cx.now, &self, token);
         deferred!(Reply::Sync)
@@ -68,6 +76,10 @@ impl Call<Coordinator> for HeartbeatRequest {
 
     fn key(&self) -> &str {
         &self.group_id
+    }
+
+    fn validate(&self) -> Result<(), GroupError> {
+        check_group_id(self.key())
     }
 
     /// Accepts heartbeats while loading, because clients treat `COORDINATOR_LOAD_IN_PROGRESS` on a
@@ -87,6 +99,10 @@ impl Call<Coordinator> for LeaveRequest {
 
     fn key(&self) -> &str {
         &self.group_id
+    }
+
+    fn validate(&self) -> Result<(), GroupError> {
+        check_group_id(self.key())
     }
 
     fn serve(self, groups: &mut Coordinator, cx: Context<'_>, _: ReplyToken) -> Outcome<Self> {
@@ -168,6 +184,10 @@ impl Call<Coordinator> for DeleteOffsets {
 
     fn key(&self) -> &str {
         &self.group_id
+    }
+
+    fn validate(&self) -> Result<(), GroupError> {
+        check_group_id(self.key())
     }
 
     fn serve(self, groups: &mut Coordinator, cx: Context<'_>, token: ReplyToken) -> Outcome<Self> {

@@ -102,6 +102,18 @@ async fn looking_for_a_coordinator_creates_the_internal_topic() {
 }
 
 #[tokio::test]
+async fn an_empty_group_id_is_invalid_on_a_broker_that_is_not_its_coordinator() {
+    let groups = Cluster::new().host(BROKERS[0]);
+    let request = JoinRequest {
+        group_id: String::new(),
+        ..join_request(None)
+    };
+    let joined = groups.handle().call(JoinGroup::new(request)).await;
+    assert_eq!(joined, Err(GroupError::InvalidGroupId));
+    groups.stop().await;
+}
+
+#[tokio::test]
 async fn the_internal_topic_waits_for_the_brokers_of_a_new_cluster() {
     let cluster = Cluster::new();
     let config = GroupsConfig {
