@@ -1,4 +1,5 @@
-//! Asks for the ends of the logs again and again: to a client they never go back (P-42).
+//! Polls the partitions' end offsets, so that the verifier can check that they never decrease
+//! (P-42).
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -10,46 +11,46 @@ use crate::Load;
 
 const PAUSE: Duration = Duration::from_millis(250);
 
-/// Until the load is over.
+/// Records ListOffsets results in the history until the workload stops.
 pub(crate) async fn watch(load: &Load, admin: &Admin) -> Result<()> {
     let process = format!("ends-{}", load.topic);
     let numbers = 0..i32::try_from(load.partitions)?;
-    let of = |number| {
+    let latest = |number| {
         (
             TopicPartition::new(&*load.topic, number),
             OffsetSpec::Latest,
         )
     };
-    let wanted: BTreeMap<_, _> = numbers.map(of).collect();
-    while !load.is_over.is_cancelled() {
-        let asked = (0..load.partitions).map(|number| Place::new(&load.topic, number));
-        let asked = Line {
+    let wanted: BTreeMap<_, _> = numbers.map(latest).collect();
+    while !load.stop.is_cancelled() {
+        let request = (0..load.partitions).map(|number| Place::new(&load.topic, number));
+        let request = Line {
             spec: Some(Spec::Latest),
-            partitions: Some(asked.collect()),
+            partitions: Some(request.collect()),
             ..Line::default()
         };
-        let question = load.history.invoke(&process, Op::ListOffsets, asked)?;
-        let answers = admin.list_offsets(wanted.clone(), IsolationLevel::ReadUncommitted);
-        let mut told = Vec::new();
-        for (partition, answer) in answers.await {
-            if let Some(offset) = answer.ok().and_then(|listed| listed.offset) {
+        let operation = load.history.invoke(&process, Op::ListOffsets, request)?;
+        let results = admin.list_offsets(wanted.clone(), IsolationLevel::ReadUncommitted);
+        let mut offsets = Vec::new();
+        for (partition, result) in results.await {
+            if let Some(offset) = result.ok().and_then(|listed| listed.offset) {
                 let place = Place::new(&load.topic, u32::try_from(partition.partition)?);
-                told.push(place.at(u64::try_from(offset)?));
+                offsets.push(place.at(u64::try_from(offset)?));
             }
         }
-        let kind = if told.is_empty() {
+        let kind = if offsets.is_empty() {
             Kind::Info
         } else {
             Kind::Ok
         };
-        let answer = Line {
-            partitions: (!told.is_empty()).then_some(told),
+        let result = Line {
+            partitions: (!offsets.is_empty()).then_some(offsets),
             ..Line::default()
         };
         load.history
-            .complete(&process, Op::ListOffsets, (question, kind), answer)?;
+            .complete(&process, Op::ListOffsets, (operation, kind), result)?;
         tokio::select! {
-            () = load.is_over.cancelled() => {}
+            () = load.stop.cancelled() => {}
             () = tokio::time::sleep(PAUSE) => {}
         }
     }

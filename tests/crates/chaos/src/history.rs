@@ -1,4 +1,5 @@
-//! The history as this process adds to it: one clock with all other writers, one line a write.
+//! Appends to the run's shared history file, one write per line, timestamped with the system-wide
+//! monotonic clock.
 
 use std::{
     fs::{File, OpenOptions},
@@ -12,7 +13,7 @@ use ottla_verifier::{
 use parking_lot::Mutex;
 use rustix::time::{ClockId, clock_gettime};
 
-/// Appends to the file; tasks share it.
+/// A history file writer that is shared between tasks.
 pub(crate) struct History(Mutex<Recorder<File>>);
 
 impl History {
@@ -21,13 +22,13 @@ impl History {
         Ok(History(Mutex::new(Recorder::appending(file))))
     }
 
-    /// `process` asks for something; the rest of the line is filled in by the caller.
+    /// Records the start of an operation by `process`. `rest` supplies the operation's fields.
     pub(crate) fn invoke(&self, process: &str, op: Op, rest: Line<'_>) -> io::Result<OperationId> {
         let mut recorder = self.0.lock();
         recorder.invoke(&stamped(process, op, rest))
     }
 
-    /// It was answered.
+    /// Records the outcome of an operation.
     pub(crate) fn complete(
         &self,
         process: &str,
@@ -39,14 +40,15 @@ impl History {
         recorder.complete(id, kind, &stamped(process, op, rest))
     }
 
-    /// An event of one line.
+    /// Records an event that has no separate completion.
     pub(crate) fn note(&self, process: &str, op: Op, rest: Line<'_>) -> io::Result<()> {
         let mut recorder = self.0.lock();
         recorder.note(&stamped(process, op, rest))
     }
 }
 
-/// With the lock held: the times of a process must not go back from line to line.
+/// Adds the current time to a history line. Call it under the lock, so that timestamps never
+/// decrease.
 fn stamped<'a>(process: &'a str, op: Op, rest: Line<'a>) -> Line<'a> {
     let now = clock_gettime(ClockId::Monotonic);
     let nanoseconds = now.tv_sec * 1_000_000_000 + now.tv_nsec;

@@ -1,13 +1,15 @@
-//! Our client under fault: writes and reads one topic at a steady rate until its standard input
-//! closes, and tells the run's history everything (docs/internals/verifier.md).
+//! The chaos test workload for Ottla's own client. It produces to and consumes one topic at a
+//! steady rate until stdin closes, and records every operation in the history
+//! (docs/internals/verifier.md).
 //!
-//! `ottla-chaos BOOTSTRAP TOPIC PARTITIONS RECORDS_PER_SECOND HISTORY [keyed]`. The topic exists, the file
-//! has its header. With `keyed` the records have keys and some are tombstones, for a compacted topic.
-//! Started, stopped and judged by `tests/chaos`.
+//! Usage: `ottla-chaos BOOTSTRAP TOPIC PARTITIONS RECORDS_PER_SECOND HISTORY [keyed]`. The topic
+//! and the history file's header must exist. `keyed` produces keys and tombstones for a compacted
+//! topic. `tests/chaos` runs the program and verifies the history.
 //!
 //! # Invariants
-//! * An operation is in the history before the client hears of it, and its outcome right after.
-//! * It ends well only if every record was answered, and everything acknowledged was read.
+//! * An operation is recorded before it is passed to the client, and its outcome right after it
+//!   completes.
+//! * The program succeeds only if every send completed and every acknowledged record was consumed.
 
 mod ends;
 mod history;
@@ -23,7 +25,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::history::History;
 
-/// What every part of the load is about.
+/// Settings and state shared by the workload's tasks.
 #[derive(Clone)]
 struct Load {
     client: ClientConfig,
@@ -32,33 +34,33 @@ struct Load {
     records_per_second: u32,
     history: Arc<History>,
     is_keyed: bool,
-    /// Ends the writing; everything else ends by itself afterwards.
-    is_over: CancellationToken,
+    /// Stops the producer. The consumer stops once it has caught up.
+    stop: CancellationToken,
 }
 
 #[tokio::main(worker_threads = 2)]
 async fn main() -> Result<()> {
     let mut arguments = std::env::args().skip(1);
-    let mut next = |what: &'static str| arguments.next().context(what);
-    let mut client = ClientConfig::from_list(&next("which brokers?")?);
+    let mut next = |message: &'static str| arguments.next().context(message);
+    let mut client = ClientConfig::from_list(&next("missing BOOTSTRAP")?);
     client.client_id = "ottla-chaos".to_owned();
     let load = Load {
         client,
-        topic: next("which topic?")?.into(),
-        partitions: next("how many partitions?")?.parse()?,
-        records_per_second: next("how many records a second?")?.parse()?,
-        history: Arc::new(History::append(&next("which history?")?)?),
-        is_keyed: next("which workload?").is_ok_and(|workload| workload == "keyed"),
-        is_over: CancellationToken::new(),
+        topic: next("missing TOPIC")?.into(),
+        partitions: next("missing PARTITIONS")?.parse()?,
+        records_per_second: next("missing RECORDS_PER_SECOND")?.parse()?,
+        history: Arc::new(History::append(&next("missing HISTORY")?)?),
+        is_keyed: next("missing workload").is_ok_and(|workload| workload == "keyed"),
+        stop: CancellationToken::new(),
     };
     let admin = Admin::new(load.client.clone())?;
     admin.connect(Duration::from_secs(30)).await?;
     println!("begun");
-    // Where each log must at least be read to, once writing is over.
-    let (told, acknowledged) = watch::channel(None);
+    // The acknowledged end offsets, which the consumer must reach after the producer stops.
+    let (ends_sender, acknowledged) = watch::channel(None);
     let written = async {
         let ends = write::write(&load).await?;
-        told.send_replace(Some(ends));
+        ends_sender.send_replace(Some(ends));
         anyhow::Ok(())
     };
     let result = tokio::try_join!(
@@ -71,10 +73,10 @@ async fn main() -> Result<()> {
     result.map(|_| ())
 }
 
-/// Whoever started us lets go of our input when it has seen enough, or has died.
+/// Stops the workload when stdin closes, which happens when the test harness finishes or dies.
 async fn input_closed(load: &Load) -> Result<()> {
     let mut input = tokio::io::stdin();
     while input.read(&mut [0; 64]).await? > 0 {}
-    load.is_over.cancel();
+    load.stop.cancel();
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! The consumer: every partition from its start, by assignment.
+//! The workload's consumer, which reads all partitions from the beginning without a group.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -10,10 +10,10 @@ use tokio::{sync::watch, time::Instant};
 use crate::{Load, write::Ends};
 
 const POLL: Duration = Duration::from_millis(200);
-/// F-6: how long after the last fault a reader may take to arrive at the end.
+/// Maximum time for the consumer to catch up after the producer stops (F-6).
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(60);
 
-/// Reads until everything that was acknowledged has come, which `acknowledged` tells at the end.
+/// Consumes up to the end offsets that the producer publishes in `acknowledged` when it stops.
 pub(crate) async fn read(load: &Load, acknowledged: watch::Receiver<Option<Ends>>) -> Result<()> {
     let process = format!("reader-{}", load.topic);
     let mut config = ConsumerConfig::new(load.client.clone());
@@ -31,19 +31,19 @@ pub(crate) async fn read(load: &Load, acknowledged: watch::Receiver<Option<Ends>
         .assign(numbers.map(|number| TopicPartition::new(&*load.topic, number)))
         .await;
     let (mut positions, mut deadline, mut count) = (BTreeMap::<u32, i64>::new(), None, 0);
-    while !has_arrived(acknowledged.borrow().as_ref(), &positions) {
+    while !has_caught_up(acknowledged.borrow().as_ref(), &positions) {
         if acknowledged.borrow().is_some() {
             let deadline = *deadline.get_or_insert_with(|| now() + CATCH_UP_LIMIT);
             ensure!(
                 now() < deadline,
-                "read up to {positions:?}, acknowledged up to {:?}, {CATCH_UP_LIMIT:?} after the last answer",
+                "read up to {positions:?}, acknowledged up to {:?}, {CATCH_UP_LIMIT:?} after the last send",
                 acknowledged.borrow()
             );
         }
         let poll = load.history.invoke(&process, Op::Poll, Line::default())?;
-        let answer = consumer.poll(POLL).await;
-        let (kind, line) = match &answer {
-            Ok(polled) => (Kind::Ok, found(load, &polled.records)?),
+        let result = consumer.poll(POLL).await;
+        let (kind, line) = match &result {
+            Ok(polled) => (Kind::Ok, poll_line(load, &polled.records)?),
             Err(error) => (
                 Kind::Info,
                 Line {
@@ -56,10 +56,10 @@ pub(crate) async fn read(load: &Load, acknowledged: watch::Receiver<Option<Ends>
         for (partition, position) in consumer.positions() {
             positions.insert(u32::try_from(partition.partition)?, position.offset);
         }
-        count += answer.as_ref().map_or(0, |polled| polled.records.len());
+        count += result.as_ref().map_or(0, |polled| polled.records.len());
         load.history
             .complete(&process, Op::Poll, (poll, kind), line)?;
-        if let Err(error) = answer {
+        if let Err(error) = result {
             println!("poll: {error}");
             tokio::time::sleep(POLL).await;
         }
@@ -69,19 +69,19 @@ pub(crate) async fn read(load: &Load, acknowledged: watch::Receiver<Option<Ends>
     Ok(())
 }
 
-fn has_arrived(acknowledged: Option<&Ends>, positions: &BTreeMap<u32, i64>) -> bool {
+fn has_caught_up(acknowledged: Option<&Ends>, positions: &BTreeMap<u32, i64>) -> bool {
     acknowledged.is_some_and(|ends| {
         let is_read = |(partition, end)| positions.get(partition).is_some_and(|at| at >= end);
         ends.iter().all(is_read)
     })
 }
 
-/// The line for what a poll brought.
-fn found<'a>(load: &'a Load, records: &'a [ConsumerRecord]) -> Result<Line<'a>> {
+/// Builds the history line for the records of one poll.
+fn poll_line<'a>(load: &'a Load, records: &'a [ConsumerRecord]) -> Result<Line<'a>> {
     let mut polls: Vec<Polled<'_>> = Vec::new();
     for record in records {
         let partition = u32::try_from(record.partition.partition)?;
-        // A tombstone has its number only in its header.
+        // A tombstone has no value, so its record number is read from a header.
         let identity = record
             .value
             .as_deref()
@@ -110,7 +110,7 @@ fn found<'a>(load: &'a Load, records: &'a [ConsumerRecord]) -> Result<Line<'a>> 
 
 #[allow(
     clippy::disallowed_methods,
-    reason = "the edge of a program that times others"
+    reason = "this test program reads the real clock"
 )]
 fn now() -> Instant {
     Instant::now()

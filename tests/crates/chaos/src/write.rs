@@ -1,4 +1,4 @@
-//! The producer: one record to each partition in turn, its value its number.
+//! The workload's producer, which sends numbered records to the partitions round-robin.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -14,26 +14,26 @@ use tokio::time::{MissedTickBehavior, interval};
 use crate::Load;
 
 const TICK: Duration = Duration::from_millis(10);
-/// Longer than any fault lasts: a record that fails for good is worth a look.
+/// Longer than any injected fault, so that a delivery timeout points to a bug.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(180);
 
-/// By partition: one after the last offset that was acknowledged.
+/// The last acknowledged offset plus one, by partition.
 pub(crate) type Ends = BTreeMap<u32, i64>;
 
-/// Writes until the load is over and every record has its answer.
+/// Produces until the workload stops, then waits for all outstanding sends.
 pub(crate) async fn write(load: &Load) -> Result<Ends> {
     let process = format!("writer-{}", load.topic);
     let mut config = ProducerConfig::new(load.client.clone());
     config.delivery_timeout = DELIVERY_TIMEOUT;
     let producer = Producer::new(config)?;
-    let (mut ends, mut under_way) = (Ends::new(), FuturesUnordered::new());
+    let (mut ends, mut in_flight) = (Ends::new(), FuturesUnordered::new());
     let mut tick = interval(TICK);
     tick.set_missed_tick_behavior(MissedTickBehavior::Skip);
     let (mut number, mut due) = (0u64, 0.0f64);
-    let mut refused = 0u64;
+    let mut failed = 0u64;
     loop {
         tokio::select! {
-            _ = tick.tick(), if !load.is_over.is_cancelled() => {
+            _ = tick.tick(), if !load.stop.is_cancelled() => {
                 due += f64::from(load.records_per_second) * TICK.as_secs_f64();
                 while due >= 1.0 {
                     due -= 1.0;
@@ -41,27 +41,27 @@ pub(crate) async fn write(load: &Load) -> Result<Ends> {
                     number += 1;
                     let record = sent.record(load)?;
                     match producer.send(record).await {
-                        Ok(delivery) => under_way.push(async move { (sent, delivery.await) }),
+                        Ok(delivery) => in_flight.push(async move { (sent, delivery.await) }),
                         Err(error) => sent.end(load, &process, Kind::Fail, None, Some(error.to_string()))?,
                     }
                 }
             }
-            Some((sent, outcome)) = under_way.next() => {
-                refused += u64::from(outcome.is_err());
-                if let Some(end) = answered(load, &process, &sent, outcome)? {
+            Some((sent, outcome)) = in_flight.next() => {
+                failed += u64::from(outcome.is_err());
+                if let Some(end) = record_outcome(load, &process, &sent, outcome)? {
                     ends.entry(sent.partition).and_modify(|e| *e = end.max(*e)).or_insert(end);
                 }
             }
-            () = load.is_over.cancelled(), if under_way.is_empty() => break,
+            () = load.stop.cancelled(), if in_flight.is_empty() => break,
         }
     }
     producer.close(Duration::from_secs(5)).await;
-    println!("{number} records written, {refused} not acknowledged");
+    println!("{number} records written, {failed} not acknowledged");
     Ok(ends)
 }
 
-/// Takes down the outcome; one after the record's offset, where it has one.
-fn answered(
+/// Records a send's outcome in the history. Returns the record's offset plus one, if known.
+fn record_outcome(
     load: &Load,
     process: &str,
     sent: &Sent,
@@ -87,7 +87,7 @@ fn answered(
     }
 }
 
-/// A record under way.
+/// An in-flight record.
 struct Sent {
     operation: OperationId,
     partition: u32,
@@ -138,8 +138,8 @@ impl Sent {
     }
 }
 
-/// The key of a record in a keyed load, and whether the record is a tombstone. Keys go out of use over
-/// time, so that no later write hides a lost value or a missed tombstone.
+/// Returns a record's key and whether it is a tombstone, for the keyed workload. Keys are retired
+/// over time, so that later writes cannot hide a lost value or a missed tombstone.
 fn key_of(load: &Load, number: u64) -> Option<(u64, bool)> {
     let scattered = number.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
     load.is_keyed
