@@ -1,4 +1,4 @@
-//! Shows a cluster: brokers, topics, groups, the controllers' quorum.
+//! Prints a cluster's brokers, topics, groups and controller quorum.
 //!
 //! `cargo run --release -p ottla-client --example admin -- 127.0.0.1:9092`
 
@@ -7,7 +7,9 @@ use ottla_client::{Admin, ClientConfig};
 
 #[tokio::main]
 async fn main() -> Result<()> {
-    let bootstrap = std::env::args().nth(1).context("which brokers?")?;
+    let bootstrap = std::env::args()
+        .nth(1)
+        .context("missing bootstrap servers")?;
     let admin = Admin::new(ClientConfig::from_list(&bootstrap))?;
     let cluster = admin.describe_cluster().await?;
     println!("cluster {}", cluster.cluster_id);

@@ -1,5 +1,5 @@
-//! Reads all partitions of a topic by hand, from a time (milliseconds since 1970) to their ends, and
-//! commits for a group without being its member; says what the group had committed before.
+//! Consumes a topic with manual assignment, from a timestamp (Unix milliseconds) to the end. Prints
+//! a group's committed offsets first, and commits new ones without joining the group.
 //!
 //! `cargo run --release -p ottla-client --example assign -- 127.0.0.1:9092 topic group 0`
 
@@ -11,15 +11,18 @@ use ottla_client::{
     TopicPartition,
 };
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[tokio::main]
 async fn main() -> Result<()> {
     let mut arguments = std::env::args().skip(1);
-    let bootstrap = arguments.next().context("which brokers?")?;
-    let topic = arguments.next().context("which topic?")?;
-    let group = arguments.next().context("which group?")?;
-    let from: i64 = arguments.next().context("from when on?")?.parse()?;
+    let bootstrap = arguments.next().context("missing bootstrap servers")?;
+    let topic = arguments.next().context("missing topic")?;
+    let group = arguments.next().context("missing group id")?;
+    let from: i64 = arguments
+        .next()
+        .context("missing start timestamp")?
+        .parse()?;
     let client = ClientConfig::from_list(&bootstrap);
     let partitions = partitions_of(&client, &topic).await?;
     let mut consumer = Consumer::new(ConsumerConfig::new(client).group(group))?;
@@ -31,8 +34,8 @@ async fn main() -> Result<()> {
     let ends = list(&consumer, &partitions, OffsetSpec::Latest).await?;
     let mut open = BTreeMap::new();
     for (partition, end) in ends {
-        let end = end.offset.context("an end")?;
-        // Nothing is that late where there is no start.
+        let end = end.offset.context("missing end offset")?;
+        // If no record is at or after the timestamp, start at the end.
         let start = starts.get(&partition).and_then(|start| start.offset);
         let start = start.unwrap_or(end);
         consumer.seek(&partition, start)?;
@@ -57,7 +60,7 @@ async fn main() -> Result<()> {
     });
     let positions: BTreeMap<_, _> = positions.collect();
     consumer.commit_offsets(&positions).await?;
-    consumer.close(PATIENCE).await;
+    consumer.close(TIMEOUT).await;
     Ok(())
 }
 
@@ -78,5 +81,5 @@ async fn list(
     spec: OffsetSpec,
 ) -> Result<BTreeMap<TopicPartition, ListedOffset>> {
     let wanted = partitions.iter().map(|partition| (partition.clone(), spec));
-    Ok(consumer.list_offsets(wanted.collect(), PATIENCE).await?)
+    Ok(consumer.list_offsets(wanted.collect(), TIMEOUT).await?)
 }

@@ -1,6 +1,7 @@
-//! Reads a topic as a member of a group until nothing has come for a while.
+//! Consumes a topic in a consumer group until no records arrive for ten seconds.
 //!
-//! `cargo run --release -p ottla-client --example consume -- 127.0.0.1:9092 topic group [cooperative-sticky]`
+//! `cargo run --release -p ottla-client --example consume -- 127.0.0.1:9092 topic group
+//! [cooperative-sticky]`
 
 use std::time::Duration;
 
@@ -11,9 +12,9 @@ use tokio::time::Instant;
 #[tokio::main]
 async fn main() -> Result<()> {
     let mut arguments = std::env::args().skip(1);
-    let bootstrap = arguments.next().context("which brokers?")?;
-    let topic = arguments.next().context("which topic?")?;
-    let group = arguments.next().context("which group?")?;
+    let bootstrap = arguments.next().context("missing bootstrap servers")?;
+    let topic = arguments.next().context("missing topic")?;
+    let group = arguments.next().context("missing group id")?;
     let mut config = ConsumerConfig::new(ClientConfig::from_list(&bootstrap)).group(group);
     config.offset_reset = OffsetReset::Earliest;
     config.assignors = match arguments.next().as_deref() {

@@ -1,7 +1,9 @@
-//! Checks of the whole client against a running cluster, ours or Apache Kafka's, one after another:
-//! `cargo run --release -p ottla-client --example live -- host:port,...`. Exit code 1 if one fails.
+//! Runs end-to-end checks of the client against a live Ottla or Apache Kafka cluster. Exits with
+//! code 1 if any check fails.
+//!
+//! `cargo run --release -p ottla-client --example live -- host:port,...`
 
-#![allow(clippy::unwrap_used, reason = "a check that cannot go on fails")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the check")]
 
 use std::{collections::BTreeMap, process::ExitCode, sync::Arc, time::Duration};
 
@@ -19,7 +21,7 @@ use tokio_util::task::TaskTracker;
 async fn main() -> ExitCode {
     let tasks = TaskTracker::new();
     let mut failed = 0;
-    /// A task of its own, so that a panic fails one check and the others still run.
+    /// Run each check in its own task, so that a panic fails only that check.
     macro_rules! check {
         ($($name:ident),* $(,)?) => {$(
             match tasks.spawn($name()).await {
@@ -36,12 +38,12 @@ async fn main() -> ExitCode {
         )*};
     }
     check!(
-        what_is_produced_is_consumed_with_every_codec_and_acks,
-        positions_can_be_sought_by_offset_and_time_and_partitions_paused,
+        records_round_trip_with_every_codec_and_acks,
+        seek_and_pause_work,
         members_share_a_topic_and_hand_it_over_with_every_assignor,
         a_static_member_comes_back_to_its_partitions_without_a_rebalance,
         topics_configs_and_groups_are_administered,
-        the_rest_of_administration_works,
+        partition_admin_requests_work,
     );
     println!("{} passed, {failed} failed", 6 - failed);
     ExitCode::from(u8::from(failed > 0))
@@ -50,16 +52,16 @@ async fn main() -> ExitCode {
 fn client() -> Result<ClientConfig> {
     let bootstrap = std::env::args()
         .nth(1)
-        .context("give the addresses of a cluster")?;
+        .context("missing bootstrap servers")?;
     Ok(ClientConfig::from_list(&bootstrap))
 }
 
-fn fresh(name: &str) -> String {
+fn unique_name(name: &str) -> String {
     format!("{name}-{}", uuid::Uuid::new_v4().simple())
 }
 
 async fn topic(admin: &Admin, name: &str, partitions: i32) -> Result<String> {
-    let name = fresh(name);
+    let name = unique_name(name);
     admin
         .create_topic(NewTopic::new(&name).partitions(partitions))
         .await?;
@@ -91,7 +93,7 @@ async fn produce(client: &ClientConfig, topic: &str, values: std::ops::Range<usi
     Ok(())
 }
 
-/// Polls until `count` records are here.
+/// Polls until `count` records have been received.
 async fn read(consumer: &mut Consumer, count: usize) -> Result<Vec<ConsumerRecord>> {
     let deadline = Instant::now() + Duration::from_secs(60);
     let mut records = Vec::new();
@@ -116,7 +118,7 @@ fn numbers(records: &[ConsumerRecord]) -> Vec<usize> {
     numbers
 }
 
-async fn what_is_produced_is_consumed_with_every_codec_and_acks() -> Result<()> {
+async fn records_round_trip_with_every_codec_and_acks() -> Result<()> {
     let client = client()?;
     let admin = Admin::new(client.clone())?;
     for (codec, acks) in [
@@ -162,7 +164,7 @@ async fn what_is_produced_is_consumed_with_every_codec_and_acks() -> Result<()> 
     Ok(())
 }
 
-async fn positions_can_be_sought_by_offset_and_time_and_partitions_paused() -> Result<()> {
+async fn seek_and_pause_work() -> Result<()> {
     let client = client()?;
     let admin = Admin::new(client.clone())?;
     let topic = topic(&admin, "seek", 1).await?;
@@ -196,7 +198,7 @@ async fn positions_can_be_sought_by_offset_and_time_and_partitions_paused() -> R
         .list_offsets(wanted, Duration::from_secs(10))
         .await?;
     ensure!(found[&partition].offset == Some(100));
-    // Beyond the end: the rule brings it back to the beginning.
+    // Seeking past the end triggers an offset reset to the earliest offset.
     consumer.seek(&partition, 5_000)?;
     ensure!(numbers(&read(&mut consumer, 100).await?)[0] == 0);
     consumer.close(Duration::from_secs(10)).await;
@@ -212,7 +214,7 @@ async fn members_share_a_topic_and_hand_it_over_with_every_assignor() -> Result<
         Assignor::CooperativeSticky,
     ] {
         let topic = topic(&admin, "group", 4).await?;
-        let group = fresh("group");
+        let group = unique_name("group");
         produce(&client, &topic, 0..200).await?;
         let mut config = consumer(&client).group(&group);
         config.assignors = vec![assignor];
@@ -230,7 +232,10 @@ async fn members_share_a_topic_and_hand_it_over_with_every_assignor() -> Result<
         let deadline = Instant::now() + Duration::from_secs(60);
         let (mut again, mut revoked) = (Vec::new(), 0);
         while first.assignment().len() != 2 || second.assignment().len() != 2 {
-            ensure!(Instant::now() < deadline, "{assignor:?}: no even division");
+            ensure!(
+                Instant::now() < deadline,
+                "{assignor:?}: assignment is not balanced"
+            );
             let (one, two) = tokio::join!(
                 first.poll(Duration::from_millis(100)),
                 second.poll(Duration::from_millis(100))
@@ -250,7 +255,7 @@ async fn members_share_a_topic_and_hand_it_over_with_every_assignor() -> Result<
             again.len()
         );
 
-        // What one commits, the other does not see again after it has gone.
+        // Records that one member committed are not redelivered after it leaves.
         produce(&client, &topic, 200..300).await?;
         let mut seen = Vec::new();
         while seen.len() < 100 {
@@ -286,7 +291,7 @@ async fn a_static_member_comes_back_to_its_partitions_without_a_rebalance() -> R
     let client = client()?;
     let admin = Admin::new(client.clone())?;
     let topic = topic(&admin, "static", 2).await?;
-    let group = fresh("static");
+    let group = unique_name("static");
     let mut config = consumer(&client).group(&group);
     config.group_instance_id = Some("one".to_owned());
     let mut first = Consumer::new(config.clone())?;
@@ -357,7 +362,7 @@ async fn topics_configs_and_groups_are_administered() -> Result<()> {
     ensure!(admin.list_reassignments().await?.is_empty());
     ensure!(admin.describe_quorum().await?.leader.is_some());
 
-    let group = fresh("group");
+    let group = unique_name("group");
     let partition = TopicPartition::new(Arc::<str>::from(name.as_str()), 0);
     let offsets = BTreeMap::from([(partition.clone(), CommittedOffset::new(5))]);
     let set = admin.alter_group_offsets(&group, &offsets).await?;
@@ -379,7 +384,7 @@ async fn topics_configs_and_groups_are_administered() -> Result<()> {
     Ok(())
 }
 
-async fn the_rest_of_administration_works() -> Result<()> {
+async fn partition_admin_requests_work() -> Result<()> {
     let client = client()?;
     let admin = Admin::new(client.clone())?.timeout(Duration::from_secs(20));
     let name = topic(&admin, "rest", 1).await?;
@@ -413,10 +418,10 @@ async fn the_rest_of_administration_works() -> Result<()> {
         .as_ref()
         .is_err_and(|refusal| refusal.code == ErrorCode::ElectionNotNeeded);
     ensure!(result.is_ok() || needless, "{result:?}");
-    let called_off = admin
+    let cancelled = admin
         .alter_reassignments(&BTreeMap::from([(partition.clone(), None)]))
         .await;
-    let result = called_off?.remove(&partition).context("partition")?;
+    let result = cancelled?.remove(&partition).context("partition")?;
     let code = result.err().map(|refusal| refusal.code);
     ensure!(
         code == Some(ErrorCode::NoReassignmentInProgress),

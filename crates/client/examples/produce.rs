@@ -1,4 +1,4 @@
-//! Sends numbered records and says how long each delivery took at worst.
+//! Produces numbered records and prints the maximum delivery latency.
 //!
 //! `cargo run --release -p ottla-client --example produce -- 127.0.0.1:9092 topic 100000 [gzip]`
 
@@ -11,9 +11,9 @@ use tokio::time::Instant;
 #[tokio::main]
 async fn main() -> Result<()> {
     let mut arguments = std::env::args().skip(1);
-    let bootstrap = arguments.next().context("which brokers?")?;
-    let topic = arguments.next().context("which topic?")?;
-    let count: u64 = arguments.next().context("how many records?")?.parse()?;
+    let bootstrap = arguments.next().context("missing bootstrap servers")?;
+    let topic = arguments.next().context("missing topic")?;
+    let count: u64 = arguments.next().context("missing record count")?.parse()?;
     let mut config = ProducerConfig::new(ClientConfig::from_list(&bootstrap));
     config.compression = match arguments.next().as_deref() {
         None | Some("none") => Codec::None,
@@ -24,7 +24,7 @@ async fn main() -> Result<()> {
         Some(other) => anyhow::bail!("unknown codec {other}"),
     };
     let producer = Producer::new(config)?;
-    let begun = Instant::now();
+    let started = Instant::now();
     let (deliveries, mut delivered) = tokio::sync::mpsc::channel(10_000);
     let counting = async {
         let (mut worst, mut failed) = (Duration::ZERO, 0u64);
@@ -53,7 +53,7 @@ async fn main() -> Result<()> {
     };
     let (sent, (worst, failed)) = tokio::join!(sending, counting);
     sent?;
-    let took = begun.elapsed();
+    let took = started.elapsed();
     println!("{count} records in {took:.1?}, {failed} failed, slowest delivery {worst:.1?}");
     producer.close(Duration::from_secs(10)).await;
     Ok(())

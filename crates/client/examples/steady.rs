@@ -1,5 +1,5 @@
-//! Writes and reads at a steady rate for a while, for faults to be made meanwhile; then says what
-//! was lost, doubled or reordered, and how long the slowest delivery and the longest silence took.
+//! Produces and consumes at a steady rate while you inject faults. Fails on lost, duplicated or
+//! reordered records, and prints the maximum delivery latency and the longest consumer stall.
 //!
 //! `cargo run --release -p ottla-client --example steady -- 127.0.0.1:9092 topic 30`
 
@@ -25,9 +25,12 @@ const RECORDS_PER_SECOND: u64 = 2_000;
 #[tokio::main]
 async fn main() -> Result<()> {
     let mut arguments = std::env::args().skip(1);
-    let bootstrap = arguments.next().context("which brokers?")?;
-    let topic = arguments.next().context("which topic?")?;
-    let seconds: u64 = arguments.next().context("for how many seconds?")?.parse()?;
+    let bootstrap = arguments.next().context("missing bootstrap servers")?;
+    let topic = arguments.next().context("missing topic")?;
+    let seconds: u64 = arguments
+        .next()
+        .context("missing duration in seconds")?
+        .parse()?;
     let client = ClientConfig::from_list(&bootstrap);
     let admin = Admin::new(client.clone())?;
     let new = NewTopic::new(&topic)
@@ -72,9 +75,9 @@ async fn write(
                 let record = ProducerRecord::to(topic.as_str())
                     .partition(partition)
                     .value(number.to_string());
-                let begun = Instant::now();
+                let started = Instant::now();
                 let delivery = producer.send(record).await?;
-                deliveries.send((begun, delivery)).await?;
+                deliveries.send((started, delivery)).await?;
                 number += 1;
             }
         }
@@ -83,10 +86,10 @@ async fn write(
     };
     let counting = async {
         let (mut slowest, mut failed) = (Duration::ZERO, 0u64);
-        while let Some((begun, delivery)) = delivered.recv().await {
-            let (begun, delivery): (Instant, ottla_client::Delivery) = (begun, delivery);
+        while let Some((started, delivery)) = delivered.recv().await {
+            let (started, delivery): (Instant, ottla_client::Delivery) = (started, delivery);
             match delivery.await {
-                Ok(_) => slowest = slowest.max(begun.elapsed()),
+                Ok(_) => slowest = slowest.max(started.elapsed()),
                 Err(error) => {
                     failed += 1;
                     eprintln!("{error}");
@@ -119,14 +122,14 @@ async fn read(
     let mut consumer = Consumer::new(config)?;
     consumer.subscribe([topic.as_str()]).await?;
     let mut next: BTreeMap<TopicPartition, u64> = BTreeMap::new();
-    let (mut read, mut silence, mut last) = (0u64, Duration::ZERO, None::<Instant>);
-    let mut patience = Instant::now() + Duration::from_secs(600);
+    let (mut read, mut stall, mut last) = (0u64, Duration::ZERO, None::<Instant>);
+    let mut deadline = Instant::now() + Duration::from_secs(600);
     while !is_over.load(Ordering::SeqCst) || read < written.load(Ordering::SeqCst) {
         if is_over.load(Ordering::SeqCst) {
-            patience = patience.min(Instant::now() + Duration::from_secs(30));
+            deadline = deadline.min(Instant::now() + Duration::from_secs(30));
         }
         ensure!(
-            Instant::now() < patience,
+            Instant::now() < deadline,
             "{read} of {} read",
             written.load(Ordering::SeqCst)
         );
@@ -141,7 +144,7 @@ async fn read(
             println!("{event:?}");
         }
         if !polled.records.is_empty() {
-            silence = silence.max(last.map_or(Duration::ZERO, |last| last.elapsed()));
+            stall = stall.max(last.map_or(Duration::ZERO, |last| last.elapsed()));
             last = Some(Instant::now());
         }
         for record in polled.records {
@@ -159,7 +162,7 @@ async fn read(
             read += 1;
         }
     }
-    println!("{read} read in order, none lost or doubled, longest silence {silence:.1?}");
+    println!("{read} read in order, none lost or duplicated, longest stall {stall:.1?}");
     consumer.close(Duration::from_secs(10)).await;
     Ok(())
 }

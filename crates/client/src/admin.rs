@@ -1,8 +1,8 @@
-//! Administration: topics, configs, groups, partitions, the cluster itself.
+//! The admin client, for topics, configs, groups, partitions and the cluster.
 //!
-//! Each call goes to whom it concerns: any broker (they forward to the controller), the leaders of
-//! partitions, the coordinators of groups, or brokers by name. What a broker does not serve is an
-//! error that says so ([`RequestError::UnsupportedVersion`]).
+//! Each call is routed to any broker (which forwards to the controller), to partition leaders, to a
+//! group coordinator, or to a specific broker. An API that the broker does not support fails with
+//! [`RequestError::UnsupportedVersion`].
 
 mod cluster;
 mod configs;
@@ -36,89 +36,90 @@ pub use topics::NewTopic;
 
 use crate::{cluster::Cluster, config::ClientConfig, error::RequestError, producer::ConfigError};
 
-/// An admin client; cheap to clone. Its connections end with the last clone.
+/// An admin client; cheap to clone. Its connections close when the last clone is dropped.
 #[derive(Clone)]
 pub struct Admin {
     cluster: Cluster,
     timeout: Duration,
-    _ending: Arc<Ending>,
+    _shutdown: Arc<ShutdownGuard>,
 }
 
-/// Ends the cluster's tasks, which hold handles of their own.
-struct Ending(Cluster);
+/// Stops the client's background tasks on drop. They hold their own handles and would otherwise
+/// keep running.
+struct ShutdownGuard(Cluster);
 
-impl Drop for Ending {
+impl Drop for ShutdownGuard {
     fn drop(&mut self) {
         self.0.end();
     }
 }
 
-/// A broker refused one item of a request.
+/// An error that a broker returned for a request or one of its items.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{code}{}", .message.as_deref().map(|m| format!(": {m}")).unwrap_or_default())]
 pub struct Refusal {
-    /// The reason; only this is a contract.
+    /// The Kafka error code. Match on this rather than on the message.
     pub code: ErrorCode,
-    /// The reason in words.
+    /// The broker's error message.
     pub message: Option<String>,
 }
 
-/// A request as a whole did not succeed.
+/// The failure of an entire admin request.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum AdminError {
-    /// A broker refused it.
+    /// A broker returned an error code.
     #[error(transparent)]
     Refused(#[from] Refusal),
-    /// It was not answered: see [`RequestError::may_have_happened`].
+    /// No usable response was received: see [`RequestError::may_have_happened`].
     #[error(transparent)]
     Request(#[from] RequestError),
-    /// It was not carried out in time.
-    #[error("not carried out in time{}", .0.as_deref().map(|e| format!(", last: {e}")).unwrap_or_default())]
+    /// The call timed out. Holds the last retriable error, if any.
+    #[error("timed out{}", .0.as_deref().map(|e| format!(", last: {e}")).unwrap_or_default())]
     NotInTime(Option<String>),
 }
 
 impl Admin {
-    /// An admin of this cluster; nothing is asked of it yet.
+    /// Creates an admin client. It connects on first use.
     ///
     /// # Errors
-    /// No brokers are named.
+    /// The list of bootstrap servers is empty.
     pub fn new(config: ClientConfig) -> Result<Admin, ConfigError> {
         if config.bootstrap.is_empty() {
             return Err(ConfigError("no bootstrap brokers"));
         }
         let cluster = Cluster::new(config);
         Ok(Admin {
-            _ending: Arc::new(Ending(cluster.clone())),
+            _shutdown: Arc::new(ShutdownGuard(cluster.clone())),
             cluster,
             timeout: Duration::from_secs(60),
         })
     }
 
-    /// With another limit for each call, retries included (60 s).
+    /// Sets the timeout for each call, including retries. The default is 60 s.
     #[must_use]
     pub fn timeout(mut self, timeout: Duration) -> Admin {
         self.timeout = timeout;
         self
     }
 
-    /// Waits until a broker has answered, and so named all others; for at most `patience`.
+    /// Waits up to `timeout` for cluster metadata from any bootstrap server.
     ///
     /// # Errors
-    /// No broker answered, or none in a way that this client understands.
-    pub async fn connect(&self, patience: Duration) -> Result<(), AdminError> {
-        let deadline = Instant::now() + patience.min(self.timeout);
+    /// No broker returned a usable response in time.
+    pub async fn connect(&self, timeout: Duration) -> Result<(), AdminError> {
+        let deadline = Instant::now() + timeout.min(self.timeout);
         self.brokers(deadline).await.map(|_| ())
     }
 
-    /// The live brokers, as last heard; the one that stands for the controller first.
+    /// Returns the live brokers from the cached metadata, with the advertised controller first.
     ///
     /// # Errors
-    /// No broker answered.
+    /// No broker responded.
     pub async fn broker_ids(&self) -> Result<Vec<BrokerId>, AdminError> {
         self.brokers(self.deadline()).await
     }
 
-    /// Ends all connections.
+    /// Closes all connections.
     pub async fn close(&self) {
         self.cluster.close().await;
     }
@@ -127,14 +128,14 @@ impl Admin {
         Instant::now() + self.timeout
     }
 
-    /// The limit as requests carry it.
+    /// Returns the call timeout for a request's `timeout_ms` field.
     fn timeout_ms(&self) -> i32 {
         i32::try_from(self.timeout.as_millis()).unwrap_or(i32::MAX)
     }
 }
 
-/// `Ok` for no error.
-fn item(number: i16, message: Option<&StrBytes>) -> Result<(), Refusal> {
+/// Converts an item's error code and message to a `Result`.
+fn check_item(number: i16, message: Option<&StrBytes>) -> Result<(), Refusal> {
     match crate::error::code(number) {
         ErrorCode::None => Ok(()),
         code => Err(Refusal {

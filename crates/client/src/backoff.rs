@@ -1,8 +1,8 @@
-//! Pauses between retries: doubling, bounded, and spread so that clients do not march in step.
+//! Capped exponential backoff with jitter.
 
 use std::time::Duration;
 
-/// Counts failures and says how long to pause after each.
+/// Computes retry delays from the number of consecutive failures.
 #[derive(Clone, Debug)]
 pub(crate) struct Backoff {
     first: Duration,
@@ -19,22 +19,22 @@ impl Backoff {
         }
     }
 
-    /// The pause after one more failure.
+    /// Records a failure and returns the delay before the next attempt.
     pub(crate) fn next(&mut self) -> Duration {
         let doubled = self.first.saturating_mul(1 << self.failures.min(16));
         self.failures = self.failures.saturating_add(1);
-        // Between 80 and 100 percent: never above the maximum that was promised.
+        // Jitter to 80-100% of the delay, so that it never exceeds the configured maximum.
         doubled
             .min(self.max)
             .mul_f64(0.8 + 0.2 * rand::random::<f64>())
     }
 
-    /// Whether the last attempt failed.
+    /// Returns whether the last attempt failed.
     pub(crate) const fn has_failed(&self) -> bool {
         self.failures > 0
     }
 
-    /// A success: the next pause is the first one again.
+    /// Resets the delay after a success.
     pub(crate) const fn reset(&mut self) {
         self.failures = 0;
     }
@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pauses_double_up_to_the_maximum_and_begin_again_after_a_success() {
+    fn delay_doubles_up_to_the_maximum_and_resets() {
         let mut backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(100));
         let pauses: Vec<u128> = (0..5).map(|_| backoff.next().as_millis()).collect();
         for (pause, (low, high)) in

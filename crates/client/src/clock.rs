@@ -1,11 +1,11 @@
-//! The one place of the client that reads the wall clock: timestamps of records.
+//! The client's only wall-clock access, used for record timestamps.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// Milliseconds since 1970, now.
+/// Returns the current time in milliseconds since the Unix epoch.
 #[allow(
     clippy::disallowed_methods,
-    reason = "time is read at the edge, here, once a record"
+    reason = "record timestamps need the wall clock"
 )]
 pub(crate) fn wall_clock_ms() -> i64 {
     let since = SystemTime::now()

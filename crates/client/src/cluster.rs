@@ -1,8 +1,8 @@
-//! A client's view of the cluster: connections by broker, and the metadata that names the leaders.
+//! The client's connection pool and cached cluster metadata.
 //!
 //! # Invariants
-//! * One connection for each (address, lane): requests of one lane to one broker stay in order.
-//! * Metadata is refreshed by one task at a time, and never faster than the retry back-off.
+//! * There is one connection per address and [`Lane`], so requests on it stay in order.
+//! * One task at a time refreshes the metadata, at most once per retry backoff.
 
 mod call;
 mod refresh;
@@ -29,19 +29,19 @@ use crate::{
 pub use refresh::TopicError;
 pub(crate) use refresh::Wanted;
 
-/// Why there are several connections to one broker: it answers one after another, and a fetch or a
-/// join that waits must not hold up what is urgent.
+/// A class of requests with its own connection to each broker. Brokers respond in order, so a long
+/// fetch or JoinGroup would otherwise delay urgent requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Lane {
-    /// Produce and fetch.
+    /// Produce and Fetch requests.
     Data,
-    /// Metadata, offsets, administration: answered at once.
+    /// Short requests: metadata, offsets, heartbeats and administration.
     Control,
-    /// Joining and syncing a group, which wait for other members.
+    /// JoinGroup and SyncGroup requests, which wait for other members.
     Group,
 }
 
-/// A handle; cheap to clone.
+/// A handle to the connection pool and metadata cache; cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Cluster {
     inner: Arc<Inner>,
@@ -52,7 +52,8 @@ struct Inner {
     metadata: watch::Sender<Arc<Metadata>>,
     wanted: Mutex<Wanted>,
     refreshing: tokio::sync::Mutex<refresh::Refreshing>,
-    /// Refreshes that succeeded; read without the lock to see whether one came meanwhile.
+    /// Number of finished metadata refresh attempts, used to detect one that ran while waiting for
+    /// the lock.
     refreshes: std::sync::atomic::AtomicU64,
     refresh_wanted: Notify,
     slots: Mutex<HashMap<(String, Lane), Arc<Slot>>>,
@@ -60,7 +61,7 @@ struct Inner {
     shutdown: CancellationToken,
 }
 
-/// The place of one connection, with its pauses after failures.
+/// A pooled connection and its reconnect backoff.
 struct Slot {
     state: tokio::sync::Mutex<SlotState>,
 }
@@ -87,10 +88,10 @@ impl Cluster {
                 config,
             }),
         };
-        let upkeep = refresh::upkeep(cluster.clone());
+        let refresh_loop = refresh::refresh_loop(cluster.clone());
         let shutdown = cluster.inner.shutdown.clone();
         cluster.inner.tasks.spawn(async move {
-            shutdown.run_until_cancelled(upkeep).await;
+            shutdown.run_until_cancelled(refresh_loop).await;
         });
         cluster
     }
@@ -103,7 +104,7 @@ impl Cluster {
         &self.inner.tasks
     }
 
-    /// Cancelled when the client is closed.
+    /// Returns the token that is cancelled when the client closes.
     pub(crate) fn shutdown(&self) -> &CancellationToken {
         &self.inner.shutdown
     }
@@ -112,24 +113,25 @@ impl Cluster {
         self.inner.metadata.borrow().clone()
     }
 
-    /// Told of every change.
+    /// Subscribes to metadata changes.
     pub(crate) fn watch_metadata(&self) -> watch::Receiver<Arc<Metadata>> {
         self.inner.metadata.subscribe()
     }
 
-    /// Ends all connections and waits for all tasks.
+    /// Closes all connections and waits for all background tasks.
     pub(crate) async fn close(&self) {
         self.end();
         self.inner.tasks.wait().await;
     }
 
-    /// Ends all connections; the tasks end soon after.
+    /// Closes all connections without waiting for the background tasks.
     pub(crate) fn end(&self) {
         self.inner.shutdown.cancel();
         self.inner.tasks.close();
     }
 
-    /// Takes over a leader that an error named; true if that was news.
+    /// Applies a leader hint from an error response (KIP-951). Returns whether the metadata
+    /// changed.
     pub(crate) fn learn_leader(
         &self,
         partition: &TopicPartition,
@@ -148,7 +150,7 @@ impl Cluster {
         })
     }
 
-    /// Takes over a broker's address that an answer named, if it is not known.
+    /// Adds a broker's address to the metadata, unless the broker is already known.
     pub(crate) fn learn_node(&self, node: Node) {
         self.inner.metadata.send_if_modified(|metadata| {
             if metadata.brokers.contains_key(&node.id) {
@@ -161,7 +163,7 @@ impl Cluster {
         });
     }
 
-    /// The connection to a broker, made if need be.
+    /// Returns the connection to a broker, opening it if necessary.
     pub(crate) async fn connect(
         &self,
         broker: BrokerId,
@@ -173,11 +175,11 @@ impl Cluster {
         self.connect_to(&address, lane, deadline).await
     }
 
-    /// Ends a connection whose broker does not answer, if there is one. By address: metadata no
-    /// longer names a broker that is out of the cluster.
+    /// Closes the connection to an unresponsive broker. Takes an address, because a fenced broker
+    /// is no longer in the metadata.
     pub(crate) fn disconnect(&self, address: &str, lane: Lane, reason: &str) {
         let slot = self.slot(address, lane);
-        // Whoever holds the lock is connecting: there is nothing to end.
+        // If the lock is held, another task is still connecting and there is nothing to close.
         if let Ok(state) = slot.state.try_lock()
             && let Some(connection) = &state.connection
         {
@@ -218,7 +220,8 @@ impl Cluster {
         match Connection::open(address, &config, deadline, tasks, shutdown).await {
             Ok(connection) => {
                 state.backoff.reset();
-                // Even a connection that opens and ends at once is not opened again in a loop.
+                // Back off after a success too, in case the broker closes each connection
+                // immediately.
                 state.not_before = Some(Instant::now() + self.inner.config.retry_backoff);
                 state.connection = Some(connection.clone());
                 Ok(connection)
@@ -246,7 +249,7 @@ impl Cluster {
         Arc::clone(slot)
     }
 
-    /// Whether connecting to this address failed a moment ago.
+    /// Returns whether the last connection attempt to this address failed.
     fn is_failing(&self, address: &str, lane: Lane) -> bool {
         let slots = self.inner.slots.lock();
         let slot = slots.get(&(address.to_owned(), lane));

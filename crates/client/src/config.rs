@@ -1,36 +1,37 @@
-//! What every client of a cluster needs to know.
+//! Configuration shared by all clients.
 
 use std::time::Duration;
 
-/// Addresses, names and times shared by producer, consumer and admin.
+/// Connection, timeout and retry settings for the producer, consumer and admin client.
 #[derive(Clone, Debug)]
 pub struct ClientConfig {
-    /// `host:port` of brokers to begin with; any one that answers names all others.
+    /// `bootstrap.servers`: `host:port` addresses used to discover the cluster.
     pub bootstrap: Vec<String>,
-    /// What the brokers' logs call this client.
+    /// `client.id`, which identifies this client in broker logs.
     pub client_id: String,
-    /// Longest wait for one answer; then the connection is given up and the request retried.
+    /// Maximum wait for a response. On expiry the connection is closed and the request may be
+    /// retried.
     pub request_timeout: Duration,
-    /// Longest wait for a connection, negotiation of versions included.
+    /// Maximum time to connect, including API version negotiation.
     pub connect_timeout: Duration,
-    /// Pause before the first retry; doubles up to `retry_backoff_max`.
+    /// Delay before the first retry. It doubles up to `retry_backoff_max`.
     pub retry_backoff: Duration,
-    /// Longest pause between two retries.
+    /// Maximum delay between retries.
     pub retry_backoff_max: Duration,
-    /// Metadata is asked for again after this long even if nothing went wrong. Topics that a
-    /// producer has not written to for as long are forgotten.
+    /// Interval of the periodic metadata refresh. A producer also stops tracking topics that have
+    /// been idle for this long.
     pub metadata_max_age: Duration,
-    /// Another broker is asked for metadata as well when one has been silent for this long.
+    /// Time to wait for a metadata response before also querying another broker.
     pub metadata_hedge_after: Duration,
-    /// Metadata is asked for when a request to a leader has been unanswered for this long: the
-    /// leader may have been replaced without its connection closing.
+    /// Time to wait for a leader's response before refreshing the metadata. This detects a leader
+    /// that was replaced without its connection closing.
     pub stall_probe_after: Duration,
     /// Largest response that is accepted.
     pub response_bytes_max: usize,
 }
 
 impl ClientConfig {
-    /// The defaults, for the brokers named.
+    /// Creates the default configuration for the given bootstrap servers.
     pub fn new(bootstrap: impl IntoIterator<Item = impl Into<String>>) -> ClientConfig {
         ClientConfig {
             bootstrap: bootstrap.into_iter().map(Into::into).collect(),
@@ -46,7 +47,7 @@ impl ClientConfig {
         }
     }
 
-    /// The defaults, for a comma-separated list of brokers.
+    /// Creates the default configuration for a comma-separated list of bootstrap servers.
     #[must_use]
     pub fn from_list(bootstrap: &str) -> ClientConfig {
         let entries = bootstrap.split(',').map(str::trim);

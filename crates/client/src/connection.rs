@@ -1,12 +1,11 @@
-//! One connection to one broker: requests pipelined, answers matched to them in order.
+//! A pipelined connection to one broker.
 //!
 //! # Invariants
-//! * Requests reach the socket in the order of [`Connection::start`], and correlation ids rise in
-//!   that order: the idempotent producer depends on it.
-//! * Every request started is answered exactly once: with its response, or with the reason that
-//!   the connection ended.
-//! * A request whose deadline passes ends the connection: what would come back later could no
-//!   longer be told from what was sent again meanwhile.
+//! * Requests are written in the order of [`Connection::start`], with increasing correlation ids.
+//!   The idempotent producer depends on this.
+//! * Every started request completes exactly once, with its response or a disconnection error.
+//! * A request timeout closes the connection, so that a late response cannot be confused with that
+//!   of a retry.
 
 mod io;
 mod versions;
@@ -28,10 +27,10 @@ use crate::error::RequestError;
 
 pub(crate) use versions::ServedVersions;
 
-/// Requests that may wait for the socket; callers keep far fewer in flight.
+/// Capacity of the queue of unwritten requests. Callers keep far fewer in flight.
 const OUTGOING_MAX: usize = 1024;
 
-/// What a connection needs to know about its client.
+/// The client settings that a connection uses.
 #[derive(Clone, Debug)]
 pub(crate) struct ConnectionConfig {
     pub(crate) client_id: String,
@@ -57,30 +56,31 @@ struct Pending {
     next_correlation_id: i32,
     waiting: VecDeque<Waiting>,
     outgoing: mpsc::Sender<Outgoing>,
-    /// Why the connection ended, once it has.
+    /// The reason the connection was closed, or `None` while it is open.
     end: Option<String>,
 }
 
 struct Waiting {
     correlation_id: i32,
-    answer: oneshot::Sender<Result<Bytes, RequestError>>,
+    response: oneshot::Sender<Result<Bytes, RequestError>>,
 }
 
 struct Outgoing {
     chunks: Vec<Bytes>,
-    /// For requests that are never answered: told when the bytes are with the kernel.
+    /// For requests without a response (`acks=0`): notified once the request is written to the
+    /// socket.
     written: Option<oneshot::Sender<Result<Bytes, RequestError>>>,
 }
 
-/// An answer under way.
-pub(crate) struct Answer {
+/// The pending response to an in-flight request.
+pub(crate) struct PendingResponse {
     receiver: oneshot::Receiver<Result<Bytes, RequestError>>,
     deadline: Instant,
     shared: Arc<Shared>,
 }
 
 impl Connection {
-    /// Connects and agrees on versions, until `deadline`.
+    /// Connects and negotiates API versions before `deadline`.
     pub(crate) async fn open(
         address: &str,
         config: &ConnectionConfig,
@@ -98,7 +98,7 @@ impl Connection {
             .await
             .map_err(|_| fail("timed out".to_owned()))?
             .map_err(|error| fail(error.to_string()))?;
-        // Frames are written whole: waiting for more only delays them.
+        // Disable Nagle's algorithm, because frames are always written whole.
         stream
             .set_nodelay(true)
             .map_err(|error| fail(error.to_string()))?;
@@ -125,23 +125,23 @@ impl Connection {
             shared,
             versions: Arc::default(),
         };
-        match versions::ask(&connection, deadline).await {
+        match versions::query(&connection, deadline).await {
             Ok(versions) => connection.versions = Arc::new(versions),
             Err(error) => {
                 connection.close("negotiation of versions failed");
-                // Nothing of the caller's was sent: this is still the connecting.
+                // Report a connect error, because the caller's request has not been sent.
                 return Err(fail(error.to_string()));
             }
         }
         Ok(connection)
     }
 
-    /// Whether requests can still be started.
+    /// Returns whether the connection accepts new requests.
     pub(crate) fn is_open(&self) -> bool {
         !self.shared.ended.is_cancelled()
     }
 
-    /// Ends the connection; whoever waits gets the reason.
+    /// Closes the connection and fails all in-flight requests with `reason`.
     pub(crate) fn close(&self, reason: &str) {
         self.shared.end(reason);
     }
@@ -154,7 +154,7 @@ impl Connection {
         &self.shared.client_id
     }
 
-    /// The version of `R` to speak with this broker, at most `cap`.
+    /// Returns the highest version of `R` that both sides support, up to `cap`.
     pub(crate) fn version_of<R: Request>(&self, cap: i16) -> Result<i16, RequestError> {
         self.versions
             .get(R::KEY)
@@ -165,48 +165,48 @@ impl Connection {
             })
     }
 
-    /// Hands a request to the socket, in order, without waiting.
+    /// Queues a request for writing, in order and without blocking.
     pub(crate) fn start(
         &self,
         mut frame: RequestFrame,
-        expects_answer: bool,
+        expects_response: bool,
         deadline: Instant,
-    ) -> Result<Answer, RequestError> {
-        let (answer, receiver) = oneshot::channel();
+    ) -> Result<PendingResponse, RequestError> {
+        let (response, receiver) = oneshot::channel();
         let mut pending = self.shared.pending.lock();
-        let refused = |reason: &str| RequestError::Connect {
+        let rejected = |reason: &str| RequestError::Connect {
             address: self.shared.address.clone(),
             reason: reason.to_owned(),
         };
         if let Some(reason) = &pending.end {
-            return Err(refused(reason));
+            return Err(rejected(reason));
         }
         let correlation_id = pending.next_correlation_id;
         frame.set_correlation_id(correlation_id);
-        let Ok(room) = pending.outgoing.clone().try_reserve_owned() else {
-            return Err(refused("too many requests wait for the socket"));
+        let Ok(permit) = pending.outgoing.clone().try_reserve_owned() else {
+            return Err(rejected("the send queue is full"));
         };
         pending.next_correlation_id = correlation_id.checked_add(1).unwrap_or(0);
         let chunks = frame.into_chunks();
-        let written = if expects_answer {
+        let written = if expects_response {
             pending.waiting.push_back(Waiting {
                 correlation_id,
-                answer,
+                response,
             });
             None
         } else {
-            Some(answer)
+            Some(response)
         };
-        room.send(Outgoing { chunks, written });
+        permit.send(Outgoing { chunks, written });
         drop(pending);
-        Ok(Answer {
+        Ok(PendingResponse {
             receiver,
             deadline,
             shared: Arc::clone(&self.shared),
         })
     }
 
-    /// Encodes, sends and waits: one request, one answer.
+    /// Sends a request and waits for its decoded response.
     pub(crate) async fn call<R: Request>(
         &self,
         version: i16,
@@ -219,15 +219,15 @@ impl Connection {
     }
 }
 
-impl Answer {
-    /// Waits for the answer; the deadline ends the connection.
+impl PendingResponse {
+    /// Waits for the response. Closes the connection if the deadline passes.
     pub(crate) async fn wait(self) -> Result<Bytes, RequestError> {
         match timeout_at(self.deadline, self.receiver).await {
-            Ok(Ok(answer)) => answer,
-            // The tasks of the connection were dropped with the runtime.
+            Ok(Ok(response)) => response,
+            // The runtime shut down and dropped the connection's tasks.
             Ok(Err(_)) => Err(self.shared.disconnected("the client stopped")),
             Err(_) => {
-                self.shared.end("a request was not answered in time");
+                self.shared.end("a request timed out");
                 Err(RequestError::TimedOut {
                     address: self.shared.address.clone(),
                 })
@@ -244,7 +244,7 @@ impl Shared {
         }
     }
 
-    /// Ends the connection once; the first reason counts.
+    /// Closes the connection and fails its in-flight requests. Only the first reason is stored.
     fn end(&self, reason: &str) {
         let waiting = {
             let mut pending = self.pending.lock();
@@ -255,13 +255,14 @@ impl Shared {
         };
         self.ended.cancel();
         for waiting in waiting {
-            // Whoever has stopped waiting does not want to know.
-            let _ = waiting.answer.send(Err(self.disconnected(reason)));
+            // The caller may have stopped waiting for the response.
+            let _ = waiting.response.send(Err(self.disconnected(reason)));
         }
     }
 
-    /// Gives a response to the oldest request; false if it belongs to another one.
-    fn answer(&self, correlation_id: i32, body: Bytes) -> bool {
+    /// Completes the oldest in-flight request. Returns `false` if the correlation id does not
+    /// match.
+    fn complete(&self, correlation_id: i32, body: Bytes) -> bool {
         let mut pending = self.pending.lock();
         let matches = pending
             .waiting
@@ -273,7 +274,7 @@ impl Shared {
         let oldest = pending.waiting.pop_front();
         drop(pending);
         if let Some(oldest) = oldest {
-            let _ = oldest.answer.send(Ok(body));
+            let _ = oldest.response.send(Ok(body));
         }
         true
     }

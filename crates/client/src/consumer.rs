@@ -1,8 +1,8 @@
-//! The consumer: records of partitions, chosen by hand or by a group.
+//! The consumer, with manual or group-managed partition assignment.
 //!
-//! Everything happens in [`Consumer::poll`], except what must go on between polls: heartbeats and
-//! the requests under way, which report at the next poll or commit. So what a poll announces as
-//! revoked is still the member's until the next poll.
+//! All state changes happen in [`Consumer::poll`]. Only heartbeats and in-flight requests run in
+//! the background, and their results are applied at the next poll or commit. A partition that one
+//! poll reports as revoked therefore stays assigned until the next poll.
 
 mod assignor;
 mod config;
@@ -42,7 +42,7 @@ pub use record::{ConsumerError, ConsumerRecord, Polled, RebalanceEvent};
 use self::{
     errors::Errors,
     join::{JoinError, Joined},
-    lookup::Found,
+    lookup::LookupResult,
     membership::Membership,
     partition::{Generations, PartitionState, Phase},
 };
@@ -53,13 +53,13 @@ use crate::{
     producer::ConfigError,
 };
 
-/// Answers that may wait for the next poll; tasks with more wait themselves.
+/// Capacity of the channel that holds background results until the next poll.
 const EVENTS_MAX: usize = 64;
 
-/// What the tasks started here report.
+/// The result of one of the consumer's background tasks.
 enum Event {
     Fetched(fetch::Fetched),
-    Found(Found),
+    LookupResult(LookupResult),
     Joined {
         subscription: u64,
         member_id: String,
@@ -67,34 +67,33 @@ enum Event {
     },
 }
 
-struct FetchUnderWay {
+struct InFlightFetch {
     since: Instant,
     probe_at: Instant,
-    /// Where the request went, if that was known.
+    /// The address that the fetch was sent to, if known.
     address: Option<String>,
     partitions: Vec<TopicPartition>,
 }
 
-/// A consumer; used by one task at a time. Call [`Consumer::close`] at the end: a group waits for
-/// members that vanish until their session ends.
+/// A Kafka consumer, used by one task at a time. Call [`Consumer::close`] when done, or the group
+/// waits for the session timeout before it rebalances.
 pub struct Consumer {
     config: ConsumerConfig,
     cluster: Cluster,
     coordinator: Option<Coordinator>,
     membership: Option<Membership>,
-    /// Tells answers to an earlier subscription, or to a round that was given up, from those that
-    /// count.
+    /// Incremented on unsubscribe or an abandoned join, so that stale join results are ignored.
     subscription_number: u64,
     joined: Option<Joined>,
     partitions: BTreeMap<TopicPartition, PartitionState>,
     generations: Generations,
-    fetching: BTreeMap<ottla_types::BrokerId, FetchUnderWay>,
+    fetching: BTreeMap<ottla_types::BrokerId, InFlightFetch>,
     rebalances: VecDeque<RebalanceEvent>,
     errors: Errors,
-    /// Who is served first changes with every poll.
+    /// Index of the partition that is drained first. It rotates with every poll, for fairness.
     turn: usize,
     next_auto_commit: Option<Instant>,
-    /// The automatic commit under way.
+    /// The in-flight auto-commit task.
     committing: Option<JoinHandle<()>>,
     metadata: watch::Receiver<Arc<Metadata>>,
     events: mpsc::Receiver<Event>,
@@ -102,10 +101,10 @@ pub struct Consumer {
 }
 
 impl Consumer {
-    /// Starts a consumer that reads nothing yet.
+    /// Creates a consumer without a subscription or assignment.
     ///
     /// # Errors
-    /// Settings that contradict each other.
+    /// The configuration is invalid.
     pub fn new(config: ConsumerConfig) -> Result<Consumer, ConfigError> {
         config.check()?;
         let cluster = Cluster::new(config.client.clone());
@@ -133,10 +132,10 @@ impl Consumer {
         })
     }
 
-    /// Reads these topics with the other members of the group; replaces what was read before.
+    /// Subscribes to `topics` as a group member, replacing any subscription or assignment.
     ///
     /// # Errors
-    /// There is no group.
+    /// No group id is configured.
     pub async fn subscribe(
         &mut self,
         topics: impl IntoIterator<Item = impl Into<Arc<str>>>,
@@ -152,8 +151,8 @@ impl Consumer {
         Ok(())
     }
 
-    /// Reads exactly these partitions, without the group's doing; offsets of the group are used if
-    /// there is one.
+    /// Assigns `partitions` manually, without joining a group. Starts from the committed offsets if
+    /// a group id is configured.
     pub async fn assign(&mut self, partitions: impl IntoIterator<Item = TopicPartition>) {
         self.unsubscribe().await;
         for partition in partitions {
@@ -166,7 +165,7 @@ impl Consumer {
         self.cluster.request_refresh();
     }
 
-    /// Reads nothing any more; leaves the group, committing first if that is automatic.
+    /// Drops all partitions and leaves the group. Commits first if auto-commit is enabled.
     pub async fn unsubscribe(&mut self) {
         if self.next_auto_commit.is_some() && !self.partitions.is_empty() {
             let deadline = Instant::now() + self.config.client.request_timeout;
@@ -175,7 +174,7 @@ impl Consumer {
             }
         }
         let deadline = Instant::now() + self.config.client.request_timeout;
-        self.end_round(deadline).await;
+        self.cancel_join(deadline).await;
         if let Some(membership) = self.membership.take() {
             membership::leave(&membership.coordinator, &membership.committer(), deadline).await;
         }
@@ -185,43 +184,45 @@ impl Consumer {
         self.rebalances.clear();
     }
 
-    /// What is read at the moment.
+    /// Returns the currently assigned partitions.
     #[must_use]
     pub fn assignment(&self) -> BTreeSet<TopicPartition> {
         let held = self
             .partitions
             .iter()
-            .filter(|(_, state)| !state.is_leaving);
+            .filter(|(_, state)| !state.is_revoking);
         held.map(|(partition, _)| partition.clone()).collect()
     }
 
-    /// Waits for records or for news of the group, for at most `timeout`.
+    /// Waits up to `timeout` for records or rebalance events.
     ///
-    /// Dropping the future loses nothing: what was under way is there at the next poll.
+    /// This method is cancel safe: pending results are returned by the next poll.
     ///
     /// # Errors
-    /// Something that waiting does not mend; what else was read comes with the next poll.
+    /// A non-retriable error occurred. Records that were already fetched are returned by the next
+    /// poll.
     pub async fn poll(&mut self, timeout: Duration) -> Result<Polled, ConsumerError> {
         let deadline = Instant::now() + timeout;
         if let Some(membership) = &self.membership {
-            membership.pulse.polled();
+            membership.heartbeat_state.polled();
         }
         if self.rebalances.is_empty() {
-            self.give_up_leaving();
+            self.complete_revocation();
         }
         loop {
-            self.take_in_events();
-            self.tend_membership().await?;
-            // Before anything is handed out: what is committed has been processed.
+            self.drain_events();
+            self.update_membership().await?;
+            // Auto-commit before returning new records, so that only processed records are
+            // committed.
             self.auto_commit(Instant::now());
-            self.keep_busy();
-            // First, or those that can be read would hide for ever that others cannot.
+            self.start_requests();
+            // Return errors before records, or busy partitions would hide a failing one forever.
             if let Some(error) = self.errors.pop() {
                 return Err(error);
             }
             let polled = self.take_polled();
             if !polled.is_empty() {
-                self.keep_busy();
+                self.start_requests();
                 return Ok(polled);
             }
             if Instant::now() >= deadline {
@@ -231,30 +232,30 @@ impl Consumer {
         }
     }
 
-    /// Starts whatever may be started.
-    fn keep_busy(&mut self) {
+    /// Starts any offset lookups, fetches and metadata probes that are due.
+    fn start_requests(&mut self) {
         let now = Instant::now();
         self.look_up(now);
         self.start_fetches(now);
-        self.probe_silent_leaders(now);
+        self.probe_stalled_fetches(now);
     }
 
     async fn wait(&mut self, deadline: Instant) {
         let wakeup = self.next_wakeup(deadline);
-        let pulse = self
+        let heartbeat_state = self
             .membership
             .as_ref()
-            .map(|membership| Arc::clone(&membership.pulse));
-        let pulse_changed = async {
-            match &pulse {
-                Some(pulse) => pulse.changed.notified().await,
+            .map(|membership| Arc::clone(&membership.heartbeat_state));
+        let status_changed = async {
+            match &heartbeat_state {
+                Some(heartbeat_state) => heartbeat_state.changed.notified().await,
                 None => std::future::pending().await,
             }
         };
         tokio::select! {
             event = self.events.recv() => if let Some(event) = event { self.on_event(event) },
             changed = self.metadata.changed() => if changed.is_err() { sleep_until(wakeup).await },
-            () = pulse_changed => {}
+            () = status_changed => {}
             () = sleep_until(wakeup) => {}
         }
     }
@@ -265,7 +266,7 @@ impl Consumer {
             .partitions
             .values()
             .filter_map(|state| state.not_before);
-        let probes = self.fetching.values().map(|under_way| under_way.probe_at);
+        let probes = self.fetching.values().map(|in_flight| in_flight.probe_at);
         let join = self
             .membership
             .as_ref()
@@ -280,8 +281,8 @@ impl Consumer {
             .map_or(deadline, |at| at.min(deadline))
     }
 
-    /// Whatever has been reported so far.
-    fn take_in_events(&mut self) {
+    /// Applies all pending results of background tasks.
+    fn drain_events(&mut self) {
         while let Ok(event) = self.events.try_recv() {
             self.on_event(event);
         }
@@ -290,7 +291,7 @@ impl Consumer {
     fn on_event(&mut self, event: Event) {
         match event {
             Event::Fetched(fetched) => self.on_fetched(fetched),
-            Event::Found(found) => self.on_found(found),
+            Event::LookupResult(found) => self.on_lookup(found),
             Event::Joined {
                 subscription,
                 member_id,
@@ -299,13 +300,14 @@ impl Consumer {
         }
     }
 
-    /// Records of one partition after another, beginning with another one each time.
+    /// Takes the pending rebalance events or else buffered records, starting at a different
+    /// partition each time.
     fn take_polled(&mut self) -> Polled {
         let mut polled = Polled {
             records: Vec::new(),
             events: self.rebalances.drain(..).collect(),
         };
-        // The user hears of changes before any record that they concern.
+        // Deliver rebalance events before any records of the affected partitions.
         if !polled.events.is_empty() {
             return polled;
         }
@@ -317,11 +319,11 @@ impl Consumer {
         };
         let (turn, max) = (self.turn, self.config.poll_records_max);
         for pass in 0..2 {
-            for (place, state) in self.partitions.values_mut().enumerate() {
-                let is_its_turn = (place >= turn) == (pass == 0);
-                let room = max - polled.records.len();
-                if is_its_turn && room > 0 {
-                    state.take(room, &mut polled.records);
+            for (index, state) in self.partitions.values_mut().enumerate() {
+                let is_its_turn = (index >= turn) == (pass == 0);
+                let remaining = max - polled.records.len();
+                if is_its_turn && remaining > 0 {
+                    state.take(remaining, &mut polled.records);
                 }
             }
         }
@@ -332,22 +334,22 @@ impl Consumer {
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        self.spawn_silent(task(self.report.clone()));
+        self.spawn_task(task(self.report.clone()));
     }
 
-    /// A task that ends with the consumer and reports nothing.
-    fn spawn_silent(&self, task: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
+    /// Spawns a background task that is cancelled when the consumer closes.
+    fn spawn_task(&self, task: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
         let shutdown = self.cluster.shutdown().clone();
         self.cluster.tasks().spawn(async move {
             shutdown.run_until_cancelled(task).await;
         })
     }
 
-    /// Commits if that is automatic, leaves the group and ends.
-    pub async fn close(mut self, patience: Duration) {
-        let _ = tokio::time::timeout(patience, self.unsubscribe()).await;
+    /// Commits if auto-commit is enabled, leaves the group within `timeout`, and shuts down.
+    pub async fn close(mut self, timeout: Duration) {
+        let _ = tokio::time::timeout(timeout, self.unsubscribe()).await;
         self.cluster.end();
-        // Tasks that report must not wait for somebody who no longer listens.
+        // Close the channel, so that background tasks do not block on sending their results.
         self.events.close();
         self.cluster.close().await;
     }

@@ -1,17 +1,17 @@
-//! Why a request got no answer, and whether it may have been carried out all the same.
+//! Request errors, and whether the broker may have processed a failed request.
 
 use ottla_types::BrokerId;
 use ottla_wire::{ClientCodecError, ErrorCode};
 
-/// One request to one broker got no usable answer.
+/// A request to a broker received no usable response.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum RequestError {
     /// No connection could be made; nothing was sent.
     #[error("connect to {address}: {reason}")]
     Connect {
-        /// Where to.
+        /// The broker's address.
         address: String,
-        /// What went wrong.
+        /// The cause of the connection failure.
         reason: String,
     },
     /// The broker is not in the cluster's metadata; nothing was sent.
@@ -20,29 +20,29 @@ pub enum RequestError {
     /// The deadline passed before the request was sent.
     #[error("the deadline passed before the request was sent")]
     NotSentInTime,
-    /// The connection ended with the request under way: it may have been carried out.
+    /// The connection closed while the request was in flight. It may have been processed.
     #[error("connection to {address} lost: {reason}")]
     Disconnected {
         /// The broker's address.
         address: String,
-        /// Why it ended.
+        /// The reason the connection closed.
         reason: String,
     },
-    /// No answer came in time: the request may have been carried out.
-    #[error("no answer from {address} in time")]
+    /// The response did not arrive in time. The request may have been processed.
+    #[error("request to {address} timed out")]
     TimedOut {
         /// The broker's address.
         address: String,
     },
-    /// The broker does not speak any version of this request that we speak; nothing was sent.
-    #[error("{api} is not served by {address} in a version known here")]
+    /// The broker and this client share no version of the API; nothing was sent.
+    #[error("{api} is not served by {address} in any version that this client supports")]
     UnsupportedVersion {
-        /// Name of the request.
+        /// The name of the API.
         api: &'static str,
         /// The broker's address.
         address: String,
     },
-    /// The request cannot be encoded (nothing was sent), or the answer not decoded.
+    /// The request cannot be encoded (nothing was sent), or the response cannot be decoded.
     #[error(transparent)]
     Codec(#[from] ClientCodecError),
     /// The client is closed; nothing was sent.
@@ -51,7 +51,7 @@ pub enum RequestError {
 }
 
 impl RequestError {
-    /// Whether the broker may have carried the request out.
+    /// Returns whether the broker may have processed the request.
     #[must_use]
     pub const fn may_have_happened(&self) -> bool {
         match self {
@@ -65,7 +65,7 @@ impl RequestError {
         }
     }
 
-    /// Whether another attempt, perhaps with another broker, may succeed.
+    /// Returns whether a retry, possibly on another broker, may succeed.
     #[must_use]
     pub const fn is_retriable(&self) -> bool {
         match self {
@@ -81,12 +81,12 @@ impl RequestError {
     }
 }
 
-/// The code of a number on the wire; one that is newer than this client reads as unknown.
+/// Converts a numeric error code. Unknown codes become `UnknownServerError`.
 pub(crate) fn code(number: i16) -> ErrorCode {
     ErrorCode::from_code(number).unwrap_or(ErrorCode::UnknownServerError)
 }
 
-/// `Ok` for no error.
+/// Converts a numeric error code to a `Result`.
 pub(crate) fn check(number: i16) -> Result<(), ErrorCode> {
     match code(number) {
         ErrorCode::None => Ok(()),
@@ -94,7 +94,7 @@ pub(crate) fn check(number: i16) -> Result<(), ErrorCode> {
     }
 }
 
-/// Whether the error says that what is known of leaders or topics is out of date.
+/// Returns whether the error calls for a metadata refresh.
 pub(crate) const fn is_stale_metadata(error: ErrorCode) -> bool {
     matches!(
         error,

@@ -1,4 +1,4 @@
-//! What a client needs of a group's coordinator, shared by consumer and admin.
+//! Group coordinator requests, shared by the consumer and the admin client.
 
 mod commit;
 mod coordinator;
@@ -11,16 +11,16 @@ use ottla_wire::ErrorCode;
 
 use crate::error::RequestError;
 
-/// Why the coordinator did not do what it was asked.
+/// A failed request to the group coordinator.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum GroupError {
-    /// It refuses.
+    /// The coordinator returned an error code.
     #[error("{0}")]
     Refused(ErrorCode),
-    /// No coordinator answered in time; what was asked may have been done.
-    #[error("no coordinator answered in time{}", .0.as_deref().map(|e| format!(", last: {e}")).unwrap_or_default())]
+    /// The deadline passed. The request may have been processed.
+    #[error("timed out waiting for the coordinator{}", .0.as_deref().map(|e| format!(", last: {e}")).unwrap_or_default())]
     NotInTime(Option<String>),
-    /// The request cannot be made.
+    /// The request received no usable response.
     #[error(transparent)]
     Request(RequestError),
 }

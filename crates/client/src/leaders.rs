@@ -1,5 +1,4 @@
-//! Questions that only a partition's leader answers, asked of all leaders concerned at once, and
-//! again where leadership has moved.
+//! Sends per-partition requests to all their leaders concurrently, retrying after leader changes.
 
 use std::collections::BTreeMap;
 
@@ -16,36 +15,36 @@ use crate::{
     metadata::TopicPartition,
 };
 
-/// Why a question about one partition has no answer.
+/// The failure of a request for one partition.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum PartitionError {
-    /// The leader refuses to answer.
+    /// The leader returned a non-retriable error code.
     #[error("{0}")]
     Refused(ErrorCode),
-    /// No leader answered in time.
-    #[error("no leader answered in time{}", .0.as_deref().map(|e| format!(", last: {e}")).unwrap_or_default())]
+    /// The deadline passed. Holds the last retriable error, if any.
+    #[error("timed out waiting for the leader{}", .0.as_deref().map(|e| format!(", last: {e}")).unwrap_or_default())]
     NotInTime(Option<String>),
-    /// The request cannot be made.
+    /// The request failed with a non-retriable client-side error.
     #[error(transparent)]
     Request(RequestError),
 }
 
-/// What is asked of one partition.
+/// The request parameters for one partition.
 #[derive(Clone, Debug)]
-pub(crate) struct Question<Q> {
+pub(crate) struct PartitionQuery<Q> {
     pub(crate) partition: TopicPartition,
-    pub(crate) asked: Q,
-    /// The leadership that the question is for, if it is known.
+    pub(crate) requested: Q,
+    /// The partition's current leader epoch, if known.
     pub(crate) leader_epoch: Option<i32>,
 }
 
-/// Asks every partition's leader until `deadline`. `build` makes the request of one leader, `read`
-/// takes its answer apart.
-pub(crate) async fn ask_leaders<Q, R, T>(
+/// Queries each partition's leader, retrying until `deadline`. `build` creates one leader's
+/// request, and `read` splits a response into per-partition results.
+pub(crate) async fn query_leaders<Q, R, T>(
     cluster: &Cluster,
-    questions: BTreeMap<TopicPartition, Q>,
+    queries: BTreeMap<TopicPartition, Q>,
     deadline: Instant,
-    build: impl Fn(&[Question<Q>], i16) -> R,
+    build: impl Fn(&[PartitionQuery<Q>], i16) -> R,
     read: impl Fn(R::Response) -> Vec<(TopicPartition, Result<T, ErrorCode>)>,
 ) -> BTreeMap<TopicPartition, Result<T, PartitionError>>
 where
@@ -54,92 +53,92 @@ where
 {
     let config = cluster.config();
     let mut backoff = Backoff::new(config.retry_backoff, config.retry_backoff_max);
-    let mut open = questions;
-    let mut answers = BTreeMap::new();
+    let mut pending = queries;
+    let mut results = BTreeMap::new();
     let mut last: BTreeMap<TopicPartition, String> = BTreeMap::new();
     cluster.want(|wanted| {
-        let topics = open.keys().map(|partition| partition.topic.clone());
+        let topics = pending.keys().map(|partition| partition.topic.clone());
         wanted.topics.extend(topics);
     });
     loop {
-        let calls = by_leader(cluster, &open)
+        let calls = by_leader(cluster, &pending)
             .into_iter()
-            .map(|(leader, questions)| {
+            .map(|(leader, queries)| {
                 let build = &build;
                 async move {
-                    let request = |version| build(&questions, version);
+                    let request = |version| build(&queries, version);
                     let result = cluster.call(leader, Lane::Control, deadline, request).await;
-                    (questions, result)
+                    (queries, result)
                 }
             });
-        for (questions, result) in join_all(calls).await {
+        for (queries, result) in join_all(calls).await {
             match result {
                 Ok(response) => {
                     for (partition, result) in read(response) {
                         match result {
-                            Ok(answer) => {
-                                open.remove(&partition);
-                                answers.insert(partition, Ok(answer));
+                            Ok(value) => {
+                                pending.remove(&partition);
+                                results.insert(partition, Ok(value));
                             }
                             Err(code) if code.is_retriable() => {
                                 last.insert(partition, code.to_string());
                             }
                             Err(code) => {
-                                open.remove(&partition);
-                                answers.insert(partition, Err(PartitionError::Refused(code)));
+                                pending.remove(&partition);
+                                results.insert(partition, Err(PartitionError::Refused(code)));
                             }
                         }
                     }
                 }
                 Err(error) => {
-                    for question in questions {
-                        let partition = question.partition;
+                    for query in queries {
+                        let partition = query.partition;
                         last.insert(partition.clone(), error.to_string());
                         if !error.is_retriable() && !matches!(error, RequestError::NotSentInTime) {
-                            open.remove(&partition);
-                            answers.insert(partition, Err(PartitionError::Request(error.clone())));
+                            pending.remove(&partition);
+                            results.insert(partition, Err(PartitionError::Request(error.clone())));
                         }
                     }
                 }
             }
         }
-        if open.is_empty() || Instant::now() >= deadline || cluster.shutdown().is_cancelled() {
+        if pending.is_empty() || Instant::now() >= deadline || cluster.shutdown().is_cancelled() {
             break;
         }
         sleep_until(deadline.min(Instant::now() + backoff.next())).await;
-        // A failure here is met again in the next round, until the deadline.
+        // A failed metadata refresh is retried in the next iteration, until the deadline.
         if let Err(error) = cluster.refresh(deadline).await {
             tracing::debug!(%error, "metadata refresh failed");
         }
     }
-    for partition in open.into_keys() {
-        let why = last.remove(&partition);
-        answers.insert(partition, Err(PartitionError::NotInTime(why)));
+    for partition in pending.into_keys() {
+        let last_error = last.remove(&partition);
+        results.insert(partition, Err(PartitionError::NotInTime(last_error)));
     }
-    answers
+    results
 }
 
 fn by_leader<Q: Clone>(
     cluster: &Cluster,
-    open: &BTreeMap<TopicPartition, Q>,
-) -> BTreeMap<BrokerId, Vec<Question<Q>>> {
+    pending: &BTreeMap<TopicPartition, Q>,
+) -> BTreeMap<BrokerId, Vec<PartitionQuery<Q>>> {
     let metadata = cluster.metadata();
-    let mut by_leader: BTreeMap<BrokerId, Vec<Question<Q>>> = BTreeMap::new();
-    for (partition, asked) in open {
+    let mut by_leader: BTreeMap<BrokerId, Vec<PartitionQuery<Q>>> = BTreeMap::new();
+    for (partition, requested) in pending {
         let Some(leader) = metadata.leader(partition) else {
             continue;
         };
         let known = metadata.partition(partition);
-        by_leader.entry(leader).or_default().push(Question {
+        by_leader.entry(leader).or_default().push(PartitionQuery {
             partition: partition.clone(),
-            asked: asked.clone(),
+            requested: requested.clone(),
             leader_epoch: known.and_then(|known| known.leader_epoch),
         });
     }
     by_leader
 }
 
-/// Groups items by topic, in the order of partitions, for requests that nest them so.
+/// Groups per-partition items by topic, as Kafka requests nest them.
 pub(crate) fn by_topic<T>(
     items: impl IntoIterator<Item = (TopicPartition, T)>,
 ) -> BTreeMap<std::sync::Arc<str>, Vec<(i32, T)>> {
@@ -153,12 +152,12 @@ pub(crate) fn by_topic<T>(
     topics
 }
 
-/// A name as the wire carries it.
+/// Converts a topic name to its protocol type.
 pub(crate) fn wire_name(name: &str) -> ottla_wire::messages::TopicName {
     ottla_wire::messages::TopicName(text(name))
 }
 
-/// A string as the wire carries it.
+/// Converts a string to its protocol type.
 pub(crate) fn text(text: &str) -> ottla_wire::StrBytes {
     ottla_wire::StrBytes::from_string(text.to_owned())
 }

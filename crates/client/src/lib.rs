@@ -1,26 +1,25 @@
-//! The Kafka client: a producer, a consumer and an admin.
+//! A Kafka producer, consumer and admin client.
 //!
-//! It knows nothing of the server: the same code speaks to Ottla and to Apache Kafka.
+//! The crate depends on no server code and works with both Ottla and Apache Kafka.
 //!
 //! | to | see | run |
 //! |---|---|---|
-//! | write, with retries that neither double nor reorder | [`Producer`] | `--example produce` |
+//! | produce without duplicates or reordering | [`Producer`] | `--example produce` |
 //! | compress (gzip, snappy, lz4, zstd) | [`ProducerConfig::compression`] | `--example produce` |
-//! | know a key's partition beforehand, as Kafka's Java client chooses it | [`partition_for_key`] | |
-//! | read as a member of a group | [`Consumer::subscribe`] | `--example consume` |
-//! | read partitions of one's own choice, from a time on | [`Consumer::assign`], [`Consumer::seek`] | `--example assign` |
-//! | find offsets by time | [`Consumer::list_offsets`] | `--example assign` |
-//! | commit offsets and read them back | [`Consumer::commit_offsets`], [`Consumer::committed`] | `--example assign` |
-//! | create topics, change configs, look at groups | [`Admin`] | `--example admin` |
+//! | compute a key's partition like the Java client | [`partition_for_key`] | |
+//! | consume in a group | [`Consumer::subscribe`] | `--example consume` |
+//! | consume specific partitions and offsets | [`Consumer::assign`], [`Consumer::seek`] | `--example assign` |
+//! | find offsets by timestamp | [`Consumer::list_offsets`] | `--example assign` |
+//! | commit and fetch offsets | [`Consumer::commit_offsets`], [`Consumer::committed`] | `--example assign` |
+//! | manage topics, configs and groups | [`Admin`] | `--example admin` |
 //!
-//! Records without a key go to one partition until it has a batch's worth, then to another
-//! (KIP-794).
+//! Records without a key use sticky partitioning (KIP-794).
 //!
 //! # Invariants
-//! * An error says whether the write may have happened; a lost answer is never taken for a no.
-//! * Failures of brokers cost time and nothing else: what is retriable is retried, with metadata
-//!   from any broker that answers, until the caller's deadline.
-//! * Everything is bounded: memory for records, requests in flight, waits.
+//! * Errors report whether the write may have happened. A lost response never counts as a definite
+//!   failure.
+//! * Retriable errors are retried with fresh metadata until the caller's deadline.
+//! * Record memory, in-flight requests and waits are all bounded.
 
 mod admin;
 mod backoff;

@@ -1,8 +1,8 @@
-//! What is known of the cluster: brokers, topics, leaders. A snapshot, replaced and never changed.
+//! Immutable snapshots of the cluster metadata: brokers, topics and partition leaders.
 //!
 //! # Invariants
-//! * What is known of a partition's leader never goes back to an older leader epoch of the same
-//!   topic: brokers learn of a change at different times (KIP-320).
+//! * A partition's leader epoch never decreases for the same topic id, even if a broker returns
+//!   stale metadata (KIP-320).
 
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
@@ -11,17 +11,17 @@ use ottla_wire::{ErrorCode, messages};
 
 use crate::error::code;
 
-/// A partition by its topic's name.
+/// A topic name and partition index.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TopicPartition {
-    /// The topic.
+    /// The topic name.
     pub topic: Arc<str>,
-    /// The partition's number.
+    /// The partition index.
     pub partition: i32,
 }
 
 impl TopicPartition {
-    /// The partition of this topic and number.
+    /// Creates a topic partition.
     pub fn new(topic: impl Into<Arc<str>>, partition: i32) -> TopicPartition {
         TopicPartition {
             topic: topic.into(),
@@ -36,34 +36,34 @@ impl fmt::Display for TopicPartition {
     }
 }
 
-/// A snapshot of the cluster.
+/// A snapshot of the cluster metadata.
 #[derive(Clone, Debug, Default)]
 pub struct Metadata {
-    /// The cluster's id, if the brokers say it.
+    /// The cluster id, if the brokers report one.
     pub cluster_id: Option<String>,
     /// A broker to send administrative requests to.
     pub controller: Option<BrokerId>,
     /// The live brokers.
     pub brokers: BTreeMap<BrokerId, Node>,
-    /// The topics that were asked for.
+    /// The requested topics, by name.
     pub topics: BTreeMap<Arc<str>, Topic>,
 }
 
 /// A broker's address on the listener in use.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Node {
-    /// The broker.
+    /// The broker id.
     pub id: BrokerId,
-    /// Host.
+    /// The advertised host.
     pub host: String,
-    /// Port.
+    /// The advertised port.
     pub port: i32,
-    /// Rack.
+    /// The broker's rack, if configured.
     pub rack: Option<String>,
 }
 
 impl Node {
-    /// `host:port`, as sockets want it.
+    /// Returns `host:port`, with brackets around an IPv6 address.
     #[must_use]
     pub fn address(&self) -> String {
         if self.host.contains(':') {
@@ -73,36 +73,36 @@ impl Node {
     }
 }
 
-/// A topic.
+/// The metadata of one topic.
 #[derive(Clone, Debug)]
 pub struct Topic {
-    /// Its id, if the brokers know ids.
+    /// The topic id, if the brokers support topic ids.
     pub id: Option<TopicId>,
-    /// Whether it is one of the brokers' own.
+    /// Whether this is an internal topic, such as `__consumer_offsets`.
     pub is_internal: bool,
-    /// Why nothing more is known of it.
+    /// The error that the broker returned for this topic, if any.
     pub error: Option<ErrorCode>,
-    /// Its partitions, by number.
+    /// The topic's partitions, by index.
     pub partitions: BTreeMap<i32, Partition>,
 }
 
-/// A partition.
+/// The metadata of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Partition {
-    /// Who leads it, if anybody does.
+    /// The partition leader, if any.
     pub leader: Option<BrokerId>,
-    /// The leadership this is about; `None` from brokers before 2.1.
+    /// The leader epoch; `None` from brokers older than Kafka 2.1.
     pub leader_epoch: Option<i32>,
-    /// Its assigned replicas.
+    /// The assigned replicas.
     pub replicas: Vec<BrokerId>,
-    /// Those in sync.
+    /// The in-sync replicas.
     pub isr: Vec<BrokerId>,
-    /// Those on a broken disk or a dead broker.
+    /// Replicas on a failed log directory or an offline broker.
     pub offline_replicas: Vec<BrokerId>,
 }
 
 impl Metadata {
-    /// The topic, if it exists and may be seen.
+    /// Returns the topic's metadata, unless it is unknown or has an error.
     #[must_use]
     pub fn topic(&self, name: &str) -> Option<&Topic> {
         self.topics
@@ -110,7 +110,7 @@ impl Metadata {
             .filter(|topic| topic.error.is_none_or(|error| error == ErrorCode::None))
     }
 
-    /// The partition, if it is known.
+    /// Returns the partition's metadata, if known.
     #[must_use]
     pub fn partition(&self, partition: &TopicPartition) -> Option<&Partition> {
         self.topic(&partition.topic)?
@@ -118,14 +118,14 @@ impl Metadata {
             .get(&partition.partition)
     }
 
-    /// Who leads the partition, if that is a broker whose address is known.
+    /// Returns the partition's leader, if it has one with a known address.
     #[must_use]
     pub fn leader(&self, partition: &TopicPartition) -> Option<BrokerId> {
         let leader = self.partition(partition)?.leader?;
         self.brokers.contains_key(&leader).then_some(leader)
     }
 
-    /// The name of a topic by its id.
+    /// Returns the name of the topic with this id.
     #[must_use]
     pub fn topic_name(&self, id: TopicId) -> Option<&Arc<str>> {
         self.topics
@@ -134,8 +134,8 @@ impl Metadata {
             .map(|(name, _)| name)
     }
 
-    /// This snapshot with an answer folded in; the topics that were not asked for stay, unless
-    /// all were asked for.
+    /// Returns a copy updated from a Metadata response. Topics missing from the response are kept,
+    /// unless `all` topics were requested.
     pub(crate) fn updated(&self, response: &messages::MetadataResponse, all: bool) -> Metadata {
         let brokers = response.brokers.iter().map(|broker| {
             let id = BrokerId(broker.node_id.0);
@@ -152,10 +152,10 @@ impl Metadata {
         } else {
             self.topics.clone()
         };
-        for answered in &response.topics {
-            let Some(name) = &answered.name else { continue };
+        for received in &response.topics {
+            let Some(name) = &received.name else { continue };
             let name: Arc<str> = name.as_str().into();
-            let topic = updated_topic(self.topics.get(&name), answered);
+            let topic = updated_topic(self.topics.get(&name), received);
             topics.insert(name, topic);
         }
         Metadata {
@@ -166,7 +166,8 @@ impl Metadata {
         }
     }
 
-    /// This snapshot with a leader that an error named (KIP-951); `None` if that is no news.
+    /// Returns a copy updated with a leader hint (KIP-951), or `None` if the hint is stale or the
+    /// leader's address is unknown.
     pub(crate) fn with_leader(
         &self,
         partition: &TopicPartition,
@@ -198,13 +199,13 @@ impl Metadata {
 
 fn updated_topic(
     known: Option<&Topic>,
-    answered: &messages::metadata_response::MetadataResponseTopic,
+    received: &messages::metadata_response::MetadataResponseTopic,
 ) -> Topic {
-    let id = TopicId::new(answered.topic_id);
-    let error = code(answered.error_code);
-    // A topic that is created again under its name begins its epochs anew.
+    let id = TopicId::new(received.topic_id);
+    let error = code(received.error_code);
+    // A recreated topic has a new id, and its leader epochs restart.
     let known = known.filter(|known| known.id == id);
-    let partitions = answered.partitions.iter().map(|partition| {
+    let partitions = received.partitions.iter().map(|partition| {
         let ids = |nodes: &[messages::BrokerId]| nodes.iter().map(|id| BrokerId(id.0)).collect();
         let fresh = Partition {
             leader: BrokerId::new(partition.leader_id.0),
@@ -222,7 +223,7 @@ fn updated_topic(
     });
     Topic {
         id,
-        is_internal: answered.is_internal,
+        is_internal: received.is_internal,
         error: (error != ErrorCode::None).then_some(error),
         partitions: partitions.collect(),
     }
@@ -270,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_named_by_an_error_counts_only_if_it_is_newer_and_can_be_reached() {
+    fn leader_hint_needs_a_newer_epoch_and_a_known_address() {
         let partition = TopicPartition::new("t", 0);
         let known = Metadata::default().updated(&response(7, 1, 5), false);
         assert!(
@@ -288,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn topics_not_asked_for_stay_known() {
+    fn unrequested_topics_stay_cached() {
         let known = Metadata::default().updated(&response(7, 1, 5), false);
         let empty = messages::MetadataResponse::default();
         assert!(known.updated(&empty, false).topic("t").is_some());

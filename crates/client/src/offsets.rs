@@ -1,4 +1,4 @@
-//! Offsets by time, and where an epoch ends in the leader's log.
+//! ListOffsets and OffsetForLeaderEpoch requests.
 
 use std::collections::BTreeMap;
 
@@ -16,25 +16,25 @@ use ottla_wire::{
 use crate::{
     cluster::Cluster,
     error::{check, code},
-    leaders::{PartitionError, Question, ask_leaders, by_topic, wire_name},
+    leaders::{PartitionError, PartitionQuery, by_topic, query_leaders, wire_name},
     metadata::TopicPartition,
 };
 
-/// Which offset of a partition is wanted.
+/// The offset to look up with ListOffsets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OffsetSpec {
-    /// The first one that can be read.
+    /// The log start offset.
     Earliest,
-    /// The end: the high watermark, or the last stable offset for readers of committed records.
+    /// The high watermark, or the last stable offset under `read_committed`.
     Latest,
     /// The record with the greatest timestamp.
     MaxTimestamp,
-    /// The first record of this time or later.
+    /// The first record with at least this timestamp, in Unix milliseconds.
     Timestamp(i64),
 }
 
 impl OffsetSpec {
-    const fn on_the_wire(self) -> i64 {
+    const fn to_wire(self) -> i64 {
         match self {
             OffsetSpec::Earliest => -2,
             OffsetSpec::Latest => -1,
@@ -44,18 +44,18 @@ impl OffsetSpec {
     }
 }
 
-/// Which records a reader gets to see.
+/// `isolation.level`: which transactional records a consumer receives.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum IsolationLevel {
-    /// All below the high watermark.
+    /// All records below the high watermark.
     #[default]
     ReadUncommitted,
-    /// Those of committed transactions, and those outside of transactions.
+    /// Only non-transactional records and those of committed transactions.
     ReadCommitted,
 }
 
 impl IsolationLevel {
-    pub(crate) const fn on_the_wire(self) -> i8 {
+    pub(crate) const fn to_wire(self) -> i8 {
         match self {
             IsolationLevel::ReadUncommitted => 0,
             IsolationLevel::ReadCommitted => 1,
@@ -63,33 +63,33 @@ impl IsolationLevel {
     }
 }
 
-/// An offset found.
+/// The result of an offset lookup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ListedOffset {
-    /// The offset; `None` if no record is that late.
+    /// The offset; `None` if no record is at or after the requested timestamp.
     pub offset: Option<i64>,
-    /// The record's timestamp, if it was looked for by time.
+    /// The record's timestamp, for lookups by timestamp.
     pub timestamp: Option<i64>,
     /// The leader epoch of the record.
     pub leader_epoch: Option<i32>,
 }
 
-type Answers<T> = BTreeMap<TopicPartition, Result<T, PartitionError>>;
+type Results<T> = BTreeMap<TopicPartition, Result<T, PartitionError>>;
 
 pub(crate) async fn list_offsets(
     cluster: &Cluster,
     wanted: BTreeMap<TopicPartition, OffsetSpec>,
     isolation: IsolationLevel,
     deadline: Instant,
-) -> Answers<ListedOffset> {
-    let build = |questions: &[Question<OffsetSpec>], version: i16| {
-        let topics = by_topic(questions.iter().map(|q| (q.partition.clone(), q)));
+) -> Results<ListedOffset> {
+    let build = |queries: &[PartitionQuery<OffsetSpec>], version: i16| {
+        let topics = by_topic(queries.iter().map(|q| (q.partition.clone(), q)));
         let topics = topics.into_iter().map(|(name, partitions)| {
-            let partitions = partitions.into_iter().map(|(index, question)| {
+            let partitions = partitions.into_iter().map(|(index, query)| {
                 let mut partition = ListOffsetsPartition::default()
                     .with_partition_index(index)
-                    .with_timestamp(question.asked.on_the_wire());
-                partition.current_leader_epoch = question.leader_epoch.unwrap_or(-1);
+                    .with_timestamp(query.requested.to_wire());
+                partition.current_leader_epoch = query.leader_epoch.unwrap_or(-1);
                 partition
             });
             ListOffsetsTopic::default()
@@ -100,7 +100,7 @@ pub(crate) async fn list_offsets(
             .with_replica_id((-1).into())
             .with_topics(topics.collect());
         if version >= 2 {
-            request.isolation_level = isolation.on_the_wire();
+            request.isolation_level = isolation.to_wire();
         }
         request
     };
@@ -108,50 +108,50 @@ pub(crate) async fn list_offsets(
         let mut read = Vec::new();
         for topic in response.topics {
             for partition in topic.partitions {
-                let answer = check(partition.error_code).map(|()| ListedOffset {
+                let result = check(partition.error_code).map(|()| ListedOffset {
                     offset: (partition.offset >= 0).then_some(partition.offset),
                     timestamp: (partition.timestamp >= 0).then_some(partition.timestamp),
                     leader_epoch: (partition.leader_epoch >= 0).then_some(partition.leader_epoch),
                 });
-                let of = TopicPartition::new(&*topic.name.0, partition.partition_index);
-                read.push((of, answer));
+                let key = TopicPartition::new(&*topic.name.0, partition.partition_index);
+                read.push((key, result));
             }
         }
         read
     };
-    ask_leaders(cluster, wanted, deadline, build, read).await
+    query_leaders(cluster, wanted, deadline, build, read).await
 }
 
-/// Where reading begins: at the offset that is asked for, or at the end if no record is that late. The
-/// end is asked for first, or a record that comes between the two questions would be skipped.
+/// Resolves a starting offset, falling back to the log end if no record matches the timestamp. The
+/// end is queried first, so that a record appended between the two requests is not skipped.
 pub(crate) async fn find_beginning(
     cluster: &Cluster,
     partition: &TopicPartition,
     spec: OffsetSpec,
     isolation: IsolationLevel,
     deadline: Instant,
-) -> Answers<ListedOffset> {
-    let ask = |spec| {
+) -> Results<ListedOffset> {
+    let look_up = |spec| {
         let wanted = BTreeMap::from([(partition.clone(), spec)]);
         list_offsets(cluster, wanted, isolation, deadline)
     };
     if let OffsetSpec::Earliest | OffsetSpec::Latest = spec {
-        return ask(spec).await;
+        return look_up(spec).await;
     }
-    let mut answers = ask(OffsetSpec::Latest).await;
-    if answers.values().any(Result::is_err) {
-        return answers;
+    let mut results = look_up(OffsetSpec::Latest).await;
+    if results.values().any(Result::is_err) {
+        return results;
     }
-    for (partition, found) in ask(spec).await {
+    for (partition, found) in look_up(spec).await {
         if found.as_ref().is_ok_and(|found| found.offset.is_none()) {
             continue;
         }
-        answers.insert(partition, found);
+        results.insert(partition, found);
     }
-    answers
+    results
 }
 
-/// The end of an epoch: the greatest epoch up to the one asked for, and the offset after it.
+/// An OffsetForLeaderEpoch result: the largest epoch up to the requested one, and its end offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct EpochEnd {
     pub(crate) epoch: i32,
@@ -162,15 +162,15 @@ pub(crate) async fn epoch_ends(
     cluster: &Cluster,
     epochs: BTreeMap<TopicPartition, i32>,
     deadline: Instant,
-) -> Answers<EpochEnd> {
-    let build = |questions: &[Question<i32>], version: i16| {
-        let topics = by_topic(questions.iter().map(|q| (q.partition.clone(), q)));
+) -> Results<EpochEnd> {
+    let build = |queries: &[PartitionQuery<i32>], version: i16| {
+        let topics = by_topic(queries.iter().map(|q| (q.partition.clone(), q)));
         let topics = topics.into_iter().map(|(name, partitions)| {
-            let partitions = partitions.into_iter().map(|(index, question)| {
+            let partitions = partitions.into_iter().map(|(index, query)| {
                 OffsetForLeaderPartition::default()
                     .with_partition(index)
-                    .with_current_leader_epoch(question.leader_epoch.unwrap_or(-1))
-                    .with_leader_epoch(question.asked)
+                    .with_current_leader_epoch(query.leader_epoch.unwrap_or(-1))
+                    .with_leader_epoch(query.requested)
             });
             OffsetForLeaderTopic::default()
                 .with_topic(wire_name(&name))
@@ -178,7 +178,7 @@ pub(crate) async fn epoch_ends(
         });
         let mut request = OffsetForLeaderEpochRequest::default().with_topics(topics.collect());
         if version >= 3 {
-            request.replica_id = (-1).into(); // A consumer.
+            request.replica_id = (-1).into(); // Replica id -1 identifies a consumer.
         }
         request
     };
@@ -186,18 +186,18 @@ pub(crate) async fn epoch_ends(
         let mut read = Vec::new();
         for topic in response.topics {
             for partition in topic.partitions {
-                let answer = match code(partition.error_code) {
+                let result = match code(partition.error_code) {
                     ErrorCode::None => Ok(EpochEnd {
                         epoch: partition.leader_epoch,
                         end_offset: partition.end_offset,
                     }),
                     error => Err(error),
                 };
-                let of = TopicPartition::new(&*topic.topic.0, partition.partition);
-                read.push((of, answer));
+                let key = TopicPartition::new(&*topic.topic.0, partition.partition);
+                read.push((key, result));
             }
         }
         read
     };
-    ask_leaders(cluster, epochs, deadline, build, read).await
+    query_leaders(cluster, epochs, deadline, build, read).await
 }

@@ -1,9 +1,8 @@
-//! The producer: records in, acknowledgements out, each record once and in order.
+//! The producer, which by default writes each record exactly once and in order.
 //!
-//! A record goes from [`Producer::send`] into its partition's queue, from there in a batch to the
-//! partition's leader, and the [`Delivery`] resolves when the leader has acknowledged it. What
-//! happens between (a leader that dies, an answer that is lost) is retried inside, with the same
-//! sequence numbers, so that brokers tell a repetition from a new record.
+//! [`Producer::send`] adds a record to a batch in its partition's queue. The batch is sent to the
+//! leader, and the [`Delivery`] resolves on acknowledgement. Leader failures and lost responses are
+//! retried with the same sequence numbers, so brokers can discard duplicates.
 
 mod accumulator;
 mod batch;
@@ -39,10 +38,10 @@ use crate::{
     metadata::{Metadata, TopicPartition},
 };
 
-/// A producer; cheap to clone, shared by any number of tasks.
+/// A Kafka producer; cheap to clone and share between tasks.
 ///
-/// Records of one task to one partition keep their order. Call [`Producer::close`] at the end:
-/// without it, what has not been delivered when the last clone is dropped is given up.
+/// Records that one task sends to one partition keep their order. Call [`Producer::close`] when
+/// done: dropping the last clone abandons undelivered records.
 #[derive(Clone)]
 pub struct Producer {
     handle: Arc<Handle>,
@@ -51,11 +50,11 @@ pub struct Producer {
 struct Handle {
     shared: Arc<Shared>,
     cluster: Cluster,
-    room: Arc<Semaphore>,
+    buffer_permits: Arc<Semaphore>,
     partitioner: Mutex<Partitioner>,
 }
 
-/// What `send` and the sender's task share. The lock guards memory only.
+/// State shared between `send` and the sender task. The lock is never held during I/O.
 struct Shared {
     config: ProducerConfig,
     accumulator: Mutex<Accumulator>,
@@ -63,10 +62,10 @@ struct Shared {
 }
 
 impl Producer {
-    /// Starts a producer; nothing is asked of the cluster before the first record.
+    /// Creates a producer. It connects when the first record is sent.
     ///
     /// # Errors
-    /// Settings that contradict each other.
+    /// The configuration is invalid.
     pub fn new(config: ProducerConfig) -> Result<Producer, ConfigError> {
         config.check()?;
         let cluster = Cluster::new(config.client.clone());
@@ -79,7 +78,7 @@ impl Producer {
             retry_backoff: config.client.retry_backoff,
             retry_backoff_max: config.client.retry_backoff_max,
         };
-        let room = Arc::new(Semaphore::new(config.buffer_bytes));
+        let buffer_permits = Arc::new(Semaphore::new(config.buffer_bytes));
         let shared = Arc::new(Shared {
             accumulator: Mutex::new(Accumulator::new(rules)),
             wake: Notify::new(),
@@ -91,17 +90,17 @@ impl Producer {
             handle: Arc::new(Handle {
                 shared,
                 cluster,
-                room,
+                buffer_permits,
                 partitioner: Mutex::default(),
             }),
         })
     }
 
-    /// Takes a record, waiting for room and for the topic's metadata if need be; the returned
-    /// [`Delivery`] resolves when it is acknowledged.
+    /// Queues a record, waiting for buffer space and topic metadata if necessary. The returned
+    /// [`Delivery`] resolves when the record is acknowledged.
     ///
     /// # Errors
-    /// The record was not taken, and will not be written.
+    /// The record was not queued and will not be written.
     pub async fn send(&self, mut record: ProducerRecord) -> Result<Delivery, SendError> {
         let handle = &*self.handle;
         let config = &handle.shared.config;
@@ -114,14 +113,14 @@ impl Producer {
         }
         let metadata = handle.metadata(&record, block_until).await?;
         let partition = match handle.partition(&record, &metadata, bytes) {
-            // It may have been added since the cluster was asked.
+            // The partition may have been added since the last metadata refresh.
             Err(SendError::NoSuchPartition(_)) => {
                 let metadata = handle.newer_metadata(&record, block_until).await?;
                 handle.partition(&record, &metadata, bytes)?
             }
             found => found?,
         };
-        let permit = handle.room_for(bytes, block_until).await?;
+        let permit = handle.reserve_buffer(bytes, block_until).await?;
         let timestamp = record.timestamp.unwrap_or_else(wall_clock_ms);
         record.partition = Some(partition.partition);
         let (waiter, receiver) = oneshot::channel();
@@ -135,30 +134,30 @@ impl Producer {
         Ok(Delivery { receiver })
     }
 
-    /// Sends what has been taken so far without waiting for batches to fill, and waits until all
-    /// of it is delivered or has failed.
+    /// Sends all queued records without lingering, and waits until each is acknowledged or has
+    /// failed.
     pub async fn flush(&self) {
         let shared = &self.handle.shared;
         let (mark, mut settled) = shared.accumulator.lock().begin_flush();
         shared.wake.notify_one();
-        // The sender, which publishes, lives as long as the handle.
+        // The watch channel cannot close while this producer handle exists.
         let _ = settled.wait_for(|below| *below >= mark).await;
     }
 
-    /// Delivers what has been taken, for at most `patience`, then ends; what is left fails.
-    pub async fn close(&self, patience: Duration) {
-        let _ = tokio::time::timeout(patience, self.flush()).await;
-        self.handle.room.close();
+    /// Flushes for up to `timeout`, then shuts down and fails the remaining records.
+    pub async fn close(&self, timeout: Duration) {
+        let _ = tokio::time::timeout(timeout, self.flush()).await;
+        self.handle.buffer_permits.close();
         self.handle.cluster.close().await;
     }
 
-    /// What is known of the cluster at the moment.
+    /// Returns the cached cluster metadata.
     #[must_use]
     pub fn metadata(&self) -> Arc<Metadata> {
         self.handle.cluster.metadata()
     }
 
-    /// Whether records are taken that are not settled yet.
+    /// Returns whether any records are queued or in flight.
     #[must_use]
     pub fn has_undelivered(&self) -> bool {
         self.handle.shared.accumulator.lock().has_work()
@@ -172,17 +171,17 @@ impl Handle {
         deadline: Instant,
     ) -> Result<Arc<Metadata>, SendError> {
         let topic = self.cluster.topic(&record.topic, deadline).await;
-        topic.map_err(|error| unusable(record, error))
+        topic.map_err(|error| topic_error(record, error))
     }
 
-    /// As [`Handle::metadata`], asked for anew.
+    /// Like [`Handle::metadata`], but refreshes the metadata first.
     async fn newer_metadata(
         &self,
         record: &ProducerRecord,
         deadline: Instant,
     ) -> Result<Arc<Metadata>, SendError> {
         let refreshed = self.cluster.refresh(deadline).await;
-        refreshed.map_err(|error| unusable(record, TopicError::Unreachable(error)))?;
+        refreshed.map_err(|error| topic_error(record, TopicError::Unreachable(error)))?;
         self.metadata(record, deadline).await
     }
 
@@ -192,33 +191,39 @@ impl Handle {
         metadata: &Metadata,
         bytes: usize,
     ) -> Result<TopicPartition, SendError> {
-        let of = |number: i32| TopicPartition::new(Arc::clone(&record.topic), number);
+        let to_partition = |number: i32| TopicPartition::new(Arc::clone(&record.topic), number);
         let Some(topic) = metadata.topic(&record.topic) else {
-            return Err(SendError::NoSuchPartition(of(record
-                .partition
-                .unwrap_or(-1))));
+            return Err(SendError::NoSuchPartition(to_partition(
+                record.partition.unwrap_or(-1),
+            )));
         };
         if let Some(number) = record.partition {
             let exists = topic.partitions.contains_key(&number);
             return exists
-                .then(|| of(number))
-                .ok_or_else(|| SendError::NoSuchPartition(of(number)));
+                .then(|| to_partition(number))
+                .ok_or_else(|| SendError::NoSuchPartition(to_partition(number)));
         }
-        let stretch = self.shared.config.batch_bytes;
+        let sticky_bytes = self.shared.config.batch_bytes;
         let mut partitioner = self.partitioner.lock();
         partitioner
-            .choose(&record.topic, topic, record.key.as_deref(), bytes, stretch)
-            .map(of)
-            .ok_or_else(|| SendError::NoSuchPartition(of(-1)))
+            .choose(
+                &record.topic,
+                topic,
+                record.key.as_deref(),
+                bytes,
+                sticky_bytes,
+            )
+            .map(to_partition)
+            .ok_or_else(|| SendError::NoSuchPartition(to_partition(-1)))
     }
 
-    async fn room_for(
+    async fn reserve_buffer(
         &self,
         bytes: usize,
         deadline: Instant,
     ) -> Result<OwnedSemaphorePermit, SendError> {
         let permits = u32::try_from(bytes).unwrap_or(u32::MAX);
-        let waiting = Arc::clone(&self.room).acquire_many_owned(permits);
+        let waiting = Arc::clone(&self.buffer_permits).acquire_many_owned(permits);
         match timeout_at(deadline, waiting).await {
             Ok(Ok(permit)) => Ok(permit),
             Ok(Err(_)) => Err(SendError::Closed),
@@ -227,7 +232,7 @@ impl Handle {
     }
 }
 
-fn unusable(record: &ProducerRecord, error: TopicError) -> SendError {
+fn topic_error(record: &ProducerRecord, error: TopicError) -> SendError {
     match error {
         TopicError::Unreachable(RequestError::Closed) => SendError::Closed,
         error => SendError::Topic {

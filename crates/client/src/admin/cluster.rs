@@ -1,4 +1,4 @@
-//! The cluster itself: brokers, disks, the controllers' quorum.
+//! Admin calls for brokers, log directories and the controller quorum.
 
 use std::collections::BTreeMap;
 
@@ -16,90 +16,90 @@ use ottla_wire::{
 };
 
 use super::{
-    Admin, AdminError, Refusal, item,
-    route::{Repeat, passing_of, unanswered, whole},
+    Admin, AdminError, Refusal, check_item,
+    route::{RetryPolicy, check_response, first_transient, missing_in_response},
 };
 use crate::{
     leaders::wire_name,
     metadata::{Node, TopicPartition},
 };
 
-/// Brokers and controller.
+/// The result of DescribeCluster.
 #[derive(Clone, Debug)]
 pub struct ClusterDescription {
     /// The cluster's id.
     pub cluster_id: String,
-    /// A broker that stands for the controller.
+    /// The broker that is advertised as the controller.
     pub controller: Option<BrokerId>,
     /// The live brokers.
     pub brokers: Vec<Node>,
 }
 
-/// A directory of logs.
+/// One of a broker's log directories.
 #[derive(Clone, Debug)]
 pub struct LogDir {
-    /// Its path on the broker.
+    /// The directory's path on the broker.
     pub path: String,
-    /// Why it is offline.
+    /// The error, if the directory is offline.
     pub error: Option<Refusal>,
-    /// Size of its disk, if the broker says so.
+    /// Total size of the volume, if the broker reports it.
     pub total_bytes: Option<i64>,
-    /// What is left of that.
+    /// Free space on the volume, if the broker reports it.
     pub usable_bytes: Option<i64>,
-    /// What is in it.
+    /// The replicas stored in the directory.
     pub replicas: BTreeMap<TopicPartition, LogDirReplica>,
 }
 
 /// One partition's log in a directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogDirReplica {
-    /// Its size.
+    /// The size of the replica's log.
     pub size_bytes: i64,
-    /// How far it is behind.
+    /// Number of offsets by which the replica lags the high watermark.
     pub offset_lag: i64,
 }
 
-/// The controllers' quorum.
+/// The state of the controller quorum.
 #[derive(Clone, Debug)]
 pub struct QuorumDescription {
-    /// Who leads.
+    /// The active controller.
     pub leader: Option<BrokerId>,
-    /// Since which epoch.
+    /// The quorum's current leader epoch.
     pub leader_epoch: i32,
-    /// What is committed.
+    /// The committed offset of the metadata log.
     pub high_watermark: i64,
-    /// Who votes.
+    /// The voting controllers.
     pub voters: Vec<QuorumReplica>,
-    /// Who only listens.
+    /// The nodes that replicate the metadata log without voting.
     pub observers: Vec<QuorumReplica>,
 }
 
 /// One node's copy of the metadata log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QuorumReplica {
-    /// The node.
+    /// The node id.
     pub id: BrokerId,
-    /// Its directory, if it is known by an id.
+    /// The node's metadata directory id, if known.
     pub directory_id: Option<Uuid>,
-    /// Where its log ends.
+    /// The end offset of the node's metadata log.
     pub log_end_offset: i64,
-    /// When the leader last heard of it (milliseconds since 1970), if the leader says so.
+    /// Time of the node's last fetch from the leader, in Unix milliseconds, if reported.
     pub last_fetch_timestamp: Option<i64>,
-    /// When it last had all that the leader had, if the leader says so.
+    /// Time when the node was last caught up with the leader, in Unix milliseconds, if reported.
     pub last_caught_up_timestamp: Option<i64>,
 }
 
 impl Admin {
-    /// Brokers and controller.
+    /// Returns the cluster id, the controller and the live brokers.
     ///
     /// # Errors
-    /// The request did not succeed.
+    /// The request failed.
     pub async fn describe_cluster(&self) -> Result<ClusterDescription, AdminError> {
         let build = |_version: i16| DescribeClusterRequest::default();
         let response = self
-            .to_any(Repeat::Freely, build, |_| ErrorCode::None)
+            .send_to_any(RetryPolicy::Always, build, |_| ErrorCode::None)
             .await?;
-        whole(response.error_code, response.error_message.as_ref())?;
+        check_response(response.error_code, response.error_message.as_ref())?;
         let brokers = response.brokers.iter().map(|broker| Node {
             id: BrokerId(broker.broker_id.0),
             host: broker.host.to_string(),
@@ -113,14 +113,14 @@ impl Admin {
         })
     }
 
-    /// One broker's directories of logs.
+    /// Describes one broker's log directories.
     ///
     /// # Errors
-    /// The request did not succeed.
+    /// The request failed.
     pub async fn describe_log_dirs(&self, broker: BrokerId) -> Result<Vec<LogDir>, AdminError> {
         let build = |_version: i16| DescribeLogDirsRequest::default().with_topics(None);
-        let response = self.to_one(broker, build).await?;
-        whole(response.error_code, None)?;
+        let response = self.send_to_broker(broker, build).await?;
+        check_response(response.error_code, None)?;
         let dirs = response.results.into_iter().map(|dir| {
             let mut replicas = BTreeMap::new();
             for topic in &dir.topics {
@@ -135,7 +135,7 @@ impl Admin {
             }
             LogDir {
                 path: dir.log_dir.to_string(),
-                error: item(dir.error_code, None).err(),
+                error: check_item(dir.error_code, None).err(),
                 total_bytes: (dir.total_bytes >= 0).then_some(dir.total_bytes),
                 usable_bytes: (dir.usable_bytes >= 0).then_some(dir.usable_bytes),
                 replicas,
@@ -144,22 +144,24 @@ impl Admin {
         Ok(dirs.collect())
     }
 
-    /// Forgets a broker that has been shut down for good.
+    /// Removes the registration of a permanently decommissioned broker.
     ///
     /// # Errors
-    /// It was refused, or the request did not succeed.
+    /// The request failed or was rejected.
     pub async fn unregister_broker(&self, broker: BrokerId) -> Result<(), AdminError> {
         let build =
             |_version: i16| UnregisterBrokerRequest::default().with_broker_id(broker.get().into());
-        let error_of = |response: &UnregisterBrokerResponse| passing_of([response.error_code]);
-        let response = self.to_any(Repeat::IfNotSent, build, error_of).await?;
-        whole(response.error_code, response.error_message.as_ref())
+        let error_of = |response: &UnregisterBrokerResponse| first_transient([response.error_code]);
+        let response = self
+            .send_to_any(RetryPolicy::IfNotSent, build, error_of)
+            .await?;
+        check_response(response.error_code, response.error_message.as_ref())
     }
 
-    /// The controllers' quorum.
+    /// Describes the controller quorum.
     ///
     /// # Errors
-    /// It was refused, or the request did not succeed.
+    /// The request failed or was rejected.
     pub async fn describe_quorum(&self) -> Result<QuorumDescription, AdminError> {
         let build = |_version: i16| {
             let topic = TopicData::default()
@@ -168,15 +170,15 @@ impl Admin {
             DescribeQuorumRequest::default().with_topics(vec![topic])
         };
         let response = self
-            .to_any(Repeat::Freely, build, |_| ErrorCode::None)
+            .send_to_any(RetryPolicy::Always, build, |_| ErrorCode::None)
             .await?;
-        whole(response.error_code, response.error_message.as_ref())?;
+        check_response(response.error_code, response.error_message.as_ref())?;
         let partition = response
             .topics
             .first()
             .and_then(|topic| topic.partitions.first());
-        let partition = partition.ok_or_else(|| unanswered("the quorum"))?;
-        whole(partition.error_code, partition.error_message.as_ref())?;
+        let partition = partition.ok_or_else(|| missing_in_response("the quorum"))?;
+        check_response(partition.error_code, partition.error_message.as_ref())?;
         Ok(QuorumDescription {
             leader: BrokerId::new(partition.leader_id.0),
             leader_epoch: partition.leader_epoch,

@@ -14,21 +14,21 @@ use ottla_wire::{
     },
 };
 
-use super::{Admin, AdminError, Refusal, item, route::Repeat};
+use super::{Admin, AdminError, Refusal, check_item, route::RetryPolicy};
 use crate::leaders::text;
 
-/// Whose configs.
+/// A resource that has configs.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ConfigResource {
-    /// A topic's.
+    /// A topic, by name.
     Topic(String),
-    /// One broker's; asked of that very broker.
+    /// A single broker. Requests for it are sent to that broker.
     Broker(BrokerId),
     /// The defaults of all brokers.
     BrokerDefaults,
-    /// A group's.
+    /// A group, by id.
     Group(String),
-    /// What clients are asked to report (KIP-714).
+    /// A client metrics subscription (KIP-714).
     ClientMetrics(String),
 }
 
@@ -42,7 +42,7 @@ impl ConfigResource {
         }
     }
 
-    /// The resource of a kind that this client knows; `None` for others.
+    /// Converts a wire resource type and name. Returns `None` for an unknown type.
     fn from_wire(kind: i8, name: &str) -> Option<ConfigResource> {
         match kind {
             2 => Some(ConfigResource::Topic(name.to_owned())),
@@ -75,56 +75,56 @@ impl ConfigResource {
     }
 }
 
-/// One config as it is in force.
+/// The effective value of one config.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigEntry {
-    /// Its value; `None` for secrets.
+    /// The value; `None` if it is unset or sensitive.
     pub value: Option<String>,
-    /// Whether it can be changed at run time.
+    /// Whether the config cannot be changed at run time.
     pub is_read_only: bool,
-    /// Whether it is a secret.
+    /// Whether the value is a secret.
     pub is_sensitive: bool,
-    /// Where the value comes from, by Kafka's number (1 topic, 2 broker, 3 all brokers, 4 file,
-    /// 5 default).
+    /// Kafka's config source id: 1 topic, 2 dynamic broker, 3 dynamic cluster default, 4 static
+    /// file, 5 default.
     pub source: i8,
-    /// All values that were set for it, the one in force first.
+    /// The values set at each level, in order of precedence.
     pub synonyms: Vec<ConfigSynonym>,
-    /// What it means, if the broker says so.
+    /// The config's description, if the broker returned one.
     pub documentation: Option<String>,
 }
 
-/// A value that was set for a config, in one of the places where it may be.
+/// A config's value at one level of the precedence hierarchy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigSynonym {
-    /// Under which key.
+    /// The config key at this level.
     pub name: String,
     /// The value; `None` for secrets.
     pub value: Option<String>,
-    /// Where: as [`ConfigEntry::source`].
+    /// The config source id: see [`ConfigEntry::source`].
     pub source: i8,
 }
 
-/// A change of one config.
+/// An IncrementalAlterConfigs operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConfigChange {
-    /// To this value.
+    /// Set the config to this value.
     Set(String),
-    /// To what it is without a value of its own.
+    /// Remove the override, reverting to the inherited value.
     Delete,
-    /// These are added to a list.
+    /// Add these comma-separated values to a list config.
     Append(String),
-    /// These are taken from a list.
+    /// Remove these comma-separated values from a list config.
     Subtract(String),
 }
 
-/// All changes of one resource, by key.
+/// The config changes for one resource, by key.
 pub type AlterConfig = BTreeMap<String, ConfigChange>;
 
 impl Admin {
-    /// The configs of one resource.
+    /// Describes the configs of one resource.
     ///
     /// # Errors
-    /// It was refused, or the request did not succeed.
+    /// The request failed or was rejected.
     pub async fn describe_configs(
         &self,
         resource: &ConfigResource,
@@ -134,15 +134,15 @@ impl Admin {
             .await?;
         match described.remove(resource) {
             Some(configs) => Ok(configs?),
-            None => Err(super::route::unanswered(&resource.name())),
+            None => Err(super::route::missing_in_response(&resource.name())),
         }
     }
 
-    /// The configs of resources that one broker can describe: of topics and groups any number, of
-    /// brokers one. `keys`: only these. `is_verbose`: with what they mean.
+    /// Describes the configs of several resources, of which at most one may be a broker. `keys`
+    /// limits the result to those configs, and `is_verbose` includes their documentation.
     ///
     /// # Errors
-    /// The request as a whole.
+    /// The entire request failed.
     pub async fn describe_configs_of(
         &self,
         resources: &[ConfigResource],
@@ -167,9 +167,9 @@ impl Admin {
         };
         let broker = resources.iter().find_map(ConfigResource::broker);
         let response: DescribeConfigsResponse = match broker {
-            Some(broker) => self.to_one(broker, build).await?,
+            Some(broker) => self.send_to_broker(broker, build).await?,
             None => {
-                self.to_any(Repeat::Freely, build, |_| ErrorCode::None)
+                self.send_to_any(RetryPolicy::Always, build, |_| ErrorCode::None)
                     .await?
             }
         };
@@ -179,23 +179,23 @@ impl Admin {
             let Some(resource) = ConfigResource::from_wire(result.resource_type, name) else {
                 continue;
             };
-            let configs = item(result.error_code, result.error_message.as_ref());
+            let configs = check_item(result.error_code, result.error_message.as_ref());
             let configs = configs.map(|()| result.configs.iter().map(entry).collect());
             described.insert(resource, configs);
         }
         Ok(described)
     }
 
-    /// All resources that have configs, of the kinds known here.
+    /// Lists the config resources, skipping types that this client does not know.
     ///
     /// # Errors
-    /// It was refused, or the request did not succeed.
+    /// The request failed or was rejected.
     pub async fn list_config_resources(&self) -> Result<Vec<ConfigResource>, AdminError> {
         let build = |_version: i16| ListConfigResourcesRequest::default();
         let response = self
-            .to_any(Repeat::Freely, build, |_| ErrorCode::None)
+            .send_to_any(RetryPolicy::Always, build, |_| ErrorCode::None)
             .await?;
-        super::route::whole(response.error_code, None)?;
+        super::route::check_response(response.error_code, None)?;
         let known = response.config_resources.iter().filter_map(|row| {
             ConfigResource::from_wire(row.resource_type, row.resource_name.as_str())
         });
@@ -205,7 +205,7 @@ impl Admin {
     /// Changes configs of one resource.
     ///
     /// # Errors
-    /// It was refused, or the request did not succeed.
+    /// The request failed or was rejected.
     pub async fn alter_configs(
         &self,
         resource: &ConfigResource,
@@ -233,19 +233,20 @@ impl Admin {
                 .with_resources(vec![row])
                 .with_validate_only(validate_only)
         };
-        // Setting and deleting twice is the same as once; adding to a list is, too.
+        // All config operations are idempotent, so the request is safe to retry.
         let response = match resource.broker() {
-            Some(broker) => self.to_one(broker, build).await?,
+            Some(broker) => self.send_to_broker(broker, build).await?,
             None => {
-                self.to_any(Repeat::Freely, build, |_| ErrorCode::None)
+                self.send_to_any(RetryPolicy::Always, build, |_| ErrorCode::None)
                     .await?
             }
         };
         let Some(result) = response.responses.first() else {
-            return Err(super::route::unanswered(&resource.name()));
+            return Err(super::route::missing_in_response(&resource.name()));
         };
-        let refused: Result<(), Refusal> = item(result.error_code, result.error_message.as_ref());
-        Ok(refused?)
+        let outcome: Result<(), Refusal> =
+            check_item(result.error_code, result.error_message.as_ref());
+        Ok(outcome?)
     }
 }
 

@@ -1,5 +1,5 @@
-//! Groups of the newer consumer protocol (KIP-848): described by a request of their own, in the
-//! same words as the others.
+//! Describes KIP-848 consumer groups with ConsumerGroupDescribe, using the same result types as
+//! classic groups.
 
 use ottla_wire::{
     ErrorCode,
@@ -9,16 +9,18 @@ use ottla_wire::{
     },
 };
 
-use super::{Admin, AdminError, GroupDescription, GroupMember, item, route::unanswered};
+use super::{
+    Admin, AdminError, GroupDescription, GroupMember, check_item, route::missing_in_response,
+};
 use crate::{
     cluster::Lane, error::code, group::Coordinator, leaders::text, metadata::TopicPartition,
 };
 
 impl Admin {
-    /// One group of the newer protocol.
+    /// Describes a KIP-848 consumer group.
     ///
     /// # Errors
-    /// It was refused, or the request did not succeed.
+    /// The request failed or was rejected.
     pub(super) async fn describe_consumer_group(
         &self,
         coordinator: &Coordinator,
@@ -38,8 +40,8 @@ impl Admin {
             .groups
             .into_iter()
             .next()
-            .ok_or_else(|| unanswered(name))?;
-        item(group.error_code, group.error_message.as_ref())?;
+            .ok_or_else(|| missing_in_response(name))?;
+        check_item(group.error_code, group.error_message.as_ref())?;
         Ok(GroupDescription {
             state: group.group_state.to_string(),
             protocol_type: "consumer".to_owned(),
@@ -52,8 +54,8 @@ impl Admin {
 fn member(member: &Member) -> GroupMember {
     let topics = &member.assignment.topic_partitions;
     let assignment = topics.iter().flat_map(|topic| {
-        let of = |index: &i32| TopicPartition::new(&*topic.topic_name.0, *index);
-        topic.partitions.iter().map(of)
+        let to_partition = |index: &i32| TopicPartition::new(&*topic.topic_name.0, *index);
+        topic.partitions.iter().map(to_partition)
     });
     GroupMember {
         member_id: member.member_id.to_string(),

@@ -1,4 +1,4 @@
-//! What a broker speaks, and the features that the cluster as a whole has agreed on.
+//! Admin calls for API versions and feature levels (KIP-584).
 
 use std::collections::BTreeMap;
 
@@ -12,64 +12,64 @@ use ottla_wire::{
 };
 
 use super::{
-    Admin, AdminError, Refusal, item,
-    route::{Repeat, passing_of, whole},
+    Admin, AdminError, Refusal, check_item,
+    route::{RetryPolicy, check_response, first_transient},
 };
 use crate::leaders::text;
 
-/// What one broker says of itself.
+/// The contents of one broker's ApiVersions response.
 #[derive(Clone, Debug)]
 pub struct BrokerVersions {
-    /// The requests that it serves, by key.
+    /// The supported APIs, by API key.
     pub apis: BTreeMap<i16, ApiRange>,
-    /// The levels of features that it could take part in.
+    /// The feature levels that the broker supports.
     pub supported_features: BTreeMap<String, FeatureRange>,
-    /// What the cluster has agreed on.
+    /// The feature levels that are enabled cluster-wide.
     pub finalized_features: BTreeMap<String, FinalizedFeature>,
-    /// Grows with every agreement; `None` if the broker does not say.
+    /// Increases whenever the finalized features change; `None` if not reported.
     pub finalized_epoch: Option<i64>,
 }
 
-/// A request that a broker serves.
+/// An API that a broker supports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ApiRange {
-    /// Its name, if it is known here.
+    /// The API's name, if this client knows it.
     pub name: Option<String>,
-    /// The versions that are served.
+    /// The supported version range.
     pub versions: Versions,
 }
 
-/// Levels of a feature, both ends included.
+/// An inclusive range of feature levels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FeatureRange {
-    /// The lowest.
+    /// The lowest supported level.
     pub min: i16,
-    /// The highest.
+    /// The highest supported level.
     pub max: i16,
 }
 
-/// A feature as the cluster uses it.
+/// The cluster-wide level of a feature.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FinalizedFeature {
-    /// The lowest level that is in use.
+    /// The minimum finalized level.
     pub min_level: i16,
-    /// The level.
+    /// The maximum finalized level, which is the level in effect.
     pub max_level: i16,
 }
 
-/// Whether going down is allowed.
+/// Whether a feature update may downgrade.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UpgradeType {
-    /// Only up.
+    /// Allow only upgrades.
     Upgrade,
-    /// Down where nothing is lost by it.
+    /// Allow downgrades that lose no metadata.
     SafeDowngrade,
-    /// Down, whatever is lost by it.
+    /// Allow downgrades even if they lose metadata.
     UnsafeDowngrade,
 }
 
 impl UpgradeType {
-    const fn on_the_wire(self) -> i8 {
+    const fn to_wire(self) -> i8 {
         match self {
             UpgradeType::Upgrade => 1,
             UpgradeType::SafeDowngrade => 2,
@@ -83,15 +83,15 @@ impl UpgradeType {
 pub struct FeatureUpdate {
     /// The level; 0 turns the feature off.
     pub level: i16,
-    /// What is allowed.
+    /// Whether the update may be a downgrade.
     pub upgrade: UpgradeType,
 }
 
 impl Admin {
-    /// What one broker speaks.
+    /// Returns the API versions and features that one broker supports.
     ///
     /// # Errors
-    /// The request did not succeed.
+    /// The request failed.
     pub async fn broker_versions(&self, broker: BrokerId) -> Result<BrokerVersions, AdminError> {
         let build = |version: i16| {
             let mut request = ApiVersionsRequest::default();
@@ -102,8 +102,8 @@ impl Admin {
             }
             request
         };
-        let response = self.to_one(broker, build).await?;
-        whole(response.error_code, None)?;
+        let response = self.send_to_broker(broker, build).await?;
+        check_response(response.error_code, None)?;
         let apis = response.api_keys.iter().map(|row| {
             let known = ApiKey::try_from(row.api_key).ok();
             let range = ApiRange {
@@ -137,10 +137,10 @@ impl Admin {
         })
     }
 
-    /// Agrees on other levels of features.
+    /// Changes the cluster's finalized feature levels.
     ///
     /// # Errors
-    /// The request as a whole; brokers refuse all updates together.
+    /// The request failed, or the updates were rejected as a whole.
     pub async fn update_features(
         &self,
         updates: &BTreeMap<String, FeatureUpdate>,
@@ -152,7 +152,7 @@ impl Admin {
                     .with_feature(text(name))
                     .with_max_version_level(update.level);
                 if version >= 1 {
-                    row.upgrade_type = update.upgrade.on_the_wire();
+                    row.upgrade_type = update.upgrade.to_wire();
                 } else {
                     row.allow_downgrade = update.upgrade != UpgradeType::Upgrade;
                 }
@@ -166,14 +166,16 @@ impl Admin {
             }
             request
         };
-        let error_of = |response: &UpdateFeaturesResponse| passing_of([response.error_code]);
-        let response = self.to_any(Repeat::IfNotSent, build, error_of).await?;
-        whole(response.error_code, response.error_message.as_ref())?;
+        let error_of = |response: &UpdateFeaturesResponse| first_transient([response.error_code]);
+        let response = self
+            .send_to_any(RetryPolicy::IfNotSent, build, error_of)
+            .await?;
+        check_response(response.error_code, response.error_message.as_ref())?;
         let mut results: BTreeMap<String, Result<(), Refusal>> =
             updates.keys().map(|name| (name.clone(), Ok(()))).collect();
-        // Since version 2 only the request as a whole has a result.
+        // Since UpdateFeatures v2, the response has no per-feature results.
         for row in &response.results {
-            let result = item(row.error_code, row.error_message.as_ref());
+            let result = check_item(row.error_code, row.error_message.as_ref());
             results.insert(row.feature.to_string(), result);
         }
         Ok(results)

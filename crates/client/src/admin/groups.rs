@@ -15,7 +15,7 @@ use ottla_wire::{
     },
 };
 
-use super::{Admin, AdminError, Refusal, item, route::unanswered};
+use super::{Admin, AdminError, Refusal, check_item, route::missing_in_response};
 use crate::{
     cluster::Lane,
     error::{RequestError, code},
@@ -24,71 +24,71 @@ use crate::{
     metadata::TopicPartition,
 };
 
-/// A group as a list shows it.
+/// A group in a ListGroups response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupListing {
-    /// Its protocol type; "consumer" for consumers, empty if only offsets were committed.
+    /// The protocol type: "consumer" for consumers, empty for a group that only stores offsets.
     pub protocol_type: String,
-    /// Its state; empty from brokers that do not say.
+    /// The group state; empty from older brokers.
     pub state: String,
-    /// "classic" or another kind; empty from brokers that do not say.
+    /// The group type, such as "classic"; empty from older brokers.
     pub kind: String,
 }
 
-/// A group of the classic protocol.
+/// A group's state and members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupDescription {
-    /// Its state.
+    /// The group state, such as "Stable".
     pub state: String,
-    /// Its protocol type.
+    /// The protocol type, such as "consumer".
     pub protocol_type: String,
-    /// The chosen protocol: for consumers the assignor.
+    /// The selected protocol, which for consumers is the assignor name.
     pub protocol: String,
-    /// Its members.
+    /// The group's members.
     pub members: Vec<GroupMember>,
 }
 
 /// A member of a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupMember {
-    /// Its id.
+    /// The member id assigned by the coordinator.
     pub member_id: String,
-    /// Its instance, if it is a static one.
+    /// The `group.instance.id` of a static member.
     pub instance_id: Option<String>,
-    /// What it calls itself.
+    /// The member's `client.id`.
     pub client_id: String,
-    /// Where it is.
+    /// The host that the member connects from.
     pub client_host: String,
-    /// What it reads, if it is a consumer.
+    /// The assigned partitions; empty unless the member is a consumer.
     pub assignment: Vec<TopicPartition>,
 }
 
-/// A member to be taken out of its group: by its own id, or by the instance that it is.
+/// Identifies a member to remove from its group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum MemberToRemove {
-    /// By member id.
+    /// A member id.
     Member(String),
-    /// By instance id (KIP-345).
+    /// The instance id of a static member (KIP-345).
     Instance(String),
 }
 
 impl Admin {
-    /// All groups of all brokers. One that goes meanwhile is left out; whoever takes its groups
-    /// over may have answered before that.
+    /// Lists the groups of all brokers. If a broker leaves the cluster during the call, its groups
+    /// may be missing.
     ///
     /// # Errors
-    /// One of the brokers did not answer.
+    /// A live broker did not respond, or returned an error.
     pub async fn list_groups(&self) -> Result<BTreeMap<String, GroupListing>, AdminError> {
         let brokers = self.brokers(self.deadline()).await?;
         let calls = brokers.into_iter().map(|broker| async move {
-            let listed = self.to_one(broker, |_| ListGroupsRequest::default());
+            let listed = self.send_to_broker(broker, |_| ListGroupsRequest::default());
             let response = match listed.await {
                 Ok(response) => response,
-                // Anything else that passes is tried again: the broker is gone.
+                // A retriable error is only returned here if the broker has left the cluster.
                 Err(AdminError::Request(error)) if error.is_retriable() => return Ok(Vec::new()),
                 Err(error) => return Err(error),
             };
-            super::route::whole(response.error_code, None)?;
+            super::route::check_response(response.error_code, None)?;
             Ok::<_, AdminError>(response.groups)
         });
         let groups = try_join_all(calls)
@@ -106,10 +106,10 @@ impl Admin {
         Ok(groups.collect())
     }
 
-    /// One group and its members.
+    /// Describes a group and its members.
     ///
     /// # Errors
-    /// It was refused, or the request did not succeed.
+    /// The request failed or was rejected.
     pub async fn describe_group(&self, name: &str) -> Result<GroupDescription, AdminError> {
         let build =
             |_version: i16| DescribeGroupsRequest::default().with_groups(vec![GroupId(text(name))]);
@@ -120,13 +120,13 @@ impl Admin {
                 .map_or(ErrorCode::None, |group| code(group.error_code))
         };
         let coordinator = self.coordinator(name);
-        let answered = coordinator
+        let result = coordinator
             .call(Lane::Control, self.deadline(), build, error_of)
             .await;
-        let response = match answered {
+        let response = match result {
             Ok(response) => response,
             Err(error @ GroupError::Refused(ErrorCode::GroupIdNotFound)) => {
-                // Brokers say so, too, of a group of the newer protocol.
+                // DescribeGroups also returns GROUP_ID_NOT_FOUND for a KIP-848 consumer group.
                 return match self.describe_consumer_group(&coordinator, name).await {
                     Err(AdminError::Request(RequestError::UnsupportedVersion { .. })) => {
                         Err(error.into())
@@ -140,8 +140,8 @@ impl Admin {
             .groups
             .into_iter()
             .next()
-            .ok_or_else(|| unanswered(name))?;
-        item(group.error_code, group.error_message.as_ref())?;
+            .ok_or_else(|| missing_in_response(name))?;
+        check_item(group.error_code, group.error_message.as_ref())?;
         let is_consumer = &*group.protocol_type == "consumer";
         let members = group.members.into_iter().map(|member| GroupMember {
             member_id: member.member_id.to_string(),
@@ -165,7 +165,7 @@ impl Admin {
     /// Deletes a group without members, and its offsets.
     ///
     /// # Errors
-    /// It was refused, or the request did not succeed.
+    /// The request failed or was rejected.
     pub async fn delete_group(&self, name: &str) -> Result<(), AdminError> {
         let build = |_version: i16| {
             DeleteGroupsRequest::default().with_groups_names(vec![GroupId(text(name))])
@@ -183,10 +183,10 @@ impl Admin {
         Ok(())
     }
 
-    /// What a group has committed: of these partitions, or of all.
+    /// Returns a group's committed offsets for `partitions`, or for all partitions if `None`.
     ///
     /// # Errors
-    /// It was refused, or the request did not succeed.
+    /// The request failed or was rejected.
     pub async fn group_offsets(
         &self,
         name: &str,
@@ -198,7 +198,7 @@ impl Admin {
     /// Sets offsets of a group without members.
     ///
     /// # Errors
-    /// The request as a whole.
+    /// The entire request failed.
     pub async fn alter_group_offsets(
         &self,
         name: &str,
@@ -224,10 +224,10 @@ impl Admin {
         Ok(rows.collect())
     }
 
-    /// Deletes offsets of partitions whose topics no member of the group reads.
+    /// Deletes committed offsets. The group must not be subscribed to their topics.
     ///
     /// # Errors
-    /// The request as a whole.
+    /// The entire request failed.
     pub async fn delete_group_offsets(
         &self,
         name: &str,
@@ -256,16 +256,16 @@ impl Admin {
         for topic in &response.topics {
             for row in &topic.partitions {
                 let partition = TopicPartition::new(&*topic.name.0, row.partition_index);
-                results.insert(partition, item(row.error_code, None));
+                results.insert(partition, check_item(row.error_code, None));
             }
         }
         Ok(results)
     }
 
-    /// Takes members out of a group; they may join again.
+    /// Removes members from a group. They may rejoin.
     ///
     /// # Errors
-    /// The request as a whole.
+    /// The entire request failed.
     pub async fn remove_members(
         &self,
         name: &str,
@@ -301,7 +301,7 @@ impl Admin {
                 Some(instance) => MemberToRemove::Instance(instance.to_string()),
                 None => MemberToRemove::Member(row.member_id.to_string()),
             };
-            (member, item(row.error_code, None))
+            (member, check_item(row.error_code, None))
         });
         Ok(rows.collect())
     }

@@ -19,106 +19,106 @@ use ottla_wire::{
 };
 
 use super::{
-    Admin, AdminError, Refusal, item,
-    route::{Repeat, unanswered, whole},
+    Admin, AdminError, Refusal, check_item,
+    route::{RetryPolicy, check_response, missing_in_response},
 };
 use crate::{
     error::{check, code},
-    leaders::{Question, ask_leaders, by_topic, wire_name},
+    leaders::{PartitionQuery, by_topic, query_leaders, wire_name},
     metadata::TopicPartition,
     offsets::{self, IsolationLevel, ListedOffset, OffsetSpec},
 };
 
-/// Who may become leader.
+/// The kind of leader election to run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ElectionType {
-    /// The first assigned replica, if it is in sync.
+    /// Elect the first assigned replica, if it is in sync.
     Preferred,
-    /// Any replica: records may be lost.
+    /// Elect any live replica if none is in sync. Records may be lost.
     Unclean,
 }
 
-/// A partition on the move.
+/// An ongoing partition reassignment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reassignment {
-    /// All its replicas at the moment.
+    /// The current replicas, including those being added or removed.
     pub replicas: Vec<BrokerId>,
-    /// Those on the way in.
+    /// The replicas being added.
     pub adding: Vec<BrokerId>,
-    /// Those on the way out.
+    /// The replicas being removed.
     pub removing: Vec<BrokerId>,
 }
 
-/// What a leader remembers of a producer.
+/// The state of a producer on a partition leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProducerState {
-    /// The producer.
+    /// The producer id.
     pub producer_id: ProducerId,
-    /// Its epoch.
+    /// The producer epoch.
     pub producer_epoch: i32,
-    /// Its last sequence; `None` after a marker.
+    /// The last sequence number; `None` if no records were written in this epoch.
     pub last_sequence: Option<i32>,
-    /// When it last wrote.
+    /// Timestamp of the producer's last batch, in Unix milliseconds.
     pub last_timestamp: i64,
-    /// First offset of its open transaction.
+    /// First offset of the producer's open transaction.
     pub transaction_start_offset: Option<i64>,
 }
 
 type PerPartition<T> = BTreeMap<TopicPartition, Result<T, AdminError>>;
 
 impl Admin {
-    /// Offsets by time, or of beginnings and ends.
+    /// Looks up the earliest, latest or timestamp-based offset of each partition.
     pub async fn list_offsets(
         &self,
         wanted: BTreeMap<TopicPartition, OffsetSpec>,
         isolation: IsolationLevel,
     ) -> PerPartition<ListedOffset> {
-        let answers = offsets::list_offsets(&self.cluster, wanted, isolation, self.deadline());
-        translate(answers.await)
+        let results = offsets::list_offsets(&self.cluster, wanted, isolation, self.deadline());
+        translate(results.await)
     }
 
-    /// Deletes records below these offsets (`None`: all there are now); tells where each log
-    /// begins then.
+    /// Deletes the records below each offset (`None` means the current end), and returns the new
+    /// log start offsets.
     pub async fn delete_records(
         &self,
         before: BTreeMap<TopicPartition, Option<i64>>,
     ) -> PerPartition<i64> {
         let deadline = self.deadline();
-        // Each end is looked for once: asked again for all, a leader would delete what came since.
-        let (ends, mut answers) = self.ends_of_all(&before).await;
-        let ended: BTreeSet<TopicPartition> = ends.keys().cloned().collect();
+        // Resolve the end offsets once. Retrying with offset -1 would also delete newer records.
+        let (ends, mut results) = self.resolve_end_offsets(&before).await;
+        let resolved: BTreeSet<TopicPartition> = ends.keys().cloned().collect();
         let known = before.into_iter();
         let known = known.filter_map(|(partition, offset)| Some((partition, offset?)));
         let below = known.chain(ends).collect();
         let timeout_ms = self.timeout_ms();
-        let build = |questions: &[Question<i64>], _version: i16| {
-            delete_request(questions).with_timeout_ms(timeout_ms)
+        let build = |queries: &[PartitionQuery<i64>], _version: i16| {
+            delete_request(queries).with_timeout_ms(timeout_ms)
         };
         let read = |response: DeleteRecordsResponse| {
             let mut read = Vec::new();
             for topic in response.topics {
                 for row in topic.partitions {
                     let partition = TopicPartition::new(&*topic.name.0, row.partition_index);
-                    let answer = match check(row.error_code) {
-                        // A new leader may not know yet that the log is committed so far.
-                        Err(ErrorCode::OffsetOutOfRange) if ended.contains(&partition) => {
+                    let result = match check(row.error_code) {
+                        // A new leader's high watermark may still lag, so make the error retriable.
+                        Err(ErrorCode::OffsetOutOfRange) if resolved.contains(&partition) => {
                             Err(ErrorCode::OffsetNotAvailable)
                         }
                         checked => checked.map(|()| row.low_watermark),
                     };
-                    read.push((partition, answer));
+                    read.push((partition, result));
                 }
             }
             read
         };
-        let deleted = ask_leaders(&self.cluster, below, deadline, build, read).await;
-        answers.extend(translate(deleted));
-        answers
+        let deleted = query_leaders(&self.cluster, below, deadline, build, read).await;
+        results.extend(translate(deleted));
+        results
     }
 
-    /// Where the logs end now that are to lose all records; and why that is not known of others. A
-    /// partition without a leader takes half of the time at most: the rest is for deleting.
-    async fn ends_of_all(
+    /// Looks up the end offsets of the partitions that have no explicit offset, and returns them
+    /// with the failures. Uses at most half of the timeout, leaving the rest for the deletion.
+    async fn resolve_end_offsets(
         &self,
         before: &BTreeMap<TopicPartition, Option<i64>>,
     ) -> (BTreeMap<TopicPartition, i64>, PerPartition<i64>) {
@@ -129,8 +129,8 @@ impl Admin {
         let listed = offsets::list_offsets(&self.cluster, wanted.collect(), isolation, deadline);
         let (mut ends, mut failed) = (BTreeMap::new(), BTreeMap::new());
         for (partition, found) in translate(listed.await) {
-            let unsaid = || unanswered(&format!("the end of {partition}"));
-            match found.and_then(|found| found.offset.ok_or_else(unsaid)) {
+            let missing = || missing_in_response(&format!("the end of {partition}"));
+            match found.and_then(|found| found.offset.ok_or_else(missing)) {
                 Ok(end) => {
                     ends.insert(partition, end);
                 }
@@ -142,13 +142,13 @@ impl Admin {
         (ends, failed)
     }
 
-    /// What the leaders remember of producers.
+    /// Returns the active producers of each partition.
     pub async fn describe_producers(
         &self,
         partitions: &[TopicPartition],
     ) -> PerPartition<Vec<ProducerState>> {
-        let build = |questions: &[Question<()>], _version: i16| {
-            let rows = questions.iter().map(|q| (q.partition.clone(), ()));
+        let build = |queries: &[PartitionQuery<()>], _version: i16| {
+            let rows = queries.iter().map(|q| (q.partition.clone(), ()));
             let topics = by_topic(rows).into_iter().map(|(name, rows)| {
                 TopicRequest::default()
                     .with_name(wire_name(&name))
@@ -160,14 +160,14 @@ impl Admin {
             .iter()
             .map(|partition| (partition.clone(), ()))
             .collect();
-        translate(ask_leaders(&self.cluster, wanted, self.deadline(), build, producers).await)
+        translate(query_leaders(&self.cluster, wanted, self.deadline(), build, producers).await)
     }
 
-    /// Elects leaders of these partitions, or of all that need it. Partitions that have the leader
-    /// already answer `ELECTION_NOT_NEEDED`, or are left out if all were asked for.
+    /// Elects leaders for `partitions`, or for all partitions if `None`. A partition that needs no
+    /// election returns `ELECTION_NOT_NEEDED`, or is omitted in the `None` case.
     ///
     /// # Errors
-    /// The request as a whole.
+    /// The entire request failed.
     pub async fn elect_leaders(
         &self,
         election: ElectionType,
@@ -196,21 +196,26 @@ impl Admin {
         };
         let error_of =
             |response: &ottla_wire::messages::ElectLeadersResponse| code(response.error_code);
-        let response = self.to_any(Repeat::Freely, build, error_of).await?;
+        let response = self
+            .send_to_any(RetryPolicy::Always, build, error_of)
+            .await?;
         let mut results = BTreeMap::new();
         for topic in &response.replica_election_results {
             for row in &topic.partition_result {
                 let partition = TopicPartition::new(&*topic.topic.0, row.partition_id);
-                results.insert(partition, item(row.error_code, row.error_message.as_ref()));
+                results.insert(
+                    partition,
+                    check_item(row.error_code, row.error_message.as_ref()),
+                );
             }
         }
         Ok(results)
     }
 
-    /// Moves partitions to these replicas; `None` calls a move off.
+    /// Reassigns partitions to the given replicas. `None` cancels a reassignment.
     ///
     /// # Errors
-    /// The request as a whole.
+    /// The entire request failed.
     pub async fn alter_reassignments(
         &self,
         moves: &BTreeMap<TopicPartition, Option<Vec<BrokerId>>>,
@@ -237,25 +242,30 @@ impl Admin {
         let error_of = |response: &ottla_wire::messages::AlterPartitionReassignmentsResponse| {
             match code(response.error_code) {
                 ErrorCode::NotController => ErrorCode::NotController,
-                _ => ErrorCode::None, // Told below, with its message.
+                _ => ErrorCode::None, // Other errors are returned below, with their message.
             }
         };
-        let response = self.to_any(Repeat::Freely, build, error_of).await?;
-        whole(response.error_code, response.error_message.as_ref())?;
+        let response = self
+            .send_to_any(RetryPolicy::Always, build, error_of)
+            .await?;
+        check_response(response.error_code, response.error_message.as_ref())?;
         let mut results = BTreeMap::new();
         for topic in &response.responses {
             for row in &topic.partitions {
                 let partition = TopicPartition::new(&*topic.name.0, row.partition_index);
-                results.insert(partition, item(row.error_code, row.error_message.as_ref()));
+                results.insert(
+                    partition,
+                    check_item(row.error_code, row.error_message.as_ref()),
+                );
             }
         }
         Ok(results)
     }
 
-    /// All partitions on the move.
+    /// Lists the ongoing partition reassignments.
     ///
     /// # Errors
-    /// The request did not succeed.
+    /// The request failed.
     pub async fn list_reassignments(
         &self,
     ) -> Result<BTreeMap<TopicPartition, Reassignment>, AdminError> {
@@ -265,9 +275,9 @@ impl Admin {
                 .with_topics(None)
         };
         let response = self
-            .to_any(Repeat::Freely, build, |_| ErrorCode::None)
+            .send_to_any(RetryPolicy::Always, build, |_| ErrorCode::None)
             .await?;
-        whole(response.error_code, response.error_message.as_ref())?;
+        check_response(response.error_code, response.error_message.as_ref())?;
         let ids = |nodes: &[ottla_wire::messages::BrokerId]| -> Vec<BrokerId> {
             nodes.iter().map(|node| BrokerId(node.0)).collect()
         };
@@ -287,8 +297,8 @@ impl Admin {
     }
 }
 
-fn delete_request(questions: &[Question<i64>]) -> DeleteRecordsRequest {
-    let rows = questions.iter().map(|q| (q.partition.clone(), q.asked));
+fn delete_request(queries: &[PartitionQuery<i64>]) -> DeleteRecordsRequest {
+    let rows = queries.iter().map(|q| (q.partition.clone(), q.requested));
     let topics = by_topic(rows).into_iter().map(|(name, rows)| {
         let rows = rows.into_iter().map(|(index, offset)| {
             DeleteRecordsPartition::default()
@@ -324,10 +334,10 @@ fn producers(
 }
 
 fn translate<T>(
-    answers: BTreeMap<TopicPartition, Result<T, crate::leaders::PartitionError>>,
+    results: BTreeMap<TopicPartition, Result<T, crate::leaders::PartitionError>>,
 ) -> PerPartition<T> {
-    let rows = answers
+    let rows = results
         .into_iter()
-        .map(|(partition, answer)| (partition, answer.map_err(AdminError::from)));
+        .map(|(partition, result)| (partition, result.map_err(AdminError::from)));
     rows.collect()
 }

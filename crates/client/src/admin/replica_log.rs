@@ -1,4 +1,4 @@
-//! Reading the log of one replica, whoever leads: what its own broker has, committed or not.
+//! Reads the log of a specific replica, leader or follower, including uncommitted records.
 
 use bytes::Bytes;
 
@@ -8,30 +8,33 @@ use ottla_wire::messages::{
     fetch_request::{FetchPartition, FetchTopic},
 };
 
-use super::{Admin, AdminError, item, replicas::DEBUGGER, route::unanswered};
+use super::{
+    Admin, AdminError, check_item, replicas::DEBUGGING_REPLICA_ID, route::missing_in_response,
+};
 use crate::{cluster::Lane, leaders::wire_name, metadata::TopicPartition};
 
-/// The last version that names topics by name.
+/// The last Fetch version that identifies topics by name.
 const LAST_BY_NAME: i16 = 12;
 
-/// Some of a replica's log, and how its broker saw it at that moment.
+/// Records fetched from one replica, with the replica's offsets at the time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaLog {
     /// First offset still readable.
     pub log_start_offset: i64,
-    /// First offset that is not stable.
+    /// The replica's last stable offset.
     pub last_stable_offset: i64,
     /// First offset that this replica does not know to be committed.
     pub high_watermark: i64,
-    /// Whole batches from the asked offset on, the first may begin below it; empty at the log's end.
+    /// Complete batches, starting with the one that contains the requested offset. Empty at the log
+    /// end.
     pub records: Bytes,
 }
 
 impl Admin {
-    /// Reads one replica's log from an offset on, up to about `bytes_max`.
+    /// Fetches up to about `bytes_max` from one replica, starting at `offset`.
     ///
     /// # Errors
-    /// The broker has no such replica or cannot read it, or did not answer in time.
+    /// The broker does not host the replica, cannot read it, or did not respond in time.
     pub async fn read_replica(
         &self,
         partition: &TopicPartition,
@@ -51,7 +54,7 @@ impl Admin {
                 .with_topic(wire_name(&partition.topic))
                 .with_partitions(vec![row]);
             let mut request = FetchRequest::default()
-                .with_replica_id(DEBUGGER.into())
+                .with_replica_id(DEBUGGING_REPLICA_ID.into())
                 .with_max_wait_ms(0)
                 .with_min_bytes(0)
                 .with_max_bytes(bytes_max)
@@ -66,11 +69,11 @@ impl Admin {
             .cluster
             .call_capped(broker, Lane::Control, LAST_BY_NAME, deadline, build)
             .await?;
-        item(response.error_code, None)?;
+        check_item(response.error_code, None)?;
         let topic = response.responses.into_iter().next();
         let row = topic.and_then(|topic| topic.partitions.into_iter().next());
-        let row = row.ok_or_else(|| unanswered(&partition.to_string()))?;
-        item(row.error_code, None)?;
+        let row = row.ok_or_else(|| missing_in_response(&partition.to_string()))?;
+        check_item(row.error_code, None)?;
         Ok(ReplicaLog {
             log_start_offset: row.log_start_offset,
             last_stable_offset: row.last_stable_offset,

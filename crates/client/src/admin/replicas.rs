@@ -1,5 +1,4 @@
-//! Partitions in full: who may become leader besides the in-sync replicas, and how far the log of
-//! each replica goes.
+//! Admin calls for eligible leader replicas and each replica's log end offset.
 
 use std::collections::BTreeMap;
 
@@ -17,40 +16,41 @@ use ottla_wire::{
 };
 
 use super::{
-    Admin, AdminError, item,
-    route::{Repeat, unanswered, whole},
+    Admin, AdminError, check_item,
+    route::{RetryPolicy, check_response, missing_in_response},
 };
 use crate::{leaders::wire_name, metadata::TopicPartition};
 
-/// A reader that any replica answers, of all that it has: what debuggers call themselves.
-pub(super) const DEBUGGER: i32 = -2;
-/// Partitions in one answer; brokers cap it as well.
+/// Kafka's debugging replica id, which lets a client read from any replica up to its log end
+/// offset.
+pub(super) const DEBUGGING_REPLICA_ID: i32 = -2;
+/// Partitions requested per DescribeTopicPartitions page. Brokers may return fewer.
 const PAGE: i32 = 2000;
 
-/// A partition with all that the controller knows of it (KIP-966).
+/// A partition's leader and replica sets, including eligible leader replicas (KIP-966).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionDescription {
-    /// Who leads it, if anybody does.
+    /// The partition leader, if any.
     pub leader: Option<BrokerId>,
-    /// The leadership this is about.
+    /// The current leader epoch.
     pub leader_epoch: Option<i32>,
-    /// Its assigned replicas.
+    /// The assigned replicas.
     pub replicas: Vec<BrokerId>,
-    /// Those in sync.
+    /// The in-sync replicas.
     pub isr: Vec<BrokerId>,
-    /// Those that are not in sync and have every committed record all the same.
+    /// Replicas outside the ISR that are guaranteed to have every committed record.
     pub eligible_leader_replicas: Vec<BrokerId>,
-    /// Those that had, before the last of them was lost.
+    /// Former eligible leader replicas that lost their eligibility in an unclean shutdown.
     pub last_known_elr: Vec<BrokerId>,
-    /// Those on a broken disk or a dead broker.
+    /// Replicas on a failed log directory or an offline broker.
     pub offline_replicas: Vec<BrokerId>,
 }
 
 impl Admin {
-    /// The partitions of these topics, page by page; an unknown topic is refused.
+    /// Describes all partitions of `topics`, following the response's pagination.
     ///
     /// # Errors
-    /// A topic was refused, or the request did not succeed.
+    /// The request failed, or a topic is unknown or returned another error.
     pub async fn describe_partitions(
         &self,
         topics: &[&str],
@@ -68,11 +68,11 @@ impl Admin {
                     .with_cursor(cursor.clone())
             };
             let response = self
-                .to_any(Repeat::Freely, build, |_| ErrorCode::None)
+                .send_to_any(RetryPolicy::Always, build, |_| ErrorCode::None)
                 .await?;
             let before = partitions.len();
             for topic in &response.topics {
-                whole(topic.error_code, None)?;
+                check_response(topic.error_code, None)?;
                 let name = topic.name.as_ref().map(|name| name.0.as_str());
                 for row in &topic.partitions {
                     let partition =
@@ -84,7 +84,7 @@ impl Admin {
                 return Ok(partitions);
             };
             if partitions.len() == before {
-                return Err(unanswered("another partition, although there are more"));
+                return Err(missing_in_response("any new partition despite its cursor"));
             }
             cursor = Some(
                 Cursor::default()
@@ -94,8 +94,8 @@ impl Admin {
         }
     }
 
-    /// Where the log of each of these replicas ends, in its own words. A broker that only answers
-    /// for what it leads refuses.
+    /// Queries each replica for its own log end offset. A broker that only serves ListOffsets as
+    /// the leader returns an error.
     pub async fn replica_end_offsets(
         &self,
         partition: &TopicPartition,
@@ -122,16 +122,16 @@ impl Admin {
                 .with_name(wire_name(&partition.topic))
                 .with_partitions(vec![row]);
             ListOffsetsRequest::default()
-                .with_replica_id(DEBUGGER.into())
+                .with_replica_id(DEBUGGING_REPLICA_ID.into())
                 .with_topics(vec![topic])
         };
-        let response = self.to_one(broker, build).await?;
+        let response = self.send_to_broker(broker, build).await?;
         let row = response
             .topics
             .first()
             .and_then(|topic| topic.partitions.first())
-            .ok_or_else(|| unanswered(&partition.to_string()))?;
-        item(row.error_code, None)?;
+            .ok_or_else(|| missing_in_response(&partition.to_string()))?;
+        check_item(row.error_code, None)?;
         Ok(row.offset)
     }
 }

@@ -1,4 +1,4 @@
-//! Whom to send an administrative request to, and when to send it again.
+//! Routing and retries for admin requests.
 
 use std::time::Duration;
 
@@ -10,24 +10,25 @@ use ottla_wire::{ErrorCode, Request};
 use super::{Admin, AdminError, Refusal};
 use crate::{backoff::Backoff, cluster::Lane, error::RequestError};
 
-/// A broker that the others have not known for so long is gone; one that restarts is back sooner.
+/// A broker that is absent from the metadata for this long is treated as gone rather than
+/// restarting.
 const GONE_AFTER: Duration = Duration::from_secs(1);
 
-/// Whether a request may be sent again after an answer was lost.
+/// Whether a request may be resent after its response was lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Repeat {
-    /// It changes nothing, or the same again.
-    Freely,
-    /// Only if it was not sent.
+pub(super) enum RetryPolicy {
+    /// The request is read-only or idempotent, so it can always be retried.
+    Always,
+    /// Retry only if the broker cannot have processed the request.
     IfNotSent,
 }
 
 impl Admin {
-    /// Sends to one broker after another until one answers; `error_of` finds the error that
-    /// concerns the whole request.
-    pub(super) async fn to_any<R: Request>(
+    /// Tries each broker in turn until one responds. `error_of` extracts the response's top-level
+    /// error.
+    pub(super) async fn send_to_any<R: Request>(
         &self,
-        repeat: Repeat,
+        retry: RetryPolicy,
         build: impl Fn(i16) -> R,
         error_of: impl Fn(&R::Response) -> ErrorCode,
     ) -> Result<R::Response, AdminError> {
@@ -44,7 +45,7 @@ impl Admin {
                 match result {
                     Ok(response) => match error_of(&response) {
                         ErrorCode::None => return Ok(response),
-                        code if is_passing(code) => last = Some(code.to_string()),
+                        code if is_transient(code) => last = Some(code.to_string()),
                         code => {
                             return Err(AdminError::Refused(Refusal {
                                 code,
@@ -53,8 +54,8 @@ impl Admin {
                         }
                     },
                     Err(error) => {
-                        let is_repeated = repeat == Repeat::Freely || !error.may_have_happened();
-                        if !is_repeated || !error.is_retriable() {
+                        let may_retry = retry == RetryPolicy::Always || !error.may_have_happened();
+                        if !may_retry || !error.is_retriable() {
                             return Err(error.into());
                         }
                         last = Some(error.to_string());
@@ -66,16 +67,17 @@ impl Admin {
                 return Err(AdminError::NotInTime(last));
             }
             sleep_until(pause).await;
-            // A failure here is met again in the next round, until the deadline.
+            // A failed metadata refresh is retried in the next iteration, until the deadline.
             if let Err(error) = self.cluster.refresh(deadline).await {
                 last = Some(error.to_string());
             }
         }
     }
 
-    /// Sends to this broker and no other, until it answers or is gone. Then the error is
-    /// [`RequestError::UnknownBroker`], or that of an attempt that it may have carried out.
-    pub(super) async fn to_one<R: Request>(
+    /// Sends a request to one broker, retrying until it responds or leaves the cluster. If it
+    /// leaves, returns the error of an attempt that may have been processed, or else
+    /// [`RequestError::UnknownBroker`].
+    pub(super) async fn send_to_broker<R: Request>(
         &self,
         broker: BrokerId,
         build: impl Fn(i16) -> R,
@@ -119,7 +121,7 @@ impl Admin {
         }
     }
 
-    /// All known brokers, the controller (or who stands for it) first.
+    /// Returns all known brokers, with the advertised controller first.
     pub(super) async fn brokers(&self, deadline: Instant) -> Result<Vec<BrokerId>, AdminError> {
         let mut last = None;
         loop {
@@ -142,8 +144,9 @@ impl Admin {
     }
 }
 
-/// Errors that another broker, or the same one later, may not have; nothing was done.
-const fn is_passing(code: ErrorCode) -> bool {
+/// Returns whether the error means that the request was not applied and may succeed later or on
+/// another broker.
+const fn is_transient(code: ErrorCode) -> bool {
     matches!(
         code,
         ErrorCode::NotController
@@ -154,11 +157,12 @@ const fn is_passing(code: ErrorCode) -> bool {
     )
 }
 
-/// The first passing error among those of the items: then none of them was carried out.
-pub(super) fn passing_of(numbers: impl IntoIterator<Item = i16>) -> ErrorCode {
+/// Returns the first transient error among a response's items. Such an error means that no item was
+/// applied.
+pub(super) fn first_transient(numbers: impl IntoIterator<Item = i16>) -> ErrorCode {
     let mut codes = numbers.into_iter().map(crate::error::code);
     codes
-        .find(|code| is_passing(*code))
+        .find(|code| is_transient(*code))
         .unwrap_or(ErrorCode::None)
 }
 
@@ -188,14 +192,17 @@ impl From<crate::leaders::PartitionError> for AdminError {
     }
 }
 
-/// What went wrong as a whole, where an answer has an error of its own.
-pub(super) fn whole(number: i16, message: Option<&ottla_wire::StrBytes>) -> Result<(), AdminError> {
-    Ok(super::item(number, message)?)
+/// Converts a response's top-level error code and message to a `Result`.
+pub(super) fn check_response(
+    number: i16,
+    message: Option<&ottla_wire::StrBytes>,
+) -> Result<(), AdminError> {
+    Ok(super::check_item(number, message)?)
 }
 
-/// A request that must be answered by name was not.
-pub(super) fn unanswered(what: &str) -> AdminError {
+/// Returns the error for a response that omits a requested item.
+pub(super) fn missing_in_response(name: &str) -> AdminError {
     AdminError::Request(RequestError::Codec(ottla_wire::ClientCodecError::Decode(
-        format!("the answer does not mention {what}"),
+        format!("the response does not include {name}"),
     )))
 }

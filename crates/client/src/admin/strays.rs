@@ -12,52 +12,53 @@ use ottla_wire::{
 
 use super::{
     Admin, AdminError, NewTopic, Refusal,
-    route::{Repeat, unanswered, whole},
+    route::{RetryPolicy, check_response, missing_in_response},
     topics::creatable,
 };
 use crate::leaders::wire_name;
 
 impl Admin {
-    /// Registered brokers that are fenced (KIP-1073), and whose strays cannot be listed.
+    /// Lists the registered brokers that are fenced (KIP-1073). Their stray partitions cannot be
+    /// listed.
     ///
     /// # Errors
-    /// The request did not succeed.
+    /// The request failed.
     pub async fn fenced_brokers(&self) -> Result<Vec<BrokerId>, AdminError> {
         let build =
             |version| DescribeClusterRequest::default().with_include_fenced_brokers(version >= 2);
         let response = self
-            .to_any(Repeat::Freely, build, |_| ErrorCode::None)
+            .send_to_any(RetryPolicy::Always, build, |_| ErrorCode::None)
             .await?;
-        whole(response.error_code, response.error_message.as_ref())?;
+        check_response(response.error_code, response.error_message.as_ref())?;
         let fenced = response.brokers.iter().filter(|broker| broker.is_fenced);
         Ok(fenced.map(|broker| BrokerId(broker.broker_id.0)).collect())
     }
 
-    /// The stray partitions of one broker.
+    /// Lists the stray partitions of one broker.
     ///
     /// # Errors
-    /// The request did not succeed, or the broker is not an Ottla broker.
+    /// The request failed, or the broker is not an Ottla broker.
     pub async fn list_strays(&self, broker: BrokerId) -> Result<Vec<StrayPartition>, AdminError> {
         let build = |_| {
             DescribeLogDirsRequest::default()
                 .with_topics(Some(Vec::new()))
                 .with_unknown_tagged_fields(encode(&()))
         };
-        let response = self.to_one(broker, build).await?;
+        let response = self.send_to_broker(broker, build).await?;
         result_of(decode(&response.unknown_tagged_fields))
     }
 
-    /// Deletes a stray for good.
+    /// Permanently deletes a stray partition.
     ///
     /// # Errors
-    /// The request did not succeed, or the broker rejected it.
+    /// The request failed or was rejected.
     pub async fn purge_stray(&self, stray: &StrayPartition) -> Result<(), AdminError> {
         let build = |_| {
             DeleteTopicsRequest::default()
                 .with_timeout_ms(self.timeout_ms())
                 .with_unknown_tagged_fields(encode(&[stray.id]))
         };
-        let response = self.to_one(BrokerId(stray.broker), build).await?;
+        let response = self.send_to_broker(BrokerId(stray.broker), build).await?;
         result_of(decode(&response.unknown_tagged_fields))
     }
 
@@ -77,13 +78,13 @@ impl Admin {
                 .with_unknown_tagged_fields(imports(strays))
         };
         let response = self
-            .to_any(Repeat::IfNotSent, build, |_| ErrorCode::None)
+            .send_to_any(RetryPolicy::IfNotSent, build, |_| ErrorCode::None)
             .await?;
         let row = response
             .topics
             .first()
-            .ok_or_else(|| unanswered(&topic.name))?;
-        whole(row.error_code, row.error_message.as_ref())
+            .ok_or_else(|| missing_in_response(&topic.name))?;
+        check_response(row.error_code, row.error_message.as_ref())
     }
 
     /// Grows a topic to `count` partitions; the new ones start with the records of `strays`.
@@ -107,10 +108,13 @@ impl Admin {
                 .with_unknown_tagged_fields(imports(strays))
         };
         let response = self
-            .to_any(Repeat::Freely, build, |_| ErrorCode::None)
+            .send_to_any(RetryPolicy::Always, build, |_| ErrorCode::None)
             .await?;
-        let row = response.results.first().ok_or_else(|| unanswered(topic))?;
-        whole(row.error_code, row.error_message.as_ref())
+        let row = response
+            .results
+            .first()
+            .ok_or_else(|| missing_in_response(topic))?;
+        check_response(row.error_code, row.error_message.as_ref())
     }
 }
 

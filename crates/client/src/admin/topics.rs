@@ -15,8 +15,8 @@ use ottla_wire::{
 };
 
 use super::{
-    Admin, AdminError, Refusal, item,
-    route::{Repeat, passing_of, whole},
+    Admin, AdminError, Refusal, check_item,
+    route::{RetryPolicy, check_response, first_transient},
 };
 use crate::{
     leaders::{text, wire_name},
@@ -26,20 +26,20 @@ use crate::{
 /// A topic to be created.
 #[derive(Clone, Debug, Default)]
 pub struct NewTopic {
-    /// Its name.
+    /// The topic name.
     pub name: String,
     /// Number of partitions; the brokers' default if not given.
     pub partitions: Option<i32>,
     /// Number of replicas; the brokers' default if not given.
     pub replication_factor: Option<i16>,
-    /// Replicas by partition, instead of numbers.
+    /// Explicit replicas for each partition, instead of a partition count and replication factor.
     pub assignments: BTreeMap<i32, Vec<BrokerId>>,
     /// Configs that differ from the defaults.
     pub configs: BTreeMap<String, String>,
 }
 
 impl NewTopic {
-    /// A topic with the brokers' defaults.
+    /// Describes a topic that uses the brokers' defaults.
     pub fn new(name: impl Into<String>) -> NewTopic {
         NewTopic {
             name: name.into(),
@@ -47,21 +47,21 @@ impl NewTopic {
         }
     }
 
-    /// With this number of partitions.
+    /// Sets the number of partitions.
     #[must_use]
     pub fn partitions(mut self, partitions: i32) -> NewTopic {
         self.partitions = Some(partitions);
         self
     }
 
-    /// With this number of replicas.
+    /// Sets the replication factor.
     #[must_use]
     pub fn replication_factor(mut self, factor: i16) -> NewTopic {
         self.replication_factor = Some(factor);
         self
     }
 
-    /// With a config.
+    /// Adds a topic config.
     #[must_use]
     pub fn config(mut self, key: impl Into<String>, value: impl Into<String>) -> NewTopic {
         self.configs.insert(key.into(), value.into());
@@ -69,14 +69,15 @@ impl NewTopic {
     }
 }
 
-/// How each item of a request fared.
+/// The result for each topic in a request.
 pub(super) type Results = BTreeMap<String, Result<(), Refusal>>;
 
 impl Admin {
     /// Creates topics; `validate_only` checks without creating.
     ///
     /// # Errors
-    /// The request as a whole; if it may have happened, look before trying again.
+    /// The entire request failed. If it may have been processed, check whether the topics exist
+    /// before retrying.
     pub async fn create_topics(
         &self,
         topics: &[NewTopic],
@@ -89,11 +90,13 @@ impl Admin {
                 .with_validate_only(validate_only)
         };
         let error_of = |response: &ottla_wire::messages::CreateTopicsResponse| {
-            passing_of(response.topics.iter().map(|topic| topic.error_code))
+            first_transient(response.topics.iter().map(|topic| topic.error_code))
         };
-        let response = self.to_any(Repeat::IfNotSent, build, error_of).await?;
+        let response = self
+            .send_to_any(RetryPolicy::IfNotSent, build, error_of)
+            .await?;
         let rows = response.topics.iter().map(|topic| {
-            let result = item(topic.error_code, topic.error_message.as_ref());
+            let result = check_item(topic.error_code, topic.error_message.as_ref());
             (topic.name.0.to_string(), result)
         });
         Ok(rows.collect())
@@ -102,20 +105,20 @@ impl Admin {
     /// Creates one topic.
     ///
     /// # Errors
-    /// It was refused, or the request did not succeed.
+    /// The request failed or was rejected.
     pub async fn create_topic(&self, topic: NewTopic) -> Result<(), AdminError> {
         let name = topic.name.clone();
         let mut results = self.create_topics(&[topic], false).await?;
         match results.remove(&name) {
             Some(result) => Ok(result?),
-            None => Err(super::route::unanswered(&name)),
+            None => Err(super::route::missing_in_response(&name)),
         }
     }
 
     /// Deletes topics by name.
     ///
     /// # Errors
-    /// The request as a whole.
+    /// The entire request failed.
     pub async fn delete_topics(&self, names: &[&str]) -> Result<Results, AdminError> {
         let build = |version: i16| {
             let mut request = DeleteTopicsRequest::default().with_timeout_ms(self.timeout_ms());
@@ -130,20 +133,25 @@ impl Admin {
             request
         };
         let error_of = |response: &ottla_wire::messages::DeleteTopicsResponse| {
-            passing_of(response.responses.iter().map(|topic| topic.error_code))
+            first_transient(response.responses.iter().map(|topic| topic.error_code))
         };
-        let response = self.to_any(Repeat::IfNotSent, build, error_of).await?;
+        let response = self
+            .send_to_any(RetryPolicy::IfNotSent, build, error_of)
+            .await?;
         let rows = response.responses.iter().filter_map(|topic| {
             let name = topic.name.as_ref()?.0.to_string();
-            Some((name, item(topic.error_code, topic.error_message.as_ref())))
+            Some((
+                name,
+                check_item(topic.error_code, topic.error_message.as_ref()),
+            ))
         });
         Ok(rows.collect())
     }
 
-    /// Gives topics more partitions: the whole number that each is to have.
+    /// Increases each topic's partition count to the given total.
     ///
     /// # Errors
-    /// The request as a whole.
+    /// The entire request failed.
     pub async fn create_partitions(
         &self,
         counts: &BTreeMap<String, i32>,
@@ -162,47 +170,53 @@ impl Admin {
                 .with_validate_only(validate_only)
         };
         let error_of = |response: &ottla_wire::messages::CreatePartitionsResponse| {
-            passing_of(response.results.iter().map(|topic| topic.error_code))
+            first_transient(response.results.iter().map(|topic| topic.error_code))
         };
-        let response = self.to_any(Repeat::IfNotSent, build, error_of).await?;
+        let response = self
+            .send_to_any(RetryPolicy::IfNotSent, build, error_of)
+            .await?;
         let rows = response.results.iter().map(|topic| {
-            let result = item(topic.error_code, topic.error_message.as_ref());
+            let result = check_item(topic.error_code, topic.error_message.as_ref());
             (topic.name.0.to_string(), result)
         });
         Ok(rows.collect())
     }
 
-    /// The cluster with these topics, or with all; a topic's own error stands in its entry.
+    /// Fetches metadata for the named topics, or for all if `None`. Per-topic errors are in the
+    /// topic entries.
     ///
     /// # Errors
-    /// The request as a whole.
+    /// The entire request failed.
     pub async fn describe_topics(&self, names: Option<&[&str]>) -> Result<Metadata, AdminError> {
         let build = metadata_request(names);
         let error_of = |response: &ottla_wire::messages::MetadataResponse| {
             crate::error::code(response.error_code)
         };
-        let response = self.to_any(Repeat::Freely, build, error_of).await?;
+        let response = self
+            .send_to_any(RetryPolicy::Always, build, error_of)
+            .await?;
         Ok(Metadata::default().updated(&response, true))
     }
 
-    /// As [`Admin::describe_topics`], in the words of one broker: others may be behind it.
+    /// Like [`Admin::describe_topics`], but queries a specific broker, since others may have older
+    /// metadata.
     ///
     /// # Errors
-    /// The request as a whole.
+    /// The entire request failed.
     pub async fn describe_topics_of(
         &self,
         broker: BrokerId,
         names: Option<&[&str]>,
     ) -> Result<Metadata, AdminError> {
-        let response = self.to_one(broker, metadata_request(names)).await?;
-        whole(response.error_code, None)?;
+        let response = self.send_to_broker(broker, metadata_request(names)).await?;
+        check_response(response.error_code, None)?;
         Ok(Metadata::default().updated(&response, true))
     }
 
     /// Waits until every partition of the topic has a leader in the brokers' metadata.
     ///
     /// # Errors
-    /// It did not come to that in time.
+    /// A metadata request failed, or the wait timed out.
     pub async fn wait_for_leaders(&self, name: &str) -> Result<Metadata, AdminError> {
         let deadline = self.deadline();
         loop {
@@ -228,7 +242,7 @@ impl Admin {
     }
 }
 
-/// Asks for these topics, or for all; never creates one.
+/// Builds a Metadata request for the named topics, or for all, with auto-creation disabled.
 fn metadata_request(names: Option<&[&str]>) -> impl Fn(i16) -> MetadataRequest + use<> {
     let names: Option<Vec<Arc<str>>> =
         names.map(|names| names.iter().map(|name| Arc::from(*name)).collect());

@@ -1,4 +1,4 @@
-//! One request to one broker, to any broker, or to a broker of the caller's choice with retries.
+//! Sends a request to a specific broker or to any available broker.
 
 use std::time::Duration;
 
@@ -11,11 +11,11 @@ use ottla_wire::Request;
 use super::{Cluster, Lane};
 use crate::{error::RequestError, metadata::Node};
 
-/// One attempt with any broker ends after this long: another one is as good.
+/// Timeout for one attempt of a request that any broker can serve.
 const ATTEMPT_MAX: Duration = Duration::from_secs(5);
 
 impl Cluster {
-    /// One attempt with one broker. `build` gets the version that was agreed on.
+    /// Sends one request to a broker without retrying. `build` receives the negotiated API version.
     pub(crate) async fn call<R: Request>(
         &self,
         broker: BrokerId,
@@ -27,7 +27,7 @@ impl Cluster {
             .await
     }
 
-    /// As [`Cluster::call`], with a version of at most `cap`.
+    /// Like [`Cluster::call`], with an API version of at most `cap`.
     pub(crate) async fn call_capped<R: Request>(
         &self,
         broker: BrokerId,
@@ -39,11 +39,11 @@ impl Cluster {
         let connection = self.connect(broker, lane, deadline).await?;
         let version = connection.version_of::<R>(cap)?;
         let request = build(version);
-        let answer_by = deadline.min(Instant::now() + self.config().request_timeout);
-        connection.call(version, &request, answer_by).await
+        let response_deadline = deadline.min(Instant::now() + self.config().request_timeout);
+        connection.call(version, &request, response_deadline).await
     }
 
-    /// As [`Cluster::call`], for answers that may take longer than others: until `deadline`.
+    /// Like [`Cluster::call`], but waits until `deadline` even if that exceeds the request timeout.
     pub(crate) async fn call_long<R: Request>(
         &self,
         broker: BrokerId,
@@ -57,8 +57,8 @@ impl Cluster {
         connection.call(version, &request, deadline).await
     }
 
-    /// One attempt with whichever broker answers first: the next one is asked as well when one
-    /// has been silent for a while. Only for requests that may be carried out twice.
+    /// Sends a hedged request: whenever a broker fails or is slow, the next one is tried too, and
+    /// the first response wins. The request must be safe to process twice.
     pub(crate) async fn call_any<R>(
         &self,
         deadline: Instant,
@@ -69,25 +69,26 @@ impl Cluster {
         R::Response: Send + 'static,
     {
         let candidates = self.candidates();
-        let (results, mut answers) = mpsc::channel(candidates.len().max(1));
+        let (results, mut receiver) = mpsc::channel(candidates.len().max(1));
         let mut candidates = candidates.into_iter();
-        let mut under_way = 0usize;
+        let mut in_flight = 0usize;
         let mut last_error = RequestError::NotSentInTime;
         let hedge_after = self.config().metadata_hedge_after;
         loop {
             if let Some(address) = candidates.next() {
                 let (cluster, build, results) = (self.clone(), build.clone(), results.clone());
                 let attempt_by = deadline.min(Instant::now() + ATTEMPT_MAX);
-                under_way += 1;
-                // A task of its own: a loser runs into its deadline and ends its connection.
+                in_flight += 1;
+                // Spawn each attempt, so that an abandoned one still times out and closes its
+                // connection.
                 self.tasks().spawn(async move {
                     let result = cluster.call_at(&address, attempt_by, build).await;
                     let _ = results.send(result).await;
                 });
-            } else if under_way == 0 {
+            } else if in_flight == 0 {
                 return Err(last_error);
             }
-            let silent = if candidates.len() == 0 {
+            let hedge_at = if candidates.len() == 0 {
                 deadline
             } else {
                 deadline.min(Instant::now() + hedge_after)
@@ -95,16 +96,16 @@ impl Cluster {
             tokio::select! {
                 biased;
                 () = self.shutdown().cancelled() => return Err(RequestError::Closed),
-                answer = answers.recv() => {
-                    under_way -= 1;
-                    match answer {
+                received = receiver.recv() => {
+                    in_flight -= 1;
+                    match received {
                         Some(Ok(response)) => return Ok(response),
                         Some(Err(error)) => last_error = error,
                         None => return Err(RequestError::Closed),
                     }
                 }
-                () = tokio::time::sleep_until(silent) => {
-                    if silent >= deadline {
+                () = tokio::time::sleep_until(hedge_at) => {
+                    if hedge_at >= deadline {
                         return Err(last_error);
                     }
                 }
@@ -124,8 +125,8 @@ impl Cluster {
         connection.call(version, &request, deadline).await
     }
 
-    /// Addresses to try, in order: brokers that answer, brokers that failed of late, and the
-    /// addresses of the beginning.
+    /// Returns the addresses to try, in order: healthy brokers, brokers that recently failed, then
+    /// bootstrap servers.
     fn candidates(&self) -> Vec<String> {
         let metadata = self.metadata();
         let mut known: Vec<String> = metadata.brokers.values().map(Node::address).collect();

@@ -1,4 +1,4 @@
-//! Keeping the metadata fresh: on demand, one refresh at a time, and now and then.
+//! Refreshes the cluster metadata, periodically and on demand.
 
 use std::{
     collections::BTreeSet,
@@ -19,17 +19,17 @@ use crate::{
     metadata::{Metadata, Topic},
 };
 
-/// Which topics the client wants to know about.
+/// The topics to include in metadata requests.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Wanted {
     pub(crate) all: bool,
     pub(crate) topics: BTreeSet<Arc<str>>,
     pub(crate) create_missing: bool,
-    /// Topics that somebody waits for, once for each.
+    /// Topics whose metadata a task is waiting for, with one entry per waiter.
     awaited: Vec<Arc<str>>,
 }
 
-/// Somebody waits for a topic: it is asked for at least as long as this lives.
+/// A guard that keeps a topic in metadata requests while a task waits for it.
 struct Awaited<'a> {
     cluster: &'a Cluster,
     name: Arc<str>,
@@ -38,14 +38,14 @@ struct Awaited<'a> {
 impl Drop for Awaited<'_> {
     fn drop(&mut self) {
         self.cluster.want(|wanted| {
-            if let Some(place) = wanted.awaited.iter().position(|name| *name == self.name) {
-                wanted.awaited.swap_remove(place);
+            if let Some(index) = wanted.awaited.iter().position(|name| *name == self.name) {
+                wanted.awaited.swap_remove(index);
             }
         });
     }
 }
 
-/// Whoever holds the lock around this refreshes.
+/// Backoff state of the metadata refresh. Its lock allows one refresh at a time.
 pub(super) struct Refreshing {
     backoff: Backoff,
     not_before: Option<Instant>,
@@ -61,12 +61,12 @@ impl Refreshing {
 }
 
 impl Cluster {
-    /// Changes which topics are asked for from now on.
+    /// Modifies the set of topics in future metadata requests.
     pub(crate) fn want(&self, change: impl FnOnce(&mut Wanted)) {
         change(&mut self.inner.wanted.lock());
     }
 
-    /// Asks for these topics only from now on, and for those that somebody waits for.
+    /// Limits future metadata requests to `in_use` and the topics that tasks are waiting for.
     pub(crate) fn keep_topics(&self, in_use: BTreeSet<Arc<str>>) {
         self.want(|wanted| {
             wanted.topics = in_use;
@@ -86,12 +86,13 @@ impl Cluster {
         }
     }
 
-    /// Asks for a refresh without waiting for it.
+    /// Triggers a background metadata refresh.
     pub(crate) fn request_refresh(&self) {
         self.inner.refresh_wanted.notify_one();
     }
 
-    /// Refreshes the metadata, or waits for the refresh under way; one attempt with each broker.
+    /// Refreshes the metadata, trying each broker once. If a refresh is already running, waits for
+    /// it and returns `Ok` whatever its outcome.
     pub(crate) async fn refresh(&self, deadline: Instant) -> Result<(), RequestError> {
         let seen = self.inner.refreshes.load(Ordering::Acquire);
         let mut refreshing = timeout_at(deadline, self.inner.refreshing.lock())
@@ -112,7 +113,7 @@ impl Cluster {
         result.map(|_| ())
     }
 
-    /// Asks for the wanted topics; says whether anything has changed.
+    /// Fetches metadata for the tracked topics, and returns whether it changed.
     async fn fetch(&self, deadline: Instant) -> Result<bool, RequestError> {
         let wanted = self.inner.wanted.lock().clone();
         let all = wanted.all;
@@ -127,7 +128,7 @@ impl Cluster {
         let wanted = self.inner.wanted.lock().topics.clone();
         let changed = self.inner.metadata.send_if_modified(|metadata| {
             let mut updated = metadata.updated(&response, all);
-            // What is not asked for any more would stay as it was for ever.
+            // Drop topics that are no longer requested, or their entries would stay stale forever.
             updated
                 .topics
                 .retain(|name, _| all || wanted.contains(name));
@@ -138,10 +139,10 @@ impl Cluster {
         Ok(changed)
     }
 
-    /// Waits until the topic is known, asking for it as often as the back-off allows.
+    /// Refreshes the metadata with backoff until it includes the topic.
     ///
     /// # Errors
-    /// The topic cannot be used, or the deadline passed.
+    /// The topic has a non-retriable error, or the deadline passed.
     pub(crate) async fn topic(
         &self,
         name: &str,
@@ -158,7 +159,8 @@ impl Cluster {
             }
             match metadata.topics.get(name).and_then(|topic| topic.error) {
                 Some(error) if !error.is_retriable() => {
-                    // The next caller may be luckier: rights are granted, names are corrected.
+                    // Refresh for the next caller, because the error may be fixed, for example by a
+                    // new ACL.
                     self.request_refresh();
                     return Err(TopicError::Refused(error));
                 }
@@ -182,16 +184,16 @@ impl Cluster {
     }
 }
 
-/// Why a topic cannot be used.
+/// A failure to get a topic's metadata.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum TopicError {
-    /// The brokers refuse it.
+    /// The broker returned a non-retriable error for the topic.
     #[error("{0}")]
     Refused(ErrorCode),
-    /// It did not appear in time.
-    #[error("the topic was not known in time, last because of {0:?}")]
+    /// The topic did not appear in the metadata before the deadline.
+    #[error("timed out waiting for topic metadata, last error: {0:?}")]
     NotInTime(Option<ErrorCode>),
-    /// No broker could be asked.
+    /// The metadata request could not be sent to any broker.
     #[error(transparent)]
     Unreachable(RequestError),
 }
@@ -224,8 +226,8 @@ fn is_same(a: &Metadata, b: &Metadata) -> bool {
             .all(|((a, left), (b, right))| a == b && same_topic(left, right))
 }
 
-/// Refreshes when asked to, and when the metadata has become old.
-pub(super) async fn upkeep(cluster: Cluster) {
+/// Refreshes the metadata on request and after `metadata_max_age`.
+pub(super) async fn refresh_loop(cluster: Cluster) {
     let max_age = cluster.config().metadata_max_age;
     loop {
         let wanted = timeout(max_age, cluster.inner.refresh_wanted.notified()).await;
@@ -234,7 +236,7 @@ pub(super) async fn upkeep(cluster: Cluster) {
             match cluster.refresh(deadline).await {
                 Ok(()) | Err(RequestError::Closed) => break,
                 Err(error) => {
-                    tracing::debug!(%error, asked_for = wanted.is_ok(), "metadata refresh failed");
+                    tracing::debug!(%error, on_demand = wanted.is_ok(), "metadata refresh failed");
                 }
             }
         }

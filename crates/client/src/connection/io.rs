@@ -1,4 +1,4 @@
-//! The two tasks of a connection: one writes requests, one reads answers.
+//! The two tasks of a connection: one writes requests, the other reads responses.
 
 use std::{io::IoSlice, sync::Arc};
 
@@ -13,12 +13,12 @@ use ottla_wire::{Frame, next_frame, take_correlation_id};
 
 use super::{Outgoing, Shared};
 
-/// Requests taken from the queue for one round of writing.
+/// Maximum number of queued requests that are written together.
 const ROUND_MAX: usize = 32;
-/// Slices given to the kernel at once.
+/// Maximum number of slices in one vectored write.
 const SLICES_MAX: usize = 64;
 
-/// Writes what is queued until the connection ends.
+/// Writes queued requests until the connection closes.
 pub(super) async fn write(
     mut socket: OwnedWriteHalf,
     mut queue: mpsc::Receiver<Outgoing>,
@@ -32,10 +32,10 @@ pub(super) async fn write(
             taken = queue.recv_many(&mut round, ROUND_MAX) => if taken == 0 { break },
         }
         let mut chunks: Vec<Bytes> = Vec::with_capacity(round.len());
-        let mut told = Vec::new();
+        let mut waiters = Vec::new();
         for outgoing in round.drain(..) {
             chunks.extend(outgoing.chunks);
-            told.extend(outgoing.written);
+            waiters.extend(outgoing.written);
         }
         let done = tokio::select! {
             biased;
@@ -43,13 +43,13 @@ pub(super) async fn write(
             done = write_all(&mut socket, chunks) => done,
         };
         if let Err(error) = done {
-            for written in told {
+            for written in waiters {
                 let _ = written.send(Err(shared.disconnected(&error.to_string())));
             }
             shared.end(&error.to_string());
             break;
         }
-        for written in told {
+        for written in waiters {
             let _ = written.send(Ok(Bytes::new()));
         }
     }
@@ -80,29 +80,27 @@ async fn write_all(socket: &mut OwnedWriteHalf, chunks: Vec<Bytes>) -> std::io::
     Ok(())
 }
 
-/// Reads answers until the connection ends.
+/// Reads responses until the connection closes.
 pub(super) async fn read(mut socket: OwnedReadHalf, limit_bytes: usize, shared: Arc<Shared>) {
     let reason = tokio::select! {
         biased;
         () = shared.ended.cancelled() => "the client closed the connection".to_owned(),
-        reason = read_answers(&mut socket, limit_bytes, &shared) => reason,
+        reason = read_responses(&mut socket, limit_bytes, &shared) => reason,
     };
     shared.end(&reason);
 }
 
-async fn read_answers(socket: &mut OwnedReadHalf, limit_bytes: usize, shared: &Shared) -> String {
+async fn read_responses(socket: &mut OwnedReadHalf, limit_bytes: usize, shared: &Shared) -> String {
     let mut buffer = BytesMut::new();
     loop {
         match next_frame(&mut buffer, limit_bytes) {
             Ok(Frame::Whole(frame)) => {
                 let mut frame = frame.freeze();
                 let Some(correlation_id) = take_correlation_id(&mut frame) else {
-                    return "an answer without a correlation id".to_owned();
+                    return "a response without a correlation id".to_owned();
                 };
-                if !shared.answer(correlation_id, frame) {
-                    return format!(
-                        "answer {correlation_id} does not belong to the oldest request"
-                    );
+                if !shared.complete(correlation_id, frame) {
+                    return format!("response {correlation_id} does not match the oldest request");
                 }
             }
             Ok(Frame::Partial { reserve_bytes, .. }) => {

@@ -1,4 +1,4 @@
-//! What a broker serves, asked for once on each connection.
+//! API version negotiation, done once per connection.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::Connection;
 use crate::error::{RequestError, code};
 
-/// The versions that a broker serves, by key of the API.
+/// The version ranges that a broker supports, by API key.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ServedVersions {
     by_key: BTreeMap<i16, Versions>,
@@ -37,9 +37,9 @@ impl ServedVersions {
     }
 }
 
-/// Asks with our highest version; a broker that does not know it answers in version 0, with its
-/// own range.
-pub(super) async fn ask(
+/// Sends ApiVersions with our highest version, and retries with a lower one if the broker does not
+/// support it (KIP-511).
+pub(super) async fn query(
     connection: &Connection,
     deadline: Instant,
 ) -> Result<ServedVersions, RequestError> {
@@ -51,13 +51,13 @@ pub(super) async fn ask(
             ErrorCode::None => return Ok(ServedVersions::from_response(&response)),
             ErrorCode::UnsupportedVersion if version > 0 => {
                 let served = ServedVersions::from_response(&response).get(ApiVersionsRequest::KEY);
-                // A broker that does not even say its range gets the version that all know.
+                // Fall back to version 0 if the broker did not return its ApiVersions range.
                 version = served.map_or(0, |served| served.max.clamp(0, version - 1));
             }
             error => {
                 return Err(RequestError::Connect {
                     address: connection.address().to_owned(),
-                    reason: format!("ApiVersions answered {error}"),
+                    reason: format!("ApiVersions returned {error}"),
                 });
             }
         }
@@ -76,18 +76,18 @@ async fn call(
     }
     let frame = ottla_wire::encode_request(version, connection.client_id(), &request)?;
     let bytes = connection.start(frame, true, deadline)?.wait().await?;
-    // UNSUPPORTED_VERSION is always answered in version 0, whose error code stands where that of
-    // the other versions stands.
-    let is_refusal = bytes
+    // An UNSUPPORTED_VERSION response is always encoded as v0. The error code comes first in every
+    // version, so it can be read before decoding.
+    let is_unsupported = bytes
         .first_chunk::<2>()
         .is_some_and(|number| i16::from_be_bytes(*number) == ErrorCode::UnsupportedVersion.code());
-    let version = if is_refusal { 0 } else { version };
+    let version = if is_unsupported { 0 } else { version };
     Ok(ottla_wire::decode_response::<ApiVersionsRequest>(
         version, bytes,
     )?)
 }
 
-/// Kafka's name for an API, for messages.
+/// Returns an API's name for error messages.
 pub(crate) fn api_name(key: i16) -> &'static str {
     macro_rules! names {
         ($($name:ident)*) => {

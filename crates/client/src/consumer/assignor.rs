@@ -1,4 +1,4 @@
-//! How partitions are divided among the members of a group, as Kafka's own assignors do it.
+//! Partition assignors that are compatible with Kafka's Java consumer.
 
 mod sticky;
 
@@ -6,20 +6,20 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use crate::metadata::TopicPartition;
 
-/// A way to divide partitions.
+/// A strategy for assigning partitions to group members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Assignor {
-    /// Of each topic a range to each member.
+    /// Gives each member a contiguous range of each topic's partitions.
     Range,
-    /// All partitions dealt out one by one.
+    /// Distributes all partitions over the members in turn.
     RoundRobin,
-    /// Even, moving as little as possible; what moves is given up first and assigned in the round
-    /// after (KIP-429).
+    /// Balances partitions with minimal movement. A moving partition is revoked in one rebalance
+    /// and assigned in the next (KIP-429).
     CooperativeSticky,
 }
 
 impl Assignor {
-    /// The name that members vote for.
+    /// Returns the protocol name used in JoinGroup.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -29,7 +29,7 @@ impl Assignor {
         }
     }
 
-    /// Whether members keep their partitions through a rebalance.
+    /// Returns whether members keep their partitions during a rebalance.
     #[must_use]
     pub const fn is_cooperative(self) -> bool {
         matches!(self, Assignor::CooperativeSticky)
@@ -48,22 +48,22 @@ impl Assignor {
 
 /// Number of partitions of each topic.
 pub(super) type Counts = BTreeMap<Arc<str>, i32>;
-/// Partitions of each member.
+/// The assigned partitions, by member id.
 pub(super) type Assignments = BTreeMap<String, Vec<TopicPartition>>;
 
-/// A member as it described itself when joining.
+/// A group member and its subscription.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Member {
     pub(super) id: String,
     pub(super) instance_id: Option<String>,
     pub(super) topics: Vec<Arc<str>>,
     pub(super) owned: Vec<TopicPartition>,
-    /// The generation in which it got what it owns; -1 if it does not say.
+    /// The generation in which the member received its `owned` partitions, or -1 if unknown.
     pub(super) generation: i32,
 }
 
 impl Member {
-    /// Static members come first, by their instance.
+    /// Returns the sort key: static members by instance id, then the others by member id.
     fn rank(&self) -> (bool, &str) {
         match &self.instance_id {
             Some(instance) => (false, instance),
@@ -86,8 +86,8 @@ fn empty(members: &[&Member]) -> Assignments {
 fn range(members: &[&Member], partitions: &Counts) -> Assignments {
     let mut assignments = empty(members);
     for (topic, count) in partitions {
-        let takers: Vec<&&Member> = members.iter().filter(|m| m.subscribes(topic)).collect();
-        let Ok(number) = i32::try_from(takers.len()) else {
+        let subscribers: Vec<&&Member> = members.iter().filter(|m| m.subscribes(topic)).collect();
+        let Ok(number) = i32::try_from(subscribers.len()) else {
             continue;
         };
         if number == 0 {
@@ -95,11 +95,11 @@ fn range(members: &[&Member], partitions: &Counts) -> Assignments {
         }
         let (each, more) = (count / number, count % number);
         let mut next = 0;
-        for (place, taker) in (0..).zip(takers) {
-            let end = next + each + i32::from(place < more);
+        for (rank, assignee) in (0..).zip(subscribers) {
+            let end = next + each + i32::from(rank < more);
             let taken = (next..end).map(|index| TopicPartition::new(Arc::clone(topic), index));
             assignments
-                .entry(taker.id.clone())
+                .entry(assignee.id.clone())
                 .or_default()
                 .extend(taken);
             next = end;
@@ -116,15 +116,15 @@ fn round_robin(members: &[&Member], partitions: &Counts) -> Assignments {
             continue;
         }
         for index in 0..*count {
-            // Somebody subscribes: the search ends within one turn.
-            let taker = turn
+            // At least one member subscribes to the topic, so one cycle finds an assignee.
+            let assignee = turn
                 .by_ref()
                 .take(members.len())
                 .find(|member| member.subscribes(topic));
-            if let Some(taker) = taker {
+            if let Some(assignee) = assignee {
                 let partition = TopicPartition::new(Arc::clone(topic), index);
                 assignments
-                    .entry(taker.id.clone())
+                    .entry(assignee.id.clone())
                     .or_default()
                     .push(partition);
             }
@@ -166,14 +166,14 @@ mod tests {
     }
 
     #[test]
-    fn range_gives_neighbours_and_the_rest_to_the_first() {
+    fn range_gives_the_remainder_to_the_first_members() {
         let members = [member("b", &["t", "u"], &[]), member("a", &["t"], &[])];
         let got = Assignor::Range.assign(&members, &counts(&[("t", 3), ("u", 2), ("v", 9)]));
         assert_eq!(shown(&got), ["a: t-0 t-1", "b: t-2 u-0 u-1"]);
     }
 
     #[test]
-    fn round_robin_deals_all_topics_in_one_turn() {
+    fn round_robin_continues_across_topics() {
         let members = [member("a", &["t", "u"], &[]), member("b", &["t"], &[])];
         let got = Assignor::RoundRobin.assign(&members, &counts(&[("t", 3), ("u", 2)]));
         assert_eq!(shown(&got), ["a: t-0 t-2 u-0 u-1", "b: t-1"]);

@@ -1,64 +1,67 @@
-//! How a consumer fetches, commits and belongs to a group.
+//! Consumer configuration.
 
 use std::time::Duration;
 
 use super::assignor::Assignor;
 use crate::{config::ClientConfig, offsets::IsolationLevel, producer::ConfigError};
 
-/// Where to begin when there is no offset to begin from, or none that still exists.
+/// `auto.offset.reset`: the policy when there is no committed offset or the position is out of
+/// range.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OffsetReset {
-    /// At the first record.
+    /// Reset to the log start offset.
     Earliest,
-    /// At the end.
+    /// Reset to the end of the log.
     #[default]
     Latest,
-    /// Nowhere: it is an error.
+    /// Return an error.
     None,
 }
 
-/// Settings of a consumer, with the defaults of Kafka's own.
+/// Consumer settings. The defaults match Kafka's Java consumer.
 #[derive(Clone, Debug)]
 pub struct ConsumerConfig {
-    /// Where the cluster is.
+    /// Connection settings.
     pub client: ClientConfig,
-    /// The group whose offsets are used; needed for subscriptions.
+    /// `group.id`, required for subscriptions and offset commits.
     pub group_id: Option<String>,
-    /// Makes the membership outlive restarts (KIP-345).
+    /// `group.instance.id`, which keeps the membership across restarts (KIP-345).
     pub group_instance_id: Option<String>,
-    /// Ways to divide partitions, the preferred one first. Rebalances are cooperative if all are.
+    /// Assignment strategies in order of preference. Rebalances are cooperative only if all of them
+    /// are.
     pub assignors: Vec<Assignor>,
-    /// Without a heartbeat for this long a member is taken out.
+    /// The coordinator evicts a member that sends no heartbeat for this long.
     pub session_timeout: Duration,
-    /// Pause between heartbeats.
+    /// Time between heartbeats.
     pub heartbeat_interval: Duration,
-    /// A member that does not poll for this long leaves; also the time for a rebalance.
+    /// A member that does not poll for this long leaves the group. Also used as the rebalance
+    /// timeout.
     pub max_poll_interval: Duration,
-    /// Where to begin without an offset.
+    /// Where to start when there is no valid offset.
     pub offset_reset: OffsetReset,
-    /// What may be seen.
+    /// `isolation.level`: whether records of open and aborted transactions are returned.
     pub isolation: IsolationLevel,
-    /// Positions are committed this often, and before partitions are given up; `None`: only by
-    /// [`commit`](super::Consumer::commit).
+    /// The auto-commit interval. Positions are also committed before partitions are revoked. With
+    /// `None`, use [`commit`](super::Consumer::commit).
     pub auto_commit: Option<Duration>,
-    /// The broker answers once it has this much ...
+    /// `fetch.min.bytes`: the amount of data that the broker waits for before it responds.
     pub fetch_bytes_min: i32,
-    /// ... or after this long.
+    /// `fetch.max.wait.ms`: the maximum time that the broker waits for `fetch_bytes_min`.
     pub fetch_wait_max: Duration,
-    /// Largest answer, unless its first batch alone is larger.
+    /// Maximum size of a fetch response, unless its first batch alone is larger.
     pub fetch_bytes_max: i32,
-    /// The same of one partition.
+    /// Maximum bytes per partition in a fetch response, unless the first batch alone is larger.
     pub partition_bytes_max: i32,
-    /// Largest batch, decompressed.
+    /// Maximum decompressed size of a batch.
     pub batch_bytes_max: usize,
-    /// Records that one poll returns at most.
+    /// Maximum number of records that one poll returns.
     pub poll_records_max: usize,
-    /// Lets brokers name a replica nearby (KIP-392).
+    /// `client.rack`, which enables fetching from the closest replica (KIP-392).
     pub rack: Option<String>,
 }
 
 impl ConsumerConfig {
-    /// The defaults, outside of any group.
+    /// Creates the default configuration, without a group id.
     #[must_use]
     pub fn new(client: ClientConfig) -> ConsumerConfig {
         ConsumerConfig {
@@ -82,7 +85,7 @@ impl ConsumerConfig {
         }
     }
 
-    /// In this group.
+    /// Sets the group id.
     #[must_use]
     pub fn group(mut self, group_id: impl Into<String>) -> ConsumerConfig {
         self.group_id = Some(group_id.into());

@@ -1,4 +1,4 @@
-//! From the bytes of a fetch to records: checked, decompressed, without what must not be seen.
+//! Decodes fetched batches: checks CRCs, decompresses, and skips control and aborted records.
 
 use std::collections::BTreeSet;
 
@@ -9,15 +9,16 @@ use ottla_records::{BatchError, ControlType, batches, check_crc, control_type, d
 use super::record::ConsumerRecord;
 use crate::metadata::TopicPartition;
 
-/// What a fetch gave for one partition.
+/// The decoded records of one partition in a fetch response.
 #[derive(Debug, Default)]
 pub(super) struct Decoded {
     pub(super) records: Vec<ConsumerRecord>,
-    /// Where to read next, and the leader epoch before it; `None` if there was no whole batch.
+    /// The next fetch offset and the last batch's leader epoch; `None` if there was no complete
+    /// batch.
     pub(super) next: Option<(i64, i32)>,
 }
 
-/// Why bytes cannot be read.
+/// A fetched batch that cannot be decoded.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("batch at offset {offset}: {error}")]
 pub(super) struct Corrupt {
@@ -25,11 +26,12 @@ pub(super) struct Corrupt {
     pub(super) error: BatchError,
 }
 
-/// Reads whole batches from `from` on. `aborted` is given for readers of committed records.
+/// Decodes the records from offset `from` on. For `read_committed`, `aborted` lists the aborted
+/// transactions as `(producer id, first offset)`.
 ///
 /// # Errors
-/// The first batch is damaged. One further on ends the answer before it: what is sound is not lost,
-/// and the next fetch begins with the damage.
+/// The first batch is corrupt. If a later batch is, the records before it are returned and the next
+/// fetch reports the error.
 pub(super) fn decode(
     partition: &TopicPartition,
     bytes: &Bytes,
@@ -51,7 +53,7 @@ pub(super) fn decode(
     }
 }
 
-/// Reads up to the end or to the first damage.
+/// Decodes batches until the input ends or a batch is corrupt.
 fn decode_into(
     decoded: &mut Decoded,
     partition: &TopicPartition,
@@ -64,25 +66,25 @@ fn decode_into(
     for batch in batches(bytes) {
         let at = decoded.next.map_or(from, |(next, _)| next);
         let corrupt = |error: BatchError| Corrupt { offset: at, error };
-        let (head, batch) = match batch {
+        let (header, batch) = match batch {
             Ok(found) => found,
-            // The end of an answer may be cut anywhere.
+            // A fetch response may end with a partial batch.
             Err(BatchError::Short { .. }) => break,
             Err(error) => return Err(corrupt(error)),
         };
         if !check_crc(batch) {
             return Err(corrupt(BatchError::Crc));
         }
-        let next = head.last_offset().get() + 1;
+        let next = header.last_offset().get() + 1;
         if next > from {
             let is_hidden = open_aborted.is_hidden(
-                head.producer_id,
-                head.base_offset,
-                head.attributes.is_transactional(),
+                header.producer_id,
+                header.base_offset,
+                header.attributes.is_transactional(),
             );
-            if head.attributes.is_control() {
+            if header.attributes.is_control() {
                 if let Some(ControlType::Abort) = control_type(batch).map_err(corrupt)? {
-                    open_aborted.end(head.producer_id);
+                    open_aborted.end(header.producer_id);
                 }
             } else if !is_hidden {
                 let records = decode_records(batch, batch_bytes_max).map_err(corrupt)?;
@@ -92,8 +94,8 @@ fn decode_into(
                         partition: partition.clone(),
                         offset: record.offset,
                         timestamp: record.timestamp,
-                        leader_epoch: (head.partition_leader_epoch >= 0)
-                            .then_some(head.partition_leader_epoch),
+                        leader_epoch: (header.partition_leader_epoch >= 0)
+                            .then_some(header.partition_leader_epoch),
                         key: record.key,
                         value: record.value,
                         headers: record
@@ -104,36 +106,36 @@ fn decode_into(
                     }
                 }));
             }
-            decoded.next = Some((next, head.partition_leader_epoch));
+            decoded.next = Some((next, header.partition_leader_epoch));
         }
     }
     Ok(())
 }
 
-/// The aborted transactions whose records may be met, in the order of their first offsets.
+/// Tracks which producers are inside an aborted transaction as batches are decoded.
 struct Aborted<'a> {
-    coming: Option<Vec<&'a (i64, i64)>>,
+    upcoming: Option<Vec<&'a (i64, i64)>>,
     open: BTreeSet<i64>,
 }
 
 impl<'a> Aborted<'a> {
     fn new(aborted: Option<&'a [(i64, i64)]>) -> Aborted<'a> {
-        let coming = aborted.map(|aborted| {
-            let mut coming: Vec<&(i64, i64)> = aborted.iter().collect();
-            coming.sort_by_key(|(_, first)| std::cmp::Reverse(*first));
-            coming
+        let upcoming = aborted.map(|aborted| {
+            let mut upcoming: Vec<&(i64, i64)> = aborted.iter().collect();
+            upcoming.sort_by_key(|(_, first)| std::cmp::Reverse(*first));
+            upcoming
         });
         Aborted {
-            coming,
+            upcoming,
             open: BTreeSet::new(),
         }
     }
 
     fn is_hidden(&mut self, producer_id: i64, base_offset: i64, is_transactional: bool) -> bool {
-        let Some(coming) = &mut self.coming else {
+        let Some(upcoming) = &mut self.upcoming else {
             return false;
         };
-        while let Some((producer, _)) = coming.pop_if(|(_, first)| *first <= base_offset) {
+        while let Some((producer, _)) = upcoming.pop_if(|(_, first)| *first <= base_offset) {
             self.open.insert(*producer);
         }
         is_transactional && self.open.contains(&producer_id)
@@ -194,13 +196,13 @@ mod tests {
     }
 
     #[test]
-    fn a_fetch_begins_at_the_offset_asked_for_and_ends_with_the_last_whole_batch() {
-        let mut cut = batch(7, &["x"], None);
-        cut.truncate(70);
+    fn decoding_starts_at_the_fetch_offset_and_ignores_a_partial_batch() {
+        let mut partial = batch(7, &["x"], None);
+        partial.truncate(70);
         let bytes = [
             batch(3, &["a", "b", "c"], None),
             batch(6, &["d"], None),
-            cut,
+            partial,
         ];
         assert_eq!(
             values(&bytes, 4, None),
@@ -226,12 +228,12 @@ mod tests {
     }
 
     #[test]
-    fn damage_is_an_error_with_its_offset_once_what_is_before_it_was_read() {
+    fn corrupt_batch_is_reported_after_the_preceding_records() {
         let mut damaged = batch(4, &["abc"], None);
         *damaged.last_mut().unwrap() ^= 1;
         let bytes = [batch(3, &["a"], None), damaged];
         assert_eq!(values(&bytes, 3, None), (vec!["3=a".into()], Some((4, 3))));
-        // The next fetch: by then nothing sound is before it, or only what was read.
+        // The next fetch starts at the corrupt batch and returns the error.
         let bytes = Bytes::from(bytes.concat());
         let error = decode(&TopicPartition::new("t", 0), &bytes, 4, None, 1 << 20).unwrap_err();
         assert_eq!((error.offset, error.error), (4, BatchError::Crc));

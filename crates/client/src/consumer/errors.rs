@@ -1,11 +1,11 @@
-//! Errors that wait for the next poll.
+//! Errors queued for the next poll.
 
 use std::collections::VecDeque;
 
 use super::record::ConsumerError;
 
-/// Of each partition only the latest, and nothing else twice: what fails again and again between
-/// two polls is told once.
+/// A deduplicating error queue: it keeps the latest error per partition, and one copy of any other
+/// error.
 #[derive(Debug, Default)]
 pub(super) struct Errors(VecDeque<ConsumerError>);
 
@@ -38,7 +38,7 @@ mod tests {
     use crate::{group::GroupError, metadata::TopicPartition};
 
     #[test]
-    fn what_fails_again_and_again_waits_once() {
+    fn repeated_errors_are_queued_once() {
         let mut errors = Errors::default();
         let partition = |index| TopicPartition::new("t", index);
         let group = |code| ConsumerError::Group(GroupError::Refused(code));
@@ -52,7 +52,7 @@ mod tests {
             errors.push(group(ErrorCode::GroupAuthorizationFailed));
         }
         errors.push(ConsumerError::NoOffset(partition(0)));
-        let told: Vec<String> = std::iter::from_fn(|| errors.pop())
+        let reported: Vec<String> = std::iter::from_fn(|| errors.pop())
             .map(|error| error.to_string())
             .collect();
         let expected = [
@@ -61,6 +61,6 @@ mod tests {
             ConsumerError::NoOffset(partition(1)),
             group(ErrorCode::GroupAuthorizationFailed),
         ];
-        assert_eq!(told, expected.map(|error| error.to_string()));
+        assert_eq!(reported, expected.map(|error| error.to_string()));
     }
 }

@@ -1,4 +1,4 @@
-//! One Fetch request to one broker, and what its answer says of each partition.
+//! Sends one Fetch request and parses its response.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -23,10 +23,10 @@ use crate::{
     metadata::{Metadata, Node, TopicPartition},
 };
 
-/// The last version that names topics by name.
+/// The last Fetch version that identifies topics by name.
 const LAST_BY_NAME: i16 = 12;
 
-/// What is asked of one partition.
+/// The fetch parameters for one partition.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Wanted {
     pub(super) position: Position,
@@ -36,14 +36,14 @@ pub(super) struct Wanted {
 
 pub(super) type WantedPartitions = BTreeMap<TopicPartition, Wanted>;
 
-/// What came of it.
+/// The result of a fetch, with the partitions that it requested.
 pub(super) struct Fetched {
     pub(super) broker: BrokerId,
     pub(super) wanted: WantedPartitions,
     pub(super) result: Result<Vec<(TopicPartition, Data)>, RequestError>,
 }
 
-/// One partition's part of an answer.
+/// One partition's data in a fetch response.
 #[derive(Debug)]
 pub(super) struct Data {
     pub(super) error: ErrorCode,
@@ -53,10 +53,10 @@ pub(super) struct Data {
     pub(super) aborted: Vec<(i64, i64)>,
     pub(super) preferred: Option<BrokerId>,
     pub(super) records: Bytes,
-    pub(super) has_learnt_leader: bool,
+    pub(super) learned_leader: bool,
 }
 
-/// Asks one broker for all partitions that it leads.
+/// Fetches the `wanted` partitions from one broker.
 pub(super) async fn fetch(
     cluster: &Cluster,
     config: &ConsumerConfig,
@@ -130,9 +130,9 @@ fn request(
         .with_max_wait_ms(i32::try_from(wait_ms).unwrap_or(i32::MAX))
         .with_min_bytes(config.fetch_bytes_min)
         .with_max_bytes(config.fetch_bytes_max)
-        .with_isolation_level(config.isolation.on_the_wire())
+        .with_isolation_level(config.isolation.to_wire())
         .with_topics(topics.collect());
-    // No session: the request names all partitions each time.
+    // Fetch sessions (KIP-227) are not used, so every request lists all partitions.
     request.session_id = 0;
     request.session_epoch = -1;
     if version >= 11
@@ -165,8 +165,8 @@ fn read(
     let mut read = Vec::new();
     for topic in response.responses {
         let by_id = TopicId::new(topic.topic_id).and_then(|id| {
-            let asked = ids.iter().find(|(_, known)| **known == id);
-            asked
+            let requested = ids.iter().find(|(_, known)| **known == id);
+            requested
                 .map(|(name, _)| name)
                 .or_else(|| metadata.topic_name(id))
         });
@@ -177,7 +177,7 @@ fn read(
         for row in topic.partitions {
             let partition = TopicPartition::new(Arc::clone(&name), row.partition_index);
             let endpoint = endpoints.get(&row.current_leader.leader_id.0).cloned();
-            let has_learnt_leader =
+            let learned_leader =
                 BrokerId::new(row.current_leader.leader_id.0).is_some_and(|leader| {
                     cluster.learn_leader(
                         &partition,
@@ -186,13 +186,13 @@ fn read(
                         endpoint,
                     )
                 });
-            read.push((partition, data(row, has_learnt_leader)));
+            read.push((partition, data(row, learned_leader)));
         }
     }
     read
 }
 
-fn data(row: PartitionData, has_learnt_leader: bool) -> Data {
+fn data(row: PartitionData, learned_leader: bool) -> Data {
     let known = |offset: i64| (offset >= 0).then_some(offset);
     let aborted = row.aborted_transactions.unwrap_or_default();
     Data {
@@ -206,6 +206,6 @@ fn data(row: PartitionData, has_learnt_leader: bool) -> Data {
             .collect(),
         preferred: BrokerId::new(row.preferred_read_replica.0),
         records: row.records.unwrap_or_default(),
-        has_learnt_leader,
+        learned_leader,
     }
 }

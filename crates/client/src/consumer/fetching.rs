@@ -1,4 +1,4 @@
-//! Keeping fetches under way and folding their answers into the partitions.
+//! Schedules fetches and applies their responses to the partition states.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use ottla_types::BrokerId;
 use ottla_wire::ErrorCode;
 
 use super::{
-    Consumer, Event, FetchUnderWay,
+    Consumer, Event, InFlightFetch,
     decode::decode,
     fetch::{self, Data, Fetched, Wanted, WantedPartitions},
     lookup::reset,
@@ -23,9 +23,10 @@ use crate::{
 };
 
 impl Consumer {
-    /// One fetch to each broker that leads a partition with nothing buffered. A fetch that may wait
-    /// for new records is not sent while others of the same broker are still handed out: their
-    /// partitions are empty soon, and would have to wait with it.
+    /// Sends one fetch per broker for the partitions with no buffered records.
+    ///
+    /// A fetch that may long-poll is delayed while other partitions of that broker have buffered
+    /// records. Those will soon need a fetch too, which would have to wait behind it.
     pub(super) fn start_fetches(&mut self, now: Instant) {
         let metadata = self.cluster.metadata();
         let mut held = self.draining(&metadata, now);
@@ -47,7 +48,7 @@ impl Consumer {
                 continue;
             }
             if state.has_more(self.config.isolation) {
-                held.remove(&broker); // It is answered at once.
+                held.remove(&broker); // More data is available, so this fetch will not long-poll.
             }
             let wanted = Wanted {
                 position,
@@ -66,16 +67,16 @@ impl Consumer {
         for (broker, wanted) in by_broker {
             for partition in wanted.keys() {
                 if let Some(state) = self.partitions.get_mut(partition) {
-                    state.is_asking = true;
+                    state.has_request_in_flight = true;
                 }
             }
-            let under_way = FetchUnderWay {
+            let in_flight = InFlightFetch {
                 since: now,
                 probe_at: now + self.config.fetch_wait_max + self.config.client.stall_probe_after,
                 address: metadata.brokers.get(&broker).map(Node::address),
                 partitions: wanted.keys().cloned().collect(),
             };
-            self.fetching.insert(broker, under_way);
+            self.fetching.insert(broker, in_flight);
             let (cluster, config) = (self.cluster.clone(), self.config.clone());
             self.spawn(|report| async move {
                 let fetched = fetch::fetch(&cluster, &config, broker, wanted).await;
@@ -84,7 +85,7 @@ impl Consumer {
         }
     }
 
-    /// Brokers whose records are still being handed out.
+    /// Returns the brokers for which fetched records are still buffered.
     fn draining(&self, metadata: &Metadata, now: Instant) -> BTreeSet<BrokerId> {
         let draining = self.partitions.iter();
         draining
@@ -93,39 +94,39 @@ impl Consumer {
             .collect()
     }
 
-    /// A broker that is silent for longer than it may wait has perhaps been replaced.
-    pub(super) fn probe_silent_leaders(&mut self, now: Instant) {
+    /// Refreshes the metadata when a fetch is overdue, and disconnects if the leader has changed.
+    pub(super) fn probe_stalled_fetches(&mut self, now: Instant) {
         let metadata = self.cluster.metadata();
         let mut deposed = Vec::new();
-        for (broker, under_way) in &mut self.fetching {
-            if now < under_way.probe_at {
+        for (broker, in_flight) in &mut self.fetching {
+            if now < in_flight.probe_at {
                 continue;
             }
-            let moved = under_way.partitions.iter().any(|partition| {
+            let moved = in_flight.partitions.iter().any(|partition| {
                 metadata
                     .leader(partition)
                     .is_some_and(|leader| leader != *broker)
             });
             if moved {
-                deposed.extend(under_way.address.clone());
+                deposed.extend(in_flight.address.clone());
             }
-            tracing::debug!(%broker, silent_ms = now.duration_since(under_way.since).as_millis(),
-                moved, "fetch is not answered");
-            under_way.probe_at = now + self.config.client.stall_probe_after;
+            tracing::debug!(%broker, waited_ms = now.duration_since(in_flight.since).as_millis(),
+                moved, "fetch is overdue");
+            in_flight.probe_at = now + self.config.client.stall_probe_after;
             self.cluster.request_refresh();
         }
         for address in deposed {
             self.cluster
-                .disconnect(&address, Lane::Data, "another broker leads now");
+                .disconnect(&address, Lane::Data, "the partition leader changed");
         }
     }
 
     pub(super) fn on_fetched(&mut self, fetched: Fetched) {
         self.fetching.remove(&fetched.broker);
-        let mut answered = match fetched.result {
-            Ok(answered) => answered.into_iter().collect::<BTreeMap<_, _>>(),
+        let mut received = match fetched.result {
+            Ok(received) => received.into_iter().collect::<BTreeMap<_, _>>(),
             Err(error) => {
-                tracing::debug!(broker = %fetched.broker, %error, "fetch got no answer");
+                tracing::debug!(broker = %fetched.broker, %error, "fetch failed");
                 self.cluster.request_refresh();
                 if !error.is_retriable() {
                     self.errors.push(error.into());
@@ -133,7 +134,7 @@ impl Consumer {
                 BTreeMap::new()
             }
         };
-        let has_failed = answered.is_empty();
+        let has_failed = received.is_empty();
         let now = Instant::now();
         for (partition, wanted) in fetched.wanted {
             let Some(state) = self.partitions.get_mut(&partition) else {
@@ -142,8 +143,8 @@ impl Consumer {
             if state.generation != wanted.generation {
                 continue;
             }
-            state.is_asking = false;
-            match answered.remove(&partition) {
+            state.has_request_in_flight = false;
+            match received.remove(&partition) {
                 Some(data) => self.on_data(&partition, wanted, data, fetched.broker, now),
                 None if has_failed => {
                     state.preferred = None;
@@ -166,7 +167,9 @@ impl Consumer {
         let Some(state) = self.partitions.get_mut(partition) else {
             return;
         };
-        let was_preferred = state.preferred.is_some_and(|(nearby, _)| nearby == broker);
+        let was_preferred = state
+            .preferred
+            .is_some_and(|(replica, _)| replica == broker);
         if data.error == ErrorCode::None {
             state.high_watermark = data.high_watermark.or(state.high_watermark);
             state.last_stable_offset = data.last_stable_offset.or(state.last_stable_offset);
@@ -175,8 +178,8 @@ impl Consumer {
                 state.preferred = Some((preferred, now + config.client.metadata_max_age));
                 return;
             }
-            let hides = config.isolation == IsolationLevel::ReadCommitted;
-            let aborted = hides.then_some(data.aborted.as_slice());
+            let read_committed = config.isolation == IsolationLevel::ReadCommitted;
+            let aborted = read_committed.then_some(data.aborted.as_slice());
             let from = wanted.position.offset;
             match decode(
                 partition,
@@ -188,7 +191,7 @@ impl Consumer {
                 Ok(decoded) if was_preferred => state.buffer(decoded, None),
                 Ok(decoded) => state.buffer(decoded, wanted.leader_epoch),
                 Err(corrupt) => {
-                    // Another attempt may be answered by another replica.
+                    // Retry later, because another replica may have an intact copy.
                     state.not_before = Some(now + config.client.retry_backoff_max);
                     self.errors.push(ConsumerError::Corrupt {
                         partition: partition.clone(),
@@ -200,7 +203,7 @@ impl Consumer {
         }
         state.preferred = None;
         match data.error {
-            // A replica nearby may be behind: the leader is asked before anything is reset.
+            // A follower may lag, so retry on the leader before resetting the offset.
             ErrorCode::OffsetOutOfRange if was_preferred => {}
             ErrorCode::OffsetOutOfRange => match reset(config.offset_reset) {
                 Some(spec) => {
@@ -208,7 +211,7 @@ impl Consumer {
                     state.restart(Phase::NeedsOffset(spec), self.generations.next());
                 }
                 None => {
-                    state.is_asking = true; // Until somebody seeks.
+                    state.has_request_in_flight = true; // Block fetches until the application seeks.
                     self.errors.push(ConsumerError::OutOfRange {
                         partition: partition.clone(),
                         offset: wanted.position.offset,
@@ -216,7 +219,7 @@ impl Consumer {
                 }
             },
             error if error.is_retriable() || is_stale_metadata(error) => {
-                if !data.has_learnt_leader {
+                if !data.learned_leader {
                     state.not_before = Some(now + config.client.retry_backoff);
                     self.cluster.request_refresh();
                 }
@@ -232,7 +235,7 @@ impl Consumer {
     }
 }
 
-/// Who is asked for a partition: a replica nearby, if the leader has named one, or the leader.
+/// Returns the broker to fetch from: the preferred read replica if there is one, or the leader.
 fn source(
     partition: &TopicPartition,
     state: &PartitionState,

@@ -1,4 +1,4 @@
-//! The task that keeps a membership alive between polls, and says when it is over.
+//! The background task that sends group heartbeats and reports rebalances and lost membership.
 
 use std::{sync::Arc, time::Duration};
 
@@ -18,35 +18,35 @@ use crate::{
     leaders::text,
 };
 
-/// What the coordinator has said between polls.
+/// The member's status according to the latest heartbeat.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Verdict {
-    /// All is well.
+pub(super) enum MemberStatus {
+    /// The member is in a stable group.
     #[default]
     Member,
-    /// A round has begun.
+    /// The group is rebalancing.
     Rebalancing,
-    /// The member is out of its generation; it may join again, under its name if that still holds.
+    /// The member is no longer in the current generation and must rejoin.
     Lost {
-        /// The coordinator does not know the member any more.
-        forget_name: bool,
+        /// Whether the member id is invalid, so that the member must rejoin without it.
+        reset_member_id: bool,
     },
-    /// Another process holds the instance id.
+    /// A fatal heartbeat error, such as another process using the same `group.instance.id`.
     Fenced(ErrorCode),
 }
 
-/// What consumer and task share.
+/// State shared between the consumer and its heartbeat task.
 #[derive(Debug)]
-pub(super) struct Pulse {
-    verdict: Mutex<Verdict>,
+pub(super) struct HeartbeatState {
+    status: Mutex<MemberStatus>,
     pub(super) changed: Notify,
     last_poll: Mutex<Instant>,
 }
 
-impl Pulse {
-    pub(super) fn new() -> Pulse {
-        Pulse {
-            verdict: Mutex::default(),
+impl HeartbeatState {
+    pub(super) fn new() -> HeartbeatState {
+        HeartbeatState {
+            status: Mutex::default(),
             changed: Notify::new(),
             last_poll: Mutex::new(Instant::now()),
         }
@@ -56,79 +56,79 @@ impl Pulse {
         *self.last_poll.lock() = Instant::now();
     }
 
-    pub(super) fn verdict(&self) -> Verdict {
-        *self.verdict.lock()
+    pub(super) fn status(&self) -> MemberStatus {
+        *self.status.lock()
     }
 
-    pub(super) fn set(&self, verdict: Verdict) {
-        *self.verdict.lock() = verdict;
+    pub(super) fn set(&self, status: MemberStatus) {
+        *self.status.lock() = status;
         self.changed.notify_one();
     }
 
-    /// What a heart has heard. One that was stopped has nothing to say of what came after it.
-    fn hear(&self, stop: &CancellationToken, verdict: Verdict) {
-        let mut current = self.verdict.lock();
+    /// Publishes a heartbeat result, unless the task was cancelled and the result is stale.
+    fn report(&self, stop: &CancellationToken, status: MemberStatus) {
+        let mut current = self.status.lock();
         if !stop.is_cancelled() {
-            *current = verdict;
+            *current = status;
             self.changed.notify_one();
         }
     }
 }
 
-/// How long things may take.
+/// The heartbeat interval and membership timeouts.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Rhythm {
+pub(super) struct HeartbeatConfig {
     pub(super) interval: Duration,
     pub(super) session_timeout: Duration,
     pub(super) max_poll_interval: Duration,
 }
 
-/// A heart that does not beat yet: it starts as soon as a round has ended, long before the user may
-/// poll again.
-pub(super) struct Heart {
+/// A heartbeat task that is ready to start. It starts as soon as the join completes, without
+/// waiting for the next poll.
+pub(super) struct HeartbeatTask {
     pub(super) coordinator: Coordinator,
-    pub(super) pulse: Arc<Pulse>,
-    pub(super) rhythm: Rhythm,
+    pub(super) heartbeat_state: Arc<HeartbeatState>,
+    pub(super) timing: HeartbeatConfig,
     pub(super) instance_id: Option<String>,
     pub(super) stop: CancellationToken,
-    /// Stops the heart of the last generation, which beats until this one starts.
+    /// Cancels the previous generation's heartbeat task, which runs until this one starts.
     pub(super) last: Option<CancellationToken>,
 }
 
-impl Heart {
-    /// Beats from now on for this generation.
+impl HeartbeatTask {
+    /// Starts sending heartbeats for the given generation.
     pub(super) fn start(self, member_id: String, generation_id: i32) {
-        // What was said of the last generation counts no longer.
+        // Cancel the previous generation's task first, so that it cannot overwrite the new status.
         if let Some(last) = &self.last {
             last.cancel();
         }
-        self.pulse.set(Verdict::Member);
+        self.heartbeat_state.set(MemberStatus::Member);
         let member = Committer {
             generation_id,
             member_id,
             instance_id: self.instance_id,
         };
         let tasks = self.coordinator.cluster().tasks().clone();
-        tasks.spawn(beat(
+        tasks.spawn(run(
             self.coordinator,
             member,
-            self.pulse,
-            self.rhythm,
+            self.heartbeat_state,
+            self.timing,
             self.stop,
         ));
     }
 }
 
-/// Beats until told to stop, or until there is nothing left to keep alive.
-async fn beat(
+/// Sends heartbeats until the task is cancelled or the membership ends.
+async fn run(
     coordinator: Coordinator,
     member: Committer,
-    pulse: Arc<Pulse>,
-    rhythm: Rhythm,
+    heartbeat_state: Arc<HeartbeatState>,
+    timing: HeartbeatConfig,
     stop: CancellationToken,
 ) {
     let mut last_success = Instant::now();
-    let mut pause = rhythm.interval;
+    let mut pause = timing.interval;
     loop {
         tokio::select! {
             biased;
@@ -136,19 +136,29 @@ async fn beat(
             () = tokio::time::sleep(pause) => {}
         }
         let now = Instant::now();
-        let polled = *pulse.last_poll.lock();
-        if now.duration_since(polled) > rhythm.max_poll_interval {
+        let polled = *heartbeat_state.last_poll.lock();
+        if now.duration_since(polled) > timing.max_poll_interval {
             tracing::warn!(
                 group = coordinator.group(),
-                "no poll in time, the member leaves"
+                "max poll interval exceeded, leaving the group"
             );
-            super::membership::leave(&coordinator, &member, now + rhythm.interval).await;
-            return pulse.hear(&stop, Verdict::Lost { forget_name: true });
+            super::membership::leave(&coordinator, &member, now + timing.interval).await;
+            return heartbeat_state.report(
+                &stop,
+                MemberStatus::Lost {
+                    reset_member_id: true,
+                },
+            );
         }
-        if now.duration_since(last_success) > rhythm.session_timeout {
-            return pulse.hear(&stop, Verdict::Lost { forget_name: true });
+        if now.duration_since(last_success) > timing.session_timeout {
+            return heartbeat_state.report(
+                &stop,
+                MemberStatus::Lost {
+                    reset_member_id: true,
+                },
+            );
         }
-        let deadline = now + rhythm.session_timeout / 3;
+        let deadline = now + timing.session_timeout / 3;
         let build = |version: i16| {
             let mut request = HeartbeatRequest::default()
                 .with_group_id(GroupId(text(coordinator.group())))
@@ -159,40 +169,50 @@ async fn beat(
             }
             request
         };
-        let answer = tokio::select! {
+        let response = tokio::select! {
             biased;
             () = stop.cancelled() => return,
-            answer = coordinator.call_once(Lane::Control, deadline, build) => answer,
+            response = coordinator.call_once(Lane::Control, deadline, build) => response,
         };
-        pause = rhythm.interval;
-        match answer.map(|answer| code(answer.error_code)) {
+        pause = timing.interval;
+        match response.map(|response| code(response.error_code)) {
             Ok(ErrorCode::None) => last_success = Instant::now(),
             Ok(ErrorCode::RebalanceInProgress) => {
                 last_success = Instant::now();
-                pulse.hear(&stop, Verdict::Rebalancing);
+                heartbeat_state.report(&stop, MemberStatus::Rebalancing);
             }
-            // The member is known. Its next generation has perhaps begun, and the round that it is
-            // in has not ended yet: until then this heart is all that tells whether it is alive.
+            // The member is still known, and its pending join may have advanced the generation.
+            // Keep sending heartbeats, which are the only liveness check until the join completes.
             Ok(ErrorCode::IllegalGeneration) => {
                 last_success = Instant::now();
-                pulse.hear(&stop, Verdict::Lost { forget_name: false });
+                heartbeat_state.report(
+                    &stop,
+                    MemberStatus::Lost {
+                        reset_member_id: false,
+                    },
+                );
             }
             Ok(error @ ErrorCode::UnknownMemberId) => {
                 tracing::debug!(group = coordinator.group(), %error, "membership lost");
-                return pulse.hear(&stop, Verdict::Lost { forget_name: true });
+                return heartbeat_state.report(
+                    &stop,
+                    MemberStatus::Lost {
+                        reset_member_id: true,
+                    },
+                );
             }
             Ok(error) if error.is_retriable() => {
                 coordinator.forget();
-                pause = RETRY.min(rhythm.interval);
+                pause = RETRY.min(timing.interval);
             }
-            Ok(error) => return pulse.hear(&stop, Verdict::Fenced(error)),
+            Ok(error) => return heartbeat_state.report(&stop, MemberStatus::Fenced(error)),
             Err(error) => {
-                tracing::debug!(group = coordinator.group(), %error, "no answer to a heartbeat");
-                pause = RETRY.min(rhythm.interval);
+                tracing::debug!(group = coordinator.group(), %error, "heartbeat failed");
+                pause = RETRY.min(timing.interval);
             }
         }
     }
 }
 
-/// Pause after a heartbeat that reached no coordinator.
+/// Delay before retrying a heartbeat that did not reach the coordinator.
 const RETRY: Duration = Duration::from_millis(100);

@@ -1,4 +1,4 @@
-//! Joining a group: one round of JoinGroup and SyncGroup, and the division if this member leads it.
+//! The JoinGroup and SyncGroup exchange, including partition assignment on the group leader.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -27,14 +27,14 @@ use crate::{
 };
 
 const PROTOCOL_TYPE: &str = "consumer";
-/// The coordinator answers a join once all members are here or their time is over; then some.
+/// Extra time to wait for a JoinGroup or SyncGroup response beyond the rebalance timeout.
 const JOIN_GRACE: Duration = Duration::from_secs(5);
-/// A member without a name cannot leave: the answer that names it is waited for so long.
-const NAME_GRACE: Duration = Duration::from_secs(1);
+/// How long a cancelled join still waits for its member id, which LeaveGroup needs.
+const MEMBER_ID_GRACE: Duration = Duration::from_secs(1);
 
-/// What stays the same from round to round.
+/// The subscription and timeouts used for every join.
 #[derive(Clone, Debug)]
-pub(super) struct Terms {
+pub(super) struct JoinConfig {
     pub(super) topics: BTreeSet<Arc<str>>,
     pub(super) assignors: Vec<Assignor>,
     pub(super) instance_id: Option<String>,
@@ -43,152 +43,154 @@ pub(super) struct Terms {
     pub(super) request_timeout: Duration,
 }
 
-/// A place in a generation of the group.
+/// The result of a successful join.
 #[derive(Clone, Debug)]
 pub(super) struct Joined {
     pub(super) generation: i32,
     pub(super) assignment: Vec<TopicPartition>,
-    /// Partition counts that the division was made of, if this member made it.
-    pub(super) led_with: Option<Counts>,
+    /// The partition counts that the assignment was based on, if this member is the group leader.
+    pub(super) assigned_counts: Option<Counts>,
 }
 
-/// Why a round did not end in one.
+/// The reason a join failed.
 #[derive(Clone, Debug)]
 pub(super) enum JoinError {
-    /// Join again, after a pause.
-    Again(String),
-    /// The same, and as a new member.
+    /// Retry the join after a backoff.
+    Retry(String),
+    /// Retry the join after a backoff, without the current member id.
     AsNewMember(String),
-    /// For good.
+    /// A non-retriable error.
     Fatal(GroupError),
 }
 
-/// One round, which waits for nobody any more once it is told to stop. The member id is returned in
-/// any case: the coordinator may have given one.
+/// Runs JoinGroup and SyncGroup once, or until `stop` is cancelled. Returns the member id even on
+/// failure, because the coordinator may have assigned one.
 pub(super) async fn join(
     coordinator: Coordinator,
-    terms: Terms,
+    join_config: JoinConfig,
     member_id: String,
     owned: Vec<TopicPartition>,
     generation: i32,
     stop: CancellationToken,
 ) -> (String, Result<Joined, JoinError>) {
-    let mut round = Round {
+    let mut attempt = JoinAttempt {
         coordinator,
-        terms,
+        join_config,
         member_id,
         stop,
     };
-    let result = round.run(&owned, generation).await;
-    (round.member_id, result)
+    let result = attempt.run(&owned, generation).await;
+    (attempt.member_id, result)
 }
 
-struct Round {
+struct JoinAttempt {
     coordinator: Coordinator,
-    terms: Terms,
+    join_config: JoinConfig,
     member_id: String,
     stop: CancellationToken,
 }
 
-impl Round {
+impl JoinAttempt {
     async fn run(
         &mut self,
         owned: &[TopicPartition],
         generation: i32,
     ) -> Result<Joined, JoinError> {
-        let subscription = protocol::encode_subscription(&self.terms.topics, owned, generation)
-            .map_err(|error| JoinError::Fatal(GroupError::Request(error.into())))?;
-        let answer = self.join_group(&subscription).await?;
-        let leads = !answer.members.is_empty() && answer.leader == answer.member_id;
-        let (assignments, led_with) = if leads {
-            let members = members(&answer)?;
+        let subscription =
+            protocol::encode_subscription(&self.join_config.topics, owned, generation)
+                .map_err(|error| JoinError::Fatal(GroupError::Request(error.into())))?;
+        let response = self.join_group(&subscription).await?;
+        let is_leader = !response.members.is_empty() && response.leader == response.member_id;
+        let (assignments, assigned_counts) = if is_leader {
+            let members = members(&response)?;
             let counts = self.count_partitions(&members).await?;
-            // A static leader that is back keeps what it once assigned, and still watches the topics.
-            let assignments = if answer.skip_assignment {
+            // A restarted static leader keeps the old assignment but still tracks partition counts
+            // (KIP-814).
+            let assignments = if response.skip_assignment {
                 Assignments::new()
             } else {
-                self.assignor(&answer)?.assign(&members, &counts)
+                self.assignor(&response)?.assign(&members, &counts)
             };
             (assignments, Some(counts))
         } else {
             (Assignments::new(), None)
         };
-        let assignment = self.sync_group(&answer, &assignments).await?;
+        let assignment = self.sync_group(&response, &assignments).await?;
         Ok(Joined {
-            generation: answer.generation_id,
+            generation: response.generation_id,
             assignment,
-            led_with,
+            assigned_counts,
         })
     }
 
     async fn join_group(&mut self, subscription: &Bytes) -> Result<JoinGroupResponse, JoinError> {
         loop {
-            let terms = &self.terms;
+            let join_config = &self.join_config;
             let member_id = &self.member_id;
             let group = self.coordinator.group().to_owned();
             let build = |version: i16| {
-                let protocols = terms.assignors.iter().map(|assignor| {
+                let protocols = join_config.assignors.iter().map(|assignor| {
                     JoinGroupRequestProtocol::default()
                         .with_name(text(assignor.name()))
                         .with_metadata(subscription.clone())
                 });
                 let mut request = JoinGroupRequest::default()
                     .with_group_id(GroupId(text(&group)))
-                    .with_session_timeout_ms(millis(terms.session_timeout))
+                    .with_session_timeout_ms(millis(join_config.session_timeout))
                     .with_member_id(text(member_id))
                     .with_protocol_type(text(PROTOCOL_TYPE))
                     .with_protocols(protocols.collect());
-                request.rebalance_timeout_ms = millis(terms.rebalance_timeout);
+                request.rebalance_timeout_ms = millis(join_config.rebalance_timeout);
                 if version >= 5 {
-                    request.group_instance_id = terms.instance_id.as_deref().map(text);
+                    request.group_instance_id = join_config.instance_id.as_deref().map(text);
                 }
                 request
             };
-            let wait = terms
+            let wait = join_config
                 .request_timeout
-                .max(terms.rebalance_timeout + JOIN_GRACE);
+                .max(join_config.rebalance_timeout + JOIN_GRACE);
             let call = self.coordinator.call_join(Instant::now() + wait, build);
-            let answer = tokio::select! {
-                answer = call => answer.map_err(retry)?,
-                () = self.stopped() => return Err(JoinError::Again(STOPPED.to_owned())),
+            let response = tokio::select! {
+                response = call => response.map_err(retry)?,
+                () = self.stopped() => return Err(JoinError::Retry(STOPPED.to_owned())),
             };
-            match code(answer.error_code) {
+            match code(response.error_code) {
                 ErrorCode::None => {
-                    self.member_id = answer.member_id.to_string();
-                    return Ok(answer);
+                    self.member_id = response.member_id.to_string();
+                    return Ok(response);
                 }
-                // KIP-394: the coordinator wants to see that the member knows its name.
-                ErrorCode::MemberIdRequired => self.member_id = answer.member_id.to_string(),
-                error => return Err(self.refused(error)),
+                // Rejoin with the member id that the coordinator assigned (KIP-394).
+                ErrorCode::MemberIdRequired => self.member_id = response.member_id.to_string(),
+                error => return Err(self.rejected(error)),
             }
         }
     }
 
     async fn stopped(&self) {
         self.stop.cancelled().await;
-        if self.member_id.is_empty() && self.terms.instance_id.is_none() {
-            sleep(NAME_GRACE).await;
+        if self.member_id.is_empty() && self.join_config.instance_id.is_none() {
+            sleep(MEMBER_ID_GRACE).await;
         }
     }
 
-    fn refused(&self, error: ErrorCode) -> JoinError {
+    fn rejected(&self, error: ErrorCode) -> JoinError {
         if error.is_retriable() {
             self.coordinator.forget();
-            return JoinError::Again(error.to_string());
+            return JoinError::Retry(error.to_string());
         }
         match error {
             ErrorCode::RebalanceInProgress | ErrorCode::IllegalGeneration => {
-                JoinError::Again(error.to_string())
+                JoinError::Retry(error.to_string())
             }
             ErrorCode::UnknownMemberId => JoinError::AsNewMember(error.to_string()),
             _ => JoinError::Fatal(GroupError::Refused(error)),
         }
     }
 
-    /// How the group has chosen to divide its partitions.
-    fn assignor(&self, answer: &JoinGroupResponse) -> Result<&Assignor, JoinError> {
-        let chosen = answer.protocol_name.as_deref().unwrap_or_default();
-        let mut offered = self.terms.assignors.iter();
+    /// Returns the assignor that the coordinator selected.
+    fn assignor(&self, response: &JoinGroupResponse) -> Result<&Assignor, JoinError> {
+        let chosen = response.protocol_name.as_deref().unwrap_or_default();
+        let mut offered = self.join_config.assignors.iter();
         offered
             .find(|assignor| assignor.name() == chosen)
             .ok_or_else(|| {
@@ -197,16 +199,16 @@ impl Round {
             })
     }
 
-    /// The partitions of each topic that some member subscribes to: none where it does not exist
-    /// yet. Once there are more, this member joins again.
+    /// Returns the partition count of every topic that any member subscribes to, or 0 for a missing
+    /// topic. The group leader rejoins when a count changes.
     async fn count_partitions(&self, members: &[Member]) -> Result<Counts, JoinError> {
         let topics = members.iter().flat_map(|member| member.topics.clone());
         let topics: BTreeSet<Arc<str>> = topics.collect();
         let cluster = self.coordinator.cluster();
         cluster.want(|wanted| wanted.topics.extend(topics.iter().cloned()));
-        let deadline = Instant::now() + self.terms.request_timeout;
+        let deadline = Instant::now() + self.join_config.request_timeout;
         let refreshed = cluster.refresh(deadline).await;
-        refreshed.map_err(|error| JoinError::Again(error.to_string()))?;
+        refreshed.map_err(|error| JoinError::Retry(error.to_string()))?;
         let metadata = cluster.metadata();
         let counted = topics.into_iter().filter_map(|name| {
             let topic = metadata.topic(&name);
@@ -237,7 +239,7 @@ impl Round {
                 .with_member_id(text(&self.member_id))
                 .with_assignments(rows);
             if version >= 3 {
-                request.group_instance_id = self.terms.instance_id.as_deref().map(text);
+                request.group_instance_id = self.join_config.instance_id.as_deref().map(text);
             }
             if version >= 5 {
                 request.protocol_type = Some(text(PROTOCOL_TYPE));
@@ -246,26 +248,26 @@ impl Round {
             request
         };
         let wait = self
-            .terms
+            .join_config
             .request_timeout
-            .max(self.terms.rebalance_timeout + JOIN_GRACE);
+            .max(self.join_config.rebalance_timeout + JOIN_GRACE);
         let deadline = Instant::now() + wait;
-        let answer = tokio::select! {
-            answer = self.coordinator.call_join(deadline, build) => answer.map_err(retry)?,
-            () = self.stopped() => return Err(JoinError::Again(STOPPED.to_owned())),
+        let response = tokio::select! {
+            response = self.coordinator.call_join(deadline, build) => response.map_err(retry)?,
+            () = self.stopped() => return Err(JoinError::Retry(STOPPED.to_owned())),
         };
-        match code(answer.error_code) {
-            ErrorCode::None => protocol::decode_assignment(answer.assignment)
+        match code(response.error_code) {
+            ErrorCode::None => protocol::decode_assignment(response.assignment)
                 .map_err(|error| JoinError::Fatal(GroupError::Request(error.into()))),
-            error => Err(self.refused(error)),
+            error => Err(self.rejected(error)),
         }
     }
 }
 
 const STOPPED: &str = "the subscription has ended";
 
-/// Who is in the group, as its leader is told.
-fn members(answer: &JoinGroupResponse) -> Result<Vec<Member>, JoinError> {
+/// Decodes the member subscriptions in the group leader's JoinGroup response.
+fn members(response: &JoinGroupResponse) -> Result<Vec<Member>, JoinError> {
     let member = |member: &JoinGroupResponseMember| {
         let subscription = protocol::decode_subscription(member.metadata.clone())
             .map_err(|error| JoinError::Fatal(GroupError::Request(error.into())))?;
@@ -277,14 +279,14 @@ fn members(answer: &JoinGroupResponse) -> Result<Vec<Member>, JoinError> {
             generation: subscription.generation,
         })
     };
-    answer.members.iter().map(member).collect()
+    response.members.iter().map(member).collect()
 }
 
 fn retry(error: GroupError) -> JoinError {
     match error {
-        GroupError::NotInTime(last) => JoinError::Again(last.unwrap_or_default()),
-        GroupError::Request(error) if error.is_retriable() => JoinError::Again(error.to_string()),
-        GroupError::Refused(code) if code.is_retriable() => JoinError::Again(code.to_string()),
+        GroupError::NotInTime(last) => JoinError::Retry(last.unwrap_or_default()),
+        GroupError::Request(error) if error.is_retriable() => JoinError::Retry(error.to_string()),
+        GroupError::Refused(code) if code.is_retriable() => JoinError::Retry(code.to_string()),
         error @ (GroupError::Request(_) | GroupError::Refused(_)) => JoinError::Fatal(error),
     }
 }

@@ -1,4 +1,4 @@
-//! Finding where to begin, and whether the position still belongs to the log: in tasks that report.
+//! Background lookups of starting offsets, and position validation after a leader change (KIP-320).
 
 use std::collections::BTreeMap;
 
@@ -18,10 +18,10 @@ use crate::{
     offsets::{self, EpochEnd, ListedOffset, OffsetSpec},
 };
 
-/// Partitions asked about and the generation of each at that time.
-pub(super) type Asked = BTreeMap<TopicPartition, u64>;
+/// The partitions in a lookup, each with its local state generation for detecting stale results.
+pub(super) type Requested = BTreeMap<TopicPartition, u64>;
 
-/// A position to be checked against the log of the current leadership.
+/// A position to validate against the current leader's log.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Check {
     generation: u64,
@@ -29,31 +29,31 @@ pub(super) struct Check {
     leader_epoch: i32,
 }
 
-/// What a question brought.
-pub(super) enum Found {
+/// The result of an offset lookup or a position validation.
+pub(super) enum LookupResult {
     Committed {
-        asked: Asked,
+        requested: Requested,
         result: Result<BTreeMap<TopicPartition, CommittedOffset>, GroupError>,
     },
     Listed {
-        asked: Asked,
-        answers: BTreeMap<TopicPartition, Result<ListedOffset, PartitionError>>,
+        requested: Requested,
+        results: BTreeMap<TopicPartition, Result<ListedOffset, PartitionError>>,
     },
     Checked {
-        asked: BTreeMap<TopicPartition, Check>,
-        answers: BTreeMap<TopicPartition, Result<EpochEnd, PartitionError>>,
+        requested: BTreeMap<TopicPartition, Check>,
+        results: BTreeMap<TopicPartition, Result<EpochEnd, PartitionError>>,
     },
 }
 
 impl Consumer {
-    /// Starts whatever has to be asked before partitions can be fetched.
+    /// Starts the offset lookups and validations that partitions need before they can be fetched.
     pub(super) fn look_up(&mut self, now: Instant) {
         let (mut committed, mut listed, mut checked) =
-            (Asked::new(), BTreeMap::new(), BTreeMap::new());
+            (Requested::new(), BTreeMap::new(), BTreeMap::new());
         let metadata = self.cluster.metadata();
         for (partition, state) in &mut self.partitions {
             let waits = state.not_before.is_some_and(|not_before| now < not_before);
-            if state.is_asking || state.is_leaving || waits {
+            if state.has_request_in_flight || state.is_revoking || waits {
                 continue;
             }
             match state.phase {
@@ -63,7 +63,7 @@ impl Consumer {
                 Phase::NeedsCommitted => match reset(self.config.offset_reset) {
                     Some(spec) => state.phase = Phase::NeedsOffset(spec),
                     None => {
-                        state.is_asking = true;
+                        state.has_request_in_flight = true;
                         self.errors.push(ConsumerError::NoOffset(partition.clone()));
                         continue;
                     }
@@ -82,8 +82,9 @@ impl Consumer {
                     else {
                         continue;
                     };
-                    // Buffered records come first, even those of a paused partition: they were
-                    // read under the old leadership, and a cut must not lead past them.
+                    // Validate only once buffered records are consumed, even if the partition is
+                    // paused. A reset to the truncation point would discard them and could skip
+                    // valid ones.
                     if position.validated_in != Some(leader_epoch) && !state.has_buffered() {
                         let check = Check {
                             generation: state.generation,
@@ -96,10 +97,10 @@ impl Consumer {
                 Phase::NeedsCommitted => {}
             }
         }
-        let asking = committed.keys().chain(listed.keys()).chain(checked.keys());
-        for partition in asking {
+        let pending = committed.keys().chain(listed.keys()).chain(checked.keys());
+        for partition in pending {
             if let Some(state) = self.partitions.get_mut(partition) {
-                state.is_asking = true;
+                state.has_request_in_flight = true;
             }
         }
         self.spawn_committed(committed, now);
@@ -107,15 +108,15 @@ impl Consumer {
         self.spawn_checked(checked, now);
     }
 
-    fn spawn_committed(&self, asked: Asked, now: Instant) {
-        let Some(coordinator) = self.coordinator.clone().filter(|_| !asked.is_empty()) else {
+    fn spawn_committed(&self, requested: Requested, now: Instant) {
+        let Some(coordinator) = self.coordinator.clone().filter(|_| !requested.is_empty()) else {
             return;
         };
         let deadline = now + self.config.client.request_timeout;
         self.spawn(|report| async move {
-            let partitions: Vec<TopicPartition> = asked.keys().cloned().collect();
+            let partitions: Vec<TopicPartition> = requested.keys().cloned().collect();
             let result = group::committed(&coordinator, Some(&partitions), deadline).await;
-            tell(report, Found::Committed { asked, result }).await;
+            send_result(report, LookupResult::Committed { requested, result }).await;
         });
     }
 
@@ -125,47 +126,47 @@ impl Consumer {
         }
         let deadline = now + self.config.client.request_timeout;
         let (cluster, isolation) = (self.cluster.clone(), self.config.isolation);
-        // Each on its own: a partition without a leader must not hold up the others.
+        // Use one request per partition, so that a leaderless partition does not delay the others.
         for (partition, (spec, generation)) in wanted {
             let cluster = cluster.clone();
             self.spawn(|report| async move {
                 let found =
                     offsets::find_beginning(&cluster, &partition, spec, isolation, deadline);
-                let answers = found.await;
-                let asked = Asked::from([(partition, generation)]);
-                tell(report, Found::Listed { asked, answers }).await;
+                let results = found.await;
+                let requested = Requested::from([(partition, generation)]);
+                send_result(report, LookupResult::Listed { requested, results }).await;
             });
         }
     }
 
-    fn spawn_checked(&self, asked: BTreeMap<TopicPartition, Check>, now: Instant) {
+    fn spawn_checked(&self, requested: BTreeMap<TopicPartition, Check>, now: Instant) {
         let deadline = now + self.config.client.request_timeout;
-        for (partition, check) in asked {
+        for (partition, check) in requested {
             let Some(epoch) = check.position.offset_epoch else {
                 continue;
             };
             let cluster = self.cluster.clone();
             self.spawn(|report| async move {
                 let epochs = BTreeMap::from([(partition.clone(), epoch)]);
-                let asked = BTreeMap::from([(partition, check)]);
-                let answers = offsets::epoch_ends(&cluster, epochs, deadline).await;
-                tell(report, Found::Checked { asked, answers }).await;
+                let requested = BTreeMap::from([(partition, check)]);
+                let results = offsets::epoch_ends(&cluster, epochs, deadline).await;
+                send_result(report, LookupResult::Checked { requested, results }).await;
             });
         }
     }
 
-    pub(super) fn on_found(&mut self, found: Found) {
+    pub(super) fn on_lookup(&mut self, found: LookupResult) {
         match found {
-            Found::Committed { asked, result } => self.on_committed(&asked, result),
-            Found::Listed { asked, answers } => {
-                for (partition, answer) in answers {
-                    self.on_listed(&asked, &partition, answer);
+            LookupResult::Committed { requested, result } => self.on_committed(&requested, result),
+            LookupResult::Listed { requested, results } => {
+                for (partition, result) in results {
+                    self.on_listed(&requested, &partition, result);
                 }
             }
-            Found::Checked { asked, answers } => {
-                for (partition, answer) in answers {
-                    if let Some(check) = asked.get(&partition) {
-                        self.on_checked(&partition, *check, answer);
+            LookupResult::Checked { requested, results } => {
+                for (partition, result) in results {
+                    if let Some(check) = requested.get(&partition) {
+                        self.on_checked(&partition, *check, result);
                     }
                 }
             }
@@ -174,19 +175,19 @@ impl Consumer {
 
     fn on_committed(
         &mut self,
-        asked: &Asked,
+        requested: &Requested,
         result: Result<BTreeMap<TopicPartition, CommittedOffset>, GroupError>,
     ) {
         let committed = match result {
             Ok(committed) => committed,
             Err(error) => {
-                let again = Instant::now() + self.config.client.retry_backoff_max;
-                for (partition, generation) in asked {
+                let retry_at = Instant::now() + self.config.client.retry_backoff_max;
+                for (partition, generation) in requested {
                     if let Some(state) = self.partitions.get_mut(partition)
                         && state.generation == *generation
                     {
-                        state.is_asking = false;
-                        state.not_before = Some(again);
+                        state.has_request_in_flight = false;
+                        state.not_before = Some(retry_at);
                     }
                 }
                 if let GroupError::NotInTime(last) = &error {
@@ -197,19 +198,19 @@ impl Consumer {
                 return;
             }
         };
-        for (partition, generation) in asked {
+        for (partition, generation) in requested {
             let Some(state) = self.partitions.get_mut(partition) else {
                 continue;
             };
             if state.generation != *generation {
                 continue;
             }
-            state.is_asking = false;
+            state.has_request_in_flight = false;
             match (committed.get(partition), reset(self.config.offset_reset)) {
                 (Some(found), _) => state.begin_at(Position::at(found.offset, found.leader_epoch)),
                 (None, Some(spec)) => state.phase = Phase::NeedsOffset(spec),
                 (None, None) => {
-                    state.is_asking = true; // Until somebody seeks.
+                    state.has_request_in_flight = true; // Block fetches until the application seeks.
                     self.errors.push(ConsumerError::NoOffset(partition.clone()));
                 }
             }
@@ -218,9 +219,9 @@ impl Consumer {
 
     fn on_listed(
         &mut self,
-        asked: &Asked,
+        requested: &Requested,
         partition: &TopicPartition,
-        answer: Result<ListedOffset, PartitionError>,
+        result: Result<ListedOffset, PartitionError>,
     ) {
         let leader_epoch = self
             .cluster
@@ -230,11 +231,11 @@ impl Consumer {
         let Some(state) = self.partitions.get_mut(partition) else {
             return;
         };
-        if asked.get(partition) != Some(&state.generation) {
+        if requested.get(partition) != Some(&state.generation) {
             return;
         }
-        state.is_asking = false;
-        match answer {
+        state.has_request_in_flight = false;
+        match result {
             Ok(ListedOffset {
                 offset: Some(offset),
                 leader_epoch: epoch,
@@ -246,7 +247,7 @@ impl Consumer {
                     validated_in: leader_epoch,
                 });
             }
-            // Every log begins and ends somewhere: a leader that does not say where is asked again.
+            // Every log has a start and an end offset, so retry if the leader returned none.
             Ok(ListedOffset { offset: None, .. }) => {
                 state.not_before = Some(Instant::now() + self.config.client.retry_backoff_max);
             }
@@ -267,7 +268,7 @@ impl Consumer {
         &mut self,
         partition: &TopicPartition,
         check: Check,
-        answer: Result<EpochEnd, PartitionError>,
+        result: Result<EpochEnd, PartitionError>,
     ) {
         let Some(state) = self.partitions.get_mut(partition) else {
             return;
@@ -275,34 +276,35 @@ impl Consumer {
         if state.generation != check.generation {
             return;
         }
-        state.is_asking = false;
+        state.has_request_in_flight = false;
         let position = check.position;
-        let sound = Position {
+        let validated = Position {
             validated_in: Some(check.leader_epoch),
             ..position
         };
-        match answer {
+        match result {
             Ok(end) if end.epoch >= 0 && end.end_offset >= position.offset => {
-                state.phase = Phase::Ready(sound);
+                state.phase = Phase::Ready(validated);
             }
             Ok(end) => {
                 tracing::warn!(%partition, offset = position.offset, end_offset = end.end_offset,
-                    "the log was cut below the position");
+                    "log truncation detected below the position");
                 match reset(self.config.offset_reset) {
-                    // Where the logs parted, if the leader knows; else by the rule.
+                    // Resume at the divergence offset if it is known, or else apply
+                    // `auto.offset.reset`.
                     Some(_) if end.epoch >= 0 && end.end_offset >= 0 => {
-                        let parted = Position {
+                        let diverged = Position {
                             offset: end.end_offset,
                             offset_epoch: Some(end.epoch),
                             validated_in: Some(check.leader_epoch),
                         };
-                        state.restart(Phase::Ready(parted), self.generations.next());
+                        state.restart(Phase::Ready(diverged), self.generations.next());
                     }
                     Some(spec) => {
                         state.restart(Phase::NeedsOffset(spec), self.generations.next());
                     }
                     None => {
-                        state.is_asking = true;
+                        state.has_request_in_flight = true;
                         self.errors.push(ConsumerError::Truncated {
                             partition: partition.clone(),
                             offset: position.offset,
@@ -311,9 +313,9 @@ impl Consumer {
                     }
                 }
             }
-            // A broker that cannot tell is believed.
+            // Skip validation if the broker does not support OffsetForLeaderEpoch.
             Err(PartitionError::Request(RequestError::UnsupportedVersion { .. })) => {
-                state.phase = Phase::Ready(sound);
+                state.phase = Phase::Ready(validated);
             }
             Err(error) => {
                 tracing::debug!(%partition, %error, "position is not checked yet");
@@ -323,16 +325,16 @@ impl Consumer {
     }
 }
 
-/// The rule for a partition without an offset.
-pub(super) const fn reset(rule: OffsetReset) -> Option<OffsetSpec> {
-    match rule {
+/// Returns the offset to look up for an `auto.offset.reset` policy.
+pub(super) const fn reset(policy: OffsetReset) -> Option<OffsetSpec> {
+    match policy {
         OffsetReset::Earliest => Some(OffsetSpec::Earliest),
         OffsetReset::Latest => Some(OffsetSpec::Latest),
         OffsetReset::None => None,
     }
 }
 
-async fn tell(report: mpsc::Sender<Event>, found: Found) {
-    // A consumer that is gone does not want to know.
-    let _ = report.send(Event::Found(found)).await;
+async fn send_result(report: mpsc::Sender<Event>, found: LookupResult) {
+    // The consumer may already be closed.
+    let _ = report.send(Event::LookupResult(found)).await;
 }

@@ -1,4 +1,4 @@
-//! This consumer's place in its group, from joining to leaving.
+//! The consumer's group membership state.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -15,8 +15,8 @@ use ottla_wire::{
 use super::{
     assignor::Counts,
     config::ConsumerConfig,
-    heartbeat::{Heart, Pulse, Rhythm, Verdict},
-    join::{Joined, Terms},
+    heartbeat::{HeartbeatConfig, HeartbeatState, HeartbeatTask, MemberStatus},
+    join::{JoinConfig, Joined},
 };
 use crate::{
     backoff::Backoff,
@@ -27,39 +27,40 @@ use crate::{
     metadata::{Metadata, TopicPartition},
 };
 
-/// Where the membership stands.
+/// The stage of the consumer's group membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// Join at the next chance.
+    /// The consumer needs to join or rejoin the group.
     Outside,
-    /// A round is under way.
+    /// A JoinGroup or SyncGroup request is in flight.
     Joining,
-    /// In a generation.
+    /// The consumer is a member of the current generation.
     Member,
-    /// Another process holds the instance id: no join until the next subscription.
+    /// Another process uses the same `group.instance.id`. The consumer does not rejoin until it
+    /// subscribes again.
     Fenced,
 }
 
 pub(super) struct Membership {
     pub(super) coordinator: Coordinator,
-    pub(super) terms: Terms,
+    pub(super) join_config: JoinConfig,
     pub(super) stage: Stage,
     pub(super) member_id: String,
     pub(super) generation: i32,
-    pub(super) pulse: Arc<Pulse>,
-    /// Partitions to give up before the next join.
-    pub(super) leaving: BTreeSet<TopicPartition>,
-    /// No join before this.
+    pub(super) heartbeat_state: Arc<HeartbeatState>,
+    /// Partitions to revoke before the next join.
+    pub(super) revoking: BTreeSet<TopicPartition>,
+    /// The earliest time for the next join attempt.
     pub(super) not_before: Option<Instant>,
     pub(super) backoff: Backoff,
-    /// The round under way, or the last one.
+    /// The current or most recent join task.
     pub(super) joining: Option<JoinHandle<()>>,
-    led_with: Option<Counts>,
-    /// Stops the heart of the generation that this member is in, or was in last.
-    heart: Option<CancellationToken>,
-    /// Stops the round under way, and the heart of the generation that it ends in.
-    next_heart: Option<CancellationToken>,
-    rhythm: Rhythm,
+    assigned_counts: Option<Counts>,
+    /// Cancels the heartbeat task of the current or most recent generation.
+    heartbeat: Option<CancellationToken>,
+    /// Cancels the pending join and the heartbeat task that it will start.
+    next_heartbeat: Option<CancellationToken>,
+    timing: HeartbeatConfig,
 }
 
 impl Membership {
@@ -69,7 +70,7 @@ impl Membership {
         topics: BTreeSet<Arc<str>>,
     ) -> Membership {
         Membership {
-            terms: Terms {
+            join_config: JoinConfig {
                 topics,
                 assignors: config.assignors.clone(),
                 instance_id: config.group_instance_id.clone(),
@@ -81,15 +82,15 @@ impl Membership {
             stage: Stage::Outside,
             member_id: String::new(),
             generation: -1,
-            pulse: Arc::new(Pulse::new()),
-            leaving: BTreeSet::new(),
+            heartbeat_state: Arc::new(HeartbeatState::new()),
+            revoking: BTreeSet::new(),
             not_before: None,
             backoff: Backoff::new(config.client.retry_backoff, config.client.retry_backoff_max),
             joining: None,
-            led_with: None,
-            heart: None,
-            next_heart: None,
-            rhythm: Rhythm {
+            assigned_counts: None,
+            heartbeat: None,
+            next_heartbeat: None,
+            timing: HeartbeatConfig {
                 interval: config.heartbeat_interval,
                 session_timeout: config.session_timeout,
                 max_poll_interval: config.max_poll_interval,
@@ -97,9 +98,9 @@ impl Membership {
         }
     }
 
-    /// Members keep their partitions through a rebalance only if every assignor allows it.
+    /// Returns whether rebalances are cooperative, which requires every configured assignor to be.
     pub(super) fn is_cooperative(&self) -> bool {
-        self.terms
+        self.join_config
             .assignors
             .iter()
             .all(|assignor| assignor.is_cooperative())
@@ -109,60 +110,62 @@ impl Membership {
         Committer {
             generation_id: self.generation,
             member_id: self.member_id.clone(),
-            instance_id: self.terms.instance_id.clone(),
+            instance_id: self.join_config.instance_id.clone(),
         }
     }
 
-    /// A heart for the generation that the round ahead ends in. As long as the member holds
-    /// partitions the old one beats until then: it notices when others may have been given them.
-    pub(super) fn new_heart(&mut self, holds_partitions: bool) -> Heart {
+    /// Prepares the heartbeat task for the next generation. If the member still owns partitions,
+    /// the old task keeps running during the join, to detect that they were lost.
+    pub(super) fn prepare_heartbeat(&mut self, holds_partitions: bool) -> HeartbeatTask {
         if !holds_partitions {
-            self.stop_heart();
+            self.stop_heartbeats();
         }
         let stop = self.coordinator.cluster().shutdown().child_token();
-        self.next_heart = Some(stop.clone());
-        Heart {
+        self.next_heartbeat = Some(stop.clone());
+        HeartbeatTask {
             coordinator: self.coordinator.clone(),
-            pulse: Arc::clone(&self.pulse),
-            rhythm: self.rhythm,
-            instance_id: self.terms.instance_id.clone(),
+            heartbeat_state: Arc::clone(&self.heartbeat_state),
+            timing: self.timing,
+            instance_id: self.join_config.instance_id.clone(),
             stop,
-            last: self.heart.clone(),
+            last: self.heartbeat.clone(),
         }
     }
 
-    /// A round has ended well; the heart beats for the new generation already.
+    /// Applies a successful join. The new generation's heartbeat task is already running.
     pub(super) fn enter(&mut self, joined: &Joined) {
         self.stage = Stage::Member;
-        self.heart = self.next_heart.take();
+        self.heartbeat = self.next_heartbeat.take();
         self.generation = joined.generation;
-        self.led_with.clone_from(&joined.led_with);
+        self.assigned_counts.clone_from(&joined.assigned_counts);
         self.backoff.reset();
         self.not_before = None;
     }
 
-    /// Out of the group; `forget_name` if the coordinator no longer knows this member.
-    pub(super) fn lose(&mut self, forget_name: bool) {
-        self.stop_heart();
+    /// Resets the state after losing group membership. Set `reset_member_id` if the member id is no
+    /// longer valid.
+    pub(super) fn lose(&mut self, reset_member_id: bool) {
+        self.stop_heartbeats();
         self.stage = Stage::Outside;
         self.generation = -1;
-        self.leaving.clear();
-        self.pulse.set(Verdict::Member);
-        if forget_name {
+        self.revoking.clear();
+        self.heartbeat_state.set(MemberStatus::Member);
+        if reset_member_id {
             self.member_id.clear();
         }
     }
 
-    pub(super) fn stop_heart(&mut self) {
-        let hearts = [self.heart.take(), self.next_heart.take()];
-        for heart in hearts.into_iter().flatten() {
-            heart.cancel();
+    pub(super) fn stop_heartbeats(&mut self) {
+        let heartbeats = [self.heartbeat.take(), self.next_heartbeat.take()];
+        for heartbeat in heartbeats.into_iter().flatten() {
+            heartbeat.cancel();
         }
     }
 
-    /// Whether this member divided the partitions and there are others to divide now.
-    pub(super) fn must_divide_again(&self, metadata: &Metadata) -> bool {
-        let Some(led_with) = &self.led_with else {
+    /// Returns whether this member is the group leader and a partition count has changed since it
+    /// computed the assignment.
+    pub(super) fn partition_counts_changed(&self, metadata: &Metadata) -> bool {
+        let Some(assigned_counts) = &self.assigned_counts else {
             return false;
         };
         let count = |topic: &Arc<str>| {
@@ -171,16 +174,18 @@ impl Membership {
         };
         self.stage == Stage::Member
             && self
-                .terms
+                .join_config
                 .topics
                 .iter()
-                .chain(led_with.keys())
-                .any(|topic| count(topic).is_some_and(|count| led_with.get(topic) != Some(&count)))
+                .chain(assigned_counts.keys())
+                .any(|topic| {
+                    count(topic).is_some_and(|count| assigned_counts.get(topic) != Some(&count))
+                })
     }
 }
 
-/// Leaves the group, so that the others need not wait for the session to end. A static member
-/// stays: it will be back (KIP-345).
+/// Sends LeaveGroup, so that the group rebalances without waiting for the session timeout. Static
+/// members do not leave (KIP-345).
 pub(super) async fn leave(coordinator: &Coordinator, member: &Committer, deadline: Instant) {
     if member.member_id.is_empty() || member.instance_id.is_some() {
         return;

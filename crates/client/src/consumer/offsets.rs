@@ -1,4 +1,4 @@
-//! Offsets, as the user sets and asks for them: positions, commits, seeking, looking up by time.
+//! The consumer's offset API: positions, seeking, commits and lookups.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -20,32 +20,32 @@ use crate::{
 use ottla_wire::ErrorCode;
 
 impl Consumer {
-    /// The next offset that a poll will return; `None` while it is being looked for.
+    /// Returns the offset of the next record to poll, or `None` if it is not resolved yet.
     #[must_use]
     pub fn position(&self, partition: &TopicPartition) -> Option<i64> {
         let position = self.partitions.get(partition)?.position()?;
         Some(position.offset)
     }
 
-    /// First offset not yet readable, as the last fetch said.
+    /// Returns the partition's high watermark as of the last fetch.
     #[must_use]
     pub fn high_watermark(&self, partition: &TopicPartition) -> Option<i64> {
         self.partitions.get(partition)?.high_watermark
     }
 
-    /// End for readers of committed records, as the last fetch said.
+    /// Returns the partition's last stable offset as of the last fetch.
     #[must_use]
     pub fn last_stable_offset(&self, partition: &TopicPartition) -> Option<i64> {
         self.partitions.get(partition)?.last_stable_offset
     }
 
-    /// First offset still readable, as the last fetch said.
+    /// Returns the partition's log start offset as of the last fetch.
     #[must_use]
     pub fn log_start_offset(&self, partition: &TopicPartition) -> Option<i64> {
         self.partitions.get(partition)?.log_start_offset
     }
 
-    /// Goes on reading at this offset.
+    /// Moves the partition's position to `offset`.
     ///
     /// # Errors
     /// The partition is not assigned.
@@ -53,7 +53,7 @@ impl Consumer {
         self.restart(partition, Phase::Ready(Position::at(offset, None)))
     }
 
-    /// Goes on reading at the beginning, at the end, or at a time.
+    /// Moves the partition's position to the beginning, the end or a timestamp.
     ///
     /// # Errors
     /// The partition is not assigned.
@@ -65,7 +65,7 @@ impl Consumer {
         self.restart(partition, Phase::NeedsOffset(to))
     }
 
-    /// Returns no records of the partition until [`Consumer::resume`].
+    /// Stops returning the partition's records until [`Consumer::resume`].
     ///
     /// # Errors
     /// The partition is not assigned.
@@ -74,7 +74,7 @@ impl Consumer {
         Ok(())
     }
 
-    /// Returns records of the partition again.
+    /// Resumes a paused partition.
     ///
     /// # Errors
     /// The partition is not assigned.
@@ -94,19 +94,19 @@ impl Consumer {
         state.ok_or(ConsumerError::Misused("the partition is not assigned"))
     }
 
-    /// Commits what polls have returned so far.
+    /// Commits the positions after the records polled so far.
     ///
     /// # Errors
-    /// Not committed, or not known to be.
+    /// The commit failed, or its outcome is unknown.
     pub async fn commit(&mut self) -> Result<(), ConsumerError> {
         self.commit_until(Instant::now() + self.config.client.request_timeout)
             .await
     }
 
-    /// Commits these offsets: the next ones to be read.
+    /// Commits the given offsets. Each is the offset of the next record to consume.
     ///
     /// # Errors
-    /// Not committed, or not known to be.
+    /// The commit failed, or its outcome is unknown.
     pub async fn commit_offsets(
         &mut self,
         offsets: &BTreeMap<TopicPartition, CommittedOffset>,
@@ -131,16 +131,16 @@ impl Consumer {
         deadline: Instant,
     ) -> Result<(), ConsumerError> {
         // A rebalance may have ended since the last poll.
-        self.take_in_events();
+        self.drain_events();
         let committer = self.committer(offsets)?;
         commit(self.coordinator()?, &committer, offsets, deadline).await
     }
 
-    /// An automatic commit that is still retried must not come after a newer one.
+    /// Cancels an in-flight auto-commit, so that its retry cannot overwrite a newer commit.
     async fn end_background_commit(&mut self) {
         if let Some(task) = &mut self.committing {
             task.abort();
-            // Aborted or finished: either way it sends nothing more.
+            // Whether it was aborted or finished, the auto-commit task sends no more requests.
             let _ = task.await;
         }
         self.committing = None;
@@ -149,12 +149,12 @@ impl Consumer {
     fn coordinator(&self) -> Result<&Coordinator, ConsumerError> {
         let coordinator = self.coordinator.as_ref();
         coordinator.ok_or(ConsumerError::Misused(
-            "offsets are committed to a group: none is set",
+            "committed offsets require a group id",
         ))
     }
 
-    /// Who commits. A member that is in no generation must not: as nobody in particular it could
-    /// overwrite what others have committed since.
+    /// Returns the identity to commit with. Fails for a subscribed consumer that is not in a
+    /// generation: a commit without one could overwrite other members' newer offsets.
     fn committer(
         &self,
         offsets: &BTreeMap<TopicPartition, CommittedOffset>,
@@ -169,23 +169,23 @@ impl Consumer {
         }
     }
 
-    /// The generation in which these offsets are the member's to commit. One that has begun since
-    /// the last poll counts if the member has kept the partitions through the rebalance: else it
-    /// could overwrite what their new owners have committed.
+    /// Returns the generation to commit with. A generation joined since the last poll is used only
+    /// if the member kept the partitions during the rebalance; otherwise the commit could overwrite
+    /// the new owners' offsets.
     fn generation_of(
         &self,
         membership: &Membership,
         offsets: &BTreeMap<TopicPartition, CommittedOffset>,
     ) -> i32 {
         let is_held = |partition: &TopicPartition| self.partitions.contains_key(partition);
-        let begun = self.joined.as_ref();
-        begun
+        let pending = self.joined.as_ref();
+        pending
             .filter(|_| membership.is_cooperative() && offsets.keys().all(is_held))
             .map_or(membership.generation, |joined| joined.generation)
     }
 
-    /// What [`Consumer::commit`] would store; partitions whose position is being looked for are left
-    /// out.
+    /// Returns the offsets that [`Consumer::commit`] would commit. Unresolved positions are
+    /// omitted.
     #[must_use]
     pub fn positions(&self) -> BTreeMap<TopicPartition, CommittedOffset> {
         let positions = self.partitions.iter().filter_map(|(partition, state)| {
@@ -199,7 +199,7 @@ impl Consumer {
         positions.collect()
     }
 
-    /// Commits in the background when it is time.
+    /// Starts a background commit if the auto-commit interval has elapsed.
     pub(super) fn auto_commit(&mut self, now: Instant) {
         let (Some(every), Some(due)) = (self.config.auto_commit, self.next_auto_commit) else {
             return;
@@ -207,16 +207,16 @@ impl Consumer {
         let Some(coordinator) = self.coordinator.clone() else {
             return;
         };
-        // Nothing is committed in the middle of a rebalance: the positions have been.
+        // Skip auto-commit during a rebalance. Positions are committed when partitions are revoked.
         let is_member = self.membership.as_ref().is_none_or(|membership| {
-            membership.stage == super::membership::Stage::Member && membership.leaving.is_empty()
+            membership.stage == super::membership::Stage::Member && membership.revoking.is_empty()
         });
         if now < due || !is_member {
             return;
         }
         self.next_auto_commit = Some(now + every);
-        let is_under_way = self.committing.as_ref();
-        if is_under_way.is_some_and(|task| !task.is_finished()) {
+        let is_in_flight = self.committing.as_ref();
+        if is_in_flight.is_some_and(|task| !task.is_finished()) {
             return;
         }
         let offsets = self.positions();
@@ -227,7 +227,7 @@ impl Consumer {
             return;
         };
         let deadline = now + self.config.client.request_timeout;
-        let task = self.spawn_silent(async move {
+        let task = self.spawn_task(async move {
             if let Err(error) = commit(&coordinator, &committer, &offsets, deadline).await {
                 tracing::debug!(%error, "automatic commit failed");
             }
@@ -235,10 +235,10 @@ impl Consumer {
         self.committing = Some(task);
     }
 
-    /// What the group has committed; partitions without an offset are left out.
+    /// Fetches the group's committed offsets. Partitions without one are omitted.
     ///
     /// # Errors
-    /// The coordinator did not say.
+    /// No group id is configured, or the OffsetFetch request failed.
     pub async fn committed(
         &self,
         partitions: &[TopicPartition],
@@ -247,20 +247,20 @@ impl Consumer {
         Ok(group::committed(self.coordinator()?, Some(partitions), deadline).await?)
     }
 
-    /// Offsets by time, or of the beginning or the end.
+    /// Looks up the earliest, latest or timestamp-based offset of each partition.
     ///
     /// # Errors
-    /// The first partition whose leader did not say.
+    /// Returns the error of the first partition whose lookup failed.
     pub async fn list_offsets(
         &self,
         wanted: BTreeMap<TopicPartition, OffsetSpec>,
         timeout: Duration,
     ) -> Result<BTreeMap<TopicPartition, ListedOffset>, ConsumerError> {
         let deadline = Instant::now() + timeout;
-        let answers = offsets::list_offsets(&self.cluster, wanted, self.config.isolation, deadline);
+        let results = offsets::list_offsets(&self.cluster, wanted, self.config.isolation, deadline);
         let mut found = BTreeMap::new();
-        for (partition, answer) in answers.await {
-            let offset = answer.map_err(|error: PartitionError| ConsumerError::Partition {
+        for (partition, result) in results.await {
+            let offset = result.map_err(|error: PartitionError| ConsumerError::Partition {
                 partition: partition.clone(),
                 error,
             })?;

@@ -1,4 +1,4 @@
-//! One partition being read: where it stands, what is buffered, what is being asked.
+//! The consumer's state for one partition: position, buffered records and pending requests.
 
 use std::collections::VecDeque;
 
@@ -9,13 +9,13 @@ use ottla_types::BrokerId;
 use super::{decode::Decoded, record::ConsumerRecord};
 use crate::offsets::{IsolationLevel, OffsetSpec};
 
-/// The next offset to read, and what it follows.
+/// The next offset to read, with the leader epochs needed to validate it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Position {
     pub(super) offset: i64,
-    /// Epoch of the record before it, if known: what truncation is recognised by (KIP-320).
+    /// Leader epoch of the preceding record, used to detect log truncation (KIP-320).
     pub(super) offset_epoch: Option<i32>,
-    /// Leadership under which the position was last found right.
+    /// The leader epoch in which the position was last validated.
     pub(super) validated_in: Option<i32>,
 }
 
@@ -29,19 +29,19 @@ impl Position {
     }
 }
 
-/// What has to happen before the next fetch.
+/// The progress of resolving a partition's fetch position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
-    /// Look for a committed offset.
+    /// The committed offset must be fetched from the coordinator.
     NeedsCommitted,
-    /// Look for an offset.
+    /// The offset must be looked up with ListOffsets.
     NeedsOffset(OffsetSpec),
-    /// Nothing but to fetch from here.
+    /// The partition can be fetched from this position.
     Ready(Position),
 }
 
-/// Numbers for what is asked of partitions, never used twice by one consumer: a partition that was
-/// given up and is taken again does not take answers to its earlier life for its own.
+/// Issues a unique number for each assignment or seek of a partition, so that responses to earlier
+/// requests can be discarded.
 #[derive(Debug, Default)]
 pub(super) struct Generations(u64);
 
@@ -54,26 +54,26 @@ impl Generations {
 
 #[derive(Debug)]
 pub(super) struct PartitionState {
-    /// Where the next fetch begins.
+    /// The position of the next fetch, or the lookup needed to find it.
     pub(super) phase: Phase,
-    /// What the user will see next.
+    /// The position of the next record to return to the application.
     consumed: Option<Position>,
     pub(super) is_paused: bool,
-    /// Given up at the next poll.
-    pub(super) is_leaving: bool,
-    /// Changes with every seek and every assignment; answers to older questions do not count.
+    /// Whether the partition will be revoked at the next poll.
+    pub(super) is_revoking: bool,
+    /// Changes with every seek and assignment. Responses for an older value are discarded.
     pub(super) generation: u64,
-    /// A fetch or a question is under way.
-    pub(super) is_asking: bool,
-    /// No question before this.
+    /// Whether a fetch or lookup is in flight. Also set to block a partition until the next seek.
+    pub(super) has_request_in_flight: bool,
+    /// The earliest time for the partition's next request.
     pub(super) not_before: Option<Instant>,
     pub(super) high_watermark: Option<i64>,
     pub(super) last_stable_offset: Option<i64>,
     pub(super) log_start_offset: Option<i64>,
-    /// A replica nearby, until then (KIP-392).
+    /// The preferred read replica and its expiry time (KIP-392).
     pub(super) preferred: Option<(BrokerId, Instant)>,
     buffered: VecDeque<ConsumerRecord>,
-    /// Where the buffered records end.
+    /// The position after the last buffered batch.
     buffered_until: Option<Position>,
 }
 
@@ -87,9 +87,9 @@ impl PartitionState {
             phase,
             consumed,
             is_paused: false,
-            is_leaving: false,
+            is_revoking: false,
             generation,
-            is_asking: false,
+            has_request_in_flight: false,
             not_before: None,
             high_watermark: None,
             last_stable_offset: None,
@@ -100,12 +100,12 @@ impl PartitionState {
         }
     }
 
-    /// Begins anew; what is buffered or under way no longer counts.
+    /// Resets the position, discarding buffered records and in-flight responses.
     pub(super) fn restart(&mut self, phase: Phase, generation: u64) {
         let fresh = PartitionState::new(phase, generation);
         *self = PartitionState {
             is_paused: self.is_paused,
-            is_leaving: self.is_leaving,
+            is_revoking: self.is_revoking,
             high_watermark: self.high_watermark,
             last_stable_offset: self.last_stable_offset,
             log_start_offset: self.log_start_offset,
@@ -113,29 +113,30 @@ impl PartitionState {
         };
     }
 
-    /// The next offset that the user gets to see; what a commit stores.
+    /// Returns the position of the next record to deliver, which is the offset to commit.
     pub(super) fn position(&self) -> Option<Position> {
         self.consumed
     }
 
-    /// An offset was found to begin from.
+    /// Sets the position after an offset lookup.
     pub(super) fn begin_at(&mut self, position: Position) {
         self.phase = Phase::Ready(position);
         self.consumed = Some(position);
     }
 
-    /// Whether a fetch may be sent: one answer ahead of the user at most.
+    /// Returns the fetch position if the partition can be fetched now. At most one response is
+    /// buffered.
     pub(super) fn fetches_from(&self, now: Instant) -> Option<Position> {
         let Phase::Ready(position) = self.phase else {
             return None;
         };
-        let is_held = self.is_paused || self.is_leaving || self.is_asking;
+        let is_held = self.is_paused || self.is_revoking || self.has_request_in_flight;
         let waits = self.not_before.is_some_and(|not_before| now < not_before);
         (!is_held && !waits && self.buffered.is_empty()).then_some(position)
     }
 
-    /// Records of an answer, to be handed out later. They are in the log of the leadership that
-    /// was asked: what follows them need not be checked against it again.
+    /// Buffers fetched records. They came from the leader in `leader_epoch`, so the new position
+    /// needs no validation in that epoch.
     pub(super) fn buffer(&mut self, decoded: Decoded, leader_epoch: Option<i32>) {
         let (Some((next, epoch)), Phase::Ready(from)) = (decoded.next, self.phase) else {
             return;
@@ -149,14 +150,15 @@ impl PartitionState {
         self.buffered_until = Some(until);
         self.buffered.extend(decoded.records);
         if self.buffered.is_empty() {
-            // Only what must not be seen: the position moves past it all the same.
+            // Advance past batches without visible records, such as markers and aborted
+            // transactions.
             self.consumed = Some(until);
         }
     }
 
-    /// Hands out at most `max` records.
+    /// Moves up to `max` buffered records to `records` and advances the position.
     pub(super) fn take(&mut self, max: usize, records: &mut Vec<ConsumerRecord>) {
-        if self.is_paused || self.is_leaving {
+        if self.is_paused || self.is_revoking {
             return;
         }
         let count = max.min(self.buffered.len());
@@ -176,12 +178,12 @@ impl PartitionState {
         }
     }
 
-    /// Whether the next polls hand out records that are here.
+    /// Returns whether the partition has buffered records that a poll can return.
     pub(super) fn is_draining(&self) -> bool {
-        self.has_buffered() && !self.is_paused && !self.is_leaving
+        self.has_buffered() && !self.is_paused && !self.is_revoking
     }
 
-    /// Whether the log is known to go on behind what was fetched.
+    /// Returns whether the broker is known to have records beyond the fetch position.
     pub(super) fn has_more(&self, isolation: IsolationLevel) -> bool {
         let end = match isolation {
             IsolationLevel::ReadUncommitted => self.high_watermark,
@@ -193,7 +195,7 @@ impl PartitionState {
         end.is_some_and(|end| position.offset < end)
     }
 
-    /// Whether there are records that the user has not seen, paused or not.
+    /// Returns whether any records are buffered, even if the partition is paused.
     pub(super) fn has_buffered(&self) -> bool {
         !self.buffered.is_empty()
     }

@@ -1,4 +1,4 @@
-//! What members tell each other through the coordinator, in the format of Kafka's consumers.
+//! Encodes and decodes the subscriptions and assignments of Kafka's consumer protocol.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,7 +18,8 @@ use crate::{
     metadata::TopicPartition,
 };
 
-/// Version 2 carries what is owned and since which generation; others skip what they do not know.
+/// Subscription v2 includes the owned partitions and their generation. Older clients ignore the
+/// extra fields.
 const SUBSCRIPTION_VERSION: i16 = 2;
 const ASSIGNMENT_VERSION: i16 = 1;
 
@@ -43,7 +44,8 @@ pub(super) fn encode_subscription(
         });
     let message = ConsumerProtocolSubscription::default()
         .with_topics(topics.iter().map(|topic| text(topic)).collect())
-        // Kafka's sticky assignor of before version 2 looks for the generation here.
+        // Before subscription v2, Kafka's cooperative sticky assignor reads the generation from the
+        // user data.
         .with_user_data(Some(Bytes::copy_from_slice(&generation.to_be_bytes())))
         .with_owned_partitions(owned.collect())
         .with_generation_id(generation);
@@ -60,7 +62,7 @@ pub(super) fn decode_subscription(bytes: Bytes) -> Result<Subscription, ClientCo
             .iter()
             .map(move |index| TopicPartition::new(Arc::clone(&name), *index))
     });
-    let told = message
+    let user_generation = message
         .user_data
         .as_ref()
         .and_then(|data| data.first_chunk::<4>());
@@ -71,9 +73,9 @@ pub(super) fn decode_subscription(bytes: Bytes) -> Result<Subscription, ClientCo
             .map(|topic| (&**topic).into())
             .collect(),
         owned: owned.collect(),
-        generation: match (version >= 2, told) {
+        generation: match (version >= 2, user_generation) {
             (true, _) => message.generation_id,
-            (false, Some(told)) => i32::from_be_bytes(*told),
+            (false, Some(user_generation)) => i32::from_be_bytes(*user_generation),
             (false, None) => -1,
         },
     })
@@ -91,7 +93,7 @@ pub(super) fn encode_assignment(partitions: &[TopicPartition]) -> Result<Bytes, 
     encode(&message, ASSIGNMENT_VERSION)
 }
 
-/// The assignment; none at all is an empty one.
+/// Decodes a member's assignment. Empty input is an empty assignment.
 pub(crate) fn decode_assignment(bytes: Bytes) -> Result<Vec<TopicPartition>, ClientCodecError> {
     if bytes.is_empty() {
         return Ok(Vec::new());
@@ -131,9 +133,10 @@ mod tests {
     fn subscriptions_and_assignments_round_trip() {
         let topics = BTreeSet::from(["t".into(), "u".into()]);
         let owned = vec![TopicPartition::new("t", 1), TopicPartition::new("t", 2)];
-        let back = decode_subscription(encode_subscription(&topics, &owned, 9).unwrap()).unwrap();
-        assert_eq!(back.topics, topics.into_iter().collect::<Vec<_>>());
-        assert_eq!((back.owned, back.generation), (owned.clone(), 9));
+        let decoded =
+            decode_subscription(encode_subscription(&topics, &owned, 9).unwrap()).unwrap();
+        assert_eq!(decoded.topics, topics.into_iter().collect::<Vec<_>>());
+        assert_eq!((decoded.owned, decoded.generation), (owned.clone(), 9));
         assert_eq!(
             decode_assignment(encode_assignment(&owned).unwrap()).unwrap(),
             owned

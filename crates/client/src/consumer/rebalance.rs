@@ -1,5 +1,4 @@
-//! Rebalances, between one poll and the next: what is given up is announced first, and given up
-//! when the user polls again.
+//! Rebalance handling. One poll reports partitions as revoked, and the next poll releases them.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +8,7 @@ use ottla_wire::ErrorCode;
 
 use super::{
     Consumer, Event,
-    heartbeat::Verdict,
+    heartbeat::MemberStatus,
     join::{self, JoinError, Joined},
     membership::{self, Stage},
     partition::{PartitionState, Phase},
@@ -21,25 +20,25 @@ use crate::{
 };
 
 impl Consumer {
-    /// What was announced as revoked takes effect.
-    pub(super) fn give_up_leaving(&mut self) {
+    /// Releases the partitions that the previous poll reported as revoked.
+    pub(super) fn complete_revocation(&mut self) {
         let Some(membership) = &mut self.membership else {
             return;
         };
-        if membership.leaving.is_empty() {
+        if membership.revoking.is_empty() {
             return;
         }
-        for partition in std::mem::take(&mut membership.leaving) {
+        for partition in std::mem::take(&mut membership.revoking) {
             self.partitions.remove(&partition);
         }
-        // Others wait for what was just given up.
+        // Rejoin, so that the revoked partitions can be assigned to other members.
         if membership.stage == Stage::Member {
             membership.stage = Stage::Outside;
         }
     }
 
-    /// Moves the membership on as far as it goes without waiting for others.
-    pub(super) async fn tend_membership(&mut self) -> Result<(), ConsumerError> {
+    /// Applies join and heartbeat results, and starts a join if one is needed.
+    pub(super) async fn update_membership(&mut self) -> Result<(), ConsumerError> {
         if let Some(joined) = self.joined.clone() {
             self.enter(&joined).await;
             self.joined = None;
@@ -48,19 +47,21 @@ impl Consumer {
         let Some(membership) = &mut self.membership else {
             return Ok(());
         };
-        if !membership.leaving.is_empty() {
+        if !membership.revoking.is_empty() {
             return Ok(());
         }
         let is_member = membership.stage == Stage::Member;
-        match membership.pulse.verdict() {
-            Verdict::Member if membership.must_divide_again(&metadata) => {
-                self.begin_round().await;
+        match membership.heartbeat_state.status() {
+            MemberStatus::Member if membership.partition_counts_changed(&metadata) => {
+                self.begin_rebalance().await;
             }
-            Verdict::Rebalancing if is_member => self.begin_round().await,
-            // Between two generations the old one may be over.
-            Verdict::Lost { forget_name } if is_member || forget_name => self.lose(forget_name),
-            Verdict::Member | Verdict::Rebalancing | Verdict::Lost { .. } => {}
-            Verdict::Fenced(code) => {
+            MemberStatus::Rebalancing if is_member => self.begin_rebalance().await,
+            // Ignore ILLEGAL_GENERATION during a join, when the old generation is expected to end.
+            MemberStatus::Lost { reset_member_id } if is_member || reset_member_id => {
+                self.lose(reset_member_id)
+            }
+            MemberStatus::Member | MemberStatus::Rebalancing | MemberStatus::Lost { .. } => {}
+            MemberStatus::Fenced(code) => {
                 self.lose(true);
                 self.stop_joining_if_fenced(code);
                 return Err(GroupError::Refused(code).into());
@@ -70,8 +71,9 @@ impl Consumer {
         Ok(())
     }
 
-    /// A round begins: eager members give everything up first, cooperative ones join as they are.
-    async fn begin_round(&mut self) {
+    /// Starts a rebalance. Eager members revoke all partitions first; cooperative members keep
+    /// theirs.
+    async fn begin_rebalance(&mut self) {
         let is_cooperative = self.membership.as_ref().is_some_and(|m| m.is_cooperative());
         if is_cooperative || self.partitions.is_empty() {
             if let Some(membership) = &mut self.membership {
@@ -86,11 +88,12 @@ impl Consumer {
         }
     }
 
-    /// Commits, if that is wanted, and tells the user, who may commit more before the next poll.
-    async fn announce_revoked(&mut self, leaving: BTreeSet<TopicPartition>) {
-        for partition in &leaving {
+    /// Auto-commits if enabled and queues a `Revoked` event. The application can still commit until
+    /// its next poll.
+    async fn announce_revoked(&mut self, revoking: BTreeSet<TopicPartition>) {
+        for partition in &revoking {
             if let Some(state) = self.partitions.get_mut(partition) {
-                state.is_leaving = true;
+                state.is_revoking = true;
             }
         }
         if self.config.auto_commit.is_some() {
@@ -99,29 +102,29 @@ impl Consumer {
                 tracing::debug!(%error, "offsets were not committed before the rebalance");
             }
         }
-        let revoked = leaving.iter().cloned().collect();
+        let revoked = revoking.iter().cloned().collect();
         self.rebalances.push_back(RebalanceEvent::Revoked(revoked));
         if let Some(membership) = &mut self.membership {
-            membership.leaving = leaving;
+            membership.revoking = revoking;
         }
     }
 
-    /// Out of the group: everything may be read by others already.
-    fn lose(&mut self, forget_name: bool) {
+    /// Drops all partitions after losing group membership. Other members may already own them.
+    fn lose(&mut self, reset_member_id: bool) {
         let lost: Vec<TopicPartition> = self.partitions.keys().cloned().collect();
         self.partitions.clear();
         if let Some(membership) = &mut self.membership {
             if membership.stage == Stage::Joining {
-                self.subscription_number += 1; // Whatever the round still brings is too late.
+                self.subscription_number += 1; // Discard the result of the pending join.
             }
-            membership.lose(forget_name);
+            membership.lose(reset_member_id);
         }
         if !lost.is_empty() {
             self.rebalances.push_back(RebalanceEvent::Lost(lost));
         }
     }
 
-    /// Joining on would take the instance id back and forth between two processes.
+    /// Stops rejoining after FENCED_INSTANCE_ID, or two processes would keep fencing each other.
     fn stop_joining_if_fenced(&mut self, code: ErrorCode) {
         if let Some(membership) = &mut self.membership
             && code == ErrorCode::FencedInstanceId
@@ -137,32 +140,33 @@ impl Consumer {
         let waits = membership
             .not_before
             .is_some_and(|not_before| now < not_before);
-        if membership.stage != Stage::Outside || waits || !membership.leaving.is_empty() {
+        if membership.stage != Stage::Outside || waits || !membership.revoking.is_empty() {
             return;
         }
         membership.stage = Stage::Joining;
-        let heart = membership.new_heart(!self.partitions.is_empty());
-        let round = join::join(
+        let heartbeat = membership.prepare_heartbeat(!self.partitions.is_empty());
+        let attempt = join::join(
             membership.coordinator.clone(),
-            membership.terms.clone(),
+            membership.join_config.clone(),
             membership.member_id.clone(),
             self.partitions.keys().cloned().collect(),
             membership.generation,
-            heart.stop.clone(),
+            heartbeat.stop.clone(),
         );
         let subscription = self.subscription_number;
-        let patience = self.config.client.request_timeout;
+        let timeout = self.config.client.request_timeout;
         let report = self.report.clone();
-        let joining = self.spawn_silent(async move {
-            let (member_id, result) = round.await;
-            if heart.stop.is_cancelled() {
-                // The subscription ended meanwhile: without this member the others need not wait.
-                let member = stale(member_id, heart.instance_id);
-                let deadline = Instant::now() + patience;
-                return membership::leave(&heart.coordinator, &member, deadline).await;
+        let joining = self.spawn_task(async move {
+            let (member_id, result) = attempt.await;
+            if heartbeat.stop.is_cancelled() {
+                // The join was cancelled. Leave the group, so that it does not wait for this
+                // member.
+                let member = stale(member_id, heartbeat.instance_id);
+                let deadline = Instant::now() + timeout;
+                return membership::leave(&heartbeat.coordinator, &member, deadline).await;
             }
             if let Ok(joined) = &result {
-                heart.start(member_id.clone(), joined.generation);
+                heartbeat.start(member_id.clone(), joined.generation);
             }
             let event = Event::Joined {
                 subscription,
@@ -176,24 +180,25 @@ impl Consumer {
         }
     }
 
-    /// Ends the round under way, if there is one; whoever has been let in is told to leave.
-    pub(super) async fn end_round(&mut self, deadline: Instant) {
+    /// Cancels a pending join and waits for its task, which leaves the group if it had already
+    /// joined.
+    pub(super) async fn cancel_join(&mut self, deadline: Instant) {
         let Some(membership) = &mut self.membership else {
             return;
         };
-        membership.stop_heart();
+        membership.stop_heartbeats();
         let Some(mut joining) = membership.joining.take() else {
             return;
         };
         loop {
             tokio::select! {
                 _ = &mut joining => break,
-                // It may wait for room to report.
+                // Keep draining events, because the join task may be blocked on a full channel.
                 event = self.events.recv() => if let Some(event) = event { self.on_event(event) },
                 () = tokio::time::sleep_until(deadline) => break,
             }
         }
-        self.take_in_events();
+        self.drain_events();
     }
 
     pub(super) fn on_joined(
@@ -203,11 +208,11 @@ impl Consumer {
         result: Result<Joined, JoinError>,
     ) {
         if subscription != self.subscription_number {
-            // It ended after the round did; a member of that name may still be in the group.
+            // This join belongs to an earlier subscription, so remove its member from the group.
             if let Some(coordinator) = self.coordinator.clone() {
                 let member = stale(member_id, self.config.group_instance_id.clone());
                 let deadline = Instant::now() + self.config.client.request_timeout;
-                self.spawn_silent(async move {
+                self.spawn_task(async move {
                     membership::leave(&coordinator, &member, deadline).await;
                 });
             }
@@ -223,7 +228,7 @@ impl Consumer {
         };
         match result {
             Ok(joined) => self.joined = Some(joined),
-            Err(JoinError::Again(reason)) => {
+            Err(JoinError::Retry(reason)) => {
                 tracing::debug!(%reason, "join again");
                 pause(membership);
             }
@@ -245,7 +250,7 @@ impl Consumer {
         }
     }
 
-    /// A generation begins.
+    /// Applies the assignment of a new generation.
     async fn enter(&mut self, joined: &Joined) {
         let Some(membership) = &mut self.membership else {
             return;
@@ -259,7 +264,7 @@ impl Consumer {
         self.cluster.request_refresh();
         let old: BTreeSet<TopicPartition> = self.partitions.keys().cloned().collect();
         let added: Vec<TopicPartition> = new.difference(&old).cloned().collect();
-        let gone: BTreeSet<TopicPartition> = old.difference(&new).cloned().collect();
+        let revoked: BTreeSet<TopicPartition> = old.difference(&new).cloned().collect();
         for partition in &added {
             let state = PartitionState::new(Phase::NeedsCommitted, self.generations.next());
             self.partitions.insert(partition.clone(), state);
@@ -267,13 +272,13 @@ impl Consumer {
         if !added.is_empty() {
             self.rebalances.push_back(RebalanceEvent::Assigned(added));
         }
-        if !gone.is_empty() {
-            self.announce_revoked(gone).await;
+        if !revoked.is_empty() {
+            self.announce_revoked(revoked).await;
         }
     }
 }
 
-/// A member whose round outlived its subscription.
+/// Returns the identity for a LeaveGroup request after an abandoned join.
 fn stale(member_id: String, instance_id: Option<String>) -> Committer {
     Committer {
         member_id,
@@ -282,5 +287,5 @@ fn stale(member_id: String, instance_id: Option<String>) -> Committer {
     }
 }
 
-/// Longest wait for a commit while others wait for the rebalance.
+/// Timeout for the auto-commit before a revocation, which delays the whole group's rebalance.
 const COMMIT_MAX: std::time::Duration = std::time::Duration::from_secs(5);

@@ -1,4 +1,4 @@
-//! A record as it is read, and what else a poll may bring.
+//! The records, rebalance events and errors that a consumer returns.
 
 use bytes::Bytes;
 
@@ -8,126 +8,128 @@ use crate::{
     error::RequestError, group::GroupError, leaders::PartitionError, metadata::TopicPartition,
 };
 
-/// A record of a partition; shares the memory of its batch.
+/// A consumed record. It shares the memory of its decompressed batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerRecord {
-    /// Where it stands.
+    /// The record's topic and partition.
     pub partition: TopicPartition,
-    /// Its offset.
+    /// The record's offset.
     pub offset: i64,
-    /// Milliseconds since 1970.
+    /// The record's timestamp in milliseconds since the Unix epoch.
     pub timestamp: i64,
-    /// Epoch of the leader that took it.
+    /// Epoch of the leader that appended the record.
     pub leader_epoch: Option<i32>,
-    /// Key.
+    /// The record key, or `None` if null.
     pub key: Option<Bytes>,
-    /// Value.
+    /// The record value, or `None` if null.
     pub value: Option<Bytes>,
-    /// Headers, in order.
+    /// The record headers, in order.
     pub headers: Vec<(Bytes, Option<Bytes>)>,
 }
 
-/// What one poll brought.
+/// The result of one poll.
 #[derive(Debug, Default)]
 pub struct Polled {
     /// Records, in order within each partition.
     pub records: Vec<ConsumerRecord>,
-    /// What the group decided. [`RebalanceEvent::Revoked`] takes effect at the next poll: until
-    /// then offsets of those partitions can be committed.
+    /// Assignment changes. [`RebalanceEvent::Revoked`] takes effect at the next poll, and the
+    /// partitions' offsets can be committed until then.
     pub events: Vec<RebalanceEvent>,
 }
 
 impl Polled {
-    /// Whether nothing came.
+    /// Returns whether the poll returned neither records nor events.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.records.is_empty() && self.events.is_empty()
     }
 }
 
-/// A change of what this member reads.
+/// A change to this member's partition assignment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RebalanceEvent {
-    /// These are read from now on, besides those read before.
+    /// These partitions were added to the assignment.
     Assigned(Vec<TopicPartition>),
-    /// These are given up when polled again.
+    /// These partitions will be released at the next poll.
     Revoked(Vec<TopicPartition>),
-    /// These were taken away: others may read them already, and commits are refused.
+    /// These partitions were lost with the membership. Other members may already own them, and
+    /// commits fail.
     Lost(Vec<TopicPartition>),
 }
 
-/// Why a consumer cannot go on, or cannot do what was asked.
+/// An error from a consumer operation.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ConsumerError {
-    /// There is no offset to begin from and no rule for that.
-    #[error("no offset to begin from: {0}")]
+    /// The partition has no committed offset, and the reset policy is `None`.
+    #[error("no committed offset and no reset policy for {0}")]
     NoOffset(TopicPartition),
-    /// The offset does not exist (any more) and there is no rule for that.
+    /// The fetch offset is out of range, and the reset policy is `None`.
     #[error("offset {offset} of {partition} is out of range")]
     OutOfRange {
-        /// The partition.
+        /// The affected partition.
         partition: TopicPartition,
-        /// The offset asked for.
+        /// The requested offset.
         offset: i64,
     },
-    /// The log was cut below what had been read (KIP-320), and there is no rule for that.
-    #[error("{partition} was cut at {end_offset}, below the position {offset}")]
+    /// The log was truncated below the consumer's position (KIP-320), and the reset policy is
+    /// `None`.
+    #[error("{partition} was truncated at {end_offset}, below the position {offset}")]
     Truncated {
-        /// The partition.
+        /// The affected partition.
         partition: TopicPartition,
-        /// The position.
+        /// The consumer's position.
         offset: i64,
-        /// Where the logs parted.
+        /// The offset at which the leader's log diverges from the consumed records.
         end_offset: i64,
     },
-    /// The broker refuses to serve the partition.
+    /// A fetch returned a non-retriable error for the partition.
     #[error("{partition}: {code}")]
     Refused {
-        /// The partition.
+        /// The affected partition.
         partition: TopicPartition,
-        /// Its reason.
+        /// The broker's error code.
         code: ErrorCode,
     },
-    /// A batch is damaged.
+    /// A fetched batch is corrupt.
     #[error("{partition}: {reason}")]
     Corrupt {
-        /// The partition.
+        /// The affected partition.
         partition: TopicPartition,
-        /// What is wrong with it, and where.
+        /// The batch's offset and the decoding error.
         reason: String,
     },
-    /// The question about a partition was not answered.
+    /// An offset lookup failed.
     #[error("{partition}: {error}")]
     Partition {
-        /// The partition.
+        /// The affected partition.
         partition: TopicPartition,
-        /// Why.
+        /// The cause of the failure.
         error: PartitionError,
     },
-    /// The coordinator refuses, or was not found.
+    /// A request to the group coordinator failed.
     #[error("group: {0}")]
     Group(#[from] GroupError),
     /// The offsets of a partition were not committed.
     #[error("commit of {partition}: {code}")]
     Commit {
-        /// The partition.
+        /// The affected partition.
         partition: TopicPartition,
-        /// The coordinator's reason.
+        /// The coordinator's error code.
         code: ErrorCode,
     },
-    /// The member was taken out of the group: its offsets can no longer be committed.
+    /// The consumer is not a current group member, so it cannot commit offsets.
     #[error("no longer a member of the group")]
     NotAMember,
-    /// The call does not fit how the consumer is used.
+    /// The call is invalid for the consumer's configuration or assignment.
     #[error("{0}")]
     Misused(&'static str),
-    /// The request cannot be made.
+    /// A request failed with a non-retriable error.
     #[error(transparent)]
     Request(#[from] RequestError),
 }
 
 impl ConsumerError {
-    /// The partition that it is about.
+    /// Returns the partition that the error applies to, if any.
     pub(super) fn partition(&self) -> Option<&TopicPartition> {
         match self {
             ConsumerError::NoOffset(partition)

@@ -1,4 +1,4 @@
-//! Offsets of a group: committing them and reading them back.
+//! OffsetCommit and OffsetFetch requests.
 
 use std::collections::BTreeMap;
 
@@ -24,19 +24,19 @@ use crate::{
     metadata::TopicPartition,
 };
 
-/// An offset that a group has committed: the next one that it will read.
+/// A group's committed offset for one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommittedOffset {
-    /// The offset.
+    /// The offset of the next record to consume.
     pub offset: i64,
-    /// Leader epoch of the record before it, if known.
+    /// Leader epoch of the last consumed record, if known.
     pub leader_epoch: Option<i32>,
-    /// The committer's own words.
+    /// An application-defined string stored with the offset.
     pub metadata: String,
 }
 
 impl CommittedOffset {
-    /// An offset without further words.
+    /// Creates a committed offset without a leader epoch or metadata.
     #[must_use]
     pub const fn new(offset: i64) -> CommittedOffset {
         CommittedOffset {
@@ -47,7 +47,7 @@ impl CommittedOffset {
     }
 }
 
-/// Who commits: a member in a generation, or nobody in particular.
+/// The member id, instance id and generation sent in group requests.
 #[derive(Clone, Debug)]
 pub(crate) struct Committer {
     pub(crate) generation_id: i32,
@@ -56,7 +56,7 @@ pub(crate) struct Committer {
 }
 
 impl Committer {
-    /// Not a member: allowed while the group is empty.
+    /// Returns the identity of a non-member, which may commit only while the group is empty.
     pub(crate) fn outside() -> Committer {
         Committer {
             generation_id: -1,
@@ -68,7 +68,7 @@ impl Committer {
 
 pub(crate) type CommitResults = BTreeMap<TopicPartition, Result<(), ErrorCode>>;
 
-/// Commits; says per partition how it went.
+/// Commits offsets and returns the result for each partition.
 pub(crate) async fn commit(
     coordinator: &Coordinator,
     committer: &Committer,
@@ -102,12 +102,13 @@ pub(crate) async fn commit(
         }
         request
     };
-    // Errors of the whole group stand at each partition; one that passes is worth another try.
+    // OffsetCommit repeats group-level errors on every partition. Extract one, so that it can be
+    // retried.
     let error_of = |response: &OffsetCommitResponse| {
         let rows = response.topics.iter().flat_map(|topic| &topic.partitions);
         let mut codes = rows.map(|row| code(row.error_code));
         codes
-            .find(|error| is_of_the_group(*error))
+            .find(|error| is_group_error(*error))
             .unwrap_or(ErrorCode::None)
     };
     let response = coordinator
@@ -116,14 +117,14 @@ pub(crate) async fn commit(
     let mut results = BTreeMap::new();
     for topic in response.topics {
         for row in topic.partitions {
-            let of = TopicPartition::new(&*topic.name.0, row.partition_index);
-            results.insert(of, crate::error::check(row.error_code));
+            let partition = TopicPartition::new(&*topic.name.0, row.partition_index);
+            results.insert(partition, crate::error::check(row.error_code));
         }
     }
     Ok(results)
 }
 
-const fn is_of_the_group(error: ErrorCode) -> bool {
+const fn is_group_error(error: ErrorCode) -> bool {
     matches!(
         error,
         ErrorCode::CoordinatorLoadInProgress
@@ -141,7 +142,8 @@ const fn is_of_the_group(error: ErrorCode) -> bool {
     )
 }
 
-/// Committed offsets of these partitions, or of all that have one; those without are left out.
+/// Fetches the committed offsets of `partitions`, or all if `None`. Partitions without an offset
+/// are omitted.
 pub(crate) async fn committed(
     coordinator: &Coordinator,
     partitions: Option<&[TopicPartition]>,
@@ -186,7 +188,7 @@ pub(crate) async fn committed(
     Ok(read_committed(&response))
 }
 
-/// An error of the whole, or of the first partition that has one.
+/// Returns the first top-level, group or partition error in an OffsetFetch response.
 fn first_error(response: &OffsetFetchResponse) -> ErrorCode {
     let old = response.topics.iter().flat_map(|topic| &topic.partitions);
     let new = response.groups.iter().flat_map(|group| &group.topics);
@@ -197,37 +199,37 @@ fn first_error(response: &OffsetFetchResponse) -> ErrorCode {
         .chain(old.map(|row| row.error_code))
         .chain(new.map(|row| row.error_code))
         .map(code)
-        // A topic that is gone has no offset; that is no reason not to read the others.
+        // A deleted topic simply has no offsets and must not fail the whole request.
         .find(|error| !matches!(error, ErrorCode::None | ErrorCode::UnknownTopicOrPartition))
         .unwrap_or(ErrorCode::None)
 }
 
 fn read_committed(response: &OffsetFetchResponse) -> BTreeMap<TopicPartition, CommittedOffset> {
-    // Of one meaning, but of two types: the rows up to version 7, and those after it.
+    // OffsetFetch uses different response structs up to v7 and from v8.
     let old = response.topics.iter().flat_map(|topic| {
         let rows = topic.partitions.iter();
         rows.map(|row| {
-            let words = row.metadata.as_ref();
-            let place = (row.committed_offset, row.committed_leader_epoch);
-            (&topic.name, row.partition_index, place, words)
+            let metadata = row.metadata.as_ref();
+            let position = (row.committed_offset, row.committed_leader_epoch);
+            (&topic.name, row.partition_index, position, metadata)
         })
     });
     let groups = response.groups.iter().flat_map(|group| &group.topics);
     let new = groups.flat_map(|topic| {
         let rows = topic.partitions.iter();
         rows.map(|row| {
-            let words = row.metadata.as_ref();
-            let place = (row.committed_offset, row.committed_leader_epoch);
-            (&topic.name, row.partition_index, place, words)
+            let metadata = row.metadata.as_ref();
+            let position = (row.committed_offset, row.committed_leader_epoch);
+            (&topic.name, row.partition_index, position, metadata)
         })
     });
     old.chain(new)
         .filter(|(_, _, (offset, _), _)| *offset >= 0)
-        .map(|(topic, index, (offset, epoch), words)| {
+        .map(|(topic, index, (offset, epoch), metadata)| {
             let committed = CommittedOffset {
                 offset,
                 leader_epoch: (epoch >= 0).then_some(epoch),
-                metadata: words.map(ToString::to_string).unwrap_or_default(),
+                metadata: metadata.map(ToString::to_string).unwrap_or_default(),
             };
             (TopicPartition::new(&*topic.0, index), committed)
         })

@@ -1,4 +1,4 @@
-//! The broker that serves one group: found, remembered, and found again when it has moved.
+//! Discovers and caches a group's coordinator, and sends requests to it.
 
 use std::{sync::Arc, time::Duration};
 
@@ -20,7 +20,7 @@ use crate::{
     metadata::Node,
 };
 
-/// A handle; cheap to clone.
+/// A handle to one group's coordinator; cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Coordinator {
     cluster: Cluster,
@@ -45,12 +45,12 @@ impl Coordinator {
         &self.cluster
     }
 
-    /// The coordinator was asked in vain: look for it again.
+    /// Clears the cached coordinator, so that the next request rediscovers it.
     pub(crate) fn forget(&self) {
         *self.known.lock() = None;
     }
 
-    /// One attempt with the coordinator, which is looked for first if need be.
+    /// Sends one request to the coordinator without retrying, discovering it first if necessary.
     pub(crate) async fn call_once<R: Request>(
         &self,
         lane: Lane,
@@ -65,9 +65,8 @@ impl Coordinator {
         })
     }
 
-    /// One attempt that may take as long as a round of the group: an answer is waited for until
-    /// `deadline`, beyond the usual time for a request, as long as this is the coordinator. One that
-    /// was replaced may never answer: it is given up.
+    /// Sends a JoinGroup or SyncGroup request, which may wait until `deadline`, beyond the request
+    /// timeout. Aborts if the coordinator moves, because the old one may never respond.
     pub(crate) async fn call_join<R: Request>(
         &self,
         deadline: Instant,
@@ -85,7 +84,7 @@ impl Coordinator {
             biased;
             result = call => result,
             () = self.replaced(broker, deadline) => {
-                let reason = "another broker coordinates the group now";
+                let reason = "the group coordinator changed";
                 let address = address.unwrap_or_default();
                 self.cluster.disconnect(&address, Lane::Group, reason);
                 let reason = reason.to_owned();
@@ -98,26 +97,23 @@ impl Coordinator {
         })
     }
 
-    /// Ends when the brokers name another coordinator than this one, asked now and then.
+    /// Polls FindCoordinator until it returns a broker other than `broker`.
     async fn replaced(&self, broker: BrokerId, deadline: Instant) {
         loop {
             tokio::time::sleep(self.cluster.config().stall_probe_after).await;
-            match self.ask(deadline).await {
+            match self.discover(deadline).await {
                 Ok(node) if node.id != broker => return,
                 Ok(_) => {}
                 Err(error) => {
                     let group = self.group();
-                    tracing::debug!(
-                        group,
-                        ?error,
-                        "whether the coordinator is another is not known"
-                    );
+                    tracing::debug!(group, ?error, "coordinator lookup failed");
                 }
             }
         }
     }
 
-    /// Attempts until `deadline`. `error_of` finds the error that concerns the whole request.
+    /// Sends a request with retries until `deadline`. `error_of` extracts the response's top-level
+    /// error.
     pub(crate) async fn call<R: Request>(
         &self,
         lane: Lane,
@@ -128,13 +124,14 @@ impl Coordinator {
         let config = self.cluster.config();
         let mut backoff = Backoff::new(config.retry_backoff, config.retry_backoff_max);
         loop {
-            // A silent coordinator must not take up all of the time.
+            // Limit each attempt, so that an unresponsive coordinator cannot use up the whole
+            // deadline.
             let attempt_by = deadline.min(Instant::now() + ATTEMPT_MAX);
             let last = match self.call_once(lane, attempt_by, &build).await {
                 Ok(response) => match error_of(&response) {
                     ErrorCode::None => return Ok(response),
                     error if error.is_retriable() => {
-                        if is_elsewhere(error) {
+                        if needs_rediscovery(error) {
                             self.forget();
                         }
                         error.to_string()
@@ -159,7 +156,7 @@ impl Coordinator {
         }
     }
 
-    /// The coordinator, asked for until `deadline`.
+    /// Returns the cached coordinator, or retries FindCoordinator until `deadline`.
     pub(crate) async fn find(&self, deadline: Instant) -> Result<BrokerId, GroupError> {
         let known = *self.known.lock();
         if let Some(broker) = known
@@ -170,7 +167,7 @@ impl Coordinator {
         let config = self.cluster.config();
         let mut backoff = Backoff::new(config.retry_backoff, config.retry_backoff_max);
         loop {
-            let last = match self.ask(deadline).await {
+            let last = match self.discover(deadline).await {
                 Ok(node) => {
                     let id = node.id;
                     self.cluster.learn_node(node);
@@ -192,8 +189,8 @@ impl Coordinator {
         }
     }
 
-    /// Who the coordinator is, in the words of whichever broker answers first.
-    async fn ask(&self, deadline: Instant) -> Result<Node, GroupError> {
+    /// Sends FindCoordinator to any available broker.
+    async fn discover(&self, deadline: Instant) -> Result<Node, GroupError> {
         let group = Arc::clone(&self.group);
         let build = move |version: i16| {
             let mut request = FindCoordinatorRequest::default();
@@ -206,22 +203,22 @@ impl Coordinator {
         };
         let response = self.cluster.call_any(deadline, build).await;
         let response = response.map_err(GroupError::Request)?;
-        found(&response).map_err(GroupError::Refused)
+        coordinator_node(&response).map_err(GroupError::Refused)
     }
 }
 
-/// One attempt with a coordinator that should answer at once ends after this long.
+/// Timeout for one attempt of a coordinator request other than JoinGroup and SyncGroup.
 const ATTEMPT_MAX: Duration = Duration::from_secs(5);
 
-/// Whether the error says that another broker serves the group now.
-pub(crate) const fn is_elsewhere(error: ErrorCode) -> bool {
+/// Returns whether the error means that the coordinator must be rediscovered.
+pub(crate) const fn needs_rediscovery(error: ErrorCode) -> bool {
     matches!(
         error,
         ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable
     )
 }
 
-fn found(response: &FindCoordinatorResponse) -> Result<Node, ErrorCode> {
+fn coordinator_node(response: &FindCoordinatorResponse) -> Result<Node, ErrorCode> {
     let node = |id: i32, host: &str, port: i32| Node {
         id: BrokerId(id),
         host: host.to_owned(),

@@ -1,4 +1,4 @@
-//! All partitions' queues, and which batches are not settled yet: what `flush` waits for.
+//! The producer's per-partition batch queues, and the incomplete batches that `flush` waits for.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,17 +19,17 @@ use crate::metadata::TopicPartition;
 pub(super) struct Accumulator {
     rules: QueueRules,
     queues: BTreeMap<TopicPartition, Queue>,
-    /// Unsettled batches by id; the halves of a split one count separately.
+    /// Number of incomplete batches per batch id. The halves of a split batch share an id.
     unsettled: BTreeMap<u64, usize>,
     next_batch_id: u64,
-    /// Batches below this id are sent without linger.
-    hurry_below: u64,
-    /// The lowest unsettled id, or the next id if all is settled.
+    /// Batches with a lower id are being flushed and skip the linger.
+    flush_below: u64,
+    /// The lowest id of an incomplete batch, or the next id if all are complete.
     settled_below: watch::Sender<u64>,
     is_closed: bool,
 }
 
-/// The producer has ended: the record was not taken.
+/// The producer is closed, so the record was not queued.
 #[derive(Debug)]
 pub(super) struct Closed;
 
@@ -40,14 +40,14 @@ impl Accumulator {
             queues: BTreeMap::new(),
             unsettled: BTreeMap::new(),
             next_batch_id: 0,
-            hurry_below: 0,
+            flush_below: 0,
             settled_below: watch::Sender::new(0),
             is_closed: false,
         }
     }
 
-    /// Adds a record, unless the producer has ended; true if the sender should look at the queue: a
-    /// new batch began, or one is full.
+    /// Appends a record to its partition's queue. Returns `true` if the sender should wake up
+    /// because a batch was started or filled.
     pub(super) fn append(
         &mut self,
         partition: TopicPartition,
@@ -61,15 +61,15 @@ impl Accumulator {
             return Err(Closed);
         }
         let rules = self.rules;
-        let hurry_below = self.hurry_below;
+        let flush_below = self.flush_below;
         let queue = self
             .queues
             .entry(partition.clone())
             .or_insert_with(|| Queue::new(rules));
         queue.touch(now);
-        // A batch that a flush waits for takes no more records: the flush would never end.
+        // Do not add records to a batch that is being flushed, which could prolong the flush.
         if let Some(batch) = queue.open_batch(record.size_bytes())
-            && batch.id >= hurry_below
+            && batch.id >= flush_below
         {
             batch.push(record, timestamp, waiter, permit);
             return Ok(batch.size_bytes() >= rules.batch_bytes);
@@ -83,27 +83,27 @@ impl Accumulator {
         Ok(true)
     }
 
-    /// Partitions with a batch that may be sent now.
+    /// Returns the partitions with a batch that is ready to send.
     pub(super) fn ready(&self, now: Instant) -> Vec<TopicPartition> {
-        let hurry = self.is_in_a_hurry();
+        let flushing = self.is_flushing();
         let ready = self
             .queues
             .iter()
-            .filter(|(_, queue)| queue.is_ready(now, hurry));
+            .filter(|(_, queue)| queue.is_ready(now, flushing));
         ready.map(|(partition, _)| partition.clone()).collect()
     }
 
     pub(super) fn is_ready(&self, partition: &TopicPartition, now: Instant) -> bool {
-        let hurry = self.is_in_a_hurry();
+        let flushing = self.is_flushing();
         self.queues
             .get(partition)
-            .is_some_and(|queue| queue.is_ready(now, hurry))
+            .is_some_and(|queue| queue.is_ready(now, flushing))
     }
 
-    fn is_in_a_hurry(&self) -> bool {
+    fn is_flushing(&self) -> bool {
         self.unsettled
             .first_key_value()
-            .is_some_and(|(first, _)| *first < self.hurry_below)
+            .is_some_and(|(first, _)| *first < self.flush_below)
     }
 
     pub(super) fn take(
@@ -120,13 +120,13 @@ impl Accumulator {
         }
     }
 
-    /// Puts an attempt to its end.
+    /// Applies the outcome of a batch's produce attempt.
     pub(super) fn complete(&mut self, batch: Batch, outcome: Outcome, now: Instant) {
         let Some(queue) = self.queues.get_mut(&batch.partition) else {
             return;
         };
         let id = batch.id;
-        let stays = match &outcome {
+        let remaining = match &outcome {
             Outcome::Written { .. } | Outcome::Failed(_) => 0,
             Outcome::TooLarge { .. } if batch.record_count() < 2 || batch.is_expired => 0,
             Outcome::TooLarge { .. } => 2,
@@ -135,7 +135,7 @@ impl Accumulator {
         };
         queue.complete(batch, outcome, now);
         if let Some(count) = self.unsettled.get_mut(&id) {
-            *count = (*count + stays).saturating_sub(1);
+            *count = (*count + remaining).saturating_sub(1);
             if *count == 0 {
                 self.unsettled.remove(&id);
             }
@@ -167,7 +167,7 @@ impl Accumulator {
         self.settled_below.send_replace(below);
     }
 
-    /// Fails what has waited too long.
+    /// Fails the queued batches whose delivery timeout has expired.
     pub(super) fn expire(&mut self, now: Instant) {
         let mut failed = Vec::new();
         for queue in self.queues.values_mut() {
@@ -176,7 +176,7 @@ impl Accumulator {
         self.settle(&failed);
     }
 
-    /// Fails everything that is not under way.
+    /// Fails all batches that are not in flight.
     pub(super) fn fail_all(&mut self, error: impl Fn(&Batch) -> DeliveryError) {
         let mut failed = Vec::new();
         for queue in self.queues.values_mut() {
@@ -185,7 +185,7 @@ impl Accumulator {
         self.settle(&failed);
     }
 
-    /// Fails everything that is not under way, and takes nothing more.
+    /// Fails all batches that are not in flight, and rejects further records.
     pub(super) fn close(&mut self, error: impl Fn(&Batch) -> DeliveryError) {
         self.is_closed = true;
         self.fail_all(error);
@@ -198,14 +198,14 @@ impl Accumulator {
             .min()
     }
 
-    /// Whether some partition has used up this identity's epochs.
-    pub(super) fn wants_other_than(&self, identity: Identity) -> bool {
+    /// Returns whether any partition has run out of epochs for this producer id.
+    pub(super) fn has_exhausted(&self, identity: Identity) -> bool {
         self.queues
             .values()
-            .any(|queue| queue.wants_other_than(identity))
+            .any(|queue| queue.has_exhausted(identity))
     }
 
-    /// Topics that are written to: some record is not settled, or came no longer ago than this.
+    /// Returns the topics that have incomplete batches or received a record within `idle_max`.
     pub(super) fn topics_in_use(&self, now: Instant, idle_max: Duration) -> BTreeSet<Arc<str>> {
         let in_use = self.queues.iter();
         let in_use = in_use.filter(|(_, queue)| queue.is_in_use(now, idle_max));
@@ -218,9 +218,10 @@ impl Accumulator {
         self.queues.values().any(|queue| !queue.is_idle())
     }
 
-    /// From now on everything so far is sent without linger; returns what to wait for.
+    /// Makes all current batches skip the linger. The flush is done when the returned receiver
+    /// reaches the returned batch id.
     pub(super) fn begin_flush(&mut self) -> (u64, watch::Receiver<u64>) {
-        self.hurry_below = self.next_batch_id;
+        self.flush_below = self.next_batch_id;
         self.publish_settled();
         (self.next_batch_id, self.settled_below.subscribe())
     }

@@ -1,4 +1,4 @@
-//! The records of one batch, who waits for them, and its place in the producer's sequence.
+//! A producer batch: its records, their delivery futures and its sequence number.
 
 use bytes::Bytes;
 use tokio::{
@@ -12,15 +12,15 @@ use ottla_types::{ProducerEpoch, ProducerId};
 use super::record::{DeliveryError, ProducerRecord, RecordMetadata};
 use crate::metadata::TopicPartition;
 
-/// A producer id in one of its lives.
+/// A producer id and epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Identity {
     pub(super) id: ProducerId,
     pub(super) epoch: ProducerEpoch,
 }
 
-/// A batch's place in its partition: the order of first sending, and within a batch that was split
-/// the index of its first record.
+/// A batch's order within its partition: the order of the first send, then the first record's index
+/// if the batch was split.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Order(pub(super) u64, pub(super) usize);
 
@@ -32,12 +32,12 @@ struct Entry {
 
 pub(super) struct Batch {
     pub(super) partition: TopicPartition,
-    /// For flushes: ids rise with creation; the halves of a split batch share one.
+    /// An increasing id that flushes wait on. The halves of a split batch share it.
     pub(super) id: u64,
     pub(super) created: Instant,
     pub(super) deadline: Instant,
     pub(super) order: Option<Order>,
-    /// Identity and sequence of the first record, fixed at the first sending.
+    /// The producer id, epoch and base sequence, assigned when the batch is first sent.
     pub(super) stamp: Option<(Identity, i32)>,
     pub(super) may_have_happened: bool,
     pub(super) last_error: Option<String>,
@@ -99,21 +99,21 @@ impl Batch {
         self.entries.len()
     }
 
-    /// The sequence that follows this batch, which begins at `base`.
+    /// Returns the sequence number after this batch, given its `base` sequence.
     pub(super) fn sequence_after(&self, base: i32) -> i32 {
-        /// The number after 2147483647 is 0.
-        const NUMBERS: i64 = 1 << 31;
+        /// Sequence numbers wrap from `i32::MAX` to 0.
+        const SEQUENCES: i64 = 1 << 31;
         let count = i64::try_from(self.entries.len()).unwrap_or(0);
-        i32::try_from((i64::from(base) + count) % NUMBERS).unwrap_or(0)
+        i32::try_from((i64::from(base) + count) % SEQUENCES).unwrap_or(0)
     }
 
-    /// Takes a new place in the sequence; what was encoded before no longer holds.
+    /// Sets the producer id, epoch and base sequence, and discards the cached encoding.
     pub(super) fn restamp(&mut self, stamp: Option<(Identity, i32)>) {
         self.stamp = stamp;
         self.encoded = None;
     }
 
-    /// The bytes to send; the same at every attempt.
+    /// Returns the encoded batch, cached so that retries send identical bytes.
     pub(super) fn encoded(&mut self, codec: Codec) -> Bytes {
         if let Some(encoded) = &self.encoded {
             return encoded.clone();
@@ -132,7 +132,7 @@ impl Batch {
                 .iter()
                 .map(|(key, value)| (key.as_str(), value.as_deref()))
                 .collect();
-            // The batch is far below the size at which a record would not be taken.
+            // `push` cannot fail, because producer batches are far below the builder's size limit.
             builder.push(
                 *timestamp,
                 record.key.as_deref(),
@@ -145,7 +145,7 @@ impl Batch {
         encoded
     }
 
-    /// Tells every waiter where its record is.
+    /// Completes each record's delivery future with its offset and timestamp.
     pub(super) fn succeed(
         &mut self,
         base_offset: Option<i64>,
@@ -157,7 +157,7 @@ impl Batch {
                 continue;
             };
             let index = i64::try_from(index).unwrap_or(i64::MAX);
-            // Whoever dropped the delivery does not want to know.
+            // The caller may have dropped the `Delivery`.
             let _ = waiter.send(Ok(RecordMetadata {
                 partition: self.partition.clone(),
                 offset: base_offset.map(|base| base.saturating_add(index)),
@@ -168,7 +168,7 @@ impl Batch {
         self.permit = None;
     }
 
-    /// Tells every waiter why its record was not delivered.
+    /// Completes each record's delivery future with `error`.
     pub(super) fn fail(&mut self, error: &DeliveryError) {
         for entry in &mut self.entries {
             if let Some(waiter) = entry.waiter.take() {
@@ -178,17 +178,18 @@ impl Batch {
         self.permit = None;
     }
 
-    /// Fails a batch whose time is over; `is_under_way` if it is with a broker at the moment.
-    pub(super) fn expire(&mut self, is_under_way: bool) {
+    /// Fails the batch with a delivery timeout. An in-flight batch is reported as possibly written.
+    pub(super) fn expire(&mut self, is_in_flight: bool) {
         self.is_expired = true;
         let error = DeliveryError::TimedOut {
             last_error: self.last_error.clone(),
-            may_have_happened: self.may_have_happened || is_under_way,
+            may_have_happened: self.may_have_happened || is_in_flight,
         };
         self.fail(&error);
     }
 
-    /// Two halves in the same places of the sequence; `None` for a single record.
+    /// Splits the batch in half, keeping each record's sequence number. A single-record batch is
+    /// returned as the error.
     pub(super) fn split(mut self) -> Result<(Batch, Batch), Box<Batch>> {
         if self.entries.len() < 2 {
             return Err(Box::new(self));

@@ -1,4 +1,4 @@
-//! How a producer batches, retries and waits.
+//! Producer configuration.
 
 use std::time::Duration;
 
@@ -6,20 +6,20 @@ use ottla_records::Codec;
 
 use crate::config::ClientConfig;
 
-/// Who must have a record before it counts as written.
+/// `acks`: which replicas must store a record before it is acknowledged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Acks {
-    /// Nobody: records are sent and forgotten.
+    /// `acks=0`: do not wait for a response.
     None,
-    /// The leader.
+    /// `acks=1`: wait for the leader only.
     Leader,
-    /// Every in-sync replica.
+    /// `acks=all`: wait for every in-sync replica.
     #[default]
     All,
 }
 
 impl Acks {
-    pub(crate) const fn on_the_wire(self) -> i16 {
+    pub(crate) const fn to_wire(self) -> i16 {
         match self {
             Acks::None => 0,
             Acks::Leader => 1,
@@ -28,14 +28,15 @@ impl Acks {
     }
 }
 
-/// Settings of a producer, with the defaults of Kafka's own.
+/// Producer settings. The defaults match Kafka's Java producer.
 #[derive(Clone, Debug)]
 pub struct ProducerConfig {
-    /// Where the cluster is.
+    /// Connection settings.
     pub client: ClientConfig,
-    /// Who must have a record before its delivery succeeds.
+    /// The acknowledgement level.
     pub acks: Acks,
-    /// Whether retries may neither double nor reorder records; needs [`Acks::All`].
+    /// `enable.idempotence`: prevents retries from duplicating or reordering records. Requires
+    /// [`Acks::All`].
     pub idempotent: bool,
     /// A batch is sent once it has this many bytes, before compression.
     pub batch_bytes: usize,
@@ -43,22 +44,22 @@ pub struct ProducerConfig {
     pub linger: Duration,
     /// How batches are compressed.
     pub compression: Codec,
-    /// Requests under way to one broker, and batches of one partition: at most 5 if idempotent.
+    /// Maximum in-flight requests per broker and batches per partition. At most 5 with idempotence.
     pub in_flight_max: usize,
-    /// Largest request, and so the largest record.
+    /// `max.request.size`, which also limits the size of a record.
     pub request_bytes_max: usize,
-    /// From `send` to the last moment at which a record may be delivered.
+    /// Maximum time from `send` to the acknowledgement, including retries.
     pub delivery_timeout: Duration,
-    /// Memory for records that are not delivered yet; `send` waits for room.
+    /// Memory for undelivered records. `send` waits when it is full.
     pub buffer_bytes: usize,
-    /// Longest wait of `send`, for room and for the topic's metadata.
+    /// Maximum time that `send` waits for buffer space and topic metadata.
     pub block_max: Duration,
-    /// Whether asking for an unknown topic may create it, where brokers allow that.
+    /// Whether metadata requests may auto-create missing topics, if the brokers allow it.
     pub create_missing_topics: bool,
 }
 
 impl ProducerConfig {
-    /// The defaults: idempotent, acknowledged by all in-sync replicas.
+    /// Creates the default configuration: idempotent, with `acks=all`.
     #[must_use]
     pub fn new(client: ClientConfig) -> ProducerConfig {
         ProducerConfig {
@@ -77,7 +78,7 @@ impl ProducerConfig {
         }
     }
 
-    /// Acknowledged as said; anything less than all gives up idempotence too.
+    /// Sets the acknowledgement level. Any level other than [`Acks::All`] disables idempotence.
     #[must_use]
     pub fn acks(mut self, acks: Acks) -> ProducerConfig {
         self.acks = acks;
@@ -86,15 +87,15 @@ impl ProducerConfig {
     }
 
     pub(crate) fn check(&self) -> Result<(), ConfigError> {
-        let fail = |what: &'static str| Err(ConfigError(what));
+        let fail = |message: &'static str| Err(ConfigError(message));
         if self.client.bootstrap.is_empty() {
             return fail("no bootstrap brokers");
         }
         if self.idempotent && self.acks != Acks::All {
-            return fail("an idempotent producer needs the acknowledgement of all replicas");
+            return fail("an idempotent producer requires acks=all");
         }
         if self.in_flight_max == 0 || (self.idempotent && self.in_flight_max > 5) {
-            return fail("1 to 5 requests may be in flight: brokers remember 5 batches");
+            return fail("in-flight requests must be at least 1, and at most 5 with idempotence");
         }
         if self.buffer_bytes > u32::MAX as usize {
             return fail("the buffer is limited to 4 GiB");
@@ -103,7 +104,7 @@ impl ProducerConfig {
     }
 }
 
-/// Settings that contradict each other.
+/// An invalid client configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct ConfigError(pub(crate) &'static str);

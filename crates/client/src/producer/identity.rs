@@ -1,4 +1,4 @@
-//! The producer id: asked for before the first batch, from any broker.
+//! Obtains a producer id from any broker before the first batch is sent.
 
 use tokio::time::Instant;
 
@@ -12,14 +12,14 @@ use crate::{
     error::{RequestError, code},
 };
 
-/// Why there is no producer id.
+/// A non-retriable InitProducerId failure.
 pub(super) enum IdentityError {
     Refused(ErrorCode),
     Request(RequestError),
 }
 
 impl IdentityError {
-    /// Nothing was sent without an id.
+    /// Converts to a delivery error for records that were not sent because there is no producer id.
     pub(super) fn into_delivery_error(self) -> DeliveryError {
         match self {
             IdentityError::Refused(code) => DeliveryError::Refused {
@@ -35,14 +35,16 @@ impl IdentityError {
     }
 }
 
-/// Asks until a broker grants one; records meanwhile run into their own deadlines.
-pub(super) async fn ask(cluster: &Cluster) -> Result<Identity, IdentityError> {
+/// Retries InitProducerId until it succeeds or fails permanently. Queued records still expire at
+/// their delivery timeout.
+pub(super) async fn init_producer_id(cluster: &Cluster) -> Result<Identity, IdentityError> {
     let config = cluster.config();
     let mut backoff = Backoff::new(config.retry_backoff, config.retry_backoff_max);
     loop {
         let deadline = Instant::now() + cluster.config().request_timeout;
         let build = |version: i16| {
-            // The default is an empty name, which is not the same as none.
+            // The generated default is an empty transactional id, but idempotence alone requires
+            // null.
             let mut request = InitProducerIdRequest::default().with_transactional_id(None);
             request.transaction_timeout_ms = i32::MAX;
             if version >= 3 {
@@ -65,7 +67,7 @@ pub(super) async fn ask(cluster: &Cluster) -> Result<Identity, IdentityError> {
                 error => return Err(IdentityError::Refused(error)),
             },
             Err(error) if error.is_retriable() || matches!(error, RequestError::NotSentInTime) => {
-                tracing::debug!(%error, "no broker to ask for a producer id");
+                tracing::debug!(%error, "producer id request failed");
             }
             Err(error) => return Err(IdentityError::Request(error)),
         }

@@ -1,4 +1,4 @@
-//! Which partition a record goes to, as Kafka's Java client decides it.
+//! Chooses a record's partition like Kafka's Java client.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -6,7 +6,8 @@ use rand::seq::IndexedRandom;
 
 use crate::metadata::Topic;
 
-/// Chooses partitions; remembers where records without a key go at the moment (KIP-794).
+/// Hashes keys to partitions, and tracks each topic's sticky partition for keyless records
+/// (KIP-794).
 #[derive(Debug, Default)]
 pub(super) struct Partitioner {
     sticky: HashMap<Arc<str>, Sticky>,
@@ -19,17 +20,17 @@ struct Sticky {
 }
 
 impl Partitioner {
-    /// The partition of a record; `None` if the topic has none.
+    /// Returns the partition for a record, or `None` if the topic has no partitions.
     ///
-    /// Without a key, one partition gets `stretch_bytes` before another one is chosen at random
-    /// among those that have a leader: batches fill up, and the load is even over time.
+    /// Keyless records stick to one partition for `sticky_bytes`, then switch to a random
+    /// partition with a leader. This fills batches and evens out the load over time.
     pub(super) fn choose(
         &mut self,
         name: &Arc<str>,
         topic: &Topic,
         key: Option<&[u8]>,
         bytes: usize,
-        stretch_bytes: usize,
+        sticky_bytes: usize,
     ) -> Option<i32> {
         let count = i32::try_from(topic.partitions.len()).ok()?;
         if let Some(key) = key {
@@ -40,7 +41,7 @@ impl Partitioner {
             known.is_some_and(|partition| partition.leader.is_some())
         };
         if let Some(sticky) = self.sticky.get_mut(name)
-            && sticky.bytes < stretch_bytes
+            && sticky.bytes < sticky_bytes
             && usable(sticky.partition)
         {
             sticky.bytes += bytes;
@@ -65,7 +66,8 @@ impl Partitioner {
     }
 }
 
-/// The partition of a key, as Kafka's Java client computes it.
+/// Returns the partition that Kafka's Java client chooses for `key`, or `None` if `partitions` is
+/// not positive.
 #[must_use]
 pub fn partition_for_key(key: &[u8], partitions: i32) -> Option<i32> {
     if partitions <= 0 {
@@ -96,8 +98,8 @@ fn murmur2(data: &[u8]) -> i32 {
     }
     let rest = words.remainder();
     if !rest.is_empty() {
-        for (place, byte) in rest.iter().enumerate() {
-            hash ^= u32::from(*byte) << (8 * place);
+        for (index, byte) in rest.iter().enumerate() {
+            hash ^= u32::from(*byte) << (8 * index);
         }
         hash = hash.wrapping_mul(M);
     }
@@ -118,7 +120,7 @@ mod tests {
 
     #[test]
     fn keys_hash_as_in_kafkas_own_tests() {
-        // The vectors of Kafka's UtilsTest.
+        // Test vectors from Kafka's UtilsTest.
         let vectors: [(&[u8], i32); 7] = [
             (b"21", -973_932_308),
             (b"foobar", -790_332_482),
@@ -156,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn records_without_a_key_stay_for_a_stretch_and_avoid_partitions_without_a_leader() {
+    fn keyless_records_are_sticky_and_avoid_leaderless_partitions() {
         let mut partitioner = Partitioner::default();
         let (name, topic) = (Arc::from("t"), topic(&[true, false, true, true]));
         let mut seen = BTreeSet::new();

@@ -1,15 +1,15 @@
-//! The batches of one partition, from the first record to the acknowledgement. Pure: time comes in.
+//! The state machine for one partition's produce batches. It does no I/O, and callers pass in the
+//! time.
 //!
 //! # Invariants
-//! * A batch keeps its identity and sequence at every attempt, until the broker has said that it
-//!   is not in the log: only then may it be stamped anew, in a later epoch (KIP-360).
-//! * After a failure nothing is sent until every batch under way has been answered; then the
-//!   failed ones go again, in their first order, before anything new.
-//! * A batch is sent only if it is one of the five from the first unsettled one on. Brokers know the
-//!   last five batches of a producer: a repetition of the first must find itself among them, even
-//!   if it was refused twice while those behind it were taken.
-//! * Until the broker has acknowledged a batch of this identity, one is under way at most: a log
-//!   that does not know a producer takes any sequence, and so would take the second without the
+//! * A batch keeps its producer epoch and sequence across retries. It gets new ones, in a later
+//!   epoch, only after the broker has confirmed that it is not in the log (KIP-360).
+//! * After a failure, nothing is sent until all in-flight batches complete. Failed batches are then
+//!   resent in their original order, before any new ones.
+//! * Only the five batches starting at the oldest incomplete one may be sent. Brokers remember five
+//!   batches per producer, so a retry of the oldest is always deduplicated.
+//! * At most one batch is in flight until the first acknowledgement in a producer epoch. A broker
+//!   accepts any sequence from an unknown producer, so it could append the second without the
 //!   first.
 
 use std::{collections::VecDeque, time::Duration};
@@ -22,7 +22,7 @@ use super::batch::{Batch, Identity, Order};
 use super::record::DeliveryError;
 use crate::backoff::Backoff;
 
-/// What the queue needs to know of the producer's settings.
+/// The producer settings that a partition queue uses.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct QueueRules {
     pub(super) idempotent: bool,
@@ -33,53 +33,53 @@ pub(super) struct QueueRules {
     pub(super) retry_backoff_max: Duration,
 }
 
-/// What became of one attempt.
+/// The outcome of one attempt to produce a batch.
 #[derive(Clone, Debug)]
 pub(super) enum Outcome {
-    /// It is in the log.
+    /// The batch was appended to the log.
     Written {
         base_offset: Option<i64>,
         log_append_time: Option<i64>,
     },
-    /// The log lacks what comes before it; so it is not in the log.
+    /// The broker rejected the batch because of a sequence gap.
     OutOfOrder { code: ErrorCode },
-    /// It is too large to be taken, and not in the log.
+    /// The broker rejected the batch as too large.
     TooLarge { code: ErrorCode },
-    /// Try again: after a pause, or at once with a leader just learnt of.
+    /// Retry the batch after a backoff, or immediately if the response named a new leader.
     Retry {
         reason: String,
         may_have_happened: bool,
-        at_once: bool,
+        immediately: bool,
     },
-    /// For good.
+    /// The batch failed permanently.
     Failed(DeliveryError),
 }
 
-/// A batch's place among those sent.
-struct Place {
+/// A sent batch's entry in the deduplication window.
+struct WindowEntry {
     order: Order,
     is_settled: bool,
 }
 
 pub(super) struct Queue {
     rules: QueueRules,
-    /// Never sent yet; the last one may still take records.
+    /// Batches that have never been sent. The last one may still accept records.
     waiting: VecDeque<Batch>,
-    /// Sent and failed, in order.
+    /// Failed batches waiting to be resent, in their original order.
     retry: VecDeque<Batch>,
-    /// Orders of those under way.
+    /// The send order of each in-flight batch.
     in_flight: Vec<Order>,
-    /// What was sent, from the first unsettled batch on.
-    window: VecDeque<Place>,
+    /// All sent batches, starting at the oldest incomplete one.
+    window: VecDeque<WindowEntry>,
     is_draining: bool,
     must_bump: bool,
     identity: Option<Identity>,
     next_sequence: i32,
-    is_proven: bool,
+    has_acked_batch: bool,
     next_order: u64,
     backoff: Backoff,
     not_before: Option<Instant>,
-    /// When the last record came.
+    /// Time when the last record was queued.
     used_at: Option<Instant>,
 }
 
@@ -94,7 +94,7 @@ impl Queue {
             must_bump: false,
             identity: None,
             next_sequence: 0,
-            is_proven: false,
+            has_acked_batch: false,
             next_order: 0,
             backoff: Backoff::new(rules.retry_backoff, rules.retry_backoff_max),
             not_before: None,
@@ -103,7 +103,7 @@ impl Queue {
         }
     }
 
-    /// The batch that takes the next record, if there is one with room.
+    /// Returns the newest unsent batch if it has space for `bytes` more.
     pub(super) fn open_batch(&mut self, bytes: usize) -> Option<&mut Batch> {
         let limit = self.rules.batch_bytes;
         let last = self.waiting.back_mut()?;
@@ -118,19 +118,19 @@ impl Queue {
         self.waiting.is_empty() && self.retry.is_empty() && self.in_flight.is_empty()
     }
 
-    /// A record has come.
+    /// Records that the partition was produced to at `now`.
     pub(super) fn touch(&mut self, now: Instant) {
         self.used_at = Some(now);
     }
 
-    /// Whether there are records that are not settled, or one came no longer ago than this.
+    /// Returns whether the queue has incomplete batches or received a record within `idle_max`.
     pub(super) fn is_in_use(&self, now: Instant, idle_max: Duration) -> bool {
         let is_fresh = |at: Instant| now.duration_since(at) < idle_max;
         !self.is_idle() || self.used_at.is_some_and(is_fresh)
     }
 
-    /// Whether a batch may be sent now; `hurry` ignores the linger.
-    pub(super) fn is_ready(&self, now: Instant, hurry: bool) -> bool {
+    /// Returns whether a batch can be sent now. `flushing` skips the linger.
+    pub(super) fn is_ready(&self, now: Instant, flushing: bool) -> bool {
         if self.not_before.is_some_and(|not_before| now < not_before) || !self.may_send_another() {
             return false;
         }
@@ -138,14 +138,14 @@ impl Queue {
             let before = self
                 .window
                 .iter()
-                .position(|place| Some(place.order) == first.order);
+                .position(|slot| Some(slot.order) == first.order);
             return before.is_none_or(|before| before < self.rules.in_flight_max);
         }
         if self.window.len() >= self.rules.in_flight_max {
             return false;
         }
         self.waiting.front().is_some_and(|first| {
-            hurry
+            flushing
                 || self.waiting.len() > 1
                 || first.size_bytes() >= self.rules.batch_bytes
                 || now >= first.created + self.rules.linger
@@ -156,7 +156,7 @@ impl Queue {
         if self.is_draining && !self.in_flight.is_empty() {
             return false;
         }
-        let limit = if self.rules.idempotent && !self.is_proven {
+        let limit = if self.rules.idempotent && !self.has_acked_batch {
             1
         } else {
             self.rules.in_flight_max
@@ -164,8 +164,8 @@ impl Queue {
         self.in_flight.len() < limit
     }
 
-    /// When something changes here after `now` without an answer: a linger, a pause or a deadline
-    /// ends. What could be sent by `now` has been, or waits for an answer.
+    /// Returns the next time after `now` at which a linger, backoff or delivery timeout expires.
+    /// Earlier times are skipped, because those batches are waiting for a response.
     pub(super) fn next_wakeup(&self, now: Instant) -> Option<Instant> {
         let batches = self.retry.iter().chain(&self.waiting);
         let deadlines = batches.map(|batch| batch.deadline);
@@ -177,13 +177,13 @@ impl Queue {
         times.filter(|at| *at > now).min()
     }
 
-    /// Takes the next batch to send; [`Queue::is_ready`] has just said that there is one.
-    /// `fresh` is the producer's identity, for partitions that have none yet.
+    /// Takes the next batch to send, after [`Queue::is_ready`] returned `true`. `fresh` is the
+    /// producer id and epoch to use if the partition has none yet.
     pub(super) fn take(&mut self, fresh: Option<Identity>) -> Option<Batch> {
         if self.in_flight.is_empty() {
             self.is_draining = false;
             if std::mem::take(&mut self.must_bump) {
-                self.bump();
+                self.bump_epoch();
             }
         }
         if self.rules.idempotent && self.identity.is_none() {
@@ -204,7 +204,7 @@ impl Queue {
             None => {
                 let order = Order(self.next_order, 0);
                 self.next_order += 1;
-                self.window.push_back(Place {
+                self.window.push_back(WindowEntry {
                     order,
                     is_settled: false,
                 });
@@ -216,20 +216,21 @@ impl Queue {
         Some(batch)
     }
 
-    /// Puts an attempt to its end.
+    /// Applies the outcome of a batch's produce attempt.
     pub(super) fn complete(&mut self, mut batch: Batch, outcome: Outcome, now: Instant) {
         let order = batch.order.unwrap_or(Order(0, 0));
-        self.in_flight.retain(|under_way| *under_way != order);
+        self.in_flight.retain(|in_flight| *in_flight != order);
         match outcome {
             Outcome::Written {
                 base_offset,
                 log_append_time,
             } => {
-                // An answer to an earlier life says nothing of this one.
+                // An acknowledgement for an earlier producer epoch does not establish the current
+                // one.
                 let is_current = batch
                     .stamp
                     .is_none_or(|(identity, _)| Some(identity) == self.identity);
-                self.is_proven |= is_current;
+                self.has_acked_batch |= is_current;
                 self.backoff.reset();
                 self.settle(order);
                 batch.succeed(base_offset, log_append_time, now);
@@ -237,7 +238,7 @@ impl Queue {
             Outcome::OutOfOrder { code } => {
                 self.out_of_order(&batch, order, code);
                 batch.last_error = Some(code.to_string());
-                self.again(batch, now, false);
+                self.schedule_retry(batch, now, false);
             }
             Outcome::TooLarge { .. } if batch.is_expired => {
                 self.is_draining = true;
@@ -246,12 +247,12 @@ impl Queue {
             Outcome::TooLarge { code } => match batch.split() {
                 Ok((first, second)) => {
                     self.is_draining = true;
-                    self.widen(order, second.order);
+                    self.add_to_window(order, second.order);
                     self.insert_retry(second);
                     self.insert_retry(first);
                 }
                 Err(mut single) => {
-                    single.fail(&refused(code, single.may_have_happened));
+                    single.fail(&rejected(code, single.may_have_happened));
                     self.is_draining = true;
                     self.settle(order);
                 }
@@ -259,14 +260,14 @@ impl Queue {
             Outcome::Retry {
                 reason,
                 may_have_happened,
-                at_once,
+                immediately,
             } => {
                 batch.may_have_happened |= may_have_happened;
                 batch.last_error = Some(reason);
-                self.again(batch, now, at_once);
+                self.schedule_retry(batch, now, immediately);
             }
             Outcome::Failed(error) => {
-                // What follows it in the sequence will be told that it is out of order.
+                // Later batches will fail with OUT_OF_ORDER_SEQUENCE_NUMBER, so wait for them.
                 self.is_draining = true;
                 self.settle(order);
                 batch.fail(&with_history(error, batch.may_have_happened));
@@ -285,22 +286,23 @@ impl Queue {
             .stamp
             .is_none_or(|(identity, _)| Some(identity) == self.identity);
         if !earlier_is_open && is_current {
-            // All before it is settled, so this gap will not close: a new epoch begins with it.
+            // No earlier batch is pending, so the sequence gap is permanent. Bump the producer
+            // epoch.
             tracing::debug!(partition = %batch.partition, %code, "sequence has a gap, epoch is bumped");
             self.must_bump = true;
         }
     }
 
-    fn again(&mut self, batch: Batch, now: Instant, at_once: bool) {
+    fn schedule_retry(&mut self, batch: Batch, now: Instant, immediately: bool) {
         self.is_draining = true;
         if batch.is_expired {
-            // Nobody waits for it any more.
+            // The batch has already failed with a delivery timeout, so do not retry it.
             if let Some(order) = batch.order {
                 self.settle(order);
             }
             return;
         }
-        self.not_before = if at_once {
+        self.not_before = if immediately {
             None
         } else {
             Some(now + self.backoff.next())
@@ -308,67 +310,67 @@ impl Queue {
         self.insert_retry(batch);
     }
 
-    /// A batch will not be sent again: the window moves on if it was the first.
+    /// Marks a batch as complete, and advances the send window past completed batches.
     fn settle(&mut self, order: Order) {
-        if let Some(place) = self.window.iter_mut().find(|place| place.order == order) {
-            place.is_settled = true;
+        if let Some(slot) = self.window.iter_mut().find(|slot| slot.order == order) {
+            slot.is_settled = true;
         }
         while self.window.front().is_some_and(|first| first.is_settled) {
             self.window.pop_front();
         }
     }
 
-    /// The second half of a split batch has a place of its own.
-    fn widen(&mut self, first: Order, second: Option<Order>) {
-        let at = self.window.iter().position(|place| place.order == first);
+    /// Adds the second half of a split batch to the send window.
+    fn add_to_window(&mut self, first: Order, second: Option<Order>) {
+        let at = self.window.iter().position(|slot| slot.order == first);
         if let (Some(at), Some(order)) = (at, second) {
-            let place = Place {
+            let slot = WindowEntry {
                 order,
                 is_settled: false,
             };
-            self.window.insert(at + 1, place);
+            self.window.insert(at + 1, slot);
         }
     }
 
     fn insert_retry(&mut self, batch: Batch) {
-        let place = self
+        let slot = self
             .retry
             .partition_point(|earlier| earlier.order < batch.order);
-        self.retry.insert(place, batch);
+        self.retry.insert(slot, batch);
     }
 
-    /// Holds everything for a pause: there is no leader to send to.
+    /// Backs off before the next send, for example while the partition has no leader.
     pub(super) fn pause(&mut self, now: Instant) {
         self.not_before = Some(now + self.backoff.next());
     }
 
-    /// A new life: everything not in the log is stamped again from sequence 0.
-    fn bump(&mut self) {
+    /// Bumps the producer epoch. Unwritten batches are renumbered from sequence 0.
+    fn bump_epoch(&mut self) {
         self.identity = self.identity.and_then(|old| {
-            // After the last epoch comes a new producer id, which the sender asks for.
+            // When the epochs are exhausted, the sender requests a new producer id.
             (old.epoch.get() < i16::MAX - 1).then(|| Identity {
                 id: old.id,
                 epoch: old.epoch.next(),
             })
         });
         self.next_sequence = 0;
-        self.is_proven = false;
+        self.has_acked_batch = false;
         for batch in &mut self.retry {
             batch.restamp(None);
         }
-        // In its new life the producer has sent nothing yet.
-        self.window.retain(|place| !place.is_settled);
+        // Completed batches of the old producer epoch no longer count against the send window.
+        self.window.retain(|slot| !slot.is_settled);
     }
 
-    /// Whether the identity is used up and the producer needs a new one.
-    pub(super) fn wants_other_than(&self, identity: Identity) -> bool {
+    /// Returns whether this producer id has run out of epochs, so that a new id is needed.
+    pub(super) fn has_exhausted(&self, identity: Identity) -> bool {
         self.must_bump
             && self
                 .identity
                 .is_some_and(|own| own.id == identity.id && own.epoch.get() >= i16::MAX - 1)
     }
 
-    /// Fails what is not under way and whose time is over.
+    /// Fails the queued batches whose delivery timeout has expired.
     pub(super) fn expire(&mut self, now: Instant, failed: &mut Vec<u64>) {
         let mut settled = Vec::new();
         for list in [&mut self.retry, &mut self.waiting] {
@@ -387,7 +389,7 @@ impl Queue {
         }
     }
 
-    /// Fails everything that is not under way.
+    /// Fails all batches that are not in flight.
     pub(super) fn fail_all(
         &mut self,
         error: impl Fn(&Batch) -> DeliveryError,
@@ -402,7 +404,7 @@ impl Queue {
     }
 }
 
-fn refused(code: ErrorCode, may_have_happened: bool) -> DeliveryError {
+fn rejected(code: ErrorCode, may_have_happened: bool) -> DeliveryError {
     DeliveryError::Refused {
         code,
         message: None,
@@ -410,7 +412,7 @@ fn refused(code: ErrorCode, may_have_happened: bool) -> DeliveryError {
     }
 }
 
-/// The error of the last attempt, not forgetting that an earlier one may have succeeded.
+/// Marks the last attempt's error as possibly written if an `earlier` attempt may have succeeded.
 fn with_history(error: DeliveryError, earlier: bool) -> DeliveryError {
     match error {
         DeliveryError::Refused {
@@ -422,8 +424,8 @@ fn with_history(error: DeliveryError, earlier: bool) -> DeliveryError {
             message,
             may_have_happened: may_have_happened || earlier,
         },
-        DeliveryError::Unsupported(what) if earlier => DeliveryError::TimedOut {
-            last_error: Some(what),
+        DeliveryError::Unsupported(reason) if earlier => DeliveryError::TimedOut {
+            last_error: Some(reason),
             may_have_happened: true,
         },
         other @ (DeliveryError::TimedOut { .. }

@@ -1,4 +1,4 @@
-//! A record to be sent, and what becomes of it.
+//! Producer records, delivery results and their errors.
 
 use std::{
     future::Future,
@@ -17,22 +17,22 @@ use crate::{cluster::TopicError, metadata::TopicPartition};
 /// A record to be sent.
 #[derive(Clone, Debug)]
 pub struct ProducerRecord {
-    /// The topic.
+    /// The topic name.
     pub topic: Arc<str>,
-    /// The partition; chosen by key, or at random in stretches, if not given.
+    /// The target partition. If `None`, it is chosen by key hash or by sticky partitioning.
     pub partition: Option<i32>,
-    /// Milliseconds since 1970; the time of `send` if not given.
+    /// The timestamp in Unix milliseconds; the time of `send` if `None`.
     pub timestamp: Option<i64>,
-    /// Key.
+    /// The record key.
     pub key: Option<Bytes>,
     /// Value; `None` is a tombstone in a compacted topic.
     pub value: Option<Bytes>,
-    /// Headers, in order.
+    /// The record headers, in order.
     pub headers: Vec<(String, Option<Bytes>)>,
 }
 
 impl ProducerRecord {
-    /// A record without key and value.
+    /// Creates a record for `topic` with a null key and value.
     pub fn to(topic: impl Into<Arc<str>>) -> ProducerRecord {
         ProducerRecord {
             topic: topic.into(),
@@ -44,44 +44,44 @@ impl ProducerRecord {
         }
     }
 
-    /// With a key.
+    /// Sets the key.
     #[must_use]
     pub fn key(mut self, key: impl Into<Bytes>) -> ProducerRecord {
         self.key = Some(key.into());
         self
     }
 
-    /// With a value.
+    /// Sets the value.
     #[must_use]
     pub fn value(mut self, value: impl Into<Bytes>) -> ProducerRecord {
         self.value = Some(value.into());
         self
     }
 
-    /// To one partition.
+    /// Sets the target partition.
     #[must_use]
     pub fn partition(mut self, partition: i32) -> ProducerRecord {
         self.partition = Some(partition);
         self
     }
 
-    /// With a time of its own.
+    /// Sets the timestamp, in Unix milliseconds.
     #[must_use]
     pub fn timestamp(mut self, timestamp: i64) -> ProducerRecord {
         self.timestamp = Some(timestamp);
         self
     }
 
-    /// With one more header.
+    /// Appends a header.
     #[must_use]
     pub fn header(mut self, key: impl Into<String>, value: impl Into<Bytes>) -> ProducerRecord {
         self.headers.push((key.into(), Some(value.into())));
         self
     }
 
-    /// Upper bound of what the record takes in a batch.
+    /// Returns an upper bound on the record's encoded size.
     pub(super) fn size_bytes(&self) -> usize {
-        /// Lengths, deltas and counts of one record at their widest.
+        /// Maximum encoded size of a record's length, delta and count fields.
         const FIELDS: usize = 36;
         let optional = |field: &Option<Bytes>| field.as_ref().map_or(0, Bytes::len);
         let headers = self
@@ -92,28 +92,29 @@ impl ProducerRecord {
     }
 }
 
-/// Where a record was written.
+/// The partition, offset and timestamp of an acknowledged record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordMetadata {
-    /// The partition.
+    /// The partition that the record was written to.
     pub partition: TopicPartition,
-    /// Its offset; not known without acknowledgement, or when only a retry was acknowledged.
+    /// The record's offset. `None` with `acks=0`, or if a retry returned DUPLICATE_SEQUENCE_NUMBER.
     pub offset: Option<i64>,
-    /// The record's time: the leader's if the topic says so.
+    /// The record's timestamp, which is the append time if the topic uses `LogAppendTime`.
     pub timestamp: i64,
-    /// When this client took the acknowledgement in; the delivery may be awaited later.
+    /// Time when the client received the acknowledgement, regardless of when the delivery is
+    /// awaited.
     pub acknowledged_at: Instant,
 }
 
-/// Why a record was not taken. It has not been written, and will not be.
+/// The reason `send` did not queue a record. The record is never written.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum SendError {
-    /// The topic cannot be used.
+    /// The topic's metadata is unavailable.
     #[error("topic {topic}: {error}")]
     Topic {
-        /// The topic.
+        /// The topic name.
         topic: Arc<str>,
-        /// Why.
+        /// The metadata error.
         error: TopicError,
     },
     /// There is no such partition.
@@ -122,55 +123,54 @@ pub enum SendError {
     /// The record is larger than a request or the buffer.
     #[error("a record of {bytes} bytes is over the limit of {limit_bytes}")]
     TooLarge {
-        /// Its size.
+        /// The record's estimated size.
         bytes: usize,
-        /// What is allowed.
+        /// The maximum record size.
         limit_bytes: usize,
     },
     /// The buffer stayed full for too long.
-    #[error("no room in the buffer in time")]
+    #[error("timed out waiting for buffer space")]
     BufferFull,
     /// The producer is closed.
     #[error("the producer is closed")]
     Closed,
 }
 
-/// Why a delivery did not succeed.
+/// The reason a queued record was not acknowledged.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DeliveryError {
-    /// The broker refused the batch for good. Nothing was written, unless the code is that of an
-    /// error which the broker itself did not expect.
-    #[error("refused: {code}{}", .message.as_deref().map(|m| format!(": {m}")).unwrap_or_default())]
+    /// The broker rejected the batch with a non-retriable error.
+    #[error("rejected: {code}{}", .message.as_deref().map(|m| format!(": {m}")).unwrap_or_default())]
     Refused {
-        /// The broker's reason.
+        /// The broker's error code.
         code: ErrorCode,
-        /// More words on it.
+        /// The broker's error message.
         message: Option<String>,
-        /// Whether an earlier attempt, or this one, may have written it all the same.
+        /// Whether this or an earlier attempt may still have written the record.
         may_have_happened: bool,
     },
-    /// It was not acknowledged within the delivery timeout.
-    #[error("not delivered in time{}", .last_error.as_deref().map(|e| format!(", last because of: {e}")).unwrap_or_default())]
+    /// The record was not acknowledged within the delivery timeout.
+    #[error("not delivered in time{}", .last_error.as_deref().map(|e| format!(", last error: {e}")).unwrap_or_default())]
     TimedOut {
-        /// What the last attempt met, if there was one.
+        /// The error of the last attempt, if any.
         last_error: Option<String>,
-        /// Whether it was sent and may have been written.
+        /// Whether the record was sent and may have been written.
         may_have_happened: bool,
     },
-    /// The producer was closed or dropped first.
+    /// The producer was closed or dropped before the record was acknowledged.
     #[error("the producer was closed before the delivery")]
     Closed {
-        /// Whether it was sent and may have been written.
+        /// Whether the record was sent and may have been written.
         may_have_happened: bool,
     },
-    /// The request cannot be encoded or is not served; nothing was written.
+    /// The request cannot be encoded, or the broker does not support it; nothing was written.
     #[error("{0}")]
     Unsupported(String),
 }
 
 impl DeliveryError {
-    /// Whether the record may be in the log all the same; if not, sending it again cannot double
-    /// it.
+    /// Returns whether the record may be in the log. If not, resending it cannot create a
+    /// duplicate.
     #[must_use]
     pub const fn may_have_happened(&self) -> bool {
         match self {
@@ -186,9 +186,9 @@ impl DeliveryError {
     }
 }
 
-/// A record on its way; resolves when it is acknowledged or has failed for good.
+/// A future that resolves when a record is acknowledged or has failed permanently.
 ///
-/// Dropping it stops the waiting, not the delivery.
+/// Dropping it does not cancel the delivery.
 #[derive(Debug)]
 pub struct Delivery {
     pub(super) receiver: oneshot::Receiver<Result<RecordMetadata, DeliveryError>>,
@@ -199,7 +199,7 @@ impl Future for Delivery {
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         Pin::new(&mut self.receiver).poll(context).map(|received| {
-            // The sender's task was dropped with its runtime, whatever had been sent by then.
+            // The runtime dropped the sender task, so the record may or may not have been sent.
             received.unwrap_or(Err(DeliveryError::Closed {
                 may_have_happened: true,
             }))

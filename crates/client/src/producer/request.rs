@@ -1,4 +1,4 @@
-//! One Produce request: several partitions' batches to one broker, and what the answer means.
+//! Encodes a Produce request and interprets its response.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -18,19 +18,19 @@ use ottla_wire::{
 use super::{batch::Batch, config::Acks, queue::Outcome, record::DeliveryError};
 use crate::{
     cluster::Cluster,
-    connection::{Answer, Connection},
+    connection::{Connection, PendingResponse},
     error::{RequestError, code},
     metadata::{Metadata, Node, TopicPartition},
 };
 
-/// The last version that names topics by name.
+/// The last Produce version that identifies topics by name.
 const LAST_BY_NAME: i16 = 12;
 
-/// A request that has been handed to the socket.
+/// An in-flight Produce request.
 pub(super) struct Sent {
-    pub(super) answer: Answer,
+    pub(super) response: PendingResponse,
     pub(super) version: i16,
-    /// How each topic was named, to find it in the answer.
+    /// The name or id sent for each topic, used to match the response.
     pub(super) keys: BTreeMap<std::sync::Arc<str>, TopicKey>,
 }
 
@@ -67,55 +67,55 @@ pub(super) fn send(
         Some(ProduceTopicData { topic, partitions })
     });
     let data = ProduceRequestData {
-        acks: acks.on_the_wire(),
+        acks: acks.to_wire(),
         timeout_ms: i32::try_from(request_timeout.as_millis()).unwrap_or(i32::MAX),
         topics: topics.collect(),
     };
     let frame = data.encode(version, connection.client_id())?;
-    let answer = connection.start(frame, acks != Acks::None, Instant::now() + request_timeout)?;
+    let response = connection.start(frame, acks != Acks::None, Instant::now() + request_timeout)?;
     Ok(Sent {
-        answer,
+        response,
         version,
         keys,
     })
 }
 
-/// What the answer says of each partition, in the order asked for.
-pub(super) struct Verdicts {
+/// The outcome of a Produce request for each partition.
+pub(super) struct PartitionOutcomes {
     outcomes: BTreeMap<TopicPartition, Outcome>,
     missing: Outcome,
-    /// Some partition's leader has to be looked up.
+    /// Whether an error calls for a metadata refresh.
     pub(super) is_metadata_stale: bool,
 }
 
-impl Verdicts {
-    /// The same for all.
-    pub(super) fn all(outcome: Outcome, is_metadata_stale: bool) -> Verdicts {
-        Verdicts {
+impl PartitionOutcomes {
+    /// Uses the same outcome for every partition.
+    pub(super) fn all(outcome: Outcome, is_metadata_stale: bool) -> PartitionOutcomes {
+        PartitionOutcomes {
             outcomes: BTreeMap::new(),
             missing: outcome,
             is_metadata_stale,
         }
     }
 
-    /// An attempt without an answer.
-    pub(super) fn failed(error: &RequestError) -> Verdicts {
+    /// Returns the outcomes for a request that received no usable response.
+    pub(super) fn failed(error: &RequestError) -> PartitionOutcomes {
         let outcome = if error.is_retriable() || matches!(error, RequestError::NotSentInTime) {
             Outcome::Retry {
                 reason: error.to_string(),
                 may_have_happened: error.may_have_happened(),
-                at_once: false,
+                immediately: false,
             }
         } else if error.may_have_happened() {
             Outcome::Retry {
                 reason: error.to_string(),
                 may_have_happened: true,
-                at_once: false,
+                immediately: false,
             }
         } else {
             Outcome::Failed(DeliveryError::Unsupported(error.to_string()))
         };
-        Verdicts::all(outcome, true)
+        PartitionOutcomes::all(outcome, true)
     }
 
     pub(super) fn take(&mut self, partition: &TopicPartition) -> Outcome {
@@ -125,22 +125,22 @@ impl Verdicts {
     }
 }
 
-/// Reads an answer; leaders that it names are learnt at once (KIP-951).
-pub(super) fn judge(
+/// Decodes a Produce response and applies its leader hints to the metadata (KIP-951).
+pub(super) fn parse_response(
     cluster: &Cluster,
     version: i16,
     keys: &BTreeMap<std::sync::Arc<str>, TopicKey>,
     bytes: Bytes,
-) -> Verdicts {
+) -> PartitionOutcomes {
     let response = match decode_response::<ProduceRequest>(version, bytes) {
         Ok(response) => response,
-        Err(error) => return Verdicts::failed(&RequestError::Codec(error)),
+        Err(error) => return PartitionOutcomes::failed(&RequestError::Codec(error)),
     };
-    let mut verdicts = Verdicts::all(
+    let mut outcomes = PartitionOutcomes::all(
         Outcome::Retry {
-            reason: "the answer does not mention the partition".to_owned(),
+            reason: "the response does not include the partition".to_owned(),
             may_have_happened: true,
-            at_once: false,
+            immediately: false,
         },
         false,
     );
@@ -149,25 +149,25 @@ pub(super) fn judge(
             TopicKey::Id(id) => topic.topic_id == *id,
             TopicKey::Name(name) => topic.name.0 == *name,
         });
-        for answer in found.iter().flat_map(|topic| &topic.partition_responses) {
-            let partition = TopicPartition::new(name.clone(), answer.index);
-            let has_learnt = learn_leader(cluster, &partition, answer, &response);
-            let error = code(answer.error_code);
-            verdicts.is_metadata_stale |= crate::error::is_stale_metadata(error) && !has_learnt;
-            let outcome = outcome(error, answer, has_learnt);
-            verdicts.outcomes.insert(partition, outcome);
+        for row in found.iter().flat_map(|topic| &topic.partition_responses) {
+            let partition = TopicPartition::new(name.clone(), row.index);
+            let learned_leader = learn_leader(cluster, &partition, row, &response);
+            let error = code(row.error_code);
+            outcomes.is_metadata_stale |= crate::error::is_stale_metadata(error) && !learned_leader;
+            let outcome = outcome(error, row, learned_leader);
+            outcomes.outcomes.insert(partition, outcome);
         }
     }
-    verdicts
+    outcomes
 }
 
 fn learn_leader(
     cluster: &Cluster,
     partition: &TopicPartition,
-    answer: &PartitionProduceResponse,
+    row: &PartitionProduceResponse,
     response: &ProduceResponse,
 ) -> bool {
-    let hint = &answer.current_leader;
+    let hint = &row.current_leader;
     let Some(leader) = BrokerId::new(hint.leader_id.0) else {
         return false;
     };
@@ -184,13 +184,13 @@ fn learn_leader(
     cluster.learn_leader(partition, leader, hint.leader_epoch, endpoint)
 }
 
-fn outcome(error: ErrorCode, answer: &PartitionProduceResponse, has_learnt: bool) -> Outcome {
+fn outcome(error: ErrorCode, row: &PartitionProduceResponse, learned_leader: bool) -> Outcome {
     match error {
         ErrorCode::None => Outcome::Written {
-            base_offset: (answer.base_offset >= 0).then_some(answer.base_offset),
-            log_append_time: (answer.log_append_time_ms >= 0).then_some(answer.log_append_time_ms),
+            base_offset: (row.base_offset >= 0).then_some(row.base_offset),
+            log_append_time: (row.log_append_time_ms >= 0).then_some(row.log_append_time_ms),
         },
-        // Written by an earlier attempt, no longer known where.
+        // An earlier attempt wrote the batch, but the broker no longer knows its offset.
         ErrorCode::DuplicateSequenceNumber => Outcome::Written {
             base_offset: None,
             log_append_time: None,
@@ -204,17 +204,17 @@ fn outcome(error: ErrorCode, answer: &PartitionProduceResponse, has_learnt: bool
         _ if error.is_retriable() => Outcome::Retry {
             reason: error.to_string(),
             may_have_happened: may_be_written(error),
-            at_once: has_learnt,
+            immediately: learned_leader,
         },
         _ => Outcome::Failed(DeliveryError::Refused {
             code: error,
-            message: answer.error_message.as_ref().map(ToString::to_string),
+            message: row.error_message.as_ref().map(ToString::to_string),
             may_have_happened: may_be_written(error),
         }),
     }
 }
 
-/// Errors that brokers answer after an append as well as before one.
+/// Returns whether a broker can return this error after it has appended the batch.
 const fn may_be_written(error: ErrorCode) -> bool {
     matches!(
         error,

@@ -1,6 +1,6 @@
-//! The task that owns what is under way: it sends batches, judges answers and retries.
+//! The producer's background task, which sends batches, handles responses and retries.
 //!
-//! It never waits for one broker: connecting, answers and the producer id come back as events.
+//! It never blocks on one broker: connections, responses and the producer id arrive as events.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -18,7 +18,7 @@ use super::{
     identity,
     queue::Outcome,
     record::DeliveryError,
-    request::{self, Verdicts},
+    request::{self, PartitionOutcomes},
 };
 use crate::{
     cluster::{Cluster, Lane},
@@ -27,17 +27,17 @@ use crate::{
     metadata::{Metadata, TopicPartition},
 };
 
-/// What the tasks started here report.
+/// The result of a task spawned by the sender.
 pub(super) enum Event {
     Connected {
         broker: BrokerId,
         result: Result<Connection, RequestError>,
     },
-    Answered {
+    Response {
         request: u64,
         result: Result<Bytes, RequestError>,
     },
-    Identified(Result<Identity, identity::IdentityError>),
+    ProducerId(Result<Identity, identity::IdentityError>),
 }
 
 struct Request {
@@ -47,7 +47,7 @@ struct Request {
     version: i16,
     keys: BTreeMap<Arc<str>, ottla_wire::TopicKey>,
     batches: Vec<Batch>,
-    /// Metadata is asked for then, and again, until there is an answer.
+    /// Time of the next metadata refresh if the request still has no response.
     probe_at: Instant,
 }
 
@@ -56,10 +56,10 @@ enum Link {
     Open(Connection),
 }
 
-enum Naming {
+enum ProducerIdState {
     NotNeeded,
     Wanted,
-    UnderWay,
+    InFlight,
     Known(Identity),
 }
 
@@ -72,21 +72,21 @@ pub(super) struct Sender {
     links: BTreeMap<BrokerId, Link>,
     requests: BTreeMap<u64, Request>,
     next_request: u64,
-    /// The partition served last: the next request to this broker begins behind it.
+    /// The last partition sent to each broker. The next request starts after it, for fairness.
     served_last: BTreeMap<BrokerId, TopicPartition>,
-    naming: Naming,
-    /// When to look for topics that nobody writes to any more.
+    producer_id: ProducerIdState,
+    /// Time of the next check for idle topics.
     forget_at: Instant,
 }
 
 impl Sender {
     pub(super) fn new(shared: Arc<Shared>, cluster: Cluster) -> Sender {
-        // Reports come from tasks that may wait; the bound only limits how many do not have to.
+        // The channel capacity is not critical, because the spawned tasks can wait when it is full.
         let (report, events) = mpsc::channel(256);
-        let naming = if shared.config.idempotent {
-            Naming::Wanted
+        let producer_id = if shared.config.idempotent {
+            ProducerIdState::Wanted
         } else {
-            Naming::NotNeeded
+            ProducerIdState::NotNeeded
         };
         Sender {
             metadata: cluster.watch_metadata(),
@@ -99,7 +99,7 @@ impl Sender {
             requests: BTreeMap::new(),
             next_request: 0,
             served_last: BTreeMap::new(),
-            naming,
+            producer_id,
         }
     }
 
@@ -116,7 +116,7 @@ impl Sender {
                 () = shutdown.cancelled() => break,
                 event = self.events.recv() => if let Some(event) = event { self.on_event(event) },
                 changed = self.metadata.changed() => {
-                    if changed.is_ok() { self.give_up_deposed(); }
+                    if changed.is_ok() { self.disconnect_stale_leaders(); }
                 }
                 () = self.shared.wake.notified() => {}
                 () = sleep_until(wakeup) => {}
@@ -125,10 +125,10 @@ impl Sender {
         self.end();
     }
 
-    /// The producer is closed: whatever is left fails, saying whether it was sent.
+    /// Fails all remaining batches on shutdown, marking those that may have been written.
     fn end(mut self) {
         let now = Instant::now();
-        // Under one lock: nothing is taken between what fails here and the end.
+        // Hold the lock throughout, so that no record is queued before the accumulator closes.
         let mut accumulator = self.shared.accumulator.lock();
         for request in std::mem::take(&mut self.requests).into_values() {
             for batch in request.batches {
@@ -159,13 +159,13 @@ impl Sender {
         }
         self.shared.accumulator.lock().expire(now);
         if is_probing {
-            // Another leader may have been known before this request was old enough.
-            self.give_up_deposed();
+            // The new leader may already have been in the metadata before this request became
+            // overdue.
+            self.disconnect_stale_leaders();
         }
     }
 
-    /// Topics that nobody writes to any more are not asked for: asking for one that was deleted can
-    /// create it again.
+    /// Drops idle topics from metadata requests, which could otherwise auto-create a deleted topic.
     fn forget_topics(&mut self, now: Instant) {
         if now < self.forget_at {
             return;
@@ -187,7 +187,7 @@ impl Sender {
         next.map_or(self.forget_at, |next| next.min(self.forget_at))
     }
 
-    /// Sends whatever may be sent.
+    /// Sends all ready batches to their leaders.
     fn dispatch(&mut self, now: Instant) {
         let ready = self.shared.accumulator.lock().ready(now);
         if ready.is_empty() || !self.has_identity() {
@@ -199,7 +199,8 @@ impl Sender {
             match metadata.leader(&partition) {
                 Some(leader) => by_leader.entry(leader).or_default().push(partition),
                 None => {
-                    // The topic may have been forgotten while the record waited for room.
+                    // The topic may have been dropped as idle while the record waited for buffer
+                    // space.
                     self.cluster.want(|wanted| {
                         wanted.topics.insert(Arc::clone(&partition.topic));
                     });
@@ -221,22 +222,26 @@ impl Sender {
     }
 
     fn has_identity(&mut self) -> bool {
-        let used_up = match &self.naming {
-            Naming::Known(identity) => self.shared.accumulator.lock().wants_other_than(*identity),
-            Naming::NotNeeded | Naming::Wanted | Naming::UnderWay => false,
+        let exhausted = match &self.producer_id {
+            ProducerIdState::Known(identity) => {
+                self.shared.accumulator.lock().has_exhausted(*identity)
+            }
+            ProducerIdState::NotNeeded | ProducerIdState::Wanted | ProducerIdState::InFlight => {
+                false
+            }
         };
-        if used_up {
-            self.naming = Naming::Wanted;
+        if exhausted {
+            self.producer_id = ProducerIdState::Wanted;
         }
-        match self.naming {
-            Naming::NotNeeded | Naming::Known(_) => true,
-            Naming::UnderWay => false,
-            Naming::Wanted => {
-                self.naming = Naming::UnderWay;
+        match self.producer_id {
+            ProducerIdState::NotNeeded | ProducerIdState::Known(_) => true,
+            ProducerIdState::InFlight => false,
+            ProducerIdState::Wanted => {
+                self.producer_id = ProducerIdState::InFlight;
                 let (cluster, report) = (self.cluster.clone(), self.report.clone());
                 self.cluster.tasks().spawn(async move {
-                    let identity = identity::ask(&cluster).await;
-                    let _ = report.send(Event::Identified(identity)).await;
+                    let identity = identity::init_producer_id(&cluster).await;
+                    let _ = report.send(Event::ProducerId(identity)).await;
                 });
                 false
             }
@@ -253,7 +258,7 @@ impl Sender {
         });
     }
 
-    /// Fills requests to one broker, up to those that may be under way.
+    /// Sends Produce requests to one broker, up to the in-flight limit.
     fn fill(
         &mut self,
         broker: BrokerId,
@@ -271,9 +276,11 @@ impl Sender {
             .count()
             < in_flight_max
         {
-            let identity = match &self.naming {
-                Naming::Known(identity) => Some(*identity),
-                Naming::NotNeeded | Naming::Wanted | Naming::UnderWay => None,
+            let identity = match &self.producer_id {
+                ProducerIdState::Known(identity) => Some(*identity),
+                ProducerIdState::NotNeeded
+                | ProducerIdState::Wanted
+                | ProducerIdState::InFlight => None,
             };
             let batches = self.take(broker, partitions, identity, now);
             let Some(last) = batches.last() else {
@@ -284,8 +291,8 @@ impl Sender {
         }
     }
 
-    /// One batch of each partition, as many as fit a request; in turn, for those that are always
-    /// ready could fill every request.
+    /// Takes one batch per partition until the request is full. The starting partition rotates, so
+    /// that busy partitions cannot starve the others.
     fn take(
         &self,
         broker: BrokerId,
@@ -333,16 +340,16 @@ impl Sender {
         );
         let sent = match sent {
             Ok(sent) => sent,
-            Err(error) => return self.settle(batches, Verdicts::failed(&error)),
+            Err(error) => return self.settle(batches, PartitionOutcomes::failed(&error)),
         };
         let id = self.next_request;
         self.next_request += 1;
         let report = self.report.clone();
-        let answer = sent.answer;
+        let response = sent.response;
         self.cluster.tasks().spawn(async move {
-            let result = answer.wait().await;
+            let result = response.wait().await;
             let _ = report
-                .send(Event::Answered {
+                .send(Event::Response {
                     request: id,
                     result,
                 })
@@ -375,11 +382,11 @@ impl Sender {
                     self.pause_partitions_of(broker);
                 }
             },
-            Event::Answered { request, result } => self.on_answer(request, result),
-            Event::Identified(Ok(identity)) => self.naming = Naming::Known(identity),
-            Event::Identified(Err(error)) => {
-                // Nothing can be sent without one; the next record asks again.
-                self.naming = Naming::Wanted;
+            Event::Response { request, result } => self.on_response(request, result),
+            Event::ProducerId(Ok(identity)) => self.producer_id = ProducerIdState::Known(identity),
+            Event::ProducerId(Err(error)) => {
+                // Fail the queued batches. The next record requests a producer id again.
+                self.producer_id = ProducerIdState::Wanted;
                 let error = error.into_delivery_error();
                 self.shared.accumulator.lock().fail_all(|_| error.clone());
             }
@@ -397,52 +404,54 @@ impl Sender {
         }
     }
 
-    fn on_answer(&mut self, id: u64, result: Result<Bytes, RequestError>) {
+    fn on_response(&mut self, id: u64, result: Result<Bytes, RequestError>) {
         let Some(request) = self.requests.remove(&id) else {
             return;
         };
-        let verdicts = match result {
-            Ok(_) if self.shared.config.acks == super::Acks::None => Verdicts::all(
+        let outcomes = match result {
+            Ok(_) if self.shared.config.acks == super::Acks::None => PartitionOutcomes::all(
                 Outcome::Written {
                     base_offset: None,
                     log_append_time: None,
                 },
                 false,
             ),
-            Ok(bytes) => request::judge(&self.cluster, request.version, &request.keys, bytes),
+            Ok(bytes) => {
+                request::parse_response(&self.cluster, request.version, &request.keys, bytes)
+            }
             Err(error) => {
-                tracing::debug!(broker = %request.broker, %error, "produce got no answer");
-                Verdicts::failed(&error)
+                tracing::debug!(broker = %request.broker, %error, "produce request failed");
+                PartitionOutcomes::failed(&error)
             }
         };
-        self.settle(request.batches, verdicts);
+        self.settle(request.batches, outcomes);
     }
 
-    fn settle(&mut self, batches: Vec<Batch>, mut verdicts: Verdicts) {
-        if verdicts.is_metadata_stale {
+    fn settle(&mut self, batches: Vec<Batch>, mut outcomes: PartitionOutcomes) {
+        if outcomes.is_metadata_stale {
             self.cluster.request_refresh();
         }
         let now = Instant::now();
         let mut accumulator = self.shared.accumulator.lock();
         for batch in batches {
-            let outcome = verdicts.take(&batch.partition);
+            let outcome = outcomes.take(&batch.partition);
             accumulator.complete(batch, outcome, now);
         }
     }
 
-    /// A leader that was replaced while it kept a request may never answer it: its connection is
-    /// closed, and the batches go to the new leader, which knows those that it already has.
-    fn give_up_deposed(&mut self) {
+    /// Closes connections with overdue requests to a former leader, which may never respond. The
+    /// batches are retried on the new leader, which deduplicates them.
+    fn disconnect_stale_leaders(&mut self) {
         let metadata = self.cluster.metadata();
-        let patience = self.cluster.config().stall_probe_after;
+        let timeout = self.cluster.config().stall_probe_after;
         let now = Instant::now();
         for request in self.requests.values() {
             let is_deposed = request.batches.iter().any(|batch| {
                 let leader = metadata.leader(&batch.partition);
                 leader.is_some_and(|leader| leader != request.broker)
             });
-            if is_deposed && now >= request.started + patience {
-                request.connection.close("another broker leads now");
+            if is_deposed && now >= request.started + timeout {
+                request.connection.close("the partition leader changed");
             }
         }
     }

@@ -1,9 +1,9 @@
-//! The admin against brokers that follow a script.
+//! Tests the admin client against scripted brokers.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use crate::{
-    fake_broker::{FakeCluster, Handler, Reply, TOPIC, answer},
+    fake_broker::{FakeCluster, Handler, Reply, TOPIC, respond},
     joining::until,
 };
 use bytes::Bytes;
@@ -21,10 +21,10 @@ use ottla_wire::{
 };
 use parking_lot::Mutex;
 
-/// A log that goes on growing while two attempts to delete its records fail.
+/// A fake log that keeps growing while two DeleteRecords attempts fail.
 #[derive(Default)]
 struct Log {
-    /// Below which offsets records were to be deleted.
+    /// The offset of each DeleteRecords request.
     deletions: Vec<i64>,
 }
 
@@ -43,7 +43,7 @@ impl Log {
         let mut topic = ListOffsetsTopicResponse::default().with_partitions(vec![row]);
         topic.name.0 = StrBytes::from_static_str(TOPIC);
         let response = ListOffsetsResponse::default().with_topics(vec![topic]);
-        answer(header, &response)
+        respond(header, &response)
     }
 
     fn delete_records(&mut self, header: &RequestHeader, body: Bytes) -> Reply {
@@ -51,7 +51,7 @@ impl Log {
         self.deletions.push(request.topics[0].partitions[0].offset);
         let code = match self.deletions.len() {
             1 => ErrorCode::NotLeaderOrFollower,
-            // The new leader does not know yet how far the log is committed.
+            // The new leader's high watermark has not caught up yet.
             2 => ErrorCode::OffsetOutOfRange,
             _ => ErrorCode::None,
         };
@@ -61,12 +61,12 @@ impl Log {
         let mut topic = DeleteRecordsTopicResult::default().with_partitions(vec![row]);
         topic.name.0 = StrBytes::from_static_str(TOPIC);
         let response = DeleteRecordsResponse::default().with_topics(vec![topic]);
-        answer(header, &response)
+        respond(header, &response)
     }
 }
 
 #[tokio::test]
-async fn records_that_come_while_all_are_deleted_stay() {
+async fn delete_all_keeps_records_appended_during_retries() {
     let cluster = FakeCluster::start(1).await;
     let log: Arc<Mutex<Log>> = Arc::default();
     let served = Arc::clone(&log);
@@ -82,28 +82,28 @@ async fn records_that_come_while_all_are_deleted_stay() {
 }
 
 #[tokio::test]
-async fn an_admin_that_was_dropped_asks_for_nothing() {
+async fn dropped_admin_sends_no_requests() {
     let cluster = FakeCluster::start(1).await;
     let handler: Handler =
-        Box::new(|_, _, header, _| answer(header, &DescribeClusterResponse::default()));
+        Box::new(|_, _, header, _| respond(header, &DescribeClusterResponse::default()));
     cluster.model.lock().handler = Some(handler);
     let mut config = ClientConfig::new(cluster.bootstrap());
     config.metadata_max_age = Duration::from_millis(20);
     let admin = Admin::new(config).unwrap();
     admin.describe_cluster().await.unwrap();
-    let asked = || cluster.model.lock().metadata_requests;
-    let before = asked();
-    until("metadata is asked for again", || asked() > before).await;
+    let requested = || cluster.model.lock().metadata_requests;
+    let before = requested();
+    until("metadata is refreshed", || requested() > before).await;
     drop(admin);
-    // What was under way may still arrive.
+    // Wait for requests that were already in flight.
     tokio::time::sleep(Duration::from_millis(200)).await;
-    let last = asked();
+    let last = requested();
     tokio::time::sleep(Duration::from_millis(500)).await;
-    assert_eq!(asked(), last);
+    assert_eq!(requested(), last);
 }
 
 #[tokio::test]
-async fn a_broker_that_is_not_up_is_not_waited_for() {
+async fn request_to_an_unknown_broker_fails_quickly() {
     let cluster = FakeCluster::start(1).await;
     let admin = Admin::new(ClientConfig::new(cluster.bootstrap())).unwrap();
     let resource = ConfigResource::Broker(BrokerId(9));

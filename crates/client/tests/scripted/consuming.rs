@@ -1,8 +1,8 @@
-//! The consumer against brokers that fail by script: nothing is skipped or returned twice.
+//! Tests that the consumer skips and duplicates no records under scripted broker faults.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use crate::fake_broker::{FakeCluster, Handler, Model, Reply, TOPIC, answer, node_id};
+use crate::fake_broker::{FakeCluster, Handler, Model, Reply, TOPIC, node_id, respond};
 use bytes::Bytes;
 use ottla_client::{
     ClientConfig, CommittedOffset, Consumer, ConsumerConfig, ConsumerError, ErrorCode, OffsetReset,
@@ -25,18 +25,18 @@ use ottla_wire::{
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// What the next fetch meets.
+/// A fault to inject into the next fetch.
 #[derive(Clone, Copy, Debug)]
 enum Fault {
     Close,
-    /// Never answered: the broker is fenced, and the next one leads.
+    /// The broker never responds and is fenced, and the next broker becomes the leader.
     HangAndFence,
     NotLeader,
     NotLeaderWithHint,
-    Refuse(ErrorCode),
+    Reject(ErrorCode),
 }
 
-/// A log of one record a batch, whose offsets are its values.
+/// A fake log with one record per batch, whose value is its offset.
 #[derive(Default)]
 struct Log {
     end: i64,
@@ -45,8 +45,8 @@ struct Log {
     fetched_from: Vec<i64>,
     coordinator: usize,
     committed: Vec<i64>,
-    /// Commits that are refused first, for the time being.
-    refused_commits: usize,
+    /// Number of commits still to reject with a retriable error.
+    rejected_commits: usize,
 }
 
 fn partition() -> TopicPartition {
@@ -63,7 +63,7 @@ async fn start(log: Log) -> (FakeCluster, Arc<Mutex<Log>>) {
             Api::Fetch => log.fetch(model, broker, header, body),
             Api::OffsetForLeaderEpoch => log.epoch_end(model, header, body),
             Api::FindCoordinator => log.find_coordinator(model, header),
-            Api::OffsetFetch => answer(header, &OffsetFetchResponse::default()),
+            Api::OffsetFetch => respond(header, &OffsetFetchResponse::default()),
             Api::OffsetCommit => log.commit(model, broker, header, body),
             other => panic!("{other:?} is not expected"),
         }
@@ -81,7 +81,7 @@ impl Log {
         body: Bytes,
     ) -> Reply {
         let request: FetchRequest = decode_request(header.version, body).unwrap();
-        let asked = &request.topics[0].partitions[0];
+        let requested = &request.topics[0].partitions[0];
         let mut data = PartitionData::default().with_high_watermark(self.end);
         data.preferred_read_replica = (-1).into();
         let fault = (broker == model.leader)
@@ -95,7 +95,7 @@ impl Log {
                 return Reply::Hang;
             }
             Some(Fault::NotLeader | Fault::NotLeaderWithHint) => model.move_leader(),
-            Some(Fault::Refuse(code)) => data.error_code = code.code(),
+            Some(Fault::Reject(code)) => data.error_code = code.code(),
             None => {}
         }
         if let Some(Fault::NotLeaderWithHint) = fault {
@@ -105,22 +105,22 @@ impl Log {
         }
         if broker != model.leader {
             data.error_code = ErrorCode::NotLeaderOrFollower.code();
-        } else if asked.current_leader_epoch != model.leader_epoch {
+        } else if requested.current_leader_epoch != model.leader_epoch {
             data.error_code = ErrorCode::FencedLeaderEpoch.code();
-        } else if asked.fetch_offset > self.end {
+        } else if requested.fetch_offset > self.end {
             data.error_code = ErrorCode::OffsetOutOfRange.code();
         } else if data.error_code == 0 {
-            self.fetched_from.push(asked.fetch_offset);
-            let last = self.end.min(asked.fetch_offset + 3);
+            self.fetched_from.push(requested.fetch_offset);
+            let last = self.end.min(requested.fetch_offset + 3);
             let batches =
-                (asked.fetch_offset..last).map(|offset| batch(offset, model.leader_epoch));
+                (requested.fetch_offset..last).map(|offset| batch(offset, model.leader_epoch));
             data.records = Some(Bytes::from(batches.collect::<Vec<_>>().concat()));
         }
         let topic = FetchableTopicResponse::default()
             .with_topic_id(request.topics[0].topic_id)
             .with_topic(request.topics[0].topic.clone())
             .with_partitions(vec![data]);
-        answer(
+        respond(
             header,
             &FetchResponse::default().with_responses(vec![topic]),
         )
@@ -128,15 +128,15 @@ impl Log {
 
     fn epoch_end(&self, model: &Model, header: &RequestHeader, body: Bytes) -> Reply {
         let request: OffsetForLeaderEpochRequest = decode_request(header.version, body).unwrap();
-        let asked = request.topics[0].partitions[0].leader_epoch;
-        let old = self.epoch_end.filter(|_| asked < model.leader_epoch);
-        let (epoch, end_offset) = old.unwrap_or((asked, self.end));
+        let requested = request.topics[0].partitions[0].leader_epoch;
+        let old = self.epoch_end.filter(|_| requested < model.leader_epoch);
+        let (epoch, end_offset) = old.unwrap_or((requested, self.end));
         let row = EpochEndOffset::default()
             .with_leader_epoch(epoch)
             .with_end_offset(end_offset);
         let mut topic = OffsetForLeaderTopicResult::default().with_partitions(vec![row]);
         topic.topic.0 = StrBytes::from_static_str(TOPIC);
-        answer(
+        respond(
             header,
             &OffsetForLeaderEpochResponse::default().with_topics(vec![topic]),
         )
@@ -148,7 +148,7 @@ impl Log {
             .with_node_id(node_id(self.coordinator).into())
             .with_host(StrBytes::from_string(host.clone()))
             .with_port((*port).into());
-        answer(
+        respond(
             header,
             &FindCoordinatorResponse::default().with_coordinators(vec![row]),
         )
@@ -163,8 +163,8 @@ impl Log {
     ) -> Reply {
         let request: OffsetCommitRequest = decode_request(header.version, body).unwrap();
         let mut row = OffsetCommitResponsePartition::default();
-        if self.refused_commits > 0 {
-            self.refused_commits -= 1;
+        if self.rejected_commits > 0 {
+            self.rejected_commits -= 1;
             row.error_code = ErrorCode::CoordinatorLoadInProgress.code();
         } else if broker == self.coordinator {
             self.committed
@@ -175,7 +175,7 @@ impl Log {
         assert!(model.addresses.len() > self.coordinator);
         let mut topic = OffsetCommitResponseTopic::default().with_partitions(vec![row]);
         topic.name.0 = StrBytes::from_static_str(TOPIC);
-        answer(
+        respond(
             header,
             &OffsetCommitResponse::default().with_topics(vec![topic]),
         )
@@ -200,7 +200,7 @@ fn config(cluster: &FakeCluster) -> ConsumerConfig {
     config
 }
 
-/// Reads up to the record of this offset.
+/// Polls until the record at offset `last`, and returns the offsets received.
 pub(crate) async fn read_to(consumer: &mut Consumer, last: i64) -> Result<Vec<i64>, ConsumerError> {
     let deadline = Instant::now() + Duration::from_secs(10);
     let mut offsets: Vec<i64> = Vec::new();
@@ -219,14 +219,14 @@ pub(crate) async fn read_to(consumer: &mut Consumer, last: i64) -> Result<Vec<i6
 }
 
 #[tokio::test]
-async fn leaders_that_move_and_connections_that_break_cost_no_record() {
+async fn leader_changes_and_disconnects_lose_no_records() {
     let faults = vec![
-        Fault::Refuse(ErrorCode::UnknownLeaderEpoch),
+        Fault::Reject(ErrorCode::UnknownLeaderEpoch),
         Fault::Close,
         Fault::NotLeaderWithHint,
         Fault::Close,
         Fault::NotLeader,
-        Fault::Refuse(ErrorCode::KafkaStorageError),
+        Fault::Reject(ErrorCode::KafkaStorageError),
         Fault::NotLeader,
     ];
     let (cluster, log) = start(Log {
@@ -245,7 +245,7 @@ async fn leaders_that_move_and_connections_that_break_cost_no_record() {
 }
 
 #[tokio::test]
-async fn a_silent_leader_that_was_fenced_is_given_up() {
+async fn consumer_fails_over_from_an_unresponsive_fenced_leader() {
     let (cluster, log) = start(Log {
         end: 30,
         faults: vec![Fault::HangAndFence],
@@ -254,7 +254,7 @@ async fn a_silent_leader_that_was_fenced_is_given_up() {
     .await;
     let mut config = config(&cluster);
     config.client.stall_probe_after = Duration::from_millis(100);
-    // Long before the request itself would run out of time.
+    // The consumer must fail over long before the request timeout.
     assert!(config.client.request_timeout > Duration::from_secs(20));
     let mut consumer = Consumer::new(config).unwrap();
     consumer.assign([partition()]).await;
@@ -266,7 +266,7 @@ async fn a_silent_leader_that_was_fenced_is_given_up() {
 }
 
 #[tokio::test]
-async fn a_log_that_was_cut_below_the_position_is_noticed() {
+async fn truncation_below_the_position_is_detected() {
     for rule in [OffsetReset::Earliest, OffsetReset::None] {
         let (cluster, log) = start(Log {
             end: 8,
@@ -279,7 +279,7 @@ async fn a_log_that_was_cut_below_the_position_is_noticed() {
         consumer.assign([partition()]).await;
         consumer.seek(&partition(), 0).unwrap();
         read_to(&mut consumer, 7).await.unwrap();
-        // The new leader has only five records of the old epoch, and has gone on from there.
+        // The new leader has only five records of the old epoch, and has appended new ones since.
         log.lock().epoch_end = Some((3, 5));
         log.lock().end = 20;
         log.lock().faults = vec![Fault::NotLeader];
@@ -296,7 +296,7 @@ async fn a_log_that_was_cut_below_the_position_is_noticed() {
                     }
                 );
                 assert!(expected, "{error:?}");
-                // Where to go on is the user's to say.
+                // Without a reset policy, the application must seek.
                 consumer.seek(&partition(), 5).unwrap();
                 assert_eq!(read_to(&mut consumer, 19).await.unwrap()[0], 5);
             }
@@ -309,7 +309,7 @@ async fn a_log_that_was_cut_below_the_position_is_noticed() {
 }
 
 #[tokio::test]
-async fn a_cut_does_not_lead_past_records_held_by_a_pause() {
+async fn truncation_does_not_skip_buffered_records_of_a_paused_partition() {
     let (cluster, log) = start(Log {
         end: 3,
         ..Log::default()
@@ -322,14 +322,14 @@ async fn a_cut_does_not_lead_past_records_held_by_a_pause() {
     consumer.assign([partition()]).await;
     consumer.seek(&partition(), 0).unwrap();
     read_to(&mut consumer, 0).await.unwrap();
-    // Records 1 and 2 are held; the new leader has only the first two of the old epoch.
+    // Records 1 and 2 are buffered. The new leader has only records 0 and 1 of the old epoch.
     consumer.pause(&partition()).unwrap();
     log.lock().epoch_end = Some((3, 2));
     log.lock().end = 20;
-    let asked = cluster.model.lock().metadata_requests;
+    let requested = cluster.model.lock().metadata_requests;
     cluster.model.lock().move_leader();
     let deadline = Instant::now() + Duration::from_secs(10);
-    while cluster.model.lock().metadata_requests < asked + 3 {
+    while cluster.model.lock().metadata_requests < requested + 3 {
         assert!(Instant::now() < deadline);
         let polled = consumer.poll(Duration::from_millis(20)).await.unwrap();
         assert!(polled.records.is_empty());
@@ -341,7 +341,7 @@ async fn a_cut_does_not_lead_past_records_held_by_a_pause() {
 }
 
 #[tokio::test]
-async fn a_seek_makes_what_is_under_way_count_for_nothing() {
+async fn seek_discards_the_in_flight_fetch() {
     let (cluster, _log) = start(Log {
         end: 100,
         ..Log::default()
@@ -352,7 +352,7 @@ async fn a_seek_makes_what_is_under_way_count_for_nothing() {
     consumer.seek(&partition(), 0).unwrap();
     read_to(&mut consumer, 2).await.unwrap();
     for target in [50, 10, 90] {
-        // The fetch of what follows is under way by now.
+        // Seek while the prefetch of the next records is in flight.
         consumer.seek(&partition(), target).unwrap();
         let polled = loop {
             let polled = consumer.poll(Duration::from_millis(50)).await.unwrap();
@@ -367,7 +367,7 @@ async fn a_seek_makes_what_is_under_way_count_for_nothing() {
 }
 
 #[tokio::test]
-async fn a_partition_taken_again_makes_what_is_under_way_count_for_nothing() {
+async fn reassignment_discards_the_in_flight_fetch() {
     let (cluster, _log) = start(Log {
         end: 100,
         ..Log::default()
@@ -375,7 +375,7 @@ async fn a_partition_taken_again_makes_what_is_under_way_count_for_nothing() {
     .await;
     let mut consumer = Consumer::new(config(&cluster)).unwrap();
     for target in [0, 50, 10, 90] {
-        // The fetch of what follows the last records is under way by now.
+        // Reassign while the prefetch of the next records is in flight.
         consumer.assign([partition()]).await;
         consumer.seek(&partition(), target).unwrap();
         let offsets = read_to(&mut consumer, target + 2).await.unwrap();
@@ -385,15 +385,18 @@ async fn a_partition_taken_again_makes_what_is_under_way_count_for_nothing() {
 }
 
 #[tokio::test]
-async fn who_has_not_joined_yet_commits_nothing() {
+async fn commit_before_joining_fails() {
     let (cluster, log) = start(Log::default()).await;
     let mut consumer = Consumer::new(config(&cluster).group("g")).unwrap();
     consumer.subscribe([TOPIC]).await.unwrap();
     let offsets = BTreeMap::from([(partition(), CommittedOffset::new(7))]);
-    let refused = consumer.commit_offsets(&offsets).await.unwrap_err();
-    assert!(matches!(refused, ConsumerError::NotAMember), "{refused:?}");
+    let rejected = consumer.commit_offsets(&offsets).await.unwrap_err();
+    assert!(
+        matches!(rejected, ConsumerError::NotAMember),
+        "{rejected:?}"
+    );
     assert_eq!(log.lock().committed, [0; 0]);
-    // Without a membership it is the group's administrator who speaks.
+    // With manual assignment, the consumer commits as a non-member.
     consumer.assign([partition()]).await;
     consumer.commit_offsets(&offsets).await.unwrap();
     assert_eq!(log.lock().committed, [7]);
@@ -401,10 +404,10 @@ async fn who_has_not_joined_yet_commits_nothing() {
 }
 
 #[tokio::test]
-async fn an_automatic_commit_that_is_retried_does_not_come_after_a_newer_one() {
+async fn retried_auto_commit_does_not_overwrite_a_newer_commit() {
     let (cluster, log) = start(Log {
         end: 3,
-        refused_commits: usize::MAX,
+        rejected_commits: usize::MAX,
         ..Log::default()
     })
     .await;
@@ -415,12 +418,12 @@ async fn an_automatic_commit_that_is_retried_does_not_come_after_a_newer_one() {
     consumer.seek(&partition(), 0).unwrap();
     read_to(&mut consumer, 2).await.unwrap();
     let deadline = Instant::now() + Duration::from_secs(10);
-    while log.lock().refused_commits == usize::MAX {
+    while log.lock().rejected_commits == usize::MAX {
         assert!(Instant::now() < deadline);
         consumer.poll(Duration::from_millis(20)).await.unwrap();
     }
-    // The next automatic one is seconds away; the one under way is tried again all the time.
-    log.lock().refused_commits = 0;
+    // The pending auto-commit keeps retrying, and the next one is seconds away.
+    log.lock().rejected_commits = 0;
     let offsets = BTreeMap::from([(partition(), CommittedOffset::new(2))]);
     consumer.commit_offsets(&offsets).await.unwrap();
     let until = Instant::now() + Duration::from_millis(500);

@@ -1,5 +1,4 @@
-//! Brokers that follow a script: real sockets and real frames, and a log that checks sequences as
-//! Kafka's does.
+//! Scripted fake brokers on real sockets, with a log that checks producer sequences like Kafka.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -28,79 +27,79 @@ use tokio::{
 };
 use tokio_util::task::TaskTracker;
 
-/// The one topic.
+/// The fake cluster's only topic.
 pub(crate) const TOPIC: &str = "orders";
 
-/// What a broker does with a request.
+/// A fake broker's reaction to a request.
 pub(crate) enum Reply {
-    /// Answers with this frame.
-    Answer(Bytes),
+    /// Responds with this frame.
+    Respond(Bytes),
     /// Closes the connection.
     Close,
-    /// Reads on and never answers.
+    /// Keeps reading but never responds.
     Hang,
 }
 
-/// What happens to the next Produce.
+/// A fault to inject into the next Produce request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
-    /// The connection closes, nothing is written.
+    /// Close the connection without appending.
     CloseBeforeWrite,
-    /// Written, and the connection closes without an answer.
+    /// Append, then close the connection without responding.
     CloseAfterWrite,
-    /// The next broker leads from now on; nothing is written.
+    /// Move leadership to the next broker without appending.
     MoveLeader,
-    /// Written, and then the next broker leads: the answer is the same.
+    /// Append, then move leadership and return NOT_LEADER_OR_FOLLOWER.
     MoveLeaderAfterWrite,
-    /// As `MoveLeader`, and the answer names the new leader.
+    /// Like `MoveLeader`, with the new leader in the response (KIP-951).
     MoveLeaderWithHint,
-    /// Answered with this code, nothing is written.
-    Refuse(ErrorCode),
-    /// Never answered.
+    /// Return this error code without appending.
+    Reject(ErrorCode),
+    /// Never respond.
     Hang,
-    /// Never answered, and the next broker leads from now on.
+    /// Never respond, and move leadership to the next broker.
     HangAndMove,
 }
 
-/// What all brokers share.
+/// State shared by all fake brokers.
 #[derive(Default)]
 pub(crate) struct Model {
     pub(crate) addresses: Vec<(String, u16)>,
-    /// Brokers that metadata does not name: fenced, or gone.
+    /// Brokers to omit from Metadata responses.
     pub(crate) fenced: Vec<usize>,
     pub(crate) leader: usize,
     pub(crate) leader_epoch: i32,
-    /// The topic does not exist, as far as metadata says.
+    /// Whether to omit the topic from Metadata responses.
     pub(crate) hides_topic: bool,
-    /// Partitions of the topic, all with one leader and one log.
+    /// Number of partitions. They all share one leader and one log.
     pub(crate) partitions: i32,
-    /// Taken by one Produce after another.
+    /// The faults to inject, one entry per Produce request.
     pub(crate) faults: VecDeque<Option<Fault>>,
-    /// Values, in the order of the log.
+    /// The appended record values, in log order.
     pub(crate) log: Vec<Bytes>,
     pub(crate) produce_requests: usize,
     pub(crate) metadata_requests: usize,
-    /// Topics that metadata was asked for by name.
-    pub(crate) topics_asked: BTreeSet<String>,
-    /// Highest ApiVersions that brokers understand.
+    /// The topics named in Metadata requests.
+    pub(crate) requested_topics: BTreeSet<String>,
+    /// The highest ApiVersions version that the brokers support.
     pub(crate) api_versions_max: i16,
     pub(crate) produce_max: i16,
-    /// Answers what is not answered here.
+    /// Handles the APIs that the fake broker does not implement itself.
     pub(crate) handler: Option<Handler>,
     producers: BTreeMap<i64, Producer>,
 }
 
-/// Model, broker, header and body of a request.
+/// A request handler. It receives the cluster state, broker index, request header and body.
 pub(crate) type Handler = Box<dyn FnMut(&mut Model, usize, &RequestHeader, Bytes) -> Reply + Send>;
 
 struct Producer {
     epoch: i16,
     next_sequence: i32,
-    /// First sequence, count and base offset of the last five.
+    /// Base sequence, record count and base offset of the producer's last five batches.
     last: VecDeque<(i32, i32, i64)>,
 }
 
-/// Brokers 1 to n on loopback.
+/// A cluster of fake brokers on loopback, with ids starting at 1.
 pub(crate) struct FakeCluster {
     pub(crate) model: Arc<Mutex<Model>>,
 }
@@ -160,14 +159,15 @@ async fn serve(mut socket: TcpStream, broker: usize, model: Arc<Mutex<Model>>) {
                     Err(_) => Reply::Close,
                 };
                 match reply {
-                    Reply::Answer(bytes) => {
+                    Reply::Respond(bytes) => {
                         if socket.write_all(&bytes).await.is_err() {
                             return;
                         }
                     }
                     Reply::Close => return,
                     Reply::Hang => {
-                        // Nothing behind it is served either: one request at a time.
+                        // Requests are served in order, so later requests on this connection hang
+                        // too.
                         let mut rest = [0; 1024];
                         while socket.read(&mut rest).await.is_ok_and(|read| read > 0) {}
                         return;
@@ -184,12 +184,12 @@ impl Model {
             Api::ApiVersions => self.api_versions(header),
             Api::Metadata => {
                 self.metadata_requests += 1;
-                answer(header, &self.metadata(header, body.freeze()))
+                respond(header, &self.metadata(header, body.freeze()))
             }
             Api::InitProducerId => {
                 let mut response = InitProducerIdResponse::default();
                 response.producer_id = 7.into();
-                answer(header, &response)
+                respond(header, &response)
             }
             Api::Produce => self.produce(broker, header, body),
             other => {
@@ -211,7 +211,7 @@ impl Model {
                 .api_keys
                 .push(row(Api::ApiVersions, 0, self.api_versions_max));
             let frame = encode_response(Api::ApiVersions, 0, header.correlation_id, &response);
-            return Reply::Answer(frame.unwrap());
+            return Reply::Respond(frame.unwrap());
         }
         for api in Api::ALL {
             let max = match api {
@@ -221,14 +221,14 @@ impl Model {
             };
             response.api_keys.push(row(*api, api.versions().min, max));
         }
-        answer(header, &response)
+        respond(header, &response)
     }
 
     fn metadata(&mut self, header: &RequestHeader, body: Bytes) -> MetadataResponse {
         let request: messages::MetadataRequest = decode_request(header.version, body).unwrap();
-        let asked = request.topics.iter().flatten();
-        let names = asked.filter_map(|topic| Some(topic.name.as_ref()?.0.to_string()));
-        self.topics_asked.extend(names);
+        let requested = request.topics.iter().flatten();
+        let names = requested.filter_map(|topic| Some(topic.name.as_ref()?.0.to_string()));
+        self.requested_topics.extend(names);
         let brokers = self
             .addresses
             .iter()
@@ -240,7 +240,8 @@ impl Model {
                     .with_host(StrBytes::from_string(host.clone()))
                     .with_port((*port).into())
             });
-        let wants_it = !self.hides_topic && request.topics.is_none_or(|topics| !topics.is_empty());
+        let include_topic =
+            !self.hides_topic && request.topics.is_none_or(|topics| !topics.is_empty());
         let partitions = (0..self.partitions).map(|index| {
             MetadataResponsePartition::default()
                 .with_partition_index(index)
@@ -253,7 +254,11 @@ impl Model {
             .with_partitions(partitions.collect());
         MetadataResponse::default()
             .with_brokers(brokers.collect())
-            .with_topics(if wants_it { vec![topic] } else { Vec::new() })
+            .with_topics(if include_topic {
+                vec![topic]
+            } else {
+                Vec::new()
+            })
     }
 
     fn produce(&mut self, broker: usize, header: &RequestHeader, body: BytesMut) -> Reply {
@@ -286,7 +291,7 @@ impl Model {
         match fault {
             None => {}
             Some(Fault::CloseBeforeWrite | Fault::CloseAfterWrite) => return Reply::Close,
-            Some(Fault::Refuse(code)) => response.error_code = code.code(),
+            Some(Fault::Reject(code)) => response.error_code = code.code(),
             Some(Fault::Hang) => return Reply::Hang,
             Some(Fault::HangAndMove) => {
                 self.move_leader();
@@ -321,60 +326,62 @@ impl Model {
         topic: TopicKey,
         partition: PartitionProduceResponse,
     ) -> Reply {
-        let mut answered =
-            TopicProduceResponse::default().with_partition_responses(vec![partition]);
+        let mut row = TopicProduceResponse::default().with_partition_responses(vec![partition]);
         match topic {
-            TopicKey::Id(id) => answered.topic_id = id,
-            TopicKey::Name(name) => answered.name = messages::TopicName(name),
+            TopicKey::Id(id) => row.topic_id = id,
+            TopicKey::Name(name) => row.name = messages::TopicName(name),
         }
-        answer(
+        respond(
             header,
-            &ProduceResponse::default().with_responses(vec![answered]),
+            &ProduceResponse::default().with_responses(vec![row]),
         )
     }
 
-    /// Kafka's rules for sequences (one batch a request).
+    /// Appends the request's single batch, applying Kafka's sequence checks.
     fn append(&mut self, records: &[u8]) -> Result<i64, ErrorCode> {
-        let (head, batch) = batches(records).next().unwrap().unwrap();
+        let (header, batch) = batches(records).next().unwrap().unwrap();
         assert!(ottla_records::check_crc(batch));
         let base_offset = i64::try_from(self.log.len()).unwrap();
-        if head.producer_id >= 0 {
-            let count = head.record_count;
-            let known = self.producers.get_mut(&head.producer_id);
+        if header.producer_id >= 0 {
+            let count = header.record_count;
+            let known = self.producers.get_mut(&header.producer_id);
             match known {
-                Some(known) if known.epoch == head.producer_epoch => {
+                Some(known) if known.epoch == header.producer_epoch => {
                     let repeated = known.last.iter().find(|(first, records, _)| {
-                        (*first, *records) == (head.base_sequence, count)
+                        (*first, *records) == (header.base_sequence, count)
                     });
                     if let Some((_, _, base_offset)) = repeated {
                         return Ok(*base_offset);
                     }
-                    if head.base_sequence != known.next_sequence {
+                    if header.base_sequence != known.next_sequence {
                         return Err(ErrorCode::OutOfOrderSequenceNumber);
                     }
                 }
-                Some(known) if known.epoch > head.producer_epoch => {
+                Some(known) if known.epoch > header.producer_epoch => {
                     return Err(ErrorCode::InvalidProducerEpoch);
                 }
-                Some(_) if head.base_sequence != 0 => {
+                Some(_) if header.base_sequence != 0 => {
                     return Err(ErrorCode::OutOfOrderSequenceNumber);
                 }
-                // A log that does not know the producer takes any sequence.
+                // Like Kafka, accept any sequence number from an unknown producer.
                 Some(_) | None => {}
             }
-            let known = self.producers.entry(head.producer_id).or_insert(Producer {
-                epoch: head.producer_epoch,
-                next_sequence: 0,
-                last: VecDeque::new(),
-            });
-            if known.epoch != head.producer_epoch {
+            let known = self
+                .producers
+                .entry(header.producer_id)
+                .or_insert(Producer {
+                    epoch: header.producer_epoch,
+                    next_sequence: 0,
+                    last: VecDeque::new(),
+                });
+            if known.epoch != header.producer_epoch {
                 known.last.clear();
             }
-            known.epoch = head.producer_epoch;
-            known.next_sequence = head.base_sequence + count;
+            known.epoch = header.producer_epoch;
+            known.next_sequence = header.base_sequence + count;
             known
                 .last
-                .push_back((head.base_sequence, count, base_offset));
+                .push_back((header.base_sequence, count, base_offset));
             if known.last.len() > 5 {
                 known.last.pop_front();
             }
@@ -397,7 +404,7 @@ fn row(api: Api, min: i16, max: i16) -> ApiVersion {
         .with_max_version(max)
 }
 
-pub(crate) fn answer<R: ottla_wire::Encodable>(header: &RequestHeader, response: &R) -> Reply {
+pub(crate) fn respond<R: ottla_wire::Encodable>(header: &RequestHeader, response: &R) -> Reply {
     let frame = encode_response(header.api, header.version, header.correlation_id, response);
-    Reply::Answer(frame.unwrap())
+    Reply::Respond(frame.unwrap())
 }

@@ -1,10 +1,10 @@
-//! What a partition without new records costs those that are read beside it: nothing.
+//! Tests that an idle partition does not slow down the consumption of others.
 
 use std::time::Duration;
 
 use crate::{
     consuming::{batch, read_to},
-    fake_broker::{FakeCluster, Handler, Reply, TOPIC, answer},
+    fake_broker::{FakeCluster, Handler, Reply, TOPIC, respond},
 };
 use bytes::Bytes;
 use ottla_client::{ClientConfig, Consumer, ConsumerConfig, TopicPartition};
@@ -16,20 +16,20 @@ use ottla_wire::{
     },
 };
 
-/// The topic's partition that stays empty.
+/// The index of the partition that stays empty.
 const IDLE: i32 = 1;
-/// Where the other one ends.
+/// The end offset of the non-empty partition.
 const END: i64 = 30;
 
-/// A broker that waits for ever if only the empty partition is asked for.
-fn patient_broker() -> Handler {
+/// Returns a handler that never responds to a fetch for only the empty partition.
+fn long_polling_broker() -> Handler {
     Box::new(move |model, _, header, body| {
         let request: FetchRequest = decode_request(header.version, body).unwrap();
-        let asked = &request.topics[0];
-        if asked.partitions.iter().all(|row| row.partition == IDLE) {
+        let requested = &request.topics[0];
+        if requested.partitions.iter().all(|row| row.partition == IDLE) {
             return Reply::Hang;
         }
-        let partitions = asked.partitions.iter().map(|row| {
+        let partitions = requested.partitions.iter().map(|row| {
             let mut data = PartitionData::default().with_partition_index(row.partition);
             if row.partition != IDLE {
                 let offsets = row.fetch_offset..END.min(row.fetch_offset + 3);
@@ -40,11 +40,11 @@ fn patient_broker() -> Handler {
             data
         });
         let topic = FetchableTopicResponse::default()
-            .with_topic_id(asked.topic_id)
-            .with_topic(asked.topic.clone())
+            .with_topic_id(requested.topic_id)
+            .with_topic(requested.topic.clone())
             .with_partitions(partitions.collect());
         let response = FetchResponse::default().with_responses(vec![topic]);
-        answer(header, &response)
+        respond(header, &response)
     })
 }
 
@@ -52,9 +52,9 @@ fn patient_broker() -> Handler {
 async fn an_idle_partition_does_not_hold_up_a_busy_one() {
     let cluster = FakeCluster::start(1).await;
     cluster.model.lock().partitions = 2;
-    cluster.model.lock().handler = Some(patient_broker());
+    cluster.model.lock().handler = Some(long_polling_broker());
     let mut config = ConsumerConfig::new(ClientConfig::new(cluster.bootstrap()));
-    // Less than an answer brings: some of it stays for the next poll.
+    // Poll fewer records than a fetch returns, so that some stay buffered.
     config.poll_records_max = 2;
     let mut consumer = Consumer::new(config).unwrap();
     let partitions = [0, IDLE].map(|index| TopicPartition::new(TOPIC, index));

@@ -1,8 +1,8 @@
-//! The consumer's membership against a coordinator that follows a script.
+//! Tests group membership against a scripted coordinator.
 
 use std::{sync::Arc, time::Duration};
 
-use crate::fake_broker::{FakeCluster, Handler, Model, Reply, TOPIC, answer, node_id};
+use crate::fake_broker::{FakeCluster, Handler, Model, Reply, TOPIC, node_id, respond};
 use bytes::{BufMut, Bytes, BytesMut};
 use ottla_client::{ClientConfig, Consumer, ConsumerConfig, ConsumerError, ErrorCode, GroupError};
 use ottla_wire::{
@@ -16,26 +16,26 @@ use ottla_wire::{
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// An assignment of nothing: version, topics, user data.
-const NOTHING: &[u8] = &[0, 0, 0, 0, 0, 0, 0xff, 0xff, 0xff, 0xff];
+/// An encoded empty assignment: version 0, no topics, null user data.
+const EMPTY_ASSIGNMENT: &[u8] = &[0, 0, 0, 0, 0, 0, 0xff, 0xff, 0xff, 0xff];
 
-/// A group whose other members lead it.
+/// The state of a fake group coordinator. By default another member is the group leader.
 #[derive(Default)]
 struct Group {
     coordinator: usize,
-    /// Brokers that were asked to join.
+    /// The broker that received each JoinGroup request.
     joins: Vec<usize>,
     heartbeats: usize,
     leaves: usize,
-    /// Every join is refused: another process holds the instance id.
+    /// Whether to reject every join with FENCED_INSTANCE_ID.
     is_fencing: bool,
-    /// A join with a name is answered once all others are here: never.
+    /// Whether a join with a member id hangs forever, as if waiting for other members.
     waits_for_others: bool,
-    /// The first join is never answered, and the next broker coordinates from then on.
+    /// Whether the first join hangs while the coordinator moves to the next broker.
     hangs_and_moves: bool,
-    /// The member leads, beside one that subscribes to [`TOPIC`].
-    is_led: bool,
-    /// It is told to leave the assignment as it was.
+    /// Whether the consumer is the group leader, with another member subscribed to [`TOPIC`].
+    is_leader: bool,
+    /// Whether the JoinGroup response sets `skip_assignment`.
     skips_assignment: bool,
 }
 
@@ -65,19 +65,19 @@ impl Group {
                 self.join(broker, header, &request)
             }
             Api::SyncGroup => {
-                let assignment = Bytes::from_static(NOTHING);
-                answer(
+                let assignment = Bytes::from_static(EMPTY_ASSIGNMENT);
+                respond(
                     header,
                     &SyncGroupResponse::default().with_assignment(assignment),
                 )
             }
             Api::Heartbeat => {
                 self.heartbeats += 1;
-                answer(header, &HeartbeatResponse::default())
+                respond(header, &HeartbeatResponse::default())
             }
             Api::LeaveGroup => {
                 self.leaves += 1;
-                answer(header, &LeaveGroupResponse::default())
+                respond(header, &LeaveGroupResponse::default())
             }
             other => panic!("{other:?} is not expected"),
         }
@@ -89,7 +89,7 @@ impl Group {
             .with_node_id(node_id(self.coordinator).into())
             .with_host(StrBytes::from_string(host.clone()))
             .with_port((*port).into());
-        answer(
+        respond(
             header,
             &FindCoordinatorResponse::default().with_coordinators(vec![row]),
         )
@@ -104,7 +104,7 @@ impl Group {
             let response = JoinGroupResponse::default()
                 .with_error_code(ErrorCode::MemberIdRequired.code())
                 .with_member_id(StrBytes::from_static_str("member"));
-            return answer(header, &response);
+            return respond(header, &response);
         }
         if std::mem::take(&mut self.hangs_and_moves) {
             self.coordinator += 1;
@@ -119,7 +119,7 @@ impl Group {
         response.protocol_name = Some(StrBytes::from_static_str("range"));
         response.leader = StrBytes::from_static_str("another");
         response.member_id = StrBytes::from_static_str("member");
-        if self.is_led {
+        if self.is_leader {
             response.leader = response.member_id.clone();
             response.skip_assignment = self.skips_assignment;
             let member = |id, metadata| {
@@ -132,11 +132,11 @@ impl Group {
                 member("another", subscription(TOPIC)),
             ];
         }
-        answer(header, &response)
+        respond(header, &response)
     }
 }
 
-/// Version 0 of a subscription to one topic.
+/// Encodes a v0 subscription to one topic.
 fn subscription(topic: &str) -> Bytes {
     let mut bytes = BytesMut::new();
     bytes.put_i16(0);
@@ -154,28 +154,28 @@ fn config(cluster: &FakeCluster) -> ConsumerConfig {
     config
 }
 
-pub(crate) async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
+pub(crate) async fn until(description: &str, mut condition: impl FnMut() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(10);
-    while !is_so() {
-        assert!(Instant::now() < deadline, "{what}");
+    while !condition() {
+        assert!(Instant::now() < deadline, "{description}");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
 
 #[tokio::test]
-async fn a_member_is_kept_alive_before_the_poll_after_its_join() {
+async fn heartbeats_start_before_the_next_poll() {
     let (cluster, group) = start(Group::default()).await;
     let mut consumer = Consumer::new(config(&cluster)).unwrap();
     consumer.subscribe([TOPIC]).await.unwrap();
     consumer.poll(Duration::ZERO).await.unwrap();
-    // Nobody polls: the round ends, and the heart beats all the same.
+    // The join completes and heartbeats start without another poll.
     until("two heartbeats", || group.lock().heartbeats >= 2).await;
     assert_eq!(group.lock().joins, [0]);
     consumer.close(Duration::from_secs(5)).await;
 }
 
 #[tokio::test]
-async fn a_coordinator_that_was_replaced_during_a_join_is_given_up() {
+async fn join_fails_over_when_the_coordinator_moves() {
     let (cluster, group) = start(Group {
         hangs_and_moves: true,
         ..Group::default()
@@ -193,12 +193,12 @@ async fn a_coordinator_that_was_replaced_during_a_join_is_given_up() {
 }
 
 #[tokio::test]
-async fn a_round_that_outlives_its_subscription_ends_with_leaving() {
+async fn unsubscribing_during_a_join_leaves_the_group() {
     let (cluster, group) = start(Group::default()).await;
     let mut consumer = Consumer::new(config(&cluster)).unwrap();
     consumer.subscribe([TOPIC]).await.unwrap();
     consumer.poll(Duration::ZERO).await.unwrap();
-    // The round has hardly begun.
+    // The JoinGroup request has not reached the coordinator yet.
     assert_eq!(group.lock().joins, [0; 0]);
     consumer.unsubscribe().await;
     until("the member leaves", || group.lock().leaves == 1).await;
@@ -208,7 +208,7 @@ async fn a_round_that_outlives_its_subscription_ends_with_leaving() {
 }
 
 #[tokio::test]
-async fn a_consumer_closed_in_its_first_round_leaves_the_group() {
+async fn closing_during_the_first_join_leaves_the_group() {
     let (cluster, group) = start(Group {
         waits_for_others: true,
         ..Group::default()
@@ -218,10 +218,10 @@ async fn a_consumer_closed_in_its_first_round_leaves_the_group() {
     consumer.subscribe([TOPIC]).await.unwrap();
     consumer.poll(Duration::ZERO).await.unwrap();
     until("two joins", || group.lock().joins.len() == 2).await;
-    let begun = Instant::now();
+    let started = Instant::now();
     consumer.close(Duration::from_secs(5)).await;
     assert_eq!(group.lock().leaves, 1);
-    assert!(begun.elapsed() < Duration::from_secs(2));
+    assert!(started.elapsed() < Duration::from_secs(2));
 }
 
 #[tokio::test]
@@ -242,14 +242,14 @@ async fn a_fenced_member_does_not_join_before_the_next_subscription() {
             ConsumerError::Group(GroupError::Refused(ErrorCode::FencedInstanceId))
         );
         assert!(fenced, "{error:?}");
-        // Several times the pause before another attempt.
+        // Poll for several times the retry backoff, to show that no join is retried.
         consumer.poll(Duration::from_millis(500)).await.unwrap();
         assert_eq!(group.lock().joins.len(), joins);
     }
     consumer.close(Duration::from_secs(5)).await;
 }
 
-/// Polls until the member has joined so often.
+/// Polls until the coordinator has received `count` joins.
 async fn joins(consumer: &mut Consumer, group: &Mutex<Group>, count: usize) {
     let deadline = Instant::now() + Duration::from_secs(10);
     while group.lock().joins.len() < count {
@@ -259,9 +259,9 @@ async fn joins(consumer: &mut Consumer, group: &Mutex<Group>, count: usize) {
 }
 
 #[tokio::test]
-async fn a_leader_divides_a_topic_that_only_others_want_once_it_exists() {
+async fn leader_rejoins_when_another_members_topic_is_created() {
     let (cluster, group) = start(Group {
-        is_led: true,
+        is_leader: true,
         ..Group::default()
     })
     .await;
@@ -277,9 +277,9 @@ async fn a_leader_divides_a_topic_that_only_others_want_once_it_exists() {
 }
 
 #[tokio::test]
-async fn a_leader_that_came_back_still_sees_topics_grow() {
+async fn restarted_static_leader_rejoins_when_partitions_are_added() {
     let (cluster, group) = start(Group {
-        is_led: true,
+        is_leader: true,
         skips_assignment: true,
         ..Group::default()
     })

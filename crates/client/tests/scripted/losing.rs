@@ -1,10 +1,10 @@
-//! What a consumer tells when some of its partitions cannot be read, or are no longer its own.
+//! Tests how the consumer reports unreadable and lost partitions.
 
 use std::{sync::Arc, time::Duration};
 
 use crate::{
     consuming::batch,
-    fake_broker::{FakeCluster, Handler, Model, Reply, TOPIC, answer, node_id},
+    fake_broker::{FakeCluster, Handler, Model, Reply, TOPIC, node_id, respond},
     joining::until,
 };
 use bytes::{BufMut, Bytes, BytesMut};
@@ -26,24 +26,24 @@ use ottla_wire::{
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// Records in each answer of a log without an end.
+/// Number of records in each fetch response.
 const RECORDS: i64 = 100;
-/// The topic's partition that nobody may read.
+/// The partition whose fetches fail with TOPIC_AUTHORIZATION_FAILED.
 const FORBIDDEN: i32 = 1;
 
-/// A coordinator with one member, which has all of the topic's first partition.
+/// A fake coordinator that assigns partition 0 to its only member.
 #[derive(Default)]
 struct Group {
     joins: usize,
     generation: i32,
-    /// The generation that the last heartbeat was for.
-    beats_in: i32,
+    /// The generation of the last heartbeat.
+    heartbeat_generation: i32,
     committed: Vec<i64>,
-    /// The group wants another round, which ends at once.
-    wants_round: bool,
-    /// The group wants to begin another round, which does not end.
+    /// Whether to trigger a rebalance that completes immediately.
+    needs_rebalance: bool,
+    /// Whether to trigger a rebalance that never completes.
     is_rebalancing: bool,
-    /// The coordinator answers nothing any more.
+    /// Whether the coordinator has stopped responding.
     is_silent: bool,
 }
 
@@ -52,18 +52,18 @@ impl Group {
         match header.api {
             Api::Fetch => return fetch(model, header, body),
             Api::FindCoordinator => return find_coordinator(model, header),
-            Api::ListOffsets => return answer(header, &ListOffsetsResponse::default()),
+            Api::ListOffsets => return respond(header, &ListOffsetsResponse::default()),
             _ if self.is_silent => return Reply::Hang,
             _ => {}
         }
         match header.api {
-            Api::OffsetFetch => answer(header, &OffsetFetchResponse::default()),
+            Api::OffsetFetch => respond(header, &OffsetFetchResponse::default()),
             Api::JoinGroup => {
                 self.joins += 1;
                 if self.is_rebalancing {
                     return Reply::Hang;
                 }
-                self.wants_round = false;
+                self.needs_rebalance = false;
                 self.generation += 1;
                 let mut response = JoinGroupResponse::default();
                 response.generation_id = self.generation;
@@ -71,23 +71,23 @@ impl Group {
                 response.protocol_name = Some(StrBytes::from_static_str("cooperative-sticky"));
                 response.leader = StrBytes::from_static_str("another");
                 response.member_id = StrBytes::from_static_str("member");
-                answer(header, &response)
+                respond(header, &response)
             }
             Api::SyncGroup => {
                 let response = SyncGroupResponse::default().with_assignment(assignment());
-                answer(header, &response)
+                respond(header, &response)
             }
             Api::OffsetCommit => self.commit(header, body),
             Api::Heartbeat => {
                 let request: HeartbeatRequest = decode_request(header.version, body).unwrap();
-                self.beats_in = request.generation_id;
+                self.heartbeat_generation = request.generation_id;
                 let mut response = HeartbeatResponse::default();
-                if self.is_rebalancing || self.wants_round {
+                if self.is_rebalancing || self.needs_rebalance {
                     response.error_code = ErrorCode::RebalanceInProgress.code();
                 }
-                answer(header, &response)
+                respond(header, &response)
             }
-            Api::LeaveGroup => answer(header, &LeaveGroupResponse::default()),
+            Api::LeaveGroup => respond(header, &LeaveGroupResponse::default()),
             other => panic!("{other:?} is not expected"),
         }
     }
@@ -104,11 +104,11 @@ impl Group {
         let mut topic = OffsetCommitResponseTopic::default().with_partitions(vec![row]);
         topic.name.0 = StrBytes::from_static_str(TOPIC);
         let response = OffsetCommitResponse::default().with_topics(vec![topic]);
-        answer(header, &response)
+        respond(header, &response)
     }
 }
 
-/// Version 0 of an assignment of the first partition.
+/// Encodes a v0 assignment of partition 0.
 fn assignment() -> Bytes {
     let mut bytes = BytesMut::new();
     bytes.put_i16(0);
@@ -128,31 +128,31 @@ fn find_coordinator(model: &Model, header: &RequestHeader) -> Reply {
         .with_host(StrBytes::from_string(host.clone()))
         .with_port((*port).into());
     let response = FindCoordinatorResponse::default().with_coordinators(vec![row]);
-    answer(header, &response)
+    respond(header, &response)
 }
 
-/// Answers from a log without an end.
+/// Serves a fetch from an infinite log.
 pub(crate) fn fetch(model: &Model, header: &RequestHeader, body: Bytes) -> Reply {
     let request: FetchRequest = decode_request(header.version, body).unwrap();
-    let asked = &request.topics[0];
-    let partitions = asked.partitions.iter().map(|asked| {
-        let mut data = PartitionData::default().with_partition_index(asked.partition);
+    let requested = &request.topics[0];
+    let partitions = requested.partitions.iter().map(|requested| {
+        let mut data = PartitionData::default().with_partition_index(requested.partition);
         data.preferred_read_replica = (-1).into();
-        if asked.partition == FORBIDDEN {
+        if requested.partition == FORBIDDEN {
             data.error_code = ErrorCode::TopicAuthorizationFailed.code();
         } else {
-            let offsets = asked.fetch_offset..asked.fetch_offset + RECORDS;
+            let offsets = requested.fetch_offset..requested.fetch_offset + RECORDS;
             let batches = offsets.map(|offset| batch(offset, model.leader_epoch));
             data.records = Some(Bytes::from(batches.collect::<Vec<_>>().concat()));
         }
         data
     });
     let topic = FetchableTopicResponse::default()
-        .with_topic_id(asked.topic_id)
-        .with_topic(asked.topic.clone())
+        .with_topic_id(requested.topic_id)
+        .with_topic(requested.topic.clone())
         .with_partitions(partitions.collect());
     let response = FetchResponse::default().with_responses(vec![topic]);
-    answer(header, &response)
+    respond(header, &response)
 }
 
 async fn start() -> (FakeCluster, Arc<Mutex<Group>>) {
@@ -182,7 +182,7 @@ async fn a_partition_that_cannot_be_read_is_not_hidden_by_one_that_can() {
     for partition in &partitions {
         consumer.seek(partition, 0).unwrap();
     }
-    // One answer brings the error and the records.
+    // A single fetch response contains both the error and the records.
     let error = consumer.poll(Duration::from_secs(10)).await.unwrap_err();
     assert!(matches!(error, ConsumerError::Refused { .. }), "{error:?}");
     let polled = consumer.poll(Duration::from_secs(10)).await.unwrap();
@@ -190,7 +190,7 @@ async fn a_partition_that_cannot_be_read_is_not_hidden_by_one_that_can() {
     consumer.close(Duration::from_secs(5)).await;
 }
 
-/// A cooperative member that reads.
+/// Returns a cooperative consumer that has joined the group and owns partition 0.
 async fn member(cluster: &FakeCluster) -> Consumer {
     let mut config = config(cluster).group("g");
     config.assignors = vec![Assignor::CooperativeSticky];
@@ -208,8 +208,8 @@ async fn member(cluster: &FakeCluster) -> Consumer {
     consumer
 }
 
-/// Polls until the member has begun its second round, with a pause after each poll.
-async fn begin_round(consumer: &mut Consumer, group: &Mutex<Group>, pause: Duration) {
+/// Polls until the member sends its second JoinGroup, sleeping for `pause` after each poll.
+async fn begin_rebalance(consumer: &mut Consumer, group: &Mutex<Group>, pause: Duration) {
     let deadline = Instant::now() + Duration::from_secs(10);
     while group.lock().joins < 2 {
         assert!(Instant::now() < deadline);
@@ -218,23 +218,23 @@ async fn begin_round(consumer: &mut Consumer, group: &Mutex<Group>, pause: Durat
     }
 }
 
-/// A member as above, in a round that does not end.
-async fn in_an_endless_round(cluster: &FakeCluster, group: &Mutex<Group>) -> Consumer {
+/// Returns a cooperative consumer that is stuck in a rebalance.
+async fn stuck_in_rebalance(cluster: &FakeCluster, group: &Mutex<Group>) -> Consumer {
     let mut consumer = member(cluster).await;
     group.lock().is_rebalancing = true;
-    begin_round(&mut consumer, group, Duration::from_millis(5)).await;
+    begin_rebalance(&mut consumer, group, Duration::from_millis(5)).await;
     consumer
 }
 
 #[tokio::test]
-async fn a_cooperative_member_commits_after_a_round_that_ended_since_its_last_poll() {
+async fn cooperative_member_commits_after_a_rebalance_between_polls() {
     let (cluster, group) = start().await;
     let mut consumer = member(&cluster).await;
-    group.lock().wants_round = true;
-    // Time for the whole round: the next poll would hear of its end.
-    begin_round(&mut consumer, &group, Duration::from_millis(100)).await;
+    group.lock().needs_rebalance = true;
+    // Sleep long enough for the rebalance to complete between two polls.
+    begin_rebalance(&mut consumer, &group, Duration::from_millis(100)).await;
     until("a heartbeat in the new generation", || {
-        group.lock().beats_in == 2
+        group.lock().heartbeat_generation == 2
     })
     .await;
     consumer.commit().await.unwrap();
@@ -244,9 +244,9 @@ async fn a_cooperative_member_commits_after_a_round_that_ended_since_its_last_po
 }
 
 #[tokio::test]
-async fn a_cooperative_member_reads_on_while_the_coordinator_knows_it() {
+async fn cooperative_member_keeps_consuming_during_a_rebalance() {
     let (cluster, group) = start().await;
-    let mut consumer = in_an_endless_round(&cluster, &group).await;
+    let mut consumer = stuck_in_rebalance(&cluster, &group).await;
     let until = Instant::now() + Duration::from_millis(1_500);
     while Instant::now() < until {
         let polled = consumer.poll(Duration::from_secs(10)).await.unwrap();
@@ -260,11 +260,14 @@ async fn a_cooperative_member_reads_on_while_the_coordinator_knows_it() {
 #[tokio::test]
 async fn g3_a_cooperative_member_that_cannot_rejoin_gives_its_partitions_up() {
     let (cluster, group) = start().await;
-    let mut consumer = in_an_endless_round(&cluster, &group).await;
+    let mut consumer = stuck_in_rebalance(&cluster, &group).await;
     group.lock().is_silent = true;
     let deadline = Instant::now() + Duration::from_secs(10);
     let events = loop {
-        assert!(Instant::now() < deadline, "it reads on");
+        assert!(
+            Instant::now() < deadline,
+            "the partitions were never reported lost"
+        );
         let polled = consumer.poll(Duration::from_millis(20)).await.unwrap();
         if !polled.events.is_empty() {
             break polled.events;

@@ -1,11 +1,6 @@
-//! The client against brokers that do what a test says. One binary of all these tests: each more is
-//! linked again.
+//! Client tests against scripted brokers, in one binary to save link time.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    reason = "a test that cannot go on fails"
-)]
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "tests may panic")]
 
 mod administering;
 mod consuming;

@@ -1,4 +1,4 @@
-//! The producer against brokers that fail by script: nothing is doubled, lost or reordered.
+//! Tests that the producer loses, duplicates and reorders no records under scripted broker faults.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ fn config(cluster: &FakeCluster) -> ProducerConfig {
     ProducerConfig::new(client)
 }
 
-/// Sends `count` records with small batches, and waits for all.
+/// Sends `count` numbered records and waits for all deliveries.
 async fn produce(producer: &Producer, count: usize) -> Vec<Result<Option<i64>, DeliveryError>> {
     let mut deliveries = Vec::new();
     for number in 0..count {
@@ -41,7 +41,7 @@ fn log(cluster: &FakeCluster) -> Vec<usize> {
         .collect()
 }
 
-/// Batches of a few records, so that many are under way.
+/// Configures small batches, so that several are in flight at the same time.
 fn small_batches(mut config: ProducerConfig) -> ProducerConfig {
     config.batch_bytes = 150;
     config.linger = Duration::ZERO;
@@ -66,7 +66,7 @@ async fn survives(faults: Vec<Option<Fault>>, records: usize) {
 }
 
 #[tokio::test]
-async fn every_fault_alone_is_invisible() {
+async fn each_fault_is_retried_transparently() {
     for fault in [
         Fault::CloseBeforeWrite,
         Fault::CloseAfterWrite,
@@ -74,11 +74,11 @@ async fn every_fault_alone_is_invisible() {
         Fault::MoveLeaderAfterWrite,
         Fault::MoveLeaderWithHint,
         Fault::HangAndMove,
-        Fault::Refuse(ErrorCode::NotEnoughReplicas),
-        Fault::Refuse(ErrorCode::NotLeaderOrFollower),
-        Fault::Refuse(ErrorCode::CorruptMessage),
+        Fault::Reject(ErrorCode::NotEnoughReplicas),
+        Fault::Reject(ErrorCode::NotLeaderOrFollower),
+        Fault::Reject(ErrorCode::CorruptMessage),
     ] {
-        // As the first request, in the middle of several under way, and twice in a row.
+        // Inject the fault on the first request, among pipelined requests, and twice in a row.
         survives(vec![Some(fault)], 20).await;
         survives(vec![None, None, Some(fault)], 40).await;
         survives(
@@ -90,7 +90,7 @@ async fn every_fault_alone_is_invisible() {
 }
 
 #[tokio::test]
-async fn random_faults_neither_double_nor_reorder() {
+async fn random_faults_neither_duplicate_nor_reorder() {
     let seed: u64 =
         std::env::var("SEED").map_or_else(|_| rand::random(), |seed| seed.parse().unwrap());
     println!("SEED={seed}");
@@ -102,8 +102,8 @@ async fn random_faults_neither_double_nor_reorder() {
             4 => Some(Fault::MoveLeader),
             5 => Some(Fault::MoveLeaderAfterWrite),
             6 => Some(Fault::MoveLeaderWithHint),
-            7 => Some(Fault::Refuse(ErrorCode::NotEnoughReplicas)),
-            8 => Some(Fault::Refuse(ErrorCode::LeaderNotAvailable)),
+            7 => Some(Fault::Reject(ErrorCode::NotEnoughReplicas)),
+            8 => Some(Fault::Reject(ErrorCode::LeaderNotAvailable)),
             _ => None,
         });
         survives(faults.collect(), 150)
@@ -112,7 +112,7 @@ async fn random_faults_neither_double_nor_reorder() {
 }
 
 #[tokio::test]
-async fn a_leader_named_by_the_error_is_used_without_a_pause() {
+async fn leader_hint_avoids_a_metadata_request() {
     let cluster = FakeCluster::start(3).await;
     let producer = Producer::new(config(&cluster)).unwrap();
     produce(&producer, 1).await;
@@ -125,9 +125,9 @@ async fn a_leader_named_by_the_error_is_used_without_a_pause() {
 }
 
 #[tokio::test]
-async fn a_refused_record_fails_alone_and_the_rest_goes_on_in_a_new_epoch() {
+async fn rejected_batch_fails_alone_and_the_rest_continue_in_a_new_epoch() {
     let cluster = FakeCluster::start(1).await;
-    cluster.script([None, Some(Fault::Refuse(ErrorCode::InvalidRecord))]);
+    cluster.script([None, Some(Fault::Reject(ErrorCode::InvalidRecord))]);
     let producer = Producer::new(small_batches(config(&cluster))).unwrap();
     let results = produce(&producer, 40).await;
     let failed: Vec<usize> = results
@@ -152,7 +152,7 @@ async fn a_refused_record_fails_alone_and_the_rest_goes_on_in_a_new_epoch() {
 }
 
 #[tokio::test]
-async fn an_error_says_whether_the_write_may_have_happened() {
+async fn errors_report_whether_the_write_may_have_happened() {
     let cluster = FakeCluster::start(1).await;
     let mut config = small_batches(config(&cluster));
     config.delivery_timeout = Duration::from_millis(300);
@@ -163,7 +163,7 @@ async fn an_error_says_whether_the_write_may_have_happened() {
     assert!(matches!(error, DeliveryError::TimedOut { .. }) && error.may_have_happened());
 
     cluster.model.lock().faults.clear();
-    cluster.script(vec![Some(Fault::Refuse(ErrorCode::NotEnoughReplicas)); 100]);
+    cluster.script(vec![Some(Fault::Reject(ErrorCode::NotEnoughReplicas)); 100]);
     let producer = Producer::new(config).unwrap();
     let results = produce(&producer, 1).await;
     let error = results[0].as_ref().unwrap_err();
@@ -203,7 +203,7 @@ async fn all_codecs_and_acks_and_old_brokers_work() {
 }
 
 #[tokio::test]
-async fn memory_is_bounded_and_a_full_buffer_is_an_error_in_time() {
+async fn send_times_out_when_the_buffer_is_full() {
     let cluster = FakeCluster::start(1).await;
     let mut config = config(&cluster);
     config.buffer_bytes = 5_000;
@@ -214,19 +214,19 @@ async fn memory_is_bounded_and_a_full_buffer_is_an_error_in_time() {
     let record = ProducerRecord::to(TOPIC).value(vec![b'1'; 2_000]);
     let _first = producer.send(record.clone()).await.unwrap();
     let _second = producer.send(record.clone()).await.unwrap();
-    let begun = tokio::time::Instant::now();
+    let started = tokio::time::Instant::now();
     let error = producer.send(record).await.unwrap_err();
     assert!(
         matches!(error, ottla_client::SendError::BufferFull),
         "{error:?}"
     );
-    assert!(begun.elapsed() >= Duration::from_millis(200));
+    assert!(started.elapsed() >= Duration::from_millis(200));
     producer.flush().await;
     assert_eq!(cluster.model.lock().log.len(), 2);
 }
 
 #[tokio::test]
-async fn a_silent_leader_is_given_up_whenever_another_one_is_elected() {
+async fn producer_fails_over_from_an_unresponsive_leader_after_a_late_election() {
     let cluster = FakeCluster::start(2).await;
     let mut config = config(&cluster);
     config.client.stall_probe_after = Duration::from_millis(50);
@@ -235,14 +235,14 @@ async fn a_silent_leader_is_given_up_whenever_another_one_is_elected() {
     cluster.script([Some(Fault::Hang)]);
     let sent = ProducerRecord::to(TOPIC).value("1");
     let delivery = producer.send(sent).await.unwrap();
-    // The election comes long after the first question about it.
-    let asked = |cluster: &FakeCluster| cluster.model.lock().metadata_requests;
-    let before = asked(&cluster);
+    // Move the leader only after several metadata refreshes have shown no change.
+    let requested = |cluster: &FakeCluster| cluster.model.lock().metadata_requests;
+    let before = requested(&cluster);
     let deadline = tokio::time::Instant::now() + Duration::from_secs(10);
-    while asked(&cluster) < before + 3 {
+    while requested(&cluster) < before + 3 {
         assert!(
             tokio::time::Instant::now() < deadline,
-            "metadata is not asked for again"
+            "metadata was not refreshed"
         );
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
@@ -254,7 +254,7 @@ async fn a_silent_leader_is_given_up_whenever_another_one_is_elected() {
 #[tokio::test]
 async fn a_partition_that_was_just_added_is_written_to() {
     let cluster = FakeCluster::start(1).await;
-    // Without sequences: the fake cluster's partitions share one log.
+    // Disable idempotence, because the fake cluster's partitions share one log.
     let producer = Producer::new(config(&cluster).acks(Acks::Leader)).unwrap();
     produce(&producer, 1).await;
     cluster.model.lock().partitions += 1;
@@ -267,30 +267,30 @@ async fn a_partition_that_was_just_added_is_written_to() {
 }
 
 #[tokio::test]
-async fn a_topic_that_nobody_writes_to_any_more_is_not_asked_for() {
+async fn idle_topic_is_dropped_from_metadata_requests() {
     let cluster = FakeCluster::start(1).await;
     let mut config = config(&cluster);
     config.client.metadata_max_age = Duration::from_millis(50);
     let producer = Producer::new(config).unwrap();
     produce(&producer, 1).await;
-    let asked = || cluster.model.lock().metadata_requests;
+    let requested = || cluster.model.lock().metadata_requests;
     let is_forgotten = async || {
-        cluster.model.lock().topics_asked.clear();
-        let before = asked();
-        while asked() < before + 4 {
+        cluster.model.lock().requested_topics.clear();
+        let before = requested();
+        while requested() < before + 4 {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        !cluster.model.lock().topics_asked.contains(TOPIC)
+        !cluster.model.lock().requested_topics.contains(TOPIC)
     };
     let forgotten = async { while !is_forgotten().await {} };
-    // There is no such topic: the producer asks for it until the time is over.
+    // This topic does not exist, so the send keeps triggering metadata requests.
     let other = producer.send(ProducerRecord::to("other").value("1"));
     tokio::select! {
         sent = other => panic!("{sent:?}"),
         () = forgotten => {}
     }
-    assert!(is_forgotten().await, "it is asked for again");
-    // Whoever writes to it again finds it again.
+    assert!(is_forgotten().await, "the idle topic is still requested");
+    // Producing to the dropped topic fetches its metadata again.
     assert_eq!(produce(&producer, 1).await, [Ok(Some(1))]);
     producer.close(Duration::from_secs(5)).await;
 }
@@ -300,7 +300,7 @@ async fn no_partition_waits_for_the_backlog_of_others() {
     let cluster = FakeCluster::start(1).await;
     cluster.model.lock().partitions = 3;
     let mut config = config(&cluster).acks(Acks::Leader);
-    // One batch a request, one request at a time.
+    // Allow one batch per request and one request in flight.
     (config.batch_bytes, config.in_flight_max) = (1, 1);
     config.request_bytes_max = 200;
     let producer = Producer::new(config).unwrap();
@@ -314,8 +314,8 @@ async fn no_partition_waits_for_the_backlog_of_others() {
     futures::future::join_all(deliveries).await;
     let order = log(&cluster);
     assert_eq!(order.len(), 61);
-    let place = order.iter().position(|partition| *partition == 2).unwrap();
-    assert!(place < 10, "{order:?}");
+    let position = order.iter().position(|partition| *partition == 2).unwrap();
+    assert!(position < 10, "{order:?}");
 }
 
 #[tokio::test]

@@ -1,9 +1,9 @@
-//! Where a consumer begins that asks for a time, while records keep coming.
+//! Tests seeking to a timestamp while records are being appended.
 
 use std::time::Duration;
 
 use crate::{
-    fake_broker::{FakeCluster, Handler, TOPIC, answer},
+    fake_broker::{FakeCluster, Handler, TOPIC, respond},
     losing::fetch,
 };
 use ottla_client::{ClientConfig, Consumer, ConsumerConfig, OffsetSpec, TopicPartition};
@@ -15,7 +15,8 @@ use ottla_wire::{
     },
 };
 
-/// No record is as late as anybody asks for, and five more come after each question.
+/// Returns a handler whose timestamp lookups find nothing, and whose log grows by five records
+/// after each ListOffsets.
 fn busy_log(mut end: i64) -> Handler {
     Box::new(move |model, _, header, body| {
         if header.api != Api::ListOffsets {
@@ -29,12 +30,12 @@ fn busy_log(mut end: i64) -> Handler {
         topic.name.0 = StrBytes::from_static_str(TOPIC);
         end += 5;
         let response = ListOffsetsResponse::default().with_topics(vec![topic]);
-        answer(header, &response)
+        respond(header, &response)
     })
 }
 
 #[tokio::test]
-async fn records_that_come_while_a_time_is_looked_for_are_not_skipped() {
+async fn records_appended_during_a_timestamp_lookup_are_not_skipped() {
     let cluster = FakeCluster::start(1).await;
     cluster.model.lock().handler = Some(busy_log(100));
     let config = ConsumerConfig::new(ClientConfig::new(cluster.bootstrap()));

@@ -1,10 +1,9 @@
-//! Even and sticky: who has a partition keeps it unless that makes the division uneven.
+//! The cooperative sticky assignor: members keep their partitions unless that unbalances the group.
 //!
 //! # Invariants
-//! * A partition that somebody owns is never assigned to another member in the same round: it is
-//!   given up first (KIP-429).
-//! * Loads of members that may take the same partitions differ by one at most, once what moves has
-//!   moved.
+//! * An owned partition is never assigned to another member in the same rebalance. It is revoked
+//!   first (KIP-429).
+//! * After all moves, members with the same subscription differ by at most one partition.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -31,18 +30,19 @@ pub(super) fn assign(members: &[&Member], counts: &Counts) -> Assignments {
         }
     }
     for partition in free {
-        if let Some(taker) = plan.least_loaded(&partition.topic) {
-            plan.give(taker, partition);
+        if let Some(assignee) = plan.least_loaded(&partition.topic) {
+            plan.give(assignee, partition);
         }
     }
     while plan.move_one() {}
-    plan.without_what_others_own(&owners)
+    plan.without_unrevoked(&owners)
 }
 
-/// Who owns what: the claim of the latest generation counts, and none if two are equal.
+/// Resolves each partition's current owner. The claim with the latest generation wins; a tie means
+/// no owner.
 fn owners(members: &[&Member], counts: &Counts) -> BTreeMap<TopicPartition, usize> {
     let mut claims: BTreeMap<TopicPartition, (i32, Option<usize>)> = BTreeMap::new();
-    for (place, member) in members.iter().enumerate() {
+    for (slot, member) in members.iter().enumerate() {
         for partition in &member.owned {
             let exists = counts
                 .get(&partition.topic)
@@ -50,19 +50,19 @@ fn owners(members: &[&Member], counts: &Counts) -> BTreeMap<TopicPartition, usiz
             if !exists || !member.subscribes(&partition.topic) {
                 continue;
             }
-            let claim = (member.generation, Some(place));
+            let claim = (member.generation, Some(slot));
             let best = claims.entry(partition.clone()).or_insert(claim);
             if member.generation > best.0 {
                 *best = claim;
-            } else if member.generation == best.0 && best.1 != Some(place) {
+            } else if member.generation == best.0 && best.1 != Some(slot) {
                 best.1 = None;
             }
         }
     }
-    let sure = |(partition, (_, owner)): (TopicPartition, (i32, Option<usize>))| {
+    let undisputed = |(partition, (_, owner)): (TopicPartition, (i32, Option<usize>))| {
         owner.map(|owner| (partition, owner))
     };
-    claims.into_iter().filter_map(sure).collect()
+    claims.into_iter().filter_map(undisputed).collect()
 }
 
 struct Plan<'a> {
@@ -71,47 +71,47 @@ struct Plan<'a> {
 }
 
 impl Plan<'_> {
-    fn give(&mut self, taker: usize, partition: TopicPartition) {
-        if let Some(load) = self.loads.get_mut(taker) {
+    fn give(&mut self, assignee: usize, partition: TopicPartition) {
+        if let Some(load) = self.loads.get_mut(assignee) {
             load.insert(partition);
         }
     }
 
-    fn load(&self, place: usize) -> usize {
-        self.loads.get(place).map_or(0, BTreeSet::len)
+    fn load(&self, slot: usize) -> usize {
+        self.loads.get(slot).map_or(0, BTreeSet::len)
     }
 
     fn least_loaded(&self, topic: &str) -> Option<usize> {
-        let takers = self
+        let subscribers = self
             .members
             .iter()
             .enumerate()
             .filter(|(_, m)| m.subscribes(topic));
-        takers
-            .map(|(place, _)| place)
-            .min_by_key(|place| self.load(*place))
+        subscribers
+            .map(|(slot, _)| slot)
+            .min_by_key(|slot| self.load(*slot))
     }
 
-    /// Moves one partition from a member to one that has at least two less; false if there is none.
-    /// Every move makes the sum of squared loads smaller, so this ends.
+    /// Moves one partition to a member that has at least two fewer, or returns `false`. Each move
+    /// lowers the sum of squared loads, so repeating it terminates.
     fn move_one(&mut self) -> bool {
         let mut by_load: Vec<usize> = (0..self.members.len()).collect();
-        by_load.sort_by_key(|place| std::cmp::Reverse(self.load(*place)));
-        for giver in by_load {
-            let Some(load) = self.loads.get(giver) else {
+        by_load.sort_by_key(|slot| std::cmp::Reverse(self.load(*slot)));
+        for donor in by_load {
+            let Some(load) = self.loads.get(donor) else {
                 continue;
             };
-            // The last ones move: the first stay where they are from round to round.
+            // Move the highest partitions first, so that the lowest stay put across rebalances.
             for partition in load.iter().rev() {
-                let Some(taker) = self.least_loaded(&partition.topic) else {
+                let Some(assignee) = self.least_loaded(&partition.topic) else {
                     continue;
                 };
-                if self.load(taker) + 1 < load.len() {
+                if self.load(assignee) + 1 < load.len() {
                     let partition = partition.clone();
-                    if let Some(load) = self.loads.get_mut(giver) {
+                    if let Some(load) = self.loads.get_mut(donor) {
                         load.remove(&partition);
                     }
-                    self.give(taker, partition);
+                    self.give(assignee, partition);
                     return true;
                 }
             }
@@ -119,30 +119,31 @@ impl Plan<'_> {
         false
     }
 
-    fn without_what_others_own(self, owners: &BTreeMap<TopicPartition, usize>) -> Assignments {
-        // Somebody may own it even if the claim does not count: then nobody gets it this round.
+    fn without_unrevoked(self, owners: &BTreeMap<TopicPartition, usize>) -> Assignments {
+        // A partition that another member claims, even invalidly, stays unassigned until it is
+        // revoked.
         let claimed: BTreeMap<&TopicPartition, Vec<usize>> = {
             let mut claimed: BTreeMap<&TopicPartition, Vec<usize>> = BTreeMap::new();
-            for (place, member) in self.members.iter().enumerate() {
+            for (slot, member) in self.members.iter().enumerate() {
                 for partition in &member.owned {
-                    claimed.entry(partition).or_default().push(place);
+                    claimed.entry(partition).or_default().push(slot);
                 }
             }
             claimed
         };
-        let is_free_for = |partition: &TopicPartition, place: usize| {
+        let is_free_for = |partition: &TopicPartition, slot: usize| {
             let by_another = claimed
                 .get(partition)
-                .is_some_and(|by| by.iter().any(|other| *other != place));
-            // An outdated claim does not hinder the owner of the latest generation.
-            owners.get(partition) == Some(&place) || !by_another
+                .is_some_and(|by| by.iter().any(|other| *other != slot));
+            // A stale claim does not block the owner from the latest generation.
+            owners.get(partition) == Some(&slot) || !by_another
         };
         let members = self.members.iter().zip(self.loads).enumerate();
         members
-            .map(|(place, (member, load))| {
+            .map(|(slot, (member, load))| {
                 let kept = load
                     .into_iter()
-                    .filter(|partition| is_free_for(partition, place));
+                    .filter(|partition| is_free_for(partition, slot));
                 (member.id.clone(), kept.collect())
             })
             .collect()
@@ -174,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_left_keeps_what_it_has() {
+    fn remaining_members_keep_their_partitions() {
         let members = [
             member("a", &["t"], &[("t", 1), ("t", 4)]),
             member("c", &["t"], &[("t", 0), ("t", 5)]),
@@ -192,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn equal_claims_are_given_up_by_both() {
+    fn tied_claims_are_revoked_from_both_members() {
         let members = [
             member("a", &["t"], &[("t", 0)]),
             member("b", &["t"], &[("t", 0)]),

@@ -1,4 +1,4 @@
-//! The queue against every kind of answer, without a network.
+//! Tests the partition queue against each produce outcome, without a network.
 
 use tokio::sync::{Semaphore, oneshot};
 
@@ -12,7 +12,7 @@ use crate::{
 
 type Waiter = oneshot::Receiver<Result<RecordMetadata, DeliveryError>>;
 
-const NAMED: Identity = Identity {
+const IDENTITY: Identity = Identity {
     id: ProducerId(7),
     epoch: ProducerEpoch::ZERO,
 };
@@ -28,16 +28,16 @@ fn queue() -> Queue {
     })
 }
 
-/// A batch of `records` records, with the last one's waiter.
+/// Returns a batch of `records` records, and the last record's delivery receiver.
 fn batch(now: Instant, id: u64, records: usize) -> (Batch, Waiter) {
     let deadline = now + Duration::from_secs(10);
     let mut batch = Batch::new(TopicPartition::new("t", 0), id, now, deadline);
-    let room = std::sync::Arc::new(Semaphore::new(10_000));
+    let permits = std::sync::Arc::new(Semaphore::new(10_000));
     let mut last = None;
     for _ in 0..records {
         let (waiter, receiver) = oneshot::channel();
         let record = ProducerRecord::to("t").value("v");
-        let permit = std::sync::Arc::clone(&room)
+        let permit = std::sync::Arc::clone(&permits)
             .try_acquire_many_owned(37)
             .unwrap();
         batch.push(record, 0, waiter, permit);
@@ -57,7 +57,7 @@ fn retry() -> Outcome {
     Outcome::Retry {
         reason: "x".to_owned(),
         may_have_happened: true,
-        at_once: true,
+        immediately: true,
     }
 }
 
@@ -67,12 +67,12 @@ fn out_of_order() -> Outcome {
     }
 }
 
-/// A queue whose identity is known to the log, with `count` single-record batches waiting.
-fn proven(now: Instant, count: u64) -> (Queue, Vec<Waiter>) {
+/// Returns a queue with one acknowledged batch and `count` single-record batches waiting.
+fn after_first_ack(now: Instant, count: u64) -> (Queue, Vec<Waiter>) {
     let mut queue = queue();
     let (first, _) = batch(now, 1000, 1);
     queue.push(first);
-    let first = queue.take(Some(NAMED)).unwrap();
+    let first = queue.take(Some(IDENTITY)).unwrap();
     queue.complete(first, written(0), now);
     let mut waiters = Vec::new();
     for id in 0..count {
@@ -86,7 +86,7 @@ fn proven(now: Instant, count: u64) -> (Queue, Vec<Waiter>) {
 fn take_all(queue: &mut Queue, now: Instant) -> Vec<Batch> {
     let mut taken = Vec::new();
     while queue.is_ready(now, true) {
-        taken.push(queue.take(Some(NAMED)).unwrap());
+        taken.push(queue.take(Some(IDENTITY)).unwrap());
     }
     taken
 }
@@ -99,7 +99,7 @@ fn sequences(batches: &[Batch]) -> Vec<(i16, i32)> {
 }
 
 #[test]
-fn one_batch_is_under_way_until_the_log_knows_the_producer_then_five() {
+fn one_batch_is_in_flight_until_the_first_ack_then_five() {
     let now = Instant::now();
     let mut queue = queue();
     for id in 0..9 {
@@ -113,18 +113,18 @@ fn one_batch_is_under_way_until_the_log_knows_the_producer_then_five() {
 }
 
 #[test]
-fn failed_batches_go_again_in_order_once_all_are_answered() {
+fn failed_batches_are_resent_in_order_after_all_complete() {
     let now = Instant::now();
-    let (mut queue, _waiters) = proven(now, 6);
+    let (mut queue, _waiters) = after_first_ack(now, 6);
     let mut sent = take_all(&mut queue, now);
     assert_eq!(sequences(&sent), [(0, 1), (0, 2), (0, 3), (0, 4), (0, 5)]);
-    // The connection broke: answers come back in any order, one of them was a success.
+    // Simulate a broken connection: results arrive in any order, and one is a success.
     queue.complete(sent.remove(3), retry(), now);
     assert!(!queue.is_ready(now, true));
     queue.complete(sent.remove(2), retry(), now);
     queue.complete(sent.remove(0), written(1), now);
     queue.complete(sent.remove(1), retry(), now);
-    assert!(!queue.is_ready(now, true), "one is still under way");
+    assert!(!queue.is_ready(now, true), "one is still in flight");
     queue.complete(sent.remove(0), retry(), now);
     assert_eq!(
         sequences(&take_all(&mut queue, now)),
@@ -133,9 +133,9 @@ fn failed_batches_go_again_in_order_once_all_are_answered() {
 }
 
 #[test]
-fn a_gap_behind_an_unsettled_batch_is_only_retried() {
+fn gap_after_an_incomplete_batch_is_retried_in_the_same_epoch() {
     let now = Instant::now();
-    let (mut queue, _waiters) = proven(now, 2);
+    let (mut queue, _waiters) = after_first_ack(now, 2);
     let mut sent = take_all(&mut queue, now);
     queue.complete(sent.remove(0), retry(), now);
     queue.complete(sent.remove(0), out_of_order(), now);
@@ -146,15 +146,15 @@ fn a_gap_behind_an_unsettled_batch_is_only_retried() {
 #[test]
 fn a_gap_that_cannot_close_begins_a_new_epoch() {
     let now = Instant::now();
-    let (mut queue, mut waiters) = proven(now, 3);
+    let (mut queue, mut waiters) = after_first_ack(now, 3);
     let mut sent = take_all(&mut queue, now);
-    let refused = refused(ErrorCode::InvalidRecord, false);
-    queue.complete(sent.remove(0), Outcome::Failed(refused.clone()), now);
+    let rejected = rejected(ErrorCode::InvalidRecord, false);
+    queue.complete(sent.remove(0), Outcome::Failed(rejected.clone()), now);
     queue.complete(sent.remove(0), out_of_order(), now);
     queue.complete(sent.remove(0), out_of_order(), now);
-    assert_eq!(waiters[0].try_recv().unwrap(), Err(refused));
+    assert_eq!(waiters[0].try_recv().unwrap(), Err(rejected));
     let later = now + Duration::from_secs(1);
-    // Unproven again: one at a time.
+    // In a new producer epoch, only one batch is in flight until it is acknowledged.
     let mut sent = take_all(&mut queue, later);
     assert_eq!(sequences(&sent), [(1, 0)]);
     queue.complete(sent.remove(0), written(5), later);
@@ -165,7 +165,7 @@ fn a_gap_that_cannot_close_begins_a_new_epoch() {
 #[test]
 fn a_batch_of_unknown_outcome_keeps_its_sequence_after_an_earlier_one_expired() {
     let now = Instant::now();
-    let (mut queue, mut waiters) = proven(now, 2);
+    let (mut queue, mut waiters) = after_first_ack(now, 2);
     let mut sent = take_all(&mut queue, now);
     sent[0].expire(true);
     queue.complete(sent.remove(0), retry(), now);
@@ -174,7 +174,7 @@ fn a_batch_of_unknown_outcome_keeps_its_sequence_after_an_earlier_one_expired() 
         panic!("delivered")
     };
     assert!(error.may_have_happened());
-    // The second may be in the log: only the broker's word frees it from its sequence.
+    // The second batch may be in the log, so it keeps its sequence until the broker rejects it.
     let mut sent = take_all(&mut queue, now);
     assert_eq!(sequences(&sent), [(0, 2)]);
     queue.complete(sent.remove(0), out_of_order(), now);
@@ -185,7 +185,7 @@ fn a_batch_of_unknown_outcome_keeps_its_sequence_after_an_earlier_one_expired() 
 #[test]
 fn a_batch_that_is_too_large_is_split_in_its_place() {
     let now = Instant::now();
-    let (mut queue, _waiters) = proven(now, 0);
+    let (mut queue, _waiters) = after_first_ack(now, 0);
     let (large, mut waiter) = batch(now, 1, 5);
     queue.push(large);
     queue.push(batch(now, 2, 1).0);
@@ -199,7 +199,7 @@ fn a_batch_that_is_too_large_is_split_in_its_place() {
     let later = now + Duration::from_secs(1);
     let mut sent = take_all(&mut queue, later);
     assert_eq!(sequences(&sent), [(0, 1), (0, 3), (0, 6)]);
-    // The second half is still too large, and is split behind the first.
+    // The second half is still too large and is split again, keeping its order.
     queue.complete(sent.remove(0), written(1), later);
     queue.complete(sent.remove(0), too_large, later);
     queue.complete(sent.remove(0), out_of_order(), later);
@@ -212,7 +212,7 @@ fn a_batch_that_is_too_large_is_split_in_its_place() {
 }
 
 #[test]
-fn what_was_never_sent_expires_as_not_having_happened() {
+fn unsent_batch_expires_as_definitely_not_written() {
     let now = Instant::now();
     let mut queue = queue();
     let (waiting, mut waiter) = batch(now, 1, 1);
@@ -228,7 +228,7 @@ fn what_was_never_sent_expires_as_not_having_happened() {
 #[test]
 fn sequences_wrap_after_the_largest() {
     let now = Instant::now();
-    let (mut queue, _waiters) = proven(now, 0);
+    let (mut queue, _waiters) = after_first_ack(now, 0);
     queue.next_sequence = i32::MAX;
     queue.push(batch(now, 1, 3).0);
     queue.push(batch(now, 2, 1).0);
@@ -239,12 +239,12 @@ fn sequences_wrap_after_the_largest() {
 }
 
 #[test]
-fn nothing_is_sent_that_would_push_an_unsettled_batch_out_of_the_brokers_memory() {
+fn incomplete_batch_stays_within_the_brokers_deduplication_window() {
     let now = Instant::now();
-    let (mut queue, _waiters) = proven(now, 9);
+    let (mut queue, _waiters) = after_first_ack(now, 9);
     let mut sent = take_all(&mut queue, now);
     assert_eq!(sent.len(), 5);
-    // The first is refused again and again while those behind it are taken: it may be in the log.
+    // The first batch keeps failing with an unknown outcome while later batches succeed.
     queue.complete(sent.remove(0), retry(), now);
     for batch in sent {
         queue.complete(batch, written(2), now);
@@ -263,13 +263,13 @@ fn nothing_is_sent_that_would_push_an_unsettled_batch_out_of_the_brokers_memory(
 }
 
 #[test]
-fn a_queue_that_waits_for_an_answer_does_not_ask_to_be_looked_at_before() {
+fn full_window_does_not_schedule_an_early_wakeup() {
     let now = Instant::now();
-    let (mut queue, _waiters) = proven(now, 9);
+    let (mut queue, _waiters) = after_first_ack(now, 9);
     let linger = now + Duration::from_millis(5);
     assert_eq!(queue.next_wakeup(now), Some(linger));
     let _sent = take_all(&mut queue, now);
-    // The linger of those that are left is over, and the window is full.
+    // The remaining batches are past their linger, but the send window is full.
     let later = now + Duration::from_millis(50);
     assert_eq!(
         queue.next_wakeup(later),
