@@ -356,7 +356,7 @@ fn failure(error: ConsumerError) -> Failure {
             ..failure
         }
         .hint("`ottla topic offsets` shows which offsets exist"),
-        ConsumerError::Refused {
+        ConsumerError::Rejected {
             code: ErrorCode::UnknownTopicOrPartition,
             ..
         } => Failure {

@@ -2,7 +2,7 @@
 
 use std::{fmt, io, process::ExitCode};
 
-use ottla_client::{AdminError, ErrorCode, Refusal, RequestError};
+use ottla_client::{AdminError, BrokerError, ErrorCode, RequestError};
 
 /// The category of a failure, which determines the exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -117,8 +117,8 @@ impl From<io::Error> for Failure {
     }
 }
 
-impl From<Refusal> for Failure {
-    fn from(rejection: Refusal) -> Failure {
+impl From<BrokerError> for Failure {
+    fn from(rejection: BrokerError) -> Failure {
         let exit = match rejection.code {
             ErrorCode::UnknownTopicOrPartition
             | ErrorCode::UnknownTopicId
@@ -136,9 +136,9 @@ impl From<Refusal> for Failure {
 impl From<AdminError> for Failure {
     fn from(error: AdminError) -> Failure {
         match error {
-            AdminError::Refused(rejection) => rejection.into(),
+            AdminError::Rejected(rejection) => rejection.into(),
             AdminError::Request(error) => error.into(),
-            AdminError::NotInTime(last) => {
+            AdminError::TimedOut(last) => {
                 let last = last.map(|last| format!("; last error: {last}"));
                 let message = format!("timed out{}", last.unwrap_or_default());
                 Failure::failed(message)
@@ -197,7 +197,7 @@ mod tests {
     use super::*;
 
     fn rejected(code: ErrorCode) -> Failure {
-        Refusal {
+        BrokerError {
             code,
             message: None,
         }

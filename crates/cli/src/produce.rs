@@ -229,7 +229,7 @@ pub(crate) fn send_failure(error: &SendError) -> Failure {
     let failure = Failure::failed(error.to_string());
     match error {
         SendError::Topic {
-            error: TopicError::Refused(ErrorCode::UnknownTopicOrPartition),
+            error: TopicError::Rejected(ErrorCode::UnknownTopicOrPartition),
             ..
         } => Failure::not_found(error.to_string()),
         SendError::NoSuchPartition(_) => Failure::not_found(error.to_string())

@@ -319,7 +319,7 @@ async fn topics_configs_and_groups_are_administered() -> Result<()> {
     let name = topic(&admin, "admin", 1).await?;
     let again = admin.create_topic(NewTopic::new(&name)).await;
     ensure!(
-        matches!(&again, Err(AdminError::Refused(refusal)) if refusal.code == ErrorCode::TopicAlreadyExists),
+        matches!(&again, Err(AdminError::Rejected(rejection)) if rejection.code == ErrorCode::TopicAlreadyExists),
         "{again:?}"
     );
 
@@ -416,13 +416,13 @@ async fn partition_admin_requests_work() -> Result<()> {
     let result = elected?.remove(&partition).context("partition")?;
     let needless = result
         .as_ref()
-        .is_err_and(|refusal| refusal.code == ErrorCode::ElectionNotNeeded);
+        .is_err_and(|rejection| rejection.code == ErrorCode::ElectionNotNeeded);
     ensure!(result.is_ok() || needless, "{result:?}");
     let cancelled = admin
         .alter_reassignments(&BTreeMap::from([(partition.clone(), None)]))
         .await;
     let result = cancelled?.remove(&partition).context("partition")?;
-    let code = result.err().map(|refusal| refusal.code);
+    let code = result.err().map(|rejection| rejection.code);
     ensure!(
         code == Some(ErrorCode::NoReassignmentInProgress),
         "{code:?}"

@@ -57,7 +57,7 @@ impl Drop for ShutdownGuard {
 /// An error that a broker returned for a request or one of its items.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{code}{}", .message.as_deref().map(|m| format!(": {m}")).unwrap_or_default())]
-pub struct Refusal {
+pub struct BrokerError {
     /// The Kafka error code. Match on this rather than on the message.
     pub code: ErrorCode,
     /// The broker's error message.
@@ -69,13 +69,13 @@ pub struct Refusal {
 pub enum AdminError {
     /// A broker returned an error code.
     #[error(transparent)]
-    Refused(#[from] Refusal),
+    Rejected(#[from] BrokerError),
     /// No usable response was received: see [`RequestError::may_have_happened`].
     #[error(transparent)]
     Request(#[from] RequestError),
     /// The call timed out. Holds the last retriable error, if any.
     #[error("timed out{}", .0.as_deref().map(|e| format!(", last: {e}")).unwrap_or_default())]
-    NotInTime(Option<String>),
+    TimedOut(Option<String>),
 }
 
 impl Admin {
@@ -135,10 +135,10 @@ impl Admin {
 }
 
 /// Converts an item's error code and message to a `Result`.
-fn check_item(number: i16, message: Option<&StrBytes>) -> Result<(), Refusal> {
+fn check_item(number: i16, message: Option<&StrBytes>) -> Result<(), BrokerError> {
     match crate::error::code(number) {
         ErrorCode::None => Ok(()),
-        code => Err(Refusal {
+        code => Err(BrokerError {
             code,
             message: message
                 .filter(|message| !message.is_empty())

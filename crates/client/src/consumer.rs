@@ -141,7 +141,7 @@ impl Consumer {
         topics: impl IntoIterator<Item = impl Into<Arc<str>>>,
     ) -> Result<(), ConsumerError> {
         let Some(coordinator) = self.coordinator.clone() else {
-            return Err(ConsumerError::Misused("a subscription needs a group id"));
+            return Err(ConsumerError::InvalidUse("a subscription needs a group id"));
         };
         self.unsubscribe().await;
         let topics: BTreeSet<Arc<str>> = topics.into_iter().map(Into::into).collect();

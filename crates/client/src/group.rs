@@ -16,10 +16,10 @@ use crate::error::RequestError;
 pub enum GroupError {
     /// The coordinator returned an error code.
     #[error("{0}")]
-    Refused(ErrorCode),
+    Rejected(ErrorCode),
     /// The deadline passed. The request may have been processed.
     #[error("timed out waiting for the coordinator{}", .0.as_deref().map(|e| format!(", last: {e}")).unwrap_or_default())]
-    NotInTime(Option<String>),
+    TimedOut(Option<String>),
     /// The request received no usable response.
     #[error(transparent)]
     Request(RequestError),

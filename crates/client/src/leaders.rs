@@ -20,10 +20,10 @@ use crate::{
 pub enum PartitionError {
     /// The leader returned a non-retriable error code.
     #[error("{0}")]
-    Refused(ErrorCode),
+    Rejected(ErrorCode),
     /// The deadline passed. Holds the last retriable error, if any.
     #[error("timed out waiting for the leader{}", .0.as_deref().map(|e| format!(", last: {e}")).unwrap_or_default())]
-    NotInTime(Option<String>),
+    TimedOut(Option<String>),
     /// The request failed with a non-retriable client-side error.
     #[error(transparent)]
     Request(RequestError),
@@ -85,7 +85,7 @@ where
                             }
                             Err(code) => {
                                 pending.remove(&partition);
-                                results.insert(partition, Err(PartitionError::Refused(code)));
+                                results.insert(partition, Err(PartitionError::Rejected(code)));
                             }
                         }
                     }
@@ -113,7 +113,7 @@ where
     }
     for partition in pending.into_keys() {
         let last_error = last.remove(&partition);
-        results.insert(partition, Err(PartitionError::NotInTime(last_error)));
+        results.insert(partition, Err(PartitionError::TimedOut(last_error)));
     }
     results
 }

@@ -36,11 +36,11 @@ mod offsets;
 mod producer;
 
 pub use admin::{
-    Admin, AdminError, AlterConfig, ApiRange, BrokerVersions, ClusterDescription, ConfigChange,
-    ConfigEntry, ConfigResource, ConfigSynonym, ElectionType, FeatureRange, FeatureUpdate,
-    FinalizedFeature, GroupDescription, GroupListing, GroupMember, LogDir, LogDirReplica,
-    MemberToRemove, NewTopic, PartitionDescription, ProducerState, QuorumDescription,
-    QuorumReplica, Reassignment, Refusal, ReplicaLog, UpgradeType,
+    Admin, AdminError, AlterConfig, ApiRange, BrokerError, BrokerVersions, ClusterDescription,
+    ConfigChange, ConfigEntry, ConfigResource, ConfigSynonym, ElectionType, FeatureRange,
+    FeatureUpdate, FinalizedFeature, GroupDescription, GroupListing, GroupMember, LogDir,
+    LogDirReplica, MemberToRemove, NewTopic, PartitionDescription, ProducerState,
+    QuorumDescription, QuorumReplica, Reassignment, ReplicaLog, UpgradeType,
 };
 pub use cluster::TopicError;
 pub use config::ClientConfig;

@@ -171,7 +171,7 @@ async fn replica_logs(
             Some(Ok(end)) => log.log_end_offset = Some(end),
             // This broker serves offsets only as leader. The lag from DescribeLogDirs is shown
             // instead.
-            Some(Err(ottla_client::AdminError::Refused(rejection)))
+            Some(Err(ottla_client::AdminError::Rejected(rejection)))
                 if rejection.code == ErrorCode::NotLeaderOrFollower => {}
             Some(Err(error)) => log.error = log.error.or(Some(error.to_string())),
             None => {}

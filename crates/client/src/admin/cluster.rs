@@ -16,7 +16,7 @@ use ottla_wire::{
 };
 
 use super::{
-    Admin, AdminError, Refusal, check_item,
+    Admin, AdminError, BrokerError, check_item,
     route::{RetryPolicy, check_response, first_transient, missing_in_response},
 };
 use crate::{
@@ -41,7 +41,7 @@ pub struct LogDir {
     /// The directory's path on the broker.
     pub path: String,
     /// The error, if the directory is offline.
-    pub error: Option<Refusal>,
+    pub error: Option<BrokerError>,
     /// Total size of the volume, if the broker reports it.
     pub total_bytes: Option<i64>,
     /// Free space on the volume, if the broker reports it.

@@ -14,7 +14,7 @@ use ottla_wire::{
     },
 };
 
-use super::{Admin, AdminError, Refusal, check_item, route::RetryPolicy};
+use super::{Admin, AdminError, BrokerError, check_item, route::RetryPolicy};
 use crate::leaders::text;
 
 /// A resource that has configs.
@@ -148,7 +148,7 @@ impl Admin {
         resources: &[ConfigResource],
         keys: Option<&[&str]>,
         is_verbose: bool,
-    ) -> Result<BTreeMap<ConfigResource, Result<Configs, Refusal>>, AdminError> {
+    ) -> Result<BTreeMap<ConfigResource, Result<Configs, BrokerError>>, AdminError> {
         let build = |version: i16| {
             let rows = resources.iter().map(|resource| {
                 let keys = keys.map(|keys| keys.iter().map(|key| text(key)).collect());
@@ -244,7 +244,7 @@ impl Admin {
         let Some(result) = response.responses.first() else {
             return Err(super::route::missing_in_response(&resource.name()));
         };
-        let outcome: Result<(), Refusal> =
+        let outcome: Result<(), BrokerError> =
             check_item(result.error_code, result.error_message.as_ref());
         Ok(outcome?)
     }

@@ -12,7 +12,7 @@ use ottla_wire::{
 };
 
 use super::{
-    Admin, AdminError, Refusal, check_item,
+    Admin, AdminError, BrokerError, check_item,
     route::{RetryPolicy, check_response, first_transient},
 };
 use crate::leaders::text;
@@ -145,7 +145,7 @@ impl Admin {
         &self,
         updates: &BTreeMap<String, FeatureUpdate>,
         validate_only: bool,
-    ) -> Result<BTreeMap<String, Result<(), Refusal>>, AdminError> {
+    ) -> Result<BTreeMap<String, Result<(), BrokerError>>, AdminError> {
         let build = |version: i16| {
             let rows = updates.iter().map(|(name, update)| {
                 let mut row = FeatureUpdateKey::default()
@@ -171,7 +171,7 @@ impl Admin {
             .send_to_any(RetryPolicy::IfNotSent, build, error_of)
             .await?;
         check_response(response.error_code, response.error_message.as_ref())?;
-        let mut results: BTreeMap<String, Result<(), Refusal>> =
+        let mut results: BTreeMap<String, Result<(), BrokerError>> =
             updates.keys().map(|name| (name.clone(), Ok(()))).collect();
         // Since UpdateFeatures v2, the response has no per-feature results.
         for row in &response.results {

@@ -15,7 +15,7 @@ use ottla_wire::{
     },
 };
 
-use super::{Admin, AdminError, Refusal, check_item, route::missing_in_response};
+use super::{Admin, AdminError, BrokerError, check_item, route::missing_in_response};
 use crate::{
     cluster::Lane,
     error::{RequestError, code},
@@ -125,7 +125,7 @@ impl Admin {
             .await;
         let response = match result {
             Ok(response) => response,
-            Err(error @ GroupError::Refused(ErrorCode::GroupIdNotFound)) => {
+            Err(error @ GroupError::Rejected(ErrorCode::GroupIdNotFound)) => {
                 // DescribeGroups also returns GROUP_ID_NOT_FOUND for a KIP-848 consumer group.
                 return match self.describe_consumer_group(&coordinator, name).await {
                     Err(AdminError::Request(RequestError::UnsupportedVersion { .. })) => {
@@ -203,7 +203,7 @@ impl Admin {
         &self,
         name: &str,
         offsets: &BTreeMap<TopicPartition, CommittedOffset>,
-    ) -> Result<BTreeMap<TopicPartition, Result<(), Refusal>>, AdminError> {
+    ) -> Result<BTreeMap<TopicPartition, Result<(), BrokerError>>, AdminError> {
         let coordinator = self.coordinator(name);
         let results = group::commit(
             &coordinator,
@@ -215,7 +215,7 @@ impl Admin {
         let rows = results.into_iter().map(|(partition, result)| {
             (
                 partition,
-                result.map_err(|code| Refusal {
+                result.map_err(|code| BrokerError {
                     code,
                     message: None,
                 }),
@@ -232,7 +232,7 @@ impl Admin {
         &self,
         name: &str,
         partitions: &[TopicPartition],
-    ) -> Result<BTreeMap<TopicPartition, Result<(), Refusal>>, AdminError> {
+    ) -> Result<BTreeMap<TopicPartition, Result<(), BrokerError>>, AdminError> {
         let build = |_version: i16| {
             let topics = by_topic(partitions.iter().map(|partition| (partition.clone(), ())));
             let topics = topics.into_iter().map(|(topic, rows)| {
@@ -271,7 +271,7 @@ impl Admin {
         name: &str,
         members: &[MemberToRemove],
         reason: &str,
-    ) -> Result<BTreeMap<MemberToRemove, Result<(), Refusal>>, AdminError> {
+    ) -> Result<BTreeMap<MemberToRemove, Result<(), BrokerError>>, AdminError> {
         let build = |version: i16| {
             let rows = members.iter().map(|member| {
                 let mut row = match member {

@@ -19,7 +19,7 @@ use ottla_wire::{
 };
 
 use super::{
-    Admin, AdminError, Refusal, check_item,
+    Admin, AdminError, BrokerError, check_item,
     route::{RetryPolicy, check_response, missing_in_response},
 };
 use crate::{
@@ -172,7 +172,7 @@ impl Admin {
         &self,
         election: ElectionType,
         partitions: Option<&[TopicPartition]>,
-    ) -> Result<BTreeMap<TopicPartition, Result<(), Refusal>>, AdminError> {
+    ) -> Result<BTreeMap<TopicPartition, Result<(), BrokerError>>, AdminError> {
         let build = |version: i16| {
             let topics = partitions.map(|all| {
                 let topics = by_topic(all.iter().map(|partition| (partition.clone(), ())));
@@ -219,7 +219,7 @@ impl Admin {
     pub async fn alter_reassignments(
         &self,
         moves: &BTreeMap<TopicPartition, Option<Vec<BrokerId>>>,
-    ) -> Result<BTreeMap<TopicPartition, Result<(), Refusal>>, AdminError> {
+    ) -> Result<BTreeMap<TopicPartition, Result<(), BrokerError>>, AdminError> {
         let build = |_version: i16| {
             let topics = by_topic(moves.iter().map(|(partition, to)| (partition.clone(), to)));
             let topics = topics.into_iter().map(|(name, rows)| {

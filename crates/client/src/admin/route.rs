@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep_until};
 use ottla_types::BrokerId;
 use ottla_wire::{ErrorCode, Request};
 
-use super::{Admin, AdminError, Refusal};
+use super::{Admin, AdminError, BrokerError};
 use crate::{backoff::Backoff, cluster::Lane, error::RequestError};
 
 /// A broker that is absent from the metadata for this long is treated as gone rather than
@@ -47,7 +47,7 @@ impl Admin {
                         ErrorCode::None => return Ok(response),
                         code if is_transient(code) => last = Some(code.to_string()),
                         code => {
-                            return Err(AdminError::Refused(Refusal {
+                            return Err(AdminError::Rejected(BrokerError {
                                 code,
                                 message: None,
                             }));
@@ -64,7 +64,7 @@ impl Admin {
             }
             let pause = Instant::now() + backoff.next();
             if pause >= deadline {
-                return Err(AdminError::NotInTime(last));
+                return Err(AdminError::TimedOut(last));
             }
             sleep_until(pause).await;
             // A failed metadata refresh is retried in the next iteration, until the deadline.
@@ -98,7 +98,7 @@ impl Admin {
                 Err(error) => {
                     let pause = Instant::now() + backoff.next();
                     if pause >= deadline {
-                        return Err(AdminError::NotInTime(Some(error.to_string())));
+                        return Err(AdminError::TimedOut(Some(error.to_string())));
                     }
                     sleep_until(pause).await;
                     if error.may_have_happened() {
@@ -133,10 +133,10 @@ impl Admin {
             }
             match self.cluster.refresh(deadline).await {
                 Ok(()) => {}
-                Err(RequestError::NotSentInTime) => return Err(AdminError::NotInTime(last)),
+                Err(RequestError::NotSentInTime) => return Err(AdminError::TimedOut(last)),
                 Err(error) if !error.is_retriable() => return Err(error.into()),
                 Err(error) if Instant::now() >= deadline => {
-                    return Err(AdminError::NotInTime(Some(error.to_string())));
+                    return Err(AdminError::TimedOut(Some(error.to_string())));
                 }
                 Err(error) => last = Some(error.to_string()),
             }
@@ -169,11 +169,11 @@ pub(super) fn first_transient(numbers: impl IntoIterator<Item = i16>) -> ErrorCo
 impl From<crate::group::GroupError> for AdminError {
     fn from(error: crate::group::GroupError) -> AdminError {
         match error {
-            crate::group::GroupError::Refused(code) => AdminError::Refused(Refusal {
+            crate::group::GroupError::Rejected(code) => AdminError::Rejected(BrokerError {
                 code,
                 message: None,
             }),
-            crate::group::GroupError::NotInTime(last) => AdminError::NotInTime(last),
+            crate::group::GroupError::TimedOut(last) => AdminError::TimedOut(last),
             crate::group::GroupError::Request(error) => AdminError::Request(error),
         }
     }
@@ -182,11 +182,11 @@ impl From<crate::group::GroupError> for AdminError {
 impl From<crate::leaders::PartitionError> for AdminError {
     fn from(error: crate::leaders::PartitionError) -> AdminError {
         match error {
-            crate::leaders::PartitionError::Refused(code) => AdminError::Refused(Refusal {
+            crate::leaders::PartitionError::Rejected(code) => AdminError::Rejected(BrokerError {
                 code,
                 message: None,
             }),
-            crate::leaders::PartitionError::NotInTime(last) => AdminError::NotInTime(last),
+            crate::leaders::PartitionError::TimedOut(last) => AdminError::TimedOut(last),
             crate::leaders::PartitionError::Request(error) => AdminError::Request(error),
         }
     }

@@ -11,7 +11,7 @@ use ottla_wire::{
 };
 
 use super::{
-    Admin, AdminError, NewTopic, Refusal,
+    Admin, AdminError, BrokerError, NewTopic,
     route::{RetryPolicy, check_response, missing_in_response},
     topics::creatable,
 };
@@ -138,7 +138,7 @@ fn result_of<T>(field: Option<Result<Result<T, String>, String>>) -> Result<T, A
             "only Ottla brokers manage stray partitions".to_owned(),
         ),
     };
-    Err(Refusal {
+    Err(BrokerError {
         code,
         message: Some(message),
     }

@@ -15,7 +15,7 @@ use ottla_wire::{
 };
 
 use super::{
-    Admin, AdminError, Refusal, check_item,
+    Admin, AdminError, BrokerError, check_item,
     route::{RetryPolicy, check_response, first_transient},
 };
 use crate::{
@@ -70,7 +70,7 @@ impl NewTopic {
 }
 
 /// The result for each topic in a request.
-pub(super) type Results = BTreeMap<String, Result<(), Refusal>>;
+pub(super) type Results = BTreeMap<String, Result<(), BrokerError>>;
 
 impl Admin {
     /// Creates topics; `validate_only` checks without creating.
@@ -82,7 +82,7 @@ impl Admin {
         &self,
         topics: &[NewTopic],
         validate_only: bool,
-    ) -> Result<BTreeMap<String, Result<(), Refusal>>, AdminError> {
+    ) -> Result<BTreeMap<String, Result<(), BrokerError>>, AdminError> {
         let build = |_version: i16| {
             CreateTopicsRequest::default()
                 .with_topics(topics.iter().map(creatable).collect())
@@ -235,7 +235,7 @@ impl Admin {
             let pause = tokio::time::Instant::now() + self.cluster.config().retry_backoff_max;
             if pause >= deadline {
                 let last = error.unwrap_or(ErrorCode::LeaderNotAvailable);
-                return Err(AdminError::NotInTime(Some(last.to_string())));
+                return Err(AdminError::TimedOut(Some(last.to_string())));
             }
             tokio::time::sleep_until(pause).await;
         }

@@ -162,7 +162,7 @@ impl Cluster {
                     // Refresh for the next caller, because the error may be fixed, for example by a
                     // new ACL.
                     self.request_refresh();
-                    return Err(TopicError::Refused(error));
+                    return Err(TopicError::Rejected(error));
                 }
                 Some(error) => last = Some(error),
                 None => {}
@@ -171,7 +171,7 @@ impl Cluster {
                 return Err(TopicError::Unreachable(RequestError::Closed));
             }
             if Instant::now() >= deadline {
-                return Err(TopicError::NotInTime(last));
+                return Err(TopicError::TimedOut(last));
             }
             awaited.get_or_insert_with(|| self.await_topic(name));
             if let Err(error) = self.refresh(deadline).await
@@ -189,10 +189,10 @@ impl Cluster {
 pub enum TopicError {
     /// The broker returned a non-retriable error for the topic.
     #[error("{0}")]
-    Refused(ErrorCode),
+    Rejected(ErrorCode),
     /// The topic did not appear in the metadata before the deadline.
     #[error("timed out waiting for topic metadata, last error: {0:?}")]
-    NotInTime(Option<ErrorCode>),
+    TimedOut(Option<ErrorCode>),
     /// The metadata request could not be sent to any broker.
     #[error(transparent)]
     Unreachable(RequestError),

@@ -41,7 +41,7 @@ mod tests {
     fn repeated_errors_are_queued_once() {
         let mut errors = Errors::default();
         let partition = |index| TopicPartition::new("t", index);
-        let group = |code| ConsumerError::Group(GroupError::Refused(code));
+        let group = |code| ConsumerError::Group(GroupError::Rejected(code));
         for _ in 0..3 {
             errors.push(ConsumerError::Corrupt {
                 partition: partition(0),

@@ -226,7 +226,7 @@ impl Consumer {
             }
             code => {
                 state.not_before = Some(now + config.client.retry_backoff_max);
-                self.errors.push(ConsumerError::Refused {
+                self.errors.push(ConsumerError::Rejected {
                     partition: partition.clone(),
                     code,
                 });

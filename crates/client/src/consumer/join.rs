@@ -183,7 +183,7 @@ impl JoinAttempt {
                 JoinError::Retry(error.to_string())
             }
             ErrorCode::UnknownMemberId => JoinError::AsNewMember(error.to_string()),
-            _ => JoinError::Fatal(GroupError::Refused(error)),
+            _ => JoinError::Fatal(GroupError::Rejected(error)),
         }
     }
 
@@ -195,7 +195,7 @@ impl JoinAttempt {
             .find(|assignor| assignor.name() == chosen)
             .ok_or_else(|| {
                 let error = ErrorCode::InconsistentGroupProtocol;
-                JoinError::Fatal(GroupError::Refused(error))
+                JoinError::Fatal(GroupError::Rejected(error))
             })
     }
 
@@ -284,10 +284,10 @@ fn members(response: &JoinGroupResponse) -> Result<Vec<Member>, JoinError> {
 
 fn retry(error: GroupError) -> JoinError {
     match error {
-        GroupError::NotInTime(last) => JoinError::Retry(last.unwrap_or_default()),
+        GroupError::TimedOut(last) => JoinError::Retry(last.unwrap_or_default()),
         GroupError::Request(error) if error.is_retriable() => JoinError::Retry(error.to_string()),
-        GroupError::Refused(code) if code.is_retriable() => JoinError::Retry(code.to_string()),
-        error @ (GroupError::Request(_) | GroupError::Refused(_)) => JoinError::Fatal(error),
+        GroupError::Rejected(code) if code.is_retriable() => JoinError::Retry(code.to_string()),
+        error @ (GroupError::Request(_) | GroupError::Rejected(_)) => JoinError::Fatal(error),
     }
 }
 

@@ -190,7 +190,7 @@ impl Consumer {
                         state.not_before = Some(retry_at);
                     }
                 }
-                if let GroupError::NotInTime(last) = &error {
+                if let GroupError::TimedOut(last) = &error {
                     tracing::debug!(?last, "committed offsets are not known yet");
                 } else {
                     self.errors.push(error.into());
@@ -251,7 +251,7 @@ impl Consumer {
             Ok(ListedOffset { offset: None, .. }) => {
                 state.not_before = Some(Instant::now() + self.config.client.retry_backoff_max);
             }
-            Err(PartitionError::NotInTime(last)) => {
+            Err(PartitionError::TimedOut(last)) => {
                 tracing::debug!(%partition, ?last, "offset is not known yet");
             }
             Err(error) => {

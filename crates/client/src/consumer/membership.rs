@@ -206,7 +206,7 @@ pub(super) async fn leave(coordinator: &Coordinator, member: &Committer, deadlin
         .call(Lane::Control, deadline, build, error_of)
         .await;
     match left {
-        Ok(_) | Err(crate::group::GroupError::Refused(ErrorCode::UnknownMemberId)) => {}
+        Ok(_) | Err(crate::group::GroupError::Rejected(ErrorCode::UnknownMemberId)) => {}
         Err(error) => {
             tracing::debug!(group = coordinator.group(), %error, "did not leave the group")
         }

@@ -91,7 +91,7 @@ impl Consumer {
 
     fn state(&mut self, partition: &TopicPartition) -> Result<&mut PartitionState, ConsumerError> {
         let state = self.partitions.get_mut(partition);
-        state.ok_or(ConsumerError::Misused("the partition is not assigned"))
+        state.ok_or(ConsumerError::InvalidUse("the partition is not assigned"))
     }
 
     /// Commits the positions after the records polled so far.
@@ -148,7 +148,7 @@ impl Consumer {
 
     fn coordinator(&self) -> Result<&Coordinator, ConsumerError> {
         let coordinator = self.coordinator.as_ref();
-        coordinator.ok_or(ConsumerError::Misused(
+        coordinator.ok_or(ConsumerError::InvalidUse(
             "committed offsets require a group id",
         ))
     }
@@ -278,7 +278,7 @@ async fn commit(
 ) -> Result<(), ConsumerError> {
     let results = group::commit(coordinator, committer, offsets, deadline).await;
     let results = results.map_err(|error| match error {
-        GroupError::Refused(
+        GroupError::Rejected(
             ErrorCode::UnknownMemberId | ErrorCode::IllegalGeneration | ErrorCode::FencedInstanceId,
         ) => ConsumerError::NotAMember,
         other => ConsumerError::Group(other),

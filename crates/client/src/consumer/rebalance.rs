@@ -64,7 +64,7 @@ impl Consumer {
             MemberStatus::Fenced(code) => {
                 self.lose(true);
                 self.stop_joining_if_fenced(code);
-                return Err(GroupError::Refused(code).into());
+                return Err(GroupError::Rejected(code).into());
             }
         }
         self.join(Instant::now());
@@ -239,7 +239,7 @@ impl Consumer {
             }
             Err(JoinError::Fatal(error)) => {
                 pause(membership);
-                if let GroupError::Refused(code @ ErrorCode::FencedInstanceId) = error {
+                if let GroupError::Rejected(code @ ErrorCode::FencedInstanceId) = error {
                     self.lose(true);
                     self.stop_joining_if_fenced(code);
                 } else {

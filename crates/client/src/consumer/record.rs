@@ -84,7 +84,7 @@ pub enum ConsumerError {
     },
     /// A fetch returned a non-retriable error for the partition.
     #[error("{partition}: {code}")]
-    Refused {
+    Rejected {
         /// The affected partition.
         partition: TopicPartition,
         /// The broker's error code.
@@ -122,7 +122,7 @@ pub enum ConsumerError {
     NotAMember,
     /// The call is invalid for the consumer's configuration or assignment.
     #[error("{0}")]
-    Misused(&'static str),
+    InvalidUse(&'static str),
     /// A request failed with a non-retriable error.
     #[error(transparent)]
     Request(#[from] RequestError),
@@ -135,13 +135,13 @@ impl ConsumerError {
             ConsumerError::NoOffset(partition)
             | ConsumerError::OutOfRange { partition, .. }
             | ConsumerError::Truncated { partition, .. }
-            | ConsumerError::Refused { partition, .. }
+            | ConsumerError::Rejected { partition, .. }
             | ConsumerError::Corrupt { partition, .. }
             | ConsumerError::Partition { partition, .. }
             | ConsumerError::Commit { partition, .. } => Some(partition),
             ConsumerError::Group(_)
             | ConsumerError::NotAMember
-            | ConsumerError::Misused(_)
+            | ConsumerError::InvalidUse(_)
             | ConsumerError::Request(_) => None,
         }
     }

@@ -136,9 +136,9 @@ impl Coordinator {
                         }
                         error.to_string()
                     }
-                    error => return Err(GroupError::Refused(error)),
+                    error => return Err(GroupError::Rejected(error)),
                 },
-                Err(GroupError::NotInTime(last)) => {
+                Err(GroupError::TimedOut(last)) => {
                     last.unwrap_or_else(|| RequestError::NotSentInTime.to_string())
                 }
                 Err(GroupError::Request(error))
@@ -150,7 +150,7 @@ impl Coordinator {
             };
             let pause = Instant::now() + backoff.next();
             if pause >= deadline || self.cluster.shutdown().is_cancelled() {
-                return Err(GroupError::NotInTime(Some(last)));
+                return Err(GroupError::TimedOut(Some(last)));
             }
             sleep_until(pause).await;
         }
@@ -174,16 +174,16 @@ impl Coordinator {
                     *self.known.lock() = Some(id);
                     return Ok(id);
                 }
-                Err(GroupError::Refused(error)) if error.is_retriable() => error.to_string(),
+                Err(GroupError::Rejected(error)) if error.is_retriable() => error.to_string(),
                 Err(GroupError::Request(error)) if error.is_retriable() => error.to_string(),
                 Err(GroupError::Request(RequestError::NotSentInTime)) => {
-                    return Err(GroupError::NotInTime(None));
+                    return Err(GroupError::TimedOut(None));
                 }
                 Err(error) => return Err(error),
             };
             let pause = Instant::now() + backoff.next();
             if pause >= deadline {
-                return Err(GroupError::NotInTime(Some(last)));
+                return Err(GroupError::TimedOut(Some(last)));
             }
             sleep_until(pause).await;
         }
@@ -203,7 +203,7 @@ impl Coordinator {
         };
         let response = self.cluster.call_any(deadline, build).await;
         let response = response.map_err(GroupError::Request)?;
-        coordinator_node(&response).map_err(GroupError::Refused)
+        coordinator_node(&response).map_err(GroupError::Rejected)
     }
 }
 

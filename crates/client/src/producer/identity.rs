@@ -14,7 +14,7 @@ use crate::{
 
 /// A non-retriable InitProducerId failure.
 pub(super) enum IdentityError {
-    Refused(ErrorCode),
+    Rejected(ErrorCode),
     Request(RequestError),
 }
 
@@ -22,7 +22,7 @@ impl IdentityError {
     /// Converts to a delivery error for records that were not sent because there is no producer id.
     pub(super) fn into_delivery_error(self) -> DeliveryError {
         match self {
-            IdentityError::Refused(code) => DeliveryError::Refused {
+            IdentityError::Rejected(code) => DeliveryError::Rejected {
                 code,
                 message: Some("no producer id".to_owned()),
                 may_have_happened: false,
@@ -64,7 +64,7 @@ pub(super) async fn init_producer_id(cluster: &Cluster) -> Result<Identity, Iden
                 error if error.is_retriable() => {
                     tracing::debug!(%error, "no producer id yet");
                 }
-                error => return Err(IdentityError::Refused(error)),
+                error => return Err(IdentityError::Rejected(error)),
             },
             Err(error) if error.is_retriable() || matches!(error, RequestError::NotSentInTime) => {
                 tracing::debug!(%error, "producer id request failed");

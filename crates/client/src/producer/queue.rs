@@ -405,7 +405,7 @@ impl Queue {
 }
 
 fn rejected(code: ErrorCode, may_have_happened: bool) -> DeliveryError {
-    DeliveryError::Refused {
+    DeliveryError::Rejected {
         code,
         message: None,
         may_have_happened,
@@ -415,11 +415,11 @@ fn rejected(code: ErrorCode, may_have_happened: bool) -> DeliveryError {
 /// Marks the last attempt's error as possibly written if an `earlier` attempt may have succeeded.
 fn with_history(error: DeliveryError, earlier: bool) -> DeliveryError {
     match error {
-        DeliveryError::Refused {
+        DeliveryError::Rejected {
             code,
             message,
             may_have_happened,
-        } => DeliveryError::Refused {
+        } => DeliveryError::Rejected {
             code,
             message,
             may_have_happened: may_have_happened || earlier,

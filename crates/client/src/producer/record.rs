@@ -141,7 +141,7 @@ pub enum SendError {
 pub enum DeliveryError {
     /// The broker rejected the batch with a non-retriable error.
     #[error("rejected: {code}{}", .message.as_deref().map(|m| format!(": {m}")).unwrap_or_default())]
-    Refused {
+    Rejected {
         /// The broker's error code.
         code: ErrorCode,
         /// The broker's error message.
@@ -174,7 +174,7 @@ impl DeliveryError {
     #[must_use]
     pub const fn may_have_happened(&self) -> bool {
         match self {
-            DeliveryError::Refused {
+            DeliveryError::Rejected {
                 may_have_happened, ..
             }
             | DeliveryError::TimedOut {

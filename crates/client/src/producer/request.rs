@@ -206,7 +206,7 @@ fn outcome(error: ErrorCode, row: &PartitionProduceResponse, learned_leader: boo
             may_have_happened: may_be_written(error),
             immediately: learned_leader,
         },
-        _ => Outcome::Failed(DeliveryError::Refused {
+        _ => Outcome::Failed(DeliveryError::Rejected {
             code: error,
             message: row.error_message.as_ref().map(ToString::to_string),
             may_have_happened: may_be_written(error),

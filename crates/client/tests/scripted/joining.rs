@@ -239,7 +239,7 @@ async fn a_fenced_member_does_not_join_before_the_next_subscription() {
         let error = consumer.poll(Duration::from_secs(10)).await.unwrap_err();
         let fenced = matches!(
             error,
-            ConsumerError::Group(GroupError::Refused(ErrorCode::FencedInstanceId))
+            ConsumerError::Group(GroupError::Rejected(ErrorCode::FencedInstanceId))
         );
         assert!(fenced, "{error:?}");
         // Poll for several times the retry backoff, to show that no join is retried.

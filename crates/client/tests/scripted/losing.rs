@@ -184,7 +184,7 @@ async fn a_partition_that_cannot_be_read_is_not_hidden_by_one_that_can() {
     }
     // A single fetch response contains both the error and the records.
     let error = consumer.poll(Duration::from_secs(10)).await.unwrap_err();
-    assert!(matches!(error, ConsumerError::Refused { .. }), "{error:?}");
+    assert!(matches!(error, ConsumerError::Rejected { .. }), "{error:?}");
     let polled = consumer.poll(Duration::from_secs(10)).await.unwrap();
     assert_eq!(polled.records.len(), 1);
     consumer.close(Duration::from_secs(5)).await;

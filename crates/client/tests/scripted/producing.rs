@@ -140,7 +140,7 @@ async fn rejected_batch_fails_alone_and_the_rest_continue_in_a_new_epoch() {
         let error = results[*number].as_ref().unwrap_err();
         assert!(matches!(
             error,
-            DeliveryError::Refused {
+            DeliveryError::Rejected {
                 code: ErrorCode::InvalidRecord,
                 ..
             }

@@ -30,7 +30,7 @@ pub(super) enum ReadError {
 impl From<AdminError> for ReadError {
     fn from(error: AdminError) -> ReadError {
         match error {
-            AdminError::Refused(rejection)
+            AdminError::Rejected(rejection)
                 if matches!(
                     rejection.code,
                     ErrorCode::CorruptMessage | ErrorCode::KafkaStorageError
@@ -70,7 +70,7 @@ async fn end(
 ) -> Result<i64, AdminError> {
     let mut ends = admin.replica_end_offsets(partition, &[broker]).await;
     ends.remove(&broker)
-        .unwrap_or(Err(AdminError::NotInTime(None)))
+        .unwrap_or(Err(AdminError::TimedOut(None)))
 }
 
 impl ReplicaSnapshot {
