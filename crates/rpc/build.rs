@@ -2,8 +2,7 @@
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let files = ["raft.proto", "controller.proto", "replication.proto"];
-    // Relative to the package, as cargo runs this: one target directory may serve several clones,
-    // and a path of another clone must not be baked in.
+    // Use a relative path, because several checkouts may share one target directory.
     let root = "../../proto";
     println!("cargo:rerun-if-changed={root}");
     let descriptors = protox::compile(files, [root])?;

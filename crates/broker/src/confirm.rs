@@ -1,4 +1,5 @@
-//! Whether this broker still leads a partition, for answers that grant something (C-12).
+//! Confirms that this broker still leads a partition, for responses that a deposed leader must not
+//! send (C-12).
 
 use std::time::Duration;
 
@@ -12,16 +13,16 @@ use crate::{
     mailbox::{Confirmation, Input},
 };
 
-/// How long a confirmation may take. Within it a dead member of the ISR has been fenced.
+/// The timeout of a leadership confirmation, long enough for a dead ISR member to be fenced.
 pub const CONFIRMATION_WAIT: Duration = Duration::from_secs(5);
 
-/// How long the in-sync replicas are asked before the controller is.
+/// How long to wait for the ISR to confirm a leadership before querying the controller.
 const ROUND_WAIT: Duration = Duration::from_secs(1);
 
 impl BrokerHandle {
-    /// True if this broker led the partition in `leader_epoch` at some instant after the call: then
-    /// nothing was committed in a later epoch before it. False if it did not, or if nobody who
-    /// knows has said so before the deadline.
+    /// Returns true if this broker led the partition in `leader_epoch` at some point after the call
+    /// began, which proves that no later leader had committed anything before the call. Returns
+    /// false if it did not, or at the deadline.
     pub async fn confirm_leadership(
         &self,
         id: PartitionId,
@@ -37,19 +38,20 @@ impl BrokerHandle {
         let round = deadline.min(self.shared.clock.instant() + ROUND_WAIT);
         match self.shared.clock.timeout_at(round, answer).await {
             Ok(Ok(Confirmation::Leads)) => true,
-            // A member that answers nothing, and lacks nothing, may stay in the ISR for long.
+            // Fall back to the controller: an unresponsive follower of an idle partition can stay
+            // in the ISR for a long time.
             Ok(Ok(Confirmation::AskController)) | Err(_) => {
                 self.confirm_with_controller(id, leader_epoch, deadline)
                     .await
             }
-            // A shard that has ended, or that has no such partition, drops the question.
+            // The shard drops the request if it has stopped or does not have the partition.
             Ok(Ok(Confirmation::NotLeader) | Err(_)) => false,
         }
     }
 
-    /// What to tell a producer whose sequence has a gap in a log led here. It ends the producer for good,
-    /// so it is told only once the leadership has been confirmed: what is missing may be in the log of a
-    /// later leader (P-8, P-29).
+    /// Returns the error for a producer with a sequence gap. OUT_OF_ORDER_SEQUENCE_NUMBER is fatal
+    /// for the producer, so the leadership is confirmed first: the missing batches may be on a
+    /// newer leader (P-8, P-29).
     pub async fn confirm_gap(&self, id: PartitionId) -> ProduceError {
         let deadline = self.shared.clock.instant() + CONFIRMATION_WAIT;
         if let Ok(view) = self.leader_view(id, None)
@@ -63,7 +65,8 @@ impl BrokerHandle {
         }
     }
 
-    /// An image that includes a command committed after the call says who leads.
+    /// Confirms the leadership against an image that includes all metadata committed before this
+    /// call.
     async fn confirm_with_controller(
         &self,
         id: PartitionId,

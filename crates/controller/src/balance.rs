@@ -1,5 +1,5 @@
-//! Gives leadership back to preferred replicas, and leaders to partitions that can have one,
-//! every `leader.imbalance.check.interval.seconds` (surface 9.3).
+//! Elects preferred leaders, and leaders for offline partitions, every
+//! `leader.imbalance.check.interval.seconds`.
 
 use std::{sync::Arc, time::Duration};
 
@@ -15,12 +15,13 @@ pub(crate) struct Balance {
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) sessions: Arc<SessionHub>,
     pub(crate) interval: Duration,
-    /// `auto.leader.rebalance.enable`; without it only partitions without a leader matter.
+    /// The value of `auto.leader.rebalance.enable`. If false, only leaderless partitions get
+    /// elections.
     pub(crate) preferred: bool,
 }
 
 impl Balance {
-    /// Runs until the period ends.
+    /// Runs periodic leader elections until this controller stops being active.
     pub(crate) async fn run(self: Arc<Self>, active: Arc<Active>) {
         let mut ticks = tokio::time::interval(self.interval.max(Duration::from_secs(1)));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -55,8 +56,8 @@ impl Balance {
     }
 }
 
-/// Asks for every partition, or only for those without a leader: where leaders are not to move by
-/// themselves, they stay wherever an operator has put them.
+/// Builds an election request for all partitions or, with automatic rebalancing disabled, for the
+/// leaderless ones only.
 fn request(image: &Image, preferred: bool) -> ElectLeaders {
     let leaderless = || {
         let all = image.partitions();

@@ -1,30 +1,30 @@
-//! The records of recent entries, kept in memory so that a broker that follows closely, or
-//! returns soon, needs no image.
+//! An in-memory buffer of recent metadata records, so that a slightly lagging broker needs no
+//! snapshot.
 //!
 //! # Invariant
-//! Entries are contiguous in effect: everything decided after `start` and up to the last entry is
-//! here. A broker whose image ends before `start` needs a new image.
+//! The buffer holds every record committed after `start`. A broker whose image is older needs a
+//! snapshot.
 
 use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-/// Entries kept.
+/// The maximum number of buffered metadata log entries.
 const ENTRIES_MAX: usize = 10_000;
-/// Bytes kept.
+/// The maximum total size of the buffered records.
 const BYTES_MAX: usize = 32 << 20;
 
-/// A bounded tail of decided records.
+/// A bounded buffer of the most recently committed metadata records.
 #[derive(Debug, Default)]
 pub(crate) struct Changes {
-    /// Records up to and including this index are not here.
+    /// The log index after which the buffered records begin.
     start: u64,
     entries: VecDeque<(u64, Bytes)>,
     bytes: usize,
 }
 
 impl Changes {
-    /// Nothing is known of what happened up to `start`.
+    /// Creates an empty buffer for the entries after index `start`.
     pub(crate) fn starting_at(start: u64) -> Changes {
         Changes {
             start,
@@ -32,7 +32,7 @@ impl Changes {
         }
     }
 
-    /// Adds the encoded records of one entry.
+    /// Appends the encoded records of one log entry, evicting the oldest entries if needed.
     pub(crate) fn push(&mut self, index: u64, records: Bytes) {
         self.bytes += records.len();
         self.entries.push_back((index, records));
@@ -45,7 +45,7 @@ impl Changes {
         }
     }
 
-    /// The entries after `index`; `None` if some of them are no longer here.
+    /// Returns the entries after `index`, or `None` if some of them have been evicted.
     pub(crate) fn after(&self, index: u64) -> Option<Vec<(u64, Bytes)>> {
         if index < self.start {
             return None;

@@ -1,9 +1,8 @@
-//! The applied state of the cluster, shared between the state machine that writes it and the
-//! services that read it.
+//! The applied cluster metadata, written by the raft state machine and read by the services.
 //!
 //! # Invariants
-//! * Only committed entries get in, in order; `index` is the last of them (C-1).
-//! * The lock guards memory only and is never held across an await or a disk access.
+//! * Only committed entries are applied, in order; `index` is the last of them (C-1).
+//! * The lock is never held across an await or disk access.
 
 use std::sync::{Arc, OnceLock};
 
@@ -18,15 +17,15 @@ use crate::{changes::Changes, tally::Tally};
 /// The newest `metadata.version` whose commands this code knows how to apply.
 pub(crate) const METADATA_VERSION: i16 = 27;
 
-/// What a subscriber must be sent to reach the newest index.
+/// The data that brings a subscribed broker up to the latest metadata index.
 #[derive(Debug)]
 pub(crate) enum Update {
-    /// Encoded records by index; the subscriber is then at `index`.
+    /// Encoded records by log index, which bring the broker up to `index`.
     Records {
         entries: Vec<(u64, Bytes)>,
         index: u64,
     },
-    /// A whole image.
+    /// A full snapshot of the metadata image.
     Image(Box<Image>),
 }
 
@@ -37,15 +36,15 @@ struct Applied {
     tally: Tally,
 }
 
-/// Why an entry cannot be applied.
+/// The reason why a committed entry cannot be applied.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ApplyError {
-    /// Another version of this program decided to go further than we can follow.
+    /// The cluster has finalized a `metadata.version` that this binary does not support.
     #[error("metadata.version {found} is finalized, this program knows {METADATA_VERSION}")]
     UnknownMetadataVersion { found: i16 },
 }
 
-/// The shared state.
+/// The controller's applied metadata, shared between its tasks.
 pub(crate) struct Cluster {
     applied: RwLock<Applied>,
     index: watch::Sender<u64>,
@@ -53,7 +52,7 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// An empty cluster. `cluster_id` is filled in once it is known.
+    /// Creates an empty state. The shared `cluster_id` is set once the metadata has one.
     pub(crate) fn new(cluster_id: Arc<OnceLock<String>>) -> Cluster {
         let applied = Applied {
             state: ClusterState::default(),
@@ -68,7 +67,7 @@ impl Cluster {
         }
     }
 
-    /// Applies one committed command. Subscribers hear of it at [`Cluster::publish`].
+    /// Applies one committed command. Subscribers are notified by [`Cluster::publish`].
     pub(crate) fn apply(&self, index: u64, command: &Command) -> Result<Outcome, ApplyError> {
         let mut guard = self.applied.write();
         let applied = &mut *guard;
@@ -86,8 +85,8 @@ impl Cluster {
         Ok(decided.outcome)
     }
 
-    /// Tells subscribers that everything up to `index` is applied, entries without a command
-    /// included.
+    /// Notifies subscribers that all entries up to `index` are applied, including those without a
+    /// command.
     pub(crate) fn publish(&self, index: u64) {
         let known = {
             let mut applied = self.applied.write();
@@ -95,13 +94,13 @@ impl Cluster {
             applied.state.image().cluster_id.clone()
         };
         if let Some(known) = known {
-            // The id never changes; setting it again does nothing.
+            // The cluster id never changes, so only the first call sets it.
             self.cluster_id.get_or_init(|| known);
         }
         self.index.send_replace(index);
     }
 
-    /// Replaces everything by a snapshot taken at `index`.
+    /// Replaces the state with a snapshot taken at `index`.
     pub(crate) fn install(&self, state: ClusterState, index: u64) -> Result<(), ApplyError> {
         check_version(state.image())?;
         {
@@ -115,23 +114,23 @@ impl Cluster {
         Ok(())
     }
 
-    /// A copy of the state and its index, for a snapshot.
+    /// Returns a copy of the state and its index, for a snapshot.
     pub(crate) fn state(&self) -> (ClusterState, u64) {
         let applied = self.applied.read();
         (applied.state.clone(), applied.index)
     }
 
-    /// Follows the applied index.
+    /// Returns a receiver of the last applied index.
     pub(crate) fn index_changes(&self) -> watch::Receiver<u64> {
         self.index.subscribe()
     }
 
-    /// The applied index.
+    /// Returns the last applied index.
     pub(crate) fn index(&self) -> u64 {
         *self.index.borrow()
     }
 
-    /// What brings a subscriber at `from` up to date.
+    /// Returns the records or snapshot that bring a broker at index `from` up to date.
     pub(crate) fn update_from(&self, from: u64) -> Update {
         let applied = self.applied.read();
         match applied.changes.after(from) {
@@ -147,7 +146,7 @@ impl Cluster {
         }
     }
 
-    /// Looks at the image and the counts, briefly.
+    /// Runs a short closure on the image and the partition counts under the read lock.
     pub(crate) fn read<T>(&self, look: impl FnOnce(&Image, &Tally) -> T) -> T {
         let applied = self.applied.read();
         look(applied.state.image(), &applied.tally)
@@ -163,7 +162,7 @@ fn check_version(image: &Image) -> Result<(), ApplyError> {
     }
 }
 
-/// An encoded list of no records.
+/// Returns an encoded empty record list.
 pub(crate) fn no_records() -> Bytes {
     Bytes::from(ottla_metadata::encode::<Vec<Record>>(&Vec::new()))
 }

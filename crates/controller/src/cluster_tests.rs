@@ -1,4 +1,4 @@
-//! Whole quorums in one process, on loopback ports and temporary directories.
+//! Tests of whole controller quorums in one process, on loopback ports and temporary directories.
 
 mod brokers;
 mod harness;
@@ -14,7 +14,7 @@ use ottla_types::BrokerId;
 
 use harness::{LIMIT, Net, create_topic, until};
 
-/// F-3 in CI.
+/// The bound on controller failover time on a loaded CI machine (F-3).
 const FAILOVER_LIMIT: Duration = Duration::from_secs(6);
 
 #[tokio::test]
@@ -33,7 +33,7 @@ async fn a_start_that_is_broken_off_ends_quietly() {
     let mut net = Net::new(1);
     let start = tokio::time::timeout(Duration::ZERO, net.try_start(1)).await;
     assert!(start.is_err(), "it was to take longer than that");
-    // The store is free again in a moment, and whole.
+    // The cancelled start soon releases the store, which must still be usable.
     while net.try_start(1).await.is_err() {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
@@ -128,7 +128,7 @@ async fn a_voter_with_a_blank_disk_is_replaced_and_then_counts() {
             && !voters.iter().any(|key| key.directory_id == old)
     })
     .await;
-    // Two of three are a majority only if the new one counts.
+    // With another follower killed, the quorum can commit only if the replaced voter votes.
     let other = net
         .followers(active)
         .into_iter()
@@ -140,7 +140,7 @@ async fn a_voter_with_a_blank_disk_is_replaced_and_then_counts() {
     net.stop_all().await;
 }
 
-/// C-13: also when nothing is written after the purge.
+/// The follower must catch up even if nothing is written after the purge (C-13).
 #[tokio::test]
 async fn a_follower_behind_a_purged_log_converges_by_snapshot() {
     let mut net = Net::new(3);
@@ -158,14 +158,14 @@ async fn a_follower_behind_a_purged_log_converges_by_snapshot() {
     net.start(behind).await;
     net.converge(&[1, 2, 3]).await;
     until(|| net.handle(behind).metrics().snapshot_index > 0).await;
-    // And it restarts from what it was sent.
+    // The follower can restart from the snapshot that it received.
     net.kill(behind).await;
     net.start(behind).await;
     net.converge(&[1, 2, 3]).await;
     net.stop_all().await;
 }
 
-/// B-10, P-17: without a majority nobody is active, and nothing is decided.
+/// A leader that loses its majority must stop being the active controller (B-10, P-17).
 #[tokio::test]
 async fn without_a_majority_nobody_is_active() {
     let mut net = Net::new(3);
@@ -208,7 +208,7 @@ async fn a_configured_cluster_id_is_used_and_then_checked() {
     ));
 }
 
-/// With a lease this long, only a transfer can produce a successor in time.
+/// With a lease this long, only a leadership transfer can elect a successor in time.
 #[tokio::test]
 async fn a_handover_does_not_wait_for_the_lease() {
     let mut net = Net::new(3);
@@ -227,7 +227,7 @@ async fn a_handover_does_not_wait_for_the_lease() {
     net.stop_all().await;
 }
 
-/// P-19.
+/// Pre-vote keeps an isolated voter from raising its term (P-19).
 #[tokio::test]
 async fn a_voter_without_a_majority_does_not_raise_its_term() {
     let mut net = Net::new(3);

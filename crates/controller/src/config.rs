@@ -1,5 +1,4 @@
-//! What a controller must be told at start. Values come from the server's configuration; nothing
-//! here reads a file or the environment.
+//! The controller's settings, as passed in by the server.
 
 use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
@@ -12,39 +11,39 @@ pub struct Voter {
     pub node_id: BrokerId,
     /// Host name or address.
     pub host: String,
-    /// Port of its controller listener.
+    /// The port of the voter's controller listener.
     pub port: u16,
 }
 
-/// Everything a controller needs.
+/// The configuration of one controller.
 #[derive(Clone, Debug)]
 pub struct ControllerConfig {
-    /// `node.id`; must be among `voters`.
+    /// This controller's `node.id`, which must be among `voters`.
     pub node_id: BrokerId,
-    /// `controller.quorum.voters`.
+    /// The value of `controller.quorum.voters`.
     pub voters: Vec<Voter>,
-    /// Directory in which `__cluster_metadata` is made.
+    /// The parent directory of `__cluster_metadata`.
     pub data_dir: PathBuf,
-    /// `cluster.id`; drawn when the quorum first forms if absent, checked ever after.
+    /// The expected `cluster.id`. If unset, an id is generated when the quorum first forms.
     pub cluster_id: Option<String>,
-    /// `broker.session.timeout.ms`: silence after which a broker is fenced.
+    /// The time without a heartbeat after which a broker is fenced (`broker.session.timeout.ms`).
     pub session_timeout: Duration,
-    /// How long a broker whose stream broke may take to open another (design: 250 ms).
+    /// The time that a broker has to reopen a broken heartbeat stream.
     pub session_grace: Duration,
-    /// `auto.leader.rebalance.enable`.
+    /// The value of `auto.leader.rebalance.enable`.
     pub auto_leader_rebalance: bool,
-    /// `leader.imbalance.check.interval.seconds`.
+    /// The value of `leader.imbalance.check.interval.seconds`.
     pub leader_imbalance_check_interval: Duration,
     /// Cluster-wide default configs that the first leader writes right after formation, such as
     /// an explicit `min.insync.replicas`, so that elections see them.
     pub initial_cluster_configs: BTreeMap<String, String>,
-    /// Configs of topics as this node's file gives their default, such as an explicit
-    /// `unclean.leader.election.enable`: in force below every dynamic config while this controller
-    /// is the active one, as in Kafka.
+    /// Topic defaults from this node's configuration file, such as
+    /// `unclean.leader.election.enable`. As in Kafka, they apply while this controller is active,
+    /// unless a dynamic config overrides them.
     pub file_configs: BTreeMap<String, String>,
-    /// Timing of the quorum itself.
+    /// The raft timeouts.
     pub quorum: QuorumTiming,
-    /// Snapshots and log retention.
+    /// The snapshot and retention policy of the raft log.
     pub snapshots: SnapshotPolicy,
 }
 
@@ -53,9 +52,9 @@ pub struct ControllerConfig {
 pub struct QuorumTiming {
     /// Interval of the leader's heartbeats.
     pub heartbeat: Duration,
-    /// A follower that has heard from a leader within this time neither stands nor votes.
+    /// The time after contact with a leader during which a follower neither campaigns nor votes.
     pub lease: Duration,
-    /// Random part of the wait before a follower stands.
+    /// The maximum random delay before a follower starts an election.
     pub election_jitter: Duration,
     /// Deadline of one append or heartbeat call.
     pub append_timeout: Duration,
@@ -81,9 +80,10 @@ impl Default for QuorumTiming {
 /// When to snapshot and how much of the log to keep.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SnapshotPolicy {
-    /// A snapshot after this many entries.
+    /// The number of log entries between snapshots.
     pub every_entries: u64,
-    /// Entries kept behind a snapshot, so that a follower a little behind needs no snapshot.
+    /// The number of snapshotted entries to retain, so that a slightly lagging follower needs no
+    /// snapshot.
     pub keep_entries: u64,
 }
 
@@ -97,7 +97,7 @@ impl Default for SnapshotPolicy {
 }
 
 impl ControllerConfig {
-    /// Defaults for everything that can have one.
+    /// Creates a configuration with default values for all optional settings.
     #[must_use]
     pub fn new(node_id: BrokerId, voters: Vec<Voter>, data_dir: PathBuf) -> ControllerConfig {
         ControllerConfig {
@@ -116,10 +116,10 @@ impl ControllerConfig {
         }
     }
 
-    /// What is wrong with this configuration, if anything.
+    /// Validates the configuration.
     ///
     /// # Errors
-    /// With a sentence that names the key.
+    /// Returns a message that names the invalid setting.
     pub fn check(&self) -> Result<(), String> {
         let mut ids: Vec<BrokerId> = self.voters.iter().map(|voter| voter.node_id).collect();
         ids.sort_unstable();

@@ -1,8 +1,8 @@
-//! When this controller last heard from a leader: the lease in which it does not stand.
-//! openraft rejects votes for the same time.
+//! The leader lease: after contact with a raft leader, this controller starts no election for a
+//! while. openraft rejects votes for the same time.
 //!
-//! The lease keeps a controller with a bad connection from deposing a leader that everybody else
-//! hears (P-19). It grants no authority: that always goes through commit (C-12).
+//! The lease keeps a poorly connected controller from deposing a healthy leader (P-19). Safety
+//! never depends on it, because every decision is committed through raft (C-12).
 
 use std::time::Duration;
 
@@ -15,13 +15,13 @@ use crate::raft::ReplicaKey;
 struct Heard {
     leader: Option<ReplicaKey>,
     at: Instant,
-    /// The leader's process is known to have ended.
+    /// Whether the leader's process is known to have exited.
     gone: bool,
-    /// Somebody else's turn to win an election lasts until then.
+    /// The time until which this controller starts no election, so that another candidate can win.
     held_until: Instant,
 }
 
-/// The last contact with a leader.
+/// This controller's last contact with a raft leader.
 pub(crate) struct Contact {
     heard: Mutex<Heard>,
     lease: Duration,
@@ -29,7 +29,7 @@ pub(crate) struct Contact {
 }
 
 impl Contact {
-    /// A process that starts waits one lease for an existing leader to reach it.
+    /// Starts with a full lease, so that an existing leader has time to reach this controller.
     pub(crate) fn new(lease: Duration) -> Contact {
         let now = Instant::now();
         let heard = Heard {
@@ -45,7 +45,7 @@ impl Contact {
         }
     }
 
-    /// `leader` sent something that was accepted.
+    /// Renews the lease after accepting a message from `leader`.
     pub(crate) fn heard(&self, leader: ReplicaKey) {
         let now = Instant::now();
         let heard = Heard {
@@ -57,7 +57,7 @@ impl Contact {
         *self.heard.lock() = heard;
     }
 
-    /// The process of `leader` has ended: nobody listens at its address any more.
+    /// Records that the leader's address refuses connections, so its process has exited.
     pub(crate) fn gone(&self, leader: ReplicaKey) {
         {
             let mut heard = self.heard.lock();
@@ -69,18 +69,18 @@ impl Contact {
         self.changed.notify_one();
     }
 
-    /// Lets somebody else win: this controller has just voted, or given up its leadership.
+    /// Delays this controller's next election by one lease, after it has voted or been deposed.
     pub(crate) fn hold(&self) {
         self.heard.lock().held_until = Instant::now() + self.lease;
     }
 
-    /// When this controller may stand, and whether the leader is known to be gone.
+    /// Returns the earliest time to start an election, and whether the leader is known to be dead.
     pub(crate) fn ends(&self) -> (Instant, bool) {
         let heard = *self.heard.lock();
         ((heard.at + self.lease).max(heard.held_until), heard.gone)
     }
 
-    /// Waits until the leader is found to be gone.
+    /// Waits until the leader's process is found to be dead.
     pub(crate) async fn changed(&self) {
         self.changed.notified().await;
     }

@@ -1,7 +1,7 @@
-//! One controller: its threads, its parts, its start and its end.
+//! Assembles, starts and stops one controller.
 //!
-//! Raft, its timers and the brokers' streams run on threads of their own, so that the data path,
-//! however busy, cannot make a leader look dead.
+//! Raft, its timers and the broker streams run on dedicated threads, so that a busy data path
+//! cannot make the leader appear dead.
 
 use std::{
     net::TcpListener,
@@ -37,20 +37,20 @@ use crate::{
 
 /// The directory of the controller's store within the data directory.
 pub const STORE_DIRECTORY: &str = "__cluster_metadata";
-/// Largest message from a broker: a command, and what stands around it.
+/// The maximum size of a broker request: one command plus framing.
 const REQUEST_BYTES_MAX: usize = COMMAND_BYTES_MAX + (64 << 10);
-/// Connections close by themselves within this time at the end.
+/// How long open connections may drain during shutdown.
 const DRAIN_LIMIT: Duration = Duration::from_secs(1);
-/// Tasks end within this time.
+/// The timeout for stopping the controller's tasks.
 const STOP_LIMIT: Duration = Duration::from_secs(10);
 
 /// Why a controller could not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The configuration contradicts itself.
+    /// The configuration is invalid.
     #[error("{0}")]
     Config(String),
-    /// Threads or the listener are not to be had.
+    /// The threads or the listener could not be set up.
     #[error("start the controller's threads: {0}")]
     Runtime(#[from] std::io::Error),
     /// The store cannot be opened or read.
@@ -59,9 +59,9 @@ pub enum StartError {
     /// The store belongs to another cluster.
     #[error("this directory belongs to cluster {found:?}, cluster.id is {configured:?}")]
     OtherCluster {
-        /// What the store says.
+        /// The cluster id in the store.
         found: String,
-        /// What the configuration says.
+        /// The configured `cluster.id`.
         configured: String,
     },
 }
@@ -85,7 +85,7 @@ pub struct Controller {
     handle: ControllerHandle,
 }
 
-/// Threads that may be given up anywhere: a runtime that is dropped within another one panics.
+/// A tokio runtime that shuts down in the background when dropped, which is safe in async code.
 struct Threads(Option<Runtime>);
 
 impl Drop for Threads {
@@ -96,7 +96,7 @@ impl Drop for Threads {
     }
 }
 
-/// What [`Controller::stop`] needs, on the controller's own threads.
+/// The components that [`Controller::stop`] shuts down.
 struct Parts {
     quorum: Arc<Quorum>,
     elections: Arc<Elections>,
@@ -108,18 +108,18 @@ struct Parts {
 }
 
 impl Controller {
-    /// Starts a controller that serves `listener`. Returns once its store is open; forming or
-    /// joining the quorum goes on by itself, see [`ControllerHandle::wait_formed`].
+    /// Starts a controller that serves `listener`. Returns once its store is open; it forms or
+    /// joins the quorum in the background, see [`ControllerHandle::wait_formed`].
     ///
     /// # Errors
-    /// If the configuration, the threads, the listener or the store are not usable.
+    /// The configuration, the threads, the listener or the store are unusable.
     #[inline(never)]
     pub fn start(
         config: ControllerConfig,
         listener: TcpListener,
         shutdown: CancellationToken,
     ) -> futures::future::BoxFuture<'static, Result<Controller, StartError>> {
-        // The caller of an `async fn` would compile it again, and all of openraft with it.
+        // Box the future, because an `async fn` would recompile openraft in the calling crate.
         Box::pin(Controller::launch(config, listener, shutdown))
     }
 
@@ -132,12 +132,12 @@ impl Controller {
         listener.set_nonblocking(true)?;
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(2)
-            // A name server that does not answer holds one for each name that is looked up.
+            // With an unresponsive DNS server, each pending host name blocks one of these threads.
             .max_blocking_threads(64)
             .thread_name("ottla-control")
             .enable_all()
             .build()?;
-        // The caller may leave while this waits: a signal ends the start.
+        // A signal may cancel this future during startup, which drops the runtime.
         let mut threads = Threads(Some(runtime));
         let (done, started) = oneshot::channel();
         if let Some(runtime) = &threads.0 {
@@ -157,19 +157,19 @@ impl Controller {
         })
     }
 
-    /// A handle for the rest of the process.
+    /// Returns a handle for querying the controller.
     #[must_use]
     pub fn handle(&self) -> ControllerHandle {
         self.handle.clone()
     }
 
-    /// Gives up leadership, ends all streams, closes the store.
+    /// Transfers the raft leadership, ends all streams and closes the store.
     pub async fn stop(mut self) {
         self.end(true).await;
     }
 
-    /// Stops without a word to anybody, as a process that is killed; for tests. The store is
-    /// closed all the same, so that the same process can open it again.
+    /// Stops without a leadership transfer, to simulate a crash in tests. The store is still
+    /// closed, so that the same process can reopen it.
     pub async fn kill(mut self) {
         self.end(false).await;
     }
@@ -199,7 +199,8 @@ impl Drop for Controller {
 impl Parts {
     async fn end(&self, resign: bool) {
         if resign {
-            // First no more proposals, then a successor, then the streams.
+            // Stop accepting proposals, then transfer the leadership, and only then close the
+            // streams.
             self.resigning.cancel();
             self.leadership.cancel();
             let inactive = self.active.clone().wait_for(Option::is_none).await.is_ok();
@@ -283,7 +284,7 @@ fn wire(
     let resigning = shutdown.child_token();
     let leadership_token = shutdown.child_token();
     let contact = Arc::new(Contact::new(config.quorum.lease));
-    // The oldest answer of a majority may be one heartbeat old in good times.
+    // Allow one extra heartbeat interval: even a healthy majority's last response can be that old.
     let quorum_limit = config.quorum.lease + config.quorum.heartbeat;
 
     let probe = Probe {
@@ -436,7 +437,7 @@ async fn serve(
     }
 }
 
-/// Follows how long the applied state has been behind the log (M-9).
+/// Periodically measures how long the applied state has lagged behind the raft log (M-9).
 async fn measure_lag(quorum: Arc<Quorum>, report: watch::Sender<u64>, shutdown: CancellationToken) {
     let mut ticks = tokio::time::interval(Duration::from_millis(250));
     let mut level_at = Instant::now();

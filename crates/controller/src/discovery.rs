@@ -41,9 +41,9 @@ const WARN_INTERVAL: Duration = Duration::from_secs(10);
 /// The controller at a bootstrap address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Discovered {
-    /// Its `node.id`.
+    /// The controller's `node.id`.
     pub node_id: BrokerId,
-    /// Whether it is this process.
+    /// Whether the bootstrap address belongs to this process.
     pub is_self: bool,
 }
 

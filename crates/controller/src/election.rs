@@ -1,9 +1,8 @@
-//! When this controller stands for election, and how it shows itself alive as leader.
+//! The timers for raft elections and leader heartbeats.
 //!
-//! Pre-vote, the vote lease and leader transfer are openraft's (P-19). Only the timers are ours,
-//! because openraft waits a whole election timeout after the lease. Here a follower starts its
-//! pre-vote a short random time after the lease, shorter still when the leader's process is known
-//! to have died (F-3).
+//! openraft implements pre-vote, the vote lease and leadership transfer (P-19), but its own timer
+//! waits a full election timeout after the lease. These timers start a pre-vote after a short
+//! random delay instead, and sooner if the leader's process is known to be dead (F-3).
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -21,26 +20,26 @@ use crate::{
     raft::{Quorum, ReplicaKey, Role},
 };
 
-/// Random wait before standing when the leader is known to be gone.
+/// The maximum random delay before an election when the leader is known to be dead.
 const JITTER_LEADER_GONE: Duration = Duration::from_millis(40);
 /// Pause before the stream to the leader is opened again.
 const WATCH_RETRY: Duration = Duration::from_millis(50);
-/// A local or nearby process that does not accept within this time says nothing.
+/// The timeout of the TCP probe that checks whether the leader's process is alive.
 const DIAL_LIMIT: Duration = Duration::from_millis(200);
 
-/// Decides when to stand.
+/// The tasks that trigger raft elections and heartbeats.
 pub(crate) struct Elections {
     pub(crate) quorum: Arc<Quorum>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) contact: Arc<Contact>,
     pub(crate) timing: QuorumTiming,
-    /// This controller is about to stop and must not lead again.
+    /// Cancelled when this controller begins to stop and must not be elected again.
     pub(crate) resigning: CancellationToken,
     pub(crate) shutdown: CancellationToken,
 }
 
 impl Elections {
-    /// As leader, sends heartbeats.
+    /// Sends raft heartbeats whenever this controller is the leader.
     pub(crate) async fn send_heartbeats(self: Arc<Self>) {
         let mut ticks = tokio::time::interval(self.timing.heartbeat);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -55,7 +54,7 @@ impl Elections {
         }
     }
 
-    /// Stands for election whenever there is no leader.
+    /// Starts a raft election whenever the leader lease expires.
     pub(crate) async fn stand(self: Arc<Self>) {
         let mut changes = self.quorum.changes();
         let mut not_before = Instant::now();
@@ -64,7 +63,7 @@ impl Elections {
         loop {
             let state = changes.borrow_and_update().clone();
             if led && state.role != Role::Leader {
-                // It was deposed: whoever did that gets the time to lead.
+                // This controller was deposed. Give the other candidate time to take over.
                 self.contact.hold();
             }
             led = state.role == Role::Leader;
@@ -92,14 +91,14 @@ impl Elections {
                 }
             }
             if self.resigning.is_cancelled() || (!alone && self.contact.ends().0 > Instant::now()) {
-                continue; // A leader was heard while waiting, or a vote given.
+                continue; // Leader contact or a granted vote extended the lease.
             }
             self.quorum.elect(state.term).await;
             not_before = self.after(self.timing.heartbeat);
         }
     }
 
-    /// When the lease has ended and nobody else's turn lasts, and a random wait.
+    /// Returns the time of the next election: the end of the lease plus jitter.
     fn stand_at(&self) -> Instant {
         let (lease_end, gone) = self.contact.ends();
         let jitter = if gone {
@@ -110,13 +109,13 @@ impl Elections {
         lease_end + random(jitter)
     }
 
-    /// The time after `pause` and a random wait.
+    /// Returns the current time plus `pause` and jitter.
     fn after(&self, pause: Duration) -> Instant {
         Instant::now() + pause + random(self.timing.election_jitter)
     }
 
-    /// As follower, keeps a stream open to the leader: its end, and a refused connection after
-    /// it, say that the leader's process is gone.
+    /// Keeps an idle stream open to the raft leader. If it closes and the leader then refuses
+    /// connections, the leader's process is dead.
     pub(crate) async fn watch_leader(self: Arc<Self>) {
         let mut changes = self.quorum.changes();
         loop {
@@ -141,7 +140,7 @@ impl Elections {
         }
     }
 
-    /// Returns when the stream has ended, after a pause.
+    /// Waits until the stream to the leader ends, probes the leader's address, and backs off.
     async fn watch(&self, leader: ReplicaKey) {
         if let Some(mut client) = self.peers.client(leader.node_id) {
             let request = Request::new(self.peers.envelope(leader, Vec::new()));
@@ -161,7 +160,8 @@ impl Elections {
         tokio::time::sleep(WATCH_RETRY).await;
     }
 
-    /// As leader that stops, transfers the leadership to the voter with the longest log.
+    /// Transfers the raft leadership to the live voter with the longest log, if this controller
+    /// leads.
     pub(crate) async fn resign(&self) {
         let mut changes = self.quorum.changes();
         let state = changes.borrow_and_update().clone();

@@ -1,11 +1,11 @@
-//! The first formation of the quorum, the replacement of voters whose disk is blank, and the removal of
-//! those that are configured no more.
+//! Quorum membership: forms the initial quorum, replaces voters whose disk is empty, and removes
+//! voters that are no longer configured.
 //!
 //! # Invariants
-//! * A quorum is formed only by the lowest configured node id, and only when every configured
-//!   voter has answered that it is blank.
-//! * One membership change at a time; a change that a crash left half done is completed before
-//!   anything else (C-14).
+//! * Only the lowest configured node id forms a quorum, and only after every configured voter has
+//!   reported an empty store.
+//! * One membership change runs at a time. A change interrupted by a crash is completed first
+//!   (C-14).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -25,25 +25,25 @@ use crate::{
     raft::{Address, ProposeError, Quorum, QuorumState, ReplicaKey},
 };
 
-/// Pause between rounds of asking.
+/// The interval between checks of the quorum's membership.
 const ROUND: Duration = Duration::from_millis(200);
-/// How long a voter may take to say who it is.
+/// The timeout of an `Identify` call to a voter.
 const IDENTIFY_LIMIT: Duration = Duration::from_millis(500);
-/// A voter that answered within this time is whom it was.
+/// A voter that responded this recently is not asked for its directory id again.
 const ANSWER_FRESH: Duration = Duration::from_secs(1);
-/// A voter that is not configured any more and has been silent for so long is gone for good.
+/// A voter that is no longer configured is removed after being unresponsive for this long.
 const DEPARTED_AFTER: Duration = Duration::from_secs(60);
 /// A learner this close to the end of the log has caught up.
 const CAUGHT_UP_ENTRIES: u64 = 16;
 
-/// Who a configured voter says it is.
+/// A configured voter's reported identity, and whether its store is empty.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Identified {
     pub(crate) key: ReplicaKey,
     pub(crate) blank: bool,
 }
 
-/// Forms the quorum and mends it.
+/// Forms the raft quorum and keeps its membership in line with the configuration.
 pub(crate) struct Formation {
     pub(crate) quorum: Arc<Quorum>,
     pub(crate) peers: Arc<Peers>,
@@ -51,7 +51,7 @@ pub(crate) struct Formation {
 }
 
 impl Formation {
-    /// Forms the quorum if it is this controller's turn; returns once a quorum is known here.
+    /// Waits until this controller is part of a quorum. The lowest configured node id forms it.
     pub(crate) async fn form(self: Arc<Self>) {
         let lowest = self.peers.voters().keys().next().copied();
         let mut told = false;
@@ -77,8 +77,8 @@ impl Formation {
         self.compare_with_configured().await;
     }
 
-    /// Tells a person why no leader will come: too few of the quorum's voters are configured. It is no
-    /// reason to end, because what this disk knows of the quorum may be old.
+    /// Logs an error if the configuration names less than a majority of the stored voters. This is
+    /// not fatal, because the stored membership may be outdated.
     async fn compare_with_configured(&self) {
         let mut changes = self.quorum.changes();
         let known = changes.wait_for(|state| !state.voters.is_empty());
@@ -100,7 +100,7 @@ impl Formation {
         }
     }
 
-    /// Every configured voter, if every one answered and is blank.
+    /// Returns the initial membership if every configured voter reports an empty store.
     async fn all_blank(&self) -> Option<BTreeMap<ReplicaKey, Address>> {
         let calls = self
             .peers
@@ -116,7 +116,8 @@ impl Formation {
         Some(members)
     }
 
-    /// Asks a configured voter who it is; `None` unless it answers under its own node id.
+    /// Requests a voter's identity. Returns `None` unless it responds with the expected node id,
+    /// cluster id and protocol version.
     async fn identify(&self, voter: &Voter) -> Option<Identified> {
         let me = self.quorum.me();
         if voter.node_id == me.node_id {
@@ -158,7 +159,7 @@ impl Formation {
         })
     }
 
-    /// As active controller, mends the membership until `ended`.
+    /// Reconciles the raft membership with the configured voters until `ended` is cancelled.
     pub(crate) async fn mend(self: Arc<Self>, ended: CancellationToken) {
         let (mut strangers, began) = (BTreeSet::new(), Instant::now());
         loop {
@@ -166,7 +167,8 @@ impl Formation {
                 () = ended.cancelled() => return,
                 () = tokio::time::sleep(ROUND) => {}
             }
-            // The answer to a change that another leader has overwritten may never come.
+            // Stay cancellable: a membership change that another leader overwrites may never
+            // return.
             if let Some(Err(error)) = ended
                 .run_until_cancelled(self.mend_once(&mut strangers, began))
                 .await
@@ -176,7 +178,8 @@ impl Formation {
         }
     }
 
-    /// `strangers` are those of whom a person has been told; voters could answer since `began`.
+    /// Makes at most one membership change. `strangers` holds the non-member stores already logged,
+    /// and `began` is when this controller became active.
     async fn mend_once(
         &self,
         strangers: &mut BTreeSet<ReplicaKey>,
@@ -217,7 +220,8 @@ impl Formation {
         Ok(())
     }
 
-    /// The voter under this node id answered lately under the identity that votes.
+    /// Returns whether the voter with this node id recently responded with its expected directory
+    /// id.
     fn looks_fine(&self, state: &QuorumState, node_id: BrokerId) -> bool {
         if node_id == self.quorum.me().node_id {
             return true;
@@ -249,7 +253,7 @@ impl Formation {
     }
 }
 
-/// One change of membership.
+/// One raft membership change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
     RemoveVoter(ReplicaKey),
@@ -258,7 +262,7 @@ enum Step {
     Promote(ReplicaKey),
 }
 
-/// What to do next so that `identified` becomes the voter under its node id.
+/// Returns the next membership change needed to make `identified` the voter for its node id.
 fn next_step(state: &QuorumState, identified: Identified, me: ReplicaKey) -> Option<Step> {
     let key = identified.key;
     let same_node = |other: &&ReplicaKey| other.node_id == key.node_id && **other != key;
@@ -284,9 +288,8 @@ fn next_step(state: &QuorumState, identified: Identified, me: ReplicaKey) -> Opt
     (matched.saturating_add(CAUGHT_UP_ENTRIES) >= last).then_some(Step::Promote(key))
 }
 
-/// A voter to remove because nobody configures it any more: it would go on counting for majorities. It
-/// stays while it answers, since controllers are configured anew one after the other, and until all
-/// that are configured vote.
+/// Returns a voter to remove because it is no longer configured. To allow rolling reconfiguration,
+/// it stays while it responds and until all configured nodes are voters.
 fn departed(
     state: &QuorumState,
     configured: &BTreeSet<BrokerId>,
@@ -301,8 +304,8 @@ fn departed(
     departed.filter(|_| configured.is_subset(&voting))
 }
 
-/// It knows a quorum and is no member of this one: another quorum's, or one whose admission was
-/// begun here and never decided. Which of them cannot be told, so a person must look.
+/// Returns whether a non-member has a non-empty store. It may belong to another quorum or to an
+/// uncommitted attempt to join this one, so an operator must decide.
 fn is_stranger(state: &QuorumState, identified: Identified) -> bool {
     let key = &identified.key;
     !identified.blank && !state.learners.contains(key) && !state.all_voters().contains(key)

@@ -1,4 +1,4 @@
-//! What the rest of the process may ask a running controller.
+//! The status and metrics of a running controller, for the rest of the process.
 
 use std::sync::{
     Arc,
@@ -29,7 +29,7 @@ pub struct ControllerHandle {
     pub(crate) lag: watch::Receiver<u64>,
 }
 
-/// The controller's gauges and counters; Kafka's names in the comments.
+/// The controller's gauges and counters, with Kafka's metric names where they exist.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ControllerMetrics {
     /// `ActiveControllerCount`: whether this is the active controller (M-3).
@@ -38,74 +38,76 @@ pub struct ControllerMetrics {
     pub term: u64,
     /// The leader of the quorum, as far as known.
     pub leader: Option<BrokerId>,
-    /// Last entry of the log.
+    /// The index of the last raft log entry.
     pub log_end_index: u64,
-    /// Last entry applied.
+    /// The index of the last applied entry.
     pub applied_index: u64,
-    /// Last entry in the newest snapshot.
+    /// The index of the last entry in the latest snapshot.
     pub snapshot_index: u64,
-    /// Last entry purged from the log.
+    /// The index of the last entry purged from the raft log.
     pub purged_index: u64,
     /// `LastAppliedRecordLagMs`: how long the applied state has been behind the log (M-9).
     pub last_applied_lag_ms: u64,
-    /// Voters of the quorum.
+    /// The number of voters in the quorum.
     pub voters: usize,
     /// This controller's store is an older copy and has not caught up yet (C-15).
     pub stale_store: bool,
     /// Responses that showed a follower to have lost entries that it had acknowledged (C-15).
     pub log_reversions: u64,
-    /// `ActiveBrokerCount` (M-8).
+    /// The number of unfenced brokers (`ActiveBrokerCount`, M-8).
     pub active_brokers: usize,
-    /// `FencedBrokerCount` (M-8).
+    /// The number of fenced brokers (`FencedBrokerCount`, M-8).
     pub fenced_brokers: usize,
-    /// `GlobalTopicCount`.
+    /// The number of topics (`GlobalTopicCount`).
     pub topics: usize,
-    /// `GlobalPartitionCount`.
+    /// The number of partitions (`GlobalPartitionCount`).
     pub partitions: usize,
-    /// `OfflinePartitionsCount` (M-2).
+    /// The number of partitions without a leader (`OfflinePartitionsCount`, M-2).
     pub offline_partitions: usize,
-    /// `PreferredReplicaImbalanceCount`.
+    /// The number of partitions not led by their preferred replica
+    /// (`PreferredReplicaImbalanceCount`).
     pub preferred_replica_imbalance: usize,
-    /// Leaders elected, as this process applied them (M-7).
+    /// The number of partition leader elections that this process has applied (M-7).
     pub leader_elections: u64,
-    /// Of these, from outside ISR and ELR (M-6).
+    /// The number of unclean leader elections, from outside the ISR and ELR (M-6).
     pub unclean_leader_elections: u64,
-    /// Of these, for the longest of logs that may all have lost something (P-13, R-14).
+    /// The number of elections of the longest log after all candidates may have lost data (P-13,
+    ///
     pub possible_loss_elections: u64,
     /// How often this controller became active.
     pub activations: u64,
     /// Brokers fenced by this controller.
     pub broker_fencings: u64,
-    /// Requests that named another cluster.
+    /// The number of requests rejected for a wrong cluster id or quorum formation id.
     pub refused_requests: u64,
 }
 
 impl ControllerHandle {
-    /// Whether this is the active controller.
+    /// Returns whether this is the active controller.
     #[must_use]
     pub fn is_active(&self) -> bool {
         self.active.borrow().is_some()
     }
 
-    /// The leader of the quorum, as far as known here.
+    /// Returns the node id of the raft leader, if known.
     #[must_use]
     pub fn leader(&self) -> Option<BrokerId> {
         self.quorum.state().leader.map(|leader| leader.node_id)
     }
 
-    /// The id of this controller's directory.
+    /// Returns the id of this controller's metadata directory.
     #[must_use]
     pub fn directory_id(&self) -> Uuid {
         self.quorum.me().directory_id
     }
 
-    /// The cluster's id, once known.
+    /// Returns the cluster id, once the cluster is bootstrapped.
     #[must_use]
     pub fn cluster_id(&self) -> Option<String> {
         self.cluster.read(|image, _| image.cluster_id.clone())
     }
 
-    /// Waits until the cluster has an id here: it has been formed.
+    /// Waits until the cluster is bootstrapped and returns its id.
     pub async fn wait_formed(&self) -> Option<String> {
         let mut index = self.cluster.index_changes();
         loop {
@@ -122,7 +124,7 @@ impl ControllerHandle {
         self.active.clone().wait_for(Option::is_some).await.is_ok()
     }
 
-    /// Waits until raft has failed, and tells why; the process must not go on as controller.
+    /// Waits for a fatal raft error and returns its message. The controller must then stop.
     pub async fn failure(&self) -> String {
         let mut changes = self.quorum.changes();
         match changes.wait_for(|state| state.failure.is_some()).await {
@@ -131,7 +133,7 @@ impl ControllerHandle {
         }
     }
 
-    /// Gauges and counters now.
+    /// Returns the current gauges and counters.
     #[must_use]
     pub fn metrics(&self) -> ControllerMetrics {
         let state = self.quorum.state();
@@ -166,7 +168,8 @@ impl ControllerHandle {
         metrics
     }
 
-    /// A fingerprint of the applied state: equal at equal applied index on every node (C-2).
+    /// Returns the applied index and a hash of the state. All nodes have the same hash at the same
+    /// index (C-2).
     #[must_use]
     pub fn state_hash(&self) -> (u64, u64) {
         let (state, index) = self.cluster.state();

@@ -1,11 +1,11 @@
-//! Whether this controller is the active one.
+//! Determines whether this controller is the active one.
 //!
 //! # Invariants
-//! * Active means: leads, a majority followed lately, and everything that an earlier leader may
-//!   have answered for is applied here (B-17). It does not grant authority by itself: what counts
-//!   goes through commit (C-12).
-//! * Each period of being active has a token of its own, cancelled when the period ends, with
-//!   which all streams of brokers end, so that they try every voter (B-10).
+//! * The active controller is the raft leader, has recently been acknowledged by a majority, and
+//!   has applied all entries of earlier leaders (B-17). Its decisions still take effect only when
+//!   committed (C-12).
+//! * When a controller stops being active it closes all broker streams, so that brokers look for
+//!   the new one (B-10).
 
 use std::{
     collections::BTreeMap,
@@ -28,12 +28,12 @@ use crate::{
     raft::{ProposeError, Quorum, Role},
 };
 
-/// A first entry that takes longer is tried again.
+/// The timeout for committing a new leader's first entries, after which activation is retried.
 const ACTIVATION_LIMIT: Duration = Duration::from_secs(2);
-/// How often the age of the majority's answers is looked at.
+/// The interval at which a raft leader checks that a majority still responds.
 const CHECK: Duration = Duration::from_millis(50);
 
-/// One period of being active.
+/// One continuous period in which this node is the active controller.
 #[derive(Debug)]
 pub(crate) struct Active {
     pub(crate) term: u64,
@@ -41,14 +41,14 @@ pub(crate) struct Active {
     pub(crate) ended: CancellationToken,
 }
 
-/// Follows whether this controller is active.
+/// A receiver that holds a value while this controller is active.
 pub(crate) type ActiveWatch = watch::Receiver<Option<Arc<Active>>>;
 
-/// Decides whether this controller is active.
+/// The task that activates and deactivates this controller as the raft leadership changes.
 pub(crate) struct Leadership {
     pub(crate) quorum: Arc<Quorum>,
     pub(crate) cluster: Arc<Cluster>,
-    /// A leader whose majority is older than this is not active.
+    /// The controller is deactivated if no majority has acknowledged it for this long.
     pub(crate) quorum_limit: Duration,
     pub(crate) cluster_id: Option<String>,
     pub(crate) initial_cluster_configs: BTreeMap<String, String>,
@@ -58,7 +58,8 @@ pub(crate) struct Leadership {
 }
 
 impl Leadership {
-    /// Runs until shutdown. `begin` is called with each period, to start what it needs.
+    /// Runs until shutdown. Calls `begin` on each activation to start the active controller's
+    /// tasks.
     pub(crate) async fn run(
         self,
         publish: watch::Sender<Option<Arc<Active>>>,
@@ -99,8 +100,8 @@ impl Leadership {
         end(&publish, period.take()).await;
     }
 
-    /// Brings the applied state up to the end of the log, and writes a new cluster's first
-    /// entries.
+    /// Applies all earlier log entries, and bootstraps the cluster if it is new. Returns whether
+    /// that succeeded.
     async fn activate(&self) -> bool {
         let steps = async {
             self.quorum.barrier().await?;
@@ -131,7 +132,7 @@ impl Leadership {
             ("eligible.leader.replicas.version".to_owned(), 1),
         ]);
         tracing::info!(%cluster_id, "a new cluster begins");
-        // The cluster's id says that all of this is done: it comes last.
+        // Write the initial configs first, because the cluster id marks the bootstrap as complete.
         if !self.initial_cluster_configs.is_empty() {
             let ops = self.initial_cluster_configs.iter();
             let ops = ops.map(|(key, value)| (key.clone(), AlterConfigOp::Set(value.clone())));
@@ -146,8 +147,8 @@ impl Leadership {
         self.quorum.propose(begins).await.map(|_| ())
     }
 
-    /// Elections see what is in the state only: what this controller's file says of them gets
-    /// there as it becomes active.
+    /// Copies this controller's static election configs into the metadata, which is all that
+    /// elections can read.
     async fn declare_file_configs(&self) -> Result<(), ProposeError> {
         let resource = ConfigResource::ControllerFile;
         let known = self
@@ -178,7 +179,7 @@ impl Leadership {
     }
 }
 
-/// What turns the configs that are known into those that are wanted.
+/// Returns the config operations that turn `known` into `wanted`.
 fn changes(
     known: &BTreeMap<String, String>,
     wanted: &BTreeMap<String, String>,
@@ -206,7 +207,7 @@ async fn end(
     }
 }
 
-/// 22 characters of URL-safe base64 that do not begin with a dash, as Kafka draws them.
+/// Generates a cluster id as Kafka does: 22 URL-safe base64 characters, not starting with a dash.
 fn random_cluster_id() -> String {
     loop {
         let drawn = TopicId::new(Uuid::new_v4())

@@ -1,14 +1,13 @@
-//! The controller quorum: who is alive, who leads what, decided once and durably.
+//! The controller quorum, which replicates the cluster metadata and tracks broker liveness.
 //!
 //! # Invariants
-//! * Whatever is answered was committed by a majority first and is on their disks (C-5, C-10).
-//! * One active controller per term (C-1); being cut off from a majority ends it (B-10).
-//! * `broker` and `controller` meet only in gRPC messages, even in one process.
+//! * A command is acknowledged only after a majority has it on disk (C-5, C-10).
+//! * There is one active controller per term (C-1), and it steps down without a majority (B-10).
+//! * `broker` and `controller` communicate only through gRPC, even in one process.
 //!
-//! Start at [`Controller::start`]. `raft` is the only module that knows openraft; `cluster` holds
-//! the applied state; `election`, `contact` and `formation` decide when to stand and who votes;
-//! `leadership` says whether this controller is active, and `sessions` who of the brokers lives;
-//! `service` is what brokers call.
+//! Start at [`Controller::start`]. Only `raft` uses openraft. `cluster` holds the applied state;
+//! `election` and `contact` time raft elections; `formation` manages the voters; `leadership`
+//! activates the controller; `sessions` tracks brokers; `service` handles their requests.
 
 mod balance;
 mod changes;

@@ -1,4 +1,4 @@
-//! The other controllers: where they listen, connections to them, when they last answered.
+//! The other controllers: their addresses, connections and last response times.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -27,21 +27,20 @@ use crate::{config::Voter, raft::ReplicaKey};
 /// Largest raft message: one append of about 1 MiB, or one entry however large it is.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 64 << 20;
 
-/// A connection that takes longer is given up; the next call tries again.
+/// The timeout for connecting to another controller.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
-/// An idle connection to a machine that vanished is noticed after interval plus timeout.
+/// The HTTP/2 keep-alive settings. A dead peer is detected after the interval plus the timeout.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(500);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_millis(1_000);
 /// Shortest time between two log lines about nodes of another protocol version.
 const INCOMPATIBLE_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Names that are being looked up: one whose name server does not answer holds one thread, not
-/// one for each attempt.
+/// The DNS lookups in progress, so that an unresponsive DNS server blocks only one thread per name.
 #[derive(Clone, Default)]
 struct Lookups(Arc<Mutex<BTreeSet<String>>>);
 
 impl Lookups {
-    /// The addresses of a name; `None` where a lookup of it is still under way, or failed.
+    /// Resolves an address. Returns `None` if the lookup fails or another is already in progress.
     async fn resolve(&self, address: &str) -> Option<Vec<SocketAddr>> {
         if let Ok(literal) = address.parse() {
             return Some(vec![literal]);
@@ -79,7 +78,7 @@ pub(crate) struct Peers {
     cluster_id: Arc<OnceLock<String>>,
     channels: Mutex<BTreeMap<(String, u16), Channel>>,
     answers: Mutex<BTreeMap<ReplicaKey, Instant>>,
-    /// When a connection to the controller of a node broke.
+    /// The time at which the connection to each controller last broke.
     broken: Mutex<BTreeMap<BrokerId, Instant>>,
     lookups: Lookups,
     /// When a node of another protocol version was last logged.
@@ -108,40 +107,40 @@ impl Peers {
         }
     }
 
-    /// This controller.
+    /// Returns this controller's raft identity.
     pub(crate) fn me(&self) -> ReplicaKey {
         self.me
     }
 
-    /// The configured voters.
+    /// Returns the configured voters.
     pub(crate) fn voters(&self) -> &BTreeMap<BrokerId, Voter> {
         &self.voters
     }
 
-    /// The cluster's id, empty while unknown.
+    /// Returns the cluster id, or an empty string while it is unknown.
     pub(crate) fn cluster_id(&self) -> String {
         self.cluster_id.get().cloned().unwrap_or_default()
     }
 
-    /// Whether a message that names `cluster_id` may come from this cluster.
+    /// Returns whether `cluster_id` matches this cluster. An unknown id on either side matches.
     pub(crate) fn same_cluster(&self, cluster_id: &str) -> bool {
         cluster_id.is_empty() || self.cluster_id.get().is_none_or(|own| own == cluster_id)
     }
 
-    /// `host:port` of a configured controller.
+    /// Returns the `host:port` of a configured controller.
     pub(crate) fn address(&self, node_id: BrokerId) -> Option<String> {
         self.voters
             .get(&node_id)
             .map(|voter| authority(&voter.host, voter.port))
     }
 
-    /// A client for the controller `node_id`; `None` if it is not configured.
+    /// Returns a raft client for a configured controller.
     pub(crate) fn client(&self, node_id: BrokerId) -> Option<RaftClient<Channel>> {
         let voter = self.voters.get(&node_id)?;
         self.client_at(&voter.host, voter.port)
     }
 
-    /// A client for whoever listens at this address; `None` if it cannot be one.
+    /// Returns a raft client for an address, or `None` if the address is invalid.
     pub(crate) fn client_at(&self, host: &str, port: u16) -> Option<RaftClient<Channel>> {
         let mut channels = self.channels.lock();
         let key = (host.to_owned(), port);
@@ -161,7 +160,7 @@ impl Peers {
         )
     }
 
-    /// A message from here to `to`.
+    /// Wraps `body` in a raft message from this controller to `to`.
     pub(crate) fn envelope(&self, to: ReplicaKey, body: impl Into<bytes::Bytes>) -> RaftMessage {
         RaftMessage {
             cluster_id: self.cluster_id(),
@@ -174,7 +173,7 @@ impl Peers {
         }
     }
 
-    /// Asks another controller who it is.
+    /// Builds a request for another controller's identity.
     pub(crate) fn identify_request(&self) -> IdentifyRequest {
         IdentifyRequest {
             node_id: self.me.node_id.get(),
@@ -196,23 +195,23 @@ impl Peers {
         Status::failed_precondition(reason)
     }
 
-    /// `replica` answered a call just now.
+    /// Records that `replica` has just responded to a call.
     pub(crate) fn answered(&self, replica: ReplicaKey) {
         self.answers.lock().insert(replica, Instant::now());
     }
 
-    /// Connects to `address` and hangs up.
+    /// Probes `address` by opening and closing a TCP connection.
     pub(crate) async fn dial(&self, address: &str, limit: Duration) -> Dial {
         let dialing = tokio::time::timeout(limit, connect(&self.lookups, address));
         dialing.await.unwrap_or(Dial::Unknown)
     }
 
-    /// The stream to the controller of `node_id` ended, as it does when its process dies.
+    /// Records that the stream to a controller has closed, which may mean that its process died.
     pub(crate) fn broke(&self, node_id: BrokerId) {
         self.broken.lock().insert(node_id, Instant::now());
     }
 
-    /// Whether the connection to the controller of `node_id` broke and it has not answered since.
+    /// Returns whether the connection to a controller broke and it has not responded since.
     pub(crate) fn is_lost(&self, node_id: BrokerId) -> bool {
         let Some(broke) = self.broken.lock().get(&node_id).copied() else {
             return false;
@@ -223,7 +222,7 @@ impl Peers {
             .any(|(replica, at)| replica.node_id == node_id && *at > broke)
     }
 
-    /// When `replica` last answered.
+    /// Returns the time of the last response from `replica`.
     pub(crate) fn last_answer(&self, replica: ReplicaKey) -> Option<Instant> {
         self.answers.lock().get(&replica).copied()
     }
@@ -239,7 +238,7 @@ fn endpoint(host: &str, port: u16) -> Option<Endpoint> {
     )
 }
 
-/// `host:port`, with brackets around an IPv6 address.
+/// Formats `host:port`, with brackets around an IPv6 address.
 pub(crate) fn authority(host: &str, port: u16) -> String {
     if host.contains(':') {
         format!("[{host}]:{port}")

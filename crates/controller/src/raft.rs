@@ -1,11 +1,12 @@
-//! The quorum on openraft 0.10: everything that knows openraft's types is in this module, so that
-//! an upgrade touches one place.
+//! The quorum on openraft 0.10. All uses of openraft's types are in this module, so that an upgrade
+//! touches one place.
 //!
-//! * [`types`]: who votes, what is proposed; [`layout`], [`store`], [`disk`]: RocksDB and its
-//!   thread; [`log_store`], [`state_machine`]: openraft's traits over it;
+//! * [`types`]: node ids and log entries;
+//! * [`layout`], [`store`], [`disk`]: RocksDB and its thread;
+//! * [`log_store`], [`state_machine`]: openraft's storage traits;
 //! * [`message`], [`network`], [`service`]: raft over gRPC; [`guards`]: openraft's preconditions;
 //! * [`freshness`], [`probe`]: elections when a store may be an older copy;
-//! * [`quorum`], [`quorum_state`]: the running member in our own words, which the rest of the crate uses.
+//! * [`quorum`], [`quorum_state`]: the interface for the rest of the crate.
 
 mod disk;
 mod freshness;

@@ -1,7 +1,7 @@
-//! The gRPC service that brokers use.
+//! The gRPC service that brokers call.
 //!
-//! Any controller answers; one that is not active says who is. A request that names another
-//! cluster is refused before anything else (S-10).
+//! An inactive controller responds with a hint to the active one. A request with the wrong cluster
+//! id is rejected first (S-10).
 
 mod execute;
 mod session;
@@ -37,12 +37,12 @@ use crate::{
     sessions::SessionHub,
 };
 
-/// Proposals under way at once; more are told to come back.
+/// The maximum number of proposals in flight. Further requests get a retriable error.
 const PROPOSALS_MAX: usize = 256;
-/// A leader that is about to be active is waited for this long.
+/// How long a request waits for a newly elected raft leader to become active.
 const ACTIVATION_WAIT: Duration = Duration::from_millis(500);
 
-/// Serves brokers.
+/// The controller's gRPC service for brokers.
 #[derive(Clone)]
 pub(crate) struct ControllerService {
     pub(crate) quorum: Arc<Quorum>,
@@ -56,7 +56,7 @@ pub(crate) struct ControllerService {
     pub(crate) refusals: Arc<AtomicU64>,
 }
 
-/// What bounds the proposals under way.
+/// Creates the semaphore that limits the proposals in flight.
 pub(crate) fn proposal_permits() -> Arc<Semaphore> {
     Arc::new(Semaphore::new(PROPOSALS_MAX))
 }
@@ -71,7 +71,8 @@ impl ControllerService {
         Err(crate::raft::other_cluster(&self.peers.cluster_id()))
     }
 
-    /// Records fit only on an image that came from the same history.
+    /// Rejects a broker whose image came from a different quorum, because this log's records do not
+    /// apply to it.
     fn check_formation(&self, formation_id: &[u8]) -> Result<(), Status> {
         if formation_id.is_empty() {
             return Ok(());
@@ -87,8 +88,8 @@ impl ControllerService {
         Err(Status::failed_precondition(reason))
     }
 
-    /// The present period, if this controller is active; one that has just been elected is given
-    /// a moment.
+    /// Returns the current activation if this controller is active, waiting briefly if it has just
+    /// been elected.
     async fn active(&self) -> Option<Arc<Active>> {
         if let Some(active) = self.active.borrow().clone() {
             return Some(active);
@@ -102,7 +103,7 @@ impl ControllerService {
         begun.ok()?.ok()?.clone()
     }
 
-    /// Who is active, as far as known.
+    /// Returns a hint that points a broker to the active controller, if known.
     fn hint(&self) -> LeaderHint {
         let leader = self.quorum.state().leader.map(|leader| leader.node_id);
         let leader = leader.filter(|leader| *leader != self.quorum.me().node_id);

@@ -1,5 +1,5 @@
-//! Drives [`Sessions`] while this controller is active: feeds it what is decided and what brokers
-//! send, proposes what is due, and tries the addresses of brokers that have not come yet.
+//! Drives the [`Sessions`] state machine on the active controller: feeds it metadata and
+//! heartbeats, proposes the resulting commands, and probes disconnected brokers.
 
 use std::{
     collections::BTreeSet,
@@ -28,19 +28,18 @@ use crate::{cluster::Cluster, leadership::Active, peers::Peers, raft::Quorum};
 
 /// Pause between connection attempts to one broker.
 const PROBE_INTERVAL: Duration = Duration::from_millis(20);
-/// A process that neither accepts nor refuses within this time says nothing.
+/// The timeout of the TCP probe that checks whether a broker's process is alive.
 const PROBE_LIMIT: Duration = Duration::from_millis(200);
 
-/// How long a client's change waits to be known everywhere: a broker that hangs holds it up no
-/// longer.
+/// The longest time that an admin response waits for all brokers to apply the change.
 const KNOWN_LIMIT: Duration = Duration::from_millis(250);
 
-/// Now, as [`Sessions`] counts time; tests may move it.
+/// Returns the current time from tokio's clock, which tests can control.
 fn now() -> std::time::Instant {
     Instant::now().into_std()
 }
 
-/// The sessions of the present period, shared by the driver and the broker streams.
+/// The active controller's broker sessions, shared by the driver task and the heartbeat streams.
 pub(crate) struct SessionHub {
     quorum: Arc<Quorum>,
     cluster: Arc<Cluster>,
@@ -48,21 +47,21 @@ pub(crate) struct SessionHub {
     limits: Limits,
     sessions: Mutex<Option<Sessions>>,
     wake: Notify,
-    /// A stream ended: its broker's address must be tried.
+    /// Notified when a heartbeat stream closes, to start probing that broker.
     broke: Notify,
-    /// Rises whenever an answer to a broker may have changed.
+    /// A counter that increases whenever a heartbeat response may have changed.
     changed: watch::Sender<u64>,
     fencings: AtomicU64,
 }
 
-/// What a broker is told.
+/// The status that a heartbeat response reports to a broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Standing {
-    /// This controller is no longer active: nothing can be said.
+    /// This controller is no longer active and does not know the broker's status.
     Unknown,
-    /// The registration is not the current one.
+    /// The broker's registration is not the current one.
     Stale,
-    /// It is.
+    /// The broker's registration is current.
     Current { fenced: bool, may_shut_down: bool },
 }
 
@@ -86,7 +85,7 @@ impl SessionHub {
         }
     }
 
-    /// Starts the sessions of a period, before anybody is told that it has begun.
+    /// Starts tracking broker sessions. Call it before announcing that this controller is active.
     pub(crate) fn begin(self: &Arc<Self>, active: &Arc<Active>, tasks: &TaskTracker) {
         *self.sessions.lock() = Some(Sessions::new(self.limits, active.since.into_std()));
         self.sync();
@@ -183,8 +182,8 @@ impl SessionHub {
         self.wake.notify_one();
     }
 
-    /// A command that may have elected somebody among `candidates` is decided: whose stream came
-    /// while it was under way is considered again, if some partition wants a leader.
+    /// Schedules another election if a partition still needs a leader and a connected broker was
+    /// not among the `candidates` of the last one.
     pub(crate) fn passed_over(&self, candidates: &BTreeSet<BrokerId>) {
         if self.cluster.read(|_, tally| tally.wanting() > 0) {
             self.with(|sessions| sessions.passed_over(candidates));
@@ -192,8 +191,8 @@ impl SessionHub {
         }
     }
 
-    /// Tries the addresses of unfenced brokers that have no stream: those that have not come since
-    /// the controller changed (C-9), and those whose stream broke.
+    /// Probes the addresses of unfenced brokers whose heartbeat stream broke or has not opened
+    /// since the controller failover (C-9).
     async fn probe(self: Arc<Self>, active: Arc<Active>) {
         loop {
             let targets = self
@@ -232,13 +231,13 @@ impl SessionHub {
         }
     }
 
-    /// Brokers that may be elected now.
+    /// Returns the brokers with a live heartbeat stream, which may be elected.
     pub(crate) fn live(&self) -> BTreeSet<BrokerId> {
         self.with(|sessions| sessions.live(now()))
             .unwrap_or_default()
     }
 
-    /// Waits until the set of live brokers can be relied upon.
+    /// Waits until brokers have had time to connect to this newly active controller.
     pub(crate) async fn settled(&self) {
         let mut changes = self.changed.subscribe();
         while self.with(|sessions| sessions.settled(now())) == Some(false) {
@@ -249,8 +248,7 @@ impl SessionHub {
         }
     }
 
-    /// Waits, not for long, until whichever broker a client asks next knows what was decided at
-    /// `index`.
+    /// Waits briefly until all serving brokers have applied the metadata up to `index`.
     pub(crate) async fn known_everywhere(&self, index: u64) {
         let mut changes = self.changed.subscribe();
         let known = async {
@@ -260,11 +258,12 @@ impl SessionHub {
                 }
             }
         };
-        // What takes longer is told as done all the same: it is.
+        // The change is committed, so the request succeeds even if this wait times out.
         let _ = tokio::time::timeout(KNOWN_LIMIT, known).await;
     }
 
-    /// A stream of a broker was opened; it counts if its registration is the current one.
+    /// Records a new heartbeat stream if its registration is current, and returns the broker's
+    /// status.
     pub(crate) fn opened(
         &self,
         period: &Active,
@@ -273,8 +272,8 @@ impl SessionHub {
         incarnation: Uuid,
     ) -> Standing {
         self.sync();
-        // In one step: of a command that elects, either the result is seen here, or the stream is
-        // seen once it is decided.
+        // Hold the metadata lock, so that either this call sees a concurrent election's result, or
+        // the check after that election sees this stream.
         let current = self.cluster.read(|_, tally| {
             self.during(period, |sessions| {
                 let current = sessions.is_current(id, epoch, incarnation);
@@ -292,20 +291,20 @@ impl SessionHub {
         }
     }
 
-    /// A stream that was opened has ended.
+    /// Records that a broker's heartbeat stream closed.
     pub(crate) fn closed(&self, period: &Active, id: BrokerId, epoch: BrokerEpoch) {
         self.during(period, |sessions| sessions.closed(id, epoch, now()));
         self.broke.notify_one();
         self.notify();
     }
 
-    /// A heartbeat arrived on an opened stream.
+    /// Records a broker's heartbeat.
     pub(crate) fn beat(&self, period: &Active, id: BrokerId, epoch: BrokerEpoch, beat: Beat) {
         self.during(period, |sessions| sessions.beat(id, epoch, beat, now()));
         self.notify();
     }
 
-    /// What to tell the broker now.
+    /// Returns the status to report in a broker's next heartbeat response.
     pub(crate) fn standing(
         &self,
         period: &Active,
@@ -328,12 +327,12 @@ impl SessionHub {
         standing.unwrap_or(Standing::Unknown)
     }
 
-    /// Follows whether answers to brokers may have changed.
+    /// Returns a receiver that is notified whenever a heartbeat response may have changed.
     pub(crate) fn changes(&self) -> watch::Receiver<u64> {
         self.changed.subscribe()
     }
 
-    /// How many brokers have been fenced by this process.
+    /// Returns how often this process has fenced a broker.
     pub(crate) fn fencings(&self) -> u64 {
         self.fencings.load(Ordering::Relaxed)
     }
@@ -343,7 +342,8 @@ impl SessionHub {
         self.changed.send_modify(|version| *version += 1);
     }
 
-    /// A stream of an earlier period must not count in the present one.
+    /// Runs `act` only if `period` is the current activation, so that streams from an earlier one
+    /// are ignored.
     fn during<T>(&self, period: &Active, act: impl FnOnce(&mut Sessions) -> T) -> Option<T> {
         let mut sessions = self.sessions.lock();
         sessions

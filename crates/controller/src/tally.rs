@@ -1,5 +1,5 @@
-//! Counts over all partitions, kept up to date record by record, so that neither metrics nor a
-//! broker that stops cost a walk over the cluster.
+//! Partition counts that are updated record by record, so that metrics and controlled shutdown need
+//! not scan all partitions.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ struct Partition {
     wants_leader: bool,
 }
 
-/// How many partitions are in which state.
+/// Counts of partitions by leader and state, and of leader elections.
 #[derive(Debug, Default)]
 pub(crate) struct Tally {
     partitions: BTreeMap<(TopicId, PartitionIndex), Partition>,
@@ -30,7 +30,7 @@ pub(crate) struct Tally {
 }
 
 impl Tally {
-    /// Counts a whole image. Elections that led to it are not counted.
+    /// Counts the partitions of an image. The election counters start at zero.
     pub(crate) fn of(image: &Image) -> Tally {
         let mut tally = Tally::default();
         for (id, record) in image.partitions() {
@@ -42,7 +42,7 @@ impl Tally {
         tally
     }
 
-    /// Folds one record in.
+    /// Updates the counts for one metadata record.
     pub(crate) fn record(&mut self, record: &Record) {
         match record {
             Record::Partition { id, state } => self.partition(*id, state),
@@ -121,42 +121,44 @@ impl Tally {
         self.imbalanced = self.imbalanced.saturating_sub(imbalanced);
     }
 
-    /// Partitions that `broker` leads.
+    /// Returns the number of partitions that `broker` leads.
     pub(crate) fn led_by(&self, broker: BrokerId) -> usize {
         self.led_by.get(&broker).copied().unwrap_or(0)
     }
 
-    /// Partitions in all.
+    /// Returns the total number of partitions.
     pub(crate) fn partitions(&self) -> usize {
         self.partitions.len()
     }
 
-    /// Partitions that nobody leads (M-2).
+    /// Returns the number of partitions without a leader (M-2).
     pub(crate) fn offline(&self) -> usize {
         self.offline
     }
 
-    /// Partitions that nobody leads, or a replica that is to go.
+    /// Returns the number of partitions with no leader, or with a leader that a reassignment is
+    /// removing.
     pub(crate) fn wanting(&self) -> usize {
         self.wanting
     }
 
-    /// Partitions that their preferred replica does not lead.
+    /// Returns the number of partitions not led by their preferred replica.
     pub(crate) fn imbalanced(&self) -> usize {
         self.imbalanced
     }
 
-    /// Leaders elected since the process started (M-7).
+    /// Returns the number of leader elections since the process started (M-7).
     pub(crate) fn elections(&self) -> u64 {
         self.elections
     }
 
-    /// Leaders elected for the longest of logs that may all have lost something (P-13, R-14).
+    /// Returns the number of elections of the longest log after all candidates may have lost data
+    /// (P-13, R-14).
     pub(crate) fn possible_losses(&self) -> u64 {
         self.possible_losses
     }
 
-    /// Leaders elected from outside ISR and ELR since the process started (M-6).
+    /// Returns the number of unclean leader elections since the process started (M-6).
     pub(crate) fn unclean_elections(&self) -> u64 {
         self.unclean_elections
     }

@@ -1,4 +1,4 @@
-//! Asking the controllers which cluster they are, before the log directory is opened (S-21).
+//! Checks the controllers' cluster id before the log directory is opened (S-21).
 //!
 //! Registration makes the same checks, but by then recovery has written to the directory.
 
@@ -18,11 +18,11 @@ use ottla_types::BrokerId;
 const RETRY: Duration = Duration::from_millis(25);
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Waits until one controller confirms the cluster and, if given, its formation. No quorum leader
-/// is needed for that.
+/// Waits until one controller confirms the cluster id and, if given, the quorum's formation id.
+/// This needs no quorum leader.
 ///
 /// # Errors
-/// The controllers that respond would reject this broker, for this reason.
+/// Returns the reason why the responding controllers would reject this broker.
 pub async fn check_cluster(
     controllers: &[(Option<BrokerId>, String)],
     cluster_id: &str,
@@ -33,7 +33,8 @@ pub async fn check_cluster(
         replies.spawn(describe_once_formed(address.clone()));
     }
     let formation_id = formation_id.map(convert::uuid_bytes);
-    // After a mismatch the others get a moment: one wrong address must not stop the broker.
+    // After a mismatch, wait briefly for the other controllers: one wrong address must not stop the
+    // broker.
     let (mut verdict, mut limit) = (Ok(()), Duration::MAX);
     while let Ok(Some(Ok(reply))) = timeout(limit, replies.join_next()).await {
         verdict = reply.and_then(|reply| {
@@ -56,7 +57,7 @@ pub async fn check_cluster(
     verdict
 }
 
-/// Fails only if the controller speaks another protocol version.
+/// Polls a controller until it reports a cluster id. Fails only on a protocol version mismatch.
 async fn describe_once_formed(address: String) -> Result<DescribeQuorumReply, String> {
     loop {
         match timeout(ATTEMPT_TIMEOUT, describe(&address)).await {

@@ -1,8 +1,8 @@
-//! This broker's registration: what it says, and the epoch under which it was taken.
+//! This broker's registration request and the broker epoch granted for it.
 //!
 //! # Invariant
-//! Both change together, under one lock: an epoch never stands for a registration that has been
-//! replaced meanwhile, or a life that is unclean would serve under one that is not.
+//! Both change under one lock, so an epoch never belongs to a superseded request. Otherwise a
+//! broker that found data loss could serve under a registration that did not report it.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
@@ -13,13 +13,12 @@ use uuid::Uuid;
 use ottla_metadata::{Image, Registration};
 use ottla_types::{BrokerEpoch, PartitionId};
 
-/// What stands for no epoch.
+/// The stored broker epoch while the broker is not registered.
 const UNREGISTERED: i64 = -1;
 
-/// This broker's registration.
 pub(crate) struct OwnRegistration {
     registration: Mutex<Option<Registration>>,
-    /// Read without the lock by whoever only wants to know the present epoch.
+    /// The current broker epoch. Written under the registration lock, read without it.
     broker_epoch: AtomicI64,
 }
 
@@ -31,38 +30,38 @@ impl OwnRegistration {
         }
     }
 
-    /// The epoch, while there is one.
+    /// Returns the broker epoch, or `None` while the broker is not registered.
     pub(crate) fn epoch(&self) -> Option<BrokerEpoch> {
         BrokerEpoch::new(self.broker_epoch.load(Ordering::SeqCst))
     }
 
-    /// What is to be registered, or has been.
+    /// Returns the latest registration request, whether pending or accepted.
     pub(crate) fn request(&self) -> Option<Registration> {
         self.registration.lock().clone()
     }
 
-    /// The formation of controllers that this broker joined: what the log directory says, or, since
-    /// a first start, the metadata.
+    /// Returns the id of the controller quorum that this broker joined: from the log directory or,
+    /// on a first start, from the metadata.
     pub(crate) fn formation(&self, image: &Image) -> Option<Uuid> {
         let wanted = self.registration.lock();
         let kept = wanted.as_ref().and_then(|wanted| wanted.formation_id);
         kept.or(image.formation())
     }
 
-    /// The epoch with the incarnation it was given to.
+    /// Returns the current broker epoch and its incarnation id.
     pub(crate) fn current(&self) -> Option<(BrokerEpoch, Uuid)> {
         let registration = self.registration.lock();
         Some((self.epoch()?, registration.as_ref()?.incarnation))
     }
 
-    /// Another registration is wanted: the present one, if any, ends here.
+    /// Ends the current registration, if any, and stores a new request.
     pub(crate) fn replace(&self, registration: Registration) {
         let mut wanted = self.registration.lock();
         *wanted = Some(registration);
         self.broker_epoch.store(UNREGISTERED, Ordering::SeqCst);
     }
 
-    /// Replicas were found damaged below what was durable: registers anew, with them.
+    /// Ends the current registration and adds replicas that lost durable data to the next request.
     pub(crate) fn report_damage(&self, damaged: &[PartitionId]) {
         if let Some(registration) = self.registration.lock().as_mut() {
             registration.damaged.extend(damaged);
@@ -71,11 +70,12 @@ impl OwnRegistration {
         }
     }
 
-    /// The controller has taken the registration of this incarnation; false if another is wanted
-    /// by now.
+    /// Adopts the epoch that the controller granted. Returns false if the broker must register
+    /// again.
     ///
-    /// `recorded` is the result of writing the epoch to the log directory. If that failed, the broker
-    /// registers again without the promise to record: a full disk must still serve (P-23).
+    /// `recorded` is the result of persisting the epoch in the log directory. If that failed, the
+    /// broker registers again without promising to persist it, because a broker with a full
+    /// disk must still serve (P-23).
     pub(crate) fn on_accepted(
         &self,
         incarnation: Uuid,
@@ -89,7 +89,8 @@ impl OwnRegistration {
         let Some(registration) = taken else {
             return false;
         };
-        // Told once: the process lives on, and loses nothing with its registration.
+        // The controller now knows of any data loss, so later registrations must not report it
+        // again.
         registration.replaces = Some(broker_epoch);
         registration.unclean = false;
         registration.damaged.clear();
@@ -111,8 +112,7 @@ impl OwnRegistration {
         true
     }
 
-    /// The controller has refused this incarnation because it replaces another epoch: the next
-    /// attempt names that one.
+    /// Makes the next registration attempt name `present` as the broker epoch that it replaces.
     pub(crate) fn on_conflict(&self, incarnation: Uuid, present: BrokerEpoch) {
         let mut wanted = self.registration.lock();
         if let Some(wanted) = wanted.as_mut().filter(|it| it.incarnation == incarnation) {
@@ -120,8 +120,8 @@ impl OwnRegistration {
         }
     }
 
-    /// The controller knows a newer registration than the one of this epoch: another life of this
-    /// broker begins. False if that epoch has ended already, and with it the controller's word.
+    /// Ends the registration with this epoch and generates a new incarnation id. Returns false if
+    /// the epoch is no longer current.
     pub(crate) fn end(&self, broker_epoch: BrokerEpoch) -> bool {
         let mut wanted = self.registration.lock();
         if self.epoch() != Some(broker_epoch) {
@@ -189,7 +189,7 @@ pub(crate) mod tests {
     fn an_answer_to_a_registration_that_was_replaced_gives_no_epoch() {
         let own = OwnRegistration::new();
         own.replace(registration(1, false));
-        // Recovery found damage while the first registration was on its way.
+        // Recovery found damage while the first registration was in flight.
         own.replace(registration(2, true));
         assert!(!own.on_accepted(Uuid::from_u128(1), epoch(5), Ok(())));
         assert_eq!(own.epoch(), None);

@@ -1,11 +1,10 @@
-//! Commands that go to the controller again because nobody knows what became of the first attempt.
+//! Interprets the outcome of a command that was retried after an attempt with an unknown result.
 //!
-//! That attempt may have been carried out, and the repetition is then refused: there is nothing left to
-//! do, or what a name stood for has been replaced meanwhile. A refusal tells a client that nothing was
-//! done (P-6), so it is passed on only where the first attempt must have met it, too; where the cluster
-//! is as it was asked for, that is a success (C-10). Of all else nobody can say whose doing it was, and
-//! so the client is told neither.
-//! CreateTopics needs none of this: the controllers know a topic by the id that was drawn for it.
+//! If the first attempt was applied, the controller may reject the retry. A rejection promises the
+//! client that nothing changed (P-6), so it is passed on only if the first attempt must have been
+//! rejected too. If the cluster is in the requested state, the result is a success (C-10);
+//! otherwise it is "outcome unknown". CreateTopics needs none of this, because the controller
+//! recognizes a retry by its topic id.
 
 use std::sync::Arc;
 
@@ -13,21 +12,21 @@ use ottla_metadata::{
     Command, CommandError, CreatePartitions, Image, Outcome, Reassignment, TopicImage, TopicRef,
 };
 
-/// A command, and what was known when it was given.
+/// A controller command with the metadata image from before its first attempt.
 pub struct RetriedCommand {
     command: Command,
     known: Arc<Image>,
 }
 
 impl RetriedCommand {
-    /// A command as it is given the first time, and the metadata of that moment.
+    /// Records a command and the current image before the first attempt.
     #[must_use]
     pub fn new(command: Command, known: Arc<Image>) -> RetriedCommand {
         RetriedCommand { command, known }
     }
 
-    /// The command as it may be repeated: topics to delete are named by the ids that they had. `None`
-    /// if a name meant none that was known here: the first attempt may have met one made meanwhile.
+    /// Returns the command in a form that is safe to retry: topics to delete are named by id, so
+    /// that a recreated topic survives. Returns `None` if a name is not in the original image.
     pub fn pin(&mut self) -> Option<&Command> {
         if let Command::DeleteTopics { topics } = &mut self.command {
             for topic in topics {
@@ -51,8 +50,8 @@ impl RetriedCommand {
         )
     }
 
-    /// What the repetition's outcome says of the command as a whole. `now` has what was decided, and
-    /// perhaps more.
+    /// Converts the outcome of a retry into the outcome of all attempts. The image `now` must
+    /// include the retry.
     #[must_use]
     pub fn interpret(&self, outcome: Outcome, now: &Image) -> Outcome {
         match (&self.command, outcome) {
@@ -105,14 +104,15 @@ impl RetriedCommand {
         }
     }
 
-    /// The topic as it was and as it is, if it is the same one: ids do not come back, so it was that
-    /// all the time.
+    /// Returns a topic's original and current state, unless the topic was deleted or recreated in
+    /// between.
     fn same_topic<'a>(&'a self, name: &str, now: &'a Image) -> Option<[&'a TopicImage; 2]> {
         let (known, now) = (self.known.topic(name)?, now.topic(name)?);
         (known.topic_id == now.topic_id).then_some([known, now])
     }
 
-    /// There are that many partitions already, or more.
+    /// Interprets a retried CreatePartitions that was rejected because the topic already has enough
+    /// partitions.
     fn interpret_growth(
         &self,
         asked: &CreatePartitions,
@@ -127,7 +127,8 @@ impl RetriedCommand {
         }
     }
 
-    /// Nothing moves any more: cancelled by the first attempt, or arrived before it.
+    /// Interprets a retried cancellation that found no reassignment: either the first attempt
+    /// cancelled it, or it completed.
     fn interpret_cancel(&self, asked: &Reassignment, now: &Image) -> Result<(), CommandError> {
         let of = |topic: &TopicImage| topic.partitions.get(&asked.partition).cloned();
         let Some([Some(known), Some(now)]) = self
@@ -146,7 +147,8 @@ impl RetriedCommand {
     }
 }
 
-/// The topic that is missing now may have been there when the first attempt came.
+/// Turns "unknown topic" into "outcome unknown", because the topic may have existed during the
+/// first attempt.
 fn known_to_be_there<T>(result: Result<T, CommandError>) -> Result<T, CommandError> {
     match result {
         Err(CommandError::UnknownTopicOrPartition) => Err(CommandError::OutcomeUnknown),
@@ -230,7 +232,7 @@ mod tests {
         let done = Outcome::CreatedPartitions(vec![Ok(())]);
         assert_eq!(repeated(1).interpret(refused(), &image(id, 3)), done);
         assert_eq!(repeated(3).interpret(refused(), &image(id, 3)), refused());
-        // Somebody added more: to those of the first attempt, or in its place.
+        // Another client added partitions too, which hides the effect of the first attempt.
         let unknown = Outcome::CreatedPartitions(vec![Err(CommandError::OutcomeUnknown)]);
         assert_eq!(repeated(1).interpret(refused(), &image(id, 4)), unknown);
         assert_eq!(
@@ -329,9 +331,9 @@ mod tests {
         assert_eq!(judge(&moving, &back), Ok(()));
         let nothing = Err(CommandError::NoReassignmentInProgress);
         assert_eq!(judge(&back, &back), nothing);
-        // It arrived, or another move did after this one was cancelled.
+        // Either the reassignment completed, or it was cancelled and another one completed.
         assert_eq!(judge(&moving, &there), Err(CommandError::OutcomeUnknown));
-        // One that began later may have been cancelled.
+        // The first attempt may have cancelled a reassignment that began after the original image.
         assert_eq!(
             judge(&back, &at(4, &[1], &[], &[])),
             Err(CommandError::OutcomeUnknown)

@@ -1,8 +1,8 @@
-//! The state of a controller and the one way to change it.
+//! The controller's replicated state, which changes only by applying commands.
 //!
 //! # Invariants
-//! * State is the fold of the records that were returned: [`Draft::emit`] is the only writer.
-//! * A refused command, and a refused item of one, leaves nothing behind.
+//! * Replaying the returned records reproduces the state: [`Draft::emit`] is the only writer.
+//! * A rejected command, or a rejected item of a command, has no effect.
 
 mod alter_partition;
 mod brokers;
@@ -29,7 +29,7 @@ pub use partitions::PARTITIONS_PER_REQUEST_MAX;
 
 use crate::{Command, CommandError, Image, Outcome, PartitionRecord, Record};
 
-/// What every controller agrees on at one index of its log.
+/// The state that all controllers agree on at one index of the metadata log.
 ///
 /// Cheap to clone: see [`Image`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,21 +37,21 @@ pub struct ClusterState {
     image: Image,
 }
 
-/// What applying a command did.
+/// The effects of applying one command.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Applied {
-    /// The answer for whoever asked.
+    /// The response for the command's sender.
     pub outcome: Outcome,
-    /// What was decided, for the brokers; to be folded as one.
+    /// The resulting metadata records, which brokers must apply atomically.
     pub records: Vec<Record>,
 }
 
 impl ClusterState {
-    /// Applies the command at one index of the controllers' log.
+    /// Applies the command at one index of the metadata log.
     ///
     /// # Panics
-    /// If the index is not above that of the last command: applying one twice would split the
-    /// controllers' states for good (C-2).
+    /// If the index is not above that of the previous command. Applying an entry twice would make
+    /// the controllers diverge permanently (C-2).
     pub fn apply(&mut self, index: u64, command: &Command) -> Applied {
         let last = self.image.index;
         assert!(index > last, "index {index} applied after {last}");
@@ -65,19 +65,19 @@ impl ClusterState {
         Applied { outcome, records }
     }
 
-    /// The cluster as brokers see it.
+    /// Returns the metadata image that brokers see.
     #[must_use]
     pub fn image(&self) -> &Image {
         &self.image
     }
 
-    /// The whole state as records: folded into an empty image they give [`ClusterState::image`].
+    /// Returns records that rebuild [`ClusterState::image`] when applied to an empty image.
     #[must_use]
     pub fn to_records(&self) -> Vec<Record> {
         self.image.to_records()
     }
 
-    /// A number that is equal where the states are equal (C-2).
+    /// Returns a hash of the state, for comparing controllers (C-2).
     #[must_use]
     pub fn state_hash(&self) -> u64 {
         let mut hash = Fnv1a::default();
@@ -87,7 +87,7 @@ impl ClusterState {
     }
 }
 
-/// The image while a command is applied, and the records that have changed it so far.
+/// The image during the application of a command, with the records emitted so far.
 struct Draft<'a> {
     image: &'a mut Image,
     records: Vec<Record>,
@@ -194,7 +194,7 @@ impl Draft<'_> {
         }
     }
 
-    /// Runs `change` for real, or on a copy that is thrown away where it is only to be checked.
+    /// Runs `change`, on a discarded copy of the image if `validate_only` is set.
     fn tentative(
         &mut self,
         validate_only: bool,
@@ -222,7 +222,7 @@ impl Draft<'_> {
     }
 }
 
-/// How often one request names each thing: what it names twice contradicts itself.
+/// Counts how often a request names each item, in order to reject duplicates.
 struct Named<K>(BTreeMap<K, usize>);
 
 impl<K: Ord> Named<K> {
@@ -243,7 +243,7 @@ impl<K: Ord> Named<K> {
     }
 }
 
-/// The 64-bit FNV-1a hash of what is written to it: the same in every version of every build.
+/// A writer that computes the 64-bit FNV-1a hash, which is stable across builds.
 struct Fnv1a(u64);
 
 impl Default for Fnv1a {

@@ -1,21 +1,21 @@
-//! How commands, outcomes, records and images travel and rest: a version byte, then msgpack with
-//! field names, so that a field added later with a default is read by both sides of an upgrade.
+//! The network and disk encoding of commands, outcomes, records and images: a version byte, then
+//! MessagePack with field names, so that fields with defaults can be added compatibly (ADR 2).
 
 use serde::{Serialize, de::DeserializeOwned};
 
-/// The format that [`encode`] writes.
+/// The format version that [`encode`] writes.
 const VERSION: u8 = 1;
 
-/// The bytes are not what [`encode`] writes.
+/// An error from decoding a metadata value.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {
-    /// Nothing to read.
+    /// The input is empty.
     #[error("the value is empty")]
     Empty,
-    /// Written by a newer version.
+    /// The value has an unknown format version.
     #[error("format version {0} is not known, {VERSION} is")]
     UnknownVersion(u8),
-    /// The body cannot be read.
+    /// The MessagePack body is invalid.
     #[error("the value is malformed: {0}")]
     Malformed(String),
     /// Bytes are left over after the value.
@@ -23,14 +23,14 @@ pub enum CodecError {
     TrailingBytes(usize),
 }
 
-/// Longest command, encoded. The quorum has to send and sync an entry well within an election time-out,
-/// or the leader that holds it loses its place for it.
+/// The maximum size of an encoded command. The quorum must replicate and sync an entry well within
+/// the election timeout, or the entry would trigger a leader change.
 pub const COMMAND_BYTES_MAX: usize = 8 << 20;
 
-/// Encodes a value of this crate.
+/// Encodes a metadata value.
 ///
 /// # Panics
-/// If `T` refuses to be serialized; the types of this crate never do.
+/// If `T` fails to serialize, which the types of this crate never do.
 #[must_use]
 pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     let mut bytes = vec![VERSION];
@@ -39,10 +39,10 @@ pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     bytes
 }
 
-/// Decodes what [`encode`] wrote, whole.
+/// Decodes a value written by [`encode`].
 ///
 /// # Errors
-/// If the bytes are of another version, broken, or too many.
+/// The input has an unknown version, is malformed, or has trailing bytes.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     let (&version, mut body) = bytes.split_first().ok_or(CodecError::Empty)?;
     if version != VERSION {

@@ -1,7 +1,7 @@
-//! What is asked of the controller, and what it answers.
+//! Controller commands and their outcomes.
 //!
-//! Validation happens when a command is applied, against exact state; whatever is not
-//! deterministic (fresh ids, the brokers with a live stream, a seed) travels inside the command.
+//! A command is validated when it is applied, against the committed state. Non-deterministic
+//! inputs, such as new ids and seeds, are part of the command.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,194 +18,196 @@ use crate::{
     PartitionRecord, StraySource,
 };
 
-/// A request to change the cluster. `live` is always the set of brokers that have a live stream
-/// to the active controller when it proposes the command; it is filled in there.
+/// A request to change the cluster metadata.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Command {
     /// Changes nothing. An image that includes a barrier includes every change committed before the
     /// barrier was sent.
     Barrier,
-    /// First command of a new quorum: fixes the cluster's id and the feature levels.
+    /// Sets the cluster id and the feature levels of a newly formed quorum.
     Bootstrap {
         /// The cluster's id.
         cluster_id: String,
         /// Finalized feature levels.
         features: BTreeMap<String, i16>,
-        /// Drawn by the proposer: see [`crate::Image::formation_id`].
+        /// A random id for this quorum; see [`crate::Image::formation_id`].
         #[serde(default)]
         formation_id: Uuid,
     },
-    /// Register a broker, or supersede its earlier incarnation (C-8).
+    /// Registers a broker, replacing its previous incarnation if there is one (C-8).
     RegisterBroker(Registration),
-    /// A broker's stream broke or fell silent, or it asked to be fenced.
+    /// Fences a broker whose heartbeat stream broke or timed out, and elects new leaders.
     FenceBroker {
-        /// The broker.
+        /// The broker's node id.
         broker_id: BrokerId,
-        /// Its registration; an older or newer one makes this a no-op.
+        /// The broker epoch to fence. The command does nothing if that epoch is not current.
         broker_epoch: BrokerEpoch,
         /// Brokers with a live stream.
         live: BTreeSet<BrokerId>,
     },
-    /// A registered broker has caught up with metadata and is ready to serve.
+    /// Unfences a broker that has caught up with the metadata log and is ready to serve.
     UnfenceBroker {
-        /// The broker.
+        /// The broker's node id.
         broker_id: BrokerId,
-        /// Its registration.
+        /// The broker's epoch. The command is rejected if it is stale.
         broker_epoch: BrokerEpoch,
         /// Brokers with a live stream.
         live: BTreeSet<BrokerId>,
     },
-    /// A broker wants to stop: move its leaderships, take it out of every ISR it can leave.
+    /// Moves the leaderships off a stopping broker and removes it from every ISR that has other
+    /// members.
     BeginControlledShutdown {
-        /// The broker.
+        /// The broker's node id.
         broker_id: BrokerId,
-        /// Its registration.
+        /// The broker's epoch. The command is rejected if it is stale.
         broker_epoch: BrokerEpoch,
         /// Brokers with a live stream.
         live: BTreeSet<BrokerId>,
     },
-    /// Log directories of a broker failed: it loses every leadership and leaves ISR and ELR, until
-    /// it registers anew with all of them healthy (P-25).
+    /// Marks a broker's log directories as failed. The broker loses its leaderships and leaves the
+    /// ISR and ELR until it registers again with healthy directories (P-25).
     FailDirectories {
-        /// The broker.
+        /// The broker's node id.
         broker_id: BrokerId,
-        /// Its registration; of another one this is a no-op.
+        /// The broker's epoch. The command is rejected if it is stale.
         broker_epoch: BrokerEpoch,
-        /// The directories.
+        /// The ids of the failed log directories.
         directories: Vec<Uuid>,
         /// Brokers with a live stream.
         live: BTreeSet<BrokerId>,
     },
-    /// A broker's disk is full, or has room again: who has room leads (P-23).
+    /// Records whether a broker's disk is full, and moves leaderships to brokers with free space
+    /// (P-23).
     ReportSpace {
-        /// The broker.
+        /// The broker's node id.
         broker_id: BrokerId,
-        /// Its registration; of another one this is a no-op.
+        /// The broker's epoch. The command is rejected if it is stale.
         broker_epoch: BrokerEpoch,
-        /// Whether it has no room, or its disk has stalled.
+        /// Whether the broker's disk is full or stalled.
         no_space: bool,
         /// Brokers with a live stream.
         live: BTreeSet<BrokerId>,
     },
-    /// How long a broker's logs are, of partitions in mode `page` that nobody can lead and of
-    /// which it is among the last known members.
+    /// Reports a broker's log ends for leaderless partitions with an empty ISR and ELR, so that the
+    /// longest log can be elected.
     ReportLogs {
-        /// The broker.
+        /// The broker's node id.
         broker_id: BrokerId,
-        /// Its registration.
+        /// The broker's epoch. The command is rejected if it is stale.
         broker_epoch: BrokerEpoch,
-        /// The logs; one that is not asked for is passed over.
+        /// The log ends. Reports that no election needs are ignored.
         logs: Vec<LogReport>,
         /// Brokers with a live stream.
         live: BTreeSet<BrokerId>,
     },
-    /// Replicas that a running broker found damaged: others lead, and it makes them anew (P-28).
+    /// Reports replicas that a running broker found damaged. Leadership moves away, and the broker
+    /// copies the data from the new leader (P-28).
     ReportDamage {
-        /// The broker.
+        /// The broker's node id.
         broker_id: BrokerId,
-        /// Its registration.
+        /// The broker's epoch. The command is rejected if it is stale.
         broker_epoch: BrokerEpoch,
-        /// The partitions.
+        /// The partitions whose replica on this broker is damaged.
         partitions: Vec<PartitionId>,
         /// Brokers with a live stream.
         live: BTreeSet<BrokerId>,
     },
     /// A follower holds committed records that its cleanly elected leader lacks.
     ReportStaleLeaders {
-        /// The follower.
+        /// The node id of the reporting follower.
         broker_id: BrokerId,
-        /// Its registration.
+        /// The broker's epoch. The command is rejected if it is stale.
         broker_epoch: BrokerEpoch,
         /// The partitions, each with the epoch of the leader that lacks the records.
         partitions: Vec<(PartitionId, LeaderEpoch)>,
         /// Brokers with a live stream.
         live: BTreeSet<BrokerId>,
     },
-    /// Forget a broker that is fenced.
+    /// Removes the registration of a fenced broker that holds no replicas.
     UnregisterBroker {
-        /// The broker.
+        /// The broker's node id.
         broker_id: BrokerId,
     },
-    /// Create topics; each succeeds or fails alone.
+    /// Creates topics. Each topic succeeds or fails independently.
     CreateTopics {
-        /// The topics.
+        /// One request per topic.
         topics: Vec<CreateTopic>,
-        /// Check only.
+        /// Whether to validate the request without applying it.
         validate_only: bool,
         /// Brokers with a live stream.
         live: BTreeSet<BrokerId>,
     },
-    /// Delete topics; each succeeds or fails alone.
+    /// Deletes topics. Each topic succeeds or fails independently.
     DeleteTopics {
-        /// The topics.
+        /// One request per topic.
         topics: Vec<DeleteTopic>,
     },
-    /// Add partitions to topics; each succeeds or fails alone.
+    /// Adds partitions to topics. Each topic succeeds or fails independently.
     CreatePartitions {
-        /// The topics.
+        /// One request per topic.
         topics: Vec<CreatePartitions>,
-        /// Check only.
+        /// Whether to validate the request without applying it.
         validate_only: bool,
         /// Brokers with a live stream.
         live: BTreeSet<BrokerId>,
     },
-    /// Create a topic or add partitions, with stray directories as their initial logs. The outcome
-    /// is that of [`Command::CreateTopics`] or [`Command::CreatePartitions`].
+    /// Creates a topic or adds partitions, with stray directories as their initial logs. The
+    /// outcome is that of [`Command::CreateTopics`] or [`Command::CreatePartitions`].
     ImportStrays {
-        /// What to create.
+        /// The topic or partitions to create.
         target: ImportTarget,
-        /// The stray of each new partition; the others start empty.
+        /// The stray directory to import for each new partition. Unlisted partitions start empty.
         sources: BTreeMap<PartitionIndex, StraySource>,
         /// Brokers with a live stream.
         live: BTreeSet<BrokerId>,
     },
-    /// Change dynamic configs; nothing of one resource is applied if one of its keys fails.
+    /// Changes dynamic configs, atomically per resource.
     AlterConfigs {
-        /// The changes. Values have been checked against the table of configs by the gateway.
+        /// The changes per resource. The gateway has already validated keys and values.
         alterations: Vec<ConfigAlteration>,
-        /// Check only.
+        /// Whether to validate the request without applying it.
         validate_only: bool,
     },
-    /// ISR changes proposed by the leader of the partitions (KIP-497).
+    /// Applies ISR changes proposed by a partition leader (KIP-497).
     AlterPartition {
-        /// The leader that proposes.
+        /// The node id of the proposing leader.
         broker_id: BrokerId,
-        /// Its registration.
+        /// The broker's epoch. The command is rejected if it is stale.
         broker_epoch: BrokerEpoch,
-        /// The changes; each succeeds or fails alone.
+        /// The ISR changes. Each succeeds or fails independently.
         partitions: Vec<AlterPartition>,
         /// Brokers with a live stream.
         live: BTreeSet<BrokerId>,
     },
-    /// Elect preferred leaders, or leaders of partitions that have none.
+    /// Runs preferred or unclean leader elections.
     ElectLeaders {
-        /// What to elect.
+        /// The election type and the partitions.
         request: ElectLeaders,
         /// Brokers with a live stream.
         live: BTreeSet<BrokerId>,
     },
-    /// Move partitions to other brokers, or cancel moves (KIP-455); each succeeds or fails alone.
+    /// Starts or cancels partition reassignments (KIP-455). Each succeeds or fails independently.
     AlterPartitionReassignments {
-        /// The moves.
+        /// One request per partition.
         reassignments: Vec<Reassignment>,
-        /// Whether a partition may get more or fewer replicas than it has.
+        /// Whether a reassignment may change the replication factor.
         allow_replication_factor_change: bool,
         /// Brokers with a live stream.
         live: BTreeSet<BrokerId>,
     },
-    /// A starting broker's logs use producer ids or leader epochs that the controllers have not handed
-    /// out, because they were restored from a backup: continue above them (C-6, C-11).
+    /// Advances producer ids and leader epochs past those found in a starting broker's logs. Needed
+    /// after the controllers were restored from a backup (C-6, C-11).
     AdvanceCounters {
         /// The highest producer id in use.
         producer_id: Option<ProducerId>,
-        /// The last leader epoch of each log that is ahead of its partition's.
+        /// The last leader epoch of each log that is ahead of the metadata.
         leader_epochs: Vec<(PartitionId, LeaderEpoch)>,
     },
-    /// Hand out a block of 1000 producer ids (C-11).
+    /// Allocates a block of 1000 producer ids (C-11).
     AllocateProducerIds {
-        /// Who asks.
+        /// The node id of the requesting broker.
         broker_id: BrokerId,
-        /// Its registration.
+        /// The broker's epoch. The command is rejected if it is stale.
         broker_epoch: BrokerEpoch,
     },
 }
@@ -213,43 +215,44 @@ pub enum Command {
 /// A broker's registration request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Registration {
-    /// `node.id`.
+    /// The broker's `node.id`.
     pub broker_id: BrokerId,
-    /// Must be the cluster's, where the broker already knows one.
+    /// The cluster id that the broker expects, if it has one. A mismatch rejects the registration.
     pub cluster_id: Option<String>,
-    /// The formation of controllers that assigned what its log directories hold, if any did.
+    /// The id of the controller quorum that the broker joined earlier, if any.
     #[serde(default)]
     pub formation_id: Option<Uuid>,
-    /// Drawn anew at each start of the process.
+    /// A random id that is regenerated on every process start and re-registration.
     pub incarnation: Uuid,
-    /// What it takes the place of: a late one, of a life that is over, replaces nothing (C-8).
+    /// The broker epoch that this registration replaces. It must be the current one, so that a
+    /// delayed request cannot replace a newer registration (C-8).
     #[serde(default)]
     pub replaces: Option<BrokerEpoch>,
-    /// Ids of its log directories.
+    /// The ids of the broker's log directories.
     pub directory_ids: Vec<Uuid>,
     /// Advertised Kafka listeners.
     pub endpoints: Vec<Endpoint>,
-    /// `host:port` of its replication service.
+    /// The `host:port` of the broker's replication service.
     pub replication_address: String,
-    /// `broker.rack`.
+    /// The broker's `broker.rack`.
     pub rack: Option<String>,
-    /// All that counted may have been lost since its last life: a directory that is new.
+    /// Whether every replica on the broker may have lost acknowledged data, as with a new log
+    /// directory.
     pub unclean: bool,
-    /// Replicas that lack something that had been durable, or whose log cannot be opened.
+    /// Replicas that lost durable records or whose log cannot be opened.
     #[serde(default)]
     pub damaged: BTreeSet<PartitionId>,
-    /// Set where the machine may have lost power since the broker's last life: what topics in mode
-    /// `page` had not flushed may be gone, those in mode `ack` have lost nothing. Carries the mode
-    /// of a topic whose configs name none.
+    /// Set if the machine may have lost power since the broker last ran; holds the broker's default
+    /// flush mode. Only topics in flush mode `page` can have lost acknowledged records.
     #[serde(default)]
     pub power_cut: Option<FlushMode>,
-    /// The mode of a topic whose configs name none.
+    /// The broker's flush mode for topics that do not configure one.
     #[serde(default)]
     pub default_flush_mode: FlushMode,
-    /// The last registration that its log directory recorded.
+    /// The last broker epoch persisted in the log directory.
     #[serde(default)]
     pub directory_epoch: DirectoryEpoch,
-    /// Those of its log directories that have failed in this life of the process.
+    /// The log directories that have failed since the process started.
     #[serde(default)]
     pub offline_directories: Vec<Uuid>,
     /// Brokers with a live stream.
@@ -259,142 +262,143 @@ pub struct Registration {
 /// A topic to create.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreateTopic {
-    /// Its name.
+    /// The topic name.
     pub name: String,
-    /// A fresh id, drawn by the proposer.
+    /// A new random topic id, generated by the sender.
     pub topic_id: TopicId,
     /// Number of partitions; `None` with `assignments`. Broker defaults are already filled in.
     pub partitions: Option<i32>,
-    /// Replication factor; `None` means min(3, registered brokers), decided when applied.
+    /// The replication factor; `None` means 3, capped by the number of registered brokers.
     pub replication_factor: Option<i16>,
-    /// Manual placement, by partition; empty for ours.
+    /// The manual replica assignment by partition; empty for automatic placement.
     pub assignments: BTreeMap<i32, Vec<BrokerId>>,
     /// Topic configs, checked by the gateway.
     pub configs: BTreeMap<String, String>,
-    /// Varies the placement's starting point.
+    /// A random seed that selects the first broker for automatic placement.
     pub seed: u64,
 }
 
 /// A topic by name or by id.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TopicRef {
-    /// By name.
+    /// The topic name.
     Name(String),
-    /// By id.
+    /// The topic id.
     Id(TopicId),
 }
 
 /// A topic to delete.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteTopic {
-    /// Which.
+    /// The name or id of the topic.
     pub topic: TopicRef,
 }
 
-/// Partitions to add.
+/// A request to add partitions to one topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreatePartitions {
-    /// The topic.
+    /// The topic name.
     pub name: String,
-    /// The new total.
+    /// The new total number of partitions.
     pub count: i32,
-    /// Placement of the new partitions in order; empty for ours.
+    /// The replicas of each new partition, in order; empty for automatic placement.
     pub assignments: Vec<Vec<BrokerId>>,
-    /// Varies the placement's starting point.
+    /// A random seed that selects the first broker for automatic placement.
     pub seed: u64,
 }
 
-/// One change of one key (KIP-339).
+/// An incremental operation on one config key (KIP-339).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AlterConfigOp {
-    /// Set the value.
+    /// Sets the config value.
     Set(String),
-    /// Remove the key.
+    /// Removes the dynamic value of the key.
     Delete,
-    /// Add to a list: the value the key has when it has no dynamic one, and the elements to add.
+    /// Appends elements to a list-valued config.
     Append {
-        /// The list's value where no dynamic one is set.
+        /// The list to start from if the key has no dynamic value.
         base: String,
-        /// Elements, comma separated.
+        /// The comma-separated list elements.
         value: String,
     },
-    /// Remove from a list.
+    /// Removes elements from a list-valued config.
     Subtract {
-        /// The list's value where no dynamic one is set.
+        /// The list to start from if the key has no dynamic value.
         base: String,
-        /// Elements, comma separated.
+        /// The comma-separated list elements.
         value: String,
     },
 }
 
-/// Changes of one resource.
+/// The config changes for one resource.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfigAlteration {
-    /// The resource.
+    /// The topic, broker or group to configure.
     pub resource: ConfigResource,
-    /// The changes, in order.
+    /// The config keys and their operations, in request order.
     pub ops: Vec<(String, AlterConfigOp)>,
 }
 
-/// One proposed ISR.
+/// A leader's proposed ISR for one partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AlterPartition {
-    /// The partition.
+    /// The partition that this entry applies to.
     pub id: PartitionId,
     /// The proposer's leader epoch.
     pub leader_epoch: LeaderEpoch,
-    /// The partition epoch on which the change builds: compare and set.
+    /// The partition epoch that the leader last saw. The change applies only if it is still current
+    ///
     pub partition_epoch: PartitionEpoch,
-    /// The new ISR with the registration under which each member was seen (KIP-903).
+    /// The new ISR, with the broker epoch in which the leader saw each member in sync (KIP-903).
     pub isr: Vec<(BrokerId, Option<BrokerEpoch>)>,
-    /// The unclean leader's log is recovered.
+    /// Whether an uncleanly elected leader has finished recovery (KIP-704).
     pub recovered: bool,
 }
 
-/// How far a broker's log of one partition reaches.
+/// A broker's report of where its log of one partition ends.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogReport {
-    /// The partition.
+    /// The partition that this entry applies to.
     pub id: PartitionId,
-    /// The leader epoch of its last record; `None` for an empty log.
+    /// The leader epoch of the log's last record; `None` for an empty log.
     pub last_epoch: Option<LeaderEpoch>,
-    /// The offset that its next record would get.
+    /// The replica's log end offset.
     pub log_end_offset: Offset,
 }
 
-/// What kind of leader to elect.
+/// The type of a requested leader election (KIP-460).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ElectionKind {
-    /// The first replica of the assignment, if in the ISR.
+    /// Elects the first assigned replica, if it is in the ISR.
     Preferred,
-    /// Any live replica, for a partition without a leader.
+    /// Elects any live replica of a leaderless partition, accepting data loss.
     Unclean,
 }
 
 /// An election request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ElectLeaders {
-    /// Which kind.
+    /// The election type.
     pub kind: ElectionKind,
     /// The partitions by topic name; `None` for all.
     pub partitions: Option<Vec<(String, PartitionIndex)>>,
 }
 
-/// Where one partition is to go.
+/// A reassignment request for one partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reassignment {
     /// The topic's name.
     pub topic: String,
-    /// The partition.
+    /// The partition that this entry applies to.
     pub partition: PartitionIndex,
-    /// Its replicas when the move is over; `None` to cancel the one under way.
+    /// The target replicas; `None` cancels the reassignment in progress.
     pub replicas: Option<Vec<BrokerId>>,
 }
 
-/// A topic as it was created.
+/// The result of a successful topic creation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreatedTopic {
-    /// Its id.
+    /// The id of the new topic.
     pub topic_id: TopicId,
     /// Number of partitions.
     pub partitions: i32,
@@ -402,42 +406,42 @@ pub struct CreatedTopic {
     pub replication_factor: i16,
 }
 
-/// What applying a command answered.
+/// The result of applying a controller command.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Outcome {
-    /// Done, nothing to say.
+    /// The command succeeded and returns no data.
     Done,
-    /// The whole command was refused.
+    /// The whole command was rejected.
     Refused(CommandError),
     /// The broker is registered under this epoch.
     Registered {
-        /// The new epoch.
+        /// The new broker epoch.
         broker_epoch: BrokerEpoch,
     },
     /// The broker still leads this many partitions that cannot be moved.
     ShutdownPending {
-        /// Remaining leaderships.
+        /// The number of partitions that the broker still leads.
         leaderships: usize,
     },
-    /// One answer per topic, in the order of the request.
+    /// One creation result per topic, in request order.
     CreatedTopics(Vec<Result<CreatedTopic, CommandError>>),
-    /// One answer per topic: name and id of what was deleted.
+    /// One result per topic, with the name and id of the deleted topic.
     DeletedTopics(Vec<Result<(String, TopicId), CommandError>>),
-    /// One answer per topic.
+    /// One result per topic, in request order.
     CreatedPartitions(Vec<Result<(), CommandError>>),
-    /// One answer per resource.
+    /// One result per config resource, in request order.
     AlteredConfigs(Vec<Result<(), CommandError>>),
-    /// One answer per partition: its record now.
+    /// One result per ISR proposal, in request order, with the partition's new state.
     AlteredPartitions(Vec<(PartitionId, Result<PartitionRecord, AlterPartitionError>)>),
-    /// One answer per partition.
+    /// One election result per partition.
     Elections(Vec<(String, PartitionIndex, Result<(), CommandError>)>),
-    /// One answer per move.
+    /// One result per reassignment, in request order.
     Reassigned(Vec<Result<(), CommandError>>),
-    /// The broker may use `first..first + count`.
+    /// The broker may assign the producer ids `first..first + count`.
     ProducerIds {
-        /// First id.
+        /// The first producer id of the block.
         first: ProducerId,
-        /// How many.
+        /// The number of producer ids in the block.
         count: i32,
     },
 }

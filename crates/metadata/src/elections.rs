@@ -1,14 +1,13 @@
-//! Who is in sync and who leads: the rules on one partition record.
+//! The rules for a partition's ISR, ELR and leader.
 //!
-//! A change is made on a copy in up to three moves (a replica leaves, the ISR is replaced, a
-//! leader is elected) and then sealed: [`seal`] alone moves the epochs.
+//! Callers change a copy of the partition record (remove a replica, replace the ISR, elect a
+//! leader) and then call [`seal`] to bump the epochs.
 //!
 //! # Invariants
-//! * Everything committed is on each member of ISR and ELR: a member that leaves while the ISR is
-//!   below `min.insync.replicas` holds everything below the high watermark, which stands still
-//!   from then on (P-5, KIP-966).
+//! * Every ISR and ELR member has all committed records. A replica enters the ELR only when the ISR
+//!   falls below `min.insync.replicas`, which stops the high watermark (P-5, KIP-966).
 //! * The ELR is empty whenever there is a leader and the ISR has `min.insync.replicas` members.
-//! * The only member out of service that an ISR can have is its last one.
+//! * An ISR contains an out-of-service broker only if that broker is its sole member.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,14 +21,14 @@ use self::lengths::{longest_first, longest_logs};
 use crate::settings::TopicRules;
 use crate::{BrokerRecord, Image, PartitionRecord, TopicImage};
 
-/// Brokers that may lead, and which of them should not.
+/// The brokers that are available for leader elections.
 #[derive(Debug, Default)]
 pub(crate) struct Electable {
-    /// In service, with a live stream.
+    /// Brokers that are in service and have a live heartbeat stream.
     pub(crate) brokers: BTreeSet<BrokerId>,
-    /// Those whose disk is full: elected only where nobody else can be (P-23).
+    /// Brokers with a full disk, which are elected only as a last resort (P-23).
     pub(crate) full: BTreeSet<BrokerId>,
-    /// In service, but without a stream at this moment: back soon, or fenced.
+    /// Brokers in service without a heartbeat stream. They will soon reconnect or be fenced.
     pub(crate) awaited: BTreeSet<BrokerId>,
 }
 
@@ -49,7 +48,7 @@ impl Electable {
         self.brokers.contains(&broker) && !self.full.contains(&broker)
     }
 
-    /// The first of `members` that may lead and has room, else the first that may lead.
+    /// Returns the first electable broker in `members`, preferring those with free disk space.
     pub(crate) fn first_of(&self, members: &[BrokerId]) -> Option<BrokerId> {
         self.first_with_room(members)
             .or_else(|| members.iter().copied().find(|id| self.brokers.contains(id)))
@@ -61,7 +60,7 @@ impl Electable {
     }
 }
 
-/// Brokers that may be elected: in service, with a live stream.
+/// Returns the brokers that may be elected: in service, with a live heartbeat stream.
 pub(crate) fn electable(image: &Image, live: &BTreeSet<BrokerId>) -> Electable {
     let is_live = |broker: &&BrokerRecord| live.contains(&broker.broker_id);
     let awaited = in_service(&image.brokers).filter(|broker| !is_live(broker));
@@ -71,8 +70,8 @@ pub(crate) fn electable(image: &Image, live: &BTreeSet<BrokerId>) -> Electable {
     }
 }
 
-/// Brokers that may start in the ISR of a new partition, which has nothing to lose yet: as
-/// [`electable`], but where no stream is known of, every broker in service.
+/// Returns the brokers that may be in a new partition's ISR. Like [`electable`], but falls back to
+/// all brokers in service if no heartbeat stream is open.
 pub(crate) fn startable(image: &Image, live: &BTreeSet<BrokerId>) -> Electable {
     if live.is_empty() {
         Electable::of(in_service(&image.brokers))
@@ -89,15 +88,15 @@ fn in_service(
 }
 
 impl PartitionRecord {
-    /// Whether this says anything about what the broker's replica is worth.
+    /// Returns whether the broker is in the ISR or ELR, or has reported its log end.
     pub(crate) fn is_about(&self, broker: BrokerId) -> bool {
         self.isr.contains(&broker)
             || self.elr.contains(&broker)
             || self.reported_logs.iter().any(|log| log.broker_id == broker)
     }
 
-    /// Whose log may be the best there is, once ISR and ELR are empty: the last known members, or,
-    /// where the disks of all of these have been replaced, any replica.
+    /// Returns the election candidates for when the ISR and ELR are empty: the last known ELR, or
+    /// all replicas if that is empty too.
     pub(crate) fn candidates(&self) -> &[BrokerId] {
         if self.last_known_elr.is_empty() {
             &self.replicas
@@ -106,7 +105,7 @@ impl PartitionRecord {
         }
     }
 
-    /// Whether the partition may be led again on the strength of this replica.
+    /// Returns whether a future leader election may rely on this broker's replica.
     #[must_use]
     pub fn counts_on(&self, broker: BrokerId) -> bool {
         let nobody_in_sync = self.isr.is_empty() && self.elr.is_empty();
@@ -116,7 +115,8 @@ impl PartitionRecord {
     }
 }
 
-/// Works out a change for every partition that it concerns; one pass over the cluster.
+/// Applies `change` to a copy of every matching partition. Returns the changed records with their
+/// epochs bumped.
 pub(crate) fn revise(
     image: &Image,
     concerns: impl Fn(&PartitionRecord) -> bool,
@@ -127,7 +127,7 @@ pub(crate) fn revise(
     })
 }
 
-/// As [`revise`], for a change that asks which partition it is.
+/// Like [`revise`], but also passes the partition id to `change`.
 pub(crate) fn revise_each(
     image: &Image,
     concerns: impl Fn(&PartitionRecord) -> bool,
@@ -156,7 +156,7 @@ pub(crate) fn revise_each(
     changed
 }
 
-/// Moves the epochs of a changed record (C-6); `None` where nothing changed.
+/// Bumps the epochs of a changed partition record (C-6). Returns `None` if nothing changed.
 pub(crate) fn seal(
     before: &PartitionRecord,
     mut after: PartitionRecord,
@@ -164,7 +164,8 @@ pub(crate) fn seal(
     if *before == after {
         return None;
     }
-    // A dropped replica deletes its log: what it told this leader must not count.
+    // A removed replica deletes its log, so a new leader epoch must invalidate its acknowledgements
+    //
     let dropped = |id: &BrokerId| !after.replicas.contains(id);
     if before.leader != after.leader || before.replicas.iter().any(dropped) {
         after.leader_epoch = before.leader_epoch.next();
@@ -177,8 +178,8 @@ pub(crate) fn seal(
     Some(after)
 }
 
-/// A replica stops with its log intact: it leaves the ISR where others remain, and leads no more.
-/// The last member stays: it is the one that is known to hold everything.
+/// Removes a stopped replica with an intact log from the leadership and the ISR. The last ISR
+/// member stays, because it is known to have all committed records.
 pub(crate) fn leave(
     record: &mut PartitionRecord,
     broker: BrokerId,
@@ -200,9 +201,8 @@ pub(crate) fn leave(
     }
 }
 
-/// A replica may have lost what it had: whatever it was part of, it is no more (R-14, B-4).
-/// Where nobody is left to lead, it is remembered as last known; so it is where a leader stands
-/// in the record but has no live stream, because the power may have gone for all at once.
+/// Removes a replica that may have lost data from the leadership, the ISR and the ELR (R-14, B-4).
+/// It may enter the last known ELR, in case the other replicas lost data too.
 pub(crate) fn leave_unclean(
     record: &mut PartitionRecord,
     broker: BrokerId,
@@ -220,8 +220,8 @@ pub(crate) fn leave_unclean(
     }
 }
 
-/// A replica's disk was replaced by an empty one or an older copy. It is not even a last known
-/// member: any other replica may have more.
+/// Removes a replica whose disk was replaced by an empty one or an older copy. It also leaves the
+/// last known ELR, because any other replica may have more data.
 pub(crate) fn leave_blank(
     record: &mut PartitionRecord,
     broker: BrokerId,
@@ -232,9 +232,9 @@ pub(crate) fn leave_blank(
     record.last_known_elr.retain(|&member| member != broker);
 }
 
-/// Keeps a former member in mind while no live broker leads, or one that can commit nothing by itself:
-/// nothing is committed meanwhile that it lacks, and should the others have lost power too, its log may
-/// be the longest.
+/// Adds a former member to the last known ELR if the partition has no live leader or is below its
+/// min ISR. Nothing is committed in that state, so its log may be the longest after a power loss on
+/// all replicas.
 fn remember(
     record: &mut PartitionRecord,
     broker: BrokerId,
@@ -250,9 +250,8 @@ fn remember(
     }
 }
 
-/// A replica's log directory failed. What it counted in mode `ack` was flushed before: where it is
-/// the last one known it stays, because it may come back whole; elsewhere the others go on
-/// without it. In mode `page` what it counted may be gone (P-25).
+/// Removes a replica whose log directory failed (P-25). In flush mode `ack`, the only ISR or ELR
+/// member keeps its membership, because its acknowledged records are on disk and may come back.
 pub(crate) fn leave_failed(
     record: &mut PartitionRecord,
     broker: BrokerId,
@@ -271,13 +270,12 @@ pub(crate) fn leave_failed(
     }
 }
 
-/// What a broker said of its log in a former registration counts no more.
+/// Discards the log end that a broker reported earlier.
 pub(crate) fn forget_report(record: &mut PartitionRecord, broker: BrokerId) {
     record.reported_logs.retain(|log| log.broker_id != broker);
 }
 
-/// Puts a new ISR in place. Who leaves it while it is below min ISR becomes an eligible leader
-/// replica; with enough members there are none.
+/// Replaces the ISR. If it is then below the min ISR, the removed members enter the ELR.
 pub(crate) fn replace_isr(record: &mut PartitionRecord, isr: Vec<BrokerId>, min_isr: usize) {
     let former = std::mem::replace(&mut record.isr, isr);
     sort_by_assignment(&record.replicas, &mut record.isr);
@@ -291,19 +289,18 @@ pub(crate) fn replace_isr(record: &mut PartitionRecord, isr: Vec<BrokerId>, min_
     forget_elr_if_enough(record, min_isr);
 }
 
-/// Drops the ELR once the ISR suffices and somebody leads: from here on records are committed without it.
+/// Clears the ELR once there is a leader and the min ISR is met, because records are then committed
+/// without the ELR members.
 pub(crate) fn forget_elr_if_enough(record: &mut PartitionRecord, min_isr: usize) {
     if record.leader.is_some() && record.isr.len() >= min_isr {
         record.elr.clear();
     }
 }
 
-/// Elects a leader for a partition that has none: in assignment order the first of the ISR, else
-/// the first of the ELR, else the longest log of the last known members, else, if that is
-/// allowed, any replica. Leaves it without one where nobody qualifies.
+/// Elects a leader for a leaderless partition, if any replica qualifies.
 ///
-/// ISR, ELR and last known members are kept in assignment order; of each, a member with room on
-/// its disk comes before one without.
+/// Tries the ISR, the ELR, the longest log in the last known ELR and, if `unclean` is set, any
+/// replica. Within each group, brokers with free disk space come first, then assignment order.
 pub(crate) fn elect(
     record: &mut PartitionRecord,
     electable: &Electable,
@@ -328,7 +325,7 @@ pub(crate) fn elect(
         lead_alone(record, leader);
         record.possible_loss = true;
     } else if unclean && !awaits_member(record, electable) {
-        // Even one without room: a shorter log would cost it what it has.
+        // Prefer the longest log even on a full disk: electing a shorter one would truncate it.
         let mut candidates = longest_first(record).into_iter();
         let best = candidates.find(|id| electable.brokers.contains(id));
         if let Some(leader) = best.or_else(|| electable.first_of(&record.replicas)) {
@@ -337,14 +334,14 @@ pub(crate) fn elect(
     }
 }
 
-/// Whether somebody who holds everything committed is about to come back, or to be fenced: either
-/// elects anew.
+/// Returns whether an ISR or ELR member is disconnected but not yet fenced. Its reconnection or
+/// fencing will trigger another election.
 fn awaits_member(record: &PartitionRecord, electable: &Electable) -> bool {
     let mut members = record.isr.iter().chain(&record.elr);
     members.any(|member| electable.awaited.contains(member))
 }
 
-/// Makes a member of the ISR, or whoever becomes one next, the leader.
+/// Sets the leader and clears the state that is kept only for leaderless partitions.
 pub(crate) fn lead(record: &mut PartitionRecord, leader: BrokerId) {
     record.leader = Some(leader);
     record.last_known_elr.clear();
@@ -353,7 +350,7 @@ pub(crate) fn lead(record: &mut PartitionRecord, leader: BrokerId) {
     record.leader_was_stale = false;
 }
 
-/// Its log is the truth now: nobody else is known to agree with it.
+/// Elects a leader uncleanly. It becomes the only ISR member, and its log is authoritative.
 fn lead_alone(record: &mut PartitionRecord, leader: BrokerId) {
     lead(record, leader);
     record.isr = vec![leader];
@@ -362,8 +359,7 @@ fn lead_alone(record: &mut PartitionRecord, leader: BrokerId) {
     record.last_unclean_epoch = Some(record.leader_epoch.next());
 }
 
-/// A leader whose disk is full gives way to a member in sync that has room (P-23); where nobody
-/// has any, nothing changes.
+/// Moves the leadership from a full disk to an ISR member with free space, if there is one (P-23).
 pub(crate) fn relieve(record: &mut PartitionRecord, electable: &Electable) {
     if record
         .leader
@@ -435,7 +431,7 @@ mod tests {
         let mut record = partition(&[3], &[2], None);
         elect(&mut record, &set(&[1, 2]), 2, false);
         assert_eq!(record.leader, Some(BrokerId(2)));
-        // The former last one holds everything committed too.
+        // The previous last ISR member also has all committed records, so it enters the ELR.
         assert_eq!((&record.isr, &record.elr), (&brokers(&[2]), &brokers(&[3])));
         assert!(!record.recovering);
     }
@@ -459,7 +455,7 @@ mod tests {
         assert_eq!(record.last_known_elr, brokers(&[3]));
         elect(&mut record, &set(&[1, 2, 3]), 2, false);
         assert_eq!(record.leader, None);
-        // Asked to take a loss, the last known one is the least bad choice.
+        // An unclean election prefers the last known ELR member.
         elect(&mut record, &set(&[1, 2, 3]), 2, true);
         assert_eq!(record.leader, Some(BrokerId(3)));
         assert!(record.last_known_elr.is_empty());

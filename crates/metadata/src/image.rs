@@ -1,4 +1,4 @@
-//! A broker's view of the cluster: the fold of all records up to an index.
+//! The metadata image: the result of applying all metadata records up to an index.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -9,32 +9,32 @@ use uuid::Uuid;
 
 use crate::{BrokerRecord, ConfigResource, PartitionRecord, Record, Tombstones};
 
-/// One topic.
+/// The metadata of one topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicImage {
-    /// Its identity.
+    /// The topic id.
     pub topic_id: TopicId,
-    /// Its name.
+    /// The topic name.
     pub name: String,
-    /// Its partitions.
+    /// The state of each partition.
     pub partitions: BTreeMap<PartitionIndex, PartitionRecord>,
 }
 
-/// The cluster as of [`Image::index`].
+/// The cluster metadata as of [`Image::index`].
 ///
-/// Cheap to clone: topics are shared until one changes.
+/// Cheap to clone: topics are copied on write.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Image {
-    /// Index of the last controller log entry folded in; zero for none.
+    /// The index of the last applied metadata log entry; zero for an empty image.
     pub index: u64,
     /// The cluster's id, once it has one.
     pub cluster_id: Option<String>,
-    /// Drawn when the controllers first formed their quorum. Controllers that lost every disk form
-    /// another one, perhaps under the same cluster id: what they do not know was not deleted. Nil
-    /// for quorums that formed before there was such an id.
+    /// A random id generated when the controller quorum first formed. It distinguishes a quorum
+    /// that was formed again under the same cluster id after losing all its disks. Nil for quorums
+    /// that predate this field.
     #[serde(default)]
     pub formation_id: Uuid,
-    /// Every topic.
+    /// All topics by id.
     pub topics: BTreeMap<TopicId, Arc<TopicImage>>,
     /// Topic ids by name.
     pub topic_ids: BTreeMap<String, TopicId>,
@@ -42,9 +42,9 @@ pub struct Image {
     /// back (C-6).
     #[serde(default)]
     pub deleted_topics: Tombstones,
-    /// Every registered broker.
+    /// All registered brokers by node id.
     pub brokers: BTreeMap<BrokerId, Arc<BrokerRecord>>,
-    /// Dynamic configs.
+    /// The dynamic configs of each resource.
     pub configs: BTreeMap<ConfigResource, BTreeMap<String, String>>,
     /// Finalized feature levels.
     pub features: BTreeMap<String, i16>,
@@ -53,7 +53,7 @@ pub struct Image {
 }
 
 impl Image {
-    /// Folds one record in. Records about unknown topics are ignored: a replay after a removal.
+    /// Applies one metadata record. Partition records of unknown topics are ignored.
     pub fn apply(&mut self, record: &Record) {
         match record {
             Record::Cluster {
@@ -129,25 +129,25 @@ impl Image {
         }
     }
 
-    /// The topic of this name.
+    /// Looks up a topic by name.
     #[must_use]
     pub fn topic(&self, name: &str) -> Option<&Arc<TopicImage>> {
         self.topics.get(self.topic_ids.get(name)?)
     }
 
-    /// The state of one partition.
+    /// Returns the state of a partition, if it exists.
     #[must_use]
     pub fn partition(&self, id: PartitionId) -> Option<&PartitionRecord> {
         self.topics.get(&id.topic_id)?.partitions.get(&id.partition)
     }
 
-    /// Dynamic configs of a resource; `None` where none is set.
+    /// Returns the dynamic configs of a resource, or `None` if it has none.
     #[must_use]
     pub fn configs_of(&self, resource: &ConfigResource) -> Option<&BTreeMap<String, String>> {
         self.configs.get(resource)
     }
 
-    /// Brokers that clients are told of: registered and not fenced.
+    /// Returns the unfenced brokers, which are the ones advertised to clients.
     pub fn live_brokers(&self) -> impl Iterator<Item = &Arc<BrokerRecord>> {
         self.brokers.values().filter(|broker| !broker.fenced)
     }

@@ -1,6 +1,6 @@
-//! What is always true of an image (C-7), and of two images in a row (C-6, C-8, R-1).
+//! Invariant checks for one metadata image (C-7) and for consecutive images (C-6, C-8, R-1).
 //!
-//! For tests, the simulator and checks of a live cluster; `apply` itself relies on none of it.
+//! Used by tests, the simulator and live cluster checks. Applying commands does not depend on them.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use ottla_types::{BrokerId, PartitionId};
 use crate::{BrokerRecord, Image, PartitionRecord};
 
 impl Image {
-    /// Every way in which this image is not well formed; empty for a sound one.
+    /// Returns a description of each invariant that this image violates.
     #[must_use]
     pub fn violations(&self) -> Vec<String> {
         let mut found = Vec::new();
@@ -119,7 +119,7 @@ impl Image {
     }
 }
 
-/// Every way in which the later of two images contradicts the earlier one.
+/// Returns a description of each invariant that the change from `before` to `after` violates.
 #[must_use]
 pub fn violations_between(before: &Image, after: &Image) -> Vec<String> {
     let mut found = Vec::new();

@@ -1,15 +1,15 @@
-//! The cluster as a pure state machine: brokers, topics, elections, fencing.
+//! The cluster metadata as a pure state machine: brokers, topics, elections and fencing.
 //!
-//! Controllers apply [`Command`]s to a [`ClusterState`]; the result is an [`Outcome`] for whoever
-//! asked and a list of [`Record`]s. Brokers never see commands: they fold records into an
-//! [`Image`]. Nothing here reads a clock or draws a random number: both travel in the command.
+//! Controllers apply [`Command`]s to a [`ClusterState`]. Each yields an [`Outcome`] for the sender
+//! and a list of [`Record`]s, which brokers apply to their [`Image`]. This crate reads no clock and
+//! generates no random numbers; both come with its inputs.
 //!
 //! # Invariants
-//! * Equal commands in equal order give equal states, on every node (C-2).
-//! * Folding the records of every command gives the image of the state that emitted them.
-//! * What [`Image::violations`] and [`violations_between`] list never happens.
+//! * The same commands in the same order produce the same state on every node (C-2).
+//! * Replaying the records of every command reproduces the controller's image.
+//! * [`Image::violations`] and [`violations_between`] always return an empty list.
 //!
-//! Start at [`ClusterState::apply`]; the rules of who may lead are in `elections.rs`.
+//! Start at [`ClusterState::apply`]. The leader election rules are in `elections.rs`.
 
 mod apply;
 mod changed;

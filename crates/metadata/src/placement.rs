@@ -1,9 +1,9 @@
-//! Where the replicas of new partitions go: round robin over a ring of brokers in which racks
-//! alternate, so that leaders spread evenly and the replicas of one partition over racks.
+//! Replica placement for new partitions: round robin over a ring of brokers with alternating racks,
+//! which spreads leaders over brokers and each partition's replicas over racks.
 //!
 //! # Invariants
-//! * The brokers of one partition are distinct and its first one is active.
-//! * An active broker is preferred to another one, but a rack of its own to both.
+//! * A partition's replicas are distinct, and the first is on an active broker.
+//! * An unused rack takes priority; after that, active brokers come before inactive ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,12 +11,12 @@ use ottla_types::BrokerId;
 
 use crate::Image;
 
-/// The brokers that may take replicas.
+/// The brokers available for replica placement.
 #[derive(Debug)]
 pub(crate) struct Placement<'a> {
-    /// Racks alternate; active brokers only.
+    /// The active brokers, ordered so that racks alternate.
     active: Vec<Site<'a>>,
-    /// The same of those that are fenced or on their way out.
+    /// The fenced, disconnected or stopping brokers, ordered so that racks alternate.
     passive: Vec<Site<'a>>,
 }
 
@@ -27,7 +27,8 @@ struct Site<'a> {
 }
 
 impl<'a> Placement<'a> {
-    /// Every registered broker is a site; those in `active` can lead at once.
+    /// Creates a placement over all registered brokers. Only those in `active` become initial
+    /// leaders.
     pub(crate) fn new(image: &'a Image, active: &BTreeSet<BrokerId>) -> Placement<'a> {
         let sites = |wanted: bool| {
             let brokers = image.brokers.values();
@@ -43,12 +44,12 @@ impl<'a> Placement<'a> {
         }
     }
 
-    /// How many replicas one partition can have.
+    /// Returns the highest possible replication factor.
     pub(crate) fn capacity(&self) -> usize {
         self.active.len() + self.passive.len()
     }
 
-    /// Whether a leader could be placed at all.
+    /// Returns whether any broker is available as a leader.
     pub(crate) fn can_lead(&self) -> bool {
         !self.active.is_empty()
     }
@@ -65,7 +66,8 @@ impl<'a> Placement<'a> {
         let mut placed = Vec::with_capacity(count);
         for partition in 0..count {
             let leader = (start + partition) % ring;
-            // Each lap pairs a leader with other followers than the lap before.
+            // Shift the followers on each lap around the ring, so that a leader gets different
+            // followers.
             let shift = first_shift + partition / ring;
             placed.push(self.place_one(leader, shift, replicas));
         }
@@ -95,8 +97,8 @@ impl<'a> Placement<'a> {
     }
 }
 
-/// Orders brokers so that neighbours are in different racks as far as possible. A broker without
-/// a rack stands for one of its own.
+/// Orders brokers so that neighbours are in different racks where possible. A broker without a rack
+/// counts as its own rack.
 fn ring<'a>(sites: impl Iterator<Item = Site<'a>>) -> Vec<Site<'a>> {
     let mut racks: BTreeMap<(Option<&str>, Option<BrokerId>), Vec<Site<'a>>> = BTreeMap::new();
     for site in sites {

@@ -1,4 +1,4 @@
-//! Questions that brokers, gateways and controllers ask an [`Image`].
+//! Lookups and statistics over a metadata [`Image`].
 
 use ottla_types::{BrokerId, LeaderEpoch, PartitionId, TopicId};
 use uuid::Uuid;
@@ -6,7 +6,7 @@ use uuid::Uuid;
 use crate::{BrokerRecord, Image, PartitionRecord, Record};
 
 impl Image {
-    /// Folds in everything that one index decided.
+    /// Applies metadata records and advances the image to `index`.
     pub fn fold(&mut self, index: u64, records: &[Record]) {
         for record in records {
             self.apply(record);
@@ -14,14 +14,14 @@ impl Image {
         self.index = index;
     }
 
-    /// The formation of controllers that this is the metadata of, once there is any.
+    /// Returns the id of the controller quorum that wrote this metadata, or `None` before
+    /// bootstrap.
     #[must_use]
     pub fn formation(&self) -> Option<Uuid> {
         self.cluster_id.as_ref().map(|_| self.formation_id)
     }
 
-    /// The whole image as records: folded into an empty image they give this one, but for its
-    /// index.
+    /// Returns records that rebuild this image, except for its index, from an empty one.
     #[must_use]
     pub fn to_records(&self) -> Vec<Record> {
         let mut records = Vec::new();
@@ -74,33 +74,33 @@ impl Image {
         records
     }
 
-    /// The name of a topic.
+    /// Looks up a topic's name by its id.
     #[must_use]
     pub fn topic_name(&self, topic_id: TopicId) -> Option<&str> {
         self.topics.get(&topic_id).map(|topic| topic.name.as_str())
     }
 
-    /// A broker's registration.
+    /// Looks up a broker's registration.
     #[must_use]
     pub fn broker(&self, broker_id: BrokerId) -> Option<&BrokerRecord> {
         self.brokers.get(&broker_id).map(AsRef::as_ref)
     }
 
-    /// Whether clients are told that replicas on this broker are offline: it is not registered,
-    /// fenced, or its disk has failed.
+    /// Returns whether this broker's replicas are reported to clients as offline: the broker is
+    /// unregistered or fenced, or its disk has failed.
     #[must_use]
     pub fn is_replica_offline(&self, broker_id: BrokerId) -> bool {
         self.broker(broker_id)
             .is_none_or(|broker| broker.fenced || !broker.offline_directories.is_empty())
     }
 
-    /// The leader epoch in which a reassignment last removed a broker from a partition's replicas.
+    /// Returns the leader epoch in which a reassignment last removed the broker from the partition.
     #[must_use]
     pub fn last_removal(&self, id: PartitionId, broker_id: BrokerId) -> Option<LeaderEpoch> {
         self.partition(id)?.removals.get(&broker_id).copied()
     }
 
-    /// Every partition, by topic id.
+    /// Iterates over all partitions, ordered by topic id.
     pub fn partitions(&self) -> impl Iterator<Item = (PartitionId, &PartitionRecord)> {
         self.topics.values().flat_map(|topic| {
             topic.partitions.iter().map(|(&partition, record)| {
@@ -115,7 +115,7 @@ impl Image {
         })
     }
 
-    /// The partitions that a broker leads.
+    /// Iterates over the partitions that a broker leads.
     pub fn partitions_led_by(
         &self,
         broker_id: BrokerId,
@@ -124,7 +124,7 @@ impl Image {
             .filter(move |(_, record)| record.leader == Some(broker_id))
     }
 
-    /// The partitions of which a broker holds a replica.
+    /// Iterates over the partitions with a replica on a broker.
     pub fn partitions_of(
         &self,
         broker_id: BrokerId,
@@ -133,7 +133,7 @@ impl Image {
             .filter(move |(_, record)| record.replicas.contains(&broker_id))
     }
 
-    /// How many partitions nobody leads (M-2).
+    /// Counts the partitions without a leader (M-2).
     #[must_use]
     pub fn offline_partitions(&self) -> usize {
         self.partitions()
@@ -141,8 +141,8 @@ impl Image {
             .count()
     }
 
-    /// How many partitions have a replica outside the ISR (M-1); one that is being added does not
-    /// count.
+    /// Counts the under-replicated partitions, ignoring replicas that a reassignment is adding
+    /// (M-1).
     #[must_use]
     pub fn under_replicated_partitions(&self) -> usize {
         self.partitions()
@@ -150,7 +150,7 @@ impl Image {
             .count()
     }
 
-    /// How many partitions are on their way to other replicas.
+    /// Counts the partitions with a reassignment in progress.
     #[must_use]
     pub fn reassigning_partitions(&self) -> usize {
         self.partitions()
@@ -158,7 +158,7 @@ impl Image {
             .count()
     }
 
-    /// How many partitions have fewer replicas in sync than `min.insync.replicas` (M-4).
+    /// Counts the partitions whose ISR is smaller than `min.insync.replicas` (M-4).
     #[must_use]
     pub fn under_min_isr_partitions(&self) -> usize {
         let under = self.topics.values().map(|topic| {
@@ -171,7 +171,7 @@ impl Image {
         under.sum()
     }
 
-    /// Brokers that are registered but fenced (M-8).
+    /// Iterates over the fenced brokers (M-8).
     pub fn fenced_brokers(&self) -> impl Iterator<Item = &BrokerRecord> {
         self.brokers
             .values()

@@ -1,14 +1,15 @@
-//! Moving a partition to other brokers (KIP-455): the rules on one partition record.
+//! The rules for reassigning one partition (KIP-455).
 //!
-//! While a partition moves, its replicas are the target's and behind them those that will go.
+//! During a reassignment, `replicas` lists the target replicas followed by those being removed.
 //!
 //! # Invariants
-//! * `adding_replicas` and `removing_replicas` are within `replicas`, apart from each other, and
-//!   neither is all of them: there is a way back and a way forward.
-//! * Who is dropped leaves every list of the record in the same change.
-//! * A move ends with `min.insync.replicas` members of the target in sync, all added ones among
-//!   them, and one of them leading; a change that would leave nobody who holds everything
-//!   committed is refused.
+//! * `adding_replicas` and `removing_replicas` are disjoint proper subsets of `replicas`, so both
+//!   cancelling and completing leave a replica.
+//! * A removed replica leaves the ISR, ELR and last known ELR in the same change.
+//! * A reassignment completes once all added replicas and at least `min.insync.replicas` target
+//!   replicas are in sync, and one of them can lead.
+//! * A change that would remove every replica with all committed records is rejected, unless
+//!   unclean elections are enabled.
 
 use ottla_types::BrokerId;
 
@@ -17,35 +18,34 @@ use crate::elections::{Electable, elect, forget_elr_if_enough, lead, sort_by_ass
 use crate::settings::TopicRules;
 
 impl PartitionRecord {
-    /// Whether replicas are being added or removed.
+    /// Returns whether a reassignment is in progress.
     #[must_use]
     pub fn is_reassigning(&self) -> bool {
         !self.adding_replicas.is_empty() || !self.removing_replicas.is_empty()
     }
 
-    /// The replicas it has when the move is over; all of them where nothing moves.
+    /// Returns the replicas that remain once any reassignment in progress completes.
     #[must_use]
     pub fn target_replicas(&self) -> Vec<BrokerId> {
         without(&self.replicas, &self.removing_replicas)
     }
 
-    /// The replicas it has if the move is cancelled.
+    /// Returns the replicas that remain if the reassignment is cancelled.
     #[must_use]
     pub fn original_replicas(&self) -> Vec<BrokerId> {
         without(&self.replicas, &self.adding_replicas)
     }
 
-    /// Whether nobody leads it, or one that is to go: somebody who was not there when it was
-    /// decided may lead it yet.
+    /// Returns whether the partition needs a new leader: it has none, or a reassignment is removing
+    /// it.
     #[must_use]
     pub fn wants_leader(&self) -> bool {
         let leader = self.leader.as_ref();
         leader.is_none_or(|leader| self.removing_replicas.contains(leader))
     }
 
-    /// How many replicas count for `min.insync.replicas`. Of two numbers the lower one while the
-    /// partition moves: a replica that is still to come cannot be waited for, one that is to go
-    /// need not be.
+    /// Returns the replication factor that caps `min.insync.replicas`. During a reassignment it is
+    /// the smaller of the original and the target factor.
     #[must_use]
     pub fn replication_factor(&self) -> usize {
         let adding = self.adding_replicas.len();
@@ -54,17 +54,17 @@ impl PartitionRecord {
     }
 }
 
-/// Why a partition cannot go back, or on, to these replicas.
+/// The reason why a reassignment cannot be cancelled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stuck {
-    /// Nothing is moving.
+    /// No reassignment is in progress.
     NotMoving,
-    /// Everything committed may be on replicas only that would be dropped.
+    /// Only the replicas being added are available and known to have all committed records.
     WouldLose,
 }
 
-/// Starts the move to `target`, in place of one under way. What that one was adding goes at once,
-/// unless the ISR needs it: then it counts as one of the former replicas.
+/// Starts a reassignment to `target`, replacing any in progress. Replicas that only the old
+/// reassignment was adding are dropped immediately, unless the ISR needs them.
 pub(crate) fn begin(
     record: &mut PartitionRecord,
     target: &[BrokerId],
@@ -95,7 +95,7 @@ pub(crate) fn begin(
     elect(record, electable, min_isr, rules.unclean_leader_election);
 }
 
-/// Takes the partition back to where the move began.
+/// Cancels a reassignment and restores the original replicas.
 pub(crate) fn cancel(
     record: &mut PartitionRecord,
     electable: &Electable,
@@ -116,14 +116,14 @@ pub(crate) fn cancel(
     let min_isr = rules.min_isr_of(record);
     forget_elr_if_enough(record, min_isr);
     elect(record, electable, min_isr, rules.unclean_leader_election);
-    // Those that hold everything may be down: who leads is not dropped for them.
+    // Do not remove the current leader if no original replica is available to succeed it.
     if (unclean || led) && record.leader.is_none() {
         return Err(Stuck::WouldLose);
     }
     Ok(())
 }
 
-/// Ends the move if it has reached its target; otherwise changes nothing.
+/// Completes the reassignment if the target replicas are in sync; otherwise does nothing.
 pub(crate) fn complete(record: &mut PartitionRecord, electable: &Electable, rules: &TopicRules) {
     let Some(leader) = record.leader.filter(|_| record.is_reassigning()) else {
         return;
@@ -151,18 +151,17 @@ pub(crate) fn complete(record: &mut PartitionRecord, electable: &Electable, rule
     }
 }
 
-/// Whether dropping all but `kept` drops the last one that is known, or may prove, to hold
-/// everything committed.
+/// Returns whether keeping only the replicas in `kept` could lose committed records.
 fn would_lose(record: &PartitionRecord, kept: &[BrokerId]) -> bool {
     if record.isr.is_empty() && record.elr.is_empty() {
-        // Each of them may have the longest log.
+        // Any candidate may have the longest log, so all must be kept.
         return record.candidates().iter().any(|id| !kept.contains(id));
     }
     let mut members = record.isr.iter().chain(&record.elr);
     !members.any(|id| kept.contains(id))
 }
 
-/// Puts `replicas` in place: who is not among them is nothing any more.
+/// Sets the replica list and removes all other brokers from the leadership, the ISR and the ELR.
 fn restrict(record: &mut PartitionRecord, replicas: Vec<BrokerId>) {
     let stays = |id: &BrokerId| replicas.contains(id);
     record.isr.retain(stays);

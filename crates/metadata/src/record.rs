@@ -1,4 +1,4 @@
-//! What has been decided: the records that brokers fold into their image, as KRaft's.
+//! The metadata records that brokers apply to their image, modelled on KRaft's.
 
 use std::collections::BTreeMap;
 
@@ -10,71 +10,71 @@ use ottla_types::{
     TopicId,
 };
 
-/// One decided fact. Each carries the whole new value, so that folding one twice changes nothing.
+/// One metadata change. Each record carries the complete new value, so applying it is idempotent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Record {
     /// The cluster's id, fixed when the quorum first forms.
     Cluster {
-        /// 22 characters of URL-safe base64, or what `cluster.id` says.
+        /// The configured `cluster.id`, or a generated id of 22 URL-safe base64 characters.
         cluster_id: String,
-        /// See [`crate::Image::formation_id`].
+        /// The random id of the controller quorum; see [`crate::Image::formation_id`].
         #[serde(default)]
         formation_id: Uuid,
     },
-    /// A topic exists.
+    /// A topic was created.
     Topic {
-        /// Its identity.
+        /// The topic id.
         topic_id: TopicId,
-        /// Its name.
+        /// The topic name.
         name: String,
     },
-    /// A topic with all its partitions and configs is gone.
+    /// A topic was deleted, with its partitions and configs.
     RemoveTopic {
-        /// The topic.
+        /// The id of the deleted topic.
         topic_id: TopicId,
     },
     /// A partition's new state.
     Partition {
-        /// The partition.
+        /// The partition that changed.
         id: PartitionId,
-        /// Its state.
+        /// The partition's complete new state.
         state: PartitionRecord,
     },
-    /// A broker's registration, or a change of it.
+    /// A new or changed broker registration.
     Broker(BrokerRecord),
     /// A broker is no longer registered.
     RemoveBroker {
-        /// The broker.
+        /// The node id of the unregistered broker.
         broker_id: BrokerId,
     },
     /// A dynamic config was set, or removed with `None`.
     Config {
-        /// What is configured.
+        /// The resource that the config belongs to.
         resource: ConfigResource,
-        /// The key.
+        /// The config key.
         key: String,
-        /// The value.
+        /// The new config value; `None` removes the key.
         value: Option<String>,
     },
-    /// Producer ids below this one have been handed out.
+    /// A block of producer ids was allocated.
     ProducerIds {
-        /// The first id of the next block.
+        /// The lowest producer id that is still unallocated.
         next: ProducerId,
     },
     /// A finalized feature level; zero removes it.
     Feature {
-        /// For example `metadata.version`.
+        /// The feature name, for example `metadata.version`.
         name: String,
-        /// The level.
+        /// The finalized feature level.
         level: i16,
     },
 }
 
-/// A partition as the controller has decided it.
+/// The committed state of a partition.
 ///
 /// # Invariants (C-7)
-/// * `leader` is in `isr` (or was elected from `elr` into it) or `None`.
-/// * `isr` is within `replicas`; `isr` and `elr` share no broker; `replicas` are distinct.
+/// * `leader`, if set, is in `isr`.
+/// * `replicas` are distinct, `isr` is a subset of them, and `isr` and `elr` are disjoint.
 /// * Without a leader, `isr` may be one fenced broker, or empty after an unclean restart.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartitionRecord {
@@ -85,12 +85,12 @@ pub struct PartitionRecord {
     /// Eligible leader replicas: they left the ISR while it was below min ISR (KIP-966).
     #[serde(default)]
     pub elr: Vec<BrokerId>,
-    /// Members that an unclean restart took out of ISR or ELR while no live broker led: not
-    /// electable, but the best an operator can ask for once ISR and ELR are both empty.
+    /// Former ISR or ELR members that left while nothing could be committed. They cannot be
+    /// elected cleanly, but are the best candidates once the ISR and ELR are empty.
     #[serde(default)]
     pub last_known_elr: Vec<BrokerId>,
-    /// How long the logs of `last_known_elr` are, of those that have said so in their present
-    /// registration: in mode `page` the longest leads once all have.
+    /// The log ends that election candidates reported in their current broker epoch. In flush mode
+    /// `page`, the longest log is elected once all of `last_known_elr` have reported.
     #[serde(default)]
     pub reported_logs: Vec<ReportedLog>,
     /// Replicas being added by a reassignment.
@@ -106,14 +106,14 @@ pub struct PartitionRecord {
     /// The stray directory that the first leader takes as its log, if the partition was imported.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub imported_from: Option<Uuid>,
-    /// That stray's topic id: group offsets committed under it stay valid.
+    /// The topic id of the imported stray log. Group offsets committed under that id stay valid.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub former_topic_id: Option<TopicId>,
-    /// Who leads, if anyone can.
+    /// The current leader; `None` if the partition is offline.
     pub leader: Option<BrokerId>,
-    /// Rises with each election.
+    /// The leader epoch, which increases when the leader changes or a replica is removed.
     pub leader_epoch: LeaderEpoch,
-    /// Rises with each change of this record.
+    /// The partition epoch, which increases with every change of this record.
     pub partition_epoch: PartitionEpoch,
     /// The leader was elected uncleanly and has not reported its log recovered yet.
     #[serde(default)]
@@ -132,25 +132,25 @@ pub struct PartitionRecord {
     pub leader_was_stale: bool,
 }
 
-/// How far the log of a replica reaches, as it said when nobody led.
+/// The log end that a replica reported while its partition had no leader.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReportedLog {
-    /// Whose log.
+    /// The broker that holds the log.
     pub broker_id: BrokerId,
-    /// The registration in which it said so.
+    /// The broker epoch in which the report was sent.
     pub broker_epoch: BrokerEpoch,
-    /// The leader epoch of its last record; `None` for an empty log.
+    /// The leader epoch of the log's last record; `None` for an empty log.
     pub last_epoch: Option<LeaderEpoch>,
-    /// The offset that its next record would get.
+    /// The replica's log end offset.
     pub log_end_offset: Offset,
 }
 
-/// How a listener is secured.
+/// The security protocol of a listener.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SecurityProtocol {
     /// Neither encrypted nor authenticated.
     Plaintext,
-    /// TLS.
+    /// TLS without SASL.
     Ssl,
     /// SASL without TLS.
     SaslPlaintext,
@@ -167,45 +167,46 @@ pub struct Endpoint {
     pub host: String,
     /// Port to connect to.
     pub port: u16,
-    /// How it is secured.
+    /// The listener's security protocol.
     pub security: SecurityProtocol,
 }
 
 /// A registered broker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BrokerRecord {
-    /// `node.id`.
+    /// The broker's `node.id`.
     pub broker_id: BrokerId,
-    /// The registration's epoch: the index of the command that registered it.
+    /// The broker epoch, which is the metadata log index of the registration.
     pub epoch: BrokerEpoch,
-    /// Drawn anew at each start of the process.
+    /// A random id that is regenerated on every process start and re-registration.
     pub incarnation: Uuid,
     /// The log directories' ids; a new one means a new disk.
     pub directory_ids: Vec<Uuid>,
     /// Advertised addresses of the Kafka listeners.
     pub endpoints: Vec<Endpoint>,
-    /// Where other brokers reach its replication service, as `host:port`.
+    /// The `host:port` of the broker's replication service.
     pub replication_address: String,
-    /// `broker.rack`.
+    /// The broker's `broker.rack`.
     #[serde(default)]
     pub rack: Option<String>,
-    /// Fenced brokers lead nothing, are in no ISR and are not listed to clients.
+    /// Whether the broker is fenced: it cannot lead or join an ISR, and is not advertised to
+    /// clients.
     pub fenced: bool,
-    /// It asked to shut down and takes no new leaderships.
+    /// Whether the broker is in controlled shutdown and cannot be elected.
     #[serde(default)]
     pub in_controlled_shutdown: bool,
-    /// Log directories that failed in this registration (P-25). Which partitions lie in which is
-    /// not known here: one that failed counts as all of them.
+    /// Log directories that failed in this registration (P-25). The controller does not track
+    /// partitions by directory, so one failure takes all of the broker's replicas offline.
     #[serde(default)]
     pub offline_directories: Vec<Uuid>,
-    /// Its disk has no room for producers' records, or has stalled: it leads only where nobody else
-    /// can (P-23, P-24).
+    /// Whether the broker's disk is full or stalled. If so, it leads only as a last resort (P-23,
+    /// P-24).
     #[serde(default)]
     pub no_space: bool,
-    /// The flush mode of its replicas of a topic whose configs name none.
+    /// The broker's flush mode for topics that do not configure one.
     #[serde(default)]
     pub default_flush_mode: FlushMode,
-    /// What its log directory is known to have recorded.
+    /// The broker epoch that the log directory is known to have persisted.
     #[serde(default)]
     pub directory_epoch: DirectoryEpoch,
 }
@@ -224,23 +225,24 @@ pub struct DirectoryEpoch {
 }
 
 impl BrokerRecord {
-    /// Whether its replicas may be in sync or lead: neither fenced nor stopping, its disks fine.
+    /// Returns whether the broker may lead and join ISRs: it is unfenced, is not shutting down, and
+    /// has no failed disk.
     #[must_use]
     pub fn in_service(&self) -> bool {
         !self.fenced && !self.in_controlled_shutdown && self.offline_directories.is_empty()
     }
 }
 
-/// What a dynamic config belongs to.
+/// The resource that a dynamic config applies to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum ConfigResource {
     /// A topic, by name.
     Topic(String),
-    /// One broker.
+    /// One broker, by node id.
     Broker(BrokerId),
-    /// The default of all brokers.
+    /// The cluster-wide default for all brokers.
     ClusterDefault,
-    /// What the configuration file of the active controller says, below every dynamic config.
+    /// The active controller's static configuration, which every dynamic config overrides.
     ControllerFile,
     /// A group, by id.
     Group(String),

@@ -1,24 +1,24 @@
-//! Why commands, or items of them, are refused.
+//! The errors with which the controller rejects commands or their items.
 
 use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch};
 use serde::{Deserialize, Serialize};
 
-/// Why one ISR change was refused (contract of AlterPartition, KIP-497 and KIP-903).
+/// The reason why an ISR change was rejected (KIP-497, KIP-903).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum AlterPartitionError {
     /// No such topic or partition.
     #[error("unknown partition")]
     UnknownPartition,
-    /// The proposer's leader epoch is old: it no longer leads.
+    /// The sender's leader epoch is stale.
     #[error("leader epoch is now {current}")]
     FencedLeaderEpoch {
-        /// The current epoch.
+        /// The epoch in the controller's current partition state.
         current: LeaderEpoch,
     },
     /// The proposal builds on an old partition epoch.
     #[error("partition epoch is now {current}")]
     InvalidUpdateVersion {
-        /// The current epoch.
+        /// The epoch in the controller's current partition state.
         current: PartitionEpoch,
     },
     /// The proposer knows a newer epoch than this controller.
@@ -27,36 +27,37 @@ pub enum AlterPartitionError {
     /// The proposal is not well formed.
     #[error("invalid isr: {0}")]
     Invalid(String),
-    /// A member is fenced, shutting down, or registered anew.
+    /// A proposed ISR member is fenced, is shutting down, or has a different broker epoch.
     #[error("broker {0} may not join the isr")]
     IneligibleReplica(BrokerId),
 }
 
-/// Why a command, or one item of it, was refused.
+/// The reason why a command, or one item of it, was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum CommandError {
-    /// The sender's registration is not the current one.
+    /// The sender's broker epoch is not the current one.
     #[error("the broker epoch is stale")]
     StaleBrokerEpoch,
-    /// No such broker.
+    /// The broker is not registered.
     #[error("broker {0} is not registered")]
     BrokerNotRegistered(BrokerId),
-    /// Another incarnation with other directories is alive (C-8).
+    /// A live process with different log directories is registered under this broker id (C-8).
     #[error("broker {0} is registered by another live process with other directories")]
     DuplicateBroker(BrokerId),
-    /// The broker has registered since; a sender that still lives tries again (C-8).
+    /// The registration does not name the current broker epoch as the one it replaces. A live
+    /// sender retries with that epoch (C-8).
     #[error("the present registration is {present}")]
     RegisteredSince {
-        /// What there is to replace.
+        /// The broker's current epoch.
         present: BrokerEpoch,
     },
-    /// The cluster id differs.
+    /// The sender belongs to a different cluster.
     #[error("the cluster id is {expected:?}")]
     InconsistentClusterId {
-        /// Ours.
+        /// The controller's cluster id.
         expected: String,
     },
-    /// The controllers have lost all that they knew since the broker joined (S-10).
+    /// The quorum lost all its metadata and was formed again after this broker joined (S-10).
     #[error(
         "the controllers formed anew and know nothing of the partitions in this broker's log \
          directory, which is left as it is: bring back the metadata directory of a controller, or \
@@ -66,7 +67,7 @@ pub enum CommandError {
     /// A topic of this name exists.
     #[error("topic {0:?} already exists")]
     TopicAlreadyExists(String),
-    /// The name is not legal, or collides with another in metrics.
+    /// The topic name is invalid, or collides with another in metric names.
     #[error("{0}")]
     InvalidTopic(String),
     /// The number of partitions is not legal.
@@ -75,16 +76,16 @@ pub enum CommandError {
     /// The replication factor is not legal or cannot be met.
     #[error("{0}")]
     InvalidReplicationFactor(String),
-    /// The manual placement is not legal.
+    /// The manual replica assignment is invalid.
     #[error("{0}")]
     InvalidReplicaAssignment(String),
-    /// A config is not legal.
+    /// A config key or value is invalid.
     #[error("{0}")]
     InvalidConfig(String),
-    /// The request contradicts itself.
+    /// The request is inconsistent or not allowed in the current state.
     #[error("{0}")]
     InvalidRequest(String),
-    /// A policy or limit forbids it.
+    /// The request violates a policy or limit.
     #[error("{0}")]
     PolicyViolation(String),
     /// No such topic name or partition.
@@ -93,20 +94,20 @@ pub enum CommandError {
     /// No such topic id.
     #[error("unknown topic id")]
     UnknownTopicId,
-    /// The leader is already the wanted one.
+    /// The partition already has a leader that satisfies the election request.
     #[error("the election is not needed")]
     ElectionNotNeeded,
     /// The preferred replica is not alive and in sync.
     #[error("the preferred leader is not available")]
     PreferredLeaderNotAvailable,
-    /// The partition does not move.
+    /// The partition has no reassignment to cancel.
     #[error("no reassignment is in progress")]
     NoReassignmentInProgress,
     /// No live replica may lead.
     #[error("no eligible leader is available")]
     EligibleLeadersNotAvailable,
-    /// An earlier attempt may have done it, or somebody else. Controllers never answer this: brokers
-    /// conclude it.
+    /// An earlier attempt of a retried command may have been applied. Only a broker's retry logic
+    /// produces this error, never the controller.
     #[error("it is not known whether this was done")]
     OutcomeUnknown,
 }

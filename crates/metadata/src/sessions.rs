@@ -1,14 +1,13 @@
-//! Who of the brokers is alive, as the active controller sees it.
+//! Broker liveness as tracked by the active controller.
 //!
-//! Pure: facts come in with their time, [`Sessions::due`] says what to propose.
+//! This is a pure state machine: events carry their time, and [`Sessions::due`] returns the
+//! commands to propose.
 //!
 //! # Invariants
-//! * Nobody is fenced for silence before a full session under this controller (C-9); a stream
-//!   that broke and did not come back within the grace is not silence, nor is an address that
-//!   refuses connections for the whole grace, nor one that stopped accepting them on a node whose
-//!   connection to this controller broke.
-//! * Only messages of the registered incarnation count (C-8).
-//! * One proposal per broker is under way at a time.
+//! * Missed heartbeats fence a broker only after a full session timeout under this controller
+//!   (C-9). Earlier fencing needs evidence of failure; see [`Gone`].
+//! * Only messages from the registered incarnation have an effect (C-8).
+//! * At most one proposal per broker is in flight.
 
 mod session;
 
@@ -23,106 +22,107 @@ use uuid::Uuid;
 use self::session::Session;
 use crate::{Command, Image};
 
-/// How long after activation proposals that elect leaders wait for brokers to connect.
+/// How long a newly active controller delays leader elections so that brokers can connect.
 const SETTLE_LIMIT: Duration = Duration::from_millis(500);
-/// Pause before a shutdown that could not complete, or a refused proposal, is proposed again.
+/// The backoff before an incomplete shutdown or a failed proposal is proposed again.
 const RETRY: Duration = Duration::from_millis(300);
 
-/// What must be proposed for a broker.
+/// A broker state change that the controller must propose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// It is gone.
+    /// Fence the broker for the given reason.
     Fence(Gone),
-    /// It is ready, or its return lets a partition be led.
+    /// Unfence a ready broker, or rerun the leader elections that a reconnected broker could win.
     Unfence,
-    /// It wants to stop.
+    /// The broker has requested a controlled shutdown.
     BeginShutdown,
-    /// Log directories of its failed: see [`Sessions::failed_directories`].
+    /// Mark the log directories in [`Sessions::failed_directories`] as offline.
     FailDirectories,
-    /// Its disk is full, or has room again.
+    /// Record that the broker's disk has become full or has free space again.
     ReportSpace {
-        /// It is full.
+        /// Whether the broker's disk is full or stalled.
         no_space: bool,
     },
 }
 
-/// Why a broker counts as gone.
+/// The reason for fencing a broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Gone {
-    /// Its stream broke and did not come back.
+    /// The heartbeat stream broke and was not reopened within the grace period.
     StreamBroke,
-    /// Its address refuses connections.
+    /// The broker's address refuses TCP connections.
     Refused,
-    /// The connection to the controller of its node broke, and its address accepts none.
+    /// The connection to the controller on the broker's node broke, and the broker is unreachable.
     Vanished,
-    /// It has not been heard from.
+    /// No heartbeat arrived within the session timeout.
     Silent,
 }
 
-/// An action for one registration of a broker.
+/// A state change that is due for one broker registration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Due {
-    /// The broker.
+    /// The broker's node id.
     pub broker_id: BrokerId,
-    /// Its registration: a later one is not touched.
+    /// The broker epoch that the change applies to. A later registration is unaffected.
     pub broker_epoch: BrokerEpoch,
-    /// What to do.
+    /// The state change to propose.
     pub action: Action,
 }
 
-/// One heartbeat.
+/// The contents of a broker heartbeat.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Beat {
-    /// Up to where the broker has folded the metadata.
+    /// The index of the last metadata log entry that the broker has applied.
     pub metadata_index: u64,
-    /// Its logs are recovered, and it can serve.
+    /// Whether the broker has recovered its logs and can serve.
     pub ready: bool,
-    /// It wants to stop.
+    /// The broker has requested a controlled shutdown.
     pub want_shutdown: bool,
     /// Log directories that have failed.
     pub offline_directories: Vec<Uuid>,
-    /// Its disk is full.
+    /// Whether the broker's disk is full or stalled.
     pub no_space: bool,
 }
 
-/// What a bare TCP connect tells of a process.
+/// The result of a TCP connection attempt that tests whether a process is alive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Dial {
-    /// Somebody listens.
+    /// A process is listening on the address.
     Accepted,
-    /// The machine answers, the process does not: it is gone.
+    /// The host refused the connection, so the process is not running.
     Refused,
-    /// Nothing can be said.
+    /// The connection attempt timed out or failed in a way that proves nothing.
     Unknown,
 }
 
-/// What an attempt to connect to a broker's address said.
+/// One TCP liveness probe of a broker's address.
 #[derive(Clone, Copy, Debug)]
 pub struct Probe {
-    /// How it ended.
+    /// The result of the connection attempt.
     pub answer: Dial,
-    /// When the attempt began.
+    /// The time at which the connection attempt began.
     pub began: Instant,
-    /// The connection to the controller of the same node broke, and was not made again.
+    /// Whether the connection to the controller on the same node broke and is still down.
     pub node_lost: bool,
 }
 
-/// Limits of [`Sessions`].
+/// The timeouts after which the controller fences a broker.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Silence for so long means that the broker is gone.
+    /// The maximum time without a heartbeat.
     pub session: Duration,
-    /// How long a broken stream may take to come back.
+    /// The time that a broker has to reopen a broken heartbeat stream.
     pub grace: Duration,
-    /// How long the address of a broker whose stream broke must refuse connections: then its
-    /// process is gone, and waiting for the rest of the grace would only prolong the stall.
+    /// How long a broker with a broken stream must refuse connections to be considered dead before
+    /// the grace period ends.
     pub dead: Duration,
-    /// The same for a broker whose stream never came after a controller change (C-9).
+    /// How long a broker that has not connected since a controller failover must refuse connections
+    /// to be considered dead (C-9).
     pub refused: Duration,
 }
 
 impl Limits {
-    /// Those that follow from a session and a grace.
+    /// Derives all fencing timeouts from the session timeout and the grace period.
     #[must_use]
     pub fn new(session: Duration, grace: Duration) -> Limits {
         Limits {
@@ -134,7 +134,7 @@ impl Limits {
     }
 }
 
-/// The sessions of all registered brokers under one period of being active.
+/// The heartbeat sessions of all brokers, for one period in which a controller is active.
 #[derive(Debug)]
 pub struct Sessions {
     limits: Limits,
@@ -143,7 +143,7 @@ pub struct Sessions {
 }
 
 impl Sessions {
-    /// No broker is known yet: [`Sessions::sync`] follows.
+    /// Creates an empty session table. Call [`Sessions::sync`] to add the registered brokers.
     #[must_use]
     pub fn new(limits: Limits, now: Instant) -> Sessions {
         Sessions {
@@ -153,12 +153,12 @@ impl Sessions {
         }
     }
 
-    /// Whether these are the sessions of the period that began then.
+    /// Returns whether these sessions belong to the controller activation at `started`.
     pub fn began_at(&self, started: Instant) -> bool {
         self.started == started
     }
 
-    /// Takes over what has been decided about brokers.
+    /// Updates the sessions from the committed broker registrations.
     pub fn sync(&mut self, image: &Image, index: u64, now: Instant) {
         self.brokers.retain(|id, _| image.brokers.contains_key(id));
         for record in image.brokers.values() {
@@ -177,14 +177,15 @@ impl Sessions {
         }
     }
 
-    /// Whether this registration is the current one.
+    /// Returns whether this epoch and incarnation are the broker's current registration.
     pub fn is_current(&self, id: BrokerId, epoch: BrokerEpoch, incarnation: Uuid) -> bool {
         self.brokers
             .get(&id)
             .is_some_and(|session| session.epoch == epoch && session.incarnation == incarnation)
     }
 
-    /// A stream of this registration was opened. `wanted`: some partition wants a leader.
+    /// Records that a broker opened a heartbeat stream. `wanted` is set if any partition needs a
+    /// leader.
     pub fn opened(&mut self, id: BrokerId, epoch: BrokerEpoch, wanted: bool, now: Instant) {
         if let Some(session) = self.current(id, epoch) {
             session.wants_election |= wanted && session.streams == 0 && !session.fenced;
@@ -196,7 +197,7 @@ impl Sessions {
         }
     }
 
-    /// A stream of this registration ended.
+    /// Records that a broker's heartbeat stream closed.
     pub fn closed(&mut self, id: BrokerId, epoch: BrokerEpoch, now: Instant) {
         if let Some(session) = self.current(id, epoch) {
             session.streams = session.streams.saturating_sub(1);
@@ -208,7 +209,7 @@ impl Sessions {
         }
     }
 
-    /// A heartbeat of this registration arrived.
+    /// Records a broker's heartbeat.
     pub fn beat(&mut self, id: BrokerId, epoch: BrokerEpoch, beat: Beat, now: Instant) {
         if let Some(session) = self.current(id, epoch) {
             session.heard = now;
@@ -216,7 +217,7 @@ impl Sessions {
         }
     }
 
-    /// What a connection attempt to the broker's address said.
+    /// Records the result of a TCP probe of a broker's address.
     pub fn probed(&mut self, id: BrokerId, epoch: BrokerEpoch, probe: Probe, now: Instant) {
         if let Some(session) = self.current(id, epoch)
             && session.streams == 0
@@ -234,13 +235,14 @@ impl Sessions {
         }
     }
 
-    /// The broker's directories that it calls failed and that still count as healthy.
+    /// Returns the directories that the broker reports as failed but the metadata still lists as
+    /// healthy.
     pub fn failed_directories(&self, id: BrokerId) -> Vec<Uuid> {
         let session = self.brokers.get(&id);
         session.map_or_else(Vec::new, Session::failed_directories)
     }
 
-    /// Unfenced brokers without a stream: their addresses must be tried.
+    /// Returns the unfenced brokers without a heartbeat stream, whose addresses should be probed.
     pub fn to_probe(&self) -> Vec<(BrokerId, BrokerEpoch, String)> {
         self.brokers
             .iter()
@@ -249,14 +251,14 @@ impl Sessions {
             .collect()
     }
 
-    /// Whether a stream of the broker is open.
+    /// Returns whether the broker has an open heartbeat stream.
     pub fn has_stream(&self, id: BrokerId) -> bool {
         let session = self.brokers.get(&id);
         session.is_some_and(|session| session.streams > 0)
     }
 
-    /// Brokers with a live stream: those who may be elected. The stream of a machine without
-    /// power stays open for a while, so heartbeats must have come lately, too.
+    /// Returns the brokers with an open stream and a recent heartbeat, which may be elected.
+    /// An open stream is not enough, because a machine that loses power closes no connections.
     pub fn live(&self, now: Instant) -> BTreeSet<BrokerId> {
         let live = self
             .brokers
@@ -265,8 +267,8 @@ impl Sessions {
         live.map(|(id, _)| *id).collect()
     }
 
-    /// Somebody was elected among `candidates` only, and partitions are without a leader: brokers
-    /// whose stream came too late to be among them, or who were quiet, may yet lead one.
+    /// Schedules another election for connected brokers that were not among the `candidates` of an
+    /// election that left partitions without a leader.
     pub fn passed_over(&mut self, candidates: &BTreeSet<BrokerId>) {
         for (id, session) in &mut self.brokers {
             let late = session.streams > 0 && !candidates.contains(id);
@@ -274,8 +276,8 @@ impl Sessions {
         }
     }
 
-    /// Whether [`Sessions::live`] can be relied upon: after activation brokers need a moment to
-    /// connect, and an election before that would leave their partitions without a leader.
+    /// Returns whether brokers have had time to connect to this newly active controller. Until then
+    /// [`Sessions::live`] is incomplete, and elections could leave partitions offline.
     pub fn settled(&self, now: Instant) -> bool {
         now >= self.started + SETTLE_LIMIT
             || self.brokers.values().all(|session| {
@@ -286,7 +288,8 @@ impl Sessions {
             })
     }
 
-    /// What to propose now; each is then under way until [`Sessions::proposed`].
+    /// Returns the broker state changes to propose now. Each is in flight until
+    /// [`Sessions::proposed`].
     pub fn due(&mut self, now: Instant) -> Vec<Due> {
         let settled = self.settled(now);
         let mut due = Vec::new();
@@ -307,7 +310,7 @@ impl Sessions {
         due
     }
 
-    /// The command that does it; `live` are the brokers among whom it may elect.
+    /// Returns the controller command for a due broker state change.
     #[must_use]
     pub fn command(&self, due: Due, live: BTreeSet<BrokerId>) -> Command {
         let Due {
@@ -346,7 +349,7 @@ impl Sessions {
         }
     }
 
-    /// A proposal has been decided, or failed and must be tried again.
+    /// Records that a proposal has finished. One that was not committed is retried after a backoff.
     pub fn proposed(&mut self, due: Due, decided: bool, now: Instant) {
         if let Some(session) = self.current(due.broker_id, due.broker_epoch) {
             session.proposing = false;
@@ -359,7 +362,7 @@ impl Sessions {
         }
     }
 
-    /// When [`Sessions::due`] may have something new by time alone.
+    /// Returns the next time at which a timeout may make a broker state change due.
     pub fn next_deadline(&self, now: Instant) -> Instant {
         let deadlines = self.brokers.values().filter(|session| !session.proposing);
         let deadlines = deadlines.flat_map(|session| session.deadlines(&self.limits, self.started));
@@ -369,8 +372,8 @@ impl Sessions {
             .unwrap_or(now + self.limits.session)
     }
 
-    /// Whether a stopping broker may go: it is fenced, or it leads nothing and every other live
-    /// broker knows.
+    /// Returns whether a stopping broker may exit: it is fenced, or it leads no partition and all
+    /// other live brokers have seen that.
     pub fn may_shut_down(
         &mut self,
         id: BrokerId,
@@ -395,7 +398,8 @@ impl Sessions {
         self.have_reached(passed, Some(id))
     }
 
-    /// Whether every broker that clients may ask has metadata up to `index`, one aside.
+    /// Returns whether all connected, unfenced brokers other than `aside` have applied metadata up
+    /// to `index`.
     pub fn have_reached(&self, index: u64, aside: Option<BrokerId>) -> bool {
         self.brokers.iter().all(|(id, session)| {
             let told = session.beat.as_ref().map(|beat| beat.metadata_index);
@@ -403,7 +407,7 @@ impl Sessions {
         })
     }
 
-    /// Whether the broker is fenced.
+    /// Returns whether the broker is fenced or unregistered.
     pub fn is_fenced(&self, id: BrokerId) -> bool {
         self.brokers.get(&id).is_none_or(|session| session.fenced)
     }

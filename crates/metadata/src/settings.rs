@@ -1,34 +1,33 @@
-//! The few configs that decide about replicas, as controllers and leaders must both read them.
+//! The configs that affect elections and the ISR, which controllers and leaders must read
+//! identically.
 //!
-//! Only what is in the image is seen: every controller applies a command alike, whatever its own
-//! configuration file says (C-2). What the file of the active one says is in the image too.
+//! Values come only from the image, so that all controllers apply a command the same way (C-2). The
+//! active controller copies its static values into the image.
 
 use ottla_types::{BrokerId, FlushMode};
 
 use crate::{ConfigResource, Image, PartitionRecord};
 
-/// Replicas that must be in sync before records count as committed.
 pub(crate) const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
-/// Whether a replica that is not known to hold everything may lead.
 pub(crate) const UNCLEAN_LEADER_ELECTION_ENABLE: &str = "unclean.leader.election.enable";
 const FLUSH_MESSAGES: &str = "flush.messages";
 const LOG_FLUSH_INTERVAL_MESSAGES: &str = "log.flush.interval.messages";
 
-/// The rules of one topic's replicas.
+/// The replication configs in effect for one topic.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct TopicRules {
     min_insync_replicas: Option<usize>,
-    /// Any live replica may lead where no in-sync one can.
+    /// Whether an out-of-sync replica may be elected if no in-sync one is available.
     pub(crate) unclean_leader_election: bool,
 }
 
 impl TopicRules {
-    /// Replicas of this partition that must be in sync.
+    /// Returns the effective min ISR of a partition.
     pub(crate) fn min_isr_of(&self, record: &PartitionRecord) -> usize {
         self.min_isr(record.replication_factor())
     }
 
-    /// Replicas that must be in sync, of a partition with this many.
+    /// Returns the effective min ISR for a replication factor.
     pub(crate) fn min_isr(&self, replicas: usize) -> usize {
         let unset = if replicas >= 3 { 2 } else { 1 };
         self.min_insync_replicas
@@ -39,18 +38,17 @@ impl TopicRules {
 }
 
 impl Image {
-    /// `min.insync.replicas` in effect for a partition with this many replicas: the topic's, else
-    /// the cluster's, else 2 where there are 3 replicas or more and 1 elsewhere; never more than
-    /// there are replicas.
+    /// Returns the effective `min.insync.replicas`: the topic's value, else the cluster's, else 2
+    /// with at least 3 replicas and 1 otherwise. It is capped at `replicas`.
     ///
-    /// A leader must freeze its high watermark below this number (P-5): eligible leader replicas
-    /// are elected on the strength of it.
+    /// A leader must not advance its high watermark while the ISR is smaller, because ELR elections
+    /// rely on that (P-5).
     #[must_use]
     pub fn min_insync_replicas(&self, topic: &str, replicas: usize) -> usize {
         self.topic_rules(topic).min_isr(replicas)
     }
 
-    /// Whether any live replica may lead this topic's partitions where no in-sync one can.
+    /// Returns the effective `unclean.leader.election.enable` of a topic.
     #[must_use]
     pub fn unclean_leader_election_enabled(&self, topic: &str) -> bool {
         self.topic_rules(topic).unclean_leader_election
@@ -75,7 +73,7 @@ impl Image {
         }
     }
 
-    /// When a broker's replicas of a topic counted a record as stored.
+    /// Returns a topic's flush mode on a broker, or `unset` if no dynamic config selects one.
     #[must_use]
     pub fn flush_mode(&self, topic: &str, broker_id: BrokerId, unset: FlushMode) -> FlushMode {
         let levels = [
@@ -101,7 +99,7 @@ impl Image {
     }
 }
 
-/// A legal value of `min.insync.replicas`.
+/// Parses `min.insync.replicas`, which must be at least 1.
 pub(crate) fn parse_min_isr(value: &str) -> Option<usize> {
     let number: i32 = value.trim().parse().ok()?;
     usize::try_from(number).ok().filter(|&number| number >= 1)

@@ -1,4 +1,4 @@
-//! Scenarios by name, and random histories with the invariants checked after each step.
+//! Scenario tests and random command sequences, with the invariants checked after every command.
 
 mod admin;
 mod brokers;

@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use ottla_types::TopicId;
 
-/// Deletions that are remembered, at 18 encoded bytes each. A broker that missed more than this
-/// keeps the logs of the oldest ones as strays.
+/// The maximum number of remembered topic deletions, at 18 encoded bytes each. A broker that missed
+/// more keeps the logs of the oldest ones as strays.
 const TOMBSTONES_MAX: usize = 100_000;
 
 /// The most recently deleted topics. Cheap to clone; encoded as a list, oldest first.
@@ -22,7 +22,7 @@ pub struct Tombstones {
 }
 
 impl Tombstones {
-    /// Whether this topic is known to have been deleted.
+    /// Returns whether this topic is known to have been deleted.
     #[must_use]
     pub fn contains(&self, topic_id: &TopicId) -> bool {
         self.ids.contains(topic_id)

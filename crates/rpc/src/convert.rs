@@ -1,27 +1,27 @@
-//! Between protobuf's plain fields and the words of `ottla-types`.
+//! Conversions between protobuf fields and the types of `ottla-types`.
 
 use bytes::Bytes;
 use uuid::Uuid;
 
 use ottla_types::{PartitionId, PartitionIndex, TopicId};
 
-/// A field of a message does not hold what it must.
+/// The error for an invalid protobuf field, with the field's name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("malformed field {0}")]
 pub struct Malformed(pub &'static str);
 
-/// 16 bytes as a uuid.
+/// Parses a 16-byte field as a UUID.
 pub fn uuid(bytes: &[u8], field: &'static str) -> Result<Uuid, Malformed> {
     Uuid::from_slice(bytes).map_err(|_| Malformed(field))
 }
 
-/// A uuid as 16 bytes.
+/// Encodes a UUID as 16 bytes.
 #[must_use]
 pub fn uuid_bytes(uuid: Uuid) -> Bytes {
     Bytes::copy_from_slice(uuid.as_bytes())
 }
 
-/// Topic id and partition number as one id.
+/// Parses a topic id and a partition number into a partition id.
 pub fn partition_id(topic_id: &[u8], partition: i32) -> Result<PartitionId, Malformed> {
     let topic_id = TopicId::new(uuid(topic_id, "topic_id")?).ok_or(Malformed("topic_id"))?;
     let partition = PartitionIndex::new(partition).ok_or(Malformed("partition"))?;

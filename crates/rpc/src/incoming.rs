@@ -1,4 +1,4 @@
-//! Connections as the listeners between nodes accept them.
+//! Accepts connections on the inter-node listeners.
 
 use std::{
     io,
@@ -15,23 +15,23 @@ use tokio::{
 use tokio_stream::{Stream, StreamExt};
 use tonic::transport::server::{Connected, TcpConnectInfo, TcpIncoming};
 
-/// Between two attempts when no connection can be accepted.
+/// The backoff after a failed `accept`.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// How long a client may take to say that it speaks HTTP/2. From then on keep-alives find out who is gone.
+/// The timeout for the client's HTTP/2 preface. After it, keep-alive pings detect dead peers.
 const GREETING_LIMIT: Duration = Duration::from_secs(10);
 
-/// The client's connection preface (RFC 9113, 3.4).
+/// The length of the HTTP/2 client connection preface (RFC 9113, 3.4).
 const GREETING_BYTES: usize = 24;
 
-/// What a listener accepts, without Nagle's algorithm, which would hold small answers back.
+/// Returns the stream of accepted connections, with `TCP_NODELAY` set.
 pub fn incoming(listener: TcpListener) -> impl Stream<Item = io::Result<Connection>> {
     let accepted = TcpIncoming::from(listener).with_nodelay(Some(true));
     patient(accepted).map(|accepted| accepted.map(Connection::from))
 }
 
-/// Pauses after each failure: without file descriptors every attempt fails at once, and tonic tries again
-/// without end. Between two connections everybody else has a turn.
+/// Backs off after each failed `accept`, so that running out of file descriptors causes no busy
+/// loop. Also yields between connections.
 fn patient<C>(incoming: impl Stream<Item = io::Result<C>>) -> impl Stream<Item = io::Result<C>> {
     incoming.then(async |accepted| {
         if accepted.is_err() {
@@ -42,7 +42,7 @@ fn patient<C>(incoming: impl Stream<Item = io::Result<C>>) -> impl Stream<Item =
     })
 }
 
-/// A connection that ends if its client is silent from the start: nothing else would end it.
+/// A TCP connection that fails if the client does not send the HTTP/2 preface in time.
 #[derive(Debug)]
 pub struct Connection {
     stream: TcpStream,
@@ -152,7 +152,8 @@ mod tests {
         assert!(began.elapsed() >= 4 * PAUSE);
     }
 
-    /// How a client fares that says so much and then is silent for longer than it may.
+    /// Sends the given bytes, stays idle past the preface timeout, and returns the server's read
+    /// error, if any.
     async fn end_of_silence(said: &[u8]) -> Option<io::ErrorKind> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut client = TcpStream::connect(listener.local_addr().unwrap())

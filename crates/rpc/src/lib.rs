@@ -1,7 +1,6 @@
 //! gRPC messages and stubs between Ottla nodes, generated from `proto/`.
 //!
-//! Knows nothing of Kafka's protocol. Conversions to and from the words of `ottla-types` are in
-//! [`convert`].
+//! Independent of the Kafka protocol. [`convert`] converts fields to and from `ottla-types`.
 
 mod connect;
 pub mod convert;
@@ -22,7 +21,7 @@ pub use version::{PROTOCOL_VERSION, RejectOldBrokers, version_mismatch};
     reason = "generated"
 )]
 pub mod raft {
-    //! Between controllers.
+    //! The raft service between controllers.
     tonic::include_proto!("ottla.raft.v1");
 }
 
@@ -35,7 +34,7 @@ pub mod raft {
     reason = "generated"
 )]
 pub mod controller {
-    //! Brokers to the active controller.
+    //! The controller service that brokers call.
     tonic::include_proto!("ottla.controller.v2");
 }
 
@@ -48,6 +47,6 @@ pub mod controller {
     reason = "generated"
 )]
 pub mod replication {
-    //! Followers to leaders.
+    //! The replication service that followers call on partition leaders.
     tonic::include_proto!("ottla.replication.v1");
 }

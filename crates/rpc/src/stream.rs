@@ -1,8 +1,8 @@
-//! One gRPC stream whose messages carry records, without copying these.
+//! A gRPC stream that carries record batches without copying them (ADR 7).
 //!
-//! tonic's codec copies a message into one buffer on its way out and into another on its way in. What is
-//! here speaks the same protocol over tonic's transport, but hands large fields to HTTP/2 as they are
-//! and takes them out of the buffers that were read, whole where a frame holds them whole.
+//! tonic's codec copies each message when sending and again when receiving. This module speaks the
+//! same protocol over tonic's transport, but passes large fields to HTTP/2 by reference and slices
+//! received fields out of the read buffers.
 
 mod client;
 mod pieces;
@@ -14,8 +14,8 @@ pub use client::replicate;
 pub use receive::Messages;
 pub use service::{Replicate, ReplicateService};
 
-/// An HTTP/2 frame holds the batches that producers send by default whole.
+/// The maximum HTTP/2 frame size, large enough for a producer batch of the default maximum size.
 pub const HTTP2_FRAME_BYTES_MAX: u32 = 2 << 20;
 
-/// Of a gRPC message: whether it is compressed, and its length.
+/// The size of the gRPC message prefix: a compression flag and a 4-byte length.
 const PREFIX_BYTES: usize = 5;

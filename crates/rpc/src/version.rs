@@ -12,10 +12,11 @@ use std::{
 use tonic::codegen::{Service, http};
 use tonic::{Status, body::Body, server::NamedService};
 
-/// Raise it, and the package of `controller.proto`, with every incompatible change.
+/// The inter-node protocol version. Raise it, and the package of `controller.proto`, with every
+/// incompatible change.
 pub const PROTOCOL_VERSION: u32 = 2;
 
-/// The error message about a `peer` of another version.
+/// Returns the error message for a `peer` with a different protocol version.
 #[must_use]
 pub fn version_mismatch(peer: &str) -> String {
     format!(

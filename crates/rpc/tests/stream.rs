@@ -1,4 +1,4 @@
-//! Our replica stream speaks gRPC: tonic's own client and server understand it.
+//! Tests that the replica stream's own framing interoperates with tonic's gRPC client and server.
 
 #![allow(clippy::disallowed_methods, reason = "tests may spawn and sleep")]
 #![allow(clippy::unwrap_used, reason = "a test may fail where it stands")]
@@ -26,7 +26,8 @@ const MESSAGE_BYTES_MAX: usize = 64 << 20;
 
 type Outbound = Pin<Box<dyn Stream<Item = LeaderMessage> + Send>>;
 
-/// Returns as many bytes of records as it is given credit, and refuses who gives none at first.
+/// A test leader that responds with records sized by the follower's credit. It rejects a stream
+/// that starts without credit.
 #[derive(Clone)]
 struct Echo;
 
@@ -80,7 +81,7 @@ impl Replication for Echo {
     }
 }
 
-/// A channel to a server of ours, or of tonic's.
+/// Starts a server with Ottla's framing or with tonic's codec, and connects to it.
 async fn connect(ours: bool) -> Channel {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -104,7 +105,7 @@ fn credits(of: &[u64]) -> impl Stream<Item = FollowerMessage> + Send + 'static +
     tokio_stream::iter(messages.collect::<Vec<_>>())
 }
 
-/// From a message without records to one of several HTTP/2 frames.
+/// Payload sizes from almost empty to several HTTP/2 frames.
 const SIZES: [u64; 5] = [2, 1_000, 100_000, 1_000_000, 9_000_000];
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! The four epochs, each of which fences something older.
+//! Leader, partition, broker and producer epochs.
 
 use std::fmt;
 
@@ -17,26 +17,26 @@ macro_rules! epoch {
             /// The first epoch.
             pub const ZERO: $name = $name(0);
 
-            /// Makes an epoch; a negative number (a sentinel of the wire) gives `None`.
+            /// Creates an epoch. Returns `None` for a negative number, which means "no epoch" on
+            /// the wire.
             #[must_use]
             pub const fn new(value: $inner) -> Option<$name> {
                 if value < 0 { None } else { Some($name(value)) }
             }
 
-            /// Makes an epoch from a number that is known not to be negative; negative ones
-            /// become zero.
+            /// Creates an epoch, clamping a negative number to zero.
             #[must_use]
             pub const fn saturating(value: $inner) -> $name {
                 $name(if value < 0 { 0 } else { value })
             }
 
-            /// The number as the wire carries it.
+            /// Returns the epoch as the integer used on the wire.
             #[must_use]
             pub const fn get(self) -> $inner {
                 self.0
             }
 
-            /// The epoch after this one.
+            /// Returns the next epoch, saturating at the maximum.
             #[must_use]
             pub const fn next(self) -> $name {
                 $name(self.0.saturating_add(1))
@@ -52,22 +52,24 @@ macro_rules! epoch {
 }
 
 epoch!(
-    /// One leadership of a partition; fences a deposed leader (KIP-101, KIP-320).
+    /// The epoch of a partition's leader, which fences a deposed leader (KIP-101, KIP-320).
     LeaderEpoch,
     i32
 );
 epoch!(
-    /// One state of a partition's leader and ISR; fences a stale ISR change (KIP-497).
+    /// The version of a partition's leader and ISR state, which fences a stale ISR change
+    /// (KIP-497).
     PartitionEpoch,
     i32
 );
 epoch!(
-    /// One registration (incarnation) of a broker; fences the broker's former life (KIP-903).
+    /// The epoch of a broker registration, which fences the broker's earlier incarnations
+    /// (KIP-903).
     BrokerEpoch,
     i64
 );
 epoch!(
-    /// One life of a producer id; fences an earlier holder of it (KIP-98).
+    /// The epoch of a producer id, which fences earlier producers with that id (KIP-98).
     ProducerEpoch,
     i16
 );

@@ -1,13 +1,16 @@
-//! What a replica must have done with bytes before it may count them as stored.
+//! The durability that a replica must reach before it acknowledges records.
 
 use serde::{Deserialize, Serialize};
 
-/// When a replica reports an offset as stored; `flush.messages` of 1 is `Ack`, any larger `Page`.
+/// The point at which a replica acknowledges records. `flush.messages=1` selects `Ack`, any larger
+/// value `Page`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum FlushMode {
-    /// Only after fsync (group commit): survives power loss of every machine at once (P-13).
+    /// Acknowledge after fsync (group commit). Survives a simultaneous power loss on all machines
+    /// (P-13).
     #[default]
     Ack,
-    /// Once in the page cache, as Apache Kafka does by default; flushed in the background.
+    /// Acknowledge from the page cache and flush in the background, as Apache Kafka does by
+    /// default.
     Page,
 }

@@ -1,4 +1,4 @@
-//! Names of brokers, topics, partitions and producers.
+//! Identifiers of brokers, topics, partitions and producers.
 
 use std::{fmt, str::FromStr};
 
@@ -15,13 +15,14 @@ macro_rules! number_id {
         pub struct $name(pub $inner);
 
         impl $name {
-            /// Makes an id; a negative number (a sentinel of the wire) gives `None`.
+            /// Creates an id. Returns `None` for a negative number, which means "no id" on the
+            /// wire.
             #[must_use]
             pub const fn new(value: $inner) -> Option<$name> {
                 if value < 0 { None } else { Some($name(value)) }
             }
 
-            /// The number as the wire carries it.
+            /// Returns the id as the integer used on the wire.
             #[must_use]
             pub const fn get(self) -> $inner {
                 self.0
@@ -52,13 +53,13 @@ number_id!(
     i64
 );
 
-/// A topic's identity: a topic re-created under the same name is another topic.
+/// A topic's unique id (KIP-516). A topic recreated under the same name gets a new id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct TopicId(Uuid);
 
 impl TopicId {
-    /// Makes a topic id; the zero uuid, which the wire uses for "none", gives `None`.
+    /// Creates a topic id. Returns `None` for the nil UUID, which means "no id" on the wire.
     #[must_use]
     pub fn new(uuid: Uuid) -> Option<TopicId> {
         if uuid.is_nil() {
@@ -68,21 +69,21 @@ impl TopicId {
         }
     }
 
-    /// The uuid as the wire carries it.
+    /// Returns the topic id as a UUID.
     #[must_use]
     pub const fn uuid(self) -> Uuid {
         self.0
     }
 }
 
-/// Printed as Kafka prints it: 22 characters of URL-safe base64.
+/// Formats the topic id as Kafka does: 22 characters of URL-safe base64.
 impl fmt::Display for TopicId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const DIGITS: &[u8; 64] =
             b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
         let bits = self.0.as_u128();
         for digit in 0..22u32 {
-            // 22 digits of 6 bits hold 132: the last one carries four bits of padding.
+            // 22 base64 digits hold 132 bits, so the last digit has four bits of padding.
             let shifted = if digit < 21 {
                 bits >> (122 - 6 * digit)
             } else {
@@ -128,12 +129,12 @@ impl FromStr for TopicId {
     }
 }
 
-/// One partition of one topic, by the topic's identity rather than its name.
+/// A partition, identified by topic id and partition number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct PartitionId {
-    /// The topic.
+    /// The id of the partition's topic.
     pub topic_id: TopicId,
-    /// The partition within it.
+    /// The partition number within the topic.
     pub partition: PartitionIndex,
 }
 

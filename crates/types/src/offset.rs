@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 /// The position of a record in a partition's log; never negative.
 ///
-/// Signed as on the wire and on disk, so that no cast stands between memory and either.
+/// It is signed, as on the wire and on disk, to avoid casts (ADR 1).
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -17,37 +17,37 @@ impl Offset {
     /// The first offset of an empty log.
     pub const ZERO: Offset = Offset(0);
 
-    /// Makes an offset; a negative number (a sentinel of the wire) gives `None`.
+    /// Creates an offset. Returns `None` for a negative number, which is a sentinel on the wire.
     #[must_use]
     pub const fn new(value: i64) -> Option<Offset> {
         if value < 0 { None } else { Some(Offset(value)) }
     }
 
-    /// Makes an offset from a number that is known not to be negative; negative ones become zero.
+    /// Creates an offset, clamping a negative number to zero.
     #[must_use]
     pub const fn saturating(value: i64) -> Offset {
         Offset(if value < 0 { 0 } else { value })
     }
 
-    /// The number as the wire carries it.
+    /// Returns the offset as the integer used on the wire.
     #[must_use]
     pub const fn get(self) -> i64 {
         self.0
     }
 
-    /// The offset `count` records later; stays at the largest offset instead of overflowing.
+    /// Returns the offset `count` records later, saturating instead of overflowing.
     #[must_use]
     pub const fn plus(self, count: i64) -> Offset {
         Offset::saturating(self.0.saturating_add(count))
     }
 
-    /// The offset after this one.
+    /// Returns the next offset.
     #[must_use]
     pub const fn next(self) -> Offset {
         self.plus(1)
     }
 
-    /// How many offsets lie between `earlier` and this one; negative if it is not earlier.
+    /// Returns this offset minus `earlier`, which may be negative.
     #[must_use]
     pub const fn since(self, earlier: Offset) -> i64 {
         self.0.saturating_sub(earlier.0)

@@ -1,10 +1,10 @@
-//! Instants. Nobody below the edge reads a clock: time comes in with the input.
+//! Timestamp types. State machines receive the time as an input instead of reading a clock.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// Milliseconds on a clock that never goes back and starts anywhere; for deadlines and lag.
+/// Milliseconds on a monotonic clock with an arbitrary origin, used for deadlines and lag.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -12,21 +12,21 @@ use serde::{Deserialize, Serialize};
 pub struct MonotonicMs(pub u64);
 
 impl MonotonicMs {
-    /// The instant `ms` later.
+    /// Returns the instant `ms` milliseconds later.
     #[must_use]
     pub const fn plus_ms(self, ms: u64) -> MonotonicMs {
         MonotonicMs(self.0.saturating_add(ms))
     }
 
-    /// Milliseconds from `earlier` to this instant; zero if it is not earlier.
+    /// Returns the milliseconds elapsed since `earlier`, saturating at zero.
     #[must_use]
     pub const fn ms_since(self, earlier: MonotonicMs) -> u64 {
         self.0.saturating_sub(earlier.0)
     }
 }
 
-/// Milliseconds since 1970 on the wall clock; only for record timestamps and retention, never for
-/// a rule of safety or liveness (P-22).
+/// Milliseconds since the Unix epoch. Used only for record timestamps and retention, never for
+/// safety or liveness (P-22).
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]

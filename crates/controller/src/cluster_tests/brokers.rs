@@ -1,4 +1,4 @@
-//! What brokers see: registration, sessions, fencing, the metadata stream.
+//! Tests of the broker-facing service: registration, sessions, fencing and the metadata stream.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -22,7 +22,7 @@ use super::harness::{LIMIT, Net, create_topic};
 mod changes;
 mod strangers;
 
-/// A registered broker of which only the control connection exists.
+/// A fake broker that only talks to the controller.
 struct Broker {
     id: BrokerId,
     incarnation: Uuid,
@@ -86,7 +86,7 @@ impl Broker {
         self.connect_at(net, active, u64::MAX >> 1).await
     }
 
-    /// A broker whose metadata reaches this far.
+    /// Opens a heartbeat stream that reports `metadata_index`.
     async fn connect_at(&self, net: &Net, active: i32, metadata_index: u64) -> Session {
         let (heartbeats, receiver) = mpsc::channel(16);
         heartbeats
@@ -106,12 +106,13 @@ impl Broker {
 }
 
 impl Session {
-    /// Waits for an answer that satisfies `wanted`.
+    /// Waits for a heartbeat response that satisfies `wanted`.
     async fn told(&mut self, wanted: impl Fn(&heartbeat_reply::Result) -> bool) {
         assert!(self.is_told(wanted).await, "the stream ended");
     }
 
-    /// The same; `false` if the stream ends first.
+    /// Waits for a heartbeat response that satisfies `wanted`. Returns false if the stream ends
+    /// first.
     async fn is_told(&mut self, wanted: impl Fn(&heartbeat_reply::Result) -> bool) -> bool {
         let reading = async {
             while let Ok(Some(reply)) = self.answers.message().await {
@@ -149,7 +150,7 @@ async fn subscribe(net: &Net, active: i32, from_index: u64) -> Streaming<Metadat
         .into_inner()
 }
 
-/// Folds updates into an image until it satisfies `wanted`.
+/// Applies metadata updates to an image until it satisfies `wanted`.
 async fn follow(
     updates: &mut Streaming<MetadataUpdate>,
     image: &mut Image,
@@ -297,8 +298,8 @@ async fn a_stopping_broker_hands_over_and_may_go() {
     net.stop_all().await;
 }
 
-/// C-9: the address of a broker that died together with the active controller refuses the new
-/// one, which need not wait for silence.
+/// A broker that died with the active controller refuses connections, so the new controller fences
+/// it before the session timeout (C-9).
 #[tokio::test]
 async fn a_broker_that_died_with_the_active_controller_is_fenced_by_its_refusing_address() {
     let mut net = Net::new(3);
@@ -306,7 +307,7 @@ async fn a_broker_that_died_with_the_active_controller_is_fenced_by_its_refusing
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let broker = Broker::register(&net, 11, &address).await;
-    // On a busy machine the leader may change meanwhile.
+    // Retry, because on a busy machine the active controller may change.
     let (active, session) = loop {
         let active = net.active().await;
         let mut session = broker.connect(&net, active).await;
@@ -330,8 +331,8 @@ async fn a_broker_that_died_with_the_active_controller_is_fenced_by_its_refusing
     net.stop_all().await;
 }
 
-/// As with a container that was killed: its process closed its connections, and then its name no
-/// longer resolves. That is a broken stream, not silence (C-9).
+/// Models a killed container: its connections close, and its host name stops resolving. The broker
+/// is fenced before the session timeout (C-9).
 #[tokio::test]
 async fn a_broker_that_vanished_with_the_active_controller_is_fenced_before_a_session_is_over() {
     const SESSION: Duration = Duration::from_secs(60);
@@ -339,7 +340,8 @@ async fn a_broker_that_vanished_with_the_active_controller_is_fenced_before_a_se
     net.configure(|config| config.session_timeout = SESSION);
     net.start_all().await;
     let nowhere = "gone.invalid:9094";
-    // Brokers on the nodes of controllers, and one elsewhere of which only the name is as bad.
+    // One broker shares the active controller's node. Another is just as unreachable but on its own
+    // node.
     let (first, session) = loop {
         let first = net.active().await;
         let broker = Broker::register(&net, first, nowhere).await;
@@ -430,7 +432,7 @@ async fn what_the_active_controllers_file_says_of_elections_is_in_force() {
     net.start(1).await;
     net.active().await;
     assert!(!enabled(&net));
-    // A broker cannot say so in its place.
+    // A broker must not be able to change the controller's static configs.
     let alteration = ottla_metadata::ConfigAlteration {
         resource: ottla_metadata::ConfigResource::ControllerFile,
         ops: vec![(key.to_owned(), AlterConfigOp::Set("true".to_owned()))],

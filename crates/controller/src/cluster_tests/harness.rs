@@ -21,19 +21,19 @@ use ottla_types::{BrokerId, TopicId};
 
 use crate::{Controller, ControllerConfig, ControllerHandle, StartError, Voter, raft::QuorumState};
 
-/// Nothing here takes that long unless it never comes.
+/// The timeout for events that a test expects to happen.
 pub(super) const LIMIT: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(10);
 
 struct Node {
     config: ControllerConfig,
     address: SocketAddr,
-    /// Bound until the node starts, so that nobody takes its port.
+    /// A listener that reserves the node's port until it starts.
     reserved: Option<TcpListener>,
     running: Option<Controller>,
 }
 
-/// Controllers 1 to n.
+/// A test quorum of controllers with node ids 1 to n.
 pub(super) struct Net {
     directory: TempDir,
     nodes: BTreeMap<i32, Node>,
@@ -123,7 +123,7 @@ impl Net {
         std::fs::remove_dir_all(path).unwrap();
     }
 
-    /// The store of a node, and the place of its copy.
+    /// Returns the paths of a node's store and of its backup.
     fn store_and_copy(&self, id: i32) -> [PathBuf; 2] {
         ["__cluster_metadata", "copy"].map(|name| self.nodes[&id].config.data_dir.join(name))
     }
@@ -139,7 +139,8 @@ impl Net {
         copy_files(&copy, &store);
     }
 
-    /// Waits until all running nodes have saved one generation of `id`'s store, later than `old`.
+    /// Waits until all running nodes have saved the same generation number for node `id`'s store,
+    /// greater than `old`.
     pub(super) async fn generation_exceeds(&self, id: i32, old: u64) -> u64 {
         let (key, deadline) = (self.handle(id).quorum.me(), Instant::now() + LIMIT);
         loop {
@@ -164,7 +165,7 @@ impl Net {
         self.nodes[&id].running.as_ref().unwrap().handle()
     }
 
-    /// The term in which this one is active, if it is.
+    /// Returns the node's raft term if it is the active controller.
     pub(super) fn active_term(&self, id: i32) -> Option<u64> {
         self.handle(id)
             .active
@@ -185,7 +186,7 @@ impl Net {
             .collect()
     }
 
-    /// Waits for an active controller among those that run.
+    /// Waits until one of the running controllers is active and returns its id.
     pub(super) async fn active(&self) -> i32 {
         let waits = self.running().into_iter().map(|id| {
             let handle = self.handle(id);
@@ -215,7 +216,7 @@ impl Net {
         ControllerClient::new(endpoint.unwrap().connect_lazy()).max_decoding_message_size(256 << 20)
     }
 
-    /// Executes a command at whoever is active.
+    /// Executes a command on the active controller, retrying as needed.
     pub(super) async fn execute(&self, command: Command) -> (u64, Outcome) {
         let body = bytes::Bytes::from(ottla_metadata::encode(&command));
         let deadline = Instant::now() + LIMIT;
@@ -240,7 +241,8 @@ impl Net {
         panic!("the command was not decided");
     }
 
-    /// Waits until all have applied the same entries, and compares their states (C-2).
+    /// Waits until the nodes have applied the same entries, and asserts that their states match
+    /// (C-2).
     pub(super) async fn converge(&self, ids: &[i32]) {
         let deadline = Instant::now() + LIMIT;
         loop {
@@ -272,7 +274,7 @@ pub(super) async fn until(condition: impl Fn() -> bool) {
     }
 }
 
-/// The port may be held for a moment by connections of the node that was killed.
+/// Binds an address, retrying while connections of the killed node still hold the port.
 async fn rebind(address: SocketAddr) -> TcpListener {
     let deadline = Instant::now() + LIMIT;
     loop {

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use super::harness::{LIMIT, Net, create_topic, until};
 
-/// Long enough for several elections.
+/// A wait that is long enough for several raft elections.
 const ELECTIONS: Duration = Duration::from_millis(1_500);
 
-/// A running quorum of three, and its members with the active controller first.
+/// Starts a quorum of three. Returns it with its node ids, the active controller first.
 async fn quorum() -> (Net, [i32; 3]) {
     let mut net = Net::new(3);
     net.start_all().await;
@@ -104,7 +104,8 @@ async fn a_voter_that_was_given_up_keeps_its_log_instead_of_following() {
                 .retain(|voter| voter.node_id.get() != complete);
         }
     });
-    // The side with the lower term is the one that stops.
+    // Restart until the new quorum has the higher term: on a log conflict, the lower-term node
+    // stops.
     loop {
         net.start(restored).await;
         net.start(lagging).await;
@@ -121,7 +122,7 @@ async fn a_voter_that_was_given_up_keeps_its_log_instead_of_following() {
         "{failure}"
     );
 
-    // The operator chooses this voter's history.
+    // The operator keeps the complete voter's log and resets the other two.
     net.stop_all().await;
     net.configure(|config| config.voters.clone_from(&voters));
     net.restore(restored);

@@ -1,8 +1,7 @@
 //! The thread that owns the controller's store, and the handle to it.
 //!
-//! Jobs run one after another in the order in which they were sent, so that votes, log writes and
-//! truncations are never reordered (C-5), and they wait for nobody else's disk work: partitions
-//! flush on threads of their own.
+//! Jobs run in submission order, so votes, appends and truncations are never reordered (C-5). The
+//! thread is separate from the partition flush threads.
 
 use std::{path::Path, sync::Arc, thread};
 
@@ -13,8 +12,8 @@ use ottla_types::BrokerId;
 use super::layout::Identity;
 use super::store::{Store, StoreError};
 
-/// Jobs that may wait. openraft has at most one write under way and each replication stream one
-/// read, so this is never reached.
+/// The capacity of the job queue. It is never reached: openraft has at most one write in flight,
+/// and one read per replication stream.
 const JOBS_MAX: usize = 256;
 
 enum Job {
@@ -22,17 +21,18 @@ enum Job {
     Close(oneshot::Sender<()>),
 }
 
-/// A handle to the store's thread. When the last one is gone, so is the thread: RocksDB must be
+/// A handle to the store's thread. Dropping the last one joins the thread, because RocksDB must be
 /// closed before the process runs its exit handlers.
 #[derive(Clone)]
 pub(crate) struct Disk {
-    // Before the thread, which ends when no handle can send to it any more.
+    // Declared first so that it is dropped before the join: the thread exits when all senders are
+    // gone.
     jobs: mpsc::Sender<Job>,
     identity: Identity,
     _thread: Arc<Joined>,
 }
 
-/// A thread that is waited for.
+/// A thread that is joined on drop.
 struct Joined(Option<thread::JoinHandle<()>>);
 
 impl Drop for Joined {
@@ -40,7 +40,7 @@ impl Drop for Joined {
         if let Some(thread) = self.0.take()
             && thread.thread().id() != thread::current().id()
         {
-            // An error is a panic there: whoever waited for a job was told that the store is closed.
+            // Ignore a panic of the store's thread. Pending jobs have already failed as closed.
             let _ = thread.join();
         }
     }
@@ -78,19 +78,19 @@ impl Disk {
         })
     }
 
-    /// Whose store this is.
+    /// Returns the node id and directory id of the store.
     pub(crate) fn identity(&self) -> Identity {
         self.identity
     }
 
-    /// Runs `job` on the store's thread. If the caller leaves, the job still runs.
+    /// Runs `job` on the store's thread. A queued job runs even if this future is dropped.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
         job: impl FnOnce(&mut Store) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
         let (answer, wait) = oneshot::channel();
         let job = Job::Run(Box::new(move |store| {
-            // Nobody waits any more: that is their choice.
+            // The caller may have stopped waiting for the result.
             let _ = answer.send(job(store));
         }));
         self.jobs.send(job).await.map_err(|_| StoreError::Closed)?;
@@ -101,7 +101,7 @@ impl Disk {
     pub(crate) async fn close(&self) {
         let (closed, wait) = oneshot::channel();
         if self.jobs.send(Job::Close(closed)).await.is_ok() {
-            // An error means that the thread is gone, which is what is waited for.
+            // An error means that the thread has already exited.
             let _ = wait.await;
         }
     }

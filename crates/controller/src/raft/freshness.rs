@@ -1,4 +1,5 @@
-//! Whether this voter may take part in an election, given that its store may be an older copy.
+//! Keeps a voter whose store was restored from an older copy from electing a leader with an
+//! incomplete log.
 //!
 //! Raft assumes that a voter remembers what it acknowledged. A restored voter does not, and could
 //! form a majority with a lagging one. This state machine has no I/O; [`super::probe`] drives it.
@@ -6,9 +7,9 @@
 //! # Invariants (C-15)
 //! * A voter supports no candidate, itself included, whose log ends before an entry that any
 //!   controller reported as committed. Among intact voters such a candidate cannot win anyway.
-//! * Each store has a generation, which is durable before peers learn of it, so a crash never looks
-//!   stale. If a peer knows a later generation, the store is stale, and the voter supports nobody
-//!   until it has caught up with a leader or heard from every configured voter.
+//! * Each store has a generation counter, which is durable before peers learn of it, so a crash
+//!   never looks stale. If a peer knows a later generation, the store is stale. The voter then
+//!   abstains until it has caught up with a leader or has a report from every configured voter.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,10 +20,11 @@ use ottla_types::BrokerId;
 use super::quorum_state::QuorumState;
 use super::types::{LogId, ReplicaKey};
 
-/// The latest known generation of each controller's store.
+/// The latest known generation counter of each controller's store, used to detect restored stores.
 pub(super) type Generations = BTreeMap<ReplicaKey, u64>;
 
-/// What controllers tell each other when they identify themselves, and with every vote message.
+/// The commit position and store generations that controllers exchange in `Identify` and vote
+/// messages.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Report {
     /// The last entry that the sender has committed.
@@ -41,19 +43,20 @@ pub(super) enum Abstention {
     Behind(u64),
 }
 
-/// What this voter has learned from the others since it started.
+/// The peer reports from which a voter decides whether its store is current enough to vote.
 pub(super) struct Freshness {
     me: ReplicaKey,
-    /// The generation in this voter's own store.
+    /// The generation counter persisted in this voter's own store.
     generation: u64,
     known: Generations,
-    /// `known` has changed since it was last saved.
+    /// Whether the known store generations have changed since they were last saved.
     dirty: bool,
     /// The highest entry that another controller reported as committed.
     committed: Option<LogId>,
-    /// Configured voters that have not reported yet.
+    /// Configured voters that have not reported their commit position since this controller
+    /// started.
     unheard: BTreeSet<BrokerId>,
-    /// Every configured voter was asked once.
+    /// Whether this controller has tried to contact every configured voter at least once.
     probed: bool,
 }
 
@@ -84,7 +87,8 @@ impl Freshness {
         }
     }
 
-    /// Takes in a peer's report. That of a controller of another quorum says nothing about this one.
+    /// Merges a peer's commit position and store generations, unless the peer belongs to another
+    /// quorum.
     pub(super) fn on_report(&mut self, from: ReplicaKey, report: Report, state: &QuorumState) {
         self.unheard.remove(&from.node_id);
         let is_member = state.is_voter(from) || state.learners.contains(&from);
@@ -115,7 +119,7 @@ impl Freshness {
         self.committed
     }
 
-    /// The generation to store once this voter has caught up with a leader.
+    /// Returns the store generation to persist once this voter has caught up with a leader.
     pub(super) fn next_generation(&self) -> u64 {
         self.known[&self.me].saturating_add(1)
     }
@@ -125,7 +129,7 @@ impl Freshness {
         self.raise(self.me, generation);
     }
 
-    /// The generations to save, if they changed since the last call.
+    /// Returns the store generations to save, if they changed since the last call.
     pub(super) fn take_unsaved(&mut self) -> Option<Generations> {
         std::mem::take(&mut self.dirty).then(|| self.known.clone())
     }
@@ -134,7 +138,7 @@ impl Freshness {
         self.known[&self.me] > self.generation
     }
 
-    /// Whether this voter may support a candidate whose log ends at `last_log`.
+    /// Checks whether this voter may support a candidate whose log ends at `last_log`.
     pub(super) fn check_candidate(&self, last_log: Option<LogId>) -> Result<(), Abstention> {
         if !self.unheard.is_empty() {
             if self.is_stale() {
@@ -160,7 +164,7 @@ mod tests {
     use super::*;
     use crate::raft::types::log_id;
 
-    /// Voter 1 of 3, whose store is at generation 5.
+    /// Returns voter 1 of 3, whose store is at generation 5.
     fn voter(known: Generations) -> Freshness {
         Freshness::new(1.into(), (1..=3).map(BrokerId), 5, known)
     }
@@ -179,7 +183,7 @@ mod tests {
 
     #[test]
     fn an_intact_voter_does_not_wait_for_an_absent_one() {
-        // 4: it crashed between storing its generation and announcing it.
+        // The peer knows generation 4 if the voter crashed between persisting 5 and announcing it.
         for announced in [4, 5] {
             let mut voter = voter(Generations::new());
             hear(&mut voter, 2, 10, announced);

@@ -10,7 +10,7 @@ use tonic::Status;
 
 use super::types::{LogId, ReplicaKey, Vote};
 
-/// Terms and indices are signed 64-bit numbers outside raft.
+/// The upper bound of terms and indices, which are signed 64-bit numbers outside raft.
 const NUMBER_MAX: u64 = u64::MAX / 2;
 
 fn require(holds: bool, violation: &'static str) -> Result<(), Status> {
@@ -19,7 +19,8 @@ fn require(holds: bool, violation: &'static str) -> Result<(), Status> {
         .ok_or_else(|| Status::invalid_argument(violation))
 }
 
-/// A request carries its sender's own vote: committed from a leader, uncommitted from a candidate.
+/// Checks that a request carries its sender's own vote: committed for a leader, uncommitted for a
+/// candidate.
 pub(super) fn check_sender(vote: &Vote, from: ReplicaKey, leads: bool) -> Result<(), Status> {
     require(
         vote.leader_id.node_id == from,
@@ -32,7 +33,8 @@ pub(super) fn check_sender(vote: &Vote, from: ReplicaKey, leads: bool) -> Result
     require(vote.leader_id.term < NUMBER_MAX, "the term is out of range")
 }
 
-/// `entries` follow `previous` without a gap, and none is from a leader later than `vote`.
+/// Checks that `entries` follow `previous` without a gap, and that none is from a leader later than
+/// `vote`.
 pub(super) fn check_log(
     vote: &Vote,
     previous: Option<LogId>,
@@ -52,7 +54,7 @@ pub(super) fn check_log(
     require(owned, "the log is newer than the sender's vote")
 }
 
-/// Whether two entries can be in one log, where log ids are ordered as their indices are.
+/// Returns whether two entries can belong to one raft log, in which terms never decrease.
 pub(super) fn same_history(one: LogId, other: LogId) -> bool {
     one.cmp(&other) == one.index.cmp(&other.index)
 }

@@ -27,17 +27,17 @@ pub(crate) const KEY_SNAPSHOT: &[u8] = b"snapshot";
 pub(crate) const KEY_GENERATION: &[u8] = b"generation";
 pub(crate) const KEY_GENERATIONS: &[u8] = b"generations";
 
-/// Bytes of a snapshot stored under one key, so that no single write is long.
+/// The size of a stored snapshot chunk, which keeps each RocksDB write short.
 pub(crate) const SNAPSHOT_CHUNK_BYTES: usize = 1 << 20;
 
-/// Whose store this is; written once, when it is created (S-10).
+/// The node id and directory id of a store, written once when it is created (S-10).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Identity {
     pub(crate) node_id: BrokerId,
     pub(crate) directory_id: Uuid,
 }
 
-/// The current snapshot; its chunks stand under `number`.
+/// The header of the current snapshot. Its chunks are stored under keys prefixed with `number`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SnapshotHead {
     pub(crate) meta: SnapshotMeta,
@@ -47,7 +47,7 @@ pub(crate) struct SnapshotHead {
     pub(crate) crc32c: u32,
 }
 
-/// Stored bytes are not what this version writes.
+/// The error for a stored value that cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{what} in the controller's store: {reason}")]
 pub(crate) struct BadValue {

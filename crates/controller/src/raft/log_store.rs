@@ -9,10 +9,11 @@ use super::disk::Disk;
 use super::layout;
 use super::types::{Entry, LogId, TypeConfig, Vote};
 
-/// Bytes of entries read for one append call: it must fit its deadline on a slow network.
+/// The maximum size of the entries in one AppendEntries call, so that it meets its deadline on a
+/// slow network.
 const APPEND_BYTES_MAX: usize = 1 << 20;
 
-/// The log, the vote and the committed index.
+/// The storage of the raft log, the vote and the committed index.
 #[derive(Clone)]
 pub(crate) struct LogStore {
     disk: Disk,

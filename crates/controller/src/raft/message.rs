@@ -22,12 +22,12 @@ pub(super) struct SnapshotHeader {
     pub(super) size_bytes: usize,
 }
 
-/// Decodes a body; a broken one is the sender's fault.
+/// Decodes a message body, reporting a malformed one as INVALID_ARGUMENT.
 pub(super) fn decode_body<T: DeserializeOwned>(body: &[u8]) -> Result<T, Status> {
     ottla_metadata::decode(body).map_err(|error| Status::invalid_argument(error.to_string()))
 }
 
-/// The bodies of a snapshot stream: the header, then the chunks.
+/// Splits a snapshot into message bodies: the header, then the chunks.
 pub(super) fn split_snapshot(vote: Vote, snapshot: Snapshot) -> Vec<Bytes> {
     let data = Bytes::from(snapshot.snapshot);
     let header = SnapshotHeader {
@@ -40,7 +40,7 @@ pub(super) fn split_snapshot(vote: Vote, snapshot: Snapshot) -> Vec<Bytes> {
     bodies
 }
 
-/// The next item of a snapshot stream, which must arrive within `limit`.
+/// Returns the next item of a snapshot stream, which must arrive within `limit`.
 pub(super) async fn next_part<T>(
     parts: &mut (impl Stream<Item = Result<T, Status>> + Unpin),
     limit: Duration,

@@ -27,7 +27,7 @@ const BACKOFF: Duration = Duration::from_millis(100);
 
 type CallError = RPCError<TypeConfig>;
 
-/// Makes connections to other controllers.
+/// The factory of openraft's connections to other controllers.
 pub(super) struct Network {
     pub(super) peers: Arc<Peers>,
     pub(super) shared: Arc<Shared>,
@@ -37,7 +37,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = Link;
 
     async fn new_client(&mut self, target: ReplicaKey, node: &Address) -> Link {
-        // This node's configuration is newer than the membership in the log.
+        // Prefer the configured address, which may be newer than the one in the stored membership.
         let client = self
             .peers
             .client(target.node_id)
@@ -51,7 +51,8 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     }
 }
 
-/// The way to one replica. Messages name its identity: whoever took its place refuses them.
+/// A connection to one raft peer. Messages name its directory id, so a node with a replaced disk
+/// rejects them.
 pub(super) struct Link {
     peers: Arc<Peers>,
     shared: Arc<Shared>,
@@ -84,7 +85,8 @@ impl Link {
         Ok(decode_body(&reply.into_inner().body).map_err(|status| NetworkError::new(&status))?)
     }
 
-    /// A vote counts only if, given the voter's report, this candidate may still stand (C-15).
+    /// Accepts a vote response only if the voter's report does not show this candidate's log to be
+    /// stale (C-15).
     fn count_vote(
         &self,
         request: &VoteRequest<TypeConfig>,
@@ -158,7 +160,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
             .map(|body| self.peers.envelope(self.target, body))
             .collect();
         let count = u32::try_from(messages.len()).unwrap_or(u32::MAX);
-        let limit = option.hard_ttl().saturating_mul(count); // B-14
+        let limit = option.hard_ttl().saturating_mul(count); // The timeout is per chunk (B-14).
         let mut client = self.client()?;
         let call = client.install_snapshot(futures::stream::iter(messages));
         let response: SnapshotResponse<TypeConfig> = tokio::select! {

@@ -1,5 +1,5 @@
-//! Exchanges [`super::freshness`] reports with the other voters, and advances the generation of
-//! this controller's store: once after each start, and then while the log grows.
+//! Exchanges [`super::freshness`] reports with the other voters to detect restored stores. Advances
+//! this store's generation counter after each start, and periodically while the log grows.
 
 use std::{sync::Arc, time::Duration};
 
@@ -18,14 +18,15 @@ use crate::peers::Peers;
 const RESPONSE_LIMIT: Duration = Duration::from_millis(500);
 /// Pause between rounds until this controller has caught up with a leader.
 const RETRY: Duration = Duration::from_millis(200);
-/// Shortest time between two generations. Each costs one synced write.
+/// The minimum interval between increments of the store's generation, each of which costs a synced
+/// write.
 const GENERATION_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The task that keeps the quorum's `Freshness` up to date.
+/// The task that exchanges commit positions and store generations with the other voters.
 pub(crate) struct Probe {
     pub(crate) quorum: Arc<Quorum>,
     pub(crate) peers: Arc<Peers>,
-    /// A leader whose majority is older than this no longer counts as one.
+    /// A leader is considered deposed if no majority has acknowledged it for this long.
     pub(crate) quorum_limit: Duration,
 }
 
@@ -52,7 +53,7 @@ impl Probe {
         }
     }
 
-    /// Stores the next generation, and only then announces it.
+    /// Persists the store's next generation, and only then announces it to the peers.
     async fn advance(&self) -> Result<(), StoreError> {
         let freshness = &self.quorum.shared.freshness;
         let generation = freshness.lock().next_generation();
@@ -62,7 +63,8 @@ impl Probe {
         self.round(false).await.map(|_| ())
     }
 
-    /// Advances once there is a leader and every entry reported as committed is committed here.
+    /// Advances the store's generation once there is a leader and every entry reported as committed
+    /// is committed here.
     async fn catch_up(&self, mut starting: bool) -> Result<(), StoreError> {
         let (mut logged, mut target) = (false, None);
         loop {
@@ -89,7 +91,8 @@ impl Probe {
         }
     }
 
-    /// Asks every other configured voter. Returns whether one of them leads.
+    /// Exchanges reports with every other configured voter. Returns whether one of them is the
+    /// leader.
     async fn round(&self, starting: bool) -> Result<bool, StoreError> {
         let others = self
             .peers
@@ -114,7 +117,8 @@ impl Probe {
         let reply = client.identify(request).await?.into_inner();
         if reply.protocol_version != PROTOCOL_VERSION {
             let status = self.peers.incompatible(&format!("controller {voter}"));
-            // The node that joins gives way; one outdated node must not stop a running quorum.
+            // Only a starting node fails on a version mismatch: one outdated node must not stop a
+            // running quorum.
             if starting {
                 self.quorum.fail(status.message().to_owned());
             }

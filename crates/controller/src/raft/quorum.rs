@@ -1,4 +1,4 @@
-//! A running raft member in our own words, for the rest of the crate.
+//! Wraps a running openraft node, so that the rest of the crate needs no openraft types.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -36,13 +36,14 @@ use crate::{
 
 type Raft = openraft::Raft<TypeConfig, StateMachine>;
 
-/// Why a proposal was not decided here.
+/// The reason why a raft proposal returned no result.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ProposeError {
-    /// Not the leader, or no longer: the proposal may yet be decided if it was appended.
+    /// This node is not the leader. If the entry was already appended, it may still be committed.
     #[error("not the leader")]
     NotLeader { leader: Option<BrokerId> },
-    /// The entry left this log in a leader change; another leader may still commit it.
+    /// The entry was truncated from this log in a leader change; another leader may still commit
+    /// it.
     #[error("the leader changed")]
     Discarded,
     /// A membership change is not possible now.
@@ -64,7 +65,7 @@ pub(crate) enum QuorumStartError {
     Raft(String),
 }
 
-/// A running member.
+/// This controller's running raft node.
 pub(crate) struct Quorum {
     pub(super) raft: Raft,
     pub(super) disk: Disk,
@@ -97,7 +98,7 @@ impl Shared {
     }
 }
 
-/// Opens the store, which tells who this member is.
+/// Opens the raft store, which holds this node's identity.
 pub(crate) async fn open_disk(path: &Path, node_id: BrokerId) -> Result<Disk, StoreError> {
     Disk::open(path, node_id).await
 }
@@ -132,7 +133,7 @@ impl Quorum {
         let log = LogStore::new(disk.clone());
         let raft = Raft::new(me, Arc::new(settings), network, log, machine).await;
         let raft = raft.map_err(|error| QuorumStartError::Raft(error.to_string()))?;
-        // The first report to a peer must show the stored state. Metrics do once raft responds.
+        // Wait for raft to respond, so that the first report to a peer reflects the stored state.
         let running = raft.is_initialized().await;
         running.map_err(|error| QuorumStartError::Raft(error.to_string()))?;
         publish_state(&raft, &publish);
@@ -151,33 +152,33 @@ impl Quorum {
         self.me
     }
 
-    /// The quorum now.
+    /// Returns this node's current view of the quorum.
     pub(crate) fn state(&self) -> Arc<QuorumState> {
         self.shared.state()
     }
 
-    /// Follows the quorum.
+    /// Returns a receiver of this node's view of the quorum.
     pub(crate) fn changes(&self) -> watch::Receiver<Arc<QuorumState>> {
         self.shared.state.clone()
     }
 
-    /// Reports that this controller cannot continue; the process then ends.
+    /// Reports a fatal controller error, which makes the process exit.
     pub(super) fn fail(&self, reason: String) {
-        // A full channel already holds a reason.
+        // If the channel is full, an earlier failure is already being reported.
         let _ = self.failures.try_send(reason);
     }
 
-    /// Whether the store is known to be an older copy that has not caught up yet.
+    /// Returns whether the store is known to be an older copy that has not caught up yet.
     pub(crate) fn is_stale(&self) -> bool {
         self.shared.freshness.lock().is_stale()
     }
 
-    /// Responses that showed a follower to have lost entries that it had acknowledged.
+    /// Returns how often a follower was found to have lost entries that it had acknowledged.
     pub(crate) fn log_reversions(&self) -> u64 {
         self.shared.log_reversions.load(Ordering::Relaxed)
     }
 
-    /// Saves the generations learned from peers, if they changed.
+    /// Saves the store generations learned from peers, if they changed.
     pub(super) async fn save_generations(&self) -> Result<(), StoreError> {
         let shared = self.shared.clone();
         // Read on the store's thread, so that an older map never overwrites a newer one.
@@ -188,14 +189,14 @@ impl Quorum {
         self.disk.run(save).await
     }
 
-    /// The generation of `key`'s store that is saved here.
+    /// Returns the generation of `key`'s store as saved on this node.
     #[cfg(test)]
     pub(crate) async fn saved_generation(&self, key: ReplicaKey) -> u64 {
         let (_, known) = self.disk.run(|store| store.generations()).await.unwrap();
         known.get(&key).copied().unwrap_or(0)
     }
 
-    /// Keeps the disk busy, as a slow one would be.
+    /// Blocks the store's thread to simulate a slow disk.
     #[cfg(test)]
     pub(crate) async fn stall(&self, time: std::time::Duration) {
         let busy = move |_: &mut _| {
@@ -205,7 +206,7 @@ impl Quorum {
         self.disk.run(busy).await.unwrap();
     }
 
-    /// Nobody has voted here and nothing was replicated to here.
+    /// Returns whether the store has no vote, log entry or snapshot.
     pub(crate) async fn is_blank(&self) -> Result<bool, StoreError> {
         self.disk.run(|store| store.is_blank()).await
     }
@@ -237,21 +238,21 @@ impl Quorum {
         }
     }
 
-    /// As leader, stops accepting proposals and asks `successor` to stand at once.
+    /// Stops accepting proposals as leader and makes `successor` start an election immediately.
     pub(crate) async fn transfer_leadership(&self, successor: ReplicaKey) {
         if let Err(error) = self.raft.trigger().transfer_leader(successor).await {
             tracing::debug!(%error, "could not transfer the leadership");
         }
     }
 
-    /// As leader, sends a heartbeat to everybody.
+    /// Sends a heartbeat to all followers, if this node is the leader.
     pub(crate) async fn heartbeat(&self) {
         if let Err(error) = self.raft.trigger().heartbeat().await {
             tracing::debug!(%error, "could not send heartbeats");
         }
     }
 
-    /// Proposes a command and waits until it is applied here: its index and outcome.
+    /// Proposes a command and waits until it is applied locally. Returns its index and outcome.
     pub(crate) async fn propose(
         &self,
         command: Command,
@@ -259,7 +260,7 @@ impl Quorum {
         self.write(Proposal::Command(command)).await
     }
 
-    /// Proposes an entry that changes nothing: once it is applied, so is all before it.
+    /// Commits a no-op entry and waits until it and all earlier entries are applied.
     pub(crate) async fn barrier(&self) -> Result<u64, ProposeError> {
         Ok(self.write(Proposal::Activate).await?.0)
     }
@@ -273,13 +274,13 @@ impl Quorum {
         Ok((written.log_id.index, written.data.outcome))
     }
 
-    /// Takes `key` out of voters and members.
+    /// Removes a voter from the quorum without keeping it as a learner.
     pub(crate) async fn remove_voter(&self, key: ReplicaKey) -> Result<(), ProposeError> {
         self.change(ChangeMembers::RemoveVoters(BTreeSet::from([key])), false)
             .await
     }
 
-    /// Lets `key` replicate without a vote.
+    /// Adds a learner, which replicates the log without voting.
     pub(crate) async fn add_learner(
         &self,
         key: ReplicaKey,
@@ -292,19 +293,19 @@ impl Quorum {
         .await
     }
 
-    /// Forgets a learner.
+    /// Removes a learner from the quorum.
     pub(crate) async fn remove_learner(&self, key: ReplicaKey) -> Result<(), ProposeError> {
         self.change(ChangeMembers::RemoveNodes(BTreeSet::from([key])), true)
             .await
     }
 
-    /// Gives a learner a vote.
+    /// Promotes a learner to a voter.
     pub(crate) async fn promote(&self, key: ReplicaKey) -> Result<(), ProposeError> {
         self.change(ChangeMembers::AddVoterIds(BTreeSet::from([key])), true)
             .await
     }
 
-    /// Completes a change that a crash left half done.
+    /// Completes a joint-consensus membership change that a crash interrupted.
     pub(crate) async fn finish_change(&self) -> Result<(), ProposeError> {
         let Some(goal) = self.state().voters.last().cloned() else {
             return Ok(());
@@ -333,7 +334,7 @@ impl Quorum {
         self.disk.close().await;
     }
 
-    /// Writes a snapshot now and purges the whole log behind it.
+    /// Writes a snapshot and purges all log entries that it covers.
     #[cfg(test)]
     pub(crate) async fn snapshot_and_purge(&self) {
         let index = self.state().applied.unwrap();
@@ -362,7 +363,8 @@ fn publish_state(raft: &Raft, publish: &watch::Sender<Arc<QuorumState>>) {
     publish.send_replace(Arc::new(state));
 }
 
-/// The only reader of openraft's metrics: a borrow of them blocks raft, so it is kept short.
+/// Republishes openraft's metrics as the quorum state. This is their only reader, because borrowing
+/// them blocks raft.
 async fn follow_metrics(
     raft: Raft,
     publish: watch::Sender<Arc<QuorumState>>,
@@ -408,11 +410,11 @@ fn raft_config(config: &ControllerConfig) -> openraft::Config {
         cluster_name: "controllers".to_owned(),
         // Deadline of a vote call.
         election_timeout_min: millis(vote_timeout),
-        // The lease within which openraft itself refuses votes.
+        // The lease within which openraft itself rejects vote requests.
         election_timeout_max: millis(lease),
         // Deadline of an append call; heartbeats are triggered by `crate::election`.
         heartbeat_interval: millis(append_timeout),
-        install_snapshot_timeout: millis(snapshot_timeout), // B-14
+        install_snapshot_timeout: millis(snapshot_timeout), // Per chunk (B-14).
         max_payload_entries: 1_000,
         replication_lag_threshold: config.snapshots.every_entries.saturating_mul(2),
         snapshot_policy: openraft::SnapshotPolicy::LogsSinceLast(config.snapshots.every_entries),
@@ -423,7 +425,7 @@ fn raft_config(config: &ControllerConfig) -> openraft::Config {
         enable_elect: false,
         // A leader restarted from an older copy would reuse log ids of its own term (B-17, C-15).
         enable_leader_restore: Some(false),
-        allow_log_reversion: Some(false), // B-16
+        allow_log_reversion: Some(false), // A follower must not lose acknowledged entries (B-16).
         ..openraft::Config::default()
     }
 }

@@ -1,4 +1,4 @@
-//! What a member knows of the quorum, in our own words.
+//! One controller's view of the raft quorum, derived from openraft's metrics.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,49 +10,46 @@ use tokio::time::Instant;
 
 use super::types::{LogId, ReplicaKey, TypeConfig};
 
-/// What this member does in the quorum.
+/// A controller's raft role.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Role {
-    /// Replicates only, or is not a member.
+    /// The node replicates without voting, or is not a member.
     #[default]
     Learner,
-    /// Follows.
     Follower,
-    /// Stands for election.
     Candidate,
-    /// Leads.
     Leader,
-    /// Stopped or failed.
+    /// Raft has shut down or failed.
     Stopped,
 }
 
-/// The quorum as this member sees it.
+/// One controller's view of the raft quorum.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct QuorumState {
     pub(crate) role: Role,
     pub(crate) term: u64,
     pub(crate) leader: Option<ReplicaKey>,
-    /// As leader: the latest time at which a majority is known to have followed.
+    /// On the leader, the latest time at which a majority acknowledged it.
     pub(crate) quorum_acked: Option<Instant>,
     pub(crate) last_log: Option<LogId>,
     pub(crate) committed: Option<LogId>,
     pub(crate) applied: Option<u64>,
     pub(crate) snapshot: Option<u64>,
     pub(crate) purged: Option<u64>,
-    /// The voter sets; two while a change is under way.
+    /// The voter sets; there are two during a joint-consensus membership change.
     pub(crate) voters: Vec<BTreeSet<ReplicaKey>>,
-    /// Whose majority decides whatever becomes of a change under way: what others may rely on when
+    /// The voters as of the last completed membership change. Operators can rely on this set when
     /// they stop a controller.
     pub(crate) settled_voters: BTreeSet<ReplicaKey>,
     pub(crate) learners: BTreeSet<ReplicaKey>,
-    /// As leader: the last entry each other member is known to hold.
+    /// On the leader, the last index that each member is known to have replicated.
     pub(crate) matched: BTreeMap<ReplicaKey, Option<u64>>,
-    /// Why this controller cannot continue.
+    /// The fatal error that stopped this controller, if any.
     pub(crate) failure: Option<String>,
 }
 
 impl QuorumState {
-    /// `before` is what it was until now.
+    /// Builds the state from openraft's metrics and the previous state.
     pub(super) fn of(metrics: &RaftMetrics<TypeConfig>, before: &QuorumState) -> QuorumState {
         let membership = metrics.membership_config.membership();
         let acked = metrics
@@ -93,17 +90,17 @@ impl QuorumState {
         }
     }
 
-    /// Whether `key` votes.
+    /// Returns whether `key` is in any voter set.
     pub(crate) fn is_voter(&self, key: ReplicaKey) -> bool {
         self.voters.iter().any(|set| set.contains(&key))
     }
 
-    /// Every voter.
+    /// Returns the union of the voter sets.
     pub(crate) fn all_voters(&self) -> BTreeSet<ReplicaKey> {
         self.voters.iter().flatten().copied().collect()
     }
 
-    /// Whether `granted` holds a majority of every voter set.
+    /// Returns whether `granted` contains a majority of every voter set.
     pub(crate) fn is_majority(&self, granted: &BTreeSet<ReplicaKey>) -> bool {
         !self.voters.is_empty()
             && self
@@ -112,7 +109,8 @@ impl QuorumState {
                 .all(|set| set.intersection(granted).count() * 2 > set.len())
     }
 
-    /// Leads, and a majority followed within `limit`. A single voter is its own majority.
+    /// Returns whether this node leads and a majority acknowledged it within `limit`. A single
+    /// voter is its own majority.
     pub(crate) fn leads_within(&self, limit: Duration) -> bool {
         let alone = self
             .voters
@@ -123,7 +121,8 @@ impl QuorumState {
         self.role == Role::Leader && (alone || followed)
     }
 
-    /// Leads, and has committed in its own term, so `committed` covers every earlier leader's.
+    /// Returns whether this node leads and has committed in its own term, so that its commit index
+    /// covers all earlier terms.
     pub(super) fn has_committed_as_leader(&self, limit: Duration) -> bool {
         self.leads_within(limit)
             && self
@@ -132,7 +131,8 @@ impl QuorumState {
     }
 }
 
-/// The old voters while a change is under way: a new one counts once the end of the change is decided.
+/// Returns the voters to report. A new voter is included only once its membership change is fully
+/// committed.
 fn settled_voters(
     metrics: &RaftMetrics<TypeConfig>,
     before: &BTreeSet<ReplicaKey>,
@@ -153,7 +153,7 @@ mod tests {
 
     use super::*;
 
-    /// Two of three decide only once all know that there are three (C-14).
+    /// A third voter adds fault tolerance only once the membership change has completed (C-14).
     #[test]
     fn a_new_voter_is_told_of_once_its_vote_is_decided() {
         let [old, new] = [&[1, 2][..], &[1, 2, 3]]

@@ -1,10 +1,10 @@
-//! What other controllers may ask of this one.
+//! Handles raft requests from other controllers.
 //!
 //! # Invariants
-//! * A message of another cluster, or for another identity than this store's, changes nothing
-//!   (C-14, P-30).
-//! * Nor does one of another protocol version, or one that fails [`super::guards`].
-//! * A leader whose log contradicts what is committed here is never followed (C-15).
+//! * A message from another cluster, or addressed to another directory id, has no effect (C-14,
+//!   P-30).
+//! * Neither does a message with another protocol version, or one that fails [`super::guards`].
+//! * This node never follows a leader whose log contradicts its own committed entries (C-15).
 
 use std::{pin::Pin, sync::Arc, time::Duration};
 
@@ -33,17 +33,17 @@ pub(crate) struct RaftService {
     pub(crate) quorum: Arc<Quorum>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) contact: Arc<Contact>,
-    /// A leader whose majority is older than this no longer counts as one.
+    /// A leader is considered deposed if no majority has acknowledged it for this long.
     pub(crate) quorum_limit: Duration,
     /// Deadline of one snapshot chunk.
     pub(crate) snapshot_timeout: Duration,
-    /// This controller is about to stop and must not take over.
+    /// Cancelled when this controller begins to stop and must not accept a leadership transfer.
     pub(crate) resigning: CancellationToken,
     pub(crate) shutdown: CancellationToken,
 }
 
 impl RaftService {
-    /// Checks the envelope and tells who sent it.
+    /// Validates a message's cluster id, protocol version and recipient, and returns its sender.
     fn open(&self, message: &RaftMessage) -> Result<ReplicaKey, Status> {
         if !self.peers.same_cluster(&message.cluster_id) {
             return Err(other_cluster(&self.peers.cluster_id()));
@@ -80,7 +80,7 @@ impl RaftService {
         ))
     }
 
-    /// Opens a vote or pre-vote request, and rejects it if this voter must abstain (C-15).
+    /// Decodes a vote or pre-vote request, and rejects it if this voter must abstain (C-15).
     fn open_vote(
         &self,
         message: &RaftMessage,
@@ -102,7 +102,8 @@ impl RaftService {
         let Some(committed) = self.quorum.state().committed.filter(contradicted) else {
             return Ok(());
         };
-        // A deposed leader may have such entries, and openraft rejects it by its vote.
+        // Conflicting entries from a deposed leader are normal; openraft rejects them by their
+        // term.
         let own_vote = self.quorum.raft.with_raft_state(|state| *state.vote_ref());
         if vote < own_vote.await.map_err(unavailable)? {
             return Ok(());
@@ -131,7 +132,7 @@ pub(super) fn key(node_id: i32, directory_id: &[u8]) -> Result<ReplicaKey, Statu
     })
 }
 
-/// The answer to whoever names another cluster.
+/// Returns the error status for a request with the wrong cluster id.
 pub(crate) fn other_cluster(own: &str) -> Status {
     Status::failed_precondition(format!("the cluster id is {own:?}"))
 }

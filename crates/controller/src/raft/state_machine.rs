@@ -1,10 +1,11 @@
 //! openraft's state machine over the cluster state, and its snapshots on disk.
 //!
-//! The state itself lives in memory; at start the last snapshot is loaded and openraft applies the
-//! log from there to the saved committed index.
+//! The state is in memory. On startup the last snapshot is loaded, and openraft replays the log up
+//! to the saved committed index.
 //!
 //! # Invariants
-//! * A snapshot counts once its head is durable, and then all of it is (C-3).
+//! * A snapshot becomes current when its header is durable, which implies that its chunks are
+//!   (C-3).
 //! * `purged <= snapshot <= applied` (C-4): see [`super::store`].
 
 use std::{io, sync::Arc};
@@ -25,13 +26,13 @@ use super::types::{
 };
 use crate::cluster::{ApplyError, Cluster};
 
-/// A snapshot's content; its metadata travels beside it.
+/// The contents of a snapshot. Its log id and membership are stored separately.
 #[derive(Serialize, Deserialize)]
 struct Body {
     state: ClusterState,
 }
 
-/// Position in the log and membership, in openraft's terms.
+/// The last applied log id and raft membership.
 #[derive(Clone, Default)]
 struct Position {
     last_applied: Option<LogId>,
@@ -131,7 +132,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: Vec<u8>) -> io::Result<()> {
-        // First of all: a snapshot that cannot be read must not replace one that can.
+        // Decode before storing, so that an unreadable snapshot never replaces a valid one.
         let (body, bytes) = decode(snapshot).await.map_err(io::Error::other)?;
         store(&self.disk, meta.clone(), bytes, true).await?;
         self.adopt(meta, body).map_err(io::Error::other)
@@ -143,8 +144,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 }
 
-/// Decodes a snapshot; off the threads that heartbeats need, because a large cluster takes longer
-/// than they may wait.
+/// Decodes a snapshot on a blocking thread, so that a large one does not delay heartbeats.
 async fn decode(bytes: Vec<u8>) -> Result<(Body, Vec<u8>), String> {
     let decoding = tokio::task::spawn_blocking(move || {
         let body = layout::decode::<Body>("snapshot", &bytes);
@@ -154,7 +154,7 @@ async fn decode(bytes: Vec<u8>) -> Result<(Body, Vec<u8>), String> {
     decoding.await.map_err(|error| error.to_string())?
 }
 
-/// Writes a snapshot of the state as it was when the builder was made.
+/// Writes a snapshot of the state as of the builder's creation.
 pub(crate) struct SnapshotBuilder {
     disk: Disk,
     state: ClusterState,
@@ -173,7 +173,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
         let body = Body {
             state: std::mem::take(&mut self.state),
         };
-        // Encoding a large cluster takes longer than a heartbeat may wait.
+        // Encode on a blocking thread, so that a large snapshot does not delay heartbeats.
         let bytes = tokio::task::spawn_blocking(move || layout::encode(&body)).await?;
         let bytes = store(&self.disk, meta.clone(), bytes, false).await?;
         tracing::info!(
@@ -188,8 +188,8 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     }
 }
 
-/// Writes a snapshot chunk by chunk, so that a vote or an append never waits behind all of it,
-/// then makes it count.
+/// Writes a snapshot in chunks, so that votes and appends can run in between, and then makes it
+/// current.
 async fn store(
     disk: &Disk,
     meta: SnapshotMeta,

@@ -1,16 +1,14 @@
 //! The controller's RocksDB: vote, log, committed index and snapshots.
 //!
-//! Synchronous; lives on the thread of [`super::disk`].
+//! All calls are synchronous and run on the thread of [`super::disk`].
 //!
 //! # Invariants
-//! * Nothing returns `Ok` before it is in the synced WAL, snapshot chunks excepted, which count
-//!   only once their head is (C-5, S-11), and other stores' generations, which promise nothing.
-//! * Writes happen in the order in which they were asked for: a vote is never behind a later log
-//!   write.
-//! * The log is never purged beyond the durable snapshot: if openraft purges before it has installed
-//!   a snapshot it received, the purge is remembered and done in the batch that makes the
-//!   snapshot durable (C-3).
-//! * After a failed write nothing is written any more (S-6, S-11).
+//! * A write returns `Ok` only after the WAL is synced (C-5, S-11). The exceptions are snapshot
+//!   chunks, which their header syncs, and the peers' store generations, which are advisory.
+//! * Writes are applied in submission order, so an append never overtakes a vote.
+//! * The log is never purged beyond the durable snapshot. An earlier purge request is deferred to
+//!   the batch that makes the snapshot durable (C-3).
+//! * After a failed write, all further writes fail (S-6, S-11).
 
 use std::{fs::File, path::Path};
 
@@ -31,19 +29,19 @@ use super::layout::{
 };
 use super::types::{LogId, Vote};
 
-/// Why the store cannot do what was asked.
+/// An error from the controller's raft store.
 #[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum StoreError {
-    /// The directory cannot be made.
+    /// The store's directory cannot be created.
     #[error("create {path}: {reason}")]
     Directory { path: String, reason: String },
-    /// RocksDB refused.
+    /// RocksDB returned an error.
     #[error("rocksdb: {0}")]
     Database(#[from] rocksdb::Error),
-    /// Stored bytes make no sense.
+    /// A stored value cannot be decoded.
     #[error(transparent)]
     BadValue(#[from] BadValue),
-    /// Something that must be there is not.
+    /// A required entry, chunk or column family is missing.
     #[error("the controller's store lacks {0}")]
     Missing(&'static str),
     /// The store belongs to another node.
@@ -63,18 +61,18 @@ impl From<StoreError> for std::io::Error {
     }
 }
 
-/// First and last of the log.
+/// The last purged entry and the last entry of the raft log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct LogBounds {
     pub(crate) purged: Option<LogId>,
     pub(crate) last: Option<LogId>,
 }
 
-/// The open store.
+/// An open raft store.
 pub(crate) struct Store {
     db: DB,
     identity: Identity,
-    /// What openraft regards as purged; at least what is durably purged.
+    /// The last entry that openraft has purged. The purge on disk may lag behind it.
     purged: Option<LogId>,
     snapshot: Option<SnapshotHead>,
     /// The number of the newest snapshot, finished or not.
@@ -131,7 +129,7 @@ impl Store {
         self.identity
     }
 
-    /// Nobody has voted here and nothing was replicated to here.
+    /// Returns whether the store has no vote, log entry or snapshot.
     pub(crate) fn is_blank(&self) -> Result<bool, StoreError> {
         let bounds = self.bounds()?;
         Ok(self.vote()?.is_none() && bounds.last.is_none() && self.snapshot.is_none())
@@ -153,7 +151,8 @@ impl Store {
         self.write_meta(KEY_COMMITTED, &committed)
     }
 
-    /// This store's generation, and the latest known generation of every store.
+    /// Returns this store's generation counter and the latest known one of every controller's
+    /// store.
     pub(super) fn generations(&self) -> Result<(u64, Generations), StoreError> {
         let own = self.read_meta(KEY_GENERATION)?.unwrap_or(0);
         Ok((own, self.read_meta(KEY_GENERATIONS)?.unwrap_or_default()))
@@ -163,7 +162,7 @@ impl Store {
         self.write_meta(KEY_GENERATION, &generation)
     }
 
-    /// Not synced: the next vote or append syncs it, and none of them waits for it.
+    /// Saves the peers' store generations without a sync. The next vote or append syncs them.
     pub(super) fn save_generations(&mut self, known: &Generations) -> Result<(), StoreError> {
         let mut batch = WriteBatch::default();
         batch.put_cf(self.family(META)?, KEY_GENERATIONS, layout::encode(known));
@@ -189,8 +188,8 @@ impl Store {
         })
     }
 
-    /// Entries of `[start, end)` in order, encoded, until `bytes_max` is reached; the first one
-    /// is given whatever its size. A gap between two entries is an error.
+    /// Returns the encoded entries in `[start, end)`, up to `bytes_max` but at least one. A gap
+    /// between entries is an error.
     pub(crate) fn entries(
         &self,
         start: u64,
@@ -244,8 +243,8 @@ impl Store {
         self.write(batch)
     }
 
-    /// Removes everything up to and including `upto`, or remembers to, if no durable snapshot
-    /// covers it yet.
+    /// Removes the log entries up to and including `upto`. The removal is deferred if no durable
+    /// snapshot covers them yet.
     pub(crate) fn purge(&mut self, upto: LogId) -> Result<(), StoreError> {
         let covered = self
             .snapshot
@@ -271,13 +270,13 @@ impl Store {
         self.snapshot.as_ref()
     }
 
-    /// A number for a snapshot that is to be written.
+    /// Allocates the number of a new snapshot.
     pub(crate) fn next_snapshot_number(&mut self) -> u64 {
         self.snapshot_number = self.snapshot_number.saturating_add(1);
         self.snapshot_number
     }
 
-    /// Removes chunks without a head: of snapshots that a crash cut short, or that were given up.
+    /// Removes the chunks of snapshots that were interrupted or abandoned.
     fn drop_unfinished_snapshots(&mut self) -> Result<(), StoreError> {
         let chunks = self.family(SNAPSHOT)?;
         let current = self.snapshot_number;
@@ -295,14 +294,14 @@ impl Store {
         self.write(batch)
     }
 
-    /// One chunk of the current snapshot, or of one being written.
+    /// Reads one chunk of the current snapshot or of one being written.
     pub(crate) fn snapshot_chunk(&self, number: u64, chunk: u32) -> Result<Vec<u8>, StoreError> {
         let key = layout::chunk_key(number, chunk);
         let found = self.db.get_cf(self.family(SNAPSHOT)?, key)?;
         found.ok_or(StoreError::Missing("a snapshot chunk"))
     }
 
-    /// Writes one chunk of a snapshot that does not count yet.
+    /// Writes one chunk of an uncommitted snapshot, without a sync.
     pub(crate) fn put_snapshot_chunk(
         &mut self,
         number: u64,
@@ -318,9 +317,9 @@ impl Store {
         self.write_batch(batch, false)
     }
 
-    /// Makes a written snapshot the current one, unless a later one already is. Syncing this
-    /// write syncs its chunks, which stand before it in the WAL. For a snapshot `received` from
-    /// the leader the log that it replaces goes in the same batch.
+    /// Makes a written snapshot current, unless a later one already is. Syncing this write also
+    /// syncs the chunks, which precede it in the WAL. A snapshot `received` from the leader purges
+    /// the log in the same batch.
     pub(crate) fn commit_snapshot(
         &mut self,
         head: SnapshotHead,
@@ -338,7 +337,7 @@ impl Store {
             return self.write(batch);
         }
         batch.put_cf(self.family(META)?, KEY_SNAPSHOT, layout::encode(&head));
-        // Nothing else: another snapshot may be half written, under a lower number or a higher one.
+        // Delete only the previous snapshot's chunks, because another snapshot may be half written.
         if let Some(former) = &self.snapshot {
             let first = layout::chunk_key(former.number, 0);
             batch.delete_range_cf(chunks, first, layout::chunk_key(former.number, u32::MAX));
@@ -393,10 +392,10 @@ fn database_options() -> Options {
     options.create_if_missing(true);
     options.create_missing_column_families(true);
     options.set_paranoid_checks(true);
-    // Stops at the first bad WAL record. Never the mode that skips it and goes on (S-11).
+    // Stop recovery at the first corrupt WAL record instead of skipping it (S-11).
     options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
     options.set_track_and_verify_wals_in_manifest(true);
-    options.set_recycle_log_file_num(0); // B-19
+    options.set_recycle_log_file_num(0); // Never reuse WAL files (B-19).
     options.set_max_total_wal_size(32 << 20);
     options.set_max_open_files(64);
     options.set_max_background_jobs(2);

@@ -1,4 +1,4 @@
-//! openraft's own storage suite on our stores, and claims that it does not make.
+//! Runs openraft's storage test suite, and tests the crash guarantees that it does not cover.
 
 use std::sync::{Arc, OnceLock};
 
@@ -156,7 +156,7 @@ async fn a_snapshot_and_the_tail_give_the_state_that_the_whole_log_gives() {
     opened.disk.close().await;
 }
 
-/// C-3: one is built while another comes from the leader.
+/// A local snapshot completes while another is being received from the leader (C-3).
 #[tokio::test]
 async fn a_snapshot_that_is_done_leaves_one_that_is_half_written_alone() {
     let directory = tempfile::tempdir().unwrap();
@@ -174,7 +174,7 @@ async fn a_snapshot_that_is_done_leaves_one_that_is_half_written_alone() {
     assert_eq!(opened.disk.run(read).await.unwrap(), b"half");
     opened.disk.close().await;
 
-    // Nobody will finish it after a restart.
+    // A restart deletes the unfinished snapshot.
     let mut opened = open(&directory).await.unwrap();
     assert!(opened.disk.run(read).await.is_err());
     assert_eq!(opened.machine.applied_state().await.unwrap().0, Some(id(2)));
@@ -210,7 +210,7 @@ async fn a_crash_between_purge_and_installation_leaves_the_old_log() {
         Some(id(9)),
         "as openraft was told"
     );
-    follower.disk.close().await; // A crash here.
+    follower.disk.close().await; // Simulates a crash.
 
     let mut follower = open(&directory).await.unwrap();
     let state = follower.log.get_log_state().await.unwrap();

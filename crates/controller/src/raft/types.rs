@@ -1,4 +1,4 @@
-//! The words of the quorum in openraft's terms: who votes, what is proposed, what comes back.
+//! The openraft type configuration: node ids, log entries and responses.
 
 use std::fmt;
 
@@ -9,15 +9,15 @@ use uuid::Uuid;
 use ottla_metadata::{Command, Outcome};
 use ottla_types::BrokerId;
 
-/// A raft identity, as KRaft's replica key: a blank disk is another raft node by construction,
-/// so it cannot vote or acknowledge for its predecessor (C-14).
+/// A raft node id, like KRaft's replica key. It includes the directory id, so a node with a new
+/// disk cannot vote or acknowledge in place of its predecessor (C-14).
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub(crate) struct ReplicaKey {
-    /// `node.id`.
+    /// The controller's `node.id`.
     pub(crate) node_id: BrokerId,
-    /// Drawn when the store was first created.
+    /// A random id generated when the store was created.
     pub(crate) directory_id: Uuid,
 }
 
@@ -27,24 +27,24 @@ impl fmt::Display for ReplicaKey {
     }
 }
 
-/// Where a replica listens.
+/// The address of a controller's listener.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Address {
     pub(crate) host: String,
     pub(crate) port: u16,
 }
 
-/// What a log entry carries.
+/// The payload of a raft log entry.
 #[allow(
     clippy::large_enum_variant,
     reason = "nearly every entry is a command; a box would cost each of them an allocation"
 )]
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Proposal {
-    /// A leader begins to serve. Changes nothing; once applied, everything that an earlier leader
-    /// may have answered for is applied here too (B-17).
+    /// A no-op written by a new leader. Once it is applied, so are all entries of earlier leaders
+    /// (B-17).
     Activate,
-    /// A change of the cluster.
+    /// A metadata command.
     Command(Command),
 }
 
@@ -57,7 +57,7 @@ impl fmt::Display for Proposal {
     }
 }
 
-/// What applying an entry answered.
+/// The result of applying a raft log entry.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Decision {
     /// The command's outcome; `None` for entries that carry none.
@@ -65,7 +65,7 @@ pub(crate) struct Decision {
 }
 
 openraft::declare_raft_types!(
-    /// openraft's types, chosen.
+    /// The type parameters for openraft.
     pub(crate) TypeConfig:
         D = Proposal,
         R = Decision,
@@ -80,7 +80,7 @@ pub(crate) type Membership = alias::StoredMembershipOf<TypeConfig>;
 pub(crate) type SnapshotMeta = alias::SnapshotMetaOf<TypeConfig>;
 pub(crate) type Snapshot = alias::SnapshotOf<TypeConfig, Vec<u8>>;
 
-/// The id of an entry that node 0 wrote.
+/// Returns the id of a log entry written by node 0.
 #[cfg(test)]
 pub(crate) fn log_id(term: u64, index: u64) -> LogId {
     LogId::new(Vote::new(term, 0.into()).leader_id, index)

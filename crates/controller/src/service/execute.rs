@@ -1,7 +1,7 @@
-//! Commands from brokers: checked, completed with what only the active controller knows, proposed,
-//! answered once applied.
+//! Validates a broker's command, adds the set of live brokers, proposes it, and responds once it is
+//! applied.
 //!
-//! A caller that leaves stops the waiting, not the proposal.
+//! A proposal continues even if its caller disconnects.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use ottla_rpc::controller::{Applied, execute_reply};
 use super::ControllerService;
 use crate::raft::ProposeError;
 
-/// Longest wait for a decision; without a quorum it never comes.
+/// The timeout for committing a proposal, which would otherwise wait forever without a quorum.
 const DECISION_LIMIT: Duration = Duration::from_secs(10);
 
 impl ControllerService {
@@ -23,8 +23,8 @@ impl ControllerService {
         body: &[u8],
     ) -> Result<execute_reply::Result, Status> {
         let decoded = ottla_metadata::decode(body);
-        // A broker whose disk belongs to another cluster must learn why it cannot register: it stops,
-        // and says so (S-10). The state machine refuses it.
+        // Let the state machine reject a registration from another cluster. The broker then gets a
+        // typed error and exits instead of retrying (S-10).
         let is_judged_later =
             matches!(&decoded, Ok(Command::RegisterBroker(broker)) if broker.cluster_id.is_some());
         if !is_judged_later {
@@ -90,7 +90,8 @@ fn unavailable(reason: &str) -> execute_reply::Result {
     execute_reply::Result::Unavailable(reason.to_owned())
 }
 
-/// What begins a cluster, or speaks of a controller's own file.
+/// Returns whether only a controller may propose the command: bootstrap and static controller
+/// configs.
 fn only_for_controllers(command: &Command) -> bool {
     match command {
         Command::Bootstrap { .. } => true,
@@ -101,7 +102,8 @@ fn only_for_controllers(command: &Command) -> bool {
     }
 }
 
-/// A change that a client asks for: it expects to find it done, whichever broker it asks next.
+/// Returns whether the command is an admin change, which its client expects every broker to show
+/// afterwards.
 fn is_clients(command: &Command) -> bool {
     matches!(
         command,

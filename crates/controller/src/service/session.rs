@@ -1,9 +1,9 @@
-//! A broker's heartbeat stream: it sends, and is answered, and is told at once when its standing
-//! changes.
+//! Serves a broker's heartbeat stream. The controller responds to each heartbeat, and pushes a
+//! response when the broker's status changes.
 //!
 //! # Invariant
-//! Every stream that was counted as opened is counted as closed, however it ends: a process that
-//! dies breaks it within milliseconds, and fencing follows after the grace.
+//! Every stream that was recorded as open is recorded as closed, however it ends. Fast fencing of a
+//! crashed broker depends on that.
 
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ use crate::{
     sessions::{SessionHub, Standing},
 };
 
-/// Answers that may wait for a slow broker.
+/// The number of heartbeat responses queued for a slow broker.
 const ANSWERS_MAX: usize = 16;
 
 type Sender = mpsc::Sender<Result<HeartbeatReply, Status>>;
@@ -38,7 +38,7 @@ struct Registration {
     incarnation: Uuid,
 }
 
-/// Counts a stream as open until dropped.
+/// A guard that records a heartbeat stream as closed when dropped.
 struct OpenStream {
     sessions: Arc<SessionHub>,
     period: Arc<Active>,
@@ -69,7 +69,7 @@ impl ControllerService {
         let Ok(Some(first)) = first else { return };
         let Some(active) = self.active().await else {
             let hint = heartbeat_reply::Result::NotActive(self.hint());
-            // A broker that is gone needs no answer.
+            // Ignore the error if the broker has disconnected.
             let _ = send(&answers, hint).await;
             return;
         };
@@ -199,7 +199,7 @@ fn stale() -> heartbeat_reply::Result {
     heartbeat_reply::Result::Stale("the registration is not the current one".to_owned())
 }
 
-/// Sends an answer; `false` if the broker is gone.
+/// Sends a heartbeat response. Returns false if the broker has disconnected.
 async fn send(answers: &Sender, result: heartbeat_reply::Result) -> bool {
     answers
         .send(Ok(HeartbeatReply {

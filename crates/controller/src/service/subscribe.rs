@@ -1,9 +1,8 @@
-//! The metadata stream of one broker: an image if it is far behind, then every decided record as
-//! soon as it is applied.
+//! The metadata stream to one broker: a snapshot if it is far behind, then each record as soon as
+//! it is applied. Records are encoded once and shared by all streams.
 //!
 //! # Invariant
-//! Indices on a stream only rise, and nothing between two of them is left out: the bytes of an
-//! entry are encoded once, when it is applied, and shared by all subscribers.
+//! The indices on a stream only increase, and no record between them is skipped.
 
 use std::sync::Arc;
 
@@ -20,7 +19,8 @@ use crate::{
     leadership::Active,
 };
 
-/// Updates that may wait for a slow broker; it falls back on the ring behind them.
+/// The number of updates queued for a slow broker. It later catches up from the buffer of recent
+/// records.
 const UPDATES_MAX: usize = 64;
 
 type Sender = mpsc::Sender<Result<MetadataUpdate, Status>>;
@@ -39,13 +39,14 @@ impl ControllerService {
                 () = active.ended.cancelled() => "the leadership ended",
                 () = service.push_updates(&updates, from_index) => return,
             };
-            // Full or gone: the end of the stream says the same.
+            // Ignore a full or closed channel: the end of the stream also makes the broker
+            // reconnect.
             let _ = updates.try_send(Err(Status::unavailable(ended)));
         });
         Box::pin(ReceiverStream::new(receiver))
     }
 
-    /// Returns when the broker is gone.
+    /// Sends metadata updates until the broker disconnects.
     async fn push_updates(&self, updates: &Sender, mut at: u64) {
         let mut index = self.cluster.index_changes();
         let mut first = true;
@@ -65,7 +66,7 @@ impl ControllerService {
         }
     }
 
-    /// Sends what leads from `at` to the present, and tells which index that is.
+    /// Sends all metadata changes after index `at`, and returns the index reached.
     async fn push(&self, updates: &Sender, at: u64) -> Option<u64> {
         match self.cluster.update_from(at) {
             Update::Records { entries, index } => {

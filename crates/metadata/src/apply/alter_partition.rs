@@ -1,4 +1,5 @@
-//! ISR changes that leaders propose (KIP-497, KIP-903): compare and set on the partition epoch.
+//! Applies ISR changes from leaders, as a compare-and-set on the partition epoch (KIP-497,
+//! KIP-903).
 
 use std::collections::BTreeSet;
 
@@ -56,15 +57,15 @@ impl Draft<'_> {
         }
         let isr = proposal.isr.iter().map(|&(member, _)| member).collect();
         replace_isr(&mut after, isr, rules.min_isr_of(before));
-        // The leader lives: nobody's log is needed in place of its own.
+        // The leader is evidently alive, so the fallback election candidates are no longer needed.
         after.last_known_elr.clear();
         after.reported_logs.clear();
         let electable = electable(self.image, live);
         complete(&mut after, &electable, &rules);
         relieve(&mut after, &electable);
         let state = seal(before, after).unwrap_or_else(|| PartitionRecord {
-            // The committed ISR proposed again settles an earlier proposal whose outcome the leader
-            // does not know: with the epoch raised, that one can no longer win.
+            // Bump the partition epoch even if the ISR is unchanged. This fences an earlier
+            // proposal whose outcome the leader does not know.
             partition_epoch: before.partition_epoch.next(),
             ..before.clone()
         });
@@ -75,7 +76,8 @@ impl Draft<'_> {
         Ok(state)
     }
 
-    /// a member is in service under the very registration in which it was seen (B-3).
+    /// Checks that each proposed ISR member is in service, in the broker epoch in which the leader
+    /// saw it (R-13, B-3).
     fn check_members(
         &self,
         proposal: &AlterPartition,
@@ -87,11 +89,12 @@ impl Draft<'_> {
             let eligible = self.image.broker(member).is_some_and(|broker| {
                 let same_life = match seen {
                     Some(epoch) => epoch == broker.epoch,
-                    // A join that does not say whom it means cannot be told from one that raced
-                    // with a wipe of that broker's disk.
+                    // A joining member needs a broker epoch: its disk may have been wiped since the
+                    // leader saw it in sync.
                     None => !joins,
                 };
-                // A dying broker is not let in again just before it is fenced.
+                // Do not add a broker without a heartbeat stream to the ISR; it is about to be
+                // fenced.
                 let reachable = !joins || live.is_empty() || live.contains(&member);
                 (same_life || active(Mutant::IncarnationNotChecked))
                     && reachable

@@ -1,9 +1,9 @@
-//! The life of a broker: registered, unfenced, shutting down, fenced, forgotten.
+//! The broker lifecycle: registration, unfencing, controlled shutdown, fencing and removal.
 //!
 //! # Invariants
-//! * One live incarnation per broker id, and none takes the place of a later one (C-8).
-//! * A broker that stops serving loses every leadership in the very command that says so, and its
-//!   successors are elected in it; so a restart ends every leadership.
+//! * A broker id has one live incarnation, and an older one never replaces a newer one (C-8).
+//! * The command that takes a broker out of service also ends its leaderships and elects their
+//!   successors. A restart therefore ends every leadership.
 
 use std::collections::BTreeSet;
 
@@ -19,19 +19,19 @@ use crate::elections::{
 use crate::reassignment::complete;
 use crate::{BrokerRecord, CommandError, DirectoryEpoch, Outcome, Record, Registration};
 
-/// How a broker's former life ended, as far as its disks tell.
+/// The state in which a restarted broker found its data.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum End {
-    /// All that it had stored is there.
+    /// All previously stored data is intact.
     Clean,
-    /// Some of it may be gone.
+    /// Some previously stored data may be lost.
     Unclean,
-    /// The former directories are gone, or were replaced by an older copy.
+    /// The previous log directories are missing or were replaced by an older copy.
     Replaced,
 }
 
 impl Draft<'_> {
-    /// Registers a process as a broker: fenced, until it says that it is ready.
+    /// Registers a broker. It stays fenced until it reports that it is ready.
     pub(super) fn register_broker(&mut self, index: u64, registration: &Registration) -> Outcome {
         if let Err(error) = self.check_registration(registration) {
             return Outcome::Refused(error);
@@ -40,7 +40,7 @@ impl Draft<'_> {
         let former = self.image.brokers.get(&broker_id).cloned();
         if let Some(former) = &former {
             if is_same_process(former, registration) {
-                // The answer to its first attempt was lost.
+                // This is a retry of a registration whose response was lost.
                 return Outcome::Registered {
                     broker_epoch: former.epoch,
                 };
@@ -81,7 +81,7 @@ impl Draft<'_> {
         let end = if stale || !share_a_directory(&former, &registration.directory_ids) {
             End::Replaced
         } else if registration.unclean || as_set(&former) != as_set(&registration.directory_ids) {
-            // Another set of directories may lack any replica that the old set held.
+            // If the set of log directories changed, any replica may be missing.
             End::Unclean
         } else {
             End::Clean
@@ -98,7 +98,7 @@ impl Draft<'_> {
                 expected: ours.clone(),
             });
         }
-        // What these controllers do not know the broker would delete.
+        // A quorum that was formed again from empty disks has no metadata for this broker's logs.
         if registration
             .formation_id
             .is_some_and(|theirs| self.image.formation() != Some(theirs))
@@ -112,7 +112,8 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// The broker's former life is over: what its replicas are worth depends on how it ended.
+    /// Updates the ISR, ELR and leader of a restarted broker's partitions, depending on whether it
+    /// may have lost data.
     fn restart_replicas(&mut self, registration: &Registration, end: End) {
         let broker_id = registration.broker_id;
         let electable = electable(self.image, &registration.live);
@@ -147,8 +148,7 @@ impl Draft<'_> {
         self.emit_partitions(changed);
     }
 
-    /// Takes a broker out of service. Of another registration, or of one that is fenced already,
-    /// there is nothing to do.
+    /// Fences a broker. Does nothing if the epoch is stale or the broker is already fenced.
     pub(super) fn fence_broker(
         &mut self,
         broker_id: BrokerId,
@@ -170,8 +170,8 @@ impl Draft<'_> {
         Outcome::Done
     }
 
-    /// Brings a broker into service, and with it the partitions that waited for it. For a broker
-    /// that is in service already, only the latter.
+    /// Unfences a broker and runs the leader elections that were waiting for it. The elections also
+    /// run if the broker is already unfenced.
     pub(super) fn unfence_broker(
         &mut self,
         broker_id: BrokerId,
@@ -190,13 +190,14 @@ impl Draft<'_> {
             let mut unfenced = broker.clone();
             unfenced.fenced = false;
             unfenced.directory_epoch.stale = false;
-            // Only now is the epoch known to be on disk: a crash during registration is not stale.
+            // Only a ready broker is known to have persisted its epoch. Expecting it earlier would
+            // make a crash during registration look like a restored directory.
             if broker.directory_epoch.will_record {
                 unfenced.directory_epoch.recorded = Some(broker_epoch);
             }
             self.emit(Record::Broker(unfenced));
         }
-        // It asked over its stream.
+        // The broker requested unfencing over its heartbeat stream, so it is live.
         let mut live = live.clone();
         live.insert(broker_id);
         let electable = electable(self.image, &live);
@@ -213,8 +214,8 @@ impl Draft<'_> {
         Outcome::Done
     }
 
-    /// Moves everything that can be moved off a broker that is about to stop. What it led alone
-    /// is led by nobody from here on (C-7): there is nothing to wait for.
+    /// Moves all leaderships off a stopping broker. Partitions without another candidate become
+    /// leaderless immediately, so the shutdown does not wait for them (C-7).
     pub(super) fn begin_controlled_shutdown(
         &mut self,
         broker_id: BrokerId,
@@ -236,7 +237,7 @@ impl Draft<'_> {
         Outcome::Done
     }
 
-    /// Forgets a broker that neither runs nor holds a replica (C-7).
+    /// Unregisters a broker that is fenced and holds no replicas (C-7).
     pub(super) fn unregister_broker(&mut self, broker_id: BrokerId) -> Outcome {
         let Some(broker) = self.image.broker(broker_id) else {
             return Outcome::Refused(CommandError::BrokerNotRegistered(broker_id));
@@ -255,7 +256,7 @@ impl Draft<'_> {
         Outcome::Done
     }
 
-    /// The broker serves no more: it leaves every ISR it can, and its leaderships pass on.
+    /// Removes a broker from every ISR that has other members, and elects new leaders.
     fn stop_replicas(&mut self, broker_id: BrokerId, live: &BTreeSet<BrokerId>) {
         let electable = electable(self.image, live);
         let changed = revise(
@@ -285,7 +286,8 @@ impl Draft<'_> {
     }
 }
 
-/// Whether the broker's directory lacks a registration that it is known to have recorded.
+/// Returns whether the log directory holds an older broker epoch than it is known to have persisted
+///
 fn is_older_copy(former: &BrokerRecord, registration: &Registration) -> bool {
     let (known, found) = (former.directory_epoch, registration.directory_epoch);
     share_a_directory(&former.directory_ids, &registration.directory_ids)
@@ -301,7 +303,8 @@ fn is_same_process(former: &BrokerRecord, registration: &Registration) -> bool {
         && former.rack == registration.rack
 }
 
-/// Holding the lock of one directory proves that the process that held it before has ended.
+/// Returns whether two registrations share a log directory. If so, the directory lock proves that
+/// the earlier process has exited.
 fn share_a_directory(former: &[Uuid], now: &[Uuid]) -> bool {
     former.iter().any(|directory| now.contains(directory)) || (former.is_empty() && now.is_empty())
 }

@@ -1,4 +1,4 @@
-//! The cluster's own identity, and the ids it hands out.
+//! Cluster bootstrap, producer id allocation, and advancing counters after a restore.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use uuid::Uuid;
 use super::{Draft, imports::LAST_EPOCH_MAX};
 use crate::{CommandError, Outcome, Record};
 
-/// Producer ids in one block (C-11).
+/// The number of producer ids in one allocated block (C-11).
 pub const PRODUCER_ID_BLOCK: i32 = 1000;
 
 impl Draft<'_> {
@@ -19,7 +19,7 @@ impl Draft<'_> {
         formation_id: Uuid,
     ) -> Outcome {
         match &self.image.cluster_id {
-            // A retry of the proposal that founded the cluster.
+            // This is a retry of the bootstrap command.
             Some(ours) if ours == cluster_id => return Outcome::Done,
             Some(ours) => {
                 let expected = ours.clone();
@@ -54,7 +54,8 @@ impl Draft<'_> {
         leader_epochs: &[(PartitionId, LeaderEpoch)],
     ) -> Outcome {
         if let Some(used) = producer_id.filter(|used| *used >= self.image.next_producer_id) {
-            // The rest of its block may have gone to producers that have not written here.
+            // Skip a whole block: later ids may belong to producers that have not written to this
+            // broker.
             let next = ProducerId(used.get().saturating_add(i64::from(PRODUCER_ID_BLOCK)));
             self.emit(Record::ProducerIds { next });
         }

@@ -1,5 +1,5 @@
-//! Dynamic configs (KIP-339). Keys and values have been checked against the table of configs at
-//! the edge; here stand the rules that need the cluster's exact state, or that elections rest on.
+//! Dynamic configs (KIP-339). The gateway validates keys and values; this module checks the rules
+//! that depend on committed state or that elections rely on.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ const VALUE_BYTES_MAX: usize = 32_767;
 const MIN_COMPACTION_LAG_MS: &str = "min.compaction.lag.ms";
 const MAX_COMPACTION_LAG_MS: &str = "max.compaction.lag.ms";
 
-/// The configs of a resource as they would be, and which of them changed.
+/// A resource's configs after pending changes, and the keys that changed.
 struct Altered {
     values: BTreeMap<String, String>,
     changed: BTreeMap<String, Option<String>>,
@@ -29,7 +29,7 @@ impl Draft<'_> {
         Outcome::AlteredConfigs(alterations.iter().map(alter).collect())
     }
 
-    /// All of one resource's changes, or none.
+    /// Applies the config changes of one resource atomically.
     fn alter_resource(&mut self, alteration: &ConfigAlteration) -> Result<(), CommandError> {
         let resource = &alteration.resource;
         self.check_resource(resource)?;
@@ -87,15 +87,15 @@ impl Draft<'_> {
         }
     }
 
-    /// With a lower min ISR records are committed again without the ELR: from this command on it
-    /// must not be elected (KIP-966).
+    /// Clears the ELR of partitions whose ISR now meets the min ISR. Their high watermark advances
+    /// again, so ELR members are no longer safe to elect (KIP-966).
     fn on_min_isr_changed(&mut self) {
         let changed = revise(
             self.image,
             |record| !record.elr.is_empty() || record.is_reassigning(),
             |_, rules, record| {
                 forget_elr_if_enough(record, rules.min_isr_of(record));
-                // A move may have waited for more members than are needed now.
+                // A lower min ISR may allow a waiting reassignment to complete.
                 complete(record, &Electable::default(), rules);
             },
         );
@@ -148,7 +148,7 @@ impl Altered {
     }
 }
 
-/// The elements of a list as it is written: separated by commas.
+/// Splits a comma-separated config value into its elements.
 fn elements(list: &str) -> Vec<&str> {
     list.split(',')
         .map(str::trim)
@@ -156,7 +156,8 @@ fn elements(list: &str) -> Vec<&str> {
         .collect()
 }
 
-/// Eligible leader replicas rest on one min ISR that the whole cluster sees alike.
+/// Rejects changes that could make `min.insync.replicas` differ between brokers, because the ELR
+/// relies on a single value.
 fn check_min_isr_scope(
     resource: &ConfigResource,
     key: &str,
@@ -177,7 +178,7 @@ fn check_min_isr_scope(
     }
 }
 
-/// Rules between the configs of one topic.
+/// Validates a topic's configs, including the constraints between keys.
 pub(super) fn check_topic_configs(configs: &BTreeMap<String, String>) -> Result<(), CommandError> {
     check_min_isr(configs)?;
     let lag_ms = |key: &str| {

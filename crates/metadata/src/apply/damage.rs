@@ -1,11 +1,10 @@
-//! Replicas that a running broker found damaged (P-28): their leaderships pass on, and they are
-//! made anew from the new leader.
+//! Handles replicas that a running broker found damaged (P-28). Leadership moves away, and the
+//! replica copies the data from the new leader.
 //!
 //! # Invariants
-//! * Who is known to hold everything stays a member until somebody else leads that does too.
-//! * What a damaged replica told its leader counts no more: each decision takes a new leader epoch,
-//!   as where a replica is dropped. So it may cut its log, once it has learned of the epoch,
-//!   and is no member again before it has caught up.
+//! * A damaged replica stays in the ISR until another replica with all committed records leads.
+//! * Every change bumps the leader epoch, which invalidates the replica's earlier acknowledgements
+//!   . Once it sees that epoch it may truncate, and it must catch up to rejoin the ISR.
 
 use std::collections::BTreeSet;
 
@@ -16,8 +15,8 @@ use crate::elections::{Electable, elect, electable, lead};
 use crate::{Outcome, PartitionRecord, Record};
 
 impl Draft<'_> {
-    /// Takes replicas of a broker out of ISR and ELR, as far as the others can do without them.
-    /// Where they cannot, nothing changes, and the broker asks again.
+    /// Removes damaged replicas from the ISR and ELR where that is safe. Other partitions stay
+    /// unchanged, and the broker reports them again.
     pub(super) fn report_damage(
         &mut self,
         broker_id: BrokerId,
@@ -46,7 +45,7 @@ impl Draft<'_> {
     }
 }
 
-/// The partition without its damaged replica; `None` where it has to stay.
+/// Returns the partition state after a damage report, or `None` if nothing can safely change.
 fn without(
     before: &PartitionRecord,
     damaged: BrokerId,
@@ -63,10 +62,10 @@ fn without(
         after.leader = None;
         elect(&mut after, electable, min_isr, false);
     }
-    // A leader that just died may have been the only other one.
+    // Require a live leader: one that just died may have held the only other copy.
     let leader = electable.first_of(&[after.leader?])?;
-    // With another replica on its way back, the damage is better than an ISR below its minimum, or
-    // than the one copy left being damaged elsewhere. It only leads no more.
+    // While another replica is catching up, only move the leadership. Keeping the damaged replica
+    // in the ISR is safer than dropping below the min ISR or relying on one copy.
     let returns = |id: &BrokerId| {
         *id != damaged && !before.isr.contains(id) && electable.first_of(&[*id]).is_some()
     };

@@ -1,10 +1,10 @@
-//! What brokers say of their disks: a directory failed, there is no room, how long the logs are.
+//! Handles disk reports from brokers: failed directories, full disks and log ends.
 //!
 //! # Invariants
-//! * A replica on a failed directory neither leads nor is in sync until its broker registers anew
-//!   with all its directories healthy (P-25).
-//! * Room only chooses among members in sync; it makes nobody a member and nobody leave (P-23).
-//! * A log that was reported in another registration says nothing.
+//! * A replica on a failed directory cannot lead or join the ISR until its broker registers again
+//!   with healthy directories (P-25).
+//! * A space report only affects which ISR member leads, never ISR membership (P-23).
+//! * A reported log end is valid only within the reporter's broker epoch.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ use crate::elections::{elect, electable, leave_failed, relieve, revise, seal};
 use crate::{BrokerRecord, CommandError, LogReport, Outcome, PartitionRecord, Record, ReportedLog};
 
 impl Draft<'_> {
-    /// Takes a broker's replicas out of service, of all partitions that say anything about them.
+    /// Marks log directories as offline and takes all of the broker's replicas out of service.
     pub(super) fn fail_directories(
         &mut self,
         broker_id: BrokerId,
@@ -59,8 +59,8 @@ impl Draft<'_> {
         Outcome::Done
     }
 
-    /// Notes whether a broker has room. What it leads without room passes to members that have
-    /// some; with room again, it takes over from members that have none.
+    /// Records whether a broker's disk is full, and moves leaderships from full brokers to ISR
+    /// members with free space.
     pub(super) fn report_space(
         &mut self,
         broker_id: BrokerId,
@@ -90,7 +90,7 @@ impl Draft<'_> {
         Outcome::Done
     }
 
-    /// Takes down how long logs are, and elects the longest where all that count have spoken.
+    /// Records reported log ends, and elects the longest log once all candidates have reported.
     pub(super) fn report_logs(
         &mut self,
         broker_id: BrokerId,
@@ -136,10 +136,11 @@ impl Draft<'_> {
 }
 
 impl crate::Image {
-    /// Whether nobody can lead the partition before this broker has said how long its log is:
-    /// it is among the last known members, and a replica of theirs counted records before their
-    /// flush. Where only some do, the others are asked as well: theirs may be the longest. Where
-    /// nobody is known any more all are asked, so that an operator need not choose blindly.
+    /// Returns whether the controller needs this broker's log end to elect a leader.
+    ///
+    /// This applies to leaderless partitions with an empty ISR and ELR. All last known ELR members
+    /// report if any of them acknowledged records before flushing. If the last known ELR is empty,
+    /// all replicas report, to inform an operator's unclean election.
     #[must_use]
     pub fn asks_for_log(&self, topic: &str, record: &PartitionRecord, broker_id: BrokerId) -> bool {
         let counted_early = |id: &BrokerId| {

@@ -1,4 +1,4 @@
-//! Elections that somebody asks for: back to the preferred leader, or an unclean one.
+//! Requested leader elections, preferred or unclean (KIP-460).
 
 use std::collections::BTreeSet;
 
@@ -9,12 +9,12 @@ use crate::elections::{Electable, elect, electable, lead, seal};
 use crate::reassignment::complete;
 use crate::{CommandError, ElectLeaders, ElectionKind, Outcome, PartitionRecord, Record};
 
-/// One partition that is asked for, under the name it was asked by.
+/// A requested topic name and partition, with the partition id if it exists.
 type Asked = (String, PartitionIndex, Option<PartitionId>);
 
 impl Draft<'_> {
-    /// Of partitions that were not named one by one, those that need no election are left out of
-    /// the answer.
+    /// Runs the requested elections. A request for all partitions omits from its results those that
+    /// need no election.
     pub(super) fn elect_leaders(
         &mut self,
         request: &ElectLeaders,
@@ -79,7 +79,7 @@ impl Draft<'_> {
         let mut after = before.clone();
         let result = match kind {
             ElectionKind::Preferred => {
-                // One without any leader gets the best there is, preferred or not.
+                // A leaderless partition first gets the best available leader, preferred or not.
                 elect(
                     &mut after,
                     electable,
@@ -109,8 +109,8 @@ impl Draft<'_> {
     }
 }
 
-/// Makes the first replica of the assignment the leader, if it is in sync, in service and not
-/// without room where the present leader has some.
+/// Elects the preferred replica if it is in sync and in service, unless that would move the
+/// leadership from a disk with free space to a full one.
 fn prefer(
     before: &PartitionRecord,
     after: &mut PartitionRecord,

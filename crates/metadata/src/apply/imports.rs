@@ -16,13 +16,13 @@ use super::Draft;
 use crate::elections::startable;
 use crate::{CommandError, CreatePartitions, CreateTopic, Outcome, PartitionRecord, Record};
 
-/// The highest leader epoch accepted from a log: the partition needs some for its own elections.
+/// The highest leader epoch accepted from an existing log. It leaves headroom for later elections.
 pub(super) const LAST_EPOCH_MAX: i32 = i32::MAX / 2;
 
-/// What an import creates.
+/// The topic or partitions that an import of stray directories creates.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ImportTarget {
-    /// A topic.
+    /// A new topic.
     Topic(CreateTopic),
     /// More partitions of an existing topic.
     Partitions(CreatePartitions),
@@ -31,13 +31,13 @@ pub enum ImportTarget {
 /// The stray directory that becomes a partition's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StraySource {
-    /// The broker that has it.
+    /// The broker that holds the stray directory.
     pub broker_id: BrokerId,
-    /// The id in the directory's name.
+    /// The unique id in the stray directory's name.
     pub stray_id: Uuid,
-    /// The id of the topic that it belonged to, if known.
+    /// The id of the topic that the stray log belonged to, if known.
     pub topic_id: Option<TopicId>,
-    /// The leader epoch of its last batch; zero for an empty log.
+    /// The leader epoch of the stray log's last batch; zero for an empty log.
     pub last_epoch: LeaderEpoch,
 }
 
@@ -50,7 +50,7 @@ impl Draft<'_> {
         sources: &Sources,
         live: &BTreeSet<BrokerId>,
     ) -> Outcome {
-        // Decide an ordinary creation on a copy, then amend its partitions.
+        // Run a normal creation on a copy of the image, then amend the new partition records.
         let mut scratch = self.image.clone();
         let mut plain = Draft {
             image: &mut scratch,
@@ -67,7 +67,7 @@ impl Draft<'_> {
         };
         let mut records = plain.records;
         if records.is_empty() {
-            return outcome; // Rejected, or a retry.
+            return outcome; // The creation was rejected or is a retry.
         }
         if let Err(reason) = self.attach(&mut records, sources, live) {
             return Outcome::Refused(CommandError::InvalidRequest(reason));

@@ -1,4 +1,4 @@
-//! New partitions: their first state, manual assignments, and growing a topic.
+//! Creates partitions: their initial state, manual assignments, and CreatePartitions.
 
 use std::collections::BTreeSet;
 
@@ -10,10 +10,10 @@ use crate::elections::{Electable, startable};
 use crate::placement::Placement;
 use crate::{CommandError, CreatePartitions, Image, Outcome, PartitionRecord, Record};
 
-/// Partitions that one request may create.
+/// The maximum number of partitions that one request may create.
 pub const PARTITIONS_PER_REQUEST_MAX: usize = 10_000;
 
-/// Refuses a whole request that would create too many partitions.
+/// Rejects a request that would create too many partitions in total.
 pub(super) fn check_partition_total(
     counts: impl Iterator<Item = usize>,
 ) -> Result<(), CommandError> {
@@ -27,8 +27,8 @@ pub(super) fn check_partition_total(
     Ok(())
 }
 
-/// The first state of a partition: in sync is who can serve now, so that a broker that is fenced
-/// or dying does not hold up the first acknowledgement.
+/// Returns a partition's initial state. The ISR has only brokers that can serve now, so that a
+/// fenced or failing broker does not delay the first acknowledgement.
 fn new_partition(replicas: Vec<BrokerId>, startable: &Electable) -> PartitionRecord {
     let isr: Vec<_> = replicas
         .iter()
@@ -43,7 +43,7 @@ fn new_partition(replicas: Vec<BrokerId>, startable: &Electable) -> PartitionRec
     }
 }
 
-/// The check of manual assignments: all of one topic have the same number of replicas.
+/// Validates the manual replica assignments of one topic, which must share a replication factor.
 pub(super) struct Assignments<'a> {
     image: &'a Image,
     startable: &'a Electable,
@@ -150,7 +150,7 @@ impl Draft<'_> {
         let placed = if request.assignments.is_empty() {
             let placement = Placement::new(self.image, &startable.brokers);
             check_capacity(&placement, replicas)?;
-            // Go on around the ring where the present partitions ended.
+            // Offset the round-robin placement by the number of existing partitions.
             let seed = request
                 .seed
                 .wrapping_add(u64::try_from(present).unwrap_or(0));
@@ -171,7 +171,7 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// Partitions from number `first` on, in their first state.
+    /// Emits the initial records of new partitions, numbered from `first`.
     pub(super) fn emit_new_partitions(
         &mut self,
         topic_id: TopicId,

@@ -1,4 +1,5 @@
-//! Moving partitions on request (KIP-455); the moves end where ISR changes are applied.
+//! Starts and cancels partition reassignments (KIP-455). A later ISR change normally completes
+//! them.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +10,7 @@ use crate::elections::{Electable, electable, seal};
 use crate::reassignment::{Stuck, begin, cancel, complete};
 use crate::{CommandError, Outcome, PartitionRecord, Reassignment, Record};
 
-/// Moves in one request.
+/// The maximum number of reassignments in one request.
 const REASSIGNMENTS_MAX: usize = 10_000;
 
 impl Draft<'_> {
@@ -68,7 +69,8 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// A target may be out of service: the move waits for it.
+    /// Validates a target replica list. Fenced brokers are allowed; the reassignment waits for
+    /// them.
     fn check_target(&self, target: &[BrokerId]) -> Result<(), CommandError> {
         let invalid = |reason: String| Err(CommandError::InvalidReplicaAssignment(reason));
         if target.is_empty() {

@@ -1,4 +1,4 @@
-//! Whose log reaches how far, as replicas said it when nobody led.
+//! Ranks the replicas of a leaderless partition by their reported log ends.
 
 use std::cmp::Reverse;
 
@@ -6,15 +6,16 @@ use ottla_types::{BrokerId, Offset};
 
 use crate::PartitionRecord;
 
-/// Those whose log may be the best there is, the longest first. Who has not said how long its own is
-/// may have something: it comes before those that are known to be empty.
+/// Returns the election candidates, longest log first. A replica that has not reported ranks above
+/// those known to be empty.
 pub(super) fn longest_first(record: &PartitionRecord) -> Vec<BrokerId> {
     let mut candidates = record.candidates().to_vec();
     candidates.sort_by_key(|broker| {
         let mut reports = record.reported_logs.iter();
         let log = reports.find(|log| log.broker_id == *broker);
         Reverse(log.map_or((None, Offset::saturating(i64::MAX)), |log| {
-            // One record written by a stale leader must not outrank all those that it lacked.
+            // Ignore epochs after a stale leader: one record from its newer epoch must not outrank
+            // a longer log.
             let epoch = log.last_epoch.filter(|_| !record.leader_was_stale);
             (epoch, log.log_end_offset)
         }))
@@ -22,8 +23,8 @@ pub(super) fn longest_first(record: &PartitionRecord) -> Vec<BrokerId> {
     candidates
 }
 
-/// Whose logs are the longest (last epoch, then end), once every last known member has said how
-/// long its own is; none while anybody in ISR or ELR may still come back whole.
+/// Returns the replicas with the longest log, by last epoch and then end offset. The result is
+/// empty until the ISR and ELR are empty and every last known ELR member has reported.
 pub(super) fn longest_logs(record: &PartitionRecord) -> Vec<BrokerId> {
     if !record.isr.is_empty() || !record.elr.is_empty() {
         return Vec::new();

@@ -1,4 +1,4 @@
-//! What is known of one broker, and what follows from it.
+//! The heartbeat session of one broker, and the state change that it calls for.
 
 use std::{collections::BTreeSet, time::Instant};
 
@@ -15,21 +15,22 @@ pub(super) struct Session {
     pub(super) address: String,
     pub(super) fenced: bool,
     pub(super) stopping: bool,
-    /// Index at which this registration was last fenced or made.
+    /// The metadata index at which the broker registered or was last fenced.
     pub(super) fenced_at: u64,
     pub(super) heard: Instant,
     pub(super) streams: u32,
     pub(super) broke: Option<Instant>,
     pub(super) refused: Option<Instant>,
-    /// Since when its address has accepted no connection while its node was lost.
+    /// The time since which the broker and the controller on its node have both been unreachable.
     pub(super) vanished: Option<Instant>,
     pub(super) beat: Option<Beat>,
-    /// Log directories that count as healthy.
+    /// The log directories that the metadata lists as healthy.
     pub(super) healthy: BTreeSet<Uuid>,
     pub(super) no_space: bool,
-    /// Its stream came after partitions had lost their leader: one of them may be its to lead.
+    /// Whether the broker connected too late for an election that left a partition without a
+    /// leader.
     pub(super) wants_election: bool,
-    /// Applied index at which it was first seen to lead nothing.
+    /// The metadata index at which the stopping broker was first seen to lead no partition.
     pub(super) leads_nothing_at: Option<u64>,
     pub(super) proposing: bool,
     pub(super) not_before: Instant,
@@ -61,7 +62,7 @@ impl Session {
         session
     }
 
-    /// Takes over what has been decided.
+    /// Updates the session from the broker's committed registration.
     pub(super) fn follow(&mut self, record: &BrokerRecord) {
         self.fenced = record.fenced;
         self.stopping = record.in_controlled_shutdown;
@@ -92,7 +93,7 @@ impl Session {
         settled: bool,
     ) -> Option<Action> {
         if !self.fenced {
-            // Fencing elects: before the others had their moment to connect it would elect nobody.
+            // Fencing triggers elections, so wait until the other brokers have had time to connect.
             if let Some(gone) = self.gone(limits, started, now) {
                 return settled.then_some(Action::Fence(gone));
             }
@@ -100,14 +101,15 @@ impl Session {
         if self.streams == 0 || self.is_quiet(limits, now) {
             return None;
         }
-        // Both elect, too; and a broker is not brought into service before what it says of its
-        // disks is known.
+        // Commit disk changes before unfencing. They trigger elections, so they also wait for the
+        // other brokers to connect.
         if let Some(action) = self.news_of_disks() {
             return settled.then_some(action);
         }
         if !self.fenced {
             if self.wants_shutdown() {
-                // It elects, as fencing does: not before the others had their moment to connect.
+                // A shutdown triggers elections, so wait until the other brokers have had time to
+                // connect.
                 let again = !self.stopping || self.leads_nothing_at.is_none();
                 return (again && settled).then_some(Action::BeginShutdown);
             }
@@ -126,7 +128,7 @@ impl Session {
         (no_space != self.no_space).then_some(Action::ReportSpace { no_space })
     }
 
-    /// More than one heartbeat is missing: nothing is entrusted to this broker until the next one.
+    /// Returns whether the broker has missed several heartbeats, which excludes it from elections.
     pub(super) fn is_quiet(&self, limits: &Limits, now: Instant) -> bool {
         now >= self.heard + limits.session * 5 / 8
     }
@@ -148,7 +150,7 @@ impl Session {
         }
     }
 
-    /// Its stream broke and nothing listens on its address any more.
+    /// Returns whether the broker's stream broke and its address keeps refusing connections.
     pub(super) fn is_dead(&self, limits: &Limits, now: Instant) -> bool {
         self.broke.is_some() && self.refused.is_some_and(|at| now >= at + limits.dead)
     }

@@ -1,4 +1,4 @@
-//! Claims about who is fenced, and when.
+//! Tests of when brokers are fenced, unfenced and allowed to shut down.
 
 use std::sync::Arc;
 
@@ -77,7 +77,7 @@ fn beat(metadata_index: u64, ready: bool, want_shutdown: bool) -> Beat {
     }
 }
 
-/// Two unfenced brokers, both with a stream.
+/// Returns sessions for two unfenced brokers with open heartbeat streams.
 fn two(now: Instant) -> Sessions {
     let mut sessions = Sessions::new(LIMITS, now);
     sessions.sync(&image([broker(1, 5, false), broker(2, 6, false)]), 10, now);
@@ -175,7 +175,7 @@ fn an_address_that_refuses_for_the_whole_grace_is_a_broken_stream() {
     accepts(&mut sessions, 1, 5, now + ms(100));
     refuses(&mut sessions, 1, 5, now + ms(200));
     assert!(fences(&sessions.due(now + ms(300))).is_empty());
-    // Broker 2 has not come yet: fencing now would elect nobody.
+    // Broker 2 has not connected yet, so fencing broker 1 now would leave no leader candidate.
     assert!(fences(&sessions.due(now + ms(460))).is_empty());
     sessions.opened(BrokerId(2), epoch(6), false, now + ms(470));
     assert_eq!(
@@ -197,7 +197,7 @@ fn a_ready_broker_is_unfenced_once_its_image_holds_its_registration() {
     assert!(sessions.due(now).is_empty());
     sessions.beat(BrokerId(1), epoch(50), beat(50, true, false), now);
     assert_eq!(sessions.due(now)[0].action, Action::Unfence);
-    // Fenced at 60, it must know that before it serves again.
+    // The broker was fenced at index 60 and must apply that entry before it is unfenced.
     sessions.sync(&image([broker(1, 50, false)]), 55, now);
     sessions.sync(&image([broker(1, 50, true)]), 60, now);
     let due = Due {
@@ -270,7 +270,7 @@ fn nobody_is_elected_on_a_stream_that_has_fallen_quiet() {
     let now = start();
     let mut sessions = two(now);
     sessions.beat(BrokerId(1), epoch(5), beat(10, true, false), now + ms(500));
-    // A machine without power closes nothing.
+    // Broker 2's stream is open but idle, as after a power loss.
     assert_eq!(
         sessions.live(now + ms(1_300)),
         BTreeSet::from([BrokerId(1)])
@@ -281,7 +281,7 @@ fn nobody_is_elected_on_a_stream_that_has_fallen_quiet() {
         sessions.due(now + ms(1_300)).is_empty(),
         "nor by its return"
     );
-    // It was only slow.
+    // Broker 2 was only slow and resumes its heartbeats.
     sessions.beat(
         BrokerId(2),
         epoch(6),
@@ -305,7 +305,7 @@ fn a_broker_whose_node_was_lost_is_fenced_once_its_address_accepts_nothing_for_t
         node_lost,
     };
     let id = BrokerId(1);
-    // An address that does not answer is silence (C-9), unless its node is known to be lost.
+    // An unreachable address causes early fencing only if the node's controller is lost too (C-9).
     sessions.probed(id, epoch(5), unknown(false, now), now + ms(200));
     assert!(fences(&sessions.due(now + ms(800))).is_empty());
     sessions.probed(id, epoch(5), unknown(true, now + ms(800)), now + ms(1_000));

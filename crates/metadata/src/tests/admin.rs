@@ -1,4 +1,4 @@
-//! Topics and partitions on request.
+//! Tests of creating and deleting topics and adding partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -172,14 +172,14 @@ fn a_new_partition_starts_without_the_broker_that_is_out_of_service() {
         (record.leader_epoch.get(), record.partition_epoch.get()),
         (0, 0)
     );
-    // Nor with one that dies just now: unfenced, but its stream is gone.
+    // The initial ISR also excludes an unfenced broker that has lost its heartbeat stream.
     world.live.remove(&BrokerId(1));
     let id = world.create_on(2, &[1, 2]);
     assert_eq!(
         (world.record(id).leader, world.record(id).isr),
         (Some(BrokerId(2)), ids(&[2]))
     );
-    // Without anybody there is no topic.
+    // Creation fails if all assigned brokers are fenced.
     let topic = assigned(3, &[(0, &[3])]);
     let refused = create_one(&mut world, topic).unwrap_err();
     assert!(matches!(refused, CommandError::InvalidReplicaAssignment(_)));
@@ -224,7 +224,7 @@ fn a_deleted_topic_takes_its_configs_with_it() {
     assert!(matches!(answers[3], Err(CommandError::InvalidRequest(_))));
     assert!(matches!(answers[4], Err(CommandError::InvalidRequest(_))));
     assert!(world.state.image().configs.is_empty());
-    // the name comes back as another topic.
+    // A topic recreated under the same name has a new id.
     create_one(&mut world, named(3, "a")).unwrap();
     assert_eq!(
         world.state.image().topic("a").unwrap().topic_id,

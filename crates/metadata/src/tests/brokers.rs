@@ -1,4 +1,4 @@
-//! Registration, fencing and shutdown (C-8, R-1).
+//! Tests of broker registration, fencing and shutdown (C-8, R-1).
 
 use ottla_types::{BrokerId, LeaderEpoch};
 use uuid::Uuid;
@@ -50,7 +50,7 @@ fn c8_a_registration_that_comes_late_replaces_no_newer_one() {
     let refused = Outcome::Refused(CommandError::RegisteredSince { present });
     assert_eq!(world.apply(Command::RegisterBroker(late.clone())), refused);
     assert_eq!(world.record(id), record);
-    // Whoever still lives tries again.
+    // A live broker retries, naming the current epoch as the one to replace.
     let replaces = Some(present);
     assert!(world.register(Registration { replaces, ..late }) > present);
 }
@@ -87,8 +87,7 @@ fn s10_controllers_take_no_broker_that_they_have_forgotten() {
         formation_id: Some(Uuid::from_u128(formation)),
         ..world.registration(2)
     };
-    // Asking again changes nothing, however far their log has come meanwhile. Nil is what brokers
-    // say that joined before there were such ids.
+    // Retries are rejected too, as is the nil id of brokers that predate quorum formation ids.
     for formation in [7, 7, 0] {
         let registration = forgotten(formation, &mut world);
         assert_eq!(
@@ -96,7 +95,7 @@ fn s10_controllers_take_no_broker_that_they_have_forgotten() {
             Outcome::Refused(CommandError::ForgottenByControllers)
         );
     }
-    // One that these controllers knew, and that was unregistered since, may return.
+    // A broker that this quorum unregistered may register again.
     world.start(2);
     let former = world.registration(2);
     world.fence(2);
@@ -158,7 +157,7 @@ fn a_broker_without_a_live_stream_is_not_elected() {
         (record.leader, record.isr),
         (Some(BrokerId(3)), ids(&[2, 3]))
     );
-    // With nobody in sync on a live stream there is no leader until one comes back.
+    // Without a connected ISR member, the partition stays leaderless until one reconnects.
     world.fence(3);
     let record = world.record(id);
     assert_eq!((record.leader, record.isr), (None, ids(&[2])));

@@ -1,4 +1,4 @@
-//! Dynamic configs on request (KIP-339, KIP-966).
+//! Tests of dynamic config changes (KIP-339, KIP-966).
 
 use ottla_types::BrokerId;
 

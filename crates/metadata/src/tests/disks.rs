@@ -1,4 +1,4 @@
-//! What becomes of replicas whose disk failed, is full, or lost its tail (P-13, P-23, P-25, R-14).
+//! Tests of replicas whose disk failed, is full, or lost unflushed data (P-13, P-23, P-25, R-14).
 
 use ottla_types::{BrokerId, FlushMode};
 
@@ -21,11 +21,11 @@ fn a_failed_directory_costs_leaderships_and_memberships_in_one_command() {
     );
     assert_eq!(world.record(followed).isr, ids(&[2, 3]));
     assert_eq!(world.record(eligible).elr, ids(&[3]));
-    // Still a replica, and the broker still serves clients.
+    // The broker with the failed directory stays in the assignment and is not fenced.
     assert_eq!(world.record(led).replicas, ids(&[1, 2, 3]));
     let broker = world.state.image().broker(BrokerId(1)).unwrap();
     assert!(!broker.fenced && !broker.in_service());
-    // It is not let in again before it has registered with the directory healthy.
+    // The broker cannot rejoin the ISR until it registers with a healthy directory.
     let refused = Err(AlterPartitionError::IneligibleReplica(BrokerId(1)));
     assert_eq!(world.set_isr(led, &[1, 2, 3]), refused);
     world.start(1);
@@ -39,7 +39,8 @@ fn the_last_member_leads_again_only_once_its_directory_is_healthy() {
     world.fail_directory(1);
     let record = world.record(id);
     assert_eq!((record.leader, record.isr), (None, ids(&[1])));
-    // Neither its return nor a request changes that while the directory is not.
+    // While the directory is offline, neither unfencing nor an unclean election makes the broker
+    // leader.
     world.unfence(1);
     assert_eq!(world.record(id).leader, None);
     world.elect(ElectionKind::Unclean, Some(&[("t1", 0)]));
@@ -61,7 +62,7 @@ fn the_last_member_leads_again_only_once_its_directory_is_healthy() {
 
 #[test]
 fn a_failed_directory_costs_a_page_topic_its_unflushed_tail() {
-    // B-18: after a failed fsync the tail may be gone from the page cache too.
+    // After a failed fsync, unflushed records may be lost from the page cache too (B-18).
     let mut world = World::with_brokers(1);
     let id = world.create_on(1, &[1]);
     world.set_topic_config("t1", "flush.messages", "10000");
@@ -107,7 +108,7 @@ fn a_leader_without_room_gives_way_to_a_member_with_room() {
     let record = world.record(id);
     assert_eq!(record.leader, Some(BrokerId(3)), "2 has no room either");
     assert_eq!(record.isr, ids(&[1, 2, 3]), "room makes nobody leave");
-    // Where all are full nothing moves, however often they say so.
+    // If all disks are full, repeated space reports do not move the leadership.
     world.report_space(3, true);
     let full = world.record(id);
     assert_eq!(full.leader, Some(BrokerId(3)));
@@ -115,7 +116,8 @@ fn a_leader_without_room_gives_way_to_a_member_with_room() {
         world.report_space(broker, true);
     }
     assert_eq!(world.record(id), full);
-    // A topic made meanwhile is led by whoever leads; with room again the first one takes over.
+    // A topic created while all disks are full still gets a leader. The first broker with free
+    // space takes over.
     let made = world.create_on(2, &[1, 2, 3]);
     assert_eq!(world.record(made).leader, Some(BrokerId(1)));
     world.report_space(2, false);
@@ -140,7 +142,7 @@ fn elections_prefer_members_with_room_and_a_full_preferred_leader_waits() {
     world.report_space(1, false);
     assert_eq!(world.elect(ElectionKind::Preferred, None), vec![Ok(())]);
     assert_eq!(world.record(id).leader, Some(BrokerId(1)));
-    // A full member leads where nobody else can.
+    // A broker with a full disk is elected if it is the only candidate.
     world.fence(1);
     world.fence(3);
     assert_eq!(world.record(id).leader, Some(BrokerId(2)));
@@ -161,7 +163,8 @@ fn a_member_with_room_that_joins_relieves_a_full_leader() {
     assert_eq!(record.leader_epoch.get(), 1);
 }
 
-/// All three lost power in mode `page`; of them 2 and 3 were the last known members.
+/// Returns a partition in flush mode `page` whose three replicas lost power, with brokers 2 and 3
+/// in the last known ELR.
 fn all_lost_power() -> (World, ottla_types::PartitionId) {
     let mut world = World::with_brokers(3);
     let id = world.create_on(1, &[1, 2, 3]);
@@ -176,7 +179,8 @@ fn all_lost_power() -> (World, ottla_types::PartitionId) {
     (world, id)
 }
 
-/// A page topic's partition, led by 1; then the power goes for all, before anybody is fenced.
+/// Returns a partition in flush mode `page`, led by broker 1, whose replicas all lost power before
+/// any was fenced.
 fn all_lost_power_at_once() -> (World, ottla_types::PartitionId) {
     let mut world = World::with_brokers(3);
     let id = world.create_on(1, &[1, 2, 3]);
@@ -192,7 +196,7 @@ fn r14_whoever_returns_before_the_leader_is_fenced_counts_too() {
         world.restart_after_power_cut(broker, FlushMode::Ack);
     }
     assert_eq!(world.record(id).last_known_elr, ids(&[1, 2, 3]));
-    // The leader of before lost more than a follower of it.
+    // The previous leader lost more records than its followers.
     world.report_log(1, id, 0, 10);
     world.report_log(3, id, 0, 40);
     assert_eq!(world.record(id).leader, None, "2 may have more");
@@ -204,7 +208,7 @@ fn r14_whoever_returns_before_the_leader_is_fenced_counts_too() {
 
 #[test]
 fn r14_who_left_while_nobody_could_lead_counts_too() {
-    // The controllers return first and fence all for their silence; or one was only restarted.
+    // Either the controller fences all brokers before they return, or broker 1 restarts cleanly.
     for fenced in [&[1, 2, 3][..], &[3, 2, 1], &[]] {
         let (mut world, id) = all_lost_power_at_once();
         for broker in fenced {
@@ -233,10 +237,10 @@ fn a_leader_that_lives_needs_nobody_s_log() {
     let (mut world, id) = all_lost_power_at_once();
     world.restart_after_power_cut(2, FlushMode::Ack);
     assert_eq!(world.record(id).last_known_elr, ids(&[2]));
-    // It had only lost its stream.
+    // The leader had only lost its heartbeat stream.
     world.live.insert(BrokerId(1));
     world.restart_after_power_cut(3, FlushMode::Ack);
-    // That it goes on is known once it has changed its ISR.
+    // The last known ELR is kept until the leader proves that it is alive by changing the ISR.
     assert_eq!(world.record(id).last_known_elr, ids(&[2, 3]));
     world.set_isr(id, &[1, 2]).unwrap();
     let record = world.record(id);
@@ -263,7 +267,7 @@ fn the_longest_log_leads_once_all_that_count_have_spoken() {
     assert_eq!((record.isr, record.elr), (ids(&[3]), ids(&[])));
     assert!(record.recovering && record.possible_loss);
     assert!(record.last_known_elr.is_empty() && record.reported_logs.is_empty());
-    // The next election is an ordinary one.
+    // The next election is clean and clears the possible-loss flag.
     let mut joined = world.proposal(id, &[2, 3]);
     joined.recovered = true;
     world.propose(3, joined).unwrap();
@@ -361,7 +365,7 @@ fn a_report_of_a_former_life_counts_no_more_and_the_longest_is_waited_for() {
     world.report_log(2, id, 1, 45);
     assert_eq!(world.record(id).leader, Some(BrokerId(2)));
 
-    // The longest is known, but down: nobody shorter takes its place.
+    // While the replica with the longest log is down, a shorter one is not elected.
     let (mut world, id) = all_lost_power();
     world.report_log(2, id, 1, 50);
     world.fence(2);
@@ -395,7 +399,7 @@ fn p28_a_damaged_replica_leads_no_more_and_nothing_it_said_counts() {
     assert!(record.elr.is_empty() && record.leader_epoch > before.leader_epoch);
     assert_eq!(world.record(other).leader, Some(BrokerId(1)), "as before");
     assert_eq!(world.set_isr(id, &[1, 2, 3]).unwrap().isr, ids(&[1, 2, 3]));
-    // A follower's leader stays, in an epoch in which the follower has said nothing yet.
+    // A damaged follower does not change the leader, but still bumps the leader epoch.
     let before = world.record(id);
     let record = world.report_damage(3, id);
     assert_eq!(
@@ -416,7 +420,7 @@ fn p28_where_nobody_else_has_the_records_the_damaged_replica_goes_on() {
     let alone = world.record(id);
     assert_eq!(alone.elr, ids(&[3]));
     assert_eq!(world.report_damage(1, id), alone);
-    // An eligible replica has all that was committed.
+    // An ELR member has all committed records and can replace the damaged leader.
     world.unfence(3);
     let record = world.report_damage(1, id);
     assert_eq!((record.leader, record.isr), (Some(BrokerId(3)), ids(&[3])));
@@ -436,7 +440,7 @@ fn p28_with_another_replica_on_its_way_back_the_damaged_one_only_hands_over() {
     assert_eq!(world.report_damage(1, id), record, "until 3 is back");
     world.set_isr(id, &[1, 2, 3]).unwrap();
     assert_eq!(world.report_damage(1, id).isr, ids(&[2, 3]));
-    // One that is down is not waited for.
+    // A fenced replica is not expected back, so the damaged replica leaves the ISR.
     world.fence(1);
     assert_eq!(world.report_damage(3, id).isr, ids(&[2]));
 }

@@ -1,6 +1,5 @@
-//! Random histories. Beside the cluster's state runs a model of what each replica has on its
-//! disk, so that not only the shape of every decision is checked but what it would cost: a leader
-//! that was elected cleanly holds everything ever committed.
+//! Random command sequences, run alongside a model of each replica's log. The model checks that a
+//! cleanly elected leader has every committed record.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +10,7 @@ use super::steps::{How, Step, command, step};
 use super::world::{World, ids, new_topic, part};
 use crate::{AlterPartition, ClusterState, Command, CreateTopic, Image, Outcome, Registration};
 
-/// What a partition's replicas have on disk, as far as it matters: the numbers of the records.
+/// The modelled logs of one partition's replicas. Each record is represented by a number.
 #[derive(Default)]
 struct Disks {
     logs: BTreeMap<BrokerId, Vec<u64>>,
@@ -19,7 +18,7 @@ struct Disks {
     written: u64,
 }
 
-/// Who was let in by its leader, by partition.
+/// The members of each committed ISR proposal, by partition.
 type Vouched = BTreeMap<PartitionId, Vec<BrokerId>>;
 
 #[derive(Default)]
@@ -29,7 +28,8 @@ struct Model {
 }
 
 impl Model {
-    /// Follows the state after a step: blank disks, members that joined, leaders that took over.
+    /// Updates the modelled logs after a command for wiped disks, ISR joins and elections, and
+    /// checks each leader.
     fn follow(
         &mut self,
         world: &World,
@@ -48,7 +48,7 @@ impl Model {
                 disks.logs.remove(&wiped);
             }
             let former = former.partition(id);
-            // Who is let in has what its leader has; who is dropped deletes its log.
+            // A replica that joins the ISR has the leader's log. A removed replica deletes its log.
             let joined = vouched.get(&id).map(Vec::as_slice).unwrap_or_default();
             if let Some(leader) = former.and_then(|former| former.leader) {
                 let log = disks.logs.entry(leader).or_default().clone();
@@ -79,7 +79,7 @@ impl Model {
                 "R-5: broker {leader} leads {id} without all of {:?}: it has {leader_log:?}; {record:?}",
                 disks.committed
             );
-            // Who is in sync has what the leader has: followers truncate to it and catch up.
+            // ISR members truncate and catch up until they match the leader's log.
             for member in &record.isr {
                 disks.logs.insert(*member, leader_log.clone());
             }
@@ -92,7 +92,7 @@ impl Model {
         }
     }
 
-    /// A replica that is no member any more, and has learned so, cuts its log where it is damaged.
+    /// Discards the modelled log of a damaged replica once it has left the ISR and ELR.
     fn cut(&mut self, world: &World, damaged: BrokerId, id: PartitionId) {
         let record = world.record(id);
         let counts = record.isr.contains(&damaged) || record.elr.contains(&damaged);
@@ -102,7 +102,7 @@ impl Model {
         }
     }
 
-    /// Every leader appends a record that only itself has, and commits what it may.
+    /// Appends one record on every leader, and replicates and commits it if the min ISR is met.
     fn write(&mut self, world: &World) {
         let image = world.state.image();
         for (id, record) in image.partitions() {
@@ -125,7 +125,7 @@ impl Model {
     }
 }
 
-/// The members of ISR changes that a leader proposed and that were committed.
+/// Returns the members of the ISR proposals that a command committed.
 fn vouched(command: &Command, outcome: &Outcome) -> Vouched {
     let (Command::AlterPartition { partitions, .. }, Outcome::AlteredPartitions(answers)) =
         (command, outcome)
@@ -161,7 +161,7 @@ fn run(steps: &[Step]) -> World {
         };
         let before = world.state.clone();
         let outcome = world.apply(command.clone());
-        // C-2: a second controller comes to the same state.
+        // A second controller must reach the same state (C-2).
         assert_eq!(
             twin.apply(world.state.image().index, &command).outcome,
             outcome
@@ -179,7 +179,7 @@ fn run(steps: &[Step]) -> World {
                 Command::RegisterBroker(Registration { broker_id, .. }),
                 Outcome::Registered { .. },
             ) if lost => Some(*broker_id),
-            // What it had not flushed may be gone, and in mode `page` that counted.
+            // In flush mode `page`, a failed directory may lose acknowledged records.
             (Command::FailDirectories { broker_id, .. }, Outcome::Done)
                 if before
                     .image()

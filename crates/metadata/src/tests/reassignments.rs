@@ -1,4 +1,5 @@
-//! Moving partitions, and ways for a move to be disturbed (P-32, R-20, R-21, KIP-455).
+//! Tests of partition reassignment, including failures and cancellation (P-32, R-20, R-21,
+//! KIP-455).
 
 use ottla_types::{BrokerId, PartitionIndex};
 
@@ -8,7 +9,7 @@ use crate::{
     PartitionRecord, Reassignment,
 };
 
-/// Replicas, adding, removing.
+/// Returns a partition's assigned, adding and removing replicas.
 fn moves(record: &PartitionRecord) -> (Vec<BrokerId>, Vec<BrokerId>, Vec<BrokerId>) {
     (
         record.replicas.clone(),
@@ -49,7 +50,7 @@ fn a_move_ends_when_every_added_replica_is_in_sync() {
 
 #[test]
 fn a_leader_that_stays_leads_on_in_a_new_epoch_once_a_replica_is_dropped() {
-    // What the dropped one said of its log must not count if it comes back without it.
+    // A removed replica may return with an empty log, so its old acknowledgements must be fenced.
     let mut world = World::with_brokers(3);
     let id = world.create_on(1, &[1, 2]);
     world.reassign(id, Some(&[1, 3])).unwrap();
@@ -59,7 +60,7 @@ fn a_leader_that_stays_leads_on_in_a_new_epoch_once_a_replica_is_dropped() {
         (done.leader, done.leader_epoch.get()),
         (Some(BrokerId(1)), 1)
     );
-    // Growing drops nobody.
+    // Only adding a replica does not bump the leader epoch.
     world.reassign(id, Some(&[1, 3, 2])).unwrap();
     let done = world.set_isr(id, &[1, 2, 3]).unwrap();
     assert_eq!(
@@ -92,7 +93,7 @@ fn another_order_takes_effect_at_once_and_a_smaller_set_too() {
 
 #[test]
 fn min_isr_does_not_rise_before_the_replicas_are_there() {
-    // Producers of a topic that grows from one replica to three are not refused meanwhile.
+    // Producers must not be rejected while the replication factor grows from one to three.
     let mut world = World::with_brokers(3);
     let id = world.create_on(1, &[1]);
     world.set_topic_config("t1", "min.insync.replicas", "2");
@@ -133,7 +134,7 @@ fn r19_a_move_without_a_live_successor_ends_with_the_next_stream() {
     let mut world = World::with_brokers(3);
     let id = world.create_on(1, &[1, 2]);
     world.reassign(id, Some(&[3, 2])).unwrap();
-    // A new controller, to which nobody has come yet.
+    // Simulate a new controller to which no broker has connected yet.
     let live = std::mem::take(&mut world.live);
     let waiting = world.set_isr(id, &[1, 2, 3]).unwrap();
     assert!(waiting.is_reassigning() && waiting.wants_leader());
@@ -163,7 +164,7 @@ fn a_cancelled_move_goes_back_to_where_it_began() {
     assert_eq!(world.reassign(id, None), idle);
     world.reassign(id, Some(&[3, 4, 5])).unwrap();
     world.set_isr(id, &[1, 2, 3]).unwrap();
-    // The preferred replica may lead before the move is over.
+    // The new preferred replica may lead before the reassignment completes.
     assert_eq!(world.elect(ElectionKind::Preferred, None), vec![Ok(())]);
     assert_eq!(world.record(id).leader, Some(BrokerId(3)));
     assert_eq!(world.reassign(id, None), Ok(()));
@@ -194,7 +195,7 @@ fn a_cancel_that_would_leave_nobody_in_sync_is_refused() {
         Err(CommandError::InvalidReplicaAssignment(_))
     ));
     assert_eq!(world.record(id), before);
-    // Where the topic takes the loss, and somebody can lead.
+    // Cancelling succeeds with unclean elections enabled, once an original replica is live.
     world.set_topic_config("t1", "unclean.leader.election.enable", "true");
     assert!(world.reassign(id, None).is_err());
     world.start(2);
@@ -261,7 +262,7 @@ fn a_new_move_takes_the_place_of_the_one_under_way() {
 
 #[test]
 fn a_new_move_keeps_what_the_one_before_had_saved() {
-    // The first replicas died while the partition moved: 3 and 4 are all there is.
+    // The original replicas die during the reassignment, leaving the data only on brokers 3 and 4.
     let mut world = World::with_brokers(6);
     let id = world.create_on(1, &[1, 2]);
     world.set_topic_config("t1", "min.insync.replicas", "2");

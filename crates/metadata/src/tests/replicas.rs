@@ -1,4 +1,4 @@
-//! ISR, ELR and elections of one partition (R-12 to R-15, B-3, B-4).
+//! Tests of one partition's ISR, ELR and elections (R-12 to R-15, B-3, B-4).
 
 use ottla_types::{BrokerId, FlushMode, PartitionEpoch};
 use uuid::Uuid;
@@ -23,7 +23,7 @@ fn the_last_replica_standing_is_not_led_by_after_it_lost_its_tail() {
         (record.leader, record.isr, record.elr),
         (None, ids(&[]), ids(&[2]))
     );
-    // 3 left while there was a quorum: it may lack records. 2 cannot.
+    // Broker 3 left while the min ISR was still met and may lack records. Broker 2 is in the ELR.
     world.start(3);
     assert_eq!(world.record(id).leader, None);
     world.start(2);
@@ -49,14 +49,14 @@ fn r14_a_damaged_replica_counts_for_nothing_and_the_others_of_its_broker_do() {
     assert_eq!((record.leader, record.isr), (None, ids(&[])));
     assert_eq!(record.last_known_elr, ids(&[1]));
     assert_eq!(world.record(good).leader, Some(BrokerId(1)));
-    // Told once: its next life is judged by itself.
+    // The ELR member takes over the damaged partition when it returns.
     world.start(2);
     assert_eq!(world.record(bad).leader, Some(BrokerId(2)));
 }
 
 #[test]
 fn a_power_cut_costs_topics_that_flush_before_acknowledging_nothing() {
-    // P-13 in mode `ack`: everything went down at once, and everything is led again.
+    // In flush mode `ack`, a power loss on all brokers is followed by a clean election (P-13).
     let mut world = World::with_brokers(3);
     let id = world.create_on(1, &[1, 2, 3]);
     for broker in 1..=3 {
@@ -101,7 +101,7 @@ fn an_operator_need_not_wait_for_the_logs_of_a_page_topic() {
 
 #[test]
 fn the_only_replica_with_a_new_disk_is_not_elected() {
-    // P-14, P-15.
+    // An empty disk must not silently replace the partition's data (P-14, P-15).
     let mut world = World::with_brokers(1);
     let id = world.create_on(1, &[1]);
     world.fence(1);
@@ -135,7 +135,7 @@ fn the_only_in_sync_replica_is_kept_and_leads_again_in_a_new_epoch() {
 
 #[test]
 fn a_join_that_raced_with_a_wipe_is_refused() {
-    // B-3: the leader saw broker 3 caught up; then 3 lost its disk and registered anew.
+    // The leader saw broker 3 catch up; then broker 3 lost its disk and registered again (B-3).
     let mut world = World::with_brokers(3);
     let id = world.create_on(1, &[1, 2, 3]);
     world.fence(3);
@@ -150,7 +150,7 @@ fn a_join_that_raced_with_a_wipe_is_refused() {
     world.unfence(3);
     let refused = Err(AlterPartitionError::IneligibleReplica(BrokerId(3)));
     assert_eq!(world.propose(1, join.clone()), refused);
-    // Nor may a join leave open whom it means.
+    // An ISR join without a broker epoch is rejected too.
     let mut unnamed = join;
     unnamed.isr[2].1 = None;
     assert_eq!(world.propose(1, unnamed), refused);
@@ -213,13 +213,13 @@ fn each_stale_or_broken_isr_change_gets_its_own_answer() {
         case(&|p| p.isr.push((BrokerId(4), None))),
         AlterPartitionError::Invalid(_)
     ));
-    // A deposed leader, and one that never led.
+    // A proposal from a broker that is not the leader is invalid.
     let proposal = good.clone();
     assert!(matches!(
         world.propose(3, proposal),
         Err(AlterPartitionError::Invalid(_))
     ));
-    // Members out of service.
+    // A broker in controlled shutdown cannot join the ISR.
     let mut joining = world.proposal(id, &[1, 2, 3]);
     joining.isr[0].1 = epoch(&world, 1);
     world.shut_down(1);
@@ -262,12 +262,12 @@ fn a_leader_that_shrinks_below_min_isr_leaves_eligible_replicas_behind() {
         (0, 1)
     );
     assert_eq!(record.elr, ids(&[2, 3]));
-    // An eligible replica takes over at once where the last in-sync one dies.
+    // An ELR member takes over immediately when the last ISR member dies.
     world.fence(1);
     let record = world.record(id);
     assert_eq!((record.leader, record.isr), (Some(BrokerId(2)), ids(&[2])));
     assert_eq!(record.elr, ids(&[1, 3]));
-    // Enough members: nobody else is needed.
+    // The ELR is cleared once the min ISR is met.
     let record = world.set_isr(id, &[2, 3]).unwrap();
     assert!(record.elr.is_empty());
 }
@@ -279,7 +279,7 @@ fn a_lower_min_isr_ends_the_eligibility_that_rested_on_it() {
     world.set_isr(id, &[1]).unwrap();
     world.set_topic_config("t1", "min.insync.replicas", "1");
     assert!(world.record(id).elr.is_empty());
-    // Records were acknowledged by 1 alone since: nobody else may lead.
+    // Broker 1 may since have committed records alone, so no other replica may be elected.
     world.fence(1);
     assert_eq!(world.record(id).leader, None);
 }
@@ -297,7 +297,7 @@ fn an_unclean_election_happens_only_where_the_topic_allows_it() {
     let record = world.record(careless);
     assert_eq!((record.leader, record.isr), (Some(BrokerId(2)), ids(&[2])));
     assert!(record.recovering);
-    // Nobody joins before the leader has said that its log is whole.
+    // No follower may join the ISR until the unclean leader reports that it has recovered.
     world.start(1);
     let join = world.proposal(careless, &[1, 2]);
     assert!(matches!(
@@ -377,7 +377,7 @@ fn elections_on_request_answer_as_kafka_does() {
 
 #[test]
 fn an_unclean_restart_leaves_isr_and_elr_before_it_is_in_service_again() {
-    // R-14, while another member leads on.
+    // Followers restart uncleanly while the leader keeps running.
     let mut world = World::with_brokers(3);
     let id = world.create_on(1, &[1, 2, 3]);
     world.restart_unclean(3);
@@ -391,6 +391,6 @@ fn an_unclean_restart_leaves_isr_and_elr_before_it_is_in_service_again() {
     world.restart_unclean(2);
     let record = world.record(id);
     assert_eq!((record.isr, record.elr), (ids(&[1]), ids(&[])));
-    // Alone the leader commits nothing: 2 may yet be needed.
+    // Nothing is committed below the min ISR, so broker 2 stays a fallback candidate.
     assert_eq!(record.last_known_elr, ids(&[2]));
 }

@@ -21,7 +21,7 @@ fn restart(world: &mut World, id: i32) {
     start_from(world, id, Some(world.epoch(id)));
 }
 
-/// Three replicas that stopped in the order 3, 2, 1, and an epoch older than their last ones.
+/// Returns a partition whose replicas stopped in the order 3, 2, 1, and an outdated broker epoch.
 fn stopped(min_isr: &str) -> (World, PartitionId, Option<BrokerEpoch>) {
     let mut world = World::with_brokers(3);
     let old = world.epoch(1);

@@ -1,4 +1,4 @@
-//! The steps of random histories: what may happen to a cluster, and as which command.
+//! The random cluster events of the property tests, and their translation into commands.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ use crate::{
 const BROKERS: i32 = 4;
 const TOPICS: u128 = 4;
 
-/// One random step; numbers are reduced to something that exists when it is taken.
+/// One random cluster event. Its numbers select among the partitions that exist when it runs.
 #[derive(Clone, Debug)]
 pub(super) enum Step {
     Restart {
@@ -155,7 +155,7 @@ pub(super) fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// Turns a step into a command that makes sense now, most of the time.
+/// Translates an event into a command that is usually valid in the current state.
 pub(super) fn command(world: &mut World, step: &Step) -> Option<Command> {
     let image = world.state.image().clone();
     let epoch_of = |id: i32| image.broker(BrokerId(id)).map(|broker| broker.epoch);
@@ -236,7 +236,7 @@ pub(super) fn command(world: &mut World, step: &Step) -> Option<Command> {
             factor,
             seed,
         } => {
-            // A fresh id for each life of a name.
+            // A recreated topic needs a new id.
             let fresh = topic_id(u128::from(image.index) * 16 + topic);
             let topics = vec![CreateTopic {
                 topic_id: fresh,
@@ -348,7 +348,8 @@ pub(super) fn command(world: &mut World, step: &Step) -> Option<Command> {
                     id.partition,
                 )]
             });
-            // Unclean elections of everything would leave little to check.
+            // Skip cluster-wide unclean elections, which would reset most of the committed data
+            // under test.
             if unclean && named.is_none() {
                 return None;
             }

@@ -1,4 +1,4 @@
-//! Evidence of a replica's removal, and imports of strays (S-20).
+//! Tests of replica removal records and of importing stray logs (S-20).
 
 use ottla_types::{BrokerId, LeaderEpoch, PartitionIndex};
 use uuid::Uuid;

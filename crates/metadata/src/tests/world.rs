@@ -1,5 +1,5 @@
-//! A controller's state with shorthands for commands; each step is checked against the
-//! invariants, and an image folded from the records is kept beside it.
+//! A test fixture around the controller state. After every command it checks the invariants, and
+//! that replaying the records gives the same image.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,13 +14,13 @@ use crate::{
     LogReport, Outcome, PartitionRecord, Reassignment, Registration, violations_between,
 };
 
-/// Drawn when the controllers formed their quorum.
+/// The id of the test cluster's controller quorum.
 const FORMATION: Uuid = Uuid::from_u128(0xf0);
 
 #[derive(Clone, Default)]
 pub(super) struct World {
     pub(super) state: ClusterState,
-    /// Folded from the records alone, as a broker's.
+    /// An image built only from the emitted records, as on a broker.
     pub(super) folded: Image,
     pub(super) live: BTreeSet<BrokerId>,
     incarnations: u128,
@@ -42,7 +42,7 @@ pub(super) fn part(topic: u128, partition: i32) -> PartitionId {
 }
 
 impl World {
-    /// Brokers 1 to `count`, unfenced and live.
+    /// Creates a cluster with brokers 1 to `count`, all unfenced and live.
     pub(super) fn with_brokers(count: i32) -> World {
         let mut world = World::default();
         world.apply(Command::Bootstrap {
@@ -109,7 +109,7 @@ impl World {
         }
     }
 
-    /// A clean restart, or the first start.
+    /// Registers and unfences a broker, as on a first start or a clean restart.
     pub(super) fn start(&mut self, id: i32) {
         let registration = self.registration(id);
         self.register(registration);
@@ -132,7 +132,7 @@ impl World {
         assert_eq!(outcome, Outcome::Done);
     }
 
-    /// The broker dies: its stream breaks and it is fenced.
+    /// Simulates a broker crash: closes its heartbeat stream and fences it.
     pub(super) fn fence(&mut self, id: i32) {
         self.live.remove(&BrokerId(id));
         let (broker_id, broker_epoch) = (BrokerId(id), self.epoch(id));
@@ -182,7 +182,7 @@ impl World {
         self.unfence(id);
     }
 
-    /// The broker's one log directory fails.
+    /// Fails the broker's only log directory.
     pub(super) fn fail_directory(&mut self, id: i32) {
         let broker = self.state.image().broker(BrokerId(id)).unwrap();
         let (broker_epoch, directories) = (broker.epoch, broker.directory_ids.clone());
@@ -208,7 +208,7 @@ impl World {
         assert_eq!(outcome, Outcome::Done);
     }
 
-    /// The broker says that its log ends at `end`, with a last record of epoch `last_epoch`.
+    /// Reports a broker's log end offset and last leader epoch for one partition.
     pub(super) fn report_log(&mut self, id: i32, of: PartitionId, last_epoch: i32, end: i64) {
         let (broker_id, broker_epoch) = (BrokerId(id), self.epoch(id));
         let logs = vec![LogReport {
@@ -226,7 +226,7 @@ impl World {
         assert_eq!(outcome, Outcome::Done);
     }
 
-    /// The broker has found its replica damaged.
+    /// Reports a broker's replica as damaged and returns the new partition state.
     pub(super) fn report_damage(&mut self, id: i32, of: PartitionId) -> PartitionRecord {
         let (broker_id, broker_epoch) = (BrokerId(id), self.epoch(id));
         let live = self.live.clone();
@@ -255,7 +255,7 @@ impl World {
         }
     }
 
-    /// Topic number `number`, named `t<number>`, one partition on these brokers.
+    /// Creates topic `t<number>` with one partition on the given brokers.
     pub(super) fn create_on(&mut self, number: u128, replicas: &[i32]) -> PartitionId {
         let topic = CreateTopic {
             partitions: None,
@@ -271,7 +271,7 @@ impl World {
         self.state.image().partition(id).unwrap().clone()
     }
 
-    /// The current leader proposes an ISR.
+    /// Proposes an ISR as the current leader.
     pub(super) fn set_isr(
         &mut self,
         id: PartitionId,
@@ -335,7 +335,7 @@ impl World {
         }
     }
 
-    /// Moves a partition, or cancels its move.
+    /// Starts a reassignment, or cancels it if `target` is `None`.
     pub(super) fn reassign(
         &mut self,
         id: PartitionId,
@@ -384,7 +384,7 @@ impl World {
     }
 }
 
-/// Topic number `number` with one partition and one replica.
+/// Returns a request for topic `t<number>` with one partition and one replica.
 pub(super) fn new_topic(number: u128) -> CreateTopic {
     CreateTopic {
         name: format!("t{number}"),

@@ -21,10 +21,10 @@ use super::{
 };
 use crate::replication::{FollowerMessage, LeaderMessage};
 
-/// Opens `Replication.Replicate` on a channel.
+/// Opens a `Replication.Replicate` stream on a channel.
 ///
 /// # Errors
-/// The leader refuses, with its reason, or cannot be reached.
+/// The leader rejects the stream or is unreachable.
 pub async fn replicate(
     mut channel: Channel,
     outbound: impl Stream<Item = FollowerMessage> + Send + 'static,
@@ -32,7 +32,7 @@ pub async fn replicate(
 ) -> Result<Messages<LeaderMessage>, Status> {
     let body = Outbound::new(Box::pin(outbound), End::Silent);
     let mut request = Request::new(Body::new(body));
-    // The channel puts scheme and authority before it.
+    // The channel adds the scheme and authority to this path.
     *request.uri_mut() = Uri::from_static(PATH);
     *request.version_mut() = Version::HTTP_2;
     *request.method_mut() = Method::POST;

@@ -1,10 +1,10 @@
-//! Bytes that lie in several buffers, read as if they lay in one.
+//! A queue of byte buffers that can be read as one contiguous `Buf`.
 
 use std::collections::VecDeque;
 
 use bytes::{Buf, Bytes};
 
-/// What has arrived, in order.
+/// A queue of byte buffers and their total length.
 #[derive(Debug, Default)]
 pub(super) struct Pieces {
     pieces: VecDeque<Bytes>,
@@ -12,7 +12,7 @@ pub(super) struct Pieces {
 }
 
 impl Pieces {
-    /// Puts something behind the rest.
+    /// Appends a buffer to the queue.
     pub(super) fn push(&mut self, piece: Bytes) {
         if !piece.is_empty() {
             self.bytes += piece.len();
@@ -20,12 +20,12 @@ impl Pieces {
         }
     }
 
-    /// How many buffers there are.
+    /// Returns the number of queued buffers.
     pub(super) fn count(&self) -> usize {
         self.pieces.len()
     }
 
-    /// Takes the first buffer.
+    /// Removes and returns the first buffer.
     pub(super) fn pop(&mut self) -> Option<Bytes> {
         let piece = self.pieces.pop_front()?;
         self.bytes -= piece.len();
@@ -55,7 +55,7 @@ impl Buf for Pieces {
         }
     }
 
-    /// Copies only what lies in more than one buffer.
+    /// Takes `len` bytes, copying them only if they span several buffers.
     fn copy_to_bytes(&mut self, len: usize) -> Bytes {
         assert!(len <= self.bytes, "{len} of {} bytes", self.bytes);
         if let Some(first) = self.pieces.front_mut()

@@ -1,4 +1,4 @@
-//! Messages on their way in.
+//! Decodes incoming gRPC messages of a replica stream.
 
 use std::{future::poll_fn, marker::PhantomData, pin::Pin};
 
@@ -8,18 +8,18 @@ use tonic::{Status, body::Body, codegen::Body as _};
 
 use super::{PREFIX_BYTES, pieces::Pieces};
 
-/// The largest message in HTTP/2's smallest frames has a quarter of these. Each takes memory of its own, so that
-/// whoever sends single bytes would take many times what a message may have.
+/// The maximum number of buffered HTTP/2 frames per message, four times what the largest message
+/// needs at the default frame size. It bounds the memory overhead of tiny frames.
 const PIECES_MAX: usize = 1 << 16;
 
-/// The messages of one direction of a stream.
+/// The incoming messages of a replica stream.
 ///
-/// Their large fields share the buffers that were read from the socket: keep none of them for long.
+/// Large fields share the socket's read buffers, so holding them keeps those buffers alive.
 #[derive(Debug)]
 pub struct Messages<M> {
     body: Body,
     arrived: Pieces,
-    /// Length of the message whose prefix was read.
+    /// The length of the next message, once its prefix has been read.
     next_bytes: Option<usize>,
     message_bytes_max: usize,
     of: PhantomData<fn() -> M>,
@@ -36,10 +36,10 @@ impl<M: Message + Default> Messages<M> {
         }
     }
 
-    /// The next message; `None` at the stream's end. Nothing is lost if the future is dropped.
+    /// Returns the next message, or `None` at the end of the stream. This method is cancel safe.
     ///
     /// # Errors
-    /// The other side refused or broke the stream, or sent what is no message or too long a one.
+    /// The peer rejected or broke the stream, or sent a malformed or oversized message.
     pub async fn message(&mut self) -> Result<Option<M>, Status> {
         loop {
             if let Some(message) = self.take()? {
@@ -102,7 +102,7 @@ mod tests {
     use super::*;
     use crate::replication::FollowerMessage;
 
-    /// Announces 16 MiB, then sends byte after byte.
+    /// A test body that announces a 16 MiB message and then yields one byte per frame.
     struct Drip(Option<Bytes>);
 
     impl http_body::Body for Drip {

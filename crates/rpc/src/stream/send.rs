@@ -1,4 +1,4 @@
-//! Messages on their way out.
+//! Encodes outgoing gRPC messages of a replica stream.
 
 use std::{
     pin::Pin,
@@ -16,14 +16,14 @@ use tonic::{
 use super::{PREFIX_BYTES, pieces::Pieces};
 use crate::replication::{FollowerMessage, LeaderMessage};
 
-/// Each piece costs a system call, which is worth about as much as copying so many bytes.
+/// Fields up to this size are copied, which is cheaper than the system call for a separate buffer.
 const COPIED_BYTES_MAX: usize = 32 << 10;
 
-/// Protobuf's keys of the fields that hold records: number and "length-delimited".
+/// The protobuf keys (field number and length-delimited wire type) of the fields that hold records.
 const KEY_FRAMES: u8 = 1 << 3 | 2;
 const KEY_RECORDS: u8 = 7 << 3 | 2;
 
-/// An encoded message, large fields as they are.
+/// An encoded message that references its large fields instead of copying them.
 #[derive(Debug, Default)]
 pub(super) struct Encoded {
     pieces: Pieces,
@@ -51,9 +51,9 @@ impl Encoded {
     }
 }
 
-/// A message that can be encoded in pieces.
+/// A message that can be encoded into several buffers.
 pub(super) trait Outgoing: Message {
-    /// Its fields, as [`Message::encode`] would write them but for their order.
+    /// Encodes the message like [`Message::encode`], except that the field order may differ.
     fn put_into(self, encoded: &mut Encoded) -> Result<(), EncodeError>;
 }
 
@@ -78,12 +78,12 @@ impl Outgoing for LeaderMessage {
     }
 }
 
-/// What a stream's end says.
+/// The way in which an outgoing gRPC stream ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum End {
-    /// Nothing: a request's.
+    /// A request stream ends without trailers.
     Silent,
-    /// That all went well: a response's.
+    /// A response stream ends with an OK status trailer.
     Status,
 }
 
@@ -139,7 +139,7 @@ fn encode(message: impl Outgoing, encoded: &mut Encoded) -> Result<(), Status> {
     let len = u32::try_from(message.encoded_len());
     let len = len.map_err(|_| Status::out_of_range("a message of more than 4 GiB"))?;
     encoded.open.reserve(PREFIX_BYTES);
-    encoded.open.put_u8(0); // Not compressed.
+    encoded.open.put_u8(0); // The gRPC compression flag.
     encoded.open.put_u32(len);
     let put = message.put_into(encoded);
     put.map_err(|error| Status::internal(error.to_string()))

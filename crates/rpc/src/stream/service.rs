@@ -26,19 +26,19 @@ use crate::replication::{FollowerMessage, LeaderMessage};
 
 pub(super) const PATH: &str = "/ottla.replication.v1.Replication/Replicate";
 
-/// Answers followers.
+/// The leader's handler for replica streams.
 pub trait Replicate: Clone + Send + 'static {
-    /// What a follower is sent.
+    /// The stream of messages sent to the follower.
     type Outbound: Stream<Item = LeaderMessage> + Send + 'static;
 
-    /// A follower has opened a stream.
+    /// Handles a stream that a follower has opened.
     fn replicate(
         self,
         inbound: Messages<FollowerMessage>,
     ) -> impl Future<Output = Result<Self::Outbound, Status>> + Send;
 }
 
-/// `Replication` of `proto/replication.proto`.
+/// The `Replication` service of `proto/replication.proto`.
 #[derive(Clone, Debug)]
 pub struct ReplicateService<H> {
     handler: H,
@@ -46,7 +46,7 @@ pub struct ReplicateService<H> {
 }
 
 impl<H> ReplicateService<H> {
-    /// Refuses longer messages of followers.
+    /// Creates the service. It rejects follower messages larger than `message_bytes_max`.
     pub fn new(handler: H, message_bytes_max: usize) -> ReplicateService<H> {
         ReplicateService {
             handler,

@@ -1,4 +1,5 @@
-//! When clients' changes are answered (F-7).
+//! Tests of when the controller responds to commands (F-7), and of elections that race with
+//! reconnects.
 
 use super::*;
 
@@ -24,15 +25,15 @@ async fn f7_a_clients_change_is_answered_once_the_brokers_know() {
     let knows = broker.beat(u64::MAX >> 1, true, false);
     session.heartbeats.send(knows).await.unwrap();
     change.await;
-    // One that says nothing holds up nobody for long.
+    // A broker that does not catch up delays the response only briefly.
     let knows_no_more = broker.beat(image.index, true, false);
     session.heartbeats.send(knows_no_more).await.unwrap();
     let late = tokio::time::timeout(LIMIT, net.execute(create_topic("u", 1))).await;
     assert!(late.is_ok());
 }
 
-/// who may be elected is fixed when a command is proposed, and a stream may come back before it
-/// is decided.
+/// Election candidates are fixed when a command is proposed. A broker that reconnects before the
+/// commit must still be elected afterwards.
 #[tokio::test]
 async fn a_broker_that_connects_while_a_command_is_decided_may_lead() {
     let mut net = Net::new(1);
@@ -64,7 +65,7 @@ async fn a_broker_that_connects_while_a_command_is_decided_may_lead() {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 
-    // The leader's process begins another life, and the disk takes its time to say so.
+    // The partition leader registers again while a slow controller disk delays the commit.
     let again = net.execute(Command::RegisterBroker(Registration {
         replaces: Some(leads.epoch),
         ..registration(leads.id, &address)

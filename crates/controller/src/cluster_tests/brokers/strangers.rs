@@ -1,4 +1,4 @@
-//! Who belongs to another cluster.
+//! Tests of brokers that belong to another cluster.
 
 use ottla_metadata::{Command, CommandError, Outcome, Registration};
 use ottla_rpc::controller::{ExecuteRequest, execute_reply};
@@ -29,7 +29,7 @@ async fn s10_a_broker_of_another_cluster_hears_why_it_cannot_register() {
         Outcome::Refused(CommandError::InconsistentClusterId { .. })
     );
     assert!(refusal, "{outcome:?}");
-    // Without a word of its own nothing but the request tells.
+    // If the registration has no cluster id, the request's cluster id is checked instead.
     assert!(net.client(1).execute(register(None)).await.is_err());
     net.stop_all().await;
 }
