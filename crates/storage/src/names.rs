@@ -35,8 +35,6 @@ pub(crate) const DELETED_DIR: &str = "-delete";
 const FUTURE_DIR: &str = "-future";
 const STRAY_DIR: &str = "-stray";
 
-/// Longest topic name.
-const TOPIC_NAME_MAX: usize = 249;
 /// Maximum length of a file name in bytes.
 const FILE_NAME_MAX: usize = 255;
 /// Number of digits of the base offset in a segment file name.
@@ -69,13 +67,7 @@ pub(crate) fn parse_segment_file(name: &str) -> Option<(Offset, &str)> {
 /// Whether `name` may name a topic: the charset and length of Kafka.
 #[must_use]
 pub(crate) fn is_topic_name(name: &str) -> bool {
-    !name.is_empty()
-        && name.len() <= TOPIC_NAME_MAX
-        && name != "."
-        && name != ".."
-        && name
-            .bytes()
-            .all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
+    ottla_types::validate_topic_name(name).is_ok()
 }
 
 /// Formats a partition directory name: `<topic>-<partition>`.

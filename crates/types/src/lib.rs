@@ -1,17 +1,19 @@
-//! Ids, epochs, offsets and times: the words every other crate speaks.
+//! Ids, epochs, offsets, times and topic names, shared by all other crates.
 //!
-//! Each number that Kafka's protocol carries has a type of its own here, so that swapping two of
-//! them does not compile. Widths are those of the wire and of the log on disk; a sentinel such as
-//! `-1` never appears inside: it is an `Option`, translated at the edge.
+//! Each kind of number in the Kafka protocol has its own type, so that swapping two does not
+//! compile. Widths match the wire and disk formats. Sentinels such as `-1` become an `Option` when
+//! they are decoded.
 
 mod epoch;
 mod flush;
 mod id;
 mod offset;
 mod time;
+mod topic_name;
 
 pub use epoch::{BrokerEpoch, LeaderEpoch, PartitionEpoch, ProducerEpoch};
 pub use flush::FlushMode;
 pub use id::{BrokerId, ParseTopicIdError, PartitionId, PartitionIndex, ProducerId, TopicId};
 pub use offset::Offset;
 pub use time::{MonotonicMs, WallClockMs};
+pub use topic_name::validate_topic_name;

@@ -18,7 +18,7 @@ use super::{
     configs::resource,
     controller_call::{Call, Rejection, execute, find_duplicates, missing_result, reject},
 };
-use crate::{context::RequestContext, error_code, topic_names};
+use crate::{context::RequestContext, error_code};
 
 /// Parses a resource type and name, rejecting resources that this broker cannot alter.
 fn parse_resource(cx: &RequestContext, kind: i8, name: &str) -> Result<ConfigResource, Rejection> {
@@ -27,7 +27,7 @@ fn parse_resource(cx: &RequestContext, kind: i8, name: &str) -> Result<ConfigRes
             reject(ErrorCode::InvalidRequest, "the topic name is empty")
         }
         resource::TOPIC => {
-            if let Err(reason) = topic_names::check(name) {
+            if let Err(reason) = ottla_types::validate_topic_name(name) {
                 return reject(ErrorCode::InvalidTopicException, reason);
             }
             // The controller checks that the topic exists, because this broker's metadata may be

@@ -81,7 +81,7 @@ fn check(cx: &RequestContext, topic: &CreatableTopic) -> Result<CreateTopic, Rej
     if name == topic_names::METADATA_TOPIC {
         return reject(ErrorCode::InvalidRequest, "the topic name is reserved");
     }
-    if let Err(reason) = topic_names::check(name) {
+    if let Err(reason) = ottla_types::validate_topic_name(name) {
         return reject(ErrorCode::InvalidTopicException, reason);
     }
     new_topic(cx, topic).map_err(|rejection| {

@@ -27,7 +27,7 @@ use super::{
 use crate::{
     config_layers::{self, DynamicLayers, topic_overrides},
     context::RequestContext,
-    lookup, topic_names,
+    lookup,
 };
 
 pub(super) async fn handle(
@@ -83,7 +83,7 @@ fn entries(
 }
 
 fn topic(cx: &RequestContext, image: &Image, name: &str) -> Result<Vec<ConfigEntry>, Rejection> {
-    topic_names::check(name)
+    ottla_types::validate_topic_name(name)
         .map_err(|reason| (ErrorCode::InvalidTopicException, reason.to_owned()))?;
     let topic =
         lookup::topic_by_name(image, name).map_err(|code| (code, "no such topic".to_owned()))?;

@@ -83,7 +83,7 @@ struct Page {
 impl Page {
     fn add(&mut self, image: &Image, listener: &str, name: &str, first: i32) {
         let Some(topic) = image.topic(name) else {
-            let code = match topic_names::check(name) {
+            let code = match ottla_types::validate_topic_name(name) {
                 Ok(()) => ErrorCode::UnknownTopicOrPartition,
                 Err(_) => ErrorCode::InvalidTopicException,
             };

@@ -212,7 +212,7 @@ fn find(
     if let Some(topic) = image.topic(name) {
         return Ok(Arc::clone(topic));
     }
-    topic_names::check(name).map_err(|_| ErrorCode::InvalidTopicException)?;
+    ottla_types::validate_topic_name(name).map_err(|_| ErrorCode::InvalidTopicException)?;
     let allowed = request.allow_auto_topic_creation || cx.version() < 4;
     if allowed
         && cx.config().server.topics.auto_create_topics_enable

@@ -225,7 +225,7 @@ fn record_unknown(cx: &RequestContext, topic: &TopicKey, index: i32, records: &[
         return;
     };
     let target = match topic {
-        TopicKey::Name(name) => topic_names::check(name)
+        TopicKey::Name(name) => ottla_types::validate_topic_name(name)
             .is_ok()
             .then(|| BatchTarget::Name(name.as_str().into(), partition)),
         TopicKey::Id(id) => TopicId::new(*id).map(|topic_id| {

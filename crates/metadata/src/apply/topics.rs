@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use ottla_types::{BrokerId, TopicId};
+use ottla_types::{BrokerId, TopicId, validate_topic_name};
 
 use super::configs::check_topic_configs;
 use super::partitions::{Assignments, check_partition_total};
-use super::topic_names::{CLUSTER_METADATA, MetricNames, check_name};
+use super::topic_names::{CLUSTER_METADATA, MetricNames};
 use super::{Draft, Named, PARTITIONS_PER_REQUEST_MAX};
 use crate::elections::{Electable, startable};
 use crate::placement::Placement;
@@ -14,7 +14,7 @@ use crate::{
     CommandError, ConfigResource, CreateTopic, CreatedTopic, DeleteTopic, Outcome, Record, TopicRef,
 };
 
-/// Replicas of a topic for which nobody asked for a number, as far as there are brokers.
+/// The default replication factor, capped by the number of registered brokers.
 const REPLICATION_FACTOR: usize = 3;
 
 impl Draft<'_> {
@@ -81,9 +81,8 @@ impl Draft<'_> {
         Ok(created)
     }
 
-    /// The same command again: its first answer was lost, for example with the active controller. The
-    /// id was drawn for this request alone, so the topic is the one that was asked for (C-10). One that
-    /// somebody has deleted since was created, too, and stays deleted.
+    /// Detects a retried creation by its topic id, which is unique to the request (C-10). The retry
+    /// succeeds even if the topic has since been deleted, and does not recreate it.
     fn created_before(&self, topic: &CreateTopic) -> Option<CreatedTopic> {
         if self.image.deleted_topics.contains(&topic.topic_id) {
             let assigned = topic.assignments.values().next();
@@ -116,7 +115,8 @@ impl Draft<'_> {
             let reason = format!("{CLUSTER_METADATA} is reserved");
             return Err(CommandError::InvalidRequest(reason));
         }
-        check_name(&topic.name)?;
+        validate_topic_name(&topic.name)
+            .map_err(|reason| CommandError::InvalidTopic(reason.to_owned()))?;
         if self.image.topic_ids.contains_key(&topic.name) {
             return Err(CommandError::TopicAlreadyExists(topic.name.clone()));
         }
@@ -145,7 +145,7 @@ impl Draft<'_> {
             "checked for the whole request"
         );
         let placement = Placement::new(self.image, &startable.brokers);
-        // Fenced brokers count: a topic made during a restart is not to stay short of a replica.
+        // Count fenced brokers too, so that a topic created during a restart gets all its replicas.
         let replicas = match topic.replication_factor {
             None => REPLICATION_FACTOR.min(placement.capacity()).max(1),
             Some(factor) => check_replication_factor(factor)?,
@@ -223,7 +223,7 @@ fn check_replication_factor(factor: i16) -> Result<usize, CommandError> {
         })
 }
 
-/// Refuses what cannot be placed.
+/// Rejects a placement that has too few brokers or no broker that can lead.
 pub(super) fn check_capacity(
     placement: &Placement<'_>,
     replicas: usize,
