@@ -42,13 +42,10 @@ impl Balance {
 
     async fn elect(&self, active: &Active) {
         let request = self.cluster.read(|image, _| request(image, self.preferred));
-        let command = Command::ElectLeaders {
-            request,
-            live: self.sessions.live(),
-        };
+        let command = Command::ElectLeaders { request };
         let proposal = active
             .ended
-            .run_until_cancelled(self.quorum.propose(command))
+            .run_until_cancelled(self.quorum.propose(command, self.sessions.live()))
             .await;
         if let Some(Err(error)) = proposal {
             tracing::info!(%error, "preferred leaders were not elected");

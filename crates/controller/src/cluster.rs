@@ -4,13 +4,17 @@
 //! * Only committed entries are applied, in order; `index` is the last of them (C-1).
 //! * The lock is never held across an await or disk access.
 
-use std::sync::{Arc, OnceLock};
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, OnceLock},
+};
 
 use bytes::Bytes;
 use parking_lot::RwLock;
 use tokio::sync::watch;
 
 use ottla_metadata::{ClusterState, Command, Image, Outcome, Record};
+use ottla_types::BrokerId;
 
 use crate::{changes::Changes, tally::Tally};
 
@@ -68,10 +72,15 @@ impl Cluster {
     }
 
     /// Applies one committed command. Subscribers are notified by [`Cluster::publish`].
-    pub(crate) fn apply(&self, index: u64, command: &Command) -> Result<Outcome, ApplyError> {
+    pub(crate) fn apply(
+        &self,
+        index: u64,
+        command: &Command,
+        live: &BTreeSet<BrokerId>,
+    ) -> Result<Outcome, ApplyError> {
         let mut guard = self.applied.write();
         let applied = &mut *guard;
-        let decided = applied.state.apply(index, command);
+        let decided = applied.state.apply(index, command, live);
         check_version(applied.state.image())?;
         for record in &decided.records {
             applied.tally.record(record);

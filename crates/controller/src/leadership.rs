@@ -8,7 +8,7 @@
 //!   the new one (B-10).
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -144,7 +144,10 @@ impl Leadership {
             features,
             formation_id: Uuid::new_v4(),
         };
-        self.quorum.propose(begins).await.map(|_| ())
+        self.quorum
+            .propose(begins, BTreeSet::new())
+            .await
+            .map(|_| ())
     }
 
     /// Copies this controller's static election configs into the metadata, which is all that
@@ -175,7 +178,10 @@ impl Leadership {
             alterations,
             validate_only: false,
         };
-        self.quorum.propose(command).await.map(|_| ())
+        self.quorum
+            .propose(command, BTreeSet::new())
+            .await
+            .map(|_| ())
     }
 }
 

@@ -12,6 +12,7 @@ mod disk;
 mod freshness;
 mod guards;
 mod layout;
+mod legacy;
 mod log_store;
 mod message;
 mod network;

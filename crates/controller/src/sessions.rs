@@ -128,8 +128,8 @@ impl SessionHub {
         self.changed.send_modify(|version| *version += 1);
     }
 
-    fn command(&self, due: Due, live: BTreeSet<BrokerId>) -> Option<Command> {
-        let command = self.with(|sessions| sessions.command(due, live))?;
+    fn command(&self, due: Due) -> Option<Command> {
+        let command = self.with(|sessions| sessions.command(due))?;
         let broker = due.broker_id;
         match &command {
             Command::FailDirectories { directories, .. } => {
@@ -161,11 +161,11 @@ impl SessionHub {
 
     async fn propose(&self, due: Due) {
         let live = self.live();
-        let Some(command) = self.command(due, live.clone()) else {
+        let Some(command) = self.command(due) else {
             return;
         };
         let (broker_id, action) = (due.broker_id, due.action);
-        let decided = self.quorum.propose(command).await;
+        let decided = self.quorum.propose(command, live.clone()).await;
         match &decided {
             Ok((index, outcome)) => {
                 tracing::info!(broker = %broker_id, ?action, index, ?outcome, "broker state decided");

@@ -140,6 +140,5 @@ fn create_command(spec: &TopicSpec) -> Option<Command> {
     Some(Command::CreateTopics {
         topics: vec![topic],
         validate_only: false,
-        live: Default::default(),
     })
 }

@@ -3,10 +3,7 @@
 //! The topic is created in the background. The client gets UNKNOWN_TOPIC_OR_PARTITION and finds the
 //! topic on a later request.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -58,7 +55,6 @@ async fn create(shared: &Shared, name: &str, deadline: Instant) {
             seed: rand::random(),
         }],
         validate_only: false,
-        live: BTreeSet::new(),
     };
     match shared.broker.execute(command, deadline).await {
         Ok((_, outcome)) => tracing::info!(topic = name, ?outcome, "topic created automatically"),

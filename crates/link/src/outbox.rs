@@ -195,13 +195,11 @@ impl Outbox {
                 broker_id,
                 broker_epoch,
                 partitions: take(&mut self.stale_leaders).into_iter().collect(),
-                live: BTreeSet::new(),
             },
             Subject::Damage if !self.damaged.is_empty() => Command::ReportDamage {
                 broker_id,
                 broker_epoch,
                 partitions: take(&mut self.damaged).into_iter().collect(),
-                live: BTreeSet::new(),
             },
             Subject::Log if !self.logs.is_empty() => {
                 self.sent_logs = take(&mut self.logs);
@@ -209,7 +207,6 @@ impl Outbox {
                     broker_id,
                     broker_epoch,
                     logs: self.sent_logs.values().cloned().collect(),
-                    live: BTreeSet::new(),
                 }
             }
             Subject::Isr if !self.proposals.is_empty() => {
@@ -219,7 +216,6 @@ impl Outbox {
                     broker_id,
                     broker_epoch,
                     partitions: self.sent_proposals.iter().map(alter_partition).collect(),
-                    live: BTreeSet::new(),
                 }
             }
             _ => return None,

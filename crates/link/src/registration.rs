@@ -160,7 +160,6 @@ pub(crate) mod tests {
             default_flush_mode: FlushMode::Ack,
             directory_epoch: Default::default(),
             offline_directories: Vec::new(),
-            live: BTreeSet::new(),
         }
     }
 

@@ -38,7 +38,7 @@ impl RetriedCommand {
         Some(&self.command)
     }
 
-    /// Whether [`RetriedCommand::interpret`] compares what was known with what is.
+    /// Returns whether [`RetriedCommand::interpret`] needs a current image for this command.
     pub(crate) fn needs_metadata(&self) -> bool {
         matches!(
             self.command,
@@ -221,7 +221,6 @@ mod tests {
         let command = Command::CreatePartitions {
             topics: vec![request],
             validate_only: false,
-            live: Default::default(),
         };
         let refused = || {
             let why = CommandError::InvalidPartitions(String::new());
@@ -317,7 +316,6 @@ mod tests {
             let command = Command::AlterPartitionReassignments {
                 reassignments: vec![cancel],
                 allow_replication_factor_change: true,
-                live: Default::default(),
             };
             let refused = Outcome::Reassigned(vec![Err(CommandError::NoReassignmentInProgress)]);
             let repeated = RetriedCommand::new(command, Arc::new(known.clone()));

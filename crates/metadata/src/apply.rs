@@ -18,9 +18,12 @@ mod stale_leaders;
 mod topic_names;
 mod topics;
 
-use std::{collections::BTreeMap, fmt};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
 
-use ottla_types::PartitionId;
+use ottla_types::{BrokerId, PartitionId};
 use serde::{Deserialize, Serialize};
 
 pub use cluster::PRODUCER_ID_BLOCK;
@@ -47,19 +50,20 @@ pub struct Applied {
 }
 
 impl ClusterState {
-    /// Applies the command at one index of the metadata log.
+    /// Applies the command at one index of the metadata log. `live` holds the brokers that had a
+    /// heartbeat stream when the command was proposed; the log entry stores it beside the command.
     ///
     /// # Panics
     /// If the index is not above that of the previous command. Applying an entry twice would make
     /// the controllers diverge permanently (C-2).
-    pub fn apply(&mut self, index: u64, command: &Command) -> Applied {
+    pub fn apply(&mut self, index: u64, command: &Command, live: &BTreeSet<BrokerId>) -> Applied {
         let last = self.image.index;
         assert!(index > last, "index {index} applied after {last}");
         let mut draft = Draft {
             image: &mut self.image,
             records: Vec::new(),
         };
-        let outcome = draft.decide(index, command);
+        let outcome = draft.decide(index, command, live);
         let records = draft.records;
         self.image.index = index;
         Applied { outcome, records }
@@ -94,7 +98,7 @@ struct Draft<'a> {
 }
 
 impl Draft<'_> {
-    fn decide(&mut self, index: u64, command: &Command) -> Outcome {
+    fn decide(&mut self, index: u64, command: &Command, live: &BTreeSet<BrokerId>) -> Outcome {
         match command {
             Command::Barrier => Outcome::Done,
             Command::Bootstrap {
@@ -102,71 +106,59 @@ impl Draft<'_> {
                 features,
                 formation_id,
             } => self.bootstrap(cluster_id, features, *formation_id),
-            Command::RegisterBroker(registration) => self.register_broker(index, registration),
+            Command::RegisterBroker(registration) => {
+                self.register_broker(index, registration, live)
+            }
             Command::FenceBroker {
                 broker_id,
                 broker_epoch,
-                live,
             } => self.fence_broker(*broker_id, *broker_epoch, live),
             Command::UnfenceBroker {
                 broker_id,
                 broker_epoch,
-                live,
             } => self.unfence_broker(*broker_id, *broker_epoch, live),
             Command::BeginControlledShutdown {
                 broker_id,
                 broker_epoch,
-                live,
             } => self.begin_controlled_shutdown(*broker_id, *broker_epoch, live),
             Command::FailDirectories {
                 broker_id,
                 broker_epoch,
                 directories,
-                live,
             } => self.fail_directories(*broker_id, *broker_epoch, directories, live),
             Command::ReportSpace {
                 broker_id,
                 broker_epoch,
                 no_space,
-                live,
             } => self.report_space(*broker_id, *broker_epoch, *no_space, live),
             Command::ReportLogs {
                 broker_id,
                 broker_epoch,
                 logs,
-                live,
             } => self.report_logs(*broker_id, *broker_epoch, logs, live),
             Command::ReportDamage {
                 broker_id,
                 broker_epoch,
                 partitions,
-                live,
             } => self.report_damage(*broker_id, *broker_epoch, partitions, live),
             Command::ReportStaleLeaders {
                 broker_id,
                 broker_epoch,
                 partitions,
-                live,
             } => self.remove_stale_leaders(*broker_id, *broker_epoch, partitions, live),
             Command::UnregisterBroker { broker_id } => self.unregister_broker(*broker_id),
             Command::CreateTopics {
                 topics,
                 validate_only,
-                live,
             } => self.tentative(*validate_only, |draft| draft.create_topics(topics, live)),
             Command::DeleteTopics { topics } => self.delete_topics(topics),
             Command::CreatePartitions {
                 topics,
                 validate_only,
-                live,
             } => self.tentative(*validate_only, |draft| {
                 draft.create_partitions(topics, live)
             }),
-            Command::ImportStrays {
-                target,
-                sources,
-                live,
-            } => self.import_strays(target, sources, live),
+            Command::ImportStrays { target, sources } => self.import_strays(target, sources, live),
             Command::AlterConfigs {
                 alterations,
                 validate_only,
@@ -175,13 +167,11 @@ impl Draft<'_> {
                 broker_id,
                 broker_epoch,
                 partitions,
-                live,
             } => self.alter_partitions(*broker_id, *broker_epoch, partitions, live),
-            Command::ElectLeaders { request, live } => self.elect_leaders(request, live),
+            Command::ElectLeaders { request } => self.elect_leaders(request, live),
             Command::AlterPartitionReassignments {
                 reassignments,
                 allow_replication_factor_change,
-                live,
             } => self.reassign(reassignments, *allow_replication_factor_change, live),
             Command::AdvanceCounters {
                 producer_id,

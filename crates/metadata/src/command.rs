@@ -42,8 +42,6 @@ pub enum Command {
         broker_id: BrokerId,
         /// The broker epoch to fence. The command does nothing if that epoch is not current.
         broker_epoch: BrokerEpoch,
-        /// Brokers with a live stream.
-        live: BTreeSet<BrokerId>,
     },
     /// Unfences a broker that has caught up with the metadata log and is ready to serve.
     UnfenceBroker {
@@ -51,8 +49,6 @@ pub enum Command {
         broker_id: BrokerId,
         /// The broker's epoch. The command is rejected if it is stale.
         broker_epoch: BrokerEpoch,
-        /// Brokers with a live stream.
-        live: BTreeSet<BrokerId>,
     },
     /// Moves the leaderships off a stopping broker and removes it from every ISR that has other
     /// members.
@@ -61,8 +57,6 @@ pub enum Command {
         broker_id: BrokerId,
         /// The broker's epoch. The command is rejected if it is stale.
         broker_epoch: BrokerEpoch,
-        /// Brokers with a live stream.
-        live: BTreeSet<BrokerId>,
     },
     /// Marks a broker's log directories as failed. The broker loses its leaderships and leaves the
     /// ISR and ELR until it registers again with healthy directories (P-25).
@@ -73,8 +67,6 @@ pub enum Command {
         broker_epoch: BrokerEpoch,
         /// The ids of the failed log directories.
         directories: Vec<Uuid>,
-        /// Brokers with a live stream.
-        live: BTreeSet<BrokerId>,
     },
     /// Records whether a broker's disk is full, and moves leaderships to brokers with free space
     /// (P-23).
@@ -85,8 +77,6 @@ pub enum Command {
         broker_epoch: BrokerEpoch,
         /// Whether the broker's disk is full or stalled.
         no_space: bool,
-        /// Brokers with a live stream.
-        live: BTreeSet<BrokerId>,
     },
     /// Reports a broker's log ends for leaderless partitions with an empty ISR and ELR, so that the
     /// longest log can be elected.
@@ -97,8 +87,6 @@ pub enum Command {
         broker_epoch: BrokerEpoch,
         /// The log ends. Reports that no election needs are ignored.
         logs: Vec<LogReport>,
-        /// Brokers with a live stream.
-        live: BTreeSet<BrokerId>,
     },
     /// Reports replicas that a running broker found damaged. Leadership moves away, and the broker
     /// copies the data from the new leader (P-28).
@@ -109,8 +97,6 @@ pub enum Command {
         broker_epoch: BrokerEpoch,
         /// The partitions whose replica on this broker is damaged.
         partitions: Vec<PartitionId>,
-        /// Brokers with a live stream.
-        live: BTreeSet<BrokerId>,
     },
     /// A follower holds committed records that its cleanly elected leader lacks.
     ReportStaleLeaders {
@@ -120,8 +106,6 @@ pub enum Command {
         broker_epoch: BrokerEpoch,
         /// The partitions, each with the epoch of the leader that lacks the records.
         partitions: Vec<(PartitionId, LeaderEpoch)>,
-        /// Brokers with a live stream.
-        live: BTreeSet<BrokerId>,
     },
     /// Removes the registration of a fenced broker that holds no replicas.
     UnregisterBroker {
@@ -134,8 +118,6 @@ pub enum Command {
         topics: Vec<CreateTopic>,
         /// Whether to validate the request without applying it.
         validate_only: bool,
-        /// Brokers with a live stream.
-        live: BTreeSet<BrokerId>,
     },
     /// Deletes topics. Each topic succeeds or fails independently.
     DeleteTopics {
@@ -148,8 +130,6 @@ pub enum Command {
         topics: Vec<CreatePartitions>,
         /// Whether to validate the request without applying it.
         validate_only: bool,
-        /// Brokers with a live stream.
-        live: BTreeSet<BrokerId>,
     },
     /// Creates a topic or adds partitions, with stray directories as their initial logs. The
     /// outcome is that of [`Command::CreateTopics`] or [`Command::CreatePartitions`].
@@ -158,8 +138,6 @@ pub enum Command {
         target: ImportTarget,
         /// The stray directory to import for each new partition. Unlisted partitions start empty.
         sources: BTreeMap<PartitionIndex, StraySource>,
-        /// Brokers with a live stream.
-        live: BTreeSet<BrokerId>,
     },
     /// Changes dynamic configs, atomically per resource.
     AlterConfigs {
@@ -176,15 +154,11 @@ pub enum Command {
         broker_epoch: BrokerEpoch,
         /// The ISR changes. Each succeeds or fails independently.
         partitions: Vec<AlterPartition>,
-        /// Brokers with a live stream.
-        live: BTreeSet<BrokerId>,
     },
     /// Runs preferred or unclean leader elections.
     ElectLeaders {
         /// The election type and the partitions.
         request: ElectLeaders,
-        /// Brokers with a live stream.
-        live: BTreeSet<BrokerId>,
     },
     /// Starts or cancels partition reassignments (KIP-455). Each succeeds or fails independently.
     AlterPartitionReassignments {
@@ -192,8 +166,6 @@ pub enum Command {
         reassignments: Vec<Reassignment>,
         /// Whether a reassignment may change the replication factor.
         allow_replication_factor_change: bool,
-        /// Brokers with a live stream.
-        live: BTreeSet<BrokerId>,
     },
     /// Advances producer ids and leader epochs past those found in a starting broker's logs. Needed
     /// after the controllers were restored from a backup (C-6, C-11).
@@ -210,6 +182,24 @@ pub enum Command {
         /// The broker's epoch. The command is rejected if it is stale.
         broker_epoch: BrokerEpoch,
     },
+}
+
+impl Command {
+    /// Returns whether applying the command depends on the set of live brokers. For such a command,
+    /// a newly active controller must first wait for the brokers to connect.
+    #[must_use]
+    pub fn needs_live_brokers(&self) -> bool {
+        !matches!(
+            self,
+            Command::Barrier
+                | Command::Bootstrap { .. }
+                | Command::UnregisterBroker { .. }
+                | Command::DeleteTopics { .. }
+                | Command::AlterConfigs { .. }
+                | Command::AdvanceCounters { .. }
+                | Command::AllocateProducerIds { .. }
+        )
+    }
 }
 
 /// A broker's registration request.
@@ -255,8 +245,6 @@ pub struct Registration {
     /// The log directories that have failed since the process started.
     #[serde(default)]
     pub offline_directories: Vec<Uuid>,
-    /// Brokers with a live stream.
-    pub live: BTreeSet<BrokerId>,
 }
 
 /// A topic to create.

@@ -18,7 +18,6 @@ mod command;
 mod elections;
 mod image;
 mod invariants;
-mod live;
 mod placement;
 mod queries;
 mod reassignment;

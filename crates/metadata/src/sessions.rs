@@ -312,7 +312,7 @@ impl Sessions {
 
     /// Returns the controller command for a due broker state change.
     #[must_use]
-    pub fn command(&self, due: Due, live: BTreeSet<BrokerId>) -> Command {
+    pub fn command(&self, due: Due) -> Command {
         let Due {
             broker_id,
             broker_epoch,
@@ -322,29 +322,24 @@ impl Sessions {
             Action::Fence(_) => Command::FenceBroker {
                 broker_id,
                 broker_epoch,
-                live,
             },
             Action::Unfence => Command::UnfenceBroker {
                 broker_id,
                 broker_epoch,
-                live,
             },
             Action::BeginShutdown => Command::BeginControlledShutdown {
                 broker_id,
                 broker_epoch,
-                live,
             },
             Action::FailDirectories => Command::FailDirectories {
                 broker_id,
                 broker_epoch,
                 directories: self.failed_directories(broker_id),
-                live,
             },
             Action::ReportSpace { no_space } => Command::ReportSpace {
                 broker_id,
                 broker_epoch,
                 no_space,
-                live,
             },
         }
     }

@@ -35,7 +35,7 @@ pub mod raft {
 )]
 pub mod controller {
     //! The controller service that brokers call.
-    tonic::include_proto!("ottla.controller.v2");
+    tonic::include_proto!("ottla.controller.v3");
 }
 
 #[allow(

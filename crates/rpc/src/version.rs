@@ -14,7 +14,7 @@ use tonic::{Status, body::Body, server::NamedService};
 
 /// The inter-node protocol version. Raise it, and the package of `controller.proto`, with every
 /// incompatible change.
-pub const PROTOCOL_VERSION: u32 = 2;
+pub const PROTOCOL_VERSION: u32 = 3;
 
 /// Returns the error message for a `peer` with a different protocol version.
 #[must_use]

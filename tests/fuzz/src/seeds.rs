@@ -265,7 +265,7 @@ fn metadata() -> Vec<Seed> {
         topic_id: TopicId::new(Uuid::from_u128(7)).expect("not nil"),
         partition: PartitionIndex(0),
     };
-    let live = [BrokerId(1), BrokerId(2)].into();
+    let live = [BrokerId(1), BrokerId(2)];
     let register = |broker: i32| {
         Command::RegisterBroker(Registration {
             broker_id: BrokerId(broker),
@@ -283,13 +283,11 @@ fn metadata() -> Vec<Seed> {
             default_flush_mode: FlushMode::Ack,
             directory_epoch: Default::default(),
             offline_directories: Vec::new(),
-            live: [BrokerId(1), BrokerId(2)].into(),
         })
     };
     let unfence = |broker: i32, epoch: i64| Command::UnfenceBroker {
         broker_id: BrokerId(broker),
         broker_epoch: BrokerEpoch::new(epoch).expect("not negative"),
-        live: [BrokerId(1), BrokerId(2)].into(),
     };
     let topic = CreateTopic {
         name: "t".to_owned(),
@@ -313,7 +311,6 @@ fn metadata() -> Vec<Seed> {
         Command::CreateTopics {
             topics: vec![topic],
             validate_only: false,
-            live,
         },
         Command::AlterConfigs {
             alterations: vec![ConfigAlteration {
@@ -328,13 +325,13 @@ fn metadata() -> Vec<Seed> {
         Command::FenceBroker {
             broker_id: BrokerId(1),
             broker_epoch: BrokerEpoch::new(2).expect("not negative"),
-            live: [BrokerId(2)].into(),
         },
         Command::AllocateProducerIds {
             broker_id: BrokerId(2),
             broker_epoch: BrokerEpoch::new(3).expect("not negative"),
         },
     ];
+    let commands: Vec<_> = commands.iter().map(|command| (command, live)).collect();
     let records = vec![
         Record::Topic {
             topic_id: id.topic_id,

@@ -45,7 +45,6 @@ impl Parts {
             },
             // The controller link fills this in for each attempt.
             offline_directories: Vec::new(),
-            live: BTreeSet::new(),
         });
     }
 

@@ -400,7 +400,6 @@ async fn only_the_current_leader_can_confirm_leadership() {
     cluster.controller.apply(Command::FenceBroker {
         broker_id: leader.broker_id(),
         broker_epoch: leader.broker_epoch().unwrap(),
-        live: Default::default(),
     });
     let successor = cluster.leader(id).await;
     assert_ne!(successor.broker_id(), leader.broker_id());
@@ -478,7 +477,6 @@ async fn p29_a_deposed_leader_does_not_report_a_stale_log_end() {
     cluster.controller.apply(Command::FenceBroker {
         broker_id: leader.broker_id(),
         broker_epoch: leader.broker_epoch().unwrap(),
-        live: Default::default(),
     });
     assert_ne!(cluster.leader(id).await.broker_id(), leader.broker_id());
     let (mut fetched, end, late, gap) = tokio::join!(

@@ -23,14 +23,12 @@ fn elect(cluster: &Cluster, topic: &str, id: PartitionId, order: &[BrokerId]) {
                 replicas: Some(order.to_vec()),
             }],
             allow_replication_factor_change: true,
-            live: Default::default(),
         });
     cluster.controller.apply(Command::ElectLeaders {
         request: ElectLeaders {
             kind: ElectionKind::Preferred,
             partitions: Some(vec![(topic.to_owned(), id.partition)]),
         },
-        live: Default::default(),
     });
 }
 

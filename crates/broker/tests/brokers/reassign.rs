@@ -15,7 +15,6 @@ async fn reassign(cluster: &Cluster, topic: &str, id: PartitionId, replicas: &[B
     let command = Command::AlterPartitionReassignments {
         reassignments,
         allow_replication_factor_change: true,
-        live: Default::default(),
     };
     let (_, outcome) = cluster.any().execute(command, soon()).await.unwrap();
     assert_eq!(outcome, Outcome::Reassigned(vec![Ok(())]));

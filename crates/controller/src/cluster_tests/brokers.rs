@@ -46,7 +46,6 @@ fn registration(broker_id: BrokerId, address: &str) -> Registration {
         default_flush_mode: ottla_types::FlushMode::Ack,
         directory_epoch: Default::default(),
         offline_directories: Vec::new(),
-        live: BTreeSet::new(),
     }
 }
 

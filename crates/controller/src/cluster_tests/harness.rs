@@ -11,7 +11,7 @@ use std::{
 use tempfile::TempDir;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Channel;
 use uuid::Uuid;
 
 use ottla_metadata::{Command, CreateTopic, Outcome};
@@ -157,7 +157,7 @@ impl Net {
     }
 
     pub(super) fn raft_client(&self, id: i32) -> RaftClient<Channel> {
-        let endpoint = Endpoint::from_shared(format!("http://{}", self.nodes[&id].address));
+        let endpoint = ottla_rpc::endpoint(&self.nodes[&id].address.to_string());
         RaftClient::new(endpoint.unwrap().connect_lazy())
     }
 
@@ -212,7 +212,7 @@ impl Net {
     }
 
     pub(super) fn client(&self, id: i32) -> ControllerClient<Channel> {
-        let endpoint = Endpoint::from_shared(format!("http://{}", self.nodes[&id].address));
+        let endpoint = ottla_rpc::endpoint(&self.nodes[&id].address.to_string());
         ControllerClient::new(endpoint.unwrap().connect_lazy()).max_decoding_message_size(256 << 20)
     }
 
@@ -299,6 +299,5 @@ pub(super) fn create_topic(name: &str, partitions: i32) -> Command {
     Command::CreateTopics {
         topics: vec![topic],
         validate_only: false,
-        live: BTreeSet::new(),
     }
 }

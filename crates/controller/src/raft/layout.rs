@@ -123,9 +123,12 @@ mod tests {
         let payloads = [
             EntryPayload::Blank,
             EntryPayload::Normal(Proposal::Activate),
-            EntryPayload::Normal(Proposal::Command(Command::UnregisterBroker {
-                broker_id: BrokerId(4),
-            })),
+            EntryPayload::Normal(Proposal::Apply {
+                command: Command::UnregisterBroker {
+                    broker_id: BrokerId(4),
+                },
+                live: [BrokerId(1)].into(),
+            }),
             EntryPayload::Membership(
                 Membership::new(vec![BTreeSet::from([key(1)])], nodes).unwrap(),
             ),

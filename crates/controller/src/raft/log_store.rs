@@ -42,7 +42,7 @@ impl LogStore {
         let values = self.disk.run(job).await?;
         let decoded = values
             .iter()
-            .map(|value| layout::decode::<Entry>("entry", value));
+            .map(|value| super::legacy::decode_entry(value));
         decoded.collect::<Result<_, _>>().map_err(io::Error::other)
     }
 }

@@ -256,8 +256,9 @@ impl Quorum {
     pub(crate) async fn propose(
         &self,
         command: Command,
+        live: BTreeSet<BrokerId>,
     ) -> Result<(u64, Option<Outcome>), ProposeError> {
-        self.write(Proposal::Command(command)).await
+        self.write(Proposal::Apply { command, live }).await
     }
 
     /// Commits a no-op entry and waits until it and all earlier entries are applied.

@@ -81,8 +81,8 @@ impl StateMachine {
         let mut membership = None;
         let outcome = match &entry.payload {
             EntryPayload::Blank | EntryPayload::Normal(Proposal::Activate) => None,
-            EntryPayload::Normal(Proposal::Command(command)) => {
-                Some(self.cluster.apply(entry.log_id.index, command)?)
+            EntryPayload::Normal(Proposal::Apply { command, live }) => {
+                Some(self.cluster.apply(entry.log_id.index, command, live)?)
             }
             EntryPayload::Membership(members) => {
                 membership = Some(Membership::new(Some(entry.log_id), members.clone()));

@@ -175,9 +175,7 @@ impl Store {
             .iterator_cf(self.family(LOG)?, IteratorMode::End)
             .next();
         let last = match newest.transpose()? {
-            Some((_, value)) => {
-                Some(layout::decode::<super::types::Entry>("entry", &value)?.log_id)
-            }
+            Some((_, value)) => Some(super::legacy::decode_entry(&value)?.log_id),
             None => None,
         };
         let purged_to = self.purged.map(|id| id.index);

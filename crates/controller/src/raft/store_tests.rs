@@ -62,7 +62,10 @@ fn entry(index: u64) -> Entry {
     };
     Entry {
         log_id: id(index),
-        payload: EntryPayload::Normal(Proposal::Command(command)),
+        payload: EntryPayload::Normal(Proposal::Apply {
+            command,
+            live: [].into(),
+        }),
     }
 }
 
@@ -258,7 +261,10 @@ async fn a_metadata_version_from_the_future_stops_the_state_machine() {
     };
     let entry = Entry {
         log_id: id(1),
-        payload: EntryPayload::Normal(Proposal::Command(command)),
+        payload: EntryPayload::Normal(Proposal::Apply {
+            command,
+            live: [].into(),
+        }),
     };
     let error = opened.apply([entry]).await.unwrap_err();
     assert!(error.to_string().contains("metadata.version 28"), "{error}");
@@ -277,7 +283,10 @@ async fn reads_for_an_append_call_are_bounded_in_bytes() {
         };
         Entry {
             log_id: id(index),
-            payload: EntryPayload::Normal(Proposal::Command(command)),
+            payload: EntryPayload::Normal(Proposal::Apply {
+                command,
+                live: [].into(),
+            }),
         }
     };
     opened.log.blocking_append((1..=4).map(big)).await.unwrap();

@@ -1,6 +1,6 @@
 //! The openraft type configuration: node ids, log entries and responses.
 
-use std::fmt;
+use std::{collections::BTreeSet, fmt};
 
 use openraft::type_config::alias;
 use serde::{Deserialize, Serialize};
@@ -44,15 +44,18 @@ pub(crate) enum Proposal {
     /// A no-op written by a new leader. Once it is applied, so are all entries of earlier leaders
     /// (B-17).
     Activate,
-    /// A metadata command.
-    Command(Command),
+    /// A metadata command, with the brokers that had a live heartbeat stream when it was proposed.
+    Apply {
+        command: Command,
+        live: BTreeSet<BrokerId>,
+    },
 }
 
 impl fmt::Display for Proposal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Proposal::Activate => "activate",
-            Proposal::Command(_) => "command",
+            Proposal::Apply { .. } => "command",
         })
     }
 }

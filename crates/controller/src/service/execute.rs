@@ -30,7 +30,7 @@ impl ControllerService {
         if !is_judged_later {
             self.check_cluster(cluster_id)?;
         }
-        let mut command: Command =
+        let command: Command =
             decoded.map_err(|error| Status::invalid_argument(error.to_string()))?;
         if only_for_controllers(&command) {
             return Err(Status::invalid_argument("only a controller proposes this"));
@@ -43,25 +43,23 @@ impl ControllerService {
                 "too many proposals are under way; nothing was decided",
             ));
         };
-        let mut candidates = None;
-        if let Some(live) = command.live_mut() {
+        let may_elect = command.needs_live_brokers();
+        if may_elect {
             self.sessions.settled().await;
-            *live = self.sessions.live();
-            candidates = Some(live.clone());
         }
+        let live = self.sessions.live();
         let by_client = is_clients(&command);
         let (quorum, ended) = (self.quorum.clone(), active.ended.clone());
         let sessions = self.sessions.clone();
         let proposal = self.tasks.spawn(async move {
             let _permit = permit;
+            let proposing = quorum.propose(command, live.clone());
             let decided = tokio::select! {
-                decided = tokio::time::timeout(DECISION_LIMIT, quorum.propose(command)) => {
-                    decided.ok()
-                }
+                decided = tokio::time::timeout(DECISION_LIMIT, proposing) => decided.ok(),
                 () = ended.cancelled() => None,
             };
-            if let Some(candidates) = candidates {
-                sessions.passed_over(&candidates);
+            if may_elect {
+                sessions.passed_over(&live);
             }
             decided
         });
@@ -116,4 +114,14 @@ fn is_clients(command: &Command) -> bool {
             | Command::AlterPartitionReassignments { .. }
             | Command::UnregisterBroker { .. }
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_barrier_waits_for_no_broker() {
+        assert!(!is_clients(&Command::Barrier) && !Command::Barrier.needs_live_brokers());
+    }
 }

@@ -1,7 +1,7 @@
 //! An in-memory cluster of two brokers that share one log per offsets partition.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     path::PathBuf,
     sync::{Arc, Mutex, MutexGuard},
     time::Duration,

@@ -1,7 +1,5 @@
 //! AlterPartitionReassignments: starts or cancels partition reassignments (KIP-455).
 
-use std::collections::BTreeSet;
-
 use ottla_metadata::{Command, Outcome, Reassignment};
 use ottla_types::{BrokerId, PartitionIndex};
 use ottla_wire::messages::{
@@ -32,7 +30,6 @@ pub(super) async fn handle(
         command: Command::AlterPartitionReassignments {
             reassignments,
             allow_replication_factor_change,
-            live: BTreeSet::new(),
         },
     };
     let moved = execute(cx, call, |outcome| match outcome {

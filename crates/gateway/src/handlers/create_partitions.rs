@@ -1,7 +1,5 @@
 //! CreatePartitions: increases the partition count of topics.
 
-use std::collections::BTreeSet;
-
 use ottla_metadata::{Command, CreatePartitions, Outcome};
 use ottla_types::BrokerId;
 use ottla_wire::{
@@ -49,7 +47,6 @@ pub(super) async fn handle(
         command: Command::CreatePartitions {
             topics: submitted,
             validate_only: request.validate_only,
-            live: BTreeSet::new(),
         },
     };
     let tags = &request.unknown_tagged_fields;

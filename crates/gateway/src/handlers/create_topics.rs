@@ -1,6 +1,6 @@
 //! CreateTopics: validates names, sizes and configs, then forwards the topics to the controller.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use ottla_config::check_topic_configs;
 use ottla_metadata::{Command, CommandError, CreateTopic, CreatedTopic, Outcome};
@@ -196,7 +196,6 @@ async fn execute(
         command: Command::CreateTopics {
             topics,
             validate_only: request.validate_only,
-            live: BTreeSet::new(),
         },
     };
     let tags = &request.unknown_tagged_fields;

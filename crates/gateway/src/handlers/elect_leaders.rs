@@ -89,7 +89,6 @@ async fn elect(
             kind,
             partitions: unique,
         },
-        live: BTreeSet::new(),
     };
     let elected = execute_one(cx, command, deadline, false, |outcome| match outcome {
         Outcome::Elections(elected) => Ok(elected),

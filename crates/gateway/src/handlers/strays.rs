@@ -86,25 +86,19 @@ fn with_imports(command: Command, request: &TaggedFields) -> Result<Command, Rej
             return reject(ErrorCode::InvalidRequest, "a partition is imported twice");
         }
     }
-    let (target, live) = match command {
+    let target = match command {
         Command::CreateTopics {
             mut topics,
             validate_only: false,
-            live,
-        } if topics.len() == 1 => (ImportTarget::Topic(topics.remove(0)), live),
+        } if topics.len() == 1 => ImportTarget::Topic(topics.remove(0)),
         Command::CreatePartitions {
             mut topics,
             validate_only: false,
-            live,
-        } if topics.len() == 1 => (ImportTarget::Partitions(topics.remove(0)), live),
+        } if topics.len() == 1 => ImportTarget::Partitions(topics.remove(0)),
         _ => {
             let message = "an import names exactly one topic and cannot be validate-only";
             return reject(ErrorCode::InvalidRequest, message);
         }
     };
-    Ok(Command::ImportStrays {
-        target,
-        sources,
-        live,
-    })
+    Ok(Command::ImportStrays { target, sources })
 }

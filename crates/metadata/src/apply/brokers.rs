@@ -32,7 +32,12 @@ enum End {
 
 impl Draft<'_> {
     /// Registers a broker. It stays fenced until it reports that it is ready.
-    pub(super) fn register_broker(&mut self, index: u64, registration: &Registration) -> Outcome {
+    pub(super) fn register_broker(
+        &mut self,
+        index: u64,
+        registration: &Registration,
+        live: &BTreeSet<BrokerId>,
+    ) -> Outcome {
         if let Err(error) = self.check_registration(registration) {
             return Outcome::Refused(error);
         }
@@ -86,7 +91,7 @@ impl Draft<'_> {
         } else {
             End::Clean
         };
-        self.restart_replicas(registration, end);
+        self.restart_replicas(registration, end, live);
         Outcome::Registered { broker_epoch }
     }
 
@@ -114,9 +119,14 @@ impl Draft<'_> {
 
     /// Updates the ISR, ELR and leader of a restarted broker's partitions, depending on whether it
     /// may have lost data.
-    fn restart_replicas(&mut self, registration: &Registration, end: End) {
+    fn restart_replicas(
+        &mut self,
+        registration: &Registration,
+        end: End,
+        live: &BTreeSet<BrokerId>,
+    ) {
         let broker_id = registration.broker_id;
-        let electable = electable(self.image, &registration.live);
+        let electable = electable(self.image, live);
         let lost_its_tail = |topic: &str| {
             registration.power_cut.is_some_and(|unset| {
                 self.image.flush_mode(topic, broker_id, unset) == FlushMode::Page
@@ -132,15 +142,15 @@ impl Draft<'_> {
                     || registration.damaged.contains(&id)
                     || lost_its_tail(&topic.name);
                 if end == End::Replaced && !active(Mutant::UncleanStaysEligible) {
-                    leave_blank(record, broker_id, min_isr, &registration.live);
+                    leave_blank(record, broker_id, min_isr, live);
                 } else if unclean && !active(Mutant::UncleanStaysEligible) {
-                    leave_unclean(record, broker_id, min_isr, &registration.live);
+                    leave_unclean(record, broker_id, min_isr, live);
                 } else if !registration.offline_directories.is_empty() {
                     let unset = registration.default_flush_mode;
                     let mode = self.image.flush_mode(&topic.name, broker_id, unset);
-                    leave_failed(record, broker_id, min_isr, mode, &registration.live);
+                    leave_failed(record, broker_id, min_isr, mode, live);
                 } else {
-                    leave(record, broker_id, min_isr, &registration.live);
+                    leave(record, broker_id, min_isr, live);
                 }
                 elect(record, &electable, min_isr, rules.unclean_leader_election);
             },

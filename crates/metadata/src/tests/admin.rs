@@ -143,11 +143,9 @@ fn a_topic_named_twice_is_refused_each_time_and_others_are_created() {
 fn a_check_alone_changes_nothing_and_sees_what_a_request_would_do_to_itself() {
     let mut world = World::with_brokers(1);
     let topics = vec![named(1, "a.b"), named(2, "a_b")];
-    let live = world.live.clone();
     let outcome = world.apply(Command::CreateTopics {
         topics,
         validate_only: true,
-        live,
     });
     let Outcome::CreatedTopics(answers) = outcome else {
         panic!("{outcome:?}")
@@ -248,11 +246,9 @@ fn a_topic_grows_and_never_shrinks() {
             assignments,
             seed: 1,
         }];
-        let live = world.live.clone();
         let command = Command::CreatePartitions {
             topics,
             validate_only: false,
-            live,
         };
         match world.apply(command) {
             Outcome::CreatedPartitions(mut answers) => answers.pop().unwrap(),

@@ -136,11 +136,9 @@ fn fencing_a_former_registration_changes_nothing() {
     let stale = world.epoch(1);
     world.start(1);
     let id = world.create_on(1, &[1, 2]);
-    let live = world.live.clone();
     let command = Command::FenceBroker {
         broker_id: BrokerId(1),
         broker_epoch: stale,
-        live,
     };
     assert_eq!(world.apply(command), Outcome::Done);
     assert_eq!(world.record(id).leader, Some(BrokerId(1)));

@@ -85,12 +85,10 @@ fn unknown_directories_and_former_registrations_fail_nothing() {
     let id = world.create_on(1, &[1, 2]);
     let before = world.record(id);
     let broker_epoch = world.epoch(1);
-    let live = world.live.clone();
     let command = Command::FailDirectories {
         broker_id: BrokerId(1),
         broker_epoch,
         directories: vec![uuid::Uuid::from_u128(12345)],
-        live,
     };
     assert_eq!(world.apply(command.clone()), Outcome::Done);
     assert_eq!(world.record(id), before);

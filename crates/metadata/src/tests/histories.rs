@@ -163,7 +163,8 @@ fn run(steps: &[Step]) -> World {
         let outcome = world.apply(command.clone());
         // A second controller must reach the same state (C-2).
         assert_eq!(
-            twin.apply(world.state.image().index, &command).outcome,
+            twin.apply(world.state.image().index, &command, &world.live)
+                .outcome,
             outcome
         );
         assert_eq!(twin.state_hash(), world.state.state_hash());

@@ -324,7 +324,6 @@ fn new_partitions_of_a_moving_topic_have_the_targets_number_of_replicas() {
     let id = world.create_on(1, &[1]);
     world.fence(4);
     world.reassign(id, Some(&[2, 4])).unwrap();
-    let live = world.live.clone();
     let outcome = world.apply(Command::CreatePartitions {
         topics: vec![CreatePartitions {
             name: "t1".to_owned(),
@@ -333,7 +332,6 @@ fn new_partitions_of_a_moving_topic_have_the_targets_number_of_replicas() {
             seed: 7,
         }],
         validate_only: false,
-        live,
     });
     assert_eq!(outcome, Outcome::CreatedPartitions(vec![Ok(())]));
     assert_eq!(world.record(part(1, 1)).replicas.len(), 2);
@@ -366,15 +364,11 @@ fn each_bad_move_gets_its_own_error_and_the_others_go_on() {
             ..one(0, &[1])
         },
     ];
-    let live = world.live.clone();
-    let command = |reassignments, allow_replication_factor_change| {
-        let live = live.clone();
-        Command::AlterPartitionReassignments {
+    let command =
+        |reassignments, allow_replication_factor_change| Command::AlterPartitionReassignments {
             reassignments,
             allow_replication_factor_change,
-            live,
-        }
-    };
+        };
     let Outcome::Reassigned(answers) = world.apply(command(reassignments, true)) else {
         panic!("no answers");
     };

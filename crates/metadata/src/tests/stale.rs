@@ -37,7 +37,6 @@ fn report(world: &mut World, reporter: i32, id: PartitionId, epoch: LeaderEpoch)
         broker_id: BrokerId(reporter),
         broker_epoch: world.epoch(reporter),
         partitions: vec![(id, epoch)],
-        live: world.live.clone(),
     });
 }
 

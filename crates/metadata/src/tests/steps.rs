@@ -1,7 +1,5 @@
 //! The random cluster events of the property tests, and their translation into commands.
 
-use std::collections::BTreeSet;
-
 use ottla_types::{BrokerId, FlushMode, Offset, PartitionId};
 use proptest::prelude::*;
 
@@ -159,7 +157,6 @@ pub(super) fn step() -> impl Strategy<Value = Step> {
 pub(super) fn command(world: &mut World, step: &Step) -> Option<Command> {
     let image = world.state.image().clone();
     let epoch_of = |id: i32| image.broker(BrokerId(id)).map(|broker| broker.epoch);
-    let live = world.live.clone();
     let pick = |number: u8| {
         let all: Vec<_> = image
             .partitions()
@@ -195,15 +192,12 @@ pub(super) fn command(world: &mut World, step: &Step) -> Option<Command> {
                 return Some(Command::FenceBroker {
                     broker_id,
                     broker_epoch: stale_epoch,
-                    live,
                 });
             }
             world.live.remove(&BrokerId(broker));
-            let live = world.live.clone();
             Command::FenceBroker {
                 broker_id: BrokerId(broker),
                 broker_epoch,
-                live,
             }
         }
         Step::Unfence { broker } => {
@@ -212,7 +206,6 @@ pub(super) fn command(world: &mut World, step: &Step) -> Option<Command> {
             Command::UnfenceBroker {
                 broker_id: BrokerId(broker),
                 broker_epoch,
-                live,
             }
         }
         Step::ShutDown { broker } => {
@@ -220,7 +213,6 @@ pub(super) fn command(world: &mut World, step: &Step) -> Option<Command> {
             Command::BeginControlledShutdown {
                 broker_id: BrokerId(broker),
                 broker_epoch,
-                live,
             }
         }
         Step::Unregister { broker } => Command::UnregisterBroker {
@@ -248,7 +240,6 @@ pub(super) fn command(world: &mut World, step: &Step) -> Option<Command> {
             Command::CreateTopics {
                 topics,
                 validate_only: seed % 8 == 0,
-                live,
             }
         }
         Step::Grow { topic, by, seed } => {
@@ -264,7 +255,6 @@ pub(super) fn command(world: &mut World, step: &Step) -> Option<Command> {
             Command::CreatePartitions {
                 topics,
                 validate_only: false,
-                live,
             }
         }
         Step::Delete { topic } => {
@@ -330,7 +320,6 @@ pub(super) fn command(world: &mut World, step: &Step) -> Option<Command> {
                 broker_id,
                 broker_epoch,
                 partitions: vec![partition],
-                live,
             }
         }
         Step::Elect {
@@ -357,19 +346,19 @@ pub(super) fn command(world: &mut World, step: &Step) -> Option<Command> {
                 kind,
                 partitions: named,
             };
-            Command::ElectLeaders { request, live }
+            Command::ElectLeaders { request }
         }
         Step::Reassign {
             pick: number,
             ref target,
-        } => reassign(&image, pick(number)?.0, Some(ids(target)), live),
+        } => reassign(&image, pick(number)?.0, Some(ids(target))),
         Step::CancelMove { pick: number } => {
             let moving = image
                 .partitions()
                 .filter(|(_, record)| record.is_reassigning());
             let moving: Vec<_> = moving.map(|(id, _)| id).collect();
             let any = usize::from(number).checked_rem(moving.len())?;
-            reassign(&image, moving[any], None, live)
+            reassign(&image, moving[any], None)
         }
         Step::ProducerIds { broker } => {
             let broker_epoch = epoch_of(broker)?;
@@ -384,14 +373,12 @@ pub(super) fn command(world: &mut World, step: &Step) -> Option<Command> {
                 broker_id: BrokerId(broker),
                 broker_epoch: record.epoch,
                 directories: record.directory_ids.clone(),
-                live,
             }
         }
         Step::Space { broker, no_space } => Command::ReportSpace {
             broker_id: BrokerId(broker),
             broker_epoch: epoch_of(broker)?,
             no_space,
-            live,
         },
         Step::ReportLogs { broker, length } => {
             let all = image.partitions().map(|(id, _)| LogReport {
@@ -403,7 +390,6 @@ pub(super) fn command(world: &mut World, step: &Step) -> Option<Command> {
                 broker_id: BrokerId(broker),
                 broker_epoch: epoch_of(broker)?,
                 logs: all.collect(),
-                live,
             }
         }
         Step::Damage {
@@ -413,18 +399,12 @@ pub(super) fn command(world: &mut World, step: &Step) -> Option<Command> {
             broker_id: BrokerId(broker),
             broker_epoch: epoch_of(broker)?,
             partitions: vec![pick(number)?.0],
-            live,
         },
         Step::Write => return None,
     })
 }
 
-fn reassign(
-    image: &Image,
-    id: PartitionId,
-    replicas: Option<Vec<BrokerId>>,
-    live: BTreeSet<BrokerId>,
-) -> Command {
+fn reassign(image: &Image, id: PartitionId, replicas: Option<Vec<BrokerId>>) -> Command {
     let topic = image.topic_name(id.topic_id).unwrap().to_owned();
     let reassignments = vec![Reassignment {
         topic,
@@ -434,6 +414,5 @@ fn reassign(
     Command::AlterPartitionReassignments {
         reassignments,
         allow_replication_factor_change: true,
-        live,
     }
 }

@@ -22,7 +22,6 @@ fn import(
     world.apply(Command::ImportStrays {
         target,
         sources: [(PartitionIndex(partition), source)].into(),
-        live: world.live.clone(),
     })
 }
 

@@ -59,7 +59,7 @@ impl World {
     pub(super) fn apply(&mut self, command: Command) -> Outcome {
         let before = self.state.image().clone();
         let index = before.index + 1;
-        let Applied { outcome, records } = self.state.apply(index, &command);
+        let Applied { outcome, records } = self.state.apply(index, &command, &self.live);
         self.folded.fold(index, &records);
         let after = self.state.image();
         assert_eq!(&self.folded, after, "the fold of the records is the state");
@@ -98,7 +98,6 @@ impl World {
             default_flush_mode: FlushMode::Ack,
             directory_epoch: Default::default(),
             offline_directories: Vec::new(),
-            live: self.live.clone(),
         }
     }
 
@@ -123,11 +122,9 @@ impl World {
     pub(super) fn unfence(&mut self, id: i32) {
         self.live.insert(BrokerId(id));
         let (broker_id, broker_epoch) = (BrokerId(id), self.epoch(id));
-        let live = self.live.clone();
         let outcome = self.apply(Command::UnfenceBroker {
             broker_id,
             broker_epoch,
-            live,
         });
         assert_eq!(outcome, Outcome::Done);
     }
@@ -136,22 +133,18 @@ impl World {
     pub(super) fn fence(&mut self, id: i32) {
         self.live.remove(&BrokerId(id));
         let (broker_id, broker_epoch) = (BrokerId(id), self.epoch(id));
-        let live = self.live.clone();
         let outcome = self.apply(Command::FenceBroker {
             broker_id,
             broker_epoch,
-            live,
         });
         assert_eq!(outcome, Outcome::Done);
     }
 
     pub(super) fn shut_down(&mut self, id: i32) -> Outcome {
         let (broker_id, broker_epoch) = (BrokerId(id), self.epoch(id));
-        let live = self.live.clone();
         self.apply(Command::BeginControlledShutdown {
             broker_id,
             broker_epoch,
-            live,
         })
     }
 
@@ -186,24 +179,20 @@ impl World {
     pub(super) fn fail_directory(&mut self, id: i32) {
         let broker = self.state.image().broker(BrokerId(id)).unwrap();
         let (broker_epoch, directories) = (broker.epoch, broker.directory_ids.clone());
-        let live = self.live.clone();
         let outcome = self.apply(Command::FailDirectories {
             broker_id: BrokerId(id),
             broker_epoch,
             directories,
-            live,
         });
         assert_eq!(outcome, Outcome::Done);
     }
 
     pub(super) fn report_space(&mut self, id: i32, no_space: bool) {
         let (broker_id, broker_epoch) = (BrokerId(id), self.epoch(id));
-        let live = self.live.clone();
         let outcome = self.apply(Command::ReportSpace {
             broker_id,
             broker_epoch,
             no_space,
-            live,
         });
         assert_eq!(outcome, Outcome::Done);
     }
@@ -216,12 +205,10 @@ impl World {
             last_epoch: LeaderEpoch::new(last_epoch),
             log_end_offset: Offset::saturating(end),
         }];
-        let live = self.live.clone();
         let outcome = self.apply(Command::ReportLogs {
             broker_id,
             broker_epoch,
             logs,
-            live,
         });
         assert_eq!(outcome, Outcome::Done);
     }
@@ -229,23 +216,19 @@ impl World {
     /// Reports a broker's replica as damaged and returns the new partition state.
     pub(super) fn report_damage(&mut self, id: i32, of: PartitionId) -> PartitionRecord {
         let (broker_id, broker_epoch) = (BrokerId(id), self.epoch(id));
-        let live = self.live.clone();
         let outcome = self.apply(Command::ReportDamage {
             broker_id,
             broker_epoch,
             partitions: vec![of],
-            live,
         });
         assert_eq!(outcome, Outcome::Done);
         self.record(of)
     }
 
     pub(super) fn create(&mut self, topics: Vec<CreateTopic>) -> Vec<Result<(), CommandError>> {
-        let live = self.live.clone();
         match self.apply(Command::CreateTopics {
             topics,
             validate_only: false,
-            live,
         }) {
             Outcome::CreatedTopics(answers) => answers
                 .into_iter()
@@ -302,13 +285,11 @@ impl World {
         proposal: AlterPartition,
     ) -> Result<PartitionRecord, AlterPartitionError> {
         let (broker_id, broker_epoch) = (BrokerId(sender), self.epoch(sender));
-        let live = self.live.clone();
         let partitions = vec![proposal];
         let command = Command::AlterPartition {
             broker_id,
             broker_epoch,
             partitions,
-            live,
         };
         match self.apply(command) {
             Outcome::AlteredPartitions(mut answers) => answers.pop().unwrap().1,
@@ -327,9 +308,8 @@ impl World {
                 .map(|&(name, number)| (name.to_owned(), PartitionIndex(number)));
             named.collect()
         });
-        let live = self.live.clone();
         let request = ElectLeaders { kind, partitions };
-        match self.apply(Command::ElectLeaders { request, live }) {
+        match self.apply(Command::ElectLeaders { request }) {
             Outcome::Elections(answers) => answers.into_iter().map(|answer| answer.2).collect(),
             other => panic!("{other:?}"),
         }
@@ -347,11 +327,9 @@ impl World {
             partition: id.partition,
             replicas: target.map(ids),
         }];
-        let live = self.live.clone();
         match self.apply(Command::AlterPartitionReassignments {
             reassignments,
             allow_replication_factor_change: true,
-            live,
         }) {
             Outcome::Reassigned(mut answers) => answers.pop().unwrap(),
             other => panic!("{other:?}"),

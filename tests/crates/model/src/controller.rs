@@ -92,7 +92,6 @@ impl Controller {
                 seed: 0,
             }],
             validate_only: false,
-            live: controller.live.clone(),
         });
         controller
     }
@@ -105,7 +104,6 @@ impl Controller {
                 self.apply(Command::FenceBroker {
                     broker_id: *broker,
                     broker_epoch: self.incarnation(*broker),
-                    live: self.live.clone(),
                 });
             }
             Event::Unfence(broker) => {
@@ -113,7 +111,6 @@ impl Controller {
                 self.apply(Command::UnfenceBroker {
                     broker_id: *broker,
                     broker_epoch: self.incarnation(*broker),
-                    live: self.live.clone(),
                 });
             }
             Event::Register(broker, loss) => {
@@ -135,7 +132,7 @@ impl Controller {
             Command::RegisterBroker(_) => (last / INDEX_STEP + 1) * INDEX_STEP,
             _ => last + 1,
         };
-        let outcome = self.state.apply(index, &command).outcome;
+        let outcome = self.state.apply(index, &command, &self.live).outcome;
         self.contents = encode(&self.state.to_records());
         outcome
     }
@@ -161,7 +158,6 @@ impl Controller {
             default_flush_mode: mode,
             directory_epoch: Default::default(),
             offline_directories: Vec::new(),
-            live: self.live.clone(),
         }
     }
 
@@ -188,7 +184,6 @@ impl Controller {
                 isr,
                 recovered: proposal.recovered,
             }],
-            live: self.live.clone(),
         });
         let Outcome::AlteredPartitions(mut answers) = outcome else {
             return IsrResponse::Unknown;

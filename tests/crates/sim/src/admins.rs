@@ -127,7 +127,7 @@ impl Admins<'_> {
     fn draw(&mut self) -> Option<Command> {
         let name = self.rng.pick(&NAMES)?.to_owned();
         self.request_count += 1;
-        let (seed, live) = (self.request_count, controllers::live());
+        let seed = self.request_count;
         let validate_only = false;
         let partition = PartitionIndex(0);
         let mut replicas = |_| BrokerId(i32::try_from(self.rng.index(BROKERS)).unwrap_or(0) + 1);
@@ -144,7 +144,6 @@ impl Admins<'_> {
                     seed,
                 }],
                 validate_only,
-                live,
             },
             3 => Command::DeleteTopics {
                 topics: vec![DeleteTopic {
@@ -159,7 +158,6 @@ impl Admins<'_> {
                     seed,
                 }],
                 validate_only,
-                live,
             },
             5 => Command::AlterConfigs {
                 alterations: vec![ConfigAlteration {
@@ -175,7 +173,6 @@ impl Admins<'_> {
                     replicas: (moves == 6).then(|| target.into_iter().collect()),
                 }],
                 allow_replication_factor_change: true,
-                live,
             },
         })
     }

@@ -79,23 +79,20 @@ impl Controllers {
 
 impl World {
     /// Commits a command, checks the metadata invariants and schedules delivery to all brokers.
-    pub(crate) fn commit(&mut self, mut command: Command) -> (u64, Outcome) {
-        let mut candidates = None;
-        if let Some(live) = command.live_mut() {
-            *live = self.controllers.live(self.instant());
-            candidates = Some(live.clone());
-        }
+    pub(crate) fn commit(&mut self, command: Command) -> (u64, Outcome) {
+        let live = self.controllers.live(self.instant());
         let before = self.controllers.image().clone();
         let index = before.index + 1;
-        let applied = self.controllers.state.apply(index, &command);
+        let applied = self.controllers.state.apply(index, &command, &live);
         let mut found = Vec::new();
         let controllers = &mut self.controllers;
         let (standby, state) = (&mut controllers.standby, &controllers.state);
-        standby.follow(index, &command, &applied, state, &mut found);
+        standby.follow(index, &command, &live, &applied, state, &mut found);
         self.found(found);
         let after = self.controllers.image().clone();
         let unfences = matches!(command, Command::UnfenceBroker { .. });
-        if let (Some(sessions), Some(live)) = (&mut self.controllers.sessions, candidates)
+        if let Some(sessions) = &mut self.controllers.sessions
+            && command.needs_live_brokers()
             && after.partitions().any(|(_, record)| record.wants_leader())
             && !unfences
         {
@@ -391,11 +388,10 @@ impl World {
             }
             for due in due {
                 self.check_fencing(due.action);
-                let live = self.controllers.live(now);
                 let Some(sessions) = &self.controllers.sessions else {
                     return;
                 };
-                let command = sessions.command(due, live);
+                let command = sessions.command(due);
                 self.commit(command);
                 if let Some(sessions) = &mut self.controllers.sessions {
                     sessions.proposed(due, true, now);

@@ -131,7 +131,6 @@ impl World {
                             kind: ElectionKind::Preferred,
                             partitions: None,
                         },
-                        live: std::collections::BTreeSet::new(),
                     });
                 }
             }
@@ -357,7 +356,6 @@ impl World {
                 replicas,
             }],
             allow_replication_factor_change: false,
-            live: std::collections::BTreeSet::new(),
         });
     }
 

@@ -1,8 +1,11 @@
 //! A standby controller that applies the same metadata log and periodically restarts from a
 //! snapshot, to check that both are deterministic (C-2, C-3).
 
+use std::collections::BTreeSet;
+
 use ottla_invariants::Violation;
 use ottla_metadata::{Applied, ClusterState, Command, decode, encode};
+use ottla_types::BrokerId;
 
 /// Number of commands between snapshots.
 const SNAPSHOT_EVERY: usize = 40;
@@ -35,13 +38,14 @@ impl Standby {
         &mut self,
         index: u64,
         command: &Command,
+        live: &BTreeSet<BrokerId>,
         applied: &Applied,
         leader: &ClusterState,
         found: &mut Vec<Violation>,
     ) {
-        let entry = encode(command);
-        match decode::<Command>(&entry) {
-            Ok(command) if self.state.apply(index, &command) == *applied => {}
+        let entry = encode(&(command, live));
+        match decode::<(Command, BTreeSet<BrokerId>)>(&entry) {
+            Ok((command, live)) if self.state.apply(index, &command, &live) == *applied => {}
             read => found.push(Violation::new(
                 "C-2",
                 format!(
@@ -70,8 +74,8 @@ impl Standby {
         let before = encode(&self.state);
         self.state = decode(&self.snapshot).unwrap_or_default();
         for (index, entry) in &self.tail {
-            if let Ok(command) = decode::<Command>(entry) {
-                self.state.apply(*index, &command);
+            if let Ok((command, live)) = decode::<(Command, BTreeSet<BrokerId>)>(entry) {
+                self.state.apply(*index, &command, &live);
             }
         }
         if encode(&self.state) != before {
@@ -86,7 +90,6 @@ impl Standby {
 
 #[cfg(test)]
 mod tests {
-    use ottla_types::BrokerId;
 
     use super::*;
 
@@ -94,12 +97,13 @@ mod tests {
     fn c2_a_diverged_controller_is_detected() {
         let (mut leader, mut standby) = (ClusterState::default(), Standby::default());
         let mut found = Vec::new();
+        let live = BTreeSet::new();
         for index in 1..100 {
             let command = Command::UnregisterBroker {
                 broker_id: BrokerId(1),
             };
-            let applied = leader.apply(index, &command);
-            standby.follow(index, &command, &applied, &leader, &mut found);
+            let applied = leader.apply(index, &command, &live);
+            standby.follow(index, &command, &live, &applied, &leader, &mut found);
         }
         assert!(found.is_empty(), "{found:?}");
         let bootstrap = Command::Bootstrap {
@@ -107,10 +111,11 @@ mod tests {
             features: std::collections::BTreeMap::new(),
             formation_id: uuid::Uuid::nil(),
         };
-        let applied = leader.apply(100, &bootstrap);
+        let applied = leader.apply(100, &bootstrap, &live);
         standby.follow(
             100,
             &bootstrap,
+            &live,
             &applied,
             &ClusterState::default(),
             &mut found,

@@ -1,6 +1,6 @@
 //! Creates, deletes and recreates the topic that clients use.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use ottla_metadata::{
     AlterConfigOp, Command, ConfigAlteration, ConfigResource, CreateTopic, DeleteTopic, TopicRef,
@@ -97,7 +97,6 @@ impl World {
                 seed: self.params.seed,
             }],
             validate_only: false,
-            live: BTreeSet::new(),
         });
     }
 

@@ -5,9 +5,12 @@
 
 use serde::{Serialize, de::DeserializeOwned};
 
+use std::collections::BTreeSet;
+
 use ottla_metadata::{
     ClusterState, Command, Image, Outcome, Record, decode, encode, violations_between,
 };
+use ottla_types::BrokerId;
 
 use crate::allocations::within;
 
@@ -18,7 +21,7 @@ pub fn run(input: &[u8]) {
     };
     match selector % 4 {
         0 => {
-            if let Some(commands) = round_trip::<Vec<Command>>(body) {
+            if let Some(commands) = round_trip::<Vec<(Command, BTreeSet<BrokerId>)>>(body) {
                 apply_commands(&commands);
             }
         }
@@ -38,12 +41,12 @@ pub fn run(input: &[u8]) {
     }
 }
 
-fn apply_commands(commands: &[Command]) {
+fn apply_commands(commands: &[(Command, BTreeSet<BrokerId>)]) {
     let mut state = ClusterState::default();
     let mut folded = Image::default();
-    for (index, command) in (1..).zip(commands) {
+    for (index, (command, live)) in (1..).zip(commands) {
         let before = state.image().clone();
-        let applied = state.apply(index, command);
+        let applied = state.apply(index, command, live);
         applied
             .records
             .iter()

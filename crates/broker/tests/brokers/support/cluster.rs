@@ -190,7 +190,6 @@ impl Cluster {
         let command = Command::CreateTopics {
             topics: vec![topic],
             validate_only: false,
-            live: Default::default(),
         };
         let (index, outcome) = self.any().execute(command, soon()).await.unwrap();
         let Outcome::CreatedTopics(created) = outcome else {

@@ -79,15 +79,12 @@ impl FakeController {
     }
 
     /// Applies a command as the active controller would. Returns its log index and outcome.
-    pub(crate) fn apply(&self, mut command: Command) -> (u64, Outcome) {
+    pub(crate) fn apply(&self, command: Command) -> (u64, Outcome) {
         let mut state = self.state.lock();
         let alive: BTreeSet<BrokerId> = state.streams.keys().copied().collect();
-        if let Some(live) = command.live_mut() {
-            *live = alive;
-        }
         state.index += 1;
         let index = state.index;
-        let applied = state.cluster.apply(index, &command);
+        let applied = state.cluster.apply(index, &command, &alive);
         let violations = state.cluster.image().violations();
         assert!(violations.is_empty(), "{violations:?}");
         state.log.push((index, applied.records));
@@ -132,7 +129,6 @@ impl FakeController {
                 self.apply(Command::BeginControlledShutdown {
                     broker_id: id,
                     broker_epoch: epoch,
-                    live: BTreeSet::new(),
                 });
             }
             may_shut_down = self.image().partitions_led_by(id).next().is_none();
@@ -143,7 +139,6 @@ impl FakeController {
             self.apply(Command::UnfenceBroker {
                 broker_id: id,
                 broker_epoch: epoch,
-                live: BTreeSet::new(),
             });
         }
         let fenced = self.image().broker(id).is_none_or(|broker| broker.fenced);
@@ -173,7 +168,6 @@ impl FakeController {
                 broker_id,
                 broker_epoch,
                 directories,
-                live: BTreeSet::new(),
             });
         }
         if beat.no_space != broker.no_space {
@@ -181,7 +175,6 @@ impl FakeController {
                 broker_id,
                 broker_epoch,
                 no_space: beat.no_space,
-                live: BTreeSet::new(),
             });
         }
     }
@@ -200,11 +193,9 @@ impl FakeController {
             }
             state.streams.remove(&id);
         }
-        let live = BTreeSet::new();
         self.apply(Command::FenceBroker {
             broker_id: id,
             broker_epoch: epoch,
-            live,
         });
     }
 }

@@ -223,10 +223,9 @@ impl BrokerAccess for FakeBroker {
             };
             return timed_out.boxed();
         }
-        let Command::CreateTopics { topics, live, .. } = command else {
+        let Command::CreateTopics { topics, .. } = command else {
             return async { Err(ControllerError::TimedOut) }.boxed();
         };
-        assert_eq!(live, BTreeSet::new());
         let CreateTopic {
             name,
             partitions,

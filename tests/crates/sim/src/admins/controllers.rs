@@ -50,7 +50,6 @@ impl Controllers {
             default_flush_mode: FlushMode::Ack,
             directory_epoch: Default::default(),
             offline_directories: Vec::new(),
-            live: live(),
         }));
         let broker_epoch = match outcome {
             Outcome::Registered { broker_epoch } => broker_epoch,
@@ -59,7 +58,6 @@ impl Controllers {
         self.commit(&Command::UnfenceBroker {
             broker_id,
             broker_epoch,
-            live: live(),
         });
     }
 
@@ -74,7 +72,7 @@ impl Controllers {
 
     /// Applies a command. Returns its outcome and whether the metadata changed.
     pub(super) fn commit(&mut self, command: &Command) -> (Outcome, bool) {
-        let applied = self.state.apply(self.image().index + 1, command);
+        let applied = self.state.apply(self.image().index + 1, command, &live());
         let changed = !applied.records.is_empty();
         if changed {
             self.states.push(Arc::new(self.image().clone()));

@@ -1,6 +1,6 @@
 //! Creates the offsets topic and feeds its committed records to the group invariant checker.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use ottla_coordinator::{OffsetsRecord, partition_for_group};
 use ottla_coordinator_runtime::groups::OFFSETS_TOPIC;
@@ -26,7 +26,6 @@ impl World {
                 seed: self.params.seed,
             }],
             validate_only: false,
-            live: BTreeSet::new(),
         });
         for partition in (0..params.partitions).map(PartitionIndex) {
             let id = PartitionId {
