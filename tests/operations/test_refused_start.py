@@ -65,7 +65,7 @@ def test_a_combined_node(start_cluster: Callable[..., OttlaProcesses]) -> None:
     cluster.stop(1)
     assert_refused(cluster, 1, "belongs to cluster", {"cluster.id": "another"})
     shutil.rmtree(cluster.data_dir(1) / "__cluster_metadata")
-    assert_refused(cluster, 1, "formed anew")
+    assert_refused(cluster, 1, "quorum was recreated")
 
 
 def test_separate_roles(binary: Path, start_cluster: Callable[..., OttlaProcesses]) -> None:
@@ -96,7 +96,7 @@ def test_separate_roles(binary: Path, start_cluster: Callable[..., OttlaProcesse
 
     shutil.rmtree(cluster.data_dir(101))
     cluster.restart(101)
-    assert_refused(cluster, 1, "formed anew")
+    assert_refused(cluster, 1, "quorum was recreated")
     shutil.rmtree(cluster.data_dir(1))
     assert_refused(cluster, 1, "the cluster id is", {"cluster.id": "another"})
 

@@ -31,10 +31,10 @@ impl Balance {
                 () = active.ended.cancelled() => return,
                 _ = ticks.tick() => {}
             }
-            let worth = self
-                .cluster
-                .read(|_, tally| tally.offline() > 0 || (self.preferred && tally.imbalanced() > 0));
-            if worth {
+            let needed = self.cluster.read(|_, counts| {
+                counts.offline() > 0 || (self.preferred && counts.imbalanced() > 0)
+            });
+            if needed {
                 self.elect(&active).await;
             }
         }

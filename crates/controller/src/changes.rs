@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_dropped_is_not_passed_over_in_silence() {
+    fn evicted_entries_are_reported_as_missing() {
         let mut changes = Changes::starting_at(5);
         assert_eq!(changes.after(4), None);
         assert_eq!(changes.after(5), Some(Vec::new()));

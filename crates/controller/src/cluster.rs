@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use ottla_metadata::{ClusterState, Command, Image, Outcome, Record};
 use ottla_types::BrokerId;
 
-use crate::{changes::Changes, tally::Tally};
+use crate::{changes::Changes, counts::PartitionCounts};
 
 /// The newest `metadata.version` whose commands this code knows how to apply.
 pub(crate) const METADATA_VERSION: i16 = 27;
@@ -37,7 +37,7 @@ struct Applied {
     state: ClusterState,
     index: u64,
     changes: Changes,
-    tally: Tally,
+    counts: PartitionCounts,
 }
 
 /// The reason why a committed entry cannot be applied.
@@ -62,7 +62,7 @@ impl Cluster {
             state: ClusterState::default(),
             index: 0,
             changes: Changes::default(),
-            tally: Tally::default(),
+            counts: PartitionCounts::default(),
         };
         Cluster {
             applied: RwLock::new(applied),
@@ -83,7 +83,7 @@ impl Cluster {
         let decided = applied.state.apply(index, command, live);
         check_version(applied.state.image())?;
         for record in &decided.records {
-            applied.tally.record(record);
+            applied.counts.record(record);
         }
         if !decided.records.is_empty() {
             applied
@@ -114,7 +114,7 @@ impl Cluster {
         check_version(state.image())?;
         {
             let mut applied = self.applied.write();
-            applied.tally = Tally::of(state.image());
+            applied.counts = PartitionCounts::of(state.image());
             applied.changes = Changes::starting_at(index);
             applied.state = state;
             applied.index = index;
@@ -156,9 +156,9 @@ impl Cluster {
     }
 
     /// Runs a short closure on the image and the partition counts under the read lock.
-    pub(crate) fn read<T>(&self, look: impl FnOnce(&Image, &Tally) -> T) -> T {
+    pub(crate) fn read<T>(&self, read: impl FnOnce(&Image, &PartitionCounts) -> T) -> T {
         let applied = self.applied.read();
-        look(applied.state.image(), &applied.tally)
+        read(applied.state.image(), &applied.counts)
     }
 }
 

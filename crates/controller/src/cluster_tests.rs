@@ -12,14 +12,14 @@ use ottla_metadata::Outcome;
 use ottla_rpc::{PROTOCOL_VERSION, convert::uuid_bytes, raft::RaftMessage};
 use ottla_types::BrokerId;
 
-use harness::{LIMIT, Net, create_topic, until};
+use harness::{LIMIT, TestQuorum, create_topic, until};
 
 /// The bound on controller failover time on a loaded CI machine (F-3).
 const FAILOVER_LIMIT: Duration = Duration::from_secs(6);
 
 #[tokio::test]
 async fn a_single_voter_forms_alone() {
-    let mut net = Net::new(1);
+    let mut net = TestQuorum::new(1);
     net.start_all().await;
     let id = net.handle(1).wait_formed().await.unwrap();
     assert_eq!(id.len(), 22);
@@ -29,10 +29,10 @@ async fn a_single_voter_forms_alone() {
 }
 
 #[tokio::test]
-async fn a_start_that_is_broken_off_ends_quietly() {
-    let mut net = Net::new(1);
+async fn a_cancelled_start_releases_the_store() {
+    let mut net = TestQuorum::new(1);
     let start = tokio::time::timeout(Duration::ZERO, net.try_start(1)).await;
-    assert!(start.is_err(), "it was to take longer than that");
+    assert!(start.is_err(), "the start should have been cancelled");
     // The cancelled start soon releases the store, which must still be usable.
     while net.try_start(1).await.is_err() {
         tokio::time::sleep(Duration::from_millis(10)).await;
@@ -43,7 +43,7 @@ async fn a_start_that_is_broken_off_ends_quietly() {
 
 #[tokio::test]
 async fn three_voters_form_one_quorum_and_survive_the_loss_of_its_leader() {
-    let mut net = Net::new(3);
+    let mut net = TestQuorum::new(3);
     net.start_all().await;
     let first = net.active().await;
     let cluster_id = net.handle(first).wait_formed().await.unwrap();
@@ -73,7 +73,7 @@ async fn three_voters_form_one_quorum_and_survive_the_loss_of_its_leader() {
 
 #[tokio::test]
 async fn a_leader_that_stops_hands_over() {
-    let mut net = Net::new(3);
+    let mut net = TestQuorum::new(3);
     net.start_all().await;
     let first = net.active().await;
     let began = Instant::now();
@@ -89,8 +89,8 @@ async fn a_leader_that_stops_hands_over() {
 }
 
 #[tokio::test]
-async fn everything_is_still_there_after_all_were_killed() {
-    let mut net = Net::new(3);
+async fn metadata_survives_killing_all_controllers() {
+    let mut net = TestQuorum::new(3);
     net.start_all().await;
     net.active().await;
     let cluster_id = net.handle(1).wait_formed().await.unwrap();
@@ -109,7 +109,7 @@ async fn everything_is_still_there_after_all_were_killed() {
 
 #[tokio::test]
 async fn a_voter_with_a_blank_disk_is_replaced_and_then_counts() {
-    let mut net = Net::new(3);
+    let mut net = TestQuorum::new(3);
     net.start_all().await;
     let active = net.active().await;
     net.execute(create_topic("before", 1)).await;
@@ -143,7 +143,7 @@ async fn a_voter_with_a_blank_disk_is_replaced_and_then_counts() {
 /// The follower must catch up even if nothing is written after the purge (C-13).
 #[tokio::test]
 async fn a_follower_behind_a_purged_log_converges_by_snapshot() {
-    let mut net = Net::new(3);
+    let mut net = TestQuorum::new(3);
     net.start_all().await;
     let active = net.active().await;
     let behind = net.followers(active)[0];
@@ -168,7 +168,7 @@ async fn a_follower_behind_a_purged_log_converges_by_snapshot() {
 /// A leader that loses its majority must stop being the active controller (B-10, P-17).
 #[tokio::test]
 async fn without_a_majority_nobody_is_active() {
-    let mut net = Net::new(3);
+    let mut net = TestQuorum::new(3);
     net.start_all().await;
     let active = net.active().await;
     let handle = net.handle(active);
@@ -186,7 +186,7 @@ async fn without_a_majority_nobody_is_active() {
 
 #[tokio::test]
 async fn a_configured_cluster_id_is_used_and_then_checked() {
-    let mut net = Net::new(1);
+    let mut net = TestQuorum::new(1);
     net.configure(|config| config.cluster_id = Some("ours".to_owned()));
     net.start_all().await;
     assert_eq!(net.handle(1).wait_formed().await.as_deref(), Some("ours"));
@@ -211,7 +211,7 @@ async fn a_configured_cluster_id_is_used_and_then_checked() {
 /// With a lease this long, only a leadership transfer can elect a successor in time.
 #[tokio::test]
 async fn a_handover_does_not_wait_for_the_lease() {
-    let mut net = Net::new(3);
+    let mut net = TestQuorum::new(3);
     net.configure(|config| {
         if config.node_id != BrokerId(1) {
             config.quorum.lease = LIMIT * 10;
@@ -230,7 +230,7 @@ async fn a_handover_does_not_wait_for_the_lease() {
 /// Pre-vote keeps an isolated voter from raising its term (P-19).
 #[tokio::test]
 async fn a_voter_without_a_majority_does_not_raise_its_term() {
-    let mut net = Net::new(3);
+    let mut net = TestQuorum::new(3);
     net.start_all().await;
     net.converge(&[1, 2, 3]).await;
     net.stop_all().await;
@@ -248,7 +248,7 @@ async fn a_voter_without_a_majority_does_not_raise_its_term() {
 
 #[tokio::test]
 async fn envelopes_of_another_version_or_identity_are_rejected() {
-    let mut net = Net::new(1);
+    let mut net = TestQuorum::new(1);
     net.start_all().await;
     let directory = uuid_bytes(net.handle(1).directory_id());
     for (protocol_version, from_node_id, to_node_id, reason) in [

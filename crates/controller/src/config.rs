@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_outside_the_voters_and_a_voter_named_twice_are_refused() {
+    fn a_node_outside_the_voters_and_a_voter_named_twice_are_rejected() {
         let config = |id, voters| ControllerConfig::new(BrokerId(id), voters, PathBuf::new());
         assert!(config(1, vec![voter(1), voter(2)]).check().is_ok());
         assert!(config(3, vec![voter(1), voter(2)]).check().is_err());

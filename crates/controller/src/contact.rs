@@ -12,7 +12,7 @@ use tokio::{sync::Notify, time::Instant};
 use crate::raft::ReplicaKey;
 
 #[derive(Clone, Copy)]
-struct Heard {
+struct LastContact {
     leader: Option<ReplicaKey>,
     at: Instant,
     /// Whether the leader's process is known to have exited.
@@ -23,7 +23,7 @@ struct Heard {
 
 /// This controller's last contact with a raft leader.
 pub(crate) struct Contact {
-    heard: Mutex<Heard>,
+    last: Mutex<LastContact>,
     lease: Duration,
     changed: Notify,
 }
@@ -32,52 +32,52 @@ impl Contact {
     /// Starts with a full lease, so that an existing leader has time to reach this controller.
     pub(crate) fn new(lease: Duration) -> Contact {
         let now = Instant::now();
-        let heard = Heard {
+        let last = LastContact {
             leader: None,
             at: now,
             gone: false,
             held_until: now,
         };
         Contact {
-            heard: Mutex::new(heard),
+            last: Mutex::new(last),
             lease,
             changed: Notify::new(),
         }
     }
 
     /// Renews the lease after accepting a message from `leader`.
-    pub(crate) fn heard(&self, leader: ReplicaKey) {
+    pub(crate) fn renew(&self, leader: ReplicaKey) {
         let now = Instant::now();
-        let heard = Heard {
+        let last = LastContact {
             leader: Some(leader),
             at: now,
             gone: false,
             held_until: now,
         };
-        *self.heard.lock() = heard;
+        *self.last.lock() = last;
     }
 
     /// Records that the leader's address refuses connections, so its process has exited.
     pub(crate) fn gone(&self, leader: ReplicaKey) {
         {
-            let mut heard = self.heard.lock();
-            if heard.leader != Some(leader) {
+            let mut last = self.last.lock();
+            if last.leader != Some(leader) {
                 return;
             }
-            heard.gone = true;
+            last.gone = true;
         }
         self.changed.notify_one();
     }
 
     /// Delays this controller's next election by one lease, after it has voted or been deposed.
     pub(crate) fn hold(&self) {
-        self.heard.lock().held_until = Instant::now() + self.lease;
+        self.last.lock().held_until = Instant::now() + self.lease;
     }
 
     /// Returns the earliest time to start an election, and whether the leader is known to be dead.
     pub(crate) fn ends(&self) -> (Instant, bool) {
-        let heard = *self.heard.lock();
-        ((heard.at + self.lease).max(heard.held_until), heard.gone)
+        let last = *self.last.lock();
+        ((last.at + self.lease).max(last.held_until), last.gone)
     }
 
     /// Waits until the leader's process is found to be dead.
@@ -99,12 +99,12 @@ mod tests {
             directory_id: Uuid::nil(),
         };
         let contact = Contact::new(Duration::from_secs(600));
-        contact.heard(leader);
+        contact.renew(leader);
         let (end, _) = contact.ends();
         assert!(end > Instant::now());
         contact.gone(leader);
         assert_eq!(contact.ends(), (end, true));
-        contact.heard(leader);
+        contact.renew(leader);
         assert!(contact.ends().0 >= end && !contact.ends().1);
     }
 }

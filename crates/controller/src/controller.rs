@@ -302,7 +302,7 @@ fn wire(
         shutdown: shutdown.clone(),
     });
     tasks.spawn(elections.clone().send_heartbeats());
-    tasks.spawn(elections.clone().stand());
+    tasks.spawn(elections.clone().run_elections());
     tasks.spawn(elections.clone().watch_leader());
     let formation = Arc::new(Formation {
         quorum: quorum.clone(),
@@ -340,11 +340,11 @@ fn wire(
     let hub = sessions.clone();
     tasks.spawn(leadership.run(publish, move |active, period| {
         hub.begin(&active, period);
-        period.spawn(formation.clone().mend(active.ended.clone()));
+        period.spawn(formation.clone().reconcile(active.ended.clone()));
         period.spawn(balance.clone().run(active));
     }));
 
-    let refusals = Arc::new(AtomicU64::new(0));
+    let rejections = Arc::new(AtomicU64::new(0));
     let (report, lag) = watch::channel(0);
     tasks.spawn(measure_lag(quorum.clone(), report, shutdown.clone()));
     let raft = RaftService {
@@ -365,7 +365,7 @@ fn wire(
         permits: proposal_permits(),
         tasks: tasks.clone(),
         shutdown: shutdown.clone(),
-        refusals: refusals.clone(),
+        rejections: rejections.clone(),
     };
     tasks.spawn(serve(listener, raft, brokers, shutdown.clone()));
 
@@ -375,7 +375,7 @@ fn wire(
         sessions,
         active: active.clone(),
         activations,
-        refusals,
+        rejections,
         lag,
     };
     let leadership = leadership_token;

@@ -55,7 +55,7 @@ impl Elections {
     }
 
     /// Starts a raft election whenever the leader lease expires.
-    pub(crate) async fn stand(self: Arc<Self>) {
+    pub(crate) async fn run_elections(self: Arc<Self>) {
         let mut changes = self.quorum.changes();
         let mut not_before = Instant::now();
         let mut led = false;
@@ -73,18 +73,18 @@ impl Elections {
                 not_before = self.after(self.timing.vote_timeout);
             }
             let alone = state.all_voters() == BTreeSet::from([self.quorum.me()]);
-            let may_stand = matches!(state.role, Role::Follower | Role::Candidate)
+            let may_campaign = matches!(state.role, Role::Follower | Role::Candidate)
                 && state.is_voter(self.quorum.me())
                 && !self.resigning.is_cancelled();
             let at = if alone {
                 not_before
             } else {
-                self.stand_at().max(not_before)
+                self.election_time().max(not_before)
             };
             tokio::select! {
                 () = self.shutdown.cancelled() => return,
-                () = tokio::time::sleep_until(at), if may_stand => {}
-                () = self.contact.changed(), if may_stand => continue,
+                () = tokio::time::sleep_until(at), if may_campaign => {}
+                () = self.contact.changed(), if may_campaign => continue,
                 changed = changes.changed() => {
                     if changed.is_err() { return }
                     continue;
@@ -99,7 +99,7 @@ impl Elections {
     }
 
     /// Returns the time of the next election: the end of the lease plus jitter.
-    fn stand_at(&self) -> Instant {
+    fn election_time(&self) -> Instant {
         let (lease_end, gone) = self.contact.ends();
         let jitter = if gone {
             JITTER_LEADER_GONE
@@ -145,7 +145,7 @@ impl Elections {
         if let Some(mut client) = self.peers.client(leader.node_id) {
             let request = Request::new(self.peers.envelope(leader, Vec::new()));
             if let Ok(stream) = client.watch(request).await {
-                self.peers.answered(leader);
+                self.peers.record_response(leader);
                 let mut stream = stream.into_inner();
                 while let Ok(Some(_)) = stream.message().await {}
                 self.peers.broke(leader.node_id);
@@ -168,7 +168,7 @@ impl Elections {
         let me = self.quorum.me();
         // Among equal logs, the latest response is the best sign of a live voter.
         let candidates = state.all_voters().into_iter().filter_map(|voter| {
-            let responded = self.peers.last_answer(voter)?;
+            let responded = self.peers.last_response(voter)?;
             let is_live = responded.elapsed() < self.timing.lease;
             is_live.then_some((state.matched.get(&voter), responded, voter))
         });
@@ -180,7 +180,7 @@ impl Elections {
         let waited = tokio::time::timeout(self.timing.lease, successor)
             .await
             .is_ok();
-        tracing::info!(successor = waited, "leadership given up");
+        tracing::info!(successor = waited, "resigned as raft leader");
     }
 }
 

@@ -30,7 +30,7 @@ const ROUND: Duration = Duration::from_millis(200);
 /// The timeout of an `Identify` call to a voter.
 const IDENTIFY_LIMIT: Duration = Duration::from_millis(500);
 /// A voter that responded this recently is not asked for its directory id again.
-const ANSWER_FRESH: Duration = Duration::from_secs(1);
+const RECENT_RESPONSE: Duration = Duration::from_secs(1);
 /// A voter that is no longer configured is removed after being unresponsive for this long.
 const DEPARTED_AFTER: Duration = Duration::from_secs(60);
 /// A learner this close to the end of the log has caught up.
@@ -54,7 +54,7 @@ impl Formation {
     /// Waits until this controller is part of a quorum. The lowest configured node id forms it.
     pub(crate) async fn form(self: Arc<Self>) {
         let lowest = self.peers.voters().keys().next().copied();
-        let mut told = false;
+        let mut logged = false;
         while matches!(self.quorum.is_blank().await, Ok(true)) {
             if lowest == Some(self.quorum.me().node_id)
                 && let Some(members) = self.all_blank().await
@@ -65,9 +65,9 @@ impl Formation {
                 }
                 continue;
             }
-            if !told {
+            if !logged {
                 tracing::info!("waiting for the quorum to form");
-                told = true;
+                logged = true;
             }
             tokio::select! {
                 () = self.shutdown.cancelled() => return,
@@ -95,7 +95,7 @@ impl Formation {
                 ?voters,
                 configured = ?configured.keys().collect::<Vec<_>>(),
                 "controller.quorum.voters names no majority of this quorum's voters: without the others \
-                 nobody can lead; name and start them, and give them up one at a time"
+                 no leader can be elected; list and start them, then remove them one at a time"
             );
         }
     }
@@ -107,10 +107,10 @@ impl Formation {
             .voters()
             .values()
             .map(|voter| self.identify(voter));
-        let answers = futures::future::join_all(calls).await;
+        let responses = futures::future::join_all(calls).await;
         let mut members = BTreeMap::new();
-        for (voter, answer) in self.peers.voters().values().zip(answers) {
-            let identified = answer.filter(|identified| identified.blank)?;
+        for (voter, response) in self.peers.voters().values().zip(responses) {
+            let identified = response.filter(|identified| identified.blank)?;
             members.insert(identified.key, address(voter));
         }
         Some(members)
@@ -129,7 +129,7 @@ impl Formation {
         let reply = match tokio::time::timeout(IDENTIFY_LIMIT, client.identify(request)).await {
             Ok(Ok(reply)) => reply.into_inner(),
             Ok(Err(status)) if status.code() == tonic::Code::FailedPrecondition => {
-                tracing::warn!(voter = %voter.node_id, reason = status.message(), "voter refused");
+                tracing::warn!(voter = %voter.node_id, reason = status.message(), "voter rejected the call");
                 return None;
             }
             Ok(Err(_)) | Err(_) => return None,
@@ -141,7 +141,7 @@ impl Formation {
         }
         if reply.node_id != voter.node_id.get() {
             let (expected, found) = (voter.node_id.get(), reply.node_id);
-            tracing::warn!(expected, found, "another node answers at a voter's address");
+            tracing::warn!(expected, found, "unexpected node id at a voter's address");
             return None;
         }
         if !self.peers.same_cluster(&reply.cluster_id) {
@@ -160,8 +160,8 @@ impl Formation {
     }
 
     /// Reconciles the raft membership with the configured voters until `ended` is cancelled.
-    pub(crate) async fn mend(self: Arc<Self>, ended: CancellationToken) {
-        let (mut strangers, began) = (BTreeSet::new(), Instant::now());
+    pub(crate) async fn reconcile(self: Arc<Self>, ended: CancellationToken) {
+        let (mut foreign_stores, began) = (BTreeSet::new(), Instant::now());
         loop {
             tokio::select! {
                 () = ended.cancelled() => return,
@@ -170,7 +170,7 @@ impl Formation {
             // Stay cancellable: a membership change that another leader overwrites may never
             // return.
             if let Some(Err(error)) = ended
-                .run_until_cancelled(self.mend_once(&mut strangers, began))
+                .run_until_cancelled(self.reconcile_once(&mut foreign_stores, began))
                 .await
             {
                 tracing::info!(%error, "membership change postponed");
@@ -178,11 +178,11 @@ impl Formation {
         }
     }
 
-    /// Makes at most one membership change. `strangers` holds the non-member stores already logged,
+    /// Makes at most one membership change. `foreign_stores` holds the non-member stores already logged,
     /// and `began` is when this controller became active.
-    async fn mend_once(
+    async fn reconcile_once(
         &self,
-        strangers: &mut BTreeSet<ReplicaKey>,
+        foreign_stores: &mut BTreeSet<ReplicaKey>,
         began: Instant,
     ) -> Result<(), ProposeError> {
         let state = self.quorum.state();
@@ -191,7 +191,7 @@ impl Formation {
             return self.quorum.finish_change().await;
         }
         for voter in self.peers.voters().values() {
-            if self.looks_fine(&state, voter.node_id) {
+            if self.is_responsive(&state, voter.node_id) {
                 continue;
             }
             let Some(identified) = self.identify(voter).await else {
@@ -200,21 +200,21 @@ impl Formation {
             if let Some(step) = next_step(&state, identified, self.quorum.me()) {
                 return self.take(step, voter).await;
             }
-            if is_stranger(&state, identified) && strangers.insert(identified.key) {
+            if is_foreign_store(&state, identified) && foreign_stores.insert(identified.key) {
                 tracing::error!(
                     controller = %identified.key,
                     "a controller stays out of the quorum: its metadata directory is neither empty nor \
-                     one that votes here; stop it, set that directory aside, and start it again"
+                     part of this quorum; stop it, move that directory away, and start it again"
                 );
             }
         }
         let is_silent = |key: &ReplicaKey| {
-            let heard = self.peers.last_answer(*key);
+            let heard = self.peers.last_response(*key);
             heard.map_or(began, |at| at.max(began)).elapsed() >= DEPARTED_AFTER
         };
         let configured: BTreeSet<BrokerId> = self.peers.voters().keys().copied().collect();
         if let Some(old) = departed(&state, &configured, is_silent) {
-            tracing::warn!(%old, "a voter is configured no more and does not answer, removing it");
+            tracing::warn!(%old, "removing an unresponsive voter that is no longer configured");
             return self.quorum.remove_voter(old).await;
         }
         Ok(())
@@ -222,7 +222,7 @@ impl Formation {
 
     /// Returns whether the voter with this node id recently responded with its expected directory
     /// id.
-    fn looks_fine(&self, state: &QuorumState, node_id: BrokerId) -> bool {
+    fn is_responsive(&self, state: &QuorumState, node_id: BrokerId) -> bool {
         if node_id == self.quorum.me().node_id {
             return true;
         }
@@ -230,8 +230,8 @@ impl Formation {
             .all_voters()
             .into_iter()
             .find(|key| key.node_id == node_id);
-        let answered = voter.and_then(|key| self.peers.last_answer(key));
-        answered.is_some_and(|at| at.elapsed() < ANSWER_FRESH)
+        let record_response = voter.and_then(|key| self.peers.last_response(key));
+        record_response.is_some_and(|at| at.elapsed() < RECENT_RESPONSE)
     }
 
     async fn take(&self, step: Step, voter: &Voter) -> Result<(), ProposeError> {
@@ -246,7 +246,7 @@ impl Formation {
                 self.quorum.add_learner(new, address(voter)).await
             }
             Step::Promote(new) => {
-                tracing::info!(%new, "a controller has caught up and gets its vote");
+                tracing::info!(%new, "promoting a caught-up controller to voter");
                 self.quorum.promote(new).await
             }
         }
@@ -271,7 +271,7 @@ fn next_step(state: &QuorumState, identified: Identified, me: ReplicaKey) -> Opt
         return None;
     }
     let learner = state.learners.contains(&key);
-    if is_stranger(state, identified) {
+    if is_foreign_store(state, identified) {
         return None;
     }
     if let Some(old) = voters.iter().find(same_node) {
@@ -306,7 +306,7 @@ fn departed(
 
 /// Returns whether a non-member has a non-empty store. It may belong to another quorum or to an
 /// uncommitted attempt to join this one, so an operator must decide.
-fn is_stranger(state: &QuorumState, identified: Identified) -> bool {
+fn is_foreign_store(state: &QuorumState, identified: Identified) -> bool {
     let key = &identified.key;
     !identified.blank && !state.learners.contains(key) && !state.all_voters().contains(key)
 }
@@ -366,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dead_voter_goes_once_its_successor_votes() {
+    fn a_dead_voter_is_removed_once_its_successor_votes() {
         let mut state = QuorumState {
             voters: vec![BTreeSet::from([key(1, 1), key(2, 2), key(3, 3)])],
             ..QuorumState::default()
@@ -391,12 +391,15 @@ mod tests {
             blank: false,
         };
         assert_eq!(next_step(&state, stranger, me), None);
-        assert!(is_stranger(&state, stranger), "and an operator is told");
+        assert!(
+            is_foreign_store(&state, stranger),
+            "the foreign store is reported"
+        );
         let known = Identified {
             key: key(3, 3),
             blank: false,
         };
         assert_eq!(next_step(&state, known, me), None);
-        assert!(!is_stranger(&state, known));
+        assert!(!is_foreign_store(&state, known));
     }
 }

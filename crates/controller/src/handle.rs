@@ -25,7 +25,7 @@ pub struct ControllerHandle {
     pub(crate) sessions: Arc<SessionHub>,
     pub(crate) active: ActiveWatch,
     pub(crate) activations: Arc<AtomicU64>,
-    pub(crate) refusals: Arc<AtomicU64>,
+    pub(crate) rejections: Arc<AtomicU64>,
     pub(crate) lag: watch::Receiver<u64>,
 }
 
@@ -151,19 +151,19 @@ impl ControllerHandle {
             log_reversions: self.quorum.log_reversions(),
             activations: self.activations.load(Ordering::Relaxed),
             broker_fencings: self.sessions.fencings(),
-            refused_requests: self.refusals.load(Ordering::Relaxed),
+            refused_requests: self.rejections.load(Ordering::Relaxed),
             ..ControllerMetrics::default()
         };
-        self.cluster.read(|image, tally| {
+        self.cluster.read(|image, counts| {
             metrics.fenced_brokers = image.fenced_brokers().count();
             metrics.active_brokers = image.brokers.len() - metrics.fenced_brokers;
             metrics.topics = image.topics.len();
-            metrics.partitions = tally.partitions();
-            metrics.offline_partitions = tally.offline();
-            metrics.preferred_replica_imbalance = tally.imbalanced();
-            metrics.leader_elections = tally.elections();
-            metrics.unclean_leader_elections = tally.unclean_elections();
-            metrics.possible_loss_elections = tally.possible_losses();
+            metrics.partitions = counts.partitions();
+            metrics.offline_partitions = counts.offline();
+            metrics.preferred_replica_imbalance = counts.imbalanced();
+            metrics.leader_elections = counts.elections();
+            metrics.unclean_leader_elections = counts.unclean_elections();
+            metrics.possible_loss_elections = counts.possible_losses();
         });
         metrics
     }

@@ -131,7 +131,7 @@ impl Leadership {
             ("metadata.version".to_owned(), METADATA_VERSION),
             ("eligible.leader.replicas.version".to_owned(), 1),
         ]);
-        tracing::info!(%cluster_id, "a new cluster begins");
+        tracing::info!(%cluster_id, "bootstrapping a new cluster");
         // Write the initial configs first, because the cluster id marks the bootstrap as complete.
         if !self.initial_cluster_configs.is_empty() {
             let ops = self.initial_cluster_configs.iter();

@@ -15,6 +15,7 @@ mod cluster;
 mod config;
 mod contact;
 mod controller;
+mod counts;
 pub mod discovery;
 mod election;
 mod formation;
@@ -24,7 +25,6 @@ mod peers;
 mod raft;
 mod service;
 mod sessions;
-mod tally;
 
 #[cfg(test)]
 mod cluster_tests;

@@ -77,7 +77,7 @@ pub(crate) struct Peers {
     voters: BTreeMap<BrokerId, Voter>,
     cluster_id: Arc<OnceLock<String>>,
     channels: Mutex<BTreeMap<(String, u16), Channel>>,
-    answers: Mutex<BTreeMap<ReplicaKey, Instant>>,
+    responses: Mutex<BTreeMap<ReplicaKey, Instant>>,
     /// The time at which the connection to each controller last broke.
     broken: Mutex<BTreeMap<BrokerId, Instant>>,
     lookups: Lookups,
@@ -100,7 +100,7 @@ impl Peers {
             voters,
             cluster_id,
             channels: Mutex::default(),
-            answers: Mutex::default(),
+            responses: Mutex::default(),
             broken: Mutex::default(),
             lookups: Lookups::default(),
             incompatible_logged: Mutex::default(),
@@ -196,8 +196,8 @@ impl Peers {
     }
 
     /// Records that `replica` has just responded to a call.
-    pub(crate) fn answered(&self, replica: ReplicaKey) {
-        self.answers.lock().insert(replica, Instant::now());
+    pub(crate) fn record_response(&self, replica: ReplicaKey) {
+        self.responses.lock().insert(replica, Instant::now());
     }
 
     /// Probes `address` by opening and closing a TCP connection.
@@ -216,15 +216,15 @@ impl Peers {
         let Some(broke) = self.broken.lock().get(&node_id).copied() else {
             return false;
         };
-        let answers = self.answers.lock();
-        !answers
+        let responses = self.responses.lock();
+        !responses
             .iter()
             .any(|(replica, at)| replica.node_id == node_id && *at > broke)
     }
 
     /// Returns the time of the last response from `replica`.
-    pub(crate) fn last_answer(&self, replica: ReplicaKey) -> Option<Instant> {
-        self.answers.lock().get(&replica).copied()
+    pub(crate) fn last_response(&self, replica: ReplicaKey) -> Option<Instant> {
+        self.responses.lock().get(&replica).copied()
     }
 }
 
@@ -280,12 +280,12 @@ mod tests {
         };
         let peers = Peers::new(replica(1), &[], Arc::default());
         assert!(!peers.is_lost(BrokerId(2)));
-        peers.answered(replica(2));
+        peers.record_response(replica(2));
         peers.broke(BrokerId(2));
         assert!(peers.is_lost(BrokerId(2)) && !peers.is_lost(BrokerId(3)));
-        peers.answered(replica(3));
+        peers.record_response(replica(3));
         assert!(peers.is_lost(BrokerId(2)));
-        peers.answered(replica(2));
+        peers.record_response(replica(2));
         assert!(!peers.is_lost(BrokerId(2)));
     }
 }

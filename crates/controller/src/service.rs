@@ -53,7 +53,7 @@ pub(crate) struct ControllerService {
     pub(crate) permits: Arc<Semaphore>,
     pub(crate) tasks: TaskTracker,
     pub(crate) shutdown: CancellationToken,
-    pub(crate) refusals: Arc<AtomicU64>,
+    pub(crate) rejections: Arc<AtomicU64>,
 }
 
 /// Creates the semaphore that limits the proposals in flight.
@@ -66,7 +66,7 @@ impl ControllerService {
         if self.peers.same_cluster(cluster_id) {
             return Ok(());
         }
-        self.refusals
+        self.rejections
             .fetch_add(1, std::sync::atomic::Ordering::Relaxed);
         Err(crate::raft::other_cluster(&self.peers.cluster_id()))
     }
@@ -82,7 +82,7 @@ impl ControllerService {
         if self.cluster.read(|image, _| image.formation()) == Some(theirs) {
             return Ok(());
         }
-        self.refusals
+        self.rejections
             .fetch_add(1, std::sync::atomic::Ordering::Relaxed);
         let reason = CommandError::ForgottenByControllers.to_string();
         Err(Status::failed_precondition(reason))
@@ -127,7 +127,7 @@ impl ControllerService {
         } else {
             let ago = self
                 .peers
-                .last_answer(key)
+                .last_response(key)
                 .map(|at| at.elapsed().as_millis());
             (state.matched.get(&key).copied().flatten(), ago)
         };
@@ -140,7 +140,7 @@ impl ControllerService {
     }
 }
 
-type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 #[tonic::async_trait]
 impl controller_server::Controller for ControllerService {
@@ -155,7 +155,7 @@ impl controller_server::Controller for ControllerService {
         }))
     }
 
-    type SessionStream = Answers<HeartbeatReply>;
+    type SessionStream = ResponseStream<HeartbeatReply>;
 
     async fn session(
         &self,
@@ -164,7 +164,7 @@ impl controller_server::Controller for ControllerService {
         Ok(Response::new(self.open_session(request.into_inner())))
     }
 
-    type SubscribeStream = Answers<MetadataUpdate>;
+    type SubscribeStream = ResponseStream<MetadataUpdate>;
 
     async fn subscribe(
         &self,

@@ -19,7 +19,7 @@ use tokio_util::task::TaskTracker;
 
 use ottla_metadata::{
     Command,
-    sessions::{Action, Beat, Dial, Due, Gone, Limits, Probe, Sessions},
+    sessions::{Action, Beat, Dial, Due, FenceReason, Limits, Probe, Sessions},
 };
 use ottla_types::{BrokerEpoch, BrokerId};
 use uuid::Uuid;
@@ -32,7 +32,7 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(20);
 const PROBE_LIMIT: Duration = Duration::from_millis(200);
 
 /// The longest time that an admin response waits for all brokers to apply the change.
-const KNOWN_LIMIT: Duration = Duration::from_millis(250);
+const PROPAGATION_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Returns the current time from tokio's clock, which tests can control.
 fn now() -> std::time::Instant {
@@ -56,7 +56,7 @@ pub(crate) struct SessionHub {
 
 /// The status that a heartbeat response reports to a broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Standing {
+pub(crate) enum BrokerStatus {
     /// This controller is no longer active and does not know the broker's status.
     Unknown,
     /// The broker's registration is not the current one.
@@ -146,7 +146,7 @@ impl SessionHub {
         Some(command)
     }
 
-    fn note_fencing(&self, broker_id: BrokerId, gone: Gone) {
+    fn note_fencing(&self, broker_id: BrokerId, gone: FenceReason) {
         let stopped = self.cluster.read(|image, _| {
             let broker = image.broker(broker_id);
             broker.is_some_and(|broker| broker.in_controlled_shutdown)
@@ -168,10 +168,10 @@ impl SessionHub {
         let decided = self.quorum.propose(command, live.clone()).await;
         match &decided {
             Ok((index, outcome)) => {
-                tracing::info!(broker = %broker_id, ?action, index, ?outcome, "broker state decided");
+                tracing::info!(broker = %broker_id, ?action, index, ?outcome, "broker state committed");
             }
             Err(error) => {
-                tracing::warn!(broker = %broker_id, ?action, %error, "broker state not decided");
+                tracing::warn!(broker = %broker_id, ?action, %error, "broker state not committed");
             }
         }
         self.sync();
@@ -185,7 +185,7 @@ impl SessionHub {
     /// Schedules another election if a partition still needs a leader and a connected broker was
     /// not among the `candidates` of the last one.
     pub(crate) fn passed_over(&self, candidates: &BTreeSet<BrokerId>) {
-        if self.cluster.read(|_, tally| tally.wanting() > 0) {
+        if self.cluster.read(|_, counts| counts.needing_leader() > 0) {
             self.with(|sessions| sessions.passed_over(candidates));
             self.wake.notify_one();
         }
@@ -249,7 +249,7 @@ impl SessionHub {
     }
 
     /// Waits briefly until all serving brokers have applied the metadata up to `index`.
-    pub(crate) async fn known_everywhere(&self, index: u64) {
+    pub(crate) async fn wait_for_brokers(&self, index: u64) {
         let mut changes = self.changed.subscribe();
         let known = async {
             while self.with(|sessions| sessions.have_reached(index, None)) == Some(false) {
@@ -259,7 +259,7 @@ impl SessionHub {
             }
         };
         // The change is committed, so the request succeeds even if this wait times out.
-        let _ = tokio::time::timeout(KNOWN_LIMIT, known).await;
+        let _ = tokio::time::timeout(PROPAGATION_TIMEOUT, known).await;
     }
 
     /// Records a new heartbeat stream if its registration is current, and returns the broker's
@@ -270,24 +270,24 @@ impl SessionHub {
         id: BrokerId,
         epoch: BrokerEpoch,
         incarnation: Uuid,
-    ) -> Standing {
+    ) -> BrokerStatus {
         self.sync();
         // Hold the metadata lock, so that either this call sees a concurrent election's result, or
         // the check after that election sees this stream.
-        let current = self.cluster.read(|_, tally| {
+        let current = self.cluster.read(|_, counts| {
             self.during(period, |sessions| {
                 let current = sessions.is_current(id, epoch, incarnation);
                 if current {
-                    sessions.opened(id, epoch, tally.wanting() > 0, now());
+                    sessions.opened(id, epoch, counts.needing_leader() > 0, now());
                 }
                 current
             })
         });
         self.notify();
         match current {
-            Some(true) => self.standing(period, id, epoch, incarnation),
-            Some(false) => Standing::Stale,
-            None => Standing::Unknown,
+            Some(true) => self.broker_status(period, id, epoch, incarnation),
+            Some(false) => BrokerStatus::Stale,
+            None => BrokerStatus::Unknown,
         }
     }
 
@@ -305,26 +305,26 @@ impl SessionHub {
     }
 
     /// Returns the status to report in a broker's next heartbeat response.
-    pub(crate) fn standing(
+    pub(crate) fn broker_status(
         &self,
         period: &Active,
         id: BrokerId,
         epoch: BrokerEpoch,
         incarnation: Uuid,
-    ) -> Standing {
-        let leads = self.cluster.read(|_, tally| tally.led_by(id));
+    ) -> BrokerStatus {
+        let leads = self.cluster.read(|_, counts| counts.led_by(id));
         let index = self.cluster.index();
-        let standing = self.during(period, |sessions| {
+        let broker_status = self.during(period, |sessions| {
             if !sessions.is_current(id, epoch, incarnation) {
-                return Standing::Stale;
+                return BrokerStatus::Stale;
             }
             let may_shut_down = sessions.may_shut_down(id, epoch, leads, index);
-            Standing::Current {
+            BrokerStatus::Current {
                 fenced: sessions.is_fenced(id),
                 may_shut_down,
             }
         });
-        standing.unwrap_or(Standing::Unknown)
+        broker_status.unwrap_or(BrokerStatus::Unknown)
     }
 
     /// Returns a receiver that is notified whenever a heartbeat response may have changed.

@@ -43,8 +43,8 @@ impl OwnRegistration {
     /// Returns the id of the controller quorum that this broker joined: from the log directory or,
     /// on a first start, from the metadata.
     pub(crate) fn formation(&self, image: &Image) -> Option<Uuid> {
-        let wanted = self.registration.lock();
-        let kept = wanted.as_ref().and_then(|wanted| wanted.formation_id);
+        let request = self.registration.lock();
+        let kept = request.as_ref().and_then(|request| request.formation_id);
         kept.or(image.formation())
     }
 
@@ -56,8 +56,8 @@ impl OwnRegistration {
 
     /// Ends the current registration, if any, and stores a new request.
     pub(crate) fn replace(&self, registration: Registration) {
-        let mut wanted = self.registration.lock();
-        *wanted = Some(registration);
+        let mut request = self.registration.lock();
+        *request = Some(registration);
         self.broker_epoch.store(UNREGISTERED, Ordering::SeqCst);
     }
 
@@ -82,11 +82,11 @@ impl OwnRegistration {
         broker_epoch: BrokerEpoch,
         recorded: Result<(), String>,
     ) -> bool {
-        let mut wanted = self.registration.lock();
-        let taken = wanted
+        let mut request = self.registration.lock();
+        let accepted = request
             .as_mut()
-            .filter(|wanted| wanted.incarnation == incarnation);
-        let Some(registration) = taken else {
+            .filter(|request| request.incarnation == incarnation);
+        let Some(registration) = accepted else {
             return false;
         };
         // The controller now knows of any data loss, so later registrations must not report it
@@ -114,20 +114,23 @@ impl OwnRegistration {
 
     /// Makes the next registration attempt name `present` as the broker epoch that it replaces.
     pub(crate) fn on_conflict(&self, incarnation: Uuid, present: BrokerEpoch) {
-        let mut wanted = self.registration.lock();
-        if let Some(wanted) = wanted.as_mut().filter(|it| it.incarnation == incarnation) {
-            wanted.replaces = Some(present);
+        let mut request = self.registration.lock();
+        if let Some(request) = request
+            .as_mut()
+            .filter(|request| request.incarnation == incarnation)
+        {
+            request.replaces = Some(present);
         }
     }
 
     /// Ends the registration with this epoch and generates a new incarnation id. Returns false if
     /// the epoch is no longer current.
     pub(crate) fn end(&self, broker_epoch: BrokerEpoch) -> bool {
-        let mut wanted = self.registration.lock();
+        let mut request = self.registration.lock();
         if self.epoch() != Some(broker_epoch) {
             return false;
         }
-        if let Some(registration) = wanted.as_mut() {
+        if let Some(registration) = request.as_mut() {
             registration.incarnation = Uuid::new_v4();
         }
         self.broker_epoch.store(UNREGISTERED, Ordering::SeqCst);
@@ -185,7 +188,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn an_answer_to_a_registration_that_was_replaced_gives_no_epoch() {
+    fn the_epoch_of_a_superseded_registration_is_ignored() {
         let own = OwnRegistration::new();
         own.replace(registration(1, false));
         // Recovery found damage while the first registration was in flight.
@@ -197,12 +200,12 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn the_end_of_a_former_epoch_leaves_a_registration_that_is_on_its_way_unclean() {
+    fn ending_an_old_epoch_leaves_a_pending_registration_unchanged() {
         let own = OwnRegistration::new();
         own.replace(registration(1, false));
         own.on_accepted(Uuid::from_u128(1), epoch(5), Ok(()));
         own.replace(registration(2, true));
-        assert!(!own.end(epoch(5)), "that life is over");
+        assert!(!own.end(epoch(5)), "epoch 5 has already ended");
         assert_eq!(own.request(), Some(registration(2, true)));
         own.on_accepted(Uuid::from_u128(2), epoch(6), Ok(()));
         assert!(!own.end(epoch(5)));

@@ -15,14 +15,14 @@ use ottla_metadata::{
 /// A controller command with the metadata image from before its first attempt.
 pub struct RetriedCommand {
     command: Command,
-    known: Arc<Image>,
+    before: Arc<Image>,
 }
 
 impl RetriedCommand {
     /// Records a command and the current image before the first attempt.
     #[must_use]
-    pub fn new(command: Command, known: Arc<Image>) -> RetriedCommand {
-        RetriedCommand { command, known }
+    pub fn new(command: Command, before: Arc<Image>) -> RetriedCommand {
+        RetriedCommand { command, before }
     }
 
     /// Returns the command in a form that is safe to retry: topics to delete are named by id, so
@@ -31,7 +31,7 @@ impl RetriedCommand {
         if let Command::DeleteTopics { topics } = &mut self.command {
             for topic in topics {
                 if let TopicRef::Name(name) = &topic.topic {
-                    topic.topic = TopicRef::Id(*self.known.topic_ids.get(name)?);
+                    topic.topic = TopicRef::Id(*self.before.topic_ids.get(name)?);
                 }
             }
         }
@@ -56,49 +56,54 @@ impl RetriedCommand {
     pub fn interpret(&self, outcome: Outcome, now: &Image) -> Outcome {
         match (&self.command, outcome) {
             (Command::DeleteTopics { topics }, Outcome::DeletedTopics(results)) => {
-                let judged = topics.iter().zip(results).map(|(topic, result)| {
-                    let was_there = match &topic.topic {
-                        TopicRef::Id(id) => self.known.topics.contains_key(id),
+                let results = topics.iter().zip(results).map(|(topic, result)| {
+                    let existed = match &topic.topic {
+                        TopicRef::Id(id) => self.before.topics.contains_key(id),
                         TopicRef::Name(_) => true,
                     };
                     match result {
-                        Err(CommandError::UnknownTopicId) if was_there => {
+                        Err(CommandError::UnknownTopicId) if existed => {
                             Err(CommandError::OutcomeUnknown)
                         }
                         result => result,
                     }
                 });
-                Outcome::DeletedTopics(judged.collect())
+                Outcome::DeletedTopics(results.collect())
             }
             (Command::CreatePartitions { topics, .. }, Outcome::CreatedPartitions(results)) => {
-                let judged = topics.iter().zip(results);
-                let judged = judged.map(|(asked, result)| match result {
+                let results = topics.iter().zip(results);
+                let results = results.map(|(request, result)| match result {
                     Err(error @ CommandError::InvalidPartitions(_)) => {
-                        self.interpret_growth(asked, now, error)
+                        self.interpret_growth(request, now, error)
                     }
-                    result => known_to_be_there(result),
+                    result => missing_topic_is_ambiguous(result),
                 });
-                Outcome::CreatedPartitions(judged.collect())
+                Outcome::CreatedPartitions(results.collect())
             }
             (Command::AlterConfigs { .. }, Outcome::AlteredConfigs(results)) => {
-                Outcome::AlteredConfigs(results.into_iter().map(known_to_be_there).collect())
+                Outcome::AlteredConfigs(
+                    results
+                        .into_iter()
+                        .map(missing_topic_is_ambiguous)
+                        .collect(),
+                )
             }
             (
                 Command::UnregisterBroker { broker_id },
                 Outcome::Refused(CommandError::BrokerNotRegistered(_)),
-            ) if self.known.broker(*broker_id).is_some() => Outcome::Done,
+            ) if self.before.broker(*broker_id).is_some() => Outcome::Done,
             (
                 Command::AlterPartitionReassignments { reassignments, .. },
                 Outcome::Reassigned(results),
             ) => {
-                let judged = reassignments.iter().zip(results);
-                let judged = judged.map(|(asked, result)| match result {
+                let results = reassignments.iter().zip(results);
+                let results = results.map(|(request, result)| match result {
                     Err(CommandError::NoReassignmentInProgress) => {
-                        self.interpret_cancel(asked, now)
+                        self.interpret_cancel(request, now)
                     }
-                    result => known_to_be_there(result),
+                    result => missing_topic_is_ambiguous(result),
                 });
-                Outcome::Reassigned(judged.collect())
+                Outcome::Reassigned(results.collect())
             }
             (_, outcome) => outcome,
         }
@@ -107,39 +112,39 @@ impl RetriedCommand {
     /// Returns a topic's original and current state, unless the topic was deleted or recreated in
     /// between.
     fn same_topic<'a>(&'a self, name: &str, now: &'a Image) -> Option<[&'a TopicImage; 2]> {
-        let (known, now) = (self.known.topic(name)?, now.topic(name)?);
-        (known.topic_id == now.topic_id).then_some([known, now])
+        let (before, now) = (self.before.topic(name)?, now.topic(name)?);
+        (before.topic_id == now.topic_id).then_some([before, now])
     }
 
     /// Interprets a retried CreatePartitions that was rejected because the topic already has enough
     /// partitions.
     fn interpret_growth(
         &self,
-        asked: &CreatePartitions,
+        request: &CreatePartitions,
         now: &Image,
-        refusal: CommandError,
+        rejection: CommandError,
     ) -> Result<(), CommandError> {
         let count = |topic: &TopicImage| i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
-        match self.same_topic(&asked.name, now) {
-            Some([known, _]) if count(known) >= asked.count => Err(refusal),
-            Some([_, now]) if count(now) == asked.count => Ok(()),
+        match self.same_topic(&request.name, now) {
+            Some([before, _]) if count(before) >= request.count => Err(rejection),
+            Some([_, now]) if count(now) == request.count => Ok(()),
             _ => Err(CommandError::OutcomeUnknown),
         }
     }
 
     /// Interprets a retried cancellation that found no reassignment: either the first attempt
     /// cancelled it, or it completed.
-    fn interpret_cancel(&self, asked: &Reassignment, now: &Image) -> Result<(), CommandError> {
-        let of = |topic: &TopicImage| topic.partitions.get(&asked.partition).cloned();
-        let Some([Some(known), Some(now)]) = self
-            .same_topic(&asked.topic, now)
-            .map(|topics| topics.map(of))
+    fn interpret_cancel(&self, request: &Reassignment, now: &Image) -> Result<(), CommandError> {
+        let partition_of = |topic: &TopicImage| topic.partitions.get(&request.partition).cloned();
+        let Some([Some(before), Some(now)]) = self
+            .same_topic(&request.topic, now)
+            .map(|topics| topics.map(partition_of))
         else {
             return Err(CommandError::OutcomeUnknown);
         };
-        if known.partition_epoch == now.partition_epoch {
+        if before.partition_epoch == now.partition_epoch {
             Err(CommandError::NoReassignmentInProgress)
-        } else if known.is_reassigning() && now.replicas == known.original_replicas() {
+        } else if before.is_reassigning() && now.replicas == before.original_replicas() {
             Ok(())
         } else {
             Err(CommandError::OutcomeUnknown)
@@ -149,7 +154,7 @@ impl RetriedCommand {
 
 /// Turns "unknown topic" into "outcome unknown", because the topic may have existed during the
 /// first attempt.
-fn known_to_be_there<T>(result: Result<T, CommandError>) -> Result<T, CommandError> {
+fn missing_topic_is_ambiguous<T>(result: Result<T, CommandError>) -> Result<T, CommandError> {
     match result {
         Err(CommandError::UnknownTopicOrPartition) => Err(CommandError::OutcomeUnknown),
         result => result,
@@ -182,36 +187,36 @@ mod tests {
     }
 
     #[test]
-    fn c10_a_repeated_deletion_means_the_topic_that_was_there() {
+    fn c10_a_retried_deletion_names_the_original_topic_id() {
         let topics = vec![DeleteTopic {
             topic: TopicRef::Name("t".to_owned()),
         }];
-        let known = Arc::new(image(topic_id(1), 1));
-        let mut repeated = RetriedCommand::new(Command::DeleteTopics { topics }, known);
-        let Some(Command::DeleteTopics { topics }) = repeated.pin() else {
+        let before = Arc::new(image(topic_id(1), 1));
+        let mut retried = RetriedCommand::new(Command::DeleteTopics { topics }, before);
+        let Some(Command::DeleteTopics { topics }) = retried.pin() else {
             panic!("nothing to repeat")
         };
         assert_eq!(topics[0].topic, TopicRef::Id(topic_id(1)));
         let gone = Outcome::DeletedTopics(vec![Err(CommandError::UnknownTopicId)]);
         let successor = image(topic_id(2), 1);
         assert_eq!(
-            repeated.interpret(gone, &successor),
+            retried.interpret(gone, &successor),
             Outcome::DeletedTopics(vec![Err(CommandError::OutcomeUnknown)])
         );
     }
 
     #[test]
-    fn c10_a_deletion_of_what_was_not_there_yet_is_not_repeated() {
+    fn c10_a_deletion_of_an_unknown_topic_is_not_retried() {
         let topics = vec![DeleteTopic {
             topic: TopicRef::Name("u".to_owned()),
         }];
-        let known = Arc::new(image(topic_id(1), 1));
-        let mut repeated = RetriedCommand::new(Command::DeleteTopics { topics }, known);
-        assert!(repeated.pin().is_none());
+        let before = Arc::new(image(topic_id(1), 1));
+        let mut retried = RetriedCommand::new(Command::DeleteTopics { topics }, before);
+        assert!(retried.pin().is_none());
     }
 
     #[test]
-    fn c10_partitions_that_are_there_by_now_were_added() {
+    fn c10_a_retried_partition_increase_succeeds_if_the_count_matches() {
         let request = CreatePartitions {
             name: "t".to_owned(),
             count: 3,
@@ -222,56 +227,56 @@ mod tests {
             topics: vec![request],
             validate_only: false,
         };
-        let refused = || {
+        let rejected = || {
             let why = CommandError::InvalidPartitions(String::new());
             Outcome::CreatedPartitions(vec![Err(why)])
         };
         let id = topic_id(1);
-        let repeated = |known| RetriedCommand::new(command.clone(), Arc::new(image(id, known)));
+        let retried = |before| RetriedCommand::new(command.clone(), Arc::new(image(id, before)));
         let done = Outcome::CreatedPartitions(vec![Ok(())]);
-        assert_eq!(repeated(1).interpret(refused(), &image(id, 3)), done);
-        assert_eq!(repeated(3).interpret(refused(), &image(id, 3)), refused());
+        assert_eq!(retried(1).interpret(rejected(), &image(id, 3)), done);
+        assert_eq!(retried(3).interpret(rejected(), &image(id, 3)), rejected());
         // Another client added partitions too, which hides the effect of the first attempt.
         let unknown = Outcome::CreatedPartitions(vec![Err(CommandError::OutcomeUnknown)]);
-        assert_eq!(repeated(1).interpret(refused(), &image(id, 4)), unknown);
+        assert_eq!(retried(1).interpret(rejected(), &image(id, 4)), unknown);
         assert_eq!(
-            repeated(3).interpret(refused(), &image(topic_id(2), 3)),
+            retried(3).interpret(rejected(), &image(topic_id(2), 3)),
             unknown
         );
     }
 
     #[test]
-    fn c10_a_topic_that_is_missing_by_now_may_have_been_changed() {
+    fn c10_a_retry_that_finds_no_topic_has_an_unknown_outcome() {
         let command = Command::AlterConfigs {
             alterations: Vec::new(),
             validate_only: false,
         };
-        let repeated = RetriedCommand::new(command, Arc::new(image(topic_id(1), 1)));
-        let told = |error| {
-            let refused = Outcome::AlteredConfigs(vec![Err(error)]);
-            repeated.interpret(refused, &Image::default())
+        let retried = RetriedCommand::new(command, Arc::new(image(topic_id(1), 1)));
+        let interpret = |error| {
+            let rejected = Outcome::AlteredConfigs(vec![Err(error)]);
+            retried.interpret(rejected, &Image::default())
         };
         assert_eq!(
-            told(CommandError::UnknownTopicOrPartition),
+            interpret(CommandError::UnknownTopicOrPartition),
             Outcome::AlteredConfigs(vec![Err(CommandError::OutcomeUnknown)])
         );
         let invalid = CommandError::InvalidConfig(String::new());
-        let refused = Outcome::AlteredConfigs(vec![Err(invalid.clone())]);
-        assert_eq!(told(invalid), refused);
+        let rejected = Outcome::AlteredConfigs(vec![Err(invalid.clone())]);
+        assert_eq!(interpret(invalid), rejected);
     }
 
     #[test]
-    fn c10_a_broker_that_is_gone_by_now_was_unregistered() {
+    fn c10_a_retried_unregistration_succeeds() {
         let broker_id = BrokerId(4);
-        let mut known = Image::default();
-        let repeated = |known: &Image| {
+        let mut before = Image::default();
+        let retried = |before: &Image| {
             let command = Command::UnregisterBroker { broker_id };
-            RetriedCommand::new(command, Arc::new(known.clone()))
+            RetriedCommand::new(command, Arc::new(before.clone()))
         };
-        let refused = || Outcome::Refused(CommandError::BrokerNotRegistered(broker_id));
+        let rejected = || Outcome::Refused(CommandError::BrokerNotRegistered(broker_id));
         let gone = Image::default();
-        assert_eq!(repeated(&known).interpret(refused(), &gone), refused());
-        known.apply(&Record::Broker(BrokerRecord {
+        assert_eq!(retried(&before).interpret(rejected(), &gone), rejected());
+        before.apply(&Record::Broker(BrokerRecord {
             broker_id,
             epoch: BrokerEpoch::ZERO,
             incarnation: Uuid::nil(),
@@ -286,11 +291,11 @@ mod tests {
             default_flush_mode: FlushMode::Ack,
             directory_epoch: Default::default(),
         }));
-        assert_eq!(repeated(&known).interpret(refused(), &gone), Outcome::Done);
+        assert_eq!(retried(&before).interpret(rejected(), &gone), Outcome::Done);
     }
 
     #[test]
-    fn c10_a_move_that_is_cancelled_by_now_was_cancelled() {
+    fn c10_a_retried_cancellation_succeeds_if_the_replicas_are_restored() {
         let at = |epoch: i32, replicas: &[i32], adding: &[i32], removing: &[i32]| {
             let ids = |ids: &[i32]| ids.iter().copied().map(BrokerId).collect();
             let mut image = image(topic_id(1), 1);
@@ -307,7 +312,7 @@ mod tests {
                 .insert(PartitionIndex(0), record);
             image
         };
-        let judge = |known: &Image, now: &Image| {
+        let interpret = |before: &Image, now: &Image| {
             let cancel = Reassignment {
                 topic: "t".to_owned(),
                 partition: PartitionIndex(0),
@@ -317,23 +322,26 @@ mod tests {
                 reassignments: vec![cancel],
                 allow_replication_factor_change: true,
             };
-            let refused = Outcome::Reassigned(vec![Err(CommandError::NoReassignmentInProgress)]);
-            let repeated = RetriedCommand::new(command, Arc::new(known.clone()));
-            match repeated.interpret(refused, now) {
+            let rejected = Outcome::Reassigned(vec![Err(CommandError::NoReassignmentInProgress)]);
+            let retried = RetriedCommand::new(command, Arc::new(before.clone()));
+            match retried.interpret(rejected, now) {
                 Outcome::Reassigned(mut results) => results.remove(0),
                 other => panic!("{other:?}"),
             }
         };
         let moving = at(1, &[3, 1], &[3], &[1]);
         let (back, there) = (at(2, &[1], &[], &[]), at(2, &[3], &[], &[]));
-        assert_eq!(judge(&moving, &back), Ok(()));
+        assert_eq!(interpret(&moving, &back), Ok(()));
         let nothing = Err(CommandError::NoReassignmentInProgress);
-        assert_eq!(judge(&back, &back), nothing);
+        assert_eq!(interpret(&back, &back), nothing);
         // Either the reassignment completed, or it was cancelled and another one completed.
-        assert_eq!(judge(&moving, &there), Err(CommandError::OutcomeUnknown));
+        assert_eq!(
+            interpret(&moving, &there),
+            Err(CommandError::OutcomeUnknown)
+        );
         // The first attempt may have cancelled a reassignment that began after the original image.
         assert_eq!(
-            judge(&back, &at(4, &[1], &[], &[])),
+            interpret(&back, &at(4, &[1], &[], &[])),
             Err(CommandError::OutcomeUnknown)
         );
     }

@@ -213,20 +213,20 @@ impl Draft<'_> {
 }
 
 /// Counts how often a request names each item, in order to reject duplicates.
-struct Named<K>(BTreeMap<K, usize>);
+struct Occurrences<K>(BTreeMap<K, usize>);
 
-impl<K: Ord> Named<K> {
-    fn count(keys: impl Iterator<Item = K>) -> Named<K> {
+impl<K: Ord> Occurrences<K> {
+    fn count(keys: impl Iterator<Item = K>) -> Occurrences<K> {
         let mut times = BTreeMap::new();
         for key in keys {
             *times.entry(key).or_default() += 1;
         }
-        Named(times)
+        Occurrences(times)
     }
 
-    fn once(&self, key: &K, what: &dyn fmt::Display) -> Result<(), CommandError> {
+    fn once(&self, key: &K, description: &dyn fmt::Display) -> Result<(), CommandError> {
         if self.0.get(key).is_some_and(|&times| times > 1) {
-            let reason = format!("{what} is named twice");
+            let reason = format!("{description} is named twice");
             return Err(CommandError::InvalidRequest(reason));
         }
         Ok(())

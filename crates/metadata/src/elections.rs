@@ -1,7 +1,7 @@
 //! The rules for a partition's ISR, ELR and leader.
 //!
 //! Callers change a copy of the partition record (remove a replica, replace the ISR, elect a
-//! leader) and then call [`seal`] to bump the epochs.
+//! leader) and then call [`bump_epochs`] to bump the epochs.
 //!
 //! # Invariants
 //! * Every ISR and ELR member has all committed records. A replica enters the ELR only when the ISR
@@ -29,7 +29,7 @@ pub(crate) struct Electable {
     /// Brokers with a full disk, which are elected only as a last resort (P-23).
     pub(crate) full: BTreeSet<BrokerId>,
     /// Brokers in service without a heartbeat stream. They will soon reconnect or be fenced.
-    pub(crate) awaited: BTreeSet<BrokerId>,
+    pub(crate) disconnected: BTreeSet<BrokerId>,
 }
 
 impl Electable {
@@ -44,28 +44,28 @@ impl Electable {
         electable
     }
 
-    fn with_room(&self, broker: BrokerId) -> bool {
+    fn has_space(&self, broker: BrokerId) -> bool {
         self.brokers.contains(&broker) && !self.full.contains(&broker)
     }
 
     /// Returns the first electable broker in `members`, preferring those with free disk space.
     pub(crate) fn first_of(&self, members: &[BrokerId]) -> Option<BrokerId> {
-        self.first_with_room(members)
+        self.first_with_space(members)
             .or_else(|| members.iter().copied().find(|id| self.brokers.contains(id)))
     }
 
-    fn first_with_room(&self, members: &[BrokerId]) -> Option<BrokerId> {
+    fn first_with_space(&self, members: &[BrokerId]) -> Option<BrokerId> {
         let members = in_order(members);
-        members.iter().copied().find(|id| self.with_room(*id))
+        members.iter().copied().find(|id| self.has_space(*id))
     }
 }
 
 /// Returns the brokers that may be elected: in service, with a live heartbeat stream.
 pub(crate) fn electable(image: &Image, live: &BTreeSet<BrokerId>) -> Electable {
     let is_live = |broker: &&BrokerRecord| live.contains(&broker.broker_id);
-    let awaited = in_service(&image.brokers).filter(|broker| !is_live(broker));
+    let disconnected = in_service(&image.brokers).filter(|broker| !is_live(broker));
     Electable {
-        awaited: awaited.map(|broker| broker.broker_id).collect(),
+        disconnected: disconnected.map(|broker| broker.broker_id).collect(),
         ..Electable::of(in_service(&image.brokers).filter(is_live))
     }
 }
@@ -89,7 +89,7 @@ fn in_service(
 
 impl PartitionRecord {
     /// Returns whether the broker is in the ISR or ELR, or has reported its log end.
-    pub(crate) fn is_about(&self, broker: BrokerId) -> bool {
+    pub(crate) fn involves(&self, broker: BrokerId) -> bool {
         self.isr.contains(&broker)
             || self.elr.contains(&broker)
             || self.reported_logs.iter().any(|log| log.broker_id == broker)
@@ -109,7 +109,7 @@ impl PartitionRecord {
     #[must_use]
     pub fn counts_on(&self, broker: BrokerId) -> bool {
         let nobody_in_sync = self.isr.is_empty() && self.elr.is_empty();
-        self.is_about(broker)
+        self.involves(broker)
             || self.last_known_elr.contains(&broker)
             || nobody_in_sync && self.candidates().contains(&broker)
     }
@@ -117,18 +117,18 @@ impl PartitionRecord {
 
 /// Applies `change` to a copy of every matching partition. Returns the changed records with their
 /// epochs bumped.
-pub(crate) fn revise(
+pub(crate) fn update_partitions(
     image: &Image,
     concerns: impl Fn(&PartitionRecord) -> bool,
     change: impl Fn(&TopicImage, &TopicRules, &mut PartitionRecord),
 ) -> Vec<(PartitionId, PartitionRecord)> {
-    revise_each(image, concerns, |topic, _, rules, record| {
+    update_partitions_with_id(image, concerns, |topic, _, rules, record| {
         change(topic, rules, record);
     })
 }
 
-/// Like [`revise`], but also passes the partition id to `change`.
-pub(crate) fn revise_each(
+/// Like [`update_partitions`], but also passes the partition id to `change`.
+pub(crate) fn update_partitions_with_id(
     image: &Image,
     concerns: impl Fn(&PartitionRecord) -> bool,
     change: impl Fn(&TopicImage, PartitionId, &TopicRules, &mut PartitionRecord),
@@ -148,7 +148,7 @@ pub(crate) fn revise_each(
             };
             let mut next = record.clone();
             change(topic, id, &rules, &mut next);
-            if let Some(next) = seal(record, next) {
+            if let Some(next) = bump_epochs(record, next) {
                 changed.push((id, next));
             }
         }
@@ -157,7 +157,7 @@ pub(crate) fn revise_each(
 }
 
 /// Bumps the epochs of a changed partition record (C-6). Returns `None` if nothing changed.
-pub(crate) fn seal(
+pub(crate) fn bump_epochs(
     before: &PartitionRecord,
     mut after: PartitionRecord,
 ) -> Option<PartitionRecord> {
@@ -197,7 +197,7 @@ pub(crate) fn leave(
             .filter(|&member| member != broker)
             .collect();
         replace_isr(record, isr, min_isr);
-        remember(record, broker, min_isr, live);
+        add_to_last_known_elr(record, broker, min_isr, live);
     }
 }
 
@@ -216,7 +216,7 @@ pub(crate) fn leave_unclean(
     record.isr.retain(|&member| member != broker);
     record.elr.retain(|&member| member != broker);
     if counted {
-        remember(record, broker, min_isr, live);
+        add_to_last_known_elr(record, broker, min_isr, live);
     }
 }
 
@@ -235,7 +235,7 @@ pub(crate) fn leave_blank(
 /// Adds a former member to the last known ELR if the partition has no live leader or is below its
 /// min ISR. Nothing is committed in that state, so its log may be the longest after a power loss on
 /// all replicas.
-fn remember(
+fn add_to_last_known_elr(
     record: &mut PartitionRecord,
     broker: BrokerId,
     min_isr: usize,
@@ -286,12 +286,12 @@ pub(crate) fn replace_isr(record: &mut PartitionRecord, isr: Vec<BrokerId>, min_
     }
     record.elr.retain(|broker| !record.isr.contains(broker));
     sort_by_assignment(&record.replicas, &mut record.elr);
-    forget_elr_if_enough(record, min_isr);
+    clear_elr_at_min_isr(record, min_isr);
 }
 
 /// Clears the ELR once there is a leader and the min ISR is met, because records are then committed
 /// without the ELR members.
-pub(crate) fn forget_elr_if_enough(record: &mut PartitionRecord, min_isr: usize) {
+pub(crate) fn clear_elr_at_min_isr(record: &mut PartitionRecord, min_isr: usize) {
     if record.leader.is_some() && record.isr.len() >= min_isr {
         record.elr.clear();
     }
@@ -317,19 +317,19 @@ pub(crate) fn elect(
         replace_isr(record, vec![leader], min_isr);
     } else if let Some(leader) = electable.first_of(&record.isr) {
         lead(record, leader);
-        forget_elr_if_enough(record, min_isr);
+        clear_elr_at_min_isr(record, min_isr);
     } else if let Some(leader) = electable.first_of(&record.elr) {
         lead(record, leader);
         replace_isr(record, vec![leader], min_isr);
     } else if let Some(leader) = electable.first_of(&longest_logs(record)) {
-        lead_alone(record, leader);
+        lead_uncleanly(record, leader);
         record.possible_loss = true;
     } else if unclean && !awaits_member(record, electable) {
         // Prefer the longest log even on a full disk: electing a shorter one would truncate it.
         let mut candidates = longest_first(record).into_iter();
         let best = candidates.find(|id| electable.brokers.contains(id));
         if let Some(leader) = best.or_else(|| electable.first_of(&record.replicas)) {
-            lead_alone(record, leader);
+            lead_uncleanly(record, leader);
         }
     }
 }
@@ -338,7 +338,7 @@ pub(crate) fn elect(
 /// fencing will trigger another election.
 fn awaits_member(record: &PartitionRecord, electable: &Electable) -> bool {
     let mut members = record.isr.iter().chain(&record.elr);
-    members.any(|member| electable.awaited.contains(member))
+    members.any(|member| electable.disconnected.contains(member))
 }
 
 /// Sets the leader and clears the state that is kept only for leaderless partitions.
@@ -351,7 +351,7 @@ pub(crate) fn lead(record: &mut PartitionRecord, leader: BrokerId) {
 }
 
 /// Elects a leader uncleanly. It becomes the only ISR member, and its log is authoritative.
-fn lead_alone(record: &mut PartitionRecord, leader: BrokerId) {
+fn lead_uncleanly(record: &mut PartitionRecord, leader: BrokerId) {
     lead(record, leader);
     record.isr = vec![leader];
     record.elr.clear();
@@ -360,11 +360,11 @@ fn lead_alone(record: &mut PartitionRecord, leader: BrokerId) {
 }
 
 /// Moves the leadership from a full disk to an ISR member with free space, if there is one (P-23).
-pub(crate) fn relieve(record: &mut PartitionRecord, electable: &Electable) {
+pub(crate) fn move_leader_off_full_disk(record: &mut PartitionRecord, electable: &Electable) {
     if record
         .leader
         .is_some_and(|leader| electable.full.contains(&leader))
-        && let Some(successor) = electable.first_with_room(&record.isr)
+        && let Some(successor) = electable.first_with_space(&record.isr)
     {
         lead(record, successor);
     }
@@ -400,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn who_leaves_below_min_isr_stays_eligible() {
+    fn a_replica_that_leaves_below_min_isr_enters_the_elr() {
         let live = set(&[1, 2, 3]).brokers;
         let mut record = partition(&[1, 2, 3], &[], Some(1));
         leave(&mut record, BrokerId(3), 2, &live);
@@ -416,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn the_isr_is_asked_before_the_elr() {
+    fn elections_prefer_the_isr_to_the_elr() {
         let mut record = partition(&[3], &[1, 2], None);
         elect(&mut record, &set(&[1, 2, 3]), 2, false);
         assert_eq!(record.leader, Some(BrokerId(3)));
@@ -437,7 +437,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unclean_leader_makes_everybody_else_doubtful() {
+    fn an_unclean_election_resets_isr_and_elr() {
         let mut record = partition(&[3], &[2], None);
         elect(&mut record, &set(&[1]), 2, false);
         assert_eq!(record.leader, None);
@@ -448,7 +448,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unclean_restart_of_the_last_one_leaves_a_memory_and_no_candidate() {
+    fn an_unclean_restart_moves_the_last_member_to_the_last_known_elr() {
         let mut record = partition(&[3], &[], None);
         leave_unclean(&mut record, BrokerId(3), 1, &BTreeSet::new());
         assert!(record.isr.is_empty() && record.elr.is_empty());
@@ -464,11 +464,11 @@ mod tests {
     #[test]
     fn only_a_new_leader_moves_the_leader_epoch() {
         let before = partition(&[1, 2, 3], &[], Some(1));
-        assert_eq!(seal(&before, before.clone()), None);
+        assert_eq!(bump_epochs(&before, before.clone()), None);
         let live = set(&[1, 2]).brokers;
         let mut shrunk = before.clone();
         leave(&mut shrunk, BrokerId(3), 2, &live);
-        let shrunk = seal(&before, shrunk).unwrap();
+        let shrunk = bump_epochs(&before, shrunk).unwrap();
         assert_eq!(
             (shrunk.leader_epoch.get(), shrunk.partition_epoch.get()),
             (0, 1)
@@ -476,7 +476,7 @@ mod tests {
         let mut led = shrunk.clone();
         leave(&mut led, BrokerId(1), 2, &live);
         elect(&mut led, &set(&[2]), 2, false);
-        let led = seal(&shrunk, led).unwrap();
+        let led = bump_epochs(&shrunk, led).unwrap();
         assert_eq!((led.leader_epoch.get(), led.partition_epoch.get()), (1, 2));
     }
 }

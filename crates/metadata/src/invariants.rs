@@ -26,7 +26,7 @@ impl Image {
         for broker in self.brokers.values() {
             if u64::try_from(broker.epoch.get()).is_ok_and(|epoch| epoch > self.index) {
                 found.push(format!(
-                    "C-6: broker {} comes from the future",
+                    "C-6: broker {} has an epoch beyond the metadata index",
                     broker.broker_id
                 ));
             }
@@ -41,9 +41,11 @@ impl Image {
             }
             for (partition, record) in &topic.partitions {
                 let min_isr = self.topic_rules(&topic.name).min_isr_of(record);
-                for what in self.partition_violations(record, min_isr) {
+                for description in self.partition_violations(record, min_isr) {
                     let name = &topic.name;
-                    found.push(format!("C-7: {name}-{partition}: {what}: {record:?}"));
+                    found.push(format!(
+                        "C-7: {name}-{partition}: {description}: {record:?}"
+                    ));
                 }
             }
         }
@@ -89,7 +91,7 @@ impl Image {
                 last_known.is_subset(&replicas),
                 "the last known are not within the replicas",
             ),
-            (moves, "there is no way back, or none on, from this move"),
+            (moves, "invalid adding or removing replicas"),
             (isr.is_disjoint(&elr), "isr and elr overlap"),
             (
                 leader_serves,
@@ -97,7 +99,7 @@ impl Image {
             ),
             (
                 isr.len() < 2 || isr.iter().all(serves),
-                "a member out of service could leave",
+                "an out-of-service broker shares the isr",
             ),
             (
                 elr.is_empty() || isr.len() < min_isr || record.leader.is_none(),
@@ -111,10 +113,10 @@ impl Image {
                 record.leader.is_none() || record.reported_logs.is_empty(),
                 "reported logs beside a leader",
             ),
-            (reports_count, "a log reported by nobody it is asked of"),
+            (reports_count, "a stale or unrequested log report"),
         ]
         .into_iter()
-        .filter_map(|(holds, what)| (!holds).then_some(what))
+        .filter_map(|(holds, description)| (!holds).then_some(description))
         .collect()
     }
 }

@@ -16,13 +16,13 @@ mod changed;
 mod codec;
 mod command;
 mod elections;
+mod error;
 mod image;
 mod invariants;
 mod placement;
 mod queries;
 mod reassignment;
 mod record;
-mod refusal;
 pub mod sessions;
 mod settings;
 #[cfg(test)]
@@ -39,11 +39,11 @@ pub use command::{
     CreatedTopic, DeleteTopic, ElectLeaders, ElectionKind, LogReport, Outcome, Reassignment,
     Registration, TopicRef,
 };
+pub use error::{AlterPartitionError, CommandError};
 pub use image::{Image, TopicImage};
 pub use invariants::violations_between;
 pub use record::{
     BrokerRecord, ConfigResource, DirectoryEpoch, Endpoint, PartitionRecord, Record, ReportedLog,
     SecurityProtocol,
 };
-pub use refusal::{AlterPartitionError, CommandError};
 pub use tombstones::Tombstones;

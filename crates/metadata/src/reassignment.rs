@@ -14,7 +14,7 @@
 use ottla_types::BrokerId;
 
 use crate::PartitionRecord;
-use crate::elections::{Electable, elect, forget_elr_if_enough, lead, sort_by_assignment};
+use crate::elections::{Electable, clear_elr_at_min_isr, elect, lead, sort_by_assignment};
 use crate::settings::TopicRules;
 
 impl PartitionRecord {
@@ -56,11 +56,11 @@ impl PartitionRecord {
 
 /// The reason why a reassignment cannot be cancelled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Stuck {
+pub(crate) enum CancelError {
     /// No reassignment is in progress.
-    NotMoving,
+    NotReassigning,
     /// Only the replicas being added are available and known to have all committed records.
-    WouldLose,
+    WouldLoseData,
 }
 
 /// Starts a reassignment to `target`, replacing any in progress. Replicas that only the old
@@ -79,10 +79,10 @@ pub(crate) fn begin(
         .filter(|id| !target.contains(id))
         .collect();
     let in_sync = without(&record.isr, &stray);
-    let can_go = in_sync.len() >= rules.min_isr(former.len().min(target.len()))
+    let can_drop = in_sync.len() >= rules.min_isr(former.len().min(target.len()))
         && (record.leader.is_none_or(|leader| !stray.contains(&leader))
             || electable.first_of(&in_sync).is_some());
-    if !can_go {
+    if !can_drop {
         former.extend(stray.iter().copied().filter(|id| record.counts_on(*id)));
     }
     let removing = without(&former, target);
@@ -91,7 +91,7 @@ pub(crate) fn begin(
     record.removing_replicas = removing;
     restrict(record, kept);
     let min_isr = rules.min_isr_of(record);
-    forget_elr_if_enough(record, min_isr);
+    clear_elr_at_min_isr(record, min_isr);
     elect(record, electable, min_isr, rules.unclean_leader_election);
 }
 
@@ -100,25 +100,25 @@ pub(crate) fn cancel(
     record: &mut PartitionRecord,
     electable: &Electable,
     rules: &TopicRules,
-) -> Result<(), Stuck> {
+) -> Result<(), CancelError> {
     if !record.is_reassigning() {
-        return Err(Stuck::NotMoving);
+        return Err(CancelError::NotReassigning);
     }
     let originals = record.original_replicas();
     let led = record.leader.is_some();
     let unclean = would_lose(record, &originals);
     if unclean && !rules.unclean_leader_election {
-        return Err(Stuck::WouldLose);
+        return Err(CancelError::WouldLoseData);
     }
     record.adding_replicas.clear();
     record.removing_replicas.clear();
     restrict(record, originals);
     let min_isr = rules.min_isr_of(record);
-    forget_elr_if_enough(record, min_isr);
+    clear_elr_at_min_isr(record, min_isr);
     elect(record, electable, min_isr, rules.unclean_leader_election);
     // Do not remove the current leader if no original replica is available to succeed it.
     if (unclean || led) && record.leader.is_none() {
-        return Err(Stuck::WouldLose);
+        return Err(CancelError::WouldLoseData);
     }
     Ok(())
 }

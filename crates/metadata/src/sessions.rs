@@ -5,7 +5,7 @@
 //!
 //! # Invariants
 //! * Missed heartbeats fence a broker only after a full session timeout under this controller
-//!   (C-9). Earlier fencing needs evidence of failure; see [`Gone`].
+//!   (C-9). Earlier fencing needs evidence of failure; see [`FenceReason`].
 //! * Only messages from the registered incarnation have an effect (C-8).
 //! * At most one proposal per broker is in flight.
 
@@ -31,7 +31,7 @@ const RETRY: Duration = Duration::from_millis(300);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
     /// Fence the broker for the given reason.
-    Fence(Gone),
+    Fence(FenceReason),
     /// Unfence a ready broker, or rerun the leader elections that a reconnected broker could win.
     Unfence,
     /// The broker has requested a controlled shutdown.
@@ -47,7 +47,7 @@ pub enum Action {
 
 /// The reason for fencing a broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Gone {
+pub enum FenceReason {
     /// The heartbeat stream broke and was not reopened within the grace period.
     StreamBroke,
     /// The broker's address refuses TCP connections.
@@ -55,7 +55,7 @@ pub enum Gone {
     /// The connection to the controller on the broker's node broke, and the broker is unreachable.
     Vanished,
     /// No heartbeat arrived within the session timeout.
-    Silent,
+    SessionExpired,
 }
 
 /// A state change that is due for one broker registration.
@@ -193,7 +193,7 @@ impl Sessions {
             session.broke = None;
             session.refused = None;
             session.vanished = None;
-            session.heard = now;
+            session.last_heartbeat = now;
         }
     }
 
@@ -212,7 +212,7 @@ impl Sessions {
     /// Records a broker's heartbeat.
     pub fn beat(&mut self, id: BrokerId, epoch: BrokerEpoch, beat: Beat, now: Instant) {
         if let Some(session) = self.current(id, epoch) {
-            session.heard = now;
+            session.last_heartbeat = now;
             session.beat = Some(beat);
         }
     }
@@ -393,12 +393,12 @@ impl Sessions {
         self.have_reached(passed, Some(id))
     }
 
-    /// Returns whether all connected, unfenced brokers other than `aside` have applied metadata up
+    /// Returns whether all connected, unfenced brokers other than `except` have applied metadata up
     /// to `index`.
-    pub fn have_reached(&self, index: u64, aside: Option<BrokerId>) -> bool {
+    pub fn have_reached(&self, index: u64, except: Option<BrokerId>) -> bool {
         self.brokers.iter().all(|(id, session)| {
-            let told = session.beat.as_ref().map(|beat| beat.metadata_index);
-            Some(*id) == aside || session.fenced || session.streams == 0 || told >= Some(index)
+            let reported = session.beat.as_ref().map(|beat| beat.metadata_index);
+            Some(*id) == except || session.fenced || session.streams == 0 || reported >= Some(index)
         })
     }
 

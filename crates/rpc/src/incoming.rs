@@ -19,20 +19,22 @@ use tonic::transport::server::{Connected, TcpConnectInfo, TcpIncoming};
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// The timeout for the client's HTTP/2 preface. After it, keep-alive pings detect dead peers.
-const GREETING_LIMIT: Duration = Duration::from_secs(10);
+const PREFACE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The length of the HTTP/2 client connection preface (RFC 9113, 3.4).
-const GREETING_BYTES: usize = 24;
+const PREFACE_BYTES: usize = 24;
 
 /// Returns the stream of accepted connections, with `TCP_NODELAY` set.
 pub fn incoming(listener: TcpListener) -> impl Stream<Item = io::Result<Connection>> {
     let accepted = TcpIncoming::from(listener).with_nodelay(Some(true));
-    patient(accepted).map(|accepted| accepted.map(Connection::from))
+    with_backoff(accepted).map(|accepted| accepted.map(Connection::from))
 }
 
 /// Backs off after each failed `accept`, so that running out of file descriptors causes no busy
 /// loop. Also yields between connections.
-fn patient<C>(incoming: impl Stream<Item = io::Result<C>>) -> impl Stream<Item = io::Result<C>> {
+fn with_backoff<C>(
+    incoming: impl Stream<Item = io::Result<C>>,
+) -> impl Stream<Item = io::Result<C>> {
     incoming.then(async |accepted| {
         if accepted.is_err() {
             tokio::time::sleep(PAUSE).await;
@@ -46,30 +48,30 @@ fn patient<C>(incoming: impl Stream<Item = io::Result<C>>) -> impl Stream<Item =
 #[derive(Debug)]
 pub struct Connection {
     stream: TcpStream,
-    greeting: Option<Greeting>,
+    preface: Option<Preface>,
 }
 
 #[derive(Debug)]
-struct Greeting {
+struct Preface {
     bytes_left: usize,
     limit: Pin<Box<Sleep>>,
 }
 
 impl From<TcpStream> for Connection {
     fn from(stream: TcpStream) -> Connection {
-        Connection::new(stream, GREETING_LIMIT)
+        Connection::new(stream, PREFACE_TIMEOUT)
     }
 }
 
 impl Connection {
-    fn new(stream: TcpStream, greeting_limit: Duration) -> Connection {
-        let greeting = Greeting {
-            bytes_left: GREETING_BYTES,
-            limit: Box::pin(tokio::time::sleep(greeting_limit)),
+    fn new(stream: TcpStream, preface_timeout: Duration) -> Connection {
+        let preface = Preface {
+            bytes_left: PREFACE_BYTES,
+            limit: Box::pin(tokio::time::sleep(preface_timeout)),
         };
         Connection {
             stream,
-            greeting: Some(greeting),
+            preface: Some(preface),
         }
     }
 }
@@ -82,15 +84,15 @@ impl AsyncRead for Connection {
     ) -> Poll<io::Result<()>> {
         let before = buf.filled().len();
         let read = Pin::new(&mut self.stream).poll_read(cx, buf);
-        if let Some(greeting) = &mut self.greeting {
+        if let Some(preface) = &mut self.preface {
             if read.is_pending() {
-                ready!(greeting.limit.as_mut().poll(cx));
+                ready!(preface.limit.as_mut().poll(cx));
                 return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
             }
             let bytes = buf.filled().len().saturating_sub(before);
-            greeting.bytes_left = greeting.bytes_left.saturating_sub(bytes);
-            if greeting.bytes_left == 0 {
-                self.greeting = None;
+            preface.bytes_left = preface.bytes_left.saturating_sub(bytes);
+            if preface.bytes_left == 0 {
+                self.preface = None;
             }
         }
         read
@@ -144,9 +146,9 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn x12_without_descriptors_nobody_spins() {
+    async fn x12_accept_errors_back_off() {
         let failing = tokio_stream::iter((0..4).map(|_| Err::<(), _>(io::ErrorKind::Other.into())));
-        let mut incoming = pin!(patient(failing));
+        let mut incoming = pin!(with_backoff(failing));
         let began = tokio::time::Instant::now();
         while incoming.next().await.is_some() {}
         assert!(began.elapsed() >= 4 * PAUSE);
@@ -154,26 +156,26 @@ mod tests {
 
     /// Sends the given bytes, stays idle past the preface timeout, and returns the server's read
     /// error, if any.
-    async fn end_of_silence(said: &[u8]) -> Option<io::ErrorKind> {
+    async fn error_after_idling(sent: &[u8]) -> Option<io::ErrorKind> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut client = TcpStream::connect(listener.local_addr().unwrap())
             .await
             .unwrap();
-        client.write_all(said).await.unwrap();
+        client.write_all(sent).await.unwrap();
         let limit = Duration::from_millis(100);
         let mut connection = Connection::new(listener.accept().await.unwrap().0, limit);
-        let mut heard = vec![0; said.len()];
-        connection.read_exact(&mut heard).await.unwrap();
+        let mut received = vec![0; sent.len()];
+        connection.read_exact(&mut received).await.unwrap();
         let more = tokio::time::timeout(3 * limit, connection.read_u8());
         more.await.ok().map(|read| read.unwrap_err().kind())
     }
 
     #[tokio::test]
-    async fn x6_who_never_greets_is_sent_away() {
-        let greeting = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+    async fn x6_a_client_without_a_preface_is_disconnected() {
+        let preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
         let timed_out = Some(io::ErrorKind::TimedOut);
-        assert_eq!(end_of_silence(b"").await, timed_out);
-        assert_eq!(end_of_silence(&greeting[..12]).await, timed_out);
-        assert_eq!(end_of_silence(greeting).await, None);
+        assert_eq!(error_after_idling(b"").await, timed_out);
+        assert_eq!(error_after_idling(&preface[..12]).await, timed_out);
+        assert_eq!(error_after_idling(preface).await, None);
     }
 }

@@ -119,9 +119,9 @@ async fn either_server_understands_our_client() {
             assert_eq!(inbound.message().await.unwrap(), Some(records(size)));
         }
         assert_eq!(inbound.message().await.unwrap(), None);
-        let refused = replicate(channel.clone(), credits(&[0]), MESSAGE_BYTES_MAX).await;
-        let refused = refused.expect_err("without credit");
-        assert_eq!(refused.message(), "no credit");
+        let rejection = replicate(channel.clone(), credits(&[0]), MESSAGE_BYTES_MAX).await;
+        let rejection = rejection.expect_err("without credit");
+        assert_eq!(rejection.message(), "no credit");
         let mut inbound = replicate(channel, credits(&SIZES), 100).await.unwrap();
         assert!(inbound.message().await.is_ok());
         let too_long = inbound.message().await.expect_err("a limit of 100 bytes");
@@ -142,6 +142,6 @@ async fn tonics_client_understands_our_server() {
         assert_eq!(inbound.message().await.unwrap(), Some(records(size)));
     }
     assert_eq!(inbound.message().await.unwrap(), None);
-    let refused = client.replicate(credits(&[0])).await.unwrap_err();
-    assert_eq!(refused.code(), tonic::Code::FailedPrecondition);
+    let rejection = client.replicate(credits(&[0])).await.unwrap_err();
+    assert_eq!(rejection.code(), tonic::Code::FailedPrecondition);
 }

@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn odd_topic_ids_are_refused() {
+    fn malformed_topic_ids_are_rejected() {
         assert!("AAAAAAAAAAAAAAAAAAAAAA".parse::<TopicId>().is_err());
         assert!("short".parse::<TopicId>().is_err());
         assert!("AAECAwQFBgcICQoLDA0OD!".parse::<TopicId>().is_err());

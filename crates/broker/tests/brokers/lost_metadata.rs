@@ -26,7 +26,7 @@ async fn s10_a_broker_keeps_its_logs_when_the_controllers_lose_their_disks() {
         handle.refused().is_some()
     })
     .await;
-    assert!(handle.refused().unwrap().contains("formed anew"));
+    assert!(handle.refused().unwrap().contains("quorum was recreated"));
     tokio::time::sleep(Duration::from_millis(500)).await;
     assert_ne!(handle.state(), BrokerState::Running);
     assert!(!stored.is_empty());

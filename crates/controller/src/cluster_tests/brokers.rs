@@ -17,10 +17,10 @@ use ottla_rpc::{
 };
 use ottla_types::{BrokerEpoch, BrokerId};
 
-use super::harness::{LIMIT, Net, create_topic};
+use super::harness::{LIMIT, TestQuorum, create_topic};
 
 mod changes;
-mod strangers;
+mod other_cluster;
 
 /// A fake broker that only talks to the controller.
 struct Broker {
@@ -51,11 +51,11 @@ fn registration(broker_id: BrokerId, address: &str) -> Registration {
 
 struct Session {
     heartbeats: mpsc::Sender<Heartbeat>,
-    answers: Streaming<HeartbeatReply>,
+    responses: Streaming<HeartbeatReply>,
 }
 
 impl Broker {
-    async fn register(net: &Net, id: i32, address: &str) -> Broker {
+    async fn register(net: &TestQuorum, id: i32, address: &str) -> Broker {
         let registration = registration(BrokerId(id), address);
         let incarnation = registration.incarnation;
         match net.execute(Command::RegisterBroker(registration)).await {
@@ -81,40 +81,40 @@ impl Broker {
         }
     }
 
-    async fn connect(&self, net: &Net, active: i32) -> Session {
+    async fn connect(&self, net: &TestQuorum, active: i32) -> Session {
         self.connect_at(net, active, u64::MAX >> 1).await
     }
 
     /// Opens a heartbeat stream that reports `metadata_index`.
-    async fn connect_at(&self, net: &Net, active: i32, metadata_index: u64) -> Session {
+    async fn connect_at(&self, net: &TestQuorum, active: i32, metadata_index: u64) -> Session {
         let (heartbeats, receiver) = mpsc::channel(16);
         heartbeats
             .send(self.beat(metadata_index, true, false))
             .await
             .unwrap();
-        let answers = net
+        let responses = net
             .client(active)
             .session(ReceiverStream::new(receiver))
             .await
             .unwrap();
         Session {
             heartbeats,
-            answers: answers.into_inner(),
+            responses: responses.into_inner(),
         }
     }
 }
 
 impl Session {
     /// Waits for a heartbeat response that satisfies `wanted`.
-    async fn told(&mut self, wanted: impl Fn(&heartbeat_reply::Result) -> bool) {
-        assert!(self.is_told(wanted).await, "the stream ended");
+    async fn expect_response(&mut self, wanted: impl Fn(&heartbeat_reply::Result) -> bool) {
+        assert!(self.receives(wanted).await, "the stream ended");
     }
 
     /// Waits for a heartbeat response that satisfies `wanted`. Returns false if the stream ends
     /// first.
-    async fn is_told(&mut self, wanted: impl Fn(&heartbeat_reply::Result) -> bool) -> bool {
+    async fn receives(&mut self, wanted: impl Fn(&heartbeat_reply::Result) -> bool) -> bool {
         let reading = async {
-            while let Ok(Some(reply)) = self.answers.message().await {
+            while let Ok(Some(reply)) = self.responses.message().await {
                 if reply.result.as_ref().is_some_and(&wanted) {
                     return true;
                 }
@@ -127,7 +127,7 @@ impl Session {
     }
 
     async fn unfenced(&mut self) {
-        self.told(is_unfenced).await;
+        self.expect_response(is_unfenced).await;
     }
 }
 
@@ -135,7 +135,7 @@ fn is_unfenced(result: &heartbeat_reply::Result) -> bool {
     matches!(result, heartbeat_reply::Result::Accepted(accepted) if !accepted.fenced)
 }
 
-async fn subscribe(net: &Net, active: i32, from_index: u64) -> Streaming<MetadataUpdate> {
+async fn subscribe(net: &TestQuorum, active: i32, from_index: u64) -> Streaming<MetadataUpdate> {
     let request = SubscribeRequest {
         cluster_id: String::new(),
         broker_id: 9,
@@ -177,7 +177,7 @@ fn is_fenced(image: &Image, id: BrokerId) -> Option<bool> {
 
 #[tokio::test]
 async fn a_broker_is_unfenced_when_ready_and_fenced_soon_after_its_stream_breaks() {
-    let mut net = Net::new(1);
+    let mut net = TestQuorum::new(1);
     net.start_all().await;
     let active = net.active().await;
     let mut image = Image::default();
@@ -222,11 +222,11 @@ async fn a_broker_is_unfenced_when_ready_and_fenced_soon_after_its_stream_breaks
     println!("fenced {:?} after the stream broke", broke.elapsed());
     assert!(
         broke.elapsed() >= Duration::from_millis(40),
-        "nothing listens on its address: the whole grace is for those that do"
+        "a dead process must refuse connections for 40 ms"
     );
     assert!(
         broke.elapsed() < Duration::from_millis(1_900),
-        "not by silence"
+        "fenced before the session timeout"
     );
     assert_eq!(net.handle(active).metrics().broker_fencings, 1);
     net.stop_all().await;
@@ -234,7 +234,7 @@ async fn a_broker_is_unfenced_when_ready_and_fenced_soon_after_its_stream_breaks
 
 #[tokio::test]
 async fn a_silent_broker_is_fenced_after_a_session() {
-    let mut net = Net::new(1);
+    let mut net = TestQuorum::new(1);
     net.configure(|config| config.session_timeout = Duration::from_millis(700));
     net.start_all().await;
     let active = net.active().await;
@@ -243,7 +243,7 @@ async fn a_silent_broker_is_fenced_after_a_session() {
     let mut session = broker.connect(&net, active).await;
     session.unfenced().await;
     session
-        .told(|result| {
+        .expect_response(|result| {
             matches!(result, heartbeat_reply::Result::Accepted(accepted) if accepted.fenced)
         })
         .await;
@@ -252,22 +252,22 @@ async fn a_silent_broker_is_fenced_after_a_session() {
 }
 
 #[tokio::test]
-async fn an_older_incarnation_is_told_that_it_is_stale() {
-    let mut net = Net::new(1);
+async fn an_older_incarnation_gets_a_stale_response() {
+    let mut net = TestQuorum::new(1);
     net.start_all().await;
     let active = net.active().await;
     let mut broker = Broker::register(&net, 11, "127.0.0.1:1").await;
     broker.epoch = BrokerEpoch::ZERO;
     let mut session = broker.connect(&net, active).await;
     session
-        .told(|result| matches!(result, heartbeat_reply::Result::Stale(_)))
+        .expect_response(|result| matches!(result, heartbeat_reply::Result::Stale(_)))
         .await;
     net.stop_all().await;
 }
 
 #[tokio::test]
 async fn a_stopping_broker_hands_over_and_may_go() {
-    let mut net = Net::new(1);
+    let mut net = TestQuorum::new(1);
     net.start_all().await;
     let active = net.active().await;
     let (one, two) = (
@@ -285,14 +285,14 @@ async fn a_stopping_broker_hands_over_and_may_go() {
         .await
         .unwrap();
     first
-        .told(|result| {
+        .expect_response(|result| {
             matches!(result, heartbeat_reply::Result::Accepted(accepted) if accepted.may_shut_down)
         })
         .await;
     let led = net
         .handle(active)
         .cluster
-        .read(|_, tally| tally.led_by(BrokerId(11)));
+        .read(|_, counts| counts.led_by(BrokerId(11)));
     assert_eq!(led, 0);
     net.stop_all().await;
 }
@@ -301,7 +301,7 @@ async fn a_stopping_broker_hands_over_and_may_go() {
 /// it before the session timeout (C-9).
 #[tokio::test]
 async fn a_broker_that_died_with_the_active_controller_is_fenced_by_its_refusing_address() {
-    let mut net = Net::new(3);
+    let mut net = TestQuorum::new(3);
     net.start_all().await;
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -310,7 +310,7 @@ async fn a_broker_that_died_with_the_active_controller_is_fenced_by_its_refusing
     let (active, session) = loop {
         let active = net.active().await;
         let mut session = broker.connect(&net, active).await;
-        if session.is_told(is_unfenced).await {
+        if session.receives(is_unfenced).await {
             break (active, session);
         }
     };
@@ -335,7 +335,7 @@ async fn a_broker_that_died_with_the_active_controller_is_fenced_by_its_refusing
 #[tokio::test]
 async fn a_broker_that_vanished_with_the_active_controller_is_fenced_before_a_session_is_over() {
     const SESSION: Duration = Duration::from_secs(60);
-    let mut net = Net::new(3);
+    let mut net = TestQuorum::new(3);
     net.configure(|config| config.session_timeout = SESSION);
     net.start_all().await;
     let nowhere = "gone.invalid:9094";
@@ -345,7 +345,7 @@ async fn a_broker_that_vanished_with_the_active_controller_is_fenced_before_a_se
         let first = net.active().await;
         let broker = Broker::register(&net, first, nowhere).await;
         let mut session = broker.connect(&net, first).await;
-        if session.is_told(is_unfenced).await {
+        if session.receives(is_unfenced).await {
             break (first, session);
         }
     };
@@ -370,8 +370,8 @@ async fn a_broker_that_vanished_with_the_active_controller_is_fenced_before_a_se
 }
 
 #[tokio::test]
-async fn a_failed_directory_and_a_full_disk_in_a_heartbeat_are_decided_at_once() {
-    let mut net = Net::new(1);
+async fn a_failed_directory_and_a_full_disk_in_a_heartbeat_are_decided_immediately() {
+    let mut net = TestQuorum::new(1);
     net.start_all().await;
     let active = net.active().await;
     let mut image = Image::default();
@@ -411,9 +411,9 @@ async fn a_failed_directory_and_a_full_disk_in_a_heartbeat_are_decided_at_once()
 }
 
 #[tokio::test]
-async fn what_the_active_controllers_file_says_of_elections_is_in_force() {
+async fn elections_use_the_active_controllers_static_config() {
     let key = "unclean.leader.election.enable";
-    let mut net = Net::new(1);
+    let mut net = TestQuorum::new(1);
     net.configure(|config| {
         config
             .file_configs
@@ -421,7 +421,7 @@ async fn what_the_active_controllers_file_says_of_elections_is_in_force() {
     });
     net.start_all().await;
     net.active().await;
-    let enabled = |net: &Net| {
+    let enabled = |net: &TestQuorum| {
         let cluster = net.handle(1).cluster;
         cluster.read(|image, _| image.unclean_leader_election_enabled("any"))
     };
@@ -451,7 +451,7 @@ async fn what_the_active_controllers_file_says_of_elections_is_in_force() {
 
 #[tokio::test]
 async fn subscribers_get_records_without_an_image_when_they_are_close() {
-    let mut net = Net::new(1);
+    let mut net = TestQuorum::new(1);
     net.start_all().await;
     let active = net.active().await;
     let mut image = Image::default();
@@ -471,8 +471,8 @@ async fn subscribers_get_records_without_an_image_when_they_are_close() {
 }
 
 #[tokio::test]
-async fn another_cluster_id_is_refused_and_so_is_another_formation() {
-    let mut net = Net::new(1);
+async fn another_cluster_id_is_rejected_and_so_is_another_formation() {
+    let mut net = TestQuorum::new(1);
     net.start_all().await;
     let active = net.active().await;
     let request = SubscribeRequest {

@@ -34,13 +34,13 @@ struct Node {
 }
 
 /// A test quorum of controllers with node ids 1 to n.
-pub(super) struct Net {
+pub(super) struct TestQuorum {
     directory: TempDir,
     nodes: BTreeMap<i32, Node>,
 }
 
-impl Net {
-    pub(super) fn new(size: i32) -> Net {
+impl TestQuorum {
+    pub(super) fn new(size: i32) -> TestQuorum {
         let directory = tempfile::tempdir().unwrap();
         let listeners: BTreeMap<i32, TcpListener> = (1..=size)
             .map(|id| (id, TcpListener::bind("127.0.0.1:0").unwrap()))
@@ -65,7 +65,7 @@ impl Net {
                 },
             )
         });
-        Net {
+        TestQuorum {
             nodes: nodes.collect(),
             directory,
         }

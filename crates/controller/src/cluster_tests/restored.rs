@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use super::harness::{LIMIT, Net, create_topic, until};
+use super::harness::{LIMIT, TestQuorum, create_topic, until};
 
 /// A wait that is long enough for several raft elections.
 const ELECTIONS: Duration = Duration::from_millis(1_500);
 
 /// Starts a quorum of three. Returns it with its node ids, the active controller first.
-async fn quorum() -> (Net, [i32; 3]) {
-    let mut net = Net::new(3);
+async fn quorum() -> (TestQuorum, [i32; 3]) {
+    let mut net = TestQuorum::new(3);
     net.start_all().await;
     for id in 1..=3 {
         net.generation_exceeds(id, 0).await;
@@ -20,7 +20,7 @@ async fn quorum() -> (Net, [i32; 3]) {
 }
 
 /// Copies a voter's store while it is stopped, and waits until the others know of its restart.
-async fn back_up(net: &mut Net, id: i32) {
+async fn back_up(net: &mut TestQuorum, id: i32) {
     let generation = net.generation_exceeds(id, 0).await;
     net.kill(id).await;
     net.back_up(id);
@@ -29,7 +29,7 @@ async fn back_up(net: &mut Net, id: i32) {
 }
 
 /// Commits more entries than an election writes; returns the last index.
-async fn commit(net: &Net) -> u64 {
+async fn commit(net: &TestQuorum) -> u64 {
     let mut index = 0;
     for _ in 0..20 {
         index = net.execute(create_topic("later", 1)).await.0;
@@ -37,7 +37,7 @@ async fn commit(net: &Net) -> u64 {
     index
 }
 
-async fn assert_kept(net: &Net, index: u64) {
+async fn assert_kept(net: &TestQuorum, index: u64) {
     assert!(net.execute(create_topic("last", 1)).await.0 > index);
     net.converge(&[1, 2, 3]).await;
     until(|| (1..=3).all(|id| !net.handle(id).metrics().stale_store)).await;
@@ -134,7 +134,7 @@ async fn a_voter_that_was_given_up_keeps_its_log_instead_of_following() {
 
 #[tokio::test]
 async fn a_restarted_leader_never_resumes_its_term() {
-    let mut net = Net::new(1);
+    let mut net = TestQuorum::new(1);
     net.start_all().await;
     let before = net.active_term(net.active().await);
     net.kill(1).await;

@@ -88,10 +88,10 @@ impl Disk {
         &self,
         job: impl FnOnce(&mut Store) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
-        let (answer, wait) = oneshot::channel();
+        let (response, wait) = oneshot::channel();
         let job = Job::Run(Box::new(move |store| {
             // The caller may have stopped waiting for the result.
-            let _ = answer.send(job(store));
+            let _ = response.send(job(store));
         }));
         self.jobs.send(job).await.map_err(|_| StoreError::Closed)?;
         wait.await.map_err(|_| StoreError::Closed)?

@@ -55,7 +55,7 @@ pub(super) struct Freshness {
     committed: Option<LogId>,
     /// Configured voters that have not reported their commit position since this controller
     /// started.
-    unheard: BTreeSet<BrokerId>,
+    unreported: BTreeSet<BrokerId>,
     /// Whether this controller has tried to contact every configured voter at least once.
     probed: bool,
 }
@@ -75,7 +75,7 @@ impl Freshness {
             known,
             dirty: false,
             committed: None,
-            unheard: configured.filter(|id| *id != me.node_id).collect(),
+            unreported: configured.filter(|id| *id != me.node_id).collect(),
             probed: false,
         }
     }
@@ -90,7 +90,7 @@ impl Freshness {
     /// Merges a peer's commit position and store generations, unless the peer belongs to another
     /// quorum.
     pub(super) fn on_report(&mut self, from: ReplicaKey, report: Report, state: &QuorumState) {
-        self.unheard.remove(&from.node_id);
+        self.unreported.remove(&from.node_id);
         let is_member = state.is_voter(from) || state.learners.contains(&from);
         if is_member || report.generations.contains_key(&self.me) {
             self.on_committed(report.committed);
@@ -140,10 +140,10 @@ impl Freshness {
 
     /// Checks whether this voter may support a candidate whose log ends at `last_log`.
     pub(super) fn check_candidate(&self, last_log: Option<LogId>) -> Result<(), Abstention> {
-        if !self.unheard.is_empty() {
+        if !self.unreported.is_empty() {
             if self.is_stale() {
                 return Err(Abstention::Stale(
-                    self.unheard.iter().map(|id| id.get()).collect(),
+                    self.unreported.iter().map(|id| id.get()).collect(),
                 ));
             }
             if !self.probed {

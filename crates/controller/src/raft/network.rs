@@ -81,7 +81,7 @@ impl Link {
             .await
             .map_err(|elapsed| NetworkError::new(&elapsed))?
             .map_err(|status| Unreachable::new(&status))?;
-        self.peers.answered(self.target);
+        self.peers.record_response(self.target);
         Ok(decode_body(&reply.into_inner().body).map_err(|status| NetworkError::new(&status))?)
     }
 

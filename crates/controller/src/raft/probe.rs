@@ -99,14 +99,15 @@ impl Probe {
             .voters()
             .keys()
             .filter(|id| **id != self.quorum.me().node_id);
-        let calls = others.map(|id| tokio::time::timeout(RESPONSE_LIMIT, self.ask(*id, starting)));
+        let calls = others
+            .map(|id| tokio::time::timeout(RESPONSE_LIMIT, self.exchange_report(*id, starting)));
         let responses = futures::future::join_all(calls).await;
         self.quorum.shared.freshness.lock().on_probed();
         self.quorum.save_generations().await?;
         Ok(responses.iter().any(|leads| matches!(leads, Ok(Ok(true)))))
     }
 
-    async fn ask(&self, voter: BrokerId, starting: bool) -> Result<bool, Status> {
+    async fn exchange_report(&self, voter: BrokerId, starting: bool) -> Result<bool, Status> {
         let Some(mut client) = self.peers.client(voter) else {
             return Ok(false);
         };

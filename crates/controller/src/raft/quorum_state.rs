@@ -155,7 +155,7 @@ mod tests {
 
     /// A third voter adds fault tolerance only once the membership change has completed (C-14).
     #[test]
-    fn a_new_voter_is_told_of_once_its_vote_is_decided() {
+    fn a_new_voter_is_reported_once_the_membership_change_completes() {
         let [old, new] = [&[1, 2][..], &[1, 2, 3]]
             .map(|set| set.iter().map(|id| ReplicaKey::from(*id)).collect());
         let mut state = QuorumState::default();

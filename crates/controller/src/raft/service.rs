@@ -137,7 +137,7 @@ pub(crate) fn other_cluster(own: &str) -> Status {
     Status::failed_precondition(format!("the cluster id is {own:?}"))
 }
 
-type Silence = Pin<Box<dyn Stream<Item = Result<RaftMessage, Status>> + Send>>;
+type IdleStream = Pin<Box<dyn Stream<Item = Result<RaftMessage, Status>> + Send>>;
 
 #[tonic::async_trait]
 impl raft_server::Raft for RaftService {
@@ -229,7 +229,7 @@ impl raft_server::Raft for RaftService {
                 .map_err(unavailable)?
         };
         if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
-            self.contact.heard(from);
+            self.contact.renew(from);
         }
         self.reply(from, &response)
     }
@@ -257,9 +257,9 @@ impl raft_server::Raft for RaftService {
         self.reply(from, &response.map_err(unavailable)?)
     }
 
-    type WatchStream = Silence;
+    type WatchStream = IdleStream;
 
-    async fn watch(&self, request: Request<RaftMessage>) -> Result<Response<Silence>, Status> {
+    async fn watch(&self, request: Request<RaftMessage>) -> Result<Response<IdleStream>, Status> {
         self.open(request.get_ref())?;
         let silence = futures::stream::pending();
         let ended = self.shutdown.clone().cancelled_owned();

@@ -96,7 +96,7 @@ async fn c4_the_stores_pass_openrafts_suite() {
 }
 
 #[tokio::test]
-async fn what_was_claimed_is_there_after_a_restart() {
+async fn acknowledged_writes_survive_a_restart() {
     let directory = tempfile::tempdir().unwrap();
     let vote = Vote::new_committed(3, ReplicaKey::from(1));
     let identity = {

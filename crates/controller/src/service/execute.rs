@@ -14,7 +14,7 @@ use super::ControllerService;
 use crate::raft::ProposeError;
 
 /// The timeout for committing a proposal, which would otherwise wait forever without a quorum.
-const DECISION_LIMIT: Duration = Duration::from_secs(10);
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl ControllerService {
     pub(super) async fn propose(
@@ -25,22 +25,24 @@ impl ControllerService {
         let decoded = ottla_metadata::decode(body);
         // Let the state machine reject a registration from another cluster. The broker then gets a
         // typed error and exits instead of retrying (S-10).
-        let is_judged_later =
+        let is_checked_on_apply =
             matches!(&decoded, Ok(Command::RegisterBroker(broker)) if broker.cluster_id.is_some());
-        if !is_judged_later {
+        if !is_checked_on_apply {
             self.check_cluster(cluster_id)?;
         }
         let command: Command =
             decoded.map_err(|error| Status::invalid_argument(error.to_string()))?;
         if only_for_controllers(&command) {
-            return Err(Status::invalid_argument("only a controller proposes this"));
+            return Err(Status::invalid_argument(
+                "this command is for controllers only",
+            ));
         }
         let Some(active) = self.active().await else {
             return Ok(execute_reply::Result::NotActive(self.hint()));
         };
         let Ok(permit) = self.permits.clone().try_acquire_owned() else {
             return Ok(unavailable(
-                "too many proposals are under way; nothing was decided",
+                "too many proposals are in flight; the command was not applied",
             ));
         };
         let may_elect = command.needs_live_brokers();
@@ -48,14 +50,14 @@ impl ControllerService {
             self.sessions.settled().await;
         }
         let live = self.sessions.live();
-        let by_client = is_clients(&command);
+        let by_client = is_admin_change(&command);
         let (quorum, ended) = (self.quorum.clone(), active.ended.clone());
         let sessions = self.sessions.clone();
         let proposal = self.tasks.spawn(async move {
             let _permit = permit;
             let proposing = quorum.propose(command, live.clone());
             let decided = tokio::select! {
-                decided = tokio::time::timeout(DECISION_LIMIT, proposing) => decided.ok(),
+                decided = tokio::time::timeout(COMMIT_TIMEOUT, proposing) => decided.ok(),
                 () = ended.cancelled() => None,
             };
             if may_elect {
@@ -66,7 +68,7 @@ impl ControllerService {
         Ok(match proposal.await {
             Ok(Some(Ok((index, Some(outcome))))) => {
                 if by_client {
-                    self.sessions.known_everywhere(index).await;
+                    self.sessions.wait_for_brokers(index).await;
                 }
                 execute_reply::Result::Applied(Applied {
                     index,
@@ -102,7 +104,7 @@ fn only_for_controllers(command: &Command) -> bool {
 
 /// Returns whether the command is an admin change, which its client expects every broker to show
 /// afterwards.
-fn is_clients(command: &Command) -> bool {
+fn is_admin_change(command: &Command) -> bool {
     matches!(
         command,
         Command::CreateTopics { .. }
@@ -122,6 +124,6 @@ mod tests {
 
     #[test]
     fn a_barrier_waits_for_no_broker() {
-        assert!(!is_clients(&Command::Barrier) && !Command::Barrier.needs_live_brokers());
+        assert!(!is_admin_change(&Command::Barrier) && !Command::Barrier.needs_live_brokers());
     }
 }

@@ -19,14 +19,14 @@ use ottla_rpc::{
 use ottla_types::{BrokerEpoch, BrokerId};
 use uuid::Uuid;
 
-use super::{Answers, ControllerService};
+use super::{ControllerService, ResponseStream};
 use crate::{
     leadership::Active,
-    sessions::{SessionHub, Standing},
+    sessions::{BrokerStatus, SessionHub},
 };
 
 /// The number of heartbeat responses queued for a slow broker.
-const ANSWERS_MAX: usize = 16;
+const RESPONSES_MAX: usize = 16;
 
 type Sender = mpsc::Sender<Result<HeartbeatReply, Status>>;
 
@@ -53,15 +53,18 @@ impl Drop for OpenStream {
 }
 
 impl ControllerService {
-    pub(super) fn open_session(&self, heartbeats: Streaming<Heartbeat>) -> Answers<HeartbeatReply> {
-        let (answers, receiver) = mpsc::channel(ANSWERS_MAX);
+    pub(super) fn open_session(
+        &self,
+        heartbeats: Streaming<Heartbeat>,
+    ) -> ResponseStream<HeartbeatReply> {
+        let (responses, receiver) = mpsc::channel(RESPONSES_MAX);
         let service = self.clone();
         self.tasks
-            .spawn(async move { service.run_session(heartbeats, answers).await });
+            .spawn(async move { service.run_session(heartbeats, responses).await });
         Box::pin(ReceiverStream::new(receiver))
     }
 
-    async fn run_session(self, mut heartbeats: Streaming<Heartbeat>, answers: Sender) {
+    async fn run_session(self, mut heartbeats: Streaming<Heartbeat>, responses: Sender) {
         let first = tokio::select! {
             () = self.shutdown.cancelled() => return,
             first = heartbeats.message() => first,
@@ -70,13 +73,13 @@ impl ControllerService {
         let Some(active) = self.active().await else {
             let hint = heartbeat_reply::Result::NotActive(self.hint());
             // Ignore the error if the broker has disconnected.
-            let _ = send(&answers, hint).await;
+            let _ = send(&responses, hint).await;
             return;
         };
         let registration = match registration(&first) {
             Ok(registration) => registration,
             Err(status) => {
-                let _ = answers.send(Err(status)).await;
+                let _ = responses.send(Err(status)).await;
                 return;
             }
         };
@@ -85,9 +88,9 @@ impl ControllerService {
             epoch,
             incarnation,
         } = registration;
-        let standing = self.sessions.opened(&active, id, epoch, incarnation);
-        if !matches!(standing, Standing::Current { .. }) {
-            let _ = send(&answers, self.answer(standing, active.term)).await;
+        let broker_status = self.sessions.opened(&active, id, epoch, incarnation);
+        if !matches!(broker_status, BrokerStatus::Current { .. }) {
+            let _ = send(&responses, self.response(broker_status, active.term)).await;
             return;
         }
         let sessions = self.sessions.clone();
@@ -96,7 +99,7 @@ impl ControllerService {
             period: active.clone(),
             registration,
         };
-        self.serve_session(&active, heartbeats, &answers, open.registration, first)
+        self.serve_session(&active, heartbeats, &responses, open.registration, first)
             .await;
         drop(open);
     }
@@ -105,44 +108,44 @@ impl ControllerService {
         &self,
         active: &Active,
         mut heartbeats: Streaming<Heartbeat>,
-        answers: &Sender,
+        responses: &Sender,
         own: Registration,
         first: Heartbeat,
     ) {
         let mut changes = self.sessions.changes();
         let mut next = Some(first);
-        let mut told = None;
+        let mut last_sent = None;
         loop {
-            let answer_due = next.is_some();
+            let response_due = next.is_some();
             if let Some(heartbeat) = next.take() {
                 if registration(&heartbeat).ok() != Some(own) {
-                    let _ = send(answers, stale()).await;
+                    let _ = send(responses, stale()).await;
                     return;
                 }
                 let beat = match beat(&heartbeat) {
                     Ok(beat) => beat,
                     Err(status) => {
-                        let _ = answers.send(Err(status)).await;
+                        let _ = responses.send(Err(status)).await;
                         return;
                     }
                 };
                 self.sessions.beat(active, own.id, own.epoch, beat);
             }
             changes.mark_unchanged();
-            let standing = self
-                .sessions
-                .standing(active, own.id, own.epoch, own.incarnation);
-            if answer_due || told != Some(standing) {
-                told = Some(standing);
-                let stays = matches!(standing, Standing::Current { .. });
-                if !send(answers, self.answer(standing, active.term)).await || !stays {
+            let broker_status =
+                self.sessions
+                    .broker_status(active, own.id, own.epoch, own.incarnation);
+            if response_due || last_sent != Some(broker_status) {
+                last_sent = Some(broker_status);
+                let stays = matches!(broker_status, BrokerStatus::Current { .. });
+                if !send(responses, self.response(broker_status, active.term)).await || !stays {
                     return;
                 }
             }
             tokio::select! {
                 () = self.shutdown.cancelled() => return,
                 () = active.ended.cancelled() => {
-                    let _ = send(answers, heartbeat_reply::Result::NotActive(self.hint())).await;
+                    let _ = send(responses, heartbeat_reply::Result::NotActive(self.hint())).await;
                     return;
                 }
                 changed = changes.changed() => if changed.is_err() { return },
@@ -154,11 +157,15 @@ impl ControllerService {
         }
     }
 
-    fn answer(&self, standing: Standing, controller_term: u64) -> heartbeat_reply::Result {
-        match standing {
-            Standing::Unknown => heartbeat_reply::Result::NotActive(self.hint()),
-            Standing::Stale => stale(),
-            Standing::Current {
+    fn response(
+        &self,
+        broker_status: BrokerStatus,
+        controller_term: u64,
+    ) -> heartbeat_reply::Result {
+        match broker_status {
+            BrokerStatus::Unknown => heartbeat_reply::Result::NotActive(self.hint()),
+            BrokerStatus::Stale => stale(),
+            BrokerStatus::Current {
                 fenced,
                 may_shut_down,
             } => heartbeat_reply::Result::Accepted(HeartbeatAccepted {
@@ -200,8 +207,8 @@ fn stale() -> heartbeat_reply::Result {
 }
 
 /// Sends a heartbeat response. Returns false if the broker has disconnected.
-async fn send(answers: &Sender, result: heartbeat_reply::Result) -> bool {
-    answers
+async fn send(responses: &Sender, result: heartbeat_reply::Result) -> bool {
+    responses
         .send(Ok(HeartbeatReply {
             result: Some(result),
         }))

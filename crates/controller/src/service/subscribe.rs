@@ -13,7 +13,7 @@ use tonic::Status;
 
 use ottla_rpc::controller::MetadataUpdate;
 
-use super::{Answers, ControllerService};
+use super::{ControllerService, ResponseStream};
 use crate::{
     cluster::{Update, no_records},
     leadership::Active,
@@ -30,7 +30,7 @@ impl ControllerService {
         &self,
         active: Arc<Active>,
         from_index: u64,
-    ) -> Answers<MetadataUpdate> {
+    ) -> ResponseStream<MetadataUpdate> {
         let (updates, receiver) = mpsc::channel(UPDATES_MAX);
         let service = self.clone();
         self.tasks.spawn(async move {

@@ -7,7 +7,7 @@ use ottla_mutants::{Mutant, active};
 use ottla_types::{BrokerEpoch, BrokerId, PartitionId};
 
 use super::Draft;
-use crate::elections::{electable, relieve, replace_isr, seal};
+use crate::elections::{bump_epochs, electable, move_leader_off_full_disk, replace_isr};
 use crate::reassignment::complete;
 use crate::{AlterPartition, AlterPartitionError, CommandError, Outcome, PartitionRecord, Record};
 
@@ -26,10 +26,10 @@ impl Draft<'_> {
         {
             return Outcome::Refused(CommandError::StaleBrokerEpoch);
         }
-        let answer = |proposal: &AlterPartition| {
+        let result = |proposal: &AlterPartition| {
             (proposal.id, self.alter_partition(broker_id, proposal, live))
         };
-        Outcome::AlteredPartitions(proposals.iter().map(answer).collect())
+        Outcome::AlteredPartitions(proposals.iter().map(result).collect())
     }
 
     fn alter_partition(
@@ -62,8 +62,8 @@ impl Draft<'_> {
         after.reported_logs.clear();
         let electable = electable(self.image, live);
         complete(&mut after, &electable, &rules);
-        relieve(&mut after, &electable);
-        let state = seal(before, after).unwrap_or_else(|| PartitionRecord {
+        move_leader_off_full_disk(&mut after, &electable);
+        let state = bump_epochs(before, after).unwrap_or_else(|| PartitionRecord {
             // Bump the partition epoch even if the ISR is unchanged. This fences an earlier
             // proposal whose outcome the leader does not know.
             partition_epoch: before.partition_epoch.next(),
@@ -87,7 +87,7 @@ impl Draft<'_> {
         for &(member, seen) in &proposal.isr {
             let joins = !before.isr.contains(&member);
             let eligible = self.image.broker(member).is_some_and(|broker| {
-                let same_life = match seen {
+                let same_epoch = match seen {
                     Some(epoch) => epoch == broker.epoch,
                     // A joining member needs a broker epoch: its disk may have been wiped since the
                     // leader saw it in sync.
@@ -96,7 +96,7 @@ impl Draft<'_> {
                 // Do not add a broker without a heartbeat stream to the ISR; it is about to be
                 // fenced.
                 let reachable = !joins || live.is_empty() || live.contains(&member);
-                (same_life || active(Mutant::IncarnationNotChecked))
+                (same_epoch || active(Mutant::IncarnationNotChecked))
                     && reachable
                     && broker.in_service()
             });
@@ -144,22 +144,22 @@ fn check_shape(
     let invalid = |reason: &str| Err(AlterPartitionError::Invalid(reason.to_owned()));
     let members: BTreeSet<_> = proposal.isr.iter().map(|&(member, _)| member).collect();
     if members.is_empty() {
-        return invalid("it is empty");
+        return invalid("the ISR is empty");
     }
     if members.len() < proposal.isr.len() {
-        return invalid("it names a broker twice");
+        return invalid("the ISR names a broker twice");
     }
     if !members
         .iter()
         .all(|member| current.replicas.contains(member))
     {
-        return invalid("it names a broker that is no replica");
+        return invalid("the ISR names a broker that is not a replica");
     }
     if !members.contains(&sender) {
-        return invalid("it lacks the leader");
+        return invalid("the ISR does not include the leader");
     }
     if current.recovering && !proposal.recovered && members.len() > 1 {
-        return invalid("a leader that recovers cannot have followers in sync");
+        return invalid("a recovering leader cannot have in-sync followers");
     }
     Ok(())
 }

@@ -13,15 +13,15 @@ use uuid::Uuid;
 
 use super::Draft;
 use crate::elections::{
-    elect, electable, forget_report, leave, leave_blank, leave_failed, leave_unclean, revise,
-    revise_each,
+    elect, electable, forget_report, leave, leave_blank, leave_failed, leave_unclean,
+    update_partitions, update_partitions_with_id,
 };
 use crate::reassignment::complete;
 use crate::{BrokerRecord, CommandError, DirectoryEpoch, Outcome, Record, Registration};
 
 /// The state in which a restarted broker found its data.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum End {
+enum DataState {
     /// All previously stored data is intact.
     Clean,
     /// Some previously stored data may be lost.
@@ -84,12 +84,12 @@ impl Draft<'_> {
         }));
         let former = former.map_or_else(Vec::new, |former| former.directory_ids.clone());
         let end = if stale || !share_a_directory(&former, &registration.directory_ids) {
-            End::Replaced
+            DataState::Replaced
         } else if registration.unclean || as_set(&former) != as_set(&registration.directory_ids) {
             // If the set of log directories changed, any replica may be missing.
-            End::Unclean
+            DataState::Unclean
         } else {
-            End::Clean
+            DataState::Clean
         };
         self.restart_replicas(registration, end, live);
         Outcome::Registered { broker_epoch }
@@ -122,7 +122,7 @@ impl Draft<'_> {
     fn restart_replicas(
         &mut self,
         registration: &Registration,
-        end: End,
+        end: DataState,
         live: &BTreeSet<BrokerId>,
     ) {
         let broker_id = registration.broker_id;
@@ -132,16 +132,16 @@ impl Draft<'_> {
                 self.image.flush_mode(topic, broker_id, unset) == FlushMode::Page
             })
         };
-        let changed = revise_each(
+        let changed = update_partitions_with_id(
             self.image,
-            |record| record.is_about(broker_id) || record.last_known_elr.contains(&broker_id),
+            |record| record.involves(broker_id) || record.last_known_elr.contains(&broker_id),
             |topic, id, rules, record| {
                 let min_isr = rules.min_isr_of(record);
                 forget_report(record, broker_id);
-                let unclean = end != End::Clean
+                let unclean = end != DataState::Clean
                     || registration.damaged.contains(&id)
                     || lost_its_tail(&topic.name);
-                if end == End::Replaced && !active(Mutant::UncleanStaysEligible) {
+                if end == DataState::Replaced && !active(Mutant::UncleanStaysEligible) {
                     leave_blank(record, broker_id, min_isr, live);
                 } else if unclean && !active(Mutant::UncleanStaysEligible) {
                     leave_unclean(record, broker_id, min_isr, live);
@@ -211,7 +211,7 @@ impl Draft<'_> {
         let mut live = live.clone();
         live.insert(broker_id);
         let electable = electable(self.image, &live);
-        let changed = revise(
+        let changed = update_partitions(
             self.image,
             |record| record.wants_leader() && record.replicas.contains(&broker_id),
             |_, rules, record| {
@@ -269,9 +269,9 @@ impl Draft<'_> {
     /// Removes a broker from every ISR that has other members, and elects new leaders.
     fn stop_replicas(&mut self, broker_id: BrokerId, live: &BTreeSet<BrokerId>) {
         let electable = electable(self.image, live);
-        let changed = revise(
+        let changed = update_partitions(
             self.image,
-            |record| record.is_about(broker_id),
+            |record| record.involves(broker_id),
             |_, rules, record| {
                 let min_isr = rules.min_isr_of(record);
                 leave(record, broker_id, min_isr, live);

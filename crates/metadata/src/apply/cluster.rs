@@ -87,7 +87,7 @@ impl Draft<'_> {
         }
         let first = self.image.next_producer_id;
         let Some(next) = first.get().checked_add(i64::from(PRODUCER_ID_BLOCK)) else {
-            let reason = "every producer id has been handed out".to_owned();
+            let reason = "producer ids are exhausted".to_owned();
             return Outcome::Refused(CommandError::PolicyViolation(reason));
         };
         self.emit(Record::ProducerIds {

@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Draft, Named};
-use crate::elections::{Electable, forget_elr_if_enough, revise};
+use super::{Draft, Occurrences};
+use crate::elections::{Electable, clear_elr_at_min_isr, update_partitions};
 use crate::reassignment::complete;
 use crate::settings::{MIN_INSYNC_REPLICAS, parse_min_isr};
 use crate::{AlterConfigOp, CommandError, ConfigAlteration, ConfigResource, Outcome, Record};
@@ -21,7 +21,7 @@ struct Altered {
 
 impl Draft<'_> {
     pub(super) fn alter_configs(&mut self, alterations: &[ConfigAlteration]) -> Outcome {
-        let named = Named::count(alterations.iter().map(|alteration| &alteration.resource));
+        let named = Occurrences::count(alterations.iter().map(|alteration| &alteration.resource));
         let alter = |alteration: &ConfigAlteration| {
             named.once(&&alteration.resource, &"a resource")?;
             self.alter_resource(alteration)
@@ -90,11 +90,11 @@ impl Draft<'_> {
     /// Clears the ELR of partitions whose ISR now meets the min ISR. Their high watermark advances
     /// again, so ELR members are no longer safe to elect (KIP-966).
     fn on_min_isr_changed(&mut self) {
-        let changed = revise(
+        let changed = update_partitions(
             self.image,
             |record| !record.elr.is_empty() || record.is_reassigning(),
             |_, rules, record| {
-                forget_elr_if_enough(record, rules.min_isr_of(record));
+                clear_elr_at_min_isr(record, rules.min_isr_of(record));
                 // A lower min ISR may allow a waiting reassignment to complete.
                 complete(record, &Electable::default(), rules);
             },
@@ -207,7 +207,8 @@ fn check_min_isr(configs: &BTreeMap<String, String>) -> Result<(), CommandError>
     match configs.get(MIN_INSYNC_REPLICAS) {
         Some(value) if parse_min_isr(value).is_none() => {
             let value: String = value.chars().take(32).collect();
-            let reason = format!("{MIN_INSYNC_REPLICAS} is a number from 1 up, not {value:?}");
+            let reason =
+                format!("{MIN_INSYNC_REPLICAS} must be an integer of at least 1, not {value:?}");
             Err(CommandError::InvalidConfig(reason))
         }
         _ => Ok(()),

@@ -12,7 +12,9 @@ use ottla_types::{BrokerEpoch, BrokerId, FlushMode};
 use uuid::Uuid;
 
 use super::Draft;
-use crate::elections::{elect, electable, leave_failed, relieve, revise, seal};
+use crate::elections::{
+    bump_epochs, elect, electable, leave_failed, move_leader_off_full_disk, update_partitions,
+};
 use crate::{BrokerRecord, CommandError, LogReport, Outcome, PartitionRecord, Record, ReportedLog};
 
 impl Draft<'_> {
@@ -45,9 +47,9 @@ impl Draft<'_> {
         };
         self.emit(Record::Broker(failed));
         let electable = electable(self.image, live);
-        let changed = revise(
+        let changed = update_partitions(
             self.image,
-            |record| record.is_about(broker_id),
+            |record| record.involves(broker_id),
             |topic, rules, record| {
                 let mode = self.image.flush_mode(&topic.name, broker_id, mode);
                 let min_isr = rules.min_isr_of(record);
@@ -75,16 +77,16 @@ impl Draft<'_> {
         if broker.no_space == no_space {
             return Outcome::Done;
         }
-        let told = BrokerRecord {
+        let reported = BrokerRecord {
             no_space,
             ..broker.clone()
         };
-        self.emit(Record::Broker(told));
+        self.emit(Record::Broker(reported));
         let electable = electable(self.image, live);
-        let changed = revise(
+        let changed = update_partitions(
             self.image,
             |record| record.leader.is_some() && record.isr.contains(&broker_id),
-            |_, _, record| relieve(record, &electable),
+            |_, _, record| move_leader_off_full_disk(record, &electable),
         );
         self.emit_partitions(changed);
         Outcome::Done
@@ -120,14 +122,14 @@ impl Draft<'_> {
             let rules = self.image.topic_rules(topic);
             let min_isr = rules.min_isr_of(before);
             let mut after = before.clone();
-            take_report(&mut after, broker_id, broker_epoch, log);
+            record_log_end(&mut after, broker_id, broker_epoch, log);
             elect(
                 &mut after,
                 &electable,
                 min_isr,
                 rules.unclean_leader_election,
             );
-            if let Some(state) = seal(before, after) {
+            if let Some(state) = bump_epochs(before, after) {
                 self.emit(Record::Partition { id: log.id, state });
             }
         }
@@ -143,7 +145,7 @@ impl crate::Image {
     /// all replicas report, to inform an operator's unclean election.
     #[must_use]
     pub fn asks_for_log(&self, topic: &str, record: &PartitionRecord, broker_id: BrokerId) -> bool {
-        let counted_early = |id: &BrokerId| {
+        let acks_before_flush = |id: &BrokerId| {
             self.broker(*id).is_some_and(|broker| {
                 let unset = broker.default_flush_mode;
                 self.flush_mode(topic, *id, unset) == FlushMode::Page
@@ -153,11 +155,12 @@ impl crate::Image {
             && record.isr.is_empty()
             && record.elr.is_empty()
             && record.candidates().contains(&broker_id)
-            && (record.last_known_elr.is_empty() || record.last_known_elr.iter().any(counted_early))
+            && (record.last_known_elr.is_empty()
+                || record.last_known_elr.iter().any(acks_before_flush))
     }
 }
 
-fn take_report(
+fn record_log_end(
     record: &mut PartitionRecord,
     broker_id: BrokerId,
     broker_epoch: BrokerEpoch,

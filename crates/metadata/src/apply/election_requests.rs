@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use ottla_types::{BrokerId, PartitionId, PartitionIndex};
 
 use super::Draft;
-use crate::elections::{Electable, elect, electable, lead, seal};
+use crate::elections::{Electable, bump_epochs, elect, electable, lead};
 use crate::reassignment::complete;
 use crate::{CommandError, ElectLeaders, ElectionKind, Outcome, PartitionRecord, Record};
 
 /// A requested topic name and partition, with the partition id if it exists.
-type Asked = (String, PartitionIndex, Option<PartitionId>);
+type RequestedPartition = (String, PartitionIndex, Option<PartitionId>);
 
 impl Draft<'_> {
     /// Runs the requested elections. A request for all partitions omits from its results those that
@@ -21,21 +21,21 @@ impl Draft<'_> {
         live: &BTreeSet<BrokerId>,
     ) -> Outcome {
         let electable = electable(self.image, live);
-        let mut answers = Vec::new();
-        for (name, partition, id) in self.asked(request) {
+        let mut results = Vec::new();
+        for (name, partition, id) in self.requested(request) {
             let result = match id {
                 Some(id) => self.elect_one(id, &name, request.kind, &electable),
                 None => Err(CommandError::UnknownTopicOrPartition),
             };
-            let all_is_well = result == Err(CommandError::ElectionNotNeeded);
-            if request.partitions.is_some() || !all_is_well {
-                answers.push((name, partition, result));
+            let not_needed = result == Err(CommandError::ElectionNotNeeded);
+            if request.partitions.is_some() || !not_needed {
+                results.push((name, partition, result));
             }
         }
-        Outcome::Elections(answers)
+        Outcome::Elections(results)
     }
 
-    fn asked(&self, request: &ElectLeaders) -> Vec<Asked> {
+    fn requested(&self, request: &ElectLeaders) -> Vec<RequestedPartition> {
         let find = |name: &String, partition: PartitionIndex| {
             let id = PartitionId {
                 topic_id: *self.image.topic_ids.get(name)?,
@@ -102,7 +102,7 @@ impl Draft<'_> {
             }
         };
         complete(&mut after, electable, &rules);
-        if let Some(state) = seal(before, after) {
+        if let Some(state) = bump_epochs(before, after) {
             self.emit(Record::Partition { id, state });
         }
         result

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use ottla_types::{BrokerId, PartitionId, PartitionIndex, TopicId};
 
 use super::topics::check_capacity;
-use super::{Draft, Named};
+use super::{Draft, Occurrences};
 use crate::elections::{Electable, startable};
 use crate::placement::Placement;
 use crate::{CommandError, CreatePartitions, Image, Outcome, PartitionRecord, Record};
@@ -103,7 +103,7 @@ impl Draft<'_> {
         topics: &[CreatePartitions],
         live: &BTreeSet<BrokerId>,
     ) -> Outcome {
-        let named = Named::count(topics.iter().map(|topic| topic.name.as_str()));
+        let named = Occurrences::count(topics.iter().map(|topic| topic.name.as_str()));
         let added = topics.iter().map(|topic| {
             let present = self
                 .image
@@ -141,7 +141,7 @@ impl Draft<'_> {
             .map_or(1, |first| first.target_replicas().len());
         if request.count <= present {
             return Err(CommandError::InvalidPartitions(format!(
-                "topic {:?} has {present} partitions, which cannot become {}",
+                "topic {:?} has {present} partitions; the new count {} must be higher",
                 request.name, request.count
             )));
         }

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 
 use ottla_types::{BrokerId, PartitionId};
 
-use super::{Draft, Named};
-use crate::elections::{Electable, electable, seal};
-use crate::reassignment::{Stuck, begin, cancel, complete};
+use super::{Draft, Occurrences};
+use crate::elections::{Electable, bump_epochs, electable};
+use crate::reassignment::{CancelError, begin, cancel, complete};
 use crate::{CommandError, Outcome, PartitionRecord, Reassignment, Record};
 
 /// The maximum number of reassignments in one request.
@@ -22,9 +22,9 @@ impl Draft<'_> {
     ) -> Outcome {
         let electable = electable(self.image, live);
         let key = |one: &Reassignment| (one.topic.clone(), one.partition);
-        let named = Named::count(reassignments.iter().map(key));
+        let named = Occurrences::count(reassignments.iter().map(key));
         let too_many = reassignments.len() > REASSIGNMENTS_MAX;
-        let answer = |one: &Reassignment| {
+        let result = |one: &Reassignment| {
             let (topic, partition) = (&one.topic, one.partition);
             named.once(&key(one), &format_args!("partition {topic}-{partition}"))?;
             if too_many {
@@ -33,7 +33,7 @@ impl Draft<'_> {
             }
             self.reassign_one(one, factor_may_change, &electable)
         };
-        Outcome::Reassigned(reassignments.iter().map(answer).collect())
+        Outcome::Reassigned(reassignments.iter().map(result).collect())
     }
 
     fn reassign_one(
@@ -53,7 +53,7 @@ impl Draft<'_> {
         let rules = self.image.topic_rules(&request.topic);
         let mut after = before.clone();
         match &request.replicas {
-            None => cancel(&mut after, electable, &rules).map_err(refusal)?,
+            None => cancel(&mut after, electable, &rules).map_err(cancel_error)?,
             Some(target) => {
                 self.check_target(target)?;
                 if !factor_may_change {
@@ -63,7 +63,7 @@ impl Draft<'_> {
             }
         }
         complete(&mut after, electable, &rules);
-        if let Some(state) = seal(before, after) {
+        if let Some(state) = bump_epochs(before, after) {
             self.emit(Record::Partition { id, state });
         }
         Ok(())
@@ -98,11 +98,11 @@ fn check_factor(before: &PartitionRecord, target: &[BrokerId]) -> Result<(), Com
     Err(CommandError::InvalidReplicationFactor(reason))
 }
 
-fn refusal(stuck: Stuck) -> CommandError {
-    match stuck {
-        Stuck::NotMoving => CommandError::NoReassignmentInProgress,
-        Stuck::WouldLose => CommandError::InvalidReplicaAssignment(
-            "the replicas to go back to may lack records: that would be an unclean election"
+fn cancel_error(error: CancelError) -> CommandError {
+    match error {
+        CancelError::NotReassigning => CommandError::NoReassignmentInProgress,
+        CancelError::WouldLoseData => CommandError::InvalidReplicaAssignment(
+            "the original replicas may lack records: cancelling requires an unclean election"
                 .to_owned(),
         ),
     }

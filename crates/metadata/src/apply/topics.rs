@@ -7,7 +7,7 @@ use ottla_types::{BrokerId, TopicId, validate_topic_name};
 use super::configs::check_topic_configs;
 use super::partitions::{Assignments, check_partition_total};
 use super::topic_names::{CLUSTER_METADATA, MetricNames};
-use super::{Draft, Named, PARTITIONS_PER_REQUEST_MAX};
+use super::{Draft, Occurrences, PARTITIONS_PER_REQUEST_MAX};
 use crate::elections::{Electable, startable};
 use crate::placement::Placement;
 use crate::{
@@ -23,12 +23,12 @@ impl Draft<'_> {
         topics: &[CreateTopic],
         live: &BTreeSet<BrokerId>,
     ) -> Outcome {
-        let named = Named::count(topics.iter().map(|topic| topic.name.as_str()));
-        let asked = topics.iter().map(|topic| match topic.partitions {
+        let named = Occurrences::count(topics.iter().map(|topic| topic.name.as_str()));
+        let requested = topics.iter().map(|topic| match topic.partitions {
             Some(count) => usize::try_from(count).unwrap_or(0),
             None => topic.assignments.len().max(1),
         });
-        let total = check_partition_total(asked);
+        let total = check_partition_total(requested);
         let mut names = MetricNames::default();
         let create = |topic: &CreateTopic| {
             named.once(
@@ -160,7 +160,7 @@ impl Draft<'_> {
         startable: &Electable,
     ) -> Result<Vec<Vec<BrokerId>>, CommandError> {
         if topic.partitions.is_some() || topic.replication_factor.is_some() {
-            let reason = "an assignment already says how many partitions and replicas".to_owned();
+            let reason = "a manual assignment excludes partition and replica counts".to_owned();
             return Err(CommandError::InvalidRequest(reason));
         }
         if !topic
@@ -185,7 +185,7 @@ impl Draft<'_> {
             .iter()
             .map(|topic| self.resolve(&topic.topic))
             .collect();
-        let named = Named::count(resolved.iter().flatten().copied());
+        let named = Occurrences::count(resolved.iter().flatten().copied());
         let mut delete = |found: Result<TopicId, CommandError>| {
             let topic_id = found?;
             named.once(&topic_id, &format_args!("topic {topic_id}"))?;
@@ -236,7 +236,7 @@ pub(super) fn check_capacity(
         return Err(CommandError::InvalidReplicationFactor(reason));
     }
     if !placement.can_lead() {
-        let reason = "every broker is fenced: none could lead".to_owned();
+        let reason = "all brokers are fenced".to_owned();
         return Err(CommandError::InvalidReplicationFactor(reason));
     }
     Ok(())

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, time::Instant};
 use ottla_types::BrokerEpoch;
 use uuid::Uuid;
 
-use super::{Action, Beat, Gone, Limits, SETTLE_LIMIT};
+use super::{Action, Beat, FenceReason, Limits, SETTLE_LIMIT};
 use crate::BrokerRecord;
 
 #[derive(Debug)]
@@ -17,7 +17,7 @@ pub(super) struct Session {
     pub(super) stopping: bool,
     /// The metadata index at which the broker registered or was last fenced.
     pub(super) fenced_at: u64,
-    pub(super) heard: Instant,
+    pub(super) last_heartbeat: Instant,
     pub(super) streams: u32,
     pub(super) broke: Option<Instant>,
     pub(super) refused: Option<Instant>,
@@ -45,7 +45,7 @@ impl Session {
             fenced: record.fenced,
             stopping: record.in_controlled_shutdown,
             fenced_at: u64::try_from(record.epoch.get()).unwrap_or(0),
-            heard: now,
+            last_heartbeat: now,
             streams: 0,
             broke: None,
             refused: None,
@@ -79,8 +79,9 @@ impl Session {
     }
 
     pub(super) fn failed_directories(&self) -> Vec<Uuid> {
-        let said = self.beat.iter().flat_map(|beat| &beat.offline_directories);
-        said.filter(|directory| self.healthy.contains(directory))
+        let reported = self.beat.iter().flat_map(|beat| &beat.offline_directories);
+        reported
+            .filter(|directory| self.healthy.contains(directory))
             .copied()
             .collect()
     }
@@ -103,7 +104,7 @@ impl Session {
         }
         // Commit disk changes before unfencing. They trigger elections, so they also wait for the
         // other brokers to connect.
-        if let Some(action) = self.news_of_disks() {
+        if let Some(action) = self.disk_change() {
             return settled.then_some(action);
         }
         if !self.fenced {
@@ -120,7 +121,7 @@ impl Session {
         (beat.ready && !beat.want_shutdown && current).then_some(Action::Unfence)
     }
 
-    pub(super) fn news_of_disks(&self) -> Option<Action> {
+    pub(super) fn disk_change(&self) -> Option<Action> {
         if !self.failed_directories().is_empty() {
             return Some(Action::FailDirectories);
         }
@@ -130,21 +131,26 @@ impl Session {
 
     /// Returns whether the broker has missed several heartbeats, which excludes it from elections.
     pub(super) fn is_quiet(&self, limits: &Limits, now: Instant) -> bool {
-        now >= self.heard + limits.session * 5 / 8
+        now >= self.last_heartbeat + limits.session * 5 / 8
     }
 
-    pub(super) fn gone(&self, limits: &Limits, started: Instant, now: Instant) -> Option<Gone> {
+    pub(super) fn gone(
+        &self,
+        limits: &Limits,
+        started: Instant,
+        now: Instant,
+    ) -> Option<FenceReason> {
         let past = |at: Option<Instant>, limit| at.is_some_and(|at| now >= at + limit);
         if self.streams == 0 && past(self.broke, limits.grace) {
-            Some(Gone::StreamBroke)
+            Some(FenceReason::StreamBroke)
         } else if self.streams == 0
             && (past(self.refused, limits.refused) || self.is_dead(limits, now))
         {
-            Some(Gone::Refused)
+            Some(FenceReason::Refused)
         } else if self.streams == 0 && past(self.vanished, limits.grace) {
-            Some(Gone::Vanished)
-        } else if now >= self.heard.max(started) + limits.session {
-            Some(Gone::Silent)
+            Some(FenceReason::Vanished)
+        } else if now >= self.last_heartbeat.max(started) + limits.session {
+            Some(FenceReason::SessionExpired)
         } else {
             None
         }
@@ -160,7 +166,7 @@ impl Session {
         limits: &Limits,
         started: Instant,
     ) -> impl Iterator<Item = Instant> {
-        let silence = (!self.fenced).then(|| self.heard.max(started) + limits.session);
+        let silence = (!self.fenced).then(|| self.last_heartbeat.max(started) + limits.session);
         let broke = self.broke.map(|at| at + limits.grace);
         let refused = self.refused.map(|at| at + limits.refused);
         let dead = self.broke.and(self.refused).map(|at| at + limits.dead);

@@ -47,12 +47,22 @@ fn probe(answer: Dial, began: Instant) -> Probe {
     }
 }
 
-fn refuses(sessions: &mut Sessions, id: i32, of: i64, now: Instant) {
-    sessions.probed(BrokerId(id), epoch(of), probe(Dial::Refused, now), now);
+fn refuses(sessions: &mut Sessions, id: i32, broker_epoch: i64, now: Instant) {
+    sessions.probed(
+        BrokerId(id),
+        epoch(broker_epoch),
+        probe(Dial::Refused, now),
+        now,
+    );
 }
 
-fn accepts(sessions: &mut Sessions, id: i32, of: i64, now: Instant) {
-    sessions.probed(BrokerId(id), epoch(of), probe(Dial::Accepted, now), now);
+fn accepts(sessions: &mut Sessions, id: i32, broker_epoch: i64, now: Instant) {
+    sessions.probed(
+        BrokerId(id),
+        epoch(broker_epoch),
+        probe(Dial::Accepted, now),
+        now,
+    );
 }
 
 fn image(brokers: impl IntoIterator<Item = BrokerRecord>) -> Image {
@@ -86,7 +96,7 @@ fn two(now: Instant) -> Sessions {
     sessions
 }
 
-fn fences(due: &[Due]) -> Vec<(BrokerId, Gone)> {
+fn fences(due: &[Due]) -> Vec<(BrokerId, FenceReason)> {
     let gone = due.iter().filter_map(|due| match due.action {
         Action::Fence(gone) => Some((due.broker_id, gone)),
         Action::Unfence
@@ -108,7 +118,7 @@ fn a_broken_stream_fences_after_the_grace_unless_another_opens() {
     assert!(fences(&sessions.due(now + ms(400))).is_empty());
     sessions.closed(BrokerId(1), epoch(5), now + ms(500));
     let due = sessions.due(now + ms(750));
-    assert_eq!(fences(&due), [(BrokerId(1), Gone::StreamBroke)]);
+    assert_eq!(fences(&due), [(BrokerId(1), FenceReason::StreamBroke)]);
     assert!(
         sessions.due(now + ms(751)).is_empty(),
         "one proposal at a time"
@@ -136,7 +146,7 @@ fn a_broken_stream_and_a_refusing_address_are_a_dead_process() {
     assert!(fences(&sessions.due(now + ms(104))).is_empty());
     assert_eq!(
         fences(&sessions.due(now + ms(105))),
-        [(BrokerId(1), Gone::Refused)]
+        [(BrokerId(1), FenceReason::Refused)]
     );
 }
 
@@ -148,7 +158,7 @@ fn silence_fences_only_after_a_session_under_this_controller() {
     assert!(fences(&sessions.due(now + ms(1_999))).is_empty());
     assert_eq!(
         fences(&sessions.due(now + ms(2_000))),
-        [(BrokerId(1), Gone::Silent)]
+        [(BrokerId(1), FenceReason::SessionExpired)]
     );
     let mut sessions = two(now);
     sessions.beat(
@@ -160,7 +170,7 @@ fn silence_fences_only_after_a_session_under_this_controller() {
     let gone = fences(&sessions.due(now + ms(2_500)));
     assert_eq!(
         gone,
-        [(BrokerId(2), Gone::Silent)],
+        [(BrokerId(2), FenceReason::SessionExpired)],
         "an open but silent stream is silence"
     );
 }
@@ -180,7 +190,7 @@ fn an_address_that_refuses_for_the_whole_grace_is_a_broken_stream() {
     sessions.opened(BrokerId(2), epoch(6), false, now + ms(470));
     assert_eq!(
         fences(&sessions.due(now + ms(480))),
-        [(BrokerId(1), Gone::Refused)]
+        [(BrokerId(1), FenceReason::Refused)]
     );
     assert_eq!(sessions.live(now + ms(480)), BTreeSet::from([BrokerId(2)]));
 }
@@ -212,7 +222,7 @@ fn a_ready_broker_is_unfenced_once_its_image_holds_its_registration() {
 }
 
 #[test]
-fn messages_of_an_earlier_incarnation_count_for_nothing() {
+fn messages_of_an_earlier_incarnation_are_ignored() {
     let now = start();
     let mut sessions = two(now);
     sessions.sync(&image([broker(1, 9, true), broker(2, 6, false)]), 20, now);
@@ -225,7 +235,7 @@ fn messages_of_an_earlier_incarnation_count_for_nothing() {
 }
 
 #[test]
-fn a_stopping_broker_goes_once_it_leads_nothing_and_the_others_know() {
+fn shutdown_completes_once_all_brokers_know_the_new_leaders() {
     let now = start();
     let mut sessions = two(now);
     let id = BrokerId(1);
@@ -266,7 +276,7 @@ fn a_returning_stream_asks_for_an_election_when_partitions_have_no_leader() {
 }
 
 #[test]
-fn nobody_is_elected_on_a_stream_that_has_fallen_quiet() {
+fn a_broker_that_misses_heartbeats_is_not_elected() {
     let now = start();
     let mut sessions = two(now);
     sessions.beat(BrokerId(1), epoch(5), beat(10, true, false), now + ms(500));
@@ -279,7 +289,7 @@ fn nobody_is_elected_on_a_stream_that_has_fallen_quiet() {
     sessions.passed_over(&BTreeSet::from([BrokerId(1)]));
     assert!(
         sessions.due(now + ms(1_300)).is_empty(),
-        "nor by its return"
+        "an idle broker triggers no election"
     );
     // Broker 2 was only slow and resumes its heartbeats.
     sessions.beat(
@@ -320,7 +330,7 @@ fn a_broker_whose_node_was_lost_is_fenced_once_its_address_accepts_nothing_for_t
     assert_eq!(sessions.next_deadline(now + ms(1_269)), now + ms(1_270));
     assert_eq!(
         fences(&sessions.due(now + ms(1_270))),
-        [(id, Gone::Vanished)]
+        [(id, FenceReason::Vanished)]
     );
 }
 
@@ -337,7 +347,7 @@ fn a_failed_directory_is_proposed_once_and_before_anything_else() {
     assert_eq!(
         sessions.due(now + ms(500))[0].action,
         Action::BeginShutdown,
-        "a directory that is not its own says nothing"
+        "an unknown directory is ignored"
     );
     let mut sessions = two(now);
     sessions.beat(id, epoch(5), failed(1), now);
@@ -391,7 +401,7 @@ fn a_change_of_space_is_proposed_when_it_changes() {
 }
 
 #[test]
-fn a_stream_that_came_while_an_election_was_under_way_asks_for_another() {
+fn a_broker_that_connects_during_an_election_triggers_another() {
     let now = start();
     let mut sessions = two(now);
     sessions.passed_over(&BTreeSet::from([BrokerId(1), BrokerId(2)]));
@@ -407,7 +417,7 @@ fn a_stream_that_came_while_an_election_was_under_way_asks_for_another() {
 }
 
 #[test]
-fn a_change_is_known_once_every_broker_that_serves_has_told_so() {
+fn an_index_is_reached_once_all_serving_brokers_report_it() {
     let now = start();
     let mut sessions = two(now);
     assert!(!sessions.have_reached(11, None));
@@ -416,14 +426,17 @@ fn a_change_is_known_once_every_broker_that_serves_has_told_so() {
     assert!(!sessions.have_reached(11, None));
     assert!(sessions.have_reached(11, Some(BrokerId(2))));
     sessions.closed(BrokerId(2), epoch(6), now);
-    assert!(sessions.have_reached(11, None), "nobody can ask it");
+    assert!(
+        sessions.have_reached(11, None),
+        "disconnected brokers are ignored"
+    );
     sessions.opened(BrokerId(2), epoch(6), false, now);
     sessions.beat(BrokerId(2), epoch(6), beat(11, true, false), now);
     assert!(sessions.have_reached(11, None));
 }
 
 #[test]
-fn who_stops_just_after_a_controller_change_waits_until_others_can_lead() {
+fn shutdown_after_a_controller_failover_waits_for_other_brokers() {
     let now = start();
     let mut sessions = Sessions::new(LIMITS, now);
     sessions.sync(&image([broker(1, 5, false), broker(2, 6, false)]), 10, now);

@@ -35,7 +35,7 @@ fn assigned(number: u128, assignments: &[(i32, &[i32])]) -> CreateTopic {
 }
 
 #[test]
-fn c10_a_creation_that_is_asked_for_again_is_answered_as_done() {
+fn c10_a_retried_creation_succeeds() {
     let mut world = World::with_brokers(3);
     assert_eq!(create_one(&mut world, named(1, "a")), Ok(()));
     let before = world.state.image().topics.clone();
@@ -46,7 +46,7 @@ fn c10_a_creation_that_is_asked_for_again_is_answered_as_done() {
 }
 
 #[test]
-fn c6_a_creation_that_is_asked_for_again_brings_no_deleted_topic_back() {
+fn c6_a_retried_creation_does_not_restore_a_deleted_topic() {
     let mut world = World::with_brokers(3);
     assert_eq!(create_one(&mut world, named(1, "a")), Ok(()));
     let topics = vec![DeleteTopic {
@@ -126,32 +126,32 @@ fn each_bad_topic_gets_its_own_error() {
     assert_eq!(
         world.state.image().topics.len(),
         1,
-        "a refusal leaves nothing behind"
+        "rejected topics are not created"
     );
 }
 
 #[test]
-fn a_topic_named_twice_is_refused_each_time_and_others_are_created() {
+fn a_topic_named_twice_is_rejected_each_time_and_others_are_created() {
     let mut world = World::with_brokers(1);
-    let answers = world.create(vec![named(1, "a"), named(2, "b"), named(3, "a")]);
-    assert!(matches!(answers[0], Err(CommandError::InvalidRequest(_))));
-    assert_eq!(answers[1], Ok(()));
-    assert!(matches!(answers[2], Err(CommandError::InvalidRequest(_))));
+    let results = world.create(vec![named(1, "a"), named(2, "b"), named(3, "a")]);
+    assert!(matches!(results[0], Err(CommandError::InvalidRequest(_))));
+    assert_eq!(results[1], Ok(()));
+    assert!(matches!(results[2], Err(CommandError::InvalidRequest(_))));
 }
 
 #[test]
-fn a_check_alone_changes_nothing_and_sees_what_a_request_would_do_to_itself() {
+fn validate_only_changes_nothing_and_detects_conflicts_within_the_request() {
     let mut world = World::with_brokers(1);
     let topics = vec![named(1, "a.b"), named(2, "a_b")];
     let outcome = world.apply(Command::CreateTopics {
         topics,
         validate_only: true,
     });
-    let Outcome::CreatedTopics(answers) = outcome else {
+    let Outcome::CreatedTopics(results) = outcome else {
         panic!("{outcome:?}")
     };
-    assert!(answers[0].is_ok());
-    assert!(matches!(answers[1], Err(CommandError::InvalidTopic(_))));
+    assert!(results[0].is_ok());
+    assert!(matches!(results[1], Err(CommandError::InvalidTopic(_))));
     assert!(world.state.image().topics.is_empty());
 }
 
@@ -179,12 +179,15 @@ fn a_new_partition_starts_without_the_broker_that_is_out_of_service() {
     );
     // Creation fails if all assigned brokers are fenced.
     let topic = assigned(3, &[(0, &[3])]);
-    let refused = create_one(&mut world, topic).unwrap_err();
-    assert!(matches!(refused, CommandError::InvalidReplicaAssignment(_)));
+    let rejected = create_one(&mut world, topic).unwrap_err();
+    assert!(matches!(
+        rejected,
+        CommandError::InvalidReplicaAssignment(_)
+    ));
 }
 
 #[test]
-fn the_number_of_replicas_that_nobody_chose_counts_registered_brokers() {
+fn the_default_replication_factor_counts_fenced_brokers() {
     for (brokers, expected) in [(1, 1), (2, 2), (3, 3), (5, 3)] {
         let mut world = World::with_brokers(brokers);
         if brokers > 1 {
@@ -213,14 +216,14 @@ fn a_deleted_topic_takes_its_configs_with_it() {
         TopicRef::Id(topic_id(2)),
     ];
     let topics = refs.map(|topic| DeleteTopic { topic }).to_vec();
-    let Outcome::DeletedTopics(answers) = world.apply(Command::DeleteTopics { topics }) else {
+    let Outcome::DeletedTopics(results) = world.apply(Command::DeleteTopics { topics }) else {
         panic!("not deleted");
     };
-    assert_eq!(answers[0], Ok(("a".to_owned(), topic_id(1))));
-    assert_eq!(answers[1], Err(CommandError::UnknownTopicOrPartition));
-    assert_eq!(answers[2], Err(CommandError::UnknownTopicId));
-    assert!(matches!(answers[3], Err(CommandError::InvalidRequest(_))));
-    assert!(matches!(answers[4], Err(CommandError::InvalidRequest(_))));
+    assert_eq!(results[0], Ok(("a".to_owned(), topic_id(1))));
+    assert_eq!(results[1], Err(CommandError::UnknownTopicOrPartition));
+    assert_eq!(results[2], Err(CommandError::UnknownTopicId));
+    assert!(matches!(results[3], Err(CommandError::InvalidRequest(_))));
+    assert!(matches!(results[4], Err(CommandError::InvalidRequest(_))));
     assert!(world.state.image().configs.is_empty());
     // A topic recreated under the same name has a new id.
     create_one(&mut world, named(3, "a")).unwrap();
@@ -251,7 +254,7 @@ fn a_topic_grows_and_never_shrinks() {
             validate_only: false,
         };
         match world.apply(command) {
-            Outcome::CreatedPartitions(mut answers) => answers.pop().unwrap(),
+            Outcome::CreatedPartitions(mut results) => results.pop().unwrap(),
             other => panic!("{other:?}"),
         }
     };
@@ -272,10 +275,10 @@ fn a_topic_grows_and_never_shrinks() {
         Err(CommandError::PolicyViolation(_))
     ));
     for bad in [vec![ids(&[1, 2]); 2], vec![ids(&[1])], vec![ids(&[1, 9])]] {
-        let refused = grow("t1", 3, bad);
+        let rejected = grow("t1", 3, bad);
         assert!(
-            matches!(refused, Err(CommandError::InvalidReplicaAssignment(_))),
-            "{refused:?}"
+            matches!(rejected, Err(CommandError::InvalidReplicaAssignment(_))),
+            "{rejected:?}"
         );
     }
     assert_eq!(grow("t1", 3, vec![ids(&[3, 2])]), Ok(()));

@@ -7,7 +7,7 @@ use super::world::{World, ids};
 use crate::{Command, CommandError, Outcome, Registration};
 
 #[test]
-fn a_process_with_the_same_directory_supersedes_the_former_at_once() {
+fn a_process_with_the_same_directory_supersedes_the_former_immediately() {
     let mut world = World::with_brokers(3);
     let id = world.create_on(1, &[1, 2, 3]);
     let former = world.epoch(1);
@@ -47,8 +47,8 @@ fn c8_a_registration_that_comes_late_replaces_no_newer_one() {
     };
     world.start(1);
     let (record, present) = (world.record(id), world.epoch(1));
-    let refused = Outcome::Refused(CommandError::RegisteredSince { present });
-    assert_eq!(world.apply(Command::RegisterBroker(late.clone())), refused);
+    let rejected = Outcome::Refused(CommandError::RegisteredSince { present });
+    assert_eq!(world.apply(Command::RegisterBroker(late.clone())), rejected);
     assert_eq!(world.record(id), record);
     // A live broker retries, naming the current epoch as the one to replace.
     let replaces = Some(present);
@@ -56,7 +56,7 @@ fn c8_a_registration_that_comes_late_replaces_no_newer_one() {
 }
 
 #[test]
-fn a_registration_repeated_by_the_same_process_is_answered_as_done() {
+fn a_retried_registration_returns_the_same_epoch() {
     let mut world = World::with_brokers(2);
     let id = world.create_on(1, &[1, 2]);
     let registration = world.registration(1);
@@ -68,20 +68,20 @@ fn a_registration_repeated_by_the_same_process_is_answered_as_done() {
 }
 
 #[test]
-fn a_broker_of_another_cluster_is_refused() {
+fn a_broker_of_another_cluster_is_rejected() {
     let mut world = World::with_brokers(1);
     let stranger = Registration {
         cluster_id: Some("other".to_owned()),
         ..world.registration(2)
     };
     let expected = "c".to_owned();
-    let refused = Outcome::Refused(CommandError::InconsistentClusterId { expected });
-    assert_eq!(world.apply(Command::RegisterBroker(stranger)), refused);
+    let rejected = Outcome::Refused(CommandError::InconsistentClusterId { expected });
+    assert_eq!(world.apply(Command::RegisterBroker(stranger)), rejected);
 }
 
 /// The controllers lost their disks, and their new quorum has the same cluster id.
 #[test]
-fn s10_controllers_take_no_broker_that_they_have_forgotten() {
+fn s10_a_recreated_quorum_rejects_brokers_of_the_old_one() {
     let mut world = World::with_brokers(1);
     let forgotten = |formation: u128, world: &mut World| Registration {
         formation_id: Some(Uuid::from_u128(formation)),
@@ -188,7 +188,7 @@ fn a_controlled_shutdown_moves_what_it_can_and_clears_the_rest() {
 }
 
 #[test]
-fn a_broker_is_forgotten_only_once_it_is_stopped_and_empty() {
+fn only_a_fenced_broker_without_replicas_can_be_unregistered() {
     let mut world = World::with_brokers(2);
     world.create_on(1, &[1, 2]);
     let forget = |world: &mut World, id| {

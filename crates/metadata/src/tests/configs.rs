@@ -50,19 +50,19 @@ fn all_changes_of_a_resource_are_made_or_none() {
     assert_eq!(world.create(vec![new_topic(1)]), vec![Ok(())]);
     let topic = ConfigResource::Topic("t1".to_owned());
     let set = |value: &str| AlterConfigOp::Set(value.to_owned());
-    let refused = world.alter(
+    let rejected = world.alter(
         topic.clone(),
         &[
             ("retention.ms", set("1")),
             ("min.insync.replicas", set("none")),
         ],
     );
-    assert!(matches!(refused, Err(CommandError::InvalidConfig(_))));
+    assert!(matches!(rejected, Err(CommandError::InvalidConfig(_))));
     let long = "x".repeat(32_768);
-    let refused = world.alter(topic.clone(), &[("a", set("1")), ("b", set(&long))]);
-    assert!(matches!(refused, Err(CommandError::InvalidConfig(_))));
-    let refused = world.alter(topic.clone(), &[("a", set("1")), ("a", set("1"))]);
-    assert!(matches!(refused, Err(CommandError::InvalidRequest(_))));
+    let rejected = world.alter(topic.clone(), &[("a", set("1")), ("b", set(&long))]);
+    assert!(matches!(rejected, Err(CommandError::InvalidConfig(_))));
+    let rejected = world.alter(topic.clone(), &[("a", set("1")), ("a", set("1"))]);
+    assert!(matches!(rejected, Err(CommandError::InvalidRequest(_))));
     assert!(world.state.image().configs.is_empty());
 
     let one = ConfigAlteration {
@@ -78,10 +78,10 @@ fn all_changes_of_a_resource_are_made_or_none() {
         alterations,
         validate_only: false,
     });
-    let Outcome::AlteredConfigs(answers) = outcome else {
+    let Outcome::AlteredConfigs(results) = outcome else {
         panic!("{outcome:?}")
     };
-    let verdicts: Vec<_> = answers.iter().map(Result::is_ok).collect();
+    let verdicts: Vec<_> = results.iter().map(Result::is_ok).collect();
     assert_eq!(verdicts, [false, true, false]);
 }
 
@@ -90,17 +90,17 @@ fn min_isr_is_the_same_for_every_broker() {
     let mut world = World::with_brokers(1);
     let key = "min.insync.replicas";
     let set = AlterConfigOp::Set("2".to_owned());
-    let refused = world.alter(ConfigResource::Broker(BrokerId(1)), &[(key, set.clone())]);
-    assert!(matches!(refused, Err(CommandError::InvalidConfig(_))));
+    let rejected = world.alter(ConfigResource::Broker(BrokerId(1)), &[(key, set.clone())]);
+    assert!(matches!(rejected, Err(CommandError::InvalidConfig(_))));
     assert_eq!(
         world.alter(ConfigResource::ClusterDefault, &[(key, set)]),
         Ok(())
     );
-    let refused = world.alter(
+    let rejected = world.alter(
         ConfigResource::ClusterDefault,
         &[(key, AlterConfigOp::Delete)],
     );
-    assert!(matches!(refused, Err(CommandError::InvalidConfig(_))));
+    assert!(matches!(rejected, Err(CommandError::InvalidConfig(_))));
     let image = world.state.image();
     assert_eq!(
         [1, 2, 3, 4].map(|rf| image.min_insync_replicas("t", rf)),
@@ -111,8 +111,11 @@ fn min_isr_is_the_same_for_every_broker() {
         [1, 1, 2, 2]
     );
     let unknown = ConfigResource::Broker(BrokerId(9));
-    let refused = world.alter(unknown, &[("a", AlterConfigOp::Delete)]);
-    assert_eq!(refused, Err(CommandError::BrokerNotRegistered(BrokerId(9))));
+    let rejected = world.alter(unknown, &[("a", AlterConfigOp::Delete)]);
+    assert_eq!(
+        rejected,
+        Err(CommandError::BrokerNotRegistered(BrokerId(9)))
+    );
 }
 
 #[test]

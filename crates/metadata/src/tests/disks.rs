@@ -26,8 +26,8 @@ fn a_failed_directory_costs_leaderships_and_memberships_in_one_command() {
     let broker = world.state.image().broker(BrokerId(1)).unwrap();
     assert!(!broker.fenced && !broker.in_service());
     // The broker cannot rejoin the ISR until it registers with a healthy directory.
-    let refused = Err(AlterPartitionError::IneligibleReplica(BrokerId(1)));
-    assert_eq!(world.set_isr(led, &[1, 2, 3]), refused);
+    let rejected = Err(AlterPartitionError::IneligibleReplica(BrokerId(1)));
+    assert_eq!(world.set_isr(led, &[1, 2, 3]), rejected);
     world.start(1);
     assert_eq!(world.set_isr(led, &[1, 2, 3]).unwrap().isr, ids(&[1, 2, 3]));
 }
@@ -97,15 +97,19 @@ fn unknown_directories_and_former_registrations_fail_nothing() {
 }
 
 #[test]
-fn a_leader_without_room_gives_way_to_a_member_with_room() {
+fn leadership_moves_from_a_full_disk_to_one_with_space() {
     let mut world = World::with_brokers(3);
     let id = world.create_on(1, &[1, 2, 3]);
     world.report_space(2, true);
     assert_eq!(world.record(id).leader, Some(BrokerId(1)));
     world.report_space(1, true);
     let record = world.record(id);
-    assert_eq!(record.leader, Some(BrokerId(3)), "2 has no room either");
-    assert_eq!(record.isr, ids(&[1, 2, 3]), "room makes nobody leave");
+    assert_eq!(record.leader, Some(BrokerId(3)), "broker 2 is full too");
+    assert_eq!(
+        record.isr,
+        ids(&[1, 2, 3]),
+        "a full disk does not shrink the ISR"
+    );
     // If all disks are full, repeated space reports do not move the leadership.
     world.report_space(3, true);
     let full = world.record(id);
@@ -126,7 +130,7 @@ fn a_leader_without_room_gives_way_to_a_member_with_room() {
 }
 
 #[test]
-fn elections_prefer_members_with_room_and_a_full_preferred_leader_waits() {
+fn elections_avoid_full_disks_even_for_the_preferred_leader() {
     let mut world = World::with_brokers(3);
     let id = world.create_on(1, &[1, 2, 3]);
     world.report_space(2, true);
@@ -147,7 +151,7 @@ fn elections_prefer_members_with_room_and_a_full_preferred_leader_waits() {
 }
 
 #[test]
-fn a_member_with_room_that_joins_relieves_a_full_leader() {
+fn a_new_isr_member_with_space_replaces_a_full_leader() {
     let mut world = World::with_brokers(2);
     let id = world.create_on(1, &[1, 2]);
     world.set_isr(id, &[1]).unwrap();
@@ -188,7 +192,7 @@ fn all_lost_power_at_once() -> (World, ottla_types::PartitionId) {
 }
 
 #[test]
-fn r14_whoever_returns_before_the_leader_is_fenced_counts_too() {
+fn r14_a_replica_that_restarts_before_the_leader_is_fenced_stays_a_candidate() {
     let (mut world, id) = all_lost_power_at_once();
     for broker in [2, 3, 1] {
         world.restart_after_power_cut(broker, FlushMode::Ack);
@@ -205,7 +209,7 @@ fn r14_whoever_returns_before_the_leader_is_fenced_counts_too() {
 }
 
 #[test]
-fn r14_who_left_while_nobody_could_lead_counts_too() {
+fn r14_a_replica_that_left_a_leaderless_partition_stays_a_candidate() {
     // Either the controller fences all brokers before they return, or broker 1 restarts cleanly.
     for fenced in [&[1, 2, 3][..], &[3, 2, 1], &[]] {
         let (mut world, id) = all_lost_power_at_once();
@@ -231,7 +235,7 @@ fn r14_who_left_while_nobody_could_lead_counts_too() {
 }
 
 #[test]
-fn a_leader_that_lives_needs_nobody_s_log() {
+fn an_isr_change_clears_the_last_known_elr() {
     let (mut world, id) = all_lost_power_at_once();
     world.restart_after_power_cut(2, FlushMode::Ack);
     assert_eq!(world.record(id).last_known_elr, ids(&[2]));
@@ -250,12 +254,12 @@ fn a_leader_that_lives_needs_nobody_s_log() {
 }
 
 #[test]
-fn the_longest_log_leads_once_all_that_count_have_spoken() {
+fn the_longest_log_is_elected_once_all_candidates_have_reported() {
     let (mut world, id) = all_lost_power();
     world.report_log(1, id, 9, 900);
     assert!(
         world.record(id).reported_logs.is_empty(),
-        "it is not asked: it had left before"
+        "broker 1 is not in the last known ELR"
     );
     world.report_log(2, id, 1, 50);
     assert_eq!(world.record(id).leader, None, "3 may have more");
@@ -278,7 +282,7 @@ fn the_longest_log_leads_once_all_that_count_have_spoken() {
 }
 
 #[test]
-fn a_replaced_disk_is_nobody_s_last_hope() {
+fn a_replaced_disk_is_not_the_fallback_candidate() {
     for flush_messages in ["1", "10000"] {
         let mut world = World::with_brokers(2);
         let id = world.create_on(1, &[1, 2]);
@@ -294,14 +298,14 @@ fn a_replaced_disk_is_nobody_s_last_hope() {
         world.start(2);
         world.report_log(1, id, -1, 0);
         assert_eq!(world.record(id).leader, None, "broker 2 has nearly all");
-        let answers = world.elect(ElectionKind::Unclean, Some(&[("t1", 0)]));
-        assert_eq!(answers, [Ok(())]);
+        let results = world.elect(ElectionKind::Unclean, Some(&[("t1", 0)]));
+        assert_eq!(results, [Ok(())]);
         assert_eq!(world.record(id).leader, Some(BrokerId(2)));
     }
 }
 
 #[test]
-fn who_left_while_nobody_could_lead_still_holds_everything() {
+fn a_replica_that_left_a_leaderless_partition_stays_eligible() {
     let mut world = World::with_brokers(2);
     let id = world.create_on(1, &[1, 2]);
     world.live.clear();
@@ -318,7 +322,7 @@ fn who_left_while_nobody_could_lead_still_holds_everything() {
 }
 
 #[test]
-fn who_flushed_before_it_counted_is_asked_too_where_others_did_not() {
+fn with_mixed_flush_modes_all_candidates_report_their_logs() {
     let mut world = World::with_brokers(3);
     let id = world.create_on(1, &[1, 2, 3]);
     world.live.clear();
@@ -349,7 +353,7 @@ fn who_flushed_before_it_counted_is_asked_too_where_others_did_not() {
 }
 
 #[test]
-fn a_report_of_a_former_life_counts_no_more_and_the_longest_is_waited_for() {
+fn a_restart_discards_a_log_report_and_the_election_waits_for_the_longest_log() {
     let (mut world, id) = all_lost_power();
     world.report_log(2, id, 1, 50);
     world.restart_after_power_cut(2, FlushMode::Ack);
@@ -358,7 +362,7 @@ fn a_report_of_a_former_life_counts_no_more_and_the_longest_is_waited_for() {
     assert_eq!(
         world.record(id).leader,
         None,
-        "2 has not spoken in this life"
+        "broker 2 has not reported since its restart"
     );
     world.report_log(2, id, 1, 45);
     assert_eq!(world.record(id).leader, Some(BrokerId(2)));
@@ -384,7 +388,7 @@ fn a_topic_that_flushes_before_it_acknowledges_is_left_to_the_operator() {
 }
 
 #[test]
-fn p28_a_damaged_replica_leads_no_more_and_nothing_it_said_counts() {
+fn p28_a_damaged_replica_leaves_the_isr_in_a_new_leader_epoch() {
     let mut world = World::with_brokers(3);
     let id = world.create_on(1, &[1, 2, 3]);
     let other = world.create_on(2, &[1, 2, 3]);
@@ -410,7 +414,7 @@ fn p28_a_damaged_replica_leads_no_more_and_nothing_it_said_counts() {
 }
 
 #[test]
-fn p28_where_nobody_else_has_the_records_the_damaged_replica_goes_on() {
+fn p28_a_damaged_replica_keeps_leading_if_it_is_the_only_copy() {
     let mut world = World::with_brokers(3);
     let id = world.create_on(1, &[1, 2, 3]);
     world.fence(2);
@@ -426,7 +430,7 @@ fn p28_where_nobody_else_has_the_records_the_damaged_replica_goes_on() {
 }
 
 #[test]
-fn p28_with_another_replica_on_its_way_back_the_damaged_one_only_hands_over() {
+fn p28_a_damaged_replica_stays_in_the_isr_while_another_catches_up() {
     let mut world = World::with_brokers(3);
     let id = world.create_on(1, &[1, 2, 3]);
     world.report_damage(3, id);

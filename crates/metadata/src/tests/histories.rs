@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use ottla_types::{BrokerEpoch, BrokerId, FlushMode, LeaderEpoch, PartitionId};
 use proptest::prelude::*;
 
-use super::steps::{How, Step, command, step};
+use super::steps::{RestartKind, Step, command, step};
 use super::world::{World, ids, new_topic, part};
 use crate::{AlterPartition, ClusterState, Command, CreateTopic, Image, Outcome, Registration};
 
@@ -19,7 +19,7 @@ struct Disks {
 }
 
 /// The members of each committed ISR proposal, by partition.
-type Vouched = BTreeMap<PartitionId, Vec<BrokerId>>;
+type CommittedIsrs = BTreeMap<PartitionId, Vec<BrokerId>>;
 
 #[derive(Default)]
 struct Model {
@@ -36,7 +36,7 @@ impl Model {
         before: &ClusterState,
         wiped: Option<BrokerId>,
         asked_unclean: bool,
-        vouched: &Vouched,
+        committed_isrs: &CommittedIsrs,
     ) {
         let image = world.state.image();
         let former = before.image();
@@ -49,7 +49,10 @@ impl Model {
             }
             let former = former.partition(id);
             // A replica that joins the ISR has the leader's log. A removed replica deletes its log.
-            let joined = vouched.get(&id).map(Vec::as_slice).unwrap_or_default();
+            let joined = committed_isrs
+                .get(&id)
+                .map(Vec::as_slice)
+                .unwrap_or_default();
             if let Some(leader) = former.and_then(|former| former.leader) {
                 let log = disks.logs.entry(leader).or_default().clone();
                 for member in joined {
@@ -83,12 +86,15 @@ impl Model {
             for member in &record.isr {
                 disks.logs.insert(*member, leader_log.clone());
             }
-            let life = (leader, image.broker(leader).unwrap().epoch);
+            let incarnation = (leader, image.broker(leader).unwrap().epoch);
             let seen = *self
                 .leaders
                 .entry((id, record.leader_epoch))
-                .or_insert(life);
-            assert_eq!(seen, life, "R-1: two lives lead {id} in one epoch");
+                .or_insert(incarnation);
+            assert_eq!(
+                seen, incarnation,
+                "R-1: two incarnations lead {id} in one epoch"
+            );
         }
     }
 
@@ -126,14 +132,14 @@ impl Model {
 }
 
 /// Returns the members of the ISR proposals that a command committed.
-fn vouched(command: &Command, outcome: &Outcome) -> Vouched {
-    let (Command::AlterPartition { partitions, .. }, Outcome::AlteredPartitions(answers)) =
+fn committed_isrs(command: &Command, outcome: &Outcome) -> CommittedIsrs {
+    let (Command::AlterPartition { partitions, .. }, Outcome::AlteredPartitions(results)) =
         (command, outcome)
     else {
-        return Vouched::new();
+        return CommittedIsrs::new();
     };
-    let committed = partitions.iter().zip(answers);
-    let committed = committed.filter(|(_, (_, answer))| answer.is_ok());
+    let committed = partitions.iter().zip(results);
+    let committed = committed.filter(|(_, (_, result))| result.is_ok());
     let members = |proposal: &AlterPartition| proposal.isr.iter().map(|(id, _)| *id).collect();
     committed
         .map(|(proposal, _)| (proposal.id, members(proposal)))
@@ -150,7 +156,13 @@ fn run(steps: &[Step]) -> World {
     let mut world = World::with_brokers(3);
     world.create_on(900, &[1, 2, 3]);
     let mut model = Model::default();
-    model.follow(&world, &world.state.clone(), None, false, &Vouched::new());
+    model.follow(
+        &world,
+        &world.state.clone(),
+        None,
+        false,
+        &CommittedIsrs::new(),
+    );
     let mut twin = world.state.clone();
     for step in steps {
         if matches!(step, Step::Write) {
@@ -171,7 +183,9 @@ fn run(steps: &[Step]) -> World {
         let lost = matches!(
             step,
             Step::Restart {
-                how: How::Unclean | How::NewDisk | How::PowerCut(FlushMode::Page),
+                how: RestartKind::Unclean
+                    | RestartKind::NewDisk
+                    | RestartKind::PowerCut(FlushMode::Page),
                 ..
             }
         );
@@ -191,9 +205,9 @@ fn run(steps: &[Step]) -> World {
             }
             _ => None,
         };
-        let asked = matches!(step, Step::Elect { unclean: true, .. });
-        let joined = vouched(&command, &outcome);
-        model.follow(&world, &before, wiped, asked, &joined);
+        let requested = matches!(step, Step::Elect { unclean: true, .. });
+        let joined = committed_isrs(&command, &outcome);
+        model.follow(&world, &before, wiped, requested, &joined);
         if let Command::ReportDamage {
             broker_id,
             partitions,
@@ -255,7 +269,13 @@ fn the_model_would_notice_a_leader_that_lacks_a_record() {
     let mut world = World::with_brokers(3);
     let id = world.create_on(1, &[1, 2, 3]);
     let mut model = Model::default();
-    model.follow(&world, &world.state.clone(), None, false, &Vouched::new());
+    model.follow(
+        &world,
+        &world.state.clone(),
+        None,
+        false,
+        &CommittedIsrs::new(),
+    );
     model.write(&world);
     model
         .partitions
@@ -266,7 +286,7 @@ fn the_model_would_notice_a_leader_that_lacks_a_record() {
     world.fence(1);
     let state = world.state.clone();
     let verdict = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-        model.follow(&world, &state, None, false, &Vouched::new());
+        model.follow(&world, &state, None, false, &CommittedIsrs::new());
     }));
     assert!(verdict.is_err());
     assert_eq!(world.record(id).isr, ids(&[2, 3]));

@@ -23,7 +23,7 @@ fn settled(replicas: &[i32]) -> (Vec<BrokerId>, Vec<BrokerId>, Vec<BrokerId>) {
 }
 
 #[test]
-fn a_move_ends_when_every_added_replica_is_in_sync() {
+fn a_reassignment_ends_when_every_added_replica_is_in_sync() {
     let mut world = World::with_brokers(6);
     let id = world.create_on(1, &[1, 2, 3]);
     assert_eq!(world.reassign(id, Some(&[4, 5, 3])), Ok(()));
@@ -70,7 +70,7 @@ fn a_leader_that_stays_leads_on_in_a_new_epoch_once_a_replica_is_dropped() {
 }
 
 #[test]
-fn another_order_takes_effect_at_once_and_a_smaller_set_too() {
+fn another_order_takes_effect_immediately_and_a_smaller_set_too() {
     let mut world = World::with_brokers(3);
     let id = world.create_on(1, &[1, 2, 3]);
     world.reassign(id, Some(&[3, 2, 1])).unwrap();
@@ -112,7 +112,7 @@ fn min_isr_does_not_rise_before_the_replicas_are_there() {
 }
 
 #[test]
-fn a_move_waits_for_as_many_in_sync_as_the_target_needs() {
+fn a_reassignment_waits_for_as_many_in_sync_as_the_target_needs() {
     let mut world = World::with_brokers(4);
     let id = world.create_on(1, &[1, 2, 3]);
     world.fence(2);
@@ -130,7 +130,7 @@ fn a_move_waits_for_as_many_in_sync_as_the_target_needs() {
 }
 
 #[test]
-fn r19_a_move_without_a_live_successor_ends_with_the_next_stream() {
+fn r19_a_reassignment_without_a_live_successor_ends_with_the_next_stream() {
     let mut world = World::with_brokers(3);
     let id = world.create_on(1, &[1, 2]);
     world.reassign(id, Some(&[3, 2])).unwrap();
@@ -144,7 +144,7 @@ fn r19_a_move_without_a_live_successor_ends_with_the_next_stream() {
 }
 
 #[test]
-fn a_lower_min_isr_ends_a_move_that_waited_for_it() {
+fn a_lower_min_isr_ends_a_reassignment_that_waited_for_it() {
     let mut world = World::with_brokers(4);
     let id = world.create_on(1, &[1, 2, 3]);
     world.fence(2);
@@ -157,7 +157,7 @@ fn a_lower_min_isr_ends_a_move_that_waited_for_it() {
 }
 
 #[test]
-fn a_cancelled_move_goes_back_to_where_it_began() {
+fn a_cancelled_reassignment_goes_back_to_where_it_began() {
     let mut world = World::with_brokers(5);
     let id = world.create_on(1, &[1, 2]);
     let idle = Err(CommandError::NoReassignmentInProgress);
@@ -181,7 +181,7 @@ fn a_cancelled_move_goes_back_to_where_it_began() {
 }
 
 #[test]
-fn a_cancel_that_would_leave_nobody_in_sync_is_refused() {
+fn a_cancel_that_would_leave_nobody_in_sync_is_rejected() {
     let mut world = World::with_brokers(4);
     let id = world.create_on(1, &[1, 2]);
     world.reassign(id, Some(&[3, 4])).unwrap();
@@ -244,7 +244,7 @@ fn a_cancel_does_not_drop_the_only_one_that_can_lead() {
 }
 
 #[test]
-fn a_new_move_takes_the_place_of_the_one_under_way() {
+fn a_new_reassignment_takes_the_place_of_the_one_under_way() {
     let mut world = World::with_brokers(6);
     let id = world.create_on(1, &[1, 2]);
     world.reassign(id, Some(&[3, 4])).unwrap();
@@ -261,7 +261,7 @@ fn a_new_move_takes_the_place_of_the_one_under_way() {
 }
 
 #[test]
-fn a_new_move_keeps_what_the_one_before_had_saved() {
+fn a_new_reassignment_keeps_added_replicas_that_the_isr_needs() {
     // The original replicas die during the reassignment, leaving the data only on brokers 3 and 4.
     let mut world = World::with_brokers(6);
     let id = world.create_on(1, &[1, 2]);
@@ -298,7 +298,7 @@ fn a_dropped_replica_may_not_be_proposed_again() {
 }
 
 #[test]
-fn a_move_to_a_dead_broker_waits_for_it_and_survives_its_leaders_shutdown() {
+fn a_reassignment_to_a_dead_broker_waits_for_it_and_survives_its_leaders_shutdown() {
     let mut world = World::with_brokers(3);
     let id = world.create_on(1, &[1, 2]);
     world.fence(3);
@@ -338,7 +338,7 @@ fn new_partitions_of_a_moving_topic_have_the_targets_number_of_replicas() {
 }
 
 #[test]
-fn each_bad_move_gets_its_own_error_and_the_others_go_on() {
+fn each_bad_reassignment_gets_its_own_error_and_the_others_go_on() {
     use CommandError as E;
     let mut world = World::with_brokers(3);
     world.create(vec![crate::CreateTopic {
@@ -369,25 +369,25 @@ fn each_bad_move_gets_its_own_error_and_the_others_go_on() {
             reassignments,
             allow_replication_factor_change,
         };
-    let Outcome::Reassigned(answers) = world.apply(command(reassignments, true)) else {
+    let Outcome::Reassigned(results) = world.apply(command(reassignments, true)) else {
         panic!("no answers");
     };
-    assert_eq!(answers[0], Ok(()));
-    assert!(matches!(answers[1], Err(E::InvalidRequest(_))), "twice");
-    assert!(matches!(answers[2], Err(E::InvalidRequest(_))), "twice");
-    assert!(matches!(answers[3], Err(E::InvalidReplicaAssignment(_))));
-    assert_eq!(answers[4], Err(E::UnknownTopicOrPartition));
-    assert!(matches!(answers[5], Err(E::InvalidReplicaAssignment(_))));
-    assert_eq!(answers[6], Err(E::UnknownTopicOrPartition));
+    assert_eq!(results[0], Ok(()));
+    assert!(matches!(results[1], Err(E::InvalidRequest(_))), "twice");
+    assert!(matches!(results[2], Err(E::InvalidRequest(_))), "twice");
+    assert!(matches!(results[3], Err(E::InvalidReplicaAssignment(_))));
+    assert_eq!(results[4], Err(E::UnknownTopicOrPartition));
+    assert!(matches!(results[5], Err(E::InvalidReplicaAssignment(_))));
+    assert_eq!(results[6], Err(E::UnknownTopicOrPartition));
     assert!(world.record(part(1, 0)).is_reassigning());
     for bad in [one(1, &[]), one(1, &[-1])] {
-        let Outcome::Reassigned(answers) = world.apply(command(vec![bad], true)) else {
+        let Outcome::Reassigned(results) = world.apply(command(vec![bad], true)) else {
             panic!("no answers");
         };
-        assert!(matches!(answers[0], Err(E::InvalidReplicaAssignment(_))));
+        assert!(matches!(results[0], Err(E::InvalidReplicaAssignment(_))));
     }
-    let Outcome::Reassigned(answers) = world.apply(command(vec![one(1, &[1, 2])], false)) else {
+    let Outcome::Reassigned(results) = world.apply(command(vec![one(1, &[1, 2])], false)) else {
         panic!("no answers");
     };
-    assert!(matches!(answers[0], Err(E::InvalidReplicationFactor(_))));
+    assert!(matches!(results[0], Err(E::InvalidReplicationFactor(_))));
 }

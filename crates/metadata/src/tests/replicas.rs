@@ -7,7 +7,7 @@ use super::world::{World, ids, part};
 use crate::{AlterPartitionError, CommandError, ElectionKind, PartitionRecord, Registration};
 
 #[test]
-fn the_last_replica_standing_is_not_led_by_after_it_lost_its_tail() {
+fn the_last_isr_member_is_not_elected_after_losing_unflushed_records() {
     // B-4: the ISR shrinks to one, which then loses its unflushed tail in a power cut.
     let mut world = World::with_brokers(3);
     let id = world.create_on(1, &[1, 2, 3]);
@@ -34,7 +34,7 @@ fn the_last_replica_standing_is_not_led_by_after_it_lost_its_tail() {
 }
 
 #[test]
-fn r14_a_damaged_replica_counts_for_nothing_and_the_others_of_its_broker_do() {
+fn r14_damage_at_restart_affects_only_the_damaged_replica() {
     let mut world = World::with_brokers(3);
     let (bad, good) = (
         world.create_on(1, &[1, 2, 3]),
@@ -134,7 +134,7 @@ fn the_only_in_sync_replica_is_kept_and_leads_again_in_a_new_epoch() {
 }
 
 #[test]
-fn a_join_that_raced_with_a_wipe_is_refused() {
+fn a_join_that_raced_with_a_wipe_is_rejected() {
     // The leader saw broker 3 catch up; then broker 3 lost its disk and registered again (B-3).
     let mut world = World::with_brokers(3);
     let id = world.create_on(1, &[1, 2, 3]);
@@ -148,17 +148,17 @@ fn a_join_that_raced_with_a_wipe_is_refused() {
     };
     world.register(blank);
     world.unfence(3);
-    let refused = Err(AlterPartitionError::IneligibleReplica(BrokerId(3)));
-    assert_eq!(world.propose(1, join.clone()), refused);
+    let rejected = Err(AlterPartitionError::IneligibleReplica(BrokerId(3)));
+    assert_eq!(world.propose(1, join.clone()), rejected);
     // An ISR join without a broker epoch is rejected too.
     let mut unnamed = join;
     unnamed.isr[2].1 = None;
-    assert_eq!(world.propose(1, unnamed), refused);
+    assert_eq!(world.propose(1, unnamed), rejected);
     assert_eq!(world.set_isr(id, &[1, 2, 3]).unwrap().isr, ids(&[1, 2, 3]));
 }
 
 #[test]
-fn each_stale_or_broken_isr_change_gets_its_own_answer() {
+fn each_stale_or_broken_isr_change_gets_its_own_error() {
     let mut world = World::with_brokers(4);
     let id = world.create_on(1, &[1, 2, 3]);
     world.fence(1);
@@ -223,13 +223,13 @@ fn each_stale_or_broken_isr_change_gets_its_own_answer() {
     let mut joining = world.proposal(id, &[1, 2, 3]);
     joining.isr[0].1 = epoch(&world, 1);
     world.shut_down(1);
-    let refused = Err(AlterPartitionError::IneligibleReplica(BrokerId(1)));
-    assert_eq!(world.propose(2, joining), refused);
+    let rejected = Err(AlterPartitionError::IneligibleReplica(BrokerId(1)));
+    assert_eq!(world.propose(2, joining), rejected);
     assert_eq!(world.propose(2, good).unwrap().isr, ids(&[2, 3]));
 }
 
 #[test]
-fn proposing_the_committed_isr_settles_what_was_proposed_before() {
+fn proposing_the_committed_isr_fences_earlier_proposals() {
     let mut world = World::with_brokers(3);
     let id = world.create_on(1, &[1, 2, 3]);
     let before = world.record(id);

@@ -17,7 +17,7 @@ const TOPICS: u128 = 4;
 pub(super) enum Step {
     Restart {
         broker: i32,
-        how: How,
+        how: RestartKind,
     },
     Fence {
         broker: i32,
@@ -96,7 +96,7 @@ pub(super) enum Step {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum How {
+pub(super) enum RestartKind {
     Clean,
     Unclean,
     PowerCut(FlushMode),
@@ -107,11 +107,11 @@ pub(super) fn step() -> impl Strategy<Value = Step> {
     let broker = || 1..=BROKERS;
     let topic = || 0..TOPICS;
     let how = prop_oneof![
-        6 => Just(How::Clean),
-        2 => Just(How::Unclean),
-        1 => Just(How::PowerCut(FlushMode::Page)),
-        1 => Just(How::PowerCut(FlushMode::Ack)),
-        1 => Just(How::NewDisk),
+        6 => Just(RestartKind::Clean),
+        2 => Just(RestartKind::Unclean),
+        1 => Just(RestartKind::PowerCut(FlushMode::Page)),
+        1 => Just(RestartKind::PowerCut(FlushMode::Ack)),
+        1 => Just(RestartKind::NewDisk),
     ];
     prop_oneof![
         6 => (broker(), how).prop_map(|(broker, how)| Step::Restart { broker, how }),
@@ -169,15 +169,15 @@ pub(super) fn command(world: &mut World, step: &Step) -> Option<Command> {
             world.live.remove(&BrokerId(broker));
             let mut registration = world.registration(broker);
             match how {
-                How::Clean => {}
-                How::Unclean => registration.unclean = true,
-                How::PowerCut(mode) => {
+                RestartKind::Clean => {}
+                RestartKind::Unclean => registration.unclean = true,
+                RestartKind::PowerCut(mode) => {
                     registration.power_cut = Some(mode);
                     registration.default_flush_mode = mode;
                 }
-                How::NewDisk => registration.directory_ids = vec![registration.incarnation],
+                RestartKind::NewDisk => registration.directory_ids = vec![registration.incarnation],
             }
-            if how != How::NewDisk
+            if how != RestartKind::NewDisk
                 && let Some(former) = image.broker(BrokerId(broker))
             {
                 registration.directory_ids.clone_from(&former.directory_ids);

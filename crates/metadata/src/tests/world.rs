@@ -198,10 +198,16 @@ impl World {
     }
 
     /// Reports a broker's log end offset and last leader epoch for one partition.
-    pub(super) fn report_log(&mut self, id: i32, of: PartitionId, last_epoch: i32, end: i64) {
+    pub(super) fn report_log(
+        &mut self,
+        id: i32,
+        partition: PartitionId,
+        last_epoch: i32,
+        end: i64,
+    ) {
         let (broker_id, broker_epoch) = (BrokerId(id), self.epoch(id));
         let logs = vec![LogReport {
-            id: of,
+            id: partition,
             last_epoch: LeaderEpoch::new(last_epoch),
             log_end_offset: Offset::saturating(end),
         }];
@@ -214,15 +220,15 @@ impl World {
     }
 
     /// Reports a broker's replica as damaged and returns the new partition state.
-    pub(super) fn report_damage(&mut self, id: i32, of: PartitionId) -> PartitionRecord {
+    pub(super) fn report_damage(&mut self, id: i32, partition: PartitionId) -> PartitionRecord {
         let (broker_id, broker_epoch) = (BrokerId(id), self.epoch(id));
         let outcome = self.apply(Command::ReportDamage {
             broker_id,
             broker_epoch,
-            partitions: vec![of],
+            partitions: vec![partition],
         });
         assert_eq!(outcome, Outcome::Done);
-        self.record(of)
+        self.record(partition)
     }
 
     pub(super) fn create(&mut self, topics: Vec<CreateTopic>) -> Vec<Result<(), CommandError>> {
@@ -230,9 +236,9 @@ impl World {
             topics,
             validate_only: false,
         }) {
-            Outcome::CreatedTopics(answers) => answers
+            Outcome::CreatedTopics(results) => results
                 .into_iter()
-                .map(|answer| answer.map(|_| ()))
+                .map(|result| result.map(|_| ()))
                 .collect(),
             other => panic!("{other:?}"),
         }
@@ -292,7 +298,7 @@ impl World {
             partitions,
         };
         match self.apply(command) {
-            Outcome::AlteredPartitions(mut answers) => answers.pop().unwrap().1,
+            Outcome::AlteredPartitions(mut results) => results.pop().unwrap().1,
             other => panic!("{other:?}"),
         }
     }
@@ -310,7 +316,7 @@ impl World {
         });
         let request = ElectLeaders { kind, partitions };
         match self.apply(Command::ElectLeaders { request }) {
-            Outcome::Elections(answers) => answers.into_iter().map(|answer| answer.2).collect(),
+            Outcome::Elections(results) => results.into_iter().map(|result| result.2).collect(),
             other => panic!("{other:?}"),
         }
     }
@@ -331,7 +337,7 @@ impl World {
             reassignments,
             allow_replication_factor_change: true,
         }) {
-            Outcome::Reassigned(mut answers) => answers.pop().unwrap(),
+            Outcome::Reassigned(mut results) => results.pop().unwrap(),
             other => panic!("{other:?}"),
         }
     }
@@ -350,7 +356,7 @@ impl World {
             alterations,
             validate_only: false,
         }) {
-            Outcome::AlteredConfigs(mut answers) => answers.pop().unwrap(),
+            Outcome::AlteredConfigs(mut results) => results.pop().unwrap(),
             other => panic!("{other:?}"),
         }
     }

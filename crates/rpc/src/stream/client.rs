@@ -44,8 +44,8 @@ pub async fn replicate(
         .await
         .map_err(unreachable)?;
     let response = channel.call(request).await.map_err(unreachable)?;
-    if let Some(refused) = Status::from_header_map(response.headers()) {
-        return Err(refused);
+    if let Some(rejection) = Status::from_header_map(response.headers()) {
+        return Err(rejection);
     }
     if response.status() != StatusCode::OK {
         return Err(Status::unknown(format!("HTTP {}", response.status())));

@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_lies_in_one_buffer_is_not_copied() {
+    fn a_range_within_one_buffer_is_not_copied() {
         let buffer = Bytes::from(vec![7; 100]);
         let mut pieces = Pieces::default();
         for piece in [buffer.slice(..60), buffer.slice(60..)] {

@@ -49,7 +49,7 @@ impl<M: Message + Default> Messages<M> {
                 return self.end();
             };
             if self.arrived.count() >= PIECES_MAX {
-                return Err(Status::resource_exhausted("a message in too many pieces"));
+                return Err(Status::resource_exhausted("a message has too many frames"));
             }
             match frame?.into_data() {
                 Ok(piece) => self.arrived.push(piece),
@@ -119,11 +119,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn x18_a_message_that_drips_in_is_given_up() {
+    async fn x18_a_message_in_too_many_frames_is_rejected() {
         let body = Body::new(Drip(Some(Bytes::from_static(&[0, 1, 0, 0, 0]))));
         let mut messages = Messages::<FollowerMessage>::new(body, 16 << 20);
-        let refused = messages.message().await.unwrap_err();
-        assert_eq!(refused.code(), tonic::Code::ResourceExhausted);
+        let rejection = messages.message().await.unwrap_err();
+        assert_eq!(rejection.code(), tonic::Code::ResourceExhausted);
         assert!(messages.arrived.count() <= PIECES_MAX);
     }
 }

@@ -151,7 +151,7 @@ mod tests {
     use crate::replication::Frame;
 
     #[test]
-    fn a_message_in_pieces_is_the_message() {
+    fn a_message_encoded_in_pieces_decodes_unchanged() {
         let large = Bytes::from(vec![5; COPIED_BYTES_MAX + 1]);
         let frame = |records: &[&Bytes]| Frame {
             partition: 3,

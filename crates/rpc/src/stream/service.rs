@@ -78,7 +78,7 @@ impl<H: Replicate> Service<Request<Body>> for ReplicateService<H> {
         Box::pin(async move {
             let outbound = match replicate.await {
                 Ok(outbound) => Outbound::new(Box::pin(outbound), End::Status),
-                Err(refused) => return Ok(refused.into_http()),
+                Err(rejection) => return Ok(rejection.into_http()),
             };
             let mut response = Response::new(Body::new(outbound));
             let headers = response.headers_mut();

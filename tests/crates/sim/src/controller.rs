@@ -12,7 +12,7 @@ use std::{
 use ottla_link::SessionState;
 use ottla_metadata::{
     ClusterState, Command, Image, Outcome, Record,
-    sessions::{Action, Beat, Dial, Gone, Limits, Probe, Sessions},
+    sessions::{Action, Beat, Dial, FenceReason, Limits, Probe, Sessions},
     violations_between,
 };
 use ottla_types::{BrokerEpoch, BrokerId};
@@ -405,10 +405,10 @@ impl World {
     fn check_fencing(&mut self, action: Action) {
         let Action::Fence(gone) = action else { return };
         let (reached, silent) = match gone {
-            Gone::StreamBroke => ("a broker was fenced for its broken stream", false),
-            Gone::Refused => ("a broker was fenced for refusing connections", false),
-            Gone::Vanished => ("a broker was fenced with its node", false),
-            Gone::Silent => ("a broker was fenced for missed heartbeats", true),
+            FenceReason::StreamBroke => ("a broker was fenced for its broken stream", false),
+            FenceReason::Refused => ("a broker was fenced for refusing connections", false),
+            FenceReason::Vanished => ("a broker was fenced with its node", false),
+            FenceReason::SessionExpired => ("a broker was fenced for missed heartbeats", true),
         };
         self.trace.reach(reached);
         let since = self.controllers.active.unwrap_or(self.now);

@@ -4,8 +4,8 @@
 use super::*;
 
 #[tokio::test]
-async fn f7_a_clients_change_is_answered_once_the_brokers_know() {
-    let mut net = Net::new(1);
+async fn f7_an_admin_response_waits_until_brokers_have_the_change() {
+    let mut net = TestQuorum::new(1);
     net.start_all().await;
     let active = net.active().await;
     let mut image = Image::default();
@@ -36,7 +36,7 @@ async fn f7_a_clients_change_is_answered_once_the_brokers_know() {
 /// commit must still be elected afterwards.
 #[tokio::test]
 async fn a_broker_that_connects_while_a_command_is_decided_may_lead() {
-    let mut net = Net::new(1);
+    let mut net = TestQuorum::new(1);
     net.configure(|config| (config.session_grace, config.session_timeout) = (LIMIT, LIMIT));
     net.start_all().await;
     let active = net.active().await;
@@ -82,6 +82,9 @@ async fn a_broker_that_connects_while_a_command_is_decided_may_lead() {
         }
     };
     let elected = tokio::time::timeout(LIMIT / 3, elected).await;
-    assert!(elected.is_ok(), "in sync, live, and passed over");
+    assert!(
+        elected.is_ok(),
+        "the reconnected ISR member was not elected"
+    );
     net.stop_all().await;
 }

@@ -59,9 +59,9 @@ pub enum CommandError {
     },
     /// The quorum lost all its metadata and was formed again after this broker joined (S-10).
     #[error(
-        "the controllers formed anew and know nothing of the partitions in this broker's log \
-         directory, which is left as it is: bring back the metadata directory of a controller, or \
-         set the log directory aside and start with an empty one"
+        "the controller quorum was recreated and has no metadata for the partitions in this broker's log \
+         directory, which is left unchanged: restore the metadata directory of a controller, or \
+         move the log directory away and start with an empty one"
     )]
     ForgottenByControllers,
     /// A topic of this name exists.
@@ -108,6 +108,6 @@ pub enum CommandError {
     EligibleLeadersNotAvailable,
     /// An earlier attempt of a retried command may have been applied. Only a broker's retry logic
     /// produces this error, never the controller.
-    #[error("it is not known whether this was done")]
+    #[error("the request may or may not have been applied")]
     OutcomeUnknown,
 }

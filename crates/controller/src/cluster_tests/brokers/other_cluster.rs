@@ -4,11 +4,11 @@ use ottla_metadata::{Command, CommandError, Outcome, Registration};
 use ottla_rpc::controller::{ExecuteRequest, execute_reply};
 use ottla_types::BrokerId;
 
-use super::{Net, registration};
+use super::{TestQuorum, registration};
 
 #[tokio::test]
-async fn s10_a_broker_of_another_cluster_hears_why_it_cannot_register() {
-    let mut net = Net::new(1);
+async fn s10_a_broker_of_another_cluster_gets_inconsistent_cluster_id() {
+    let mut net = TestQuorum::new(1);
     net.start_all().await;
     net.active().await;
     let register = |cluster_id: Option<&str>| ExecuteRequest {
@@ -21,7 +21,7 @@ async fn s10_a_broker_of_another_cluster_hears_why_it_cannot_register() {
     };
     let answer = net.client(1).execute(register(Some("another"))).await;
     let Some(execute_reply::Result::Applied(applied)) = answer.unwrap().into_inner().result else {
-        panic!("it was to be decided");
+        panic!("the command was not applied");
     };
     let outcome: Outcome = ottla_metadata::decode(&applied.outcome).unwrap();
     let refusal = matches!(

@@ -18,28 +18,28 @@ struct Partition {
 
 /// Counts of partitions by leader and state, and of leader elections.
 #[derive(Debug, Default)]
-pub(crate) struct Tally {
+pub(crate) struct PartitionCounts {
     partitions: BTreeMap<(TopicId, PartitionIndex), Partition>,
     led_by: BTreeMap<BrokerId, usize>,
     offline: usize,
-    wanting: usize,
+    needing_leader: usize,
     imbalanced: usize,
     elections: u64,
     unclean_elections: u64,
     possible_losses: u64,
 }
 
-impl Tally {
+impl PartitionCounts {
     /// Counts the partitions of an image. The election counters start at zero.
-    pub(crate) fn of(image: &Image) -> Tally {
-        let mut tally = Tally::default();
+    pub(crate) fn of(image: &Image) -> PartitionCounts {
+        let mut counts = PartitionCounts::default();
         for (id, record) in image.partitions() {
-            tally.partition(id, record);
+            counts.partition(id, record);
         }
-        tally.elections = 0;
-        tally.unclean_elections = 0;
-        tally.possible_losses = 0;
-        tally
+        counts.elections = 0;
+        counts.unclean_elections = 0;
+        counts.possible_losses = 0;
+        counts
     }
 
     /// Updates the counts for one metadata record.
@@ -80,7 +80,7 @@ impl Tally {
         self.elections += 1;
         if now.possible_loss {
             tracing::warn!(partition = %id, leader = ?now.leader, leader_epoch = %now.leader_epoch,
-                "led by the longest log: records acknowledged before their flush may be lost");
+                "elected the longest log: records acknowledged before their flush may be lost");
             self.possible_losses += 1;
         } else if now.recovering && !before.recovering {
             self.unclean_elections += 1;
@@ -102,7 +102,7 @@ impl Tally {
             Some(leader) => *self.led_by.entry(leader).or_default() += 1,
             None => self.offline += 1,
         }
-        self.wanting += usize::from(partition.wants_leader);
+        self.needing_leader += usize::from(partition.wants_leader);
         self.imbalanced += usize::from(partition.leader != partition.preferred);
     }
 
@@ -115,8 +115,8 @@ impl Tally {
             }
             None => self.offline = self.offline.saturating_sub(1),
         }
-        let wanting = usize::from(partition.wants_leader);
-        self.wanting = self.wanting.saturating_sub(wanting);
+        let needing_leader = usize::from(partition.wants_leader);
+        self.needing_leader = self.needing_leader.saturating_sub(needing_leader);
         let imbalanced = usize::from(partition.leader != partition.preferred);
         self.imbalanced = self.imbalanced.saturating_sub(imbalanced);
     }
@@ -138,8 +138,8 @@ impl Tally {
 
     /// Returns the number of partitions with no leader, or with a leader that a reassignment is
     /// removing.
-    pub(crate) fn wanting(&self) -> usize {
-        self.wanting
+    pub(crate) fn needing_leader(&self) -> usize {
+        self.needing_leader
     }
 
     /// Returns the number of partitions not led by their preferred replica.
@@ -196,46 +196,52 @@ mod tests {
             }
             record
         };
-        let mut tally = Tally::default();
-        tally.record(&record(1, None, 0));
-        tally.record(&elected(1, true));
-        assert_eq!((tally.possible_losses(), tally.unclean_elections()), (1, 0));
-        tally.record(&record(1, None, 2));
-        tally.record(&elected(3, false));
-        assert_eq!((tally.possible_losses(), tally.unclean_elections()), (1, 1));
+        let mut counts = PartitionCounts::default();
+        counts.record(&record(1, None, 0));
+        counts.record(&elected(1, true));
+        assert_eq!(
+            (counts.possible_losses(), counts.unclean_elections()),
+            (1, 0)
+        );
+        counts.record(&record(1, None, 2));
+        counts.record(&elected(3, false));
+        assert_eq!(
+            (counts.possible_losses(), counts.unclean_elections()),
+            (1, 1)
+        );
     }
 
     #[test]
     fn counts_follow_the_records() {
-        let mut tally = Tally::default();
-        tally.record(&record(1, Some(1), 0));
-        tally.record(&record(2, Some(1), 0));
-        assert_eq!((tally.led_by(BrokerId(1)), tally.elections()), (2, 0));
-        tally.record(&record(1, None, 1));
+        let mut counts = PartitionCounts::default();
+        counts.record(&record(1, Some(1), 0));
+        counts.record(&record(2, Some(1), 0));
+        assert_eq!((counts.led_by(BrokerId(1)), counts.elections()), (2, 0));
+        counts.record(&record(1, None, 1));
         assert_eq!(
             (
-                tally.led_by(BrokerId(1)),
-                tally.offline(),
-                tally.imbalanced()
+                counts.led_by(BrokerId(1)),
+                counts.offline(),
+                counts.imbalanced()
             ),
             (1, 1, 1)
         );
-        tally.record(&record(1, Some(2), 2));
+        counts.record(&record(1, Some(2), 2));
         assert_eq!(
             (
-                tally.led_by(BrokerId(2)),
-                tally.offline(),
-                tally.elections()
+                counts.led_by(BrokerId(2)),
+                counts.offline(),
+                counts.elections()
             ),
             (1, 0, 1)
         );
         let topic_id = TopicId::new(Uuid::from_u128(1)).unwrap();
-        tally.record(&Record::RemoveTopic { topic_id });
+        counts.record(&Record::RemoveTopic { topic_id });
         assert_eq!(
             (
-                tally.partitions(),
-                tally.led_by(BrokerId(2)),
-                tally.imbalanced()
+                counts.partitions(),
+                counts.led_by(BrokerId(2)),
+                counts.imbalanced()
             ),
             (1, 0, 0)
         );
