@@ -13,7 +13,7 @@ use std::{
     mem::take,
 };
 
-use tracing::{debug, warn};
+use tracing::{debug, info, warn};
 
 use ottla_metadata::{
     AlterPartition, AlterPartitionError, Command, LogReport, Outcome, PartitionRecord,
@@ -242,7 +242,12 @@ impl Outbox {
                     self.logs.entry(id).or_insert(log);
                 }
             }
-            Subject::Log => self.sent_logs.clear(),
+            Subject::Log => {
+                if outcome == Some(Outcome::Done) {
+                    info!(logs = self.sent_logs.len(), "reported logs");
+                }
+                self.sent_logs.clear();
+            }
             Subject::Damage | Subject::StaleLeader => {}
         }
     }
