@@ -49,7 +49,7 @@ ci *ARGUMENTS:
 bench:
     {{ cargo }} build --release --package ottla
     tests/python.sh -m bench --page docs/reference/benchmarks.md
-    tests/python.sh -m bench.life --page docs/reference/benchmarks.md
+    tests/python.sh -m bench.lifecycle --page docs/reference/benchmarks.md
     tests/python.sh -m bench.curves --page docs/reference/benchmarks.md
     tests/python.sh -m bench.compaction --page docs/reference/benchmarks.md
 

@@ -13,7 +13,7 @@ from pathlib import Path
 from harness import target
 from harness.console import Console
 from harness.waiting import until
-from startup.prober import Prober
+from bench.prober import Prober
 
 
 def main() -> int:

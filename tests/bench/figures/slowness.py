@@ -10,7 +10,7 @@ from confluent_kafka import ElectionType, TopicPartition
 from bench.perf import produce
 from failover.measure import PARTITIONS, RATE, TOPIC, warm_up
 from faults.flow import run_for
-from figures.figure import Bench, Figure, Sample
+from bench.figures.figure import Bench, Figure, Sample
 from harness import raw, topics
 from harness.kafka import kafka_home
 from harness.load import SteadyLoad

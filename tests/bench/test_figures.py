@@ -10,4 +10,4 @@ import pytest
 @pytest.mark.timeout(7200)
 @pytest.mark.root
 def test_every_figure_is_within_its_hard_limit(run_program: Callable[..., None]) -> None:
-    run_program("figures", "--repeat=1")
+    run_program("bench.figures", "--repeat=1")

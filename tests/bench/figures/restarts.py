@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from failover.measure import PARTITIONS, RATE, TOPIC, warm_up
 from faults.flow import run_for, slowest
-from figures.figure import Bench, Figure, Sample
+from bench.figures.figure import Bench, Figure, Sample
 from harness import raw, topics
 from harness.load import SteadyLoad
 from harness.ottla import OttlaProcesses

@@ -13,8 +13,8 @@ import traceback
 from dataclasses import asdict
 from pathlib import Path
 
-from figures import failover, restarts, slowness
-from figures.figure import Bench, Figure, Measured, Sample, grouped
+from bench.figures import failover, restarts, slowness
+from bench.figures.figure import Bench, Figure, Measured, Sample, grouped
 from harness import target
 from harness.console import Console
 from harness.local import run_directory
@@ -25,7 +25,7 @@ _RESULT = "samples.json"
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(prog="figures", description=__doc__)
+    parser = argparse.ArgumentParser(prog="bench.figures", description=__doc__)
     parser.add_argument("figures", nargs="*", metavar="FIGURE", help="F-1 to F-11 (default: all)")
     parser.add_argument("--binary", type=Path, default=target.default_binary(), help="default: %(default)s")
     parser.add_argument("--repeat", type=int, default=10, help="measurements of each (default: %(default)s)")
@@ -61,7 +61,7 @@ def main() -> int:
 def _outside(number: int, figure: Figure, arguments: argparse.Namespace) -> tuple[int, list[Sample]]:
     """Measures in a process of its own, in namespaces where it needs them."""
     directory = run_directory("figure")
-    command = [sys.executable, "-m", "figures", "--binary", str(arguments.binary), "--repeat", str(arguments.repeat)]
+    command = [sys.executable, "-m", "bench.figures", "--binary", str(arguments.binary), "--repeat", str(arguments.repeat)]
     command += ["--inside", str(number), str(directory)]
     if figure.namespaces:
         command = ["unshare", *(f"--{namespace}" for namespace in figure.namespaces), "--", *command]

@@ -25,7 +25,7 @@ from harness.kafka import KafkaNodes, kafka_home
 from harness.local import LocalCluster, remove_behind
 from harness.ottla import OttlaProcesses
 from harness.waiting import until
-from startup.prober import Prober
+from bench.prober import Prober
 
 #: Partitions of one topic: more in one request than a client waits for are no use to anybody.
 _IN_ONE = 1_000
@@ -41,7 +41,7 @@ Found = tuple[str, str, float]
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(prog="bench.life", description=__doc__)
+    parser = argparse.ArgumentParser(prog="bench.lifecycle", description=__doc__)
     parser.add_argument("--binary", type=Path, default=target.default_binary(), help="default: %(default)s")
     parser.add_argument("--partitions", default="1000,10000", help="how many, in steps (default: %(default)s)")
     parser.add_argument("--rounds", type=int, default=3, help="default: %(default)s")
@@ -51,7 +51,7 @@ def main() -> int:
     target.require_binary(arguments.binary)
     home = kafka_home()
     if home is None:
-        print("!! SKIPPED: bench.life compares with the Apache Kafka of KAFKA_HOME, which is not set", flush=True)
+        print("!! SKIPPED: bench.lifecycle compares with the Apache Kafka of KAFKA_HOME, which is not set", flush=True)
         return 0
     make: dict[str, Callable[[], LocalCluster]] = {
         "Kafka": partial(KafkaNodes, home, heap="1g"), "Ottla": partial(OttlaProcesses, arguments.binary),
@@ -73,7 +73,7 @@ def main() -> int:
             rows = [(what, unit, *_compared(runs)) for (what, unit), runs in found.items()]
             console.table(_HEADER, rows)
             if arguments.page:
-                page.replace(arguments.page, "life", f"median of {number} rounds", "bench.life", _HEADER, rows)
+                page.replace(arguments.page, "life", f"median of {number} rounds", "bench.lifecycle", _HEADER, rows)
     finally:
         remove_behind(*left)
     return 0

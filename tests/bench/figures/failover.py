@@ -6,7 +6,7 @@ import time
 from collections.abc import Iterator
 
 from failover.measure import PARTITIONS, RATE, TOPIC, kill_one, victims, warm_up
-from figures.figure import Bench, Figure, Sample
+from bench.figures.figure import Bench, Figure, Sample
 from harness import raw, topics
 from harness.load import SteadyLoad
 from harness.ottla import OttlaProcesses
