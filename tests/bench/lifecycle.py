@@ -18,6 +18,7 @@ from confluent_kafka import KafkaError, Message, Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from bench import page
+from bench.prober import Prober
 from bench.workloads import MODES
 from harness import target, topics
 from harness.console import Console
@@ -25,11 +26,11 @@ from harness.kafka import KafkaNodes, kafka_home
 from harness.local import LocalCluster, remove_behind
 from harness.ottla import OttlaProcesses
 from harness.waiting import until
-from bench.prober import Prober
 
 #: Partitions of one topic: more in one request than a client waits for are no use to anybody.
 _IN_ONE = 1_000
 _LIMIT_S = 600.0
+_OTTLA_STARTUP_LIMIT_S = 60.0
 _MIB = 2**20
 #: Kafka's defaults, and what producers need who lose nothing.
 _CONFIG = {"min.insync.replicas": "2", "flush.messages": MODES["page"]}
@@ -43,14 +44,19 @@ Found = tuple[str, str, float]
 def main() -> int:
     parser = argparse.ArgumentParser(prog="bench.lifecycle", description=__doc__)
     parser.add_argument("--binary", type=Path, default=target.default_binary(), help="default: %(default)s")
-    parser.add_argument("--partitions", default="1000,10000", help="how many, in steps (default: %(default)s)")
+    parser.add_argument("--systems", default="Kafka,Ottla", help="default: %(default)s")
+    parser.add_argument(
+        "--partitions", default="1000,10000",
+        help="partition counts to grow to; empty measures only startup and idle usage (default: %(default)s)",
+    )
     parser.add_argument("--rounds", type=int, default=3, help="default: %(default)s")
     parser.add_argument("--rest", type=float, default=20, help="seconds measured at rest (default: %(default)s)")
     parser.add_argument("--page", type=Path, help="bring the table of this page up to date: docs/reference/benchmarks.md")
     arguments = parser.parse_args()
     target.require_binary(arguments.binary)
     home = kafka_home()
-    if home is None:
+    systems = arguments.systems.split(",")
+    if home is None and "Kafka" in systems:
         print("!! SKIPPED: bench.lifecycle compares with the Apache Kafka of KAFKA_HOME, which is not set", flush=True)
         return 0
     make: dict[str, Callable[[], LocalCluster]] = {
@@ -58,14 +64,14 @@ def main() -> int:
     }
     console = Console()
     found: dict[tuple[str, str], dict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
-    steps = [int(number) for number in arguments.partitions.split(",")]
+    steps = [int(number) for number in arguments.partitions.split(",") if number]
     # Removed at the end: ext4 is slow to make files for minutes after so many others were deleted.
     left: list[Path] = []
     try:
         for number in range(1, arguments.rounds + 1):
-            for system, cluster in make.items():
+            for system in systems:
                 console.step(f"round {number} of {arguments.rounds}: {system}")
-                nodes = cluster()
+                nodes = make[system]()
                 nodes.remove = left.append
                 for what, unit, value in _life(nodes, steps, arguments.rest):
                     console.step(f"  {what}: {value:,.2f} {unit}")
@@ -80,15 +86,19 @@ def main() -> int:
 
 
 def _compared(runs: dict[str, list[float]]) -> tuple[str, str, str]:
-    theirs, ours = (median(runs[system]) for system in ("Kafka", "Ottla"))
-    return f"{theirs:,.2f}", f"{ours:,.2f}", f"{ours / theirs:.3f}" if theirs else "–"
+    kafka, ottla = (median(runs[system]) if runs[system] else None for system in ("Kafka", "Ottla"))
+    ratio = f"{ottla / kafka:.3f}" if kafka and ottla is not None else "–"
+    return *("–" if value is None else f"{value:,.2f}" for value in (kafka, ottla)), ratio
 
 
 def _life(cluster: LocalCluster, steps: list[int], rest_s: float) -> Iterator[Found]:
     with Prober(cluster) as prober, cluster:
-        acked = until("the first acknowledgement", _LIMIT_S, prober.first_ack)
+        limit_s = _LIMIT_S if isinstance(cluster, KafkaNodes) else _OTTLA_STARTUP_LIMIT_S
+        acked = until("the first acknowledgement", limit_s, prober.first_ack)
         yield "start to the first acknowledged record", "s", acked - cluster.began
         yield from _at_rest(cluster, "12 partitions", rest_s)
+        if not steps:
+            return
         client, names = topics.admin(cluster.bootstrap), []
         # One for all that comes: a client's own start would hide how fast a cluster fails over.
         producer = Producer({

@@ -5,6 +5,10 @@ from collections.abc import Callable
 import pytest
 
 
+def test_a_new_cluster_acknowledges_a_produce(run_program: Callable[..., None]) -> None:
+    run_program("bench.lifecycle", "--systems=Ottla", "--partitions=", "--rounds=1", "--rest=2")
+
+
 @pytest.mark.long
 @pytest.mark.alone
 @pytest.mark.timeout(7200)

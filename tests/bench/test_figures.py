@@ -5,6 +5,19 @@ from collections.abc import Callable
 import pytest
 
 
+@pytest.mark.alone
+@pytest.mark.timeout(480)
+def test_produces_resume_after_a_broker_is_killed(run_program: Callable[..., None]) -> None:
+    run_program("bench.figures", "broker_killed", "--repeat=4")
+
+
+@pytest.mark.full
+@pytest.mark.alone
+@pytest.mark.timeout(480)
+def test_killing_a_dedicated_controller_stalls_no_produce(run_program: Callable[..., None]) -> None:
+    run_program("bench.figures", "P-16", "--repeat=2", "--limit=1000")
+
+
 @pytest.mark.long
 @pytest.mark.alone
 @pytest.mark.timeout(7200)

@@ -1,0 +1,1 @@
+"""Failover and recovery times, checked against the limits in docs/reference/reliability.md."""

@@ -10,7 +10,7 @@ import shutil
 import subprocess
 import sys
 import traceback
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from pathlib import Path
 
 from bench.figures import failover, restarts, slowness
@@ -26,27 +26,34 @@ _RESULT = "samples.json"
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="bench.figures", description=__doc__)
-    parser.add_argument("figures", nargs="*", metavar="FIGURE", help="F-1 to F-11 (default: all)")
-    parser.add_argument("--binary", type=Path, default=target.default_binary(), help="default: %(default)s")
+    names = sorted({name for figure in FIGURES for name in figure.names})
+    parser.add_argument("figures", nargs="*", metavar="FIGURE", help=f"any of {', '.join(names)} (default: all)")
+    target.add_arguments(parser)
+    parser.add_argument("--limit", type=float, help="replace the hard limit of the selected figures")
     parser.add_argument("--repeat", type=int, default=10, help="measurements of each (default: %(default)s)")
     parser.add_argument("--markdown", action="store_true", help="print the table as docs/reference/benchmarks.md has it")
     parser.add_argument("--inside", nargs=2, metavar=("NUMBER", "DIRECTORY"), help=argparse.SUPPRESS)
     arguments = parser.parse_args()
-    target.require_binary(arguments.binary)
+    if unknown := set(arguments.figures) - set(names):
+        parser.error(f"unknown figures: {', '.join(unknown)}")
+    if arguments.target == "processes":
+        target.require_binary(arguments.binary)
+    elif arguments.figures != ["broker_killed"] and not arguments.inside:
+        parser.error("only broker_killed supports --target")
     console = Console()
     if arguments.inside:
         return _inside(FIGURES[int(arguments.inside[0])], Path(arguments.inside[1]), arguments, console)
     measured: list[Measured] = []
     passed = failed = skipped = 0
     for number, figure in enumerate(FIGURES):
-        if arguments.figures and not set(figure.id.split(", ")) & set(arguments.figures):
+        if arguments.figures and not figure.names & set(arguments.figures):
             continue
         console.step(f"{figure.id}: {figure.what}")
         code, samples = _outside(number, figure, arguments)
         if code == SKIPPED:
             skipped += 1
             continue
-        found = grouped(figure, samples)
+        found = grouped(replace(figure, limit=arguments.limit or figure.limit), samples)
         for one in found:
             console.step(f"  {one.what}: median {one.median:,.0f} {one.unit}, worst {one.worst:,.0f} {one.unit}")
         measured += found
@@ -55,14 +62,16 @@ def main() -> int:
         passed, failed = passed + good, failed + (not good)
     (_markdown if arguments.markdown else _table)(console, measured)
     print(f"{passed} passed, {failed} failed, {skipped} skipped", flush=True)
-    return 1 if failed else 0
+    return 1 if failed else 0 if passed else SKIPPED
 
 
 def _outside(number: int, figure: Figure, arguments: argparse.Namespace) -> tuple[int, list[Sample]]:
     """Measures in a process of its own, in namespaces where it needs them."""
     directory = run_directory("figure")
-    command = [sys.executable, "-m", "bench.figures", "--binary", str(arguments.binary), "--repeat", str(arguments.repeat)]
-    command += ["--inside", str(number), str(directory)]
+    command = [
+        sys.executable, "-m", "bench.figures", f"--binary={arguments.binary}", f"--target={arguments.target}",
+        f"--repeat={arguments.repeat}", "--inside", str(number), str(directory),
+    ]
     if figure.namespaces:
         command = ["unshare", *(f"--{namespace}" for namespace in figure.namespaces), "--", *command]
     code = subprocess.run(command, check=False).returncode
@@ -76,7 +85,7 @@ def _inside(figure: Figure, directory: Path, arguments: argparse.Namespace, cons
     samples: list[Sample] = []
     code = 0
     try:
-        for sample in figure.measure(Bench(arguments.binary, arguments.repeat, directory, console)):
+        for sample in figure.measure(Bench(arguments.binary, arguments.repeat, directory, console, arguments.target)):
             samples.append(sample)
             console.step(f"  {sample.name} {sample.value:,.0f} {figure.unit}")
     except Skipped as reason:

@@ -1,57 +1,57 @@
-"""F-1 and F-2: a broker is killed or paused; F-3: the active controller is."""
+"""Failover times after a broker (F-1, F-2) or the active controller (F-3, P-16) is killed or paused."""
 
 import itertools
 import signal
 import time
 from collections.abc import Iterator
 
-from failover.measure import PARTITIONS, RATE, TOPIC, kill_one, victims, warm_up
-from bench.figures.figure import Bench, Figure, Sample
-from harness import raw, topics
+from bench.figures.figure import PARTITIONS, RATE, TOPIC, Bench, Figure, Sample
+from faults.flow import run_for, slowest, warm_up
+from harness import raw, target, topics
+from harness.cluster import Cluster
 from harness.load import SteadyLoad
 from harness.ottla import OttlaProcesses
 from harness.waiting import until
 
-#: A connection to a stopped process stays open: only the client's own patience ends its waiting there.
-_IMPATIENT = {"socket.timeout.ms": 1500, "request.timeout.ms": 1500}
+#: Connections to a paused process stay open, so the client only fails over after its own timeout.
+_SHORT_TIMEOUTS = {"socket.timeout.ms": 1500, "request.timeout.ms": 1500}
 
 
-def _killed(bench: Bench) -> Iterator[Sample]:
-    with OttlaProcesses(bench.binary) as cluster:
+def broker_killed(bench: Bench) -> Iterator[Sample]:
+    """Measures the time from SIGKILL until the slowest partition acknowledges a record sent after the kill."""
+    with target.create(bench.target, bench.binary) as cluster:
         topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
-        for victim in itertools.islice(victims(cluster), bench.repeat):
-            kill, errors = kill_one(cluster, victim, 60)
-            if errors:
-                raise RuntimeError(f"produce: {errors[0]}")
-            if kill.slowest_led_ms is not None:
-                yield Sample(kill.slowest_led_ms, "what it led (F-1)")
-            if kill.slowest_followed_ms is not None:
-                yield Sample(kill.slowest_followed_ms, "what it followed (F-2)")
+        for victim in itertools.islice(_victims(cluster), bench.repeat):
+            partitions = topics.wait_in_sync(cluster, TOPIC)
+            with SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE) as load:
+                warm_up(load, PARTITIONS)
+                first_record = len(load.acks)
+                waits = _first_acks_ms(load, cluster.kill(victim), first_record)
+            _check_no_errors(load)
+            yield Sample(max(waits.values()), "all partitions")
+            led = {number for number, partition in partitions.items() if partition.leader == victim}
+            for name, numbers in (("leader killed (F-1)", led), ("follower killed (F-2)", waits.keys() - led)):
+                if numbers:
+                    yield Sample(max(waits[number] for number in numbers), name)
             cluster.restart(victim)
 
 
-def _paused(bench: Bench) -> Iterator[Sample]:
+def broker_paused(bench: Bench) -> Iterator[Sample]:
     with OttlaProcesses(bench.binary) as cluster:
         topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
         for victim in itertools.islice(itertools.cycle(cluster.broker_ids), bench.repeat):
             topics.wait_in_sync(cluster, TOPIC)
-            with SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE, client=_IMPATIENT) as load:
-                warm_up(load)
+            with SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE, client=_SHORT_TIMEOUTS) as load:
+                warm_up(load, PARTITIONS)
                 first_record = len(load.acks)
-                paused_at = cluster.process(victim).signal(signal.SIGSTOP)
                 try:
-                    waits = until("acknowledgements", 60, lambda: _all_after(load, paused_at, first_record))
+                    waits = _first_acks_ms(load, cluster.process(victim).signal(signal.SIGSTOP), first_record)
                 finally:
                     cluster.process(victim).signal(signal.SIGCONT)
-            yield Sample(max(waits.values()) * 1000)
+            yield Sample(max(waits.values()))
 
 
-def _all_after(load: SteadyLoad, moment: float, first_record: int) -> dict[int, float] | None:
-    waits = load.first_acks_after(moment, first_record)
-    return waits if len(waits) == PARTITIONS else None
-
-
-def _controller(bench: Bench) -> Iterator[Sample]:
+def controller_killed(bench: Bench) -> Iterator[Sample]:
     with OttlaProcesses(bench.binary) as cluster:
         for number in range(bench.repeat):
             victim = until("an active controller", 60, cluster.active_controller)
@@ -64,8 +64,46 @@ def _controller(bench: Bench) -> Iterator[Sample]:
             cluster.restart(victim)
 
 
+def dedicated_controller_killed(bench: Bench) -> Iterator[Sample]:
+    with OttlaProcesses(bench.binary, brokers=3, controllers=3) as cluster:
+        topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
+        with SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE) as load:
+            warm_up(load, PARTITIONS)
+            for _ in range(bench.repeat):
+                victim = until("an active controller", 60, cluster.active_controller)
+                killed_at = cluster.kill(victim)
+                until("another active controller", 60, cluster.active_controller)
+                cluster.restart(victim)
+                run_for(load, 1)  # Include any stall while the restarted controller catches up.
+                yield Sample(slowest(load, killed_at) * 1000)
+        _check_no_errors(load)
+
+
+def _victims(cluster: Cluster) -> Iterator[int]:
+    """Yields the brokers round-robin, except that every fourth victim is the active controller's node."""
+    brokers = itertools.cycle(cluster.broker_ids)
+    while True:
+        yield until("an active controller", 60, cluster.active_controller, poll_s=0.05)
+        yield from itertools.islice(brokers, 3)
+
+
+def _first_acks_ms(load: SteadyLoad, since: float, first_record: int) -> dict[int, float]:
+    """Waits until every partition acknowledges a record sent after `since`, and returns each partition's delay."""
+    until(
+        "an acknowledgement on every partition", 60,
+        lambda: len(load.first_acks_after(since, first_record)) == PARTITIONS, poll_s=0.02,
+    )
+    return {number: wait * 1000 for number, wait in load.first_acks_after(since, first_record).items()}
+
+
+def _check_no_errors(load: SteadyLoad) -> None:
+    if load.acks.errors:
+        raise RuntimeError(f"produce failed: {load.acks.errors[:3]}")
+
+
 FIGURES = (
-    Figure("F-1, F-2", "SIGKILL to acknowledging again", "ms", 500, 10_000, _killed),
-    Figure("F-1, F-2", "SIGSTOP to acknowledging again", "ms", 4_000, 10_000, _paused),
-    Figure("F-3", "controller killed to a topic created", "ms", 2_000, 6_000, _controller),
+    Figure("F-1, F-2", "SIGKILL to the next acknowledgement", "ms", 500, 10_000, broker_killed),
+    Figure("F-1, F-2", "SIGSTOP to the next acknowledgement", "ms", 4_000, 10_000, broker_paused),
+    Figure("F-3", "controller kill to a successful topic creation", "ms", 2_000, 6_000, controller_killed),
+    Figure("P-16", "produce stall when a dedicated controller is killed", "ms", 500, 500, dedicated_controller_killed),
 )

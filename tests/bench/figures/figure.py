@@ -7,6 +7,11 @@ from pathlib import Path
 
 from harness.console import Console
 
+TOPIC = "failover"
+PARTITIONS = 12
+#: Records per second of the background acks=all load.
+RATE = 1_200.0
+
 
 @dataclass(frozen=True)
 class Bench:
@@ -17,6 +22,8 @@ class Bench:
     #: For shims and whatever else it makes; removed afterwards.
     directory: Path
     console: Console
+    #: The kind of cluster, as in `harness.target`.
+    target: str
 
 
 @dataclass(frozen=True)
@@ -42,6 +49,11 @@ class Figure:
     namespaces: tuple[str, ...] = ()
     #: Of most figures the greatest sample is the worst one, of this one the least.
     more_is_better: bool = False
+
+    @property
+    def names(self) -> set[str]:
+        """The ids and the function name, any of which selects this figure on the command line."""
+        return {*self.id.split(", "), self.measure.__name__}
 
 
 @dataclass(frozen=True)

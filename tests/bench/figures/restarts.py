@@ -4,9 +4,8 @@ import itertools
 import time
 from collections.abc import Iterator
 
-from failover.measure import PARTITIONS, RATE, TOPIC, warm_up
-from faults.flow import run_for, slowest
-from bench.figures.figure import Bench, Figure, Sample
+from bench.figures.figure import PARTITIONS, RATE, TOPIC, Bench, Figure, Sample
+from faults.flow import run_for, slowest, warm_up
 from harness import raw, topics
 from harness.load import SteadyLoad
 from harness.ottla import OttlaProcesses
@@ -22,7 +21,7 @@ def _restarted(bench: Bench) -> Iterator[Sample]:
     with OttlaProcesses(bench.binary) as cluster:
         topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
         with SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE) as load:
-            warm_up(load)
+            warm_up(load, PARTITIONS)
             for node in itertools.islice(itertools.cycle(cluster.broker_ids), bench.repeat):
                 topics.wait_in_sync(cluster, TOPIC)
                 began = time.monotonic()
@@ -63,7 +62,7 @@ def _away(bench: Bench) -> Iterator[Sample]:
     with OttlaProcesses(bench.binary) as cluster:
         topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
         with SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE) as load:
-            warm_up(load)
+            warm_up(load, PARTITIONS)
             for node in itertools.islice(itertools.cycle(cluster.broker_ids), bench.repeat):
                 cluster.kill(node)
                 run_for(load, 5)

@@ -7,10 +7,9 @@ from contextlib import ExitStack, contextmanager
 
 from confluent_kafka import ElectionType, TopicPartition
 
+from bench.figures.figure import PARTITIONS, RATE, TOPIC, Bench, Figure, Sample
 from bench.perf import produce
-from failover.measure import PARTITIONS, RATE, TOPIC, warm_up
-from faults.flow import run_for
-from bench.figures.figure import Bench, Figure, Sample
+from faults.flow import run_for, warm_up
 from harness import raw, topics
 from harness.kafka import kafka_home
 from harness.load import SteadyLoad
@@ -39,7 +38,7 @@ def _stalled(bench: Bench) -> Iterator[Sample]:
         topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
         addresses = [(n.host, n.kafka_port) for n in cluster.nodes.values() if n.id != _VICTIM]
         with SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE) as load:
-            warm_up(load)
+            warm_up(load, PARTITIONS)
             for _ in range(bench.repeat):
                 # The balance of leaderships would come by itself, minutes later.
                 until("a leadership to give up", 60, lambda: _leads_again(cluster.bootstrap, addresses), poll_s=0.2)
@@ -70,7 +69,7 @@ def _unsettled(bench: Bench) -> Iterator[Sample]:
     with cluster:
         topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
         with SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE) as load:
-            warm_up(load)
+            warm_up(load, PARTITIONS)
             for _ in range(bench.repeat):
                 for name, trouble in (("two brokers are cut apart", _cut), ("all comes 20 to 100 ms late", _late)):
                     topics.wait_in_sync(cluster, TOPIC)

@@ -1,1 +1,0 @@
-"""How long producers wait when a node dies."""

@@ -1,1 +1,0 @@
-"""Time to the first acknowledged record, and memory at rest."""
