@@ -65,12 +65,11 @@ impl MetaProperties {
     /// versions.
     pub(crate) fn decode(bytes: &[u8], new_id: Uuid) -> Result<MetaProperties, String> {
         let text = std::str::from_utf8(bytes).map_err(|_| "not valid UTF-8".to_owned())?;
-        let values: BTreeMap<&str, &str> = text
-            .lines()
-            .map(str::trim)
-            .filter(|line| !line.is_empty() && !line.starts_with('#'))
-            .filter_map(|line| line.split_once('='))
-            .map(|(key, value)| (key.trim(), value.trim()))
+        let properties =
+            java_properties::read(text.as_bytes()).map_err(|error| error.to_string())?;
+        let values: BTreeMap<&str, &str> = properties
+            .iter()
+            .map(|(key, value)| (key.as_str(), value.trim()))
             .collect();
         let version = values.get("version").copied().unwrap_or_default();
         if version == "0" {
@@ -96,8 +95,7 @@ impl MetaProperties {
             None => Uuid::nil(),
             Some(text) => Uuid::parse_str(text).map_err(|error| format!("{FORMATION}: {error}"))?,
         };
-        // Java properties files escape the `=` padding of a base64 id.
-        let cluster_id = values.get("cluster.id").map(|id| id.replace("\\=", "="));
+        let cluster_id = values.get("cluster.id").map(|id| (*id).to_owned());
         Ok(MetaProperties {
             cluster_id,
             formation_id,
