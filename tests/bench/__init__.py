@@ -1,1 +1,1 @@
-"""Speed next to Apache Kafka, in the same run on the same machine."""
+"""Benchmarks of real clusters: throughput and resource use compared with Apache Kafka, and failover times."""

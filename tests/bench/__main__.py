@@ -1,10 +1,9 @@
-"""Ottla and Apache Kafka side by side: the same clients, the same workloads, on one machine in one run.
+"""Compares the throughput, latency and CPU use of Ottla and Apache Kafka with the same clients on one machine.
 
-Both clusters, three nodes each, stay up; every round goes through all workloads on one and then on the other, in
-alternating order, so that a slow minute of the machine meets both. The one that does not have its turn is stopped: at
-rest it would still take a tenth of two cores. The first round only warms both up.
+Each round runs all workloads on both three-node clusters, in alternating order so that machine noise affects both.
+The inactive cluster is paused, because it would use CPU even when idle. The first round is a warm-up.
 
-With `--baseline` another build of Ottla takes Kafka's place: whether a change pays.
+With `--baseline`, another Ottla binary replaces Kafka.
 """
 
 import argparse
@@ -33,10 +32,10 @@ def main() -> int:
     parser.add_argument("--baseline", type=Path, help="compare with this binary of Ottla, not with Kafka")
     parser.add_argument("--workloads", default=",".join(WORKLOADS), help="default: %(default)s")
     parser.add_argument("--modes", default=",".join(MODES), help="default: %(default)s")
-    parser.add_argument("--rounds", type=int, default=5, help="after the one that warms up (default: %(default)s)")
-    parser.add_argument("--mebibytes", type=int, default=512, help="written in each run, times three replicas (512)")
-    parser.add_argument("--page", type=Path, help="bring the table of this page up to date: docs/reference/benchmarks.md")
-    parser.add_argument("--json", type=Path, help="write every run here")
+    parser.add_argument("--rounds", type=int, default=5, help="rounds after the warm-up (default: %(default)s)")
+    parser.add_argument("--mebibytes", type=int, default=512, help="MiB produced per run (default: %(default)s)")
+    parser.add_argument("--page", type=Path, help="update the table in this Markdown file")
+    parser.add_argument("--json", type=Path, help="write all results to this file")
     arguments = parser.parse_args()
     target.require_binary(arguments.binary)
     home = kafka_home()

@@ -1,4 +1,4 @@
-"""Charts for the pages, as SVG."""
+"""Draws the SVG charts of the benchmark page with pygal."""
 
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -7,19 +7,19 @@ import pygal
 from pygal.style import Style
 
 _COLORS = {"Kafka": "#9aa0a6", "Ottla": "#1a73e8"}
-#: None where nothing was measured.
+#: Values by system name; None marks a missing measurement.
 Series = Mapping[str, Sequence[float | None]]
 
 
 def bars(path: Path, title: str, labels: Sequence[str], series: Series) -> None:
-    """One group of bars for each label, in their order from the top."""
+    """Draws a horizontal bar chart with one group per label, from top to bottom."""
     series = {name: values[::-1] for name, values in reversed(series.items())}
     chart = pygal.HorizontalBar(**_options(title, series), height=90 + 34 * len(labels), print_values=True)
     _draw(path, chart, labels[::-1], series)
 
 
 def lines(path: Path, title: str, labels: Sequence[str], series: Series) -> None:
-    """One line for each of the series, on a logarithmic scale."""
+    """Draws one line per series on a logarithmic scale."""
     chart = pygal.Line(**_options(title, series), height=320, logarithmic=True)
     _draw(path, chart, labels, series)
 

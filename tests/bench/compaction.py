@@ -36,7 +36,7 @@ def main() -> int:
     parser.add_argument("--mib", type=int, default=1024, help="MiB before compression (default: %(default)s)")
     parser.add_argument("--keys", type=int, default=1_000_000, help="default: %(default)s")
     parser.add_argument("--rounds", type=int, default=3, help="default: %(default)s")
-    parser.add_argument("--page", type=Path, help="bring the table of this page up to date: docs/reference/benchmarks.md")
+    parser.add_argument("--page", type=Path, help="update the table in this Markdown file")
     arguments = parser.parse_args()
     target.require_binary(arguments.binary)
     if (home := kafka_home()) is None:

@@ -1,8 +1,4 @@
-"""How the cost of work grows with partitions, connections, groups and the sizes of records and requests.
-
-Every point is measured on both systems in turn, as in `bench`. A curve that bends says where something grows faster
-than the work.
-"""
+"""Measures how Ottla and Apache Kafka scale with partitions, connections, group members, record size and batch size."""
 
 import argparse
 import math
@@ -20,9 +16,9 @@ from statistics import median
 from confluent_kafka import Consumer
 
 from bench import chart, librdkafka, page
-from bench.measured import Answer, measure
+from bench.measured import ClientResult, measure
 from bench.turns import turns
-from bench.workloads import Bench, forget_pages
+from bench.workloads import Bench, drop_page_cache
 from harness import target
 from harness.console import Console
 from harness.kafka import KafkaNodes, kafka_home
@@ -39,8 +35,8 @@ def main() -> int:
     parser.add_argument("--curves", default=",".join(CURVES), help="default: %(default)s")
     parser.add_argument("--systems", default="Kafka,Ottla", help="default: %(default)s")
     parser.add_argument("--rounds", type=int, default=3, help="default: %(default)s")
-    parser.add_argument("--mebibytes", type=int, default=256, help="written for a point at most (default: %(default)s)")
-    parser.add_argument("--page", type=Path, help="bring the tables and plots of this page up to date")
+    parser.add_argument("--mebibytes", type=int, default=256, help="maximum MiB per data point (default: %(default)s)")
+    parser.add_argument("--page", type=Path, help="update the tables and plots in this Markdown file")
     arguments = parser.parse_args()
     target.require_binary(arguments.binary)
     home = kafka_home()
@@ -82,7 +78,7 @@ def main() -> int:
         }
         header = (name, *(f"{system}, {unit}" for unit in curve.units for system in systems))
         rows = [
-            (f"{point:,}", *(_shown(medians[s][at][unit]) for unit in range(len(curve.units)) for s in systems))
+            (f"{point:,}", *(_format(medians[s][at][unit]) for unit in range(len(curve.units)) for s in systems))
             for at, point in enumerate(curve.points)
         ]
         console.table(header, rows)
@@ -102,26 +98,26 @@ def main() -> int:
     return 0
 
 
-def _shown(value: float) -> str:
+def _format(value: float) -> str:
     return "–" if math.isnan(value) else f"{value:,.2f}"
 
 
 @dataclass(frozen=True)
 class Curve:
-    """What grows, and what is measured at each point: the first value is drawn."""
+    """The values of one scaled parameter and the function that measures each. The first result is plotted."""
 
     points: tuple[int, ...]
     units: tuple[str, ...]
     run: Callable[[Bench, int], tuple[float, ...]]
 
 
-def _written(
+def _measure_produce(
     bench: Bench, size: int, mebibytes: float, partitions: int = 12, **config: object
 ) -> tuple[float, float, float]:
-    """librdkafka writes so much to a new topic."""
+    """Produces `mebibytes` to a new topic with librdkafka. Returns records/s, CPU µs per record and CPU s per GiB."""
     records = int(mebibytes * 2**20 / size)
     with bench.topic(partitions, max_message_bytes=str(2 << 20)) as topic:
-        def client(count: int) -> Answer:
+        def client(count: int) -> ClientResult:
             bootstrap = bench.cluster.bootstrap
             return librdkafka.run(
                 bench.rdkafka, "produce", bootstrap, topic, count, size, message_max_bytes=2 << 20, **config
@@ -134,28 +130,28 @@ def _written(
 
 
 def _partitions(bench: Bench, count: int) -> tuple[float, ...]:
-    return _written(bench, 1024, bench.mebibytes, count)
+    return _measure_produce(bench, 1024, bench.mebibytes, count)
 
 
 def _record_bytes(bench: Bench, size: int) -> tuple[float, ...]:
-    return _written(bench, size, min(bench.mebibytes, size * 5_000_000 / 2**20))
+    return _measure_produce(bench, size, min(bench.mebibytes, size * 5_000_000 / 2**20))
 
 
-def _records_a_request(bench: Bench, count: int) -> tuple[float, ...]:
-    return _written(bench, 100, min(bench.mebibytes, count * 10_000 * 100 / 2**20), batch_num_messages=count)
+def _records_per_request(bench: Bench, count: int) -> tuple[float, ...]:
+    return _measure_produce(bench, 100, min(bench.mebibytes, count * 10_000 * 100 / 2**20), batch_num_messages=count)
 
 
 def _connections(bench: Bench, count: int) -> tuple[float, ...]:
-    """10,000 records a second of 100 B, from so many producers."""
+    """Produces 10,000 records/s of 100 bytes from `count` producers."""
     words = ("produce", "--rate", "10000", "--linger", "0ms", "--record-bytes", "100", "--clients", str(count))
-    # Each opens three connections first, on the cores that the brokers need.
-    measured = measure(bench.cluster, 100, lambda: bench.own(*words, warm_up_s=3 + count // 200))
+    # Many clients need a longer warm-up: each opens three connections, competing with the brokers for CPU.
+    measured = measure(bench.cluster, 100, lambda: bench.ottla_bench(*words, warm_up_s=3 + count // 200))
     cores = measured.cpu_s_per_gib * measured.records_per_s * 100 / 2**30
     return measured.p99_ms, measured.p50_ms, cores
 
 
 def _members(bench: Bench, count: int) -> tuple[float, ...]:
-    """So many members in groups of ten, each with a share of the topic, and nothing to read."""
+    """Measures broker CPU use and join time for `count` idle consumers in groups of ten."""
     with bench.topic() as topic, ExitStack() as stack:
         began, members = time.monotonic(), []
         for number in range(count):
@@ -177,7 +173,7 @@ def _members(bench: Bench, count: int) -> tuple[float, ...]:
         until("every member has partitions", _LIMIT_S, all_assigned, poll_s=0.05)
         joined = time.monotonic() - began
         cpu, began = bench.cluster.cpu_seconds(), time.monotonic()
-        while time.monotonic() < began + 10:  # Members must poll, or they are out.
+        while time.monotonic() < began + 10:  # Consumers must keep polling to stay in their group.
             for member in members:
                 member.poll(0)
             time.sleep(0.1)
@@ -185,16 +181,16 @@ def _members(bench: Bench, count: int) -> tuple[float, ...]:
 
 
 def _readers_behind(bench: Bench, count: int) -> tuple[float, ...]:
-    """1,000 records a second, read at once, while so many others read what is only on the disk."""
+    """Measures end-to-end latency at 1,000 records/s while `count` lagging consumers read from disk."""
     records, ended = bench.records(1024), threading.Event()
     with bench.topic() as topic:
-        def client(action: str) -> Answer:
+        def client(action: str) -> ClientResult:
             return librdkafka.run(bench.rdkafka, action, bench.cluster.bootstrap, topic, records, 1024)
 
         def read() -> int:
             times = 0
             while not ended.is_set():
-                forget_pages()
+                drop_page_cache()
                 client("consume")
                 times += 1
             return times
@@ -203,19 +199,19 @@ def _readers_behind(bench: Bench, count: int) -> tuple[float, ...]:
         with ThreadPoolExecutor(count + 1) as pool:
             began, readers = time.monotonic(), [pool.submit(read) for _ in range(count)]
             try:
-                head = bench.own("e2e", "--rate", "1000", "--linger", "0ms")
+                head = bench.ottla_bench("e2e", "--rate", "1000", "--linger", "0ms")
             finally:
                 ended.set()
             behind = sum(reader.result() for reader in readers) * records / (time.monotonic() - began)
     return head.p99_ms, head.p50_ms, behind
 
 
-_WRITTEN = ("records/s", "CPU µs a record", "CPU s/GiB")
-#: By the names that `--curves` takes.
+_PRODUCE_UNITS = ("records/s", "CPU µs a record", "CPU s/GiB")
+#: The curves, by their name in `--curves`.
 CURVES = {
-    "partitions": Curve((1, 10, 100, 1_000, 10_000), _WRITTEN, _partitions),
-    "record bytes": Curve((10, 100, 1 << 10, 10 << 10, 100 << 10, 1 << 20), _WRITTEN, _record_bytes),
-    "records a request": Curve((1, 10, 100, 1_000, 10_000), _WRITTEN, _records_a_request),
+    "partitions": Curve((1, 10, 100, 1_000, 10_000), _PRODUCE_UNITS, _partitions),
+    "record bytes": Curve((10, 100, 1 << 10, 10 << 10, 100 << 10, 1 << 20), _PRODUCE_UNITS, _record_bytes),
+    "records a request": Curve((1, 10, 100, 1_000, 10_000), _PRODUCE_UNITS, _records_per_request),
     "connections": Curve((10, 100, 1_000, 5_000), ("p99 ms", "p50 ms", "cores"), _connections),
     "readers behind": Curve((0, 1, 4, 16), ("p99 ms", "p50 ms", "records/s behind"), _readers_behind),
     "members": Curve((10, 100, 300), ("cores", "s to join"), _members),

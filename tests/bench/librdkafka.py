@@ -1,11 +1,11 @@
-"""One run of `rdkafka.c`, compiled on first use: librdkafka without the cost of a language around it."""
+"""Compiles and runs `rdkafka.c`, a librdkafka load generator without the overhead of a language binding."""
 
 import json
 import shutil
 import subprocess
 from pathlib import Path
 
-from bench.measured import Answer
+from bench.measured import ClientResult
 from harness.scenario import Skipped
 
 _SOURCE = Path(__file__).with_name("rdkafka.c")
@@ -13,7 +13,7 @@ _LIMIT_S = 600
 
 
 def compiled(workspace: Path) -> Path:
-    """The client's program."""
+    """Compiles the load generator if necessary and returns its path."""
     compiler = shutil.which("cc") or shutil.which("gcc")
     program = workspace / "rdkafka"
     if not program.exists():
@@ -23,11 +23,14 @@ def compiled(workspace: Path) -> Path:
     return program
 
 
-def run(program: Path, action: str, bootstrap: str, topic: str, records: int, size: int, **config: object) -> Answer:
-    """`action` is produce or consume; `config` goes to the client, with dots for underscores."""
+def run(
+    program: Path, action: str, bootstrap: str, topic: str, records: int, size: int, **config: object
+) -> ClientResult:
+    """Runs the "produce" or "consume" `action`. `config` holds librdkafka settings, with underscores for dots."""
     settings = [f"{key.replace('_', '.')}={value}" for key, value in config.items()]
     command = [str(program), action, bootstrap, topic, str(records), str(size), *settings]
-    said = json.loads(subprocess.run(command, check=True, capture_output=True, text=True, timeout=_LIMIT_S).stdout)
-    return Answer(
-        said["records"], said["records"] / said["seconds"], said["p50_ms"], said["p99_ms"], said["client_cpu_s"]
+    report = json.loads(subprocess.run(command, check=True, capture_output=True, text=True, timeout=_LIMIT_S).stdout)
+    return ClientResult(
+        report["records"], report["records"] / report["seconds"], report["p50_ms"], report["p99_ms"],
+        report["client_cpu_s"],
     )

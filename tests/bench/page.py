@@ -1,4 +1,4 @@
-"""Medians and ratios: on the console, and between the marks in docs/reference/benchmarks.md."""
+"""Prints benchmark results and updates the marked tables in docs/reference/benchmarks.md."""
 
 import re
 import subprocess
@@ -12,32 +12,32 @@ from bench import chart
 from bench.measured import Measured
 from harness.console import Console
 
-#: Every run by what was measured, the mode, and the system.
+#: Results by workload, flush mode and system.
 Runs = Mapping[tuple[str, str, str], list[Measured]]
 
-#: Kafka's mode and Ottla's: also what costs Ottla an fsync against what costs Kafka none.
+#: The (Kafka, Ottla) flush modes to compare. The last pair sets Ottla with fsync against Kafka without.
 _PAIRS = (("page", "page"), ("flush", "flush"), ("page", "flush"))
 
 
 _PLOTS = (
-    ("rates", "Records a second, {} = 100", lambda run: run.records_per_s),
+    ("rates", "Records per second, {} = 100", lambda run: run.records_per_s),
     ("cpu", "CPU time of the cluster for each GiB, {} = 100", lambda run: run.cpu_s_per_gib),
 )
 
 
 def show(console: Console, runs: Runs, other: str) -> None:
-    """On the console: Ottla next to the `other` system."""
+    """Prints a table that compares Ottla with the `other` system."""
     console.table(_header(other), list(_rows(runs, other)))
 
 
 def update(path: Path, runs: Runs, rounds: int, other: str) -> None:
-    """Replaces the table of throughput, and draws it."""
+    """Updates the page's throughput table and its charts."""
     replace(path, "bench", f"median of {rounds} rounds", "bench", _header(other), list(_rows(runs, other)))
     draw(path.parent / "plots", runs, other)
 
 
 def draw(directory: Path, runs: Runs, other: str) -> None:
-    """Rates and CPU time, as shares of the `other` system's."""
+    """Plots throughput and CPU time as percentages of the `other` system's."""
     both = [(what, mode) for what, mode, system in runs if system == other and (what, mode, "Ottla") in runs]
     labels = [f"{what}, {mode}" for what, mode in both]
     for name, title, value in _PLOTS:
@@ -55,14 +55,14 @@ def draw(directory: Path, runs: Runs, other: str) -> None:
 def replace(
     path: Path, name: str, how: str, module: str, header: Sequence[str], rows: Sequence[Sequence[str]]
 ) -> None:
-    """Replaces what is between the marks that this table has in the page."""
+    """Replaces the table between the page's `<!-- name: begin -->` and `<!-- name: end -->` markers."""
     marks = [f"<!-- {name}: {which} -->" for which in ("begin", "end")]
     before, begin, rest = path.read_text().partition(marks[0])
     _, end, after = rest.partition(marks[1])
     if not (begin and end):
-        raise ValueError(f"{path} has no place for this table: {' '.join(marks)}")
+        raise ValueError(f"{path} has no markers for this table: {' '.join(marks)}")
     commit = subprocess.run(["git", "rev-parse", "--short", "HEAD"], check=True, capture_output=True, text=True).stdout
-    # Where somebody keeps a binary says nothing to others.
+    # Omit local paths from the published command.
     words = re.sub(r"--(binary|json) \S+ ?", "", " ".join(sys.argv[1:])).strip()
     lines = [
         f"{datetime.now(UTC):%Y-%m-%d}, commit {commit.strip()}, {how}, {_machine()}. Command:",
@@ -75,7 +75,7 @@ def replace(
 def _header(other: str) -> tuple[str, ...]:
     return (
         "what", other, "Ottla", f"{other}, records/s", "Ottla, records/s", "ratio", "p99, ms", "ratio", "CPU s/GiB",
-        "ratio", "written", "MiB a node",
+        "ratio", "written", "MiB per node",
     )
 
 

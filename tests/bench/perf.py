@@ -1,4 +1,4 @@
-"""One run of `kafka-producer-perf-test`."""
+"""Runs `kafka-producer-perf-test` and parses its output."""
 
 import re
 from dataclasses import dataclass
@@ -15,7 +15,7 @@ _SUMMARY = re.compile(
 
 @dataclass(frozen=True)
 class Measured:
-    """What the tool printed last."""
+    """The final summary line of `kafka-producer-perf-test`."""
 
     records: int
     records_per_s: float
@@ -28,7 +28,7 @@ class Measured:
 
 
 def produce(home: Path, bootstrap: str, topic: str, records: int, size: int) -> Measured:
-    """Sends `records` records of `size` bytes as fast as they go, acks=all, the client's defaults otherwise."""
+    """Sends `records` records of `size` bytes, unthrottled, with acks=all and otherwise default settings."""
     output = kafka.tool(
         home, "kafka-producer-perf-test.sh", "--bootstrap-server", bootstrap, "--topic", topic,
         "--num-records", str(records), "--record-size", str(size), "--throughput", "-1",

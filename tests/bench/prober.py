@@ -1,4 +1,4 @@
-"""Clients that wait for a cluster to begin."""
+"""Detects when a starting cluster first acknowledges a record."""
 
 import threading
 import time
@@ -11,7 +11,7 @@ from harness.cluster import Cluster
 
 
 class Prober:
-    """Clients that are there before the cluster, and try from then on."""
+    """A thread that starts before the cluster and retries creating a topic and producing to it."""
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
@@ -28,7 +28,7 @@ class Prober:
         self._thread.join()
 
     def first_ack(self) -> float | None:
-        """When the first acknowledgement came, if it did."""
+        """Returns the monotonic time of the first acknowledgement, or None if there has been none."""
         return self.acked_at
 
     def _run(self) -> None:
@@ -41,7 +41,7 @@ class Prober:
                 break
             except KafkaException as error:
                 if error.args[0].code() == KafkaError.TOPIC_ALREADY_EXISTS:
-                    break  # A slow cluster made it after its client had given up.
+                    break  # An earlier attempt succeeded after timing out.
             except TimeoutError:
                 pass
             time.sleep(0.02)
@@ -50,9 +50,9 @@ class Prober:
             "retry.backoff.max.ms": 100, "log_level": 2, **topics.CLIENT,
         })
         while not self._stop.is_set() and self.acked_at is None:
-            producer.produce(topic, b"first", on_delivery=self._answered)
+            producer.produce(topic, b"first", on_delivery=self._on_delivery)
             producer.flush(5)
 
-    def _answered(self, error: object, _: object) -> None:
+    def _on_delivery(self, error: object, _: object) -> None:
         if error is None:
             self.acked_at = time.monotonic()

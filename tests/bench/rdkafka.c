@@ -1,9 +1,9 @@
-/* One measured run of librdkafka, the client that most languages wrap:
+/* A load generator on librdkafka, the client that most language bindings wrap:
  *
  *   rdkafka produce|consume BOOTSTRAP TOPIC RECORDS RECORD_BYTES [KEY=VALUE...]
  *
- * Sends so many records as fast as they are taken (acks=all, idempotent), or reads so many from the start of the
- * topic. Prints one object of JSON; a record that fails ends it with exit code 1. */
+ * Produces RECORDS records unthrottled (acks=all, idempotent), or consumes that many from the start of the topic.
+ * Prints the results as JSON, and exits with code 1 if a record fails. */
 
 #include <librdkafka/rdkafka.h>
 #include <stdint.h>
@@ -13,7 +13,7 @@
 #include <sys/resource.h>
 #include <time.h>
 
-/* 32 buckets for each power of two: 3 % apart. */
+/* The latency histogram has 32 buckets per power of two, a resolution of 3 %. */
 enum { BUCKETS = 32, POWERS = 48, BATCH = 10000 };
 
 static uint64_t histogram[POWERS * BUCKETS];
@@ -101,7 +101,7 @@ static void produce(rd_kafka_conf_t *conf, const char *name, uint64_t records, s
         value[at] = (char)('a' + rand() % 26);
     double began = seconds_now(), cpu = cpu_seconds();
     for (uint64_t sent = 0; sent < records;) {
-        /* The value outlives the client: nothing is copied here. */
+        /* The value outlives the producer, so librdkafka need not copy it. */
         if (!rd_kafka_produce(topic, RD_KAFKA_PARTITION_UA, 0, value, bytes, NULL, 0, NULL)) {
             if (++sent % 1024 == 0)
                 rd_kafka_poll(client, 0);
@@ -140,8 +140,8 @@ static void consume(rd_kafka_conf_t *conf, const char *name, uint64_t records, s
     static rd_kafka_message_t *messages[BATCH];
     set(conf, "group.id", "bench");
     set(conf, "enable.auto.commit", "false");
-    /* With 100,000 records of a partition at hand it asks for no more for a second, however fast these are taken: the
-     * faster a broker answers, the longer such a client would wait. */
+    /* By default librdkafka stops fetching for a second once 100,000 records are queued, which would penalize
+     * the faster broker. */
     set(conf, "queued.min.messages", "10000000");
     set(conf, "queued.max.messages.kbytes", "2097151");
     rd_kafka_t *client = connect_as(RD_KAFKA_CONSUMER, conf);
@@ -151,7 +151,7 @@ static void consume(rd_kafka_conf_t *conf, const char *name, uint64_t records, s
     assign_all(client, name);
     uint64_t read = 0;
     while (read < records) {
-        /* It waits until it has as many as are asked for. */
+        /* A batch read waits until the batch is full, so request no more records than remain. */
         size_t wanted = records - read < BATCH ? records - read : BATCH;
         ssize_t got = rd_kafka_consume_batch_queue(queue, 30000, messages, wanted);
         if (got <= 0)

@@ -1,7 +1,7 @@
-"""System calls and context switches for each request, on the paths of produce and fetch.
+"""Counts system calls and context switches per produce and fetch request.
 
-One client, one record a request, one request at a time: what a request costs that shares nothing with others. Three
-nodes, replication factor 3, acks=all; strace counts the calls of all nodes.
+One client sends one single-record request at a time, so nothing is batched. strace counts the calls of all three
+nodes, with replication factor 3 and acks=all.
 """
 
 import argparse
@@ -22,7 +22,7 @@ from harness.console import Console
 from harness.ottla import OttlaProcesses
 
 _TOPIC = "requests"
-_HEADER = ("for each request", "context switches", "system calls", "most of them")
+_HEADER = ("for each request", "context switches", "system calls", "most frequent calls")
 #: A row of strace's table: share, seconds, microseconds a call, calls, errors if any, name.
 _CALLS = re.compile(r"^\s*[\d.]+\s+[\d.]+\s+\d+\s+(\d+)\s+(?:\d+\s+)?(\w+)$", re.MULTILINE)
 
@@ -30,8 +30,8 @@ _CALLS = re.compile(r"^\s*[\d.]+\s+[\d.]+\s+\d+\s+(\d+)\s+(?:\d+\s+)?(\w+)$", re
 def main() -> int:
     parser = argparse.ArgumentParser(prog="bench.requests", description=__doc__)
     parser.add_argument("--binary", type=Path, default=target.default_binary(), help="default: %(default)s")
-    parser.add_argument("--requests", type=int, default=2_000, help="of each kind (default: %(default)s)")
-    parser.add_argument("--page", type=Path, help="bring the table of this page up to date: docs/internals/performance.md")
+    parser.add_argument("--requests", type=int, default=2_000, help="requests of each kind (default: %(default)s)")
+    parser.add_argument("--page", type=Path, help="update the table in this Markdown file")
     arguments = parser.parse_args()
     target.require_binary(arguments.binary)
     if shutil.which("strace") is None:
@@ -64,7 +64,7 @@ def _produce(bootstrap: str, count: int) -> None:
 
 
 def _fetch(bootstrap: str, count: int) -> None:
-    """An answer holds one batch at least, and here no more: of one record each."""
+    """Consumes with a one-byte fetch limit, so that each response holds exactly one single-record batch."""
     consumer = Consumer({
         "bootstrap.servers": bootstrap, "group.id": "requests", "enable.auto.commit": False,
         "fetch.message.max.bytes": 1,
@@ -85,7 +85,7 @@ def _counted(cluster: OttlaProcesses, work: Callable[[], None]) -> tuple[int, Co
         ["strace", "--follow-forks", "--summary-only", *words], stderr=subprocess.PIPE, text=True
     )
     for _ in pids:
-        strace.stderr.readline()  # "Process … attached": from now on it counts.
+        strace.stderr.readline()  # Wait for strace's "Process … attached" line.
     before = sum(map(_switches, pids))
     work()
     switches = sum(map(_switches, pids)) - before
@@ -95,7 +95,7 @@ def _counted(cluster: OttlaProcesses, work: Callable[[], None]) -> tuple[int, Co
 
 
 def _switches(pid: int) -> int:
-    """Of all threads that live."""
+    """Returns the total context switches of a process's live threads."""
     lines = (
         line for task in Path(f"/proc/{pid}/task").iterdir() for line in (task / "status").read_text().splitlines()
     )

@@ -1,4 +1,4 @@
-"""Runs the benchmark without writing its page."""
+"""Runs the benchmarks without updating the documentation."""
 
 from collections.abc import Callable
 

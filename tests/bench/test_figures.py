@@ -1,4 +1,4 @@
-"""Measures F-1 to F-11 of docs/reference/reliability.md once each."""
+"""Checks failover and recovery times against the hard limits in docs/reference/reliability.md."""
 
 from collections.abc import Callable
 

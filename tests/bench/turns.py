@@ -1,4 +1,4 @@
-"""Several clusters on one machine, of which one runs at a time: even an idle one uses CPU time."""
+"""Runs one of several clusters at a time and pauses the others, because even an idle cluster uses CPU."""
 
 import time
 from collections.abc import Callable, Iterator, Mapping
@@ -9,14 +9,14 @@ from confluent_kafka import KafkaException
 from harness import topics
 from harness.local import LocalCluster
 
-#: All brokers have been there for so long.
+#: Seconds for which all brokers must stay live before a resumed cluster counts as stable.
 _SETTLED_S = 12.0
 _LIMIT_S = 60.0
 
 
 @contextmanager
 def turns(clusters: Mapping[str, LocalCluster]) -> Iterator[Callable[[str], None]]:
-    """Gives what lets one cluster run, by its name, and stops the others."""
+    """Yields a function that resumes the named cluster and pauses the others."""
     running = ""
 
     def take_turn(name: str) -> None:
@@ -31,18 +31,18 @@ def turns(clusters: Mapping[str, LocalCluster]) -> Iterator[Callable[[str], None
     try:
         yield take_turn
     finally:
-        for cluster in clusters.values():  # Who is stopped does not end.
+        for cluster in clusters.values():  # Paused processes cannot shut down.
             for node in cluster.node_ids:
                 cluster.resume(node)
 
 
 def _settle(cluster: LocalCluster) -> None:
-    """Its nodes have lost sight of each other, and may find that out later than they answer."""
+    """Waits for a resumed cluster to stabilize. Its brokers may respond at first and be fenced only later."""
     client, since = topics.admin(cluster.bootstrap), time.monotonic()
     while time.monotonic() < since + _SETTLED_S:
         try:
-            are_there = len(client.list_topics(timeout=_LIMIT_S).brokers) == len(cluster.node_ids)
+            all_live = len(client.list_topics(timeout=_LIMIT_S).brokers) == len(cluster.node_ids)
         except KafkaException:
-            are_there = False
-        since = since if are_there else time.monotonic()
+            all_live = False
+        since = since if all_live else time.monotonic()
         time.sleep(0.5)

@@ -1,4 +1,4 @@
-"""What clients do, on twelve partitions with three replicas, acks=all, idempotent."""
+"""The benchmark workloads. All use twelve partitions, three replicas, acks=all and idempotence."""
 
 import itertools
 import json
@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from bench import librdkafka, perf
-from bench.measured import Answer, Measured, measure
+from bench.measured import ClientResult, Measured, measure
 from harness import topics
 from harness.local import LocalCluster
 from harness.waiting import until
@@ -22,17 +22,17 @@ MODES = {"page": str(2**63 - 1), "flush": "1"}
 _WARM_UP_S, _DURATION_S, _LIMIT_S = 3, 10, 300
 _numbers = itertools.count()
 
-#: What was measured, and how it went.
-Found = tuple[str, Measured]
+#: A measurement's name and results.
+NamedResult = tuple[str, Measured]
 
 
 @dataclass(frozen=True)
 class Bench:
-    """One system in one mode, and the clients to measure it with."""
+    """A cluster, a flush mode and the paths of the load generators."""
 
     cluster: LocalCluster
     mode: str
-    #: Values written to a topic; its replicas and the warm-up come on top.
+    #: MiB of record values per run, excluding replication and the warm-up.
     mebibytes: int
     kafka: Path
     ottla: Path
@@ -40,7 +40,7 @@ class Bench:
 
     @contextmanager
     def topic(self, partitions: int = PARTITIONS, **config: str) -> Iterator[str]:
-        """A topic that is gone afterwards, with all that the disk was still to write of it."""
+        """Creates a topic. On exit, deletes it and syncs the disk so that pending writes do not affect the next run."""
         name = f"bench-{next(_numbers)}"
         settings = {"flush.messages": MODES[self.mode], "file.delete.delay.ms": "100"}
         settings |= {key.replace("_", "."): value for key, value in config.items()}
@@ -48,8 +48,8 @@ class Bench:
         try:
             yield name
         finally:
-            client = topics.admin(self.cluster.bootstrap)  # Its requests end with it.
-            # Where the controller changes meanwhile, the answer may be that nobody knows; the topic goes all the same.
+            client = topics.admin(self.cluster.bootstrap)  # Dropping the client would cancel its requests.
+            # Ignore errors: during a controller change, the request can time out although the topic is deleted.
             client.delete_topics([name], operation_timeout=_LIMIT_S)[name].exception(_LIMIT_S)
             until(
                 f"{name} is gone",
@@ -58,8 +58,8 @@ class Bench:
             )
             os.sync()
 
-    def own(self, *words: str, warm_up_s: int = _WARM_UP_S) -> Answer:
-        """`ottla bench`, which makes its own topic."""
+    def ottla_bench(self, *words: str, warm_up_s: int = _WARM_UP_S) -> ClientResult:
+        """Runs `ottla bench`, which creates its own topic."""
         command = [
             str(self.ottla), "bench", *words, "--bootstrap-server", self.cluster.bootstrap, "--output", "json",
             "--replication-factor", "3", "--warm-up", f"{warm_up_s}s", "--duration", f"{_DURATION_S}s",
@@ -69,20 +69,20 @@ class Bench:
         done = subprocess.run(command, capture_output=True, text=True, timeout=_LIMIT_S, check=False)
         if done.returncode:
             raise RuntimeError(f"{' '.join(command)}: exit {done.returncode}\n{done.stderr}")
-        said = json.loads(done.stdout)
+        report = json.loads(done.stdout)
         os.sync()
-        rate = said["records_per_s"]
-        return Answer(said["records"], rate, said["p50_ms"], said["p99_ms"], uncounted=rate * warm_up_s)
+        rate = report["records_per_s"]
+        return ClientResult(report["records"], rate, report["p50_ms"], report["p99_ms"], uncounted=rate * warm_up_s)
 
     def records(self, size: int) -> int:
-        """How many make up a topic."""
+        """Returns the number of `size`-byte records in one run."""
         return self.mebibytes * 2**20 // size
 
 
-def throughput(bench: Bench, size: int) -> Iterator[Found]:
-    """librdkafka writes as fast as it can, then reads all of it."""
+def throughput(bench: Bench, size: int) -> Iterator[NamedResult]:
+    """Produces unthrottled with librdkafka, then consumes the records."""
     with bench.topic() as topic:
-        def client(action: str, records: int) -> Answer:
+        def client(action: str, records: int) -> ClientResult:
             return librdkafka.run(bench.rdkafka, action, bench.cluster.bootstrap, topic, records, size)
 
         records = bench.records(size)
@@ -91,50 +91,50 @@ def throughput(bench: Bench, size: int) -> Iterator[Found]:
         yield f"consume {_bytes(size)}", measure(bench.cluster, size, lambda: client("consume", records))
 
 
-def forget_pages() -> None:
-    """Everything that is read afterwards comes from the disk."""
+def drop_page_cache() -> None:
+    """Drops the page cache, so that later reads come from disk."""
     os.sync()
     Path("/proc/sys/vm/drop_caches").write_text("1")
 
 
-def cold(bench: Bench, size: int) -> Iterator[Found]:
-    """What nobody has read for long: nothing of it is in memory."""
+def cold(bench: Bench, size: int) -> Iterator[NamedResult]:
+    """Consumes records that are not in the page cache."""
     with bench.topic() as topic:
-        def client(action: str) -> Answer:
+        def client(action: str) -> ClientResult:
             return librdkafka.run(bench.rdkafka, action, bench.cluster.bootstrap, topic, bench.records(size), size)
 
         client("produce")
         try:
-            forget_pages()
+            drop_page_cache()
         except OSError as error:
             print(f"!! SKIPPED: reads from disk, since the page cache cannot be emptied: {error}", flush=True)
             return
         yield f"consume {_bytes(size)} from disk", measure(bench.cluster, size, lambda: client("consume"))
 
 
-def java(bench: Bench, size: int) -> Iterator[Found]:
-    """`kafka-producer-perf-test`, with all that its JVM needs to become fast."""
+def java(bench: Bench, size: int) -> Iterator[NamedResult]:
+    """Produces with `kafka-producer-perf-test`, with full JIT compilation enabled."""
     with bench.topic() as topic:
-        def client() -> Answer:
+        def client() -> ClientResult:
             found = perf.produce(bench.kafka, bench.cluster.bootstrap, topic, bench.records(size), size)
-            return Answer(found.records, found.records_per_s, found.p50_ms, found.p99_ms)
+            return ClientResult(found.records, found.records_per_s, found.p50_ms, found.p99_ms)
 
         yield f"produce {_bytes(size)}, Java client", measure(bench.cluster, size, client)
 
 
-def single(bench: Bench) -> Iterator[Found]:
-    """64 connections, each with one record under way."""
+def single(bench: Bench) -> Iterator[NamedResult]:
+    """Produces from 64 clients, each with one record in flight."""
     words = ("produce", "--clients", "64", "--linger", "0ms", "--in-flight", "1", "--record-bytes", "100")
-    yield "one record a request, 64 connections", measure(bench.cluster, 100, lambda: bench.own(*words))
+    yield "one record per request, 64 connections", measure(bench.cluster, 100, lambda: bench.ottla_bench(*words))
 
 
-def steady(bench: Bench) -> Iterator[Found]:
-    """10,000 records a second, each measured from when it was due until it was read."""
+def steady(bench: Bench) -> Iterator[NamedResult]:
+    """Measures end-to-end latency at 10,000 records/s."""
     words = ("e2e", "--rate", "10000", "--linger", "0ms")
-    yield "end to end, 10,000/s of 1 KiB", measure(bench.cluster, 1024, lambda: bench.own(*words))
+    yield "end to end, 10,000/s of 1 KiB", measure(bench.cluster, 1024, lambda: bench.ottla_bench(*words))
 
 
-#: By the names that `--workloads` takes.
+#: The workloads, by their name in `--workloads`.
 WORKLOADS = {
     "1KiB": lambda bench: throughput(bench, 1024),
     "100B": lambda bench: throughput(bench, 100),
@@ -146,5 +146,5 @@ WORKLOADS = {
 
 
 def _bytes(size: int) -> str:
-    """A size as people say it."""
+    """Formats a size in B or KiB."""
     return f"{size // 1024} KiB" if size >= 1024 else f"{size} B"

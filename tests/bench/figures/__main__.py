@@ -1,6 +1,6 @@
-"""The figures F-1 to F-11 of docs/reference/reliability.md, each measured again and again: median and worst.
+"""Repeatedly measures F-1 to F-11 and P-16 of docs/reference/reliability.md and prints the median and worst values.
 
-Three nodes on this machine with their defaults, librdkafka as the client. A figure beyond its hard limit fails the run.
+Uses a local cluster with default settings and librdkafka as the client. Exceeding a hard limit fails the run.
 """
 
 import argparse
@@ -30,8 +30,8 @@ def main() -> int:
     parser.add_argument("figures", nargs="*", metavar="FIGURE", help=f"any of {', '.join(names)} (default: all)")
     target.add_arguments(parser)
     parser.add_argument("--limit", type=float, help="replace the hard limit of the selected figures")
-    parser.add_argument("--repeat", type=int, default=10, help="measurements of each (default: %(default)s)")
-    parser.add_argument("--markdown", action="store_true", help="print the table as docs/reference/benchmarks.md has it")
+    parser.add_argument("--repeat", type=int, default=10, help="measurements per figure (default: %(default)s)")
+    parser.add_argument("--markdown", action="store_true", help="print the table as Markdown")
     parser.add_argument("--inside", nargs=2, metavar=("NUMBER", "DIRECTORY"), help=argparse.SUPPRESS)
     arguments = parser.parse_args()
     if unknown := set(arguments.figures) - set(names):
@@ -42,31 +42,31 @@ def main() -> int:
         parser.error("only broker_killed supports --target")
     console = Console()
     if arguments.inside:
-        return _inside(FIGURES[int(arguments.inside[0])], Path(arguments.inside[1]), arguments, console)
+        return _measure(FIGURES[int(arguments.inside[0])], Path(arguments.inside[1]), arguments, console)
     measured: list[Measured] = []
     passed = failed = skipped = 0
     for number, figure in enumerate(FIGURES):
         if arguments.figures and not figure.names & set(arguments.figures):
             continue
         console.step(f"{figure.id}: {figure.what}")
-        code, samples = _outside(number, figure, arguments)
+        code, samples = _run_child(number, figure, arguments)
         if code == SKIPPED:
             skipped += 1
             continue
         found = grouped(replace(figure, limit=arguments.limit or figure.limit), samples)
-        for one in found:
-            console.step(f"  {one.what}: median {one.median:,.0f} {one.unit}, worst {one.worst:,.0f} {one.unit}")
+        for row in found:
+            console.step(f"  {row.what}: median {row.median:,.0f} {row.unit}, worst {row.worst:,.0f} {row.unit}")
         measured += found
-        # One that measured nothing holds nothing.
-        good = code == 0 and bool(found) and all(one.holds for one in found)
+        # A figure without samples counts as failed.
+        good = code == 0 and bool(found) and all(row.within_limit for row in found)
         passed, failed = passed + good, failed + (not good)
     (_markdown if arguments.markdown else _table)(console, measured)
     print(f"{passed} passed, {failed} failed, {skipped} skipped", flush=True)
     return 1 if failed else 0 if passed else SKIPPED
 
 
-def _outside(number: int, figure: Figure, arguments: argparse.Namespace) -> tuple[int, list[Sample]]:
-    """Measures in a process of its own, in namespaces where it needs them."""
+def _run_child(number: int, figure: Figure, arguments: argparse.Namespace) -> tuple[int, list[Sample]]:
+    """Measures a figure in a child process, in new namespaces if the figure needs them."""
     directory = run_directory("figure")
     command = [
         sys.executable, "-m", "bench.figures", f"--binary={arguments.binary}", f"--target={arguments.target}",
@@ -81,7 +81,7 @@ def _outside(number: int, figure: Figure, arguments: argparse.Namespace) -> tupl
     return code, samples
 
 
-def _inside(figure: Figure, directory: Path, arguments: argparse.Namespace, console: Console) -> int:
+def _measure(figure: Figure, directory: Path, arguments: argparse.Namespace, console: Console) -> int:
     samples: list[Sample] = []
     code = 0
     try:
@@ -91,22 +91,22 @@ def _inside(figure: Figure, directory: Path, arguments: argparse.Namespace, cons
     except Skipped as reason:
         print(f"!! SKIPPED {figure.id}: {reason}", flush=True)
         code = 1 if samples else SKIPPED
-    except Exception:  # The other figures are still measured, and what this one found counts.
+    except Exception:  # Keep the samples so far, and let the remaining figures run.
         traceback.print_exc(file=sys.stdout)
         code = 1
     (directory / _RESULT).write_text(json.dumps([asdict(sample) for sample in samples]))
     sys.stdout.flush()
-    # A client that cannot reach its cluster any more must not hold the end up.
+    # Skip interpreter shutdown, which a client of a stopped cluster could block.
     os._exit(code)
 
 
 def _rows(measured: list[Measured]) -> list[tuple[str, ...]]:
     return [
         (
-            one.id, one.what, str(len(one.values)), f"{one.median:,.0f} {one.unit}", f"{one.worst:,.0f} {one.unit}",
-            f"{one.target:,.0f} {one.unit}", "–" if one.limit is None else f"{one.limit:,.0f} {one.unit}",
+            row.id, row.what, str(len(row.values)), f"{row.median:,.0f} {row.unit}", f"{row.worst:,.0f} {row.unit}",
+            f"{row.target:,.0f} {row.unit}", "–" if row.limit is None else f"{row.limit:,.0f} {row.unit}",
         )
-        for one in measured
+        for row in measured
     ]
 
 

@@ -1,4 +1,4 @@
-"""What a figure is: a number of docs/reference/reliability.md, measured again and again on one cluster."""
+"""Types for defining a figure, a measured quantity with a target and a hard limit, and for its results."""
 
 import statistics
 from collections.abc import Callable, Iterator
@@ -15,11 +15,11 @@ RATE = 1_200.0
 
 @dataclass(frozen=True)
 class Bench:
-    """What a measurement runs with."""
+    """The environment of a measurement."""
 
     binary: Path
     repeat: int
-    #: For shims and whatever else it makes; removed afterwards.
+    #: Scratch directory, deleted afterwards.
     directory: Path
     console: Console
     #: The kind of cluster, as in `harness.target`.
@@ -28,7 +28,7 @@ class Bench:
 
 @dataclass(frozen=True)
 class Sample:
-    """One measured value; a measurement may have several at once, each with a name."""
+    """One measured value. `name` distinguishes the series of a figure that has several."""
 
     value: float
     name: str = ""
@@ -36,18 +36,18 @@ class Sample:
 
 @dataclass(frozen=True)
 class Figure:
-    """One line of the table: several where its samples have names."""
+    """A measurement with its target and limit. Each sample name gets one row in the result table."""
 
     id: str
     what: str
     unit: str
     target: float
-    #: Beyond it the figure fails; None where it is only reported.
+    #: Hard limit that no sample may exceed; None if the figure is only reported.
     limit: float | None
     measure: Callable[[Bench], Iterator[Sample]]
-    #: Namespaces of its own ("net", "mount").
+    #: Linux namespaces to unshare for the measurement ("net", "mount").
     namespaces: tuple[str, ...] = ()
-    #: Of most figures the greatest sample is the worst one, of this one the least.
+    #: Whether the smallest sample is the worst, rather than the largest.
     more_is_better: bool = False
 
     @property
@@ -58,7 +58,7 @@ class Figure:
 
 @dataclass(frozen=True)
 class Measured:
-    """All samples of one name."""
+    """The samples of one series of a figure."""
 
     id: str
     what: str
@@ -70,22 +70,22 @@ class Measured:
 
     @property
     def median(self) -> float:
-        """The middle one."""
+        """The median sample."""
         return statistics.median(self.values)
 
     @property
     def worst(self) -> float:
-        """The one that is furthest from what is wanted."""
+        """The worst sample."""
         return (min if self.more_is_better else max)(self.values)
 
     @property
-    def holds(self) -> bool:
-        """Whether every one is within the hard limit."""
+    def within_limit(self) -> bool:
+        """Whether every sample is within the hard limit."""
         return self.limit is None or self.worst <= self.limit
 
 
 def grouped(figure: Figure, samples: list[Sample]) -> list[Measured]:
-    """One line for each name."""
+    """Groups a figure's samples by name."""
     names = list(dict.fromkeys(sample.name for sample in samples))
     return [
         Measured(

@@ -1,4 +1,4 @@
-"""F-4: one node restarted; F-5: all killed; F-6: a node that was away; F-7: a change seen everywhere."""
+"""Rolling restart (F-4), full-cluster crash (F-5), catch-up after downtime (F-6) and metadata propagation (F-7)."""
 
 import itertools
 import time
@@ -11,13 +11,13 @@ from harness.load import SteadyLoad
 from harness.ottla import OttlaProcesses
 from harness.waiting import until
 
-#: F-5: so many partitions, and so much that was never flushed.
-_MANY, _UNFLUSHED_BYTES = 1_000, 1 << 30
+#: Partition count and unflushed bytes at the time of the crash in F-5.
+_CRASH_PARTITIONS, _UNFLUSHED_BYTES = 1_000, 1 << 30
 _RECORD_BYTES = 16 << 10
 _NEVER = str(2**63 - 1)
 
 
-def _restarted(bench: Bench) -> Iterator[Sample]:
+def rolling_restart(bench: Bench) -> Iterator[Sample]:
     with OttlaProcesses(bench.binary) as cluster:
         topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
         with SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE) as load:
@@ -32,19 +32,22 @@ def _restarted(bench: Bench) -> Iterator[Sample]:
                 yield Sample(slowest(load, began) * 1000)
 
 
-def _all_killed(bench: Bench) -> Iterator[Sample]:
+def cluster_killed(bench: Bench) -> Iterator[Sample]:
     with OttlaProcesses(bench.binary) as cluster:
         for number in range(bench.repeat):
             name = f"unflushed-{number}"
-            topics.create(cluster.bootstrap, name, _MANY, {"flush.messages": _NEVER})
+            topics.create(cluster.bootstrap, name, _CRASH_PARTITIONS, {"flush.messages": _NEVER})
             _fill(cluster.bootstrap, name)
             cluster.kill(*cluster.node_ids)
             began = time.monotonic()
             for node in cluster.node_ids:
                 cluster.start_node(node)
-            # Metadata names the old leaders at once: an acknowledgement says that one is back.
-            with SteadyLoad(cluster.bootstrap, name, _MANY, 2 * _MANY) as load:
-                until("acknowledgements everywhere", 120, lambda: len(load.first_acks_after(began, 0)) == _MANY)
+            # Metadata still lists the old leaders, so only an acknowledgement proves that a partition is available.
+            with SteadyLoad(cluster.bootstrap, name, _CRASH_PARTITIONS, 2 * _CRASH_PARTITIONS) as load:
+                until(
+                    "acknowledgements everywhere", 120,
+                    lambda: len(load.first_acks_after(began, 0)) == _CRASH_PARTITIONS,
+                )
                 yield Sample(max(load.first_acks_after(began, 0).values()) * 1000)
             topics.wait_in_sync(cluster, name)
             client = topics.admin(cluster.bootstrap)
@@ -54,11 +57,11 @@ def _all_killed(bench: Bench) -> Iterator[Sample]:
 def _fill(bootstrap: str, topic: str) -> None:
     records = _UNFLUSHED_BYTES // _RECORD_BYTES
     client = {"linger.ms": 5, "queue.buffering.max.kbytes": 256 << 10}
-    with SteadyLoad(bootstrap, topic, _MANY, 1_000_000, size=_RECORD_BYTES, client=client) as load:
+    with SteadyLoad(bootstrap, topic, _CRASH_PARTITIONS, 1_000_000, size=_RECORD_BYTES, client=client) as load:
         until("1 GiB", 300, lambda: load.acks.acked >= records, poll_s=0.1)
 
 
-def _away(bench: Bench) -> Iterator[Sample]:
+def catch_up(bench: Bench) -> Iterator[Sample]:
     with OttlaProcesses(bench.binary) as cluster:
         topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
         with SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE) as load:
@@ -73,7 +76,7 @@ def _away(bench: Bench) -> Iterator[Sample]:
                 yield Sample((time.monotonic() - began) * 1000)
 
 
-def _seen(bench: Bench) -> Iterator[Sample]:
+def metadata_propagation(bench: Bench) -> Iterator[Sample]:
     with OttlaProcesses(bench.binary) as cluster:
         addresses = [(node.host, node.kafka_port) for node in cluster.nodes.values()]
         for number in range(bench.repeat):
@@ -88,8 +91,8 @@ def _seen(bench: Bench) -> Iterator[Sample]:
 
 
 FIGURES = (
-    Figure("F-4", "longest stall while a node is restarted", "ms", 500, 3_000, _restarted),
-    Figure("F-5", "all killed, 1,000 partitions, 1 GiB unflushed, to all led", "ms", 15_000, 60_000, _all_killed),
-    Figure("F-6", "start of a node that was away 5 s to every ISR full", "ms", 15_000, 60_000, _away),
-    Figure("F-7", "a topic's creation answered to seen by every broker", "ms", 500, 5_000, _seen),
+    Figure("F-4", "longest stall while a node is restarted", "ms", 500, 3_000, rolling_restart),
+    Figure("F-5", "crash recovery, 1,000 partitions, 1 GiB unflushed", "ms", 15_000, 60_000, cluster_killed),
+    Figure("F-6", "restart after 5 s of downtime until all ISRs are full", "ms", 15_000, 60_000, catch_up),
+    Figure("F-7", "topic creation until visible on every broker", "ms", 500, 5_000, metadata_propagation),
 )

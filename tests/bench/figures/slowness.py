@@ -1,4 +1,4 @@
-"""F-8: a disk that stalls; F-9: a network that is cut or slow; F-11: what flushing costs."""
+"""Stalled disk (F-8), partitioned or slow network (F-9), and the throughput cost of fsync (F-11)."""
 
 import socket
 import time
@@ -21,14 +21,14 @@ from harness.waiting import until
 
 _NODES = (1, 2, 3)
 _VICTIM = 3
-_TROUBLE_S = 8.0
-#: Of a connection over one late wire, at least.
+_FAULT_S = 8.0
+#: Minimum round-trip time over one delayed link.
 _ROUND_TRIP_S = 0.02
 _MIB = 48
 _NEVER = str(2**63 - 1)
 
 
-def _stalled(bench: Bench) -> Iterator[Sample]:
+def disk_stalled(bench: Bench) -> Iterator[Sample]:
     directory = bench.directory / "log"
     only = {"log.dirs": str(directory), "metadata.log.dir": str(bench.directory / "metadata")}
     cluster = OttlaProcesses(bench.binary, only={_VICTIM: only})
@@ -40,7 +40,7 @@ def _stalled(bench: Bench) -> Iterator[Sample]:
         with SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE) as load:
             warm_up(load, PARTITIONS)
             for _ in range(bench.repeat):
-                # The balance of leaderships would come by itself, minutes later.
+                # Trigger a preferred election instead of waiting minutes for the automatic one.
                 until("a leadership to give up", 60, lambda: _leads_again(cluster.bootstrap, addresses), poll_s=0.2)
                 topics.wait_in_sync(cluster, TOPIC)
                 began = time.monotonic()
@@ -53,7 +53,7 @@ def _stalled(bench: Bench) -> Iterator[Sample]:
 
 def _leads_again(bootstrap: str, addresses: list[tuple[str, int]]) -> bool:
     partitions = [TopicPartition(TOPIC, number) for number in range(PARTITIONS)]
-    client = topics.admin(bootstrap)  # Its requests end with it.
+    client = topics.admin(bootstrap)  # Dropping the client would cancel its requests.
     client.elect_leaders(ElectionType.PREFERRED, partitions).result(30)
     return _led(addresses) > 0
 
@@ -62,7 +62,7 @@ def _led(addresses: list[tuple[str, int]]) -> int:
     return sum(partition.leader == _VICTIM for partition in raw.describe(addresses, TOPIC).values())
 
 
-def _unsettled(bench: Bench) -> Iterator[Sample]:
+def network_faults(bench: Bench) -> Iterator[Sample]:
     network = Network(_NODES)
     cluster = OttlaProcesses(bench.binary, hosts=network.hosts)
     cluster.launch = {node: network.launch(node) for node in _NODES}
@@ -71,14 +71,14 @@ def _unsettled(bench: Bench) -> Iterator[Sample]:
         with SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE) as load:
             warm_up(load, PARTITIONS)
             for _ in range(bench.repeat):
-                for name, trouble in (("two brokers are cut apart", _cut), ("all comes 20 to 100 ms late", _late)):
+                for name, fault in (("two brokers partitioned", _partition), ("20 to 100 ms delay", _delay)):
                     topics.wait_in_sync(cluster, TOPIC)
-                    with trouble(network, cluster):
+                    with fault(network, cluster):
                         yield Sample(_most_changes(cluster, load), name)
 
 
 @contextmanager
-def _cut(network: Network, cluster: OttlaProcesses) -> Iterator[None]:
+def _partition(network: Network, cluster: OttlaProcesses) -> Iterator[None]:
     active = until("an active controller", 30, cluster.active_controller)
     one, other = (node for node in _NODES if node != active)
     network.cut_from(one, other)
@@ -86,27 +86,27 @@ def _cut(network: Network, cluster: OttlaProcesses) -> Iterator[None]:
     dropped = network.dropped(one)
     network.heal(one)
     if dropped == 0:
-        raise RuntimeError(f"nodes {one} and {other} were not cut apart: no packet was dropped")
+        raise RuntimeError(f"nodes {one} and {other} were not partitioned: no packet was dropped")
 
 
 @contextmanager
-def _late(network: Network, cluster: OttlaProcesses) -> Iterator[None]:
+def _delay(network: Network, cluster: OttlaProcesses) -> Iterator[None]:
     with ExitStack() as wires:
-        for node in _NODES:  # From one node to another it is two wires.
+        for node in _NODES:  # Traffic between two nodes crosses both of their links.
             wires.enter_context(network.bad_wire(node, delay_s=0.03, jitter_s=0.02, twice=0.0))
         for node in cluster.nodes.values():
             began = time.monotonic()
             socket.create_connection((node.host, node.kafka_port), timeout=5).close()
             if time.monotonic() - began < _ROUND_TRIP_S:
-                raise RuntimeError(f"node {node.id} is not late")
+                raise RuntimeError(f"traffic to node {node.id} is not delayed")
         yield
 
 
 def _most_changes(cluster: OttlaProcesses, load: SteadyLoad) -> int:
-    """How often the leader of one partition was another one, within some seconds."""
+    """Returns the highest number of leader changes of any partition during the fault."""
     addresses = [(node.host, node.kafka_port) for node in cluster.nodes.values()]
     changes, leaders = dict.fromkeys(range(PARTITIONS), 0), _leaders(addresses)
-    end = time.monotonic() + _TROUBLE_S
+    end = time.monotonic() + _FAULT_S
     while time.monotonic() < end:
         now = _leaders(addresses)
         for number, leader in now.items():
@@ -120,22 +120,22 @@ def _leaders(addresses: list[tuple[str, int]]) -> dict[int, int]:
     return {n: partition.leader for n, partition in raw.describe(addresses, TOPIC).items() if partition.leader >= 0}
 
 
-def _flushing(bench: Bench) -> Iterator[Sample]:
+def fsync_cost(bench: Bench) -> Iterator[Sample]:
     home = kafka_home()
     if home is None:
-        raise Skipped("it produces with Apache Kafka's own tool, and KAFKA_HOME is not set")
+        raise Skipped("needs kafka-producer-perf-test, but KAFKA_HOME is not set")
     with OttlaProcesses(bench.binary) as cluster:
         for mode, messages in (("ack", "1"), ("page", _NEVER)):
             topics.create(cluster.bootstrap, mode, PARTITIONS, {"flush.messages": messages})
-            produce(home, cluster.bootstrap, mode, _MIB << 10, 1024)  # To warm up both sides.
+            produce(home, cluster.bootstrap, mode, _MIB << 10, 1024)  # Warm-up run.
         for _ in range(bench.repeat):
             ack, page = (produce(home, cluster.bootstrap, mode, _MIB << 10, 1024) for mode in ("ack", "page"))
             yield Sample(100 * ack.records_per_s / page.records_per_s)
 
 
 FIGURES = (
-    Figure("F-8", "syncs hang to all leaderships given up", "ms", 10_000, 20_000, _stalled),
-    Figure("F-9", "leader changes of a partition", "times", 1, 3, _unsettled, ("net", "mount")),
-    Figure("F-11", "records a second in mode ack, of those in mode page", "%", 50, None, _flushing,
+    Figure("F-8", "fsync stall until all leadership is transferred", "ms", 10_000, 20_000, disk_stalled),
+    Figure("F-9", "leader changes of a partition", "times", 1, 3, network_faults, ("net", "mount")),
+    Figure("F-11", "throughput in mode ack relative to mode page", "%", 50, None, fsync_cost,
            more_is_better=True),
 )
