@@ -85,9 +85,9 @@ fn histogram_buckets_are_cumulative() {
         "kafka_network_requestmetrics_totaltime_seconds",
     );
     for (series, expected) in [
-        (r#"bucket{le="0.0001",request="Fetch"}"#, 1.0),
-        (r#"bucket{le="1",request="Fetch"}"#, 13.0),
-        (r#"bucket{le="+Inf",request="Fetch"}"#, 17.0),
+        (r#"bucket{request="Fetch",le="0.0001"}"#, 1.0),
+        (r#"bucket{request="Fetch",le="1"}"#, 13.0),
+        (r#"bucket{request="Fetch",le="+Inf"}"#, 17.0),
         (r#"count{request="Fetch"}"#, 17.0),
         (r#"sum{request="Fetch"}"#, 0.5),
     ] {
