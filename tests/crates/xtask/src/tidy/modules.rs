@@ -12,7 +12,7 @@ use anyhow::{Context, Result, anyhow};
 use proc_macro2::{Delimiter, TokenStream, TokenTree};
 
 /// The crates whose top-level modules must not form an import cycle.
-const ACYCLIC_CRATES: &[&str] = &["broker"];
+const ACYCLIC_CRATES: &[&str] = &["broker", "cli", "config", "server"];
 
 /// Maps each top-level module to the top-level modules that it imports.
 type Graph = BTreeMap<String, BTreeSet<String>>;
