@@ -139,6 +139,7 @@ const THIRD_PARTY: &[(&str, &[&str])] = &[
         "tokio",
         &[
             "ottla-rpc",
+            "ottla-sim",
             "ottla-link",
             "ottla-broker",
             "ottla-coordinator-runtime",
