@@ -39,7 +39,10 @@ def turns(clusters: Mapping[str, LocalCluster]) -> Iterator[Callable[[str], None
 def _settle(cluster: LocalCluster) -> None:
     """Waits for a resumed cluster to stabilize. Its brokers may respond at first and be fenced only later."""
     client, since = topics.admin(cluster.bootstrap), time.monotonic()
+    deadline = since + 5 * _LIMIT_S
     while time.monotonic() < since + _SETTLED_S:
+        if time.monotonic() > deadline:
+            raise TimeoutError("the resumed cluster did not stabilize")
         try:
             all_live = len(client.list_topics(timeout=_LIMIT_S).brokers) == len(cluster.node_ids)
         except KafkaException:
