@@ -43,6 +43,8 @@ pub enum Mutant {
     ProducersForgotten,
     /// MU-12: a group coordinator responds before it has loaded its whole log.
     AnswerBeforeLoaded,
+    /// MU-14: recovery does not index the aborted transactions that it replays.
+    AbortedIndexNotRebuilt,
     /// MU-15: the Raft log and vote are not fsynced.
     RaftNotSynced,
     /// MU-16: leader election depends on hash map iteration order.

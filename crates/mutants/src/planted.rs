@@ -20,7 +20,7 @@ static CHOSEN: AtomicU8 = AtomicU8::new(UNREAD);
 
 impl Mutant {
     /// All mutants, ordered by number.
-    pub const ALL: [Mutant; 22] = [
+    pub const ALL: [Mutant; 23] = [
         Mutant::AckBeforeReplication,
         Mutant::PendingRemovalCounts,
         Mutant::ReportBeforeFlush,
@@ -33,6 +33,7 @@ impl Mutant {
         Mutant::FetchBeyondHighWatermark,
         Mutant::ProducersForgotten,
         Mutant::AnswerBeforeLoaded,
+        Mutant::AbortedIndexNotRebuilt,
         Mutant::RaftNotSynced,
         Mutant::HashOrder,
         Mutant::TornBatchKept,
@@ -61,6 +62,7 @@ impl Mutant {
             Mutant::FetchBeyondHighWatermark => 10,
             Mutant::ProducersForgotten => 11,
             Mutant::AnswerBeforeLoaded => 12,
+            Mutant::AbortedIndexNotRebuilt => 14,
             Mutant::RaftNotSynced => 15,
             Mutant::HashOrder => 16,
             Mutant::TornBatchKept => 17,

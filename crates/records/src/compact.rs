@@ -9,9 +9,11 @@ use bytes::BufMut;
 
 use crate::compression::{compress, decompress};
 use crate::decode::batch_body;
-use crate::header::{BATCH_OVERHEAD, BatchError, BatchHeader, Codec, LENGTH_PREFIX, TimestampType};
+use crate::header::{
+    BATCH_OVERHEAD, BatchError, BatchHeader, CRC_FROM, Codec, LENGTH_PREFIX, TimestampType,
+};
 use crate::record::{RecordIter, offset_and_timestamp};
-use crate::stamp::stamp_max_timestamp;
+use crate::stamp::{put, stamp_max_timestamp};
 use crate::validate::DECOMPRESSED_BYTES_MAX;
 use crate::varint;
 
@@ -143,6 +145,21 @@ pub fn emptied_batch(header: &BatchHeader) -> Vec<u8> {
         ..*header
     };
     encode_batch(&header, &[])
+}
+
+/// Clears the transactional flag of a data batch, so that its records no longer depend on a marker.
+///
+/// # Errors
+/// The batch header is malformed.
+pub fn clear_transactional(batch: &mut [u8]) -> Result<(), BatchError> {
+    let header = BatchHeader::parse(batch)?;
+    put(
+        batch,
+        CRC_FROM,
+        header.attributes.without_transactional().0.to_be_bytes(),
+    );
+    stamp_max_timestamp(batch, header.max_timestamp);
+    Ok(())
 }
 
 /// Joins a header and a body, computing the length and the CRC.

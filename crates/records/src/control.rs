@@ -22,12 +22,14 @@ pub enum ControlType {
     Other(i16),
 }
 
-/// Returns the control type, or `None` if `batch` is not a control batch.
+/// Returns the control type, or `None` if `batch` is not a control batch or was emptied by Kafka's
+/// log cleaner.
 ///
 /// # Errors
 /// The batch is malformed.
 pub fn control_type(batch: &[u8]) -> Result<Option<ControlType>, BatchError> {
-    if !BatchHeader::parse(batch)?.attributes.is_control() {
+    let header = BatchHeader::parse(batch)?;
+    if !header.attributes.is_control() || header.record_count == 0 {
         return Ok(None);
     }
     let malformed = || BatchError::Record {

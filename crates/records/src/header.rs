@@ -215,6 +215,12 @@ impl Attributes {
         Attributes(self.0 & !Self::DELETE_HORIZON | if is_set { Self::DELETE_HORIZON } else { 0 })
     }
 
+    /// Returns the attributes with the transactional flag cleared.
+    #[must_use]
+    pub const fn without_transactional(self) -> Attributes {
+        Attributes(self.0 & !Self::TRANSACTIONAL)
+    }
+
     /// Returns the attributes with the transactional flag set.
     #[must_use]
     pub const fn transactional(self) -> Attributes {

@@ -33,7 +33,7 @@ pub use admit::{Compression, admit_client_batch, admit_client_batch_in_place};
 pub use batches::{Batches, batches, check_crc};
 pub use budget::DecompressionBudget;
 pub use builder::BatchBuilder;
-pub use compact::{KeyedRecord, OpenBatch, emptied_batch};
+pub use compact::{KeyedRecord, OpenBatch, clear_transactional, emptied_batch};
 pub use compression::{compress, decompress};
 pub use control::{
     ControlType, EndTransaction, control_type, end_transaction, end_transaction_marker,

@@ -30,10 +30,12 @@ use crate::segment::Segment;
 mod filter;
 mod key_map;
 mod replacement;
+mod transactions;
 
 use filter::Filter;
 use key_map::KeyMap;
 pub(crate) use replacement::Replacement;
+use transactions::Transactions;
 
 /// Maximum number of segments merged into one, which bounds the renames of a swap.
 const MERGED_SEGMENTS_MAX: usize = 64;
@@ -128,6 +130,10 @@ impl CleanPass {
         producers: Producers,
     ) -> CleanPass {
         let secret = target.shared.state.files.new_id();
+        let aborted = target
+            .shared
+            .aborted
+            .overlapping(target.log_start_offset..plan.dirty.end);
         CleanPass {
             limits,
             planned_end: plan.dirty.end,
@@ -142,6 +148,7 @@ impl CleanPass {
                 new_horizon: plan.new_horizon,
                 epochs,
                 producers,
+                transactions: Transactions::new(&aborted),
                 purged: Offset::ZERO,
                 next_horizon: None,
             },
@@ -193,6 +200,11 @@ impl CleanPass {
         }
     }
 
+    /// Returns the offset below which the log was already clean when the pass began.
+    pub(crate) fn clean_offset(&self) -> Offset {
+        self.filter.dirty.start
+    }
+
     /// Returns the compacted segment that is ready to be swapped in, if any. The caller must
     /// perform the swap or close the pass.
     pub(crate) fn take_swap(&mut self) -> Option<&Replacement> {
@@ -213,6 +225,9 @@ impl CleanPass {
 
     fn filter_chunk(&mut self) -> Result<(), CleanError> {
         let segment = self.segment_at(self.cursor)?;
+        if self.cursor == segment.base_offset && self.replacement.is_none() {
+            self.filter.transactions.begin_segment();
+        }
         let mut is_complete = false;
         for batch in batches(&self.read(&segment)?) {
             let (header, batch) = self.advance(batch)?;
@@ -259,6 +274,7 @@ impl CleanPass {
     /// rewriting.
     fn begin_replacement(&mut self, segment: Arc<Segment>) -> Result<(), CleanError> {
         self.cursor = segment.base_offset.max(self.target.log_start_offset);
+        self.filter.transactions.rewind_segment();
         let CleanTarget { shared, config, .. } = &self.target;
         let create = || Replacement::create(shared, segment, config.index_interval_bytes);
         self.replacement = Some(self.if_current(create)?);
@@ -349,18 +365,13 @@ impl CleanPass {
         }
     }
 
-    /// Moves the cursor past a batch. Fails for transactional batches, which cannot be compacted.
+    /// Moves the cursor past a batch.
     fn advance<'a>(
         &mut self,
         batch: Result<(BatchHeader, &'a [u8]), BatchError>,
     ) -> Result<(BatchHeader, &'a [u8]), CleanError> {
         let (header, batch) = batch.map_err(undecodable(self.cursor))?;
 
-        if header.attributes.is_transactional() || header.attributes.is_control() {
-            return Err(CleanError::Transactional {
-                offset: header.first_offset(),
-            });
-        }
         self.cursor = header.next_offset();
         Ok((header, batch))
     }

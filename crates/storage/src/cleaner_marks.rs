@@ -21,9 +21,10 @@ const FILE_BYTES: usize = PREFIX.len() + 4 * 8 + 4;
 /// On a follower that is copying a compacted log they may lie beyond the log end.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CleanerMarks {
-    /// Expired tombstones may be missing below this offset.
+    /// Expired tombstones and transaction markers may be missing below this offset.
     pub purged: Offset,
-    /// A key whose latest record is below this offset has no older record in the log.
+    /// A key whose latest record is below this offset has no older record in the log, and no data
+    /// batch below it is transactional.
     pub clean: Offset,
     /// Compaction may have removed records only below this offset.
     pub touched: Offset,

@@ -1,5 +1,5 @@
-//! Thread-safe writing of the files derived from a log: the leader epoch checkpoint and the
-//! producer snapshots.
+//! Thread-safe writing of the files derived from a log: the leader epoch checkpoint, the
+//! producer snapshots and the transaction indexes.
 //!
 //! # Invariants
 //! * An older epoch checkpoint never replaces a newer one, regardless of thread scheduling.
@@ -11,7 +11,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use parking_lot::Mutex;
+use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 
 use ottla_types::Offset;
 
@@ -20,12 +20,16 @@ use crate::error::DiskError;
 use crate::names;
 use crate::producer_snapshot;
 use crate::producers::Producers;
+use crate::reader::Shared;
+use crate::txn_index::TxnIndexFiles;
 
 /// Producer state at an offset, waiting to be encoded and written.
 #[derive(Clone, Debug)]
 pub(crate) struct PendingSnapshot {
     pub(crate) offset: Offset,
     pub(crate) producers: Producers,
+    /// Whether an earlier snapshot with the same offset may be on disk.
+    pub(crate) is_rewrite: bool,
 }
 
 /// An encoded leader epoch checkpoint waiting to be written.
@@ -40,6 +44,7 @@ struct Written {
     generation: u64,
     epochs_version: u64,
     log_deleted: bool,
+    txn_indexes: TxnIndexFiles,
 }
 
 /// Serializes writes to one log's leader epoch checkpoint and producer snapshots.
@@ -59,6 +64,7 @@ impl DerivedFiles {
                 generation,
                 epochs_version: 0,
                 log_deleted: false,
+                txn_indexes: TxnIndexFiles::default(),
             }),
         }
     }
@@ -105,17 +111,25 @@ impl DerivedFiles {
         Ok(())
     }
 
+    /// Locks the state of the `.txnindex` files, waiting for a write in progress.
+    pub(crate) fn txn_indexes(&self) -> MappedMutexGuard<'_, TxnIndexFiles> {
+        MutexGuard::map(self.written.lock(), |written| &mut written.txn_indexes)
+    }
+
+    /// Writes the transaction indexes up to the snapshot's offset, then the snapshot.
     pub(crate) fn write_snapshot(
         &self,
+        log: &Shared,
         generation: u64,
         snapshot: &PendingSnapshot,
     ) -> Result<(), DiskError> {
         let kafka = producer_snapshot::encode_kafka(&snapshot.producers);
-        let ours = producer_snapshot::encode(&snapshot.producers);
-        let written = self.written.lock();
+        let mut written = self.written.lock();
         if written.generation != generation || written.log_deleted {
             return Ok(());
         }
+        let manifest = written.txn_indexes.write(log, snapshot.offset)?;
+        let ours = producer_snapshot::encode(&snapshot.producers, &manifest);
         let path = |suffix| self.dir.join(names::segment_file(snapshot.offset, suffix));
         // Skip the fsync, which would delay produce responses. A torn snapshot fails its checksum.
         self.state.replace_derived(&path(names::PRODUCERS), &ours)?;

@@ -192,12 +192,7 @@ pub enum CleanError {
         /// The parse error.
         source: BatchError,
     },
-    /// The batch is transactional, and the cleaner cannot determine whether it was aborted.
-    #[error("the batch at offset {offset} is transactional")]
-    Transactional {
-        /// The batch's base offset.
-        offset: Offset,
-    },
+
     /// Delete horizons or recompression made a segment grow beyond what its index can address.
     #[error("the compacted segment would exceed 2 GiB")]
     SegmentTooLarge,

@@ -23,6 +23,7 @@
 //!
 //! Start with [`LogDir`], then [`Log`].
 
+mod aborted;
 mod active;
 mod checkpoint;
 mod cleaner;
@@ -45,6 +46,7 @@ mod producers;
 mod reader;
 mod scan;
 mod segment;
+mod txn_index;
 
 // Not behind a Cargo feature, which would compile every dependent crate twice for tests. The linker
 // drops the unused code.
@@ -52,6 +54,7 @@ pub mod testing;
 #[cfg(test)]
 mod tests;
 
+pub use aborted::AbortedTransaction;
 pub use cleaner::{CleanLimits, CleanPass, CleanPlan, CleanStats, CleanStep};
 pub use cleaner_marks::CleanerMarks;
 pub use config::{CompactionConfig, LogConfig};

@@ -35,6 +35,7 @@ mod open;
 mod rebuild;
 mod recover;
 mod retention;
+mod transactions;
 mod truncate;
 
 pub use append::Appended;
@@ -220,12 +221,6 @@ impl Log {
         self.producers.len()
     }
 
-    /// Returns the first offset of the partition's oldest open transaction.
-    #[must_use]
-    pub fn first_open_transaction(&self) -> Option<Offset> {
-        self.producers.first_open_transaction()
-    }
-
     /// Expires producers that have been idle for `producer_id_expiration_ms`. Call it periodically:
     /// idle time is measured from the first call after a producer's last write.
     pub fn expire_producers(&mut self, now: MonotonicMs) {
@@ -242,16 +237,37 @@ impl Log {
     /// Takes a producer state snapshot for the next [`FlushJob`] to write, so that recovery replays
     /// only later batches.
     pub fn write_producer_snapshot(&mut self) {
-        let offset = self.log_end_offset();
         self.unsnapshotted_bytes = 0;
-        if !self.snapshots.insert(offset) {
+        if !self.snapshots.contains(&self.log_end_offset()) {
+            self.queue_snapshot();
+        }
+    }
+
+    /// Takes a producer snapshot even if there is one at the log end offset. Writing a snapshot also
+    /// brings the `.txnindex` files up to date.
+    fn queue_snapshot(&mut self) {
+        let offset = self.log_end_offset();
+        if self
+            .pending_snapshots
+            .last()
+            .is_some_and(|last| last.offset == offset)
+        {
             return;
         }
         if self.pending_snapshots.len() >= PENDING_SNAPSHOTS_MAX {
-            let dropped = self.pending_snapshots.remove(0);
-            self.snapshots.remove(&dropped.offset);
+            self.drop_pending_snapshots(1);
         }
         self.pending_snapshots.push(self.snapshot());
+        self.snapshots.insert(offset);
+    }
+
+    /// Drops the `count` oldest snapshots that wait to be written.
+    fn drop_pending_snapshots(&mut self, count: usize) {
+        for dropped in self.pending_snapshots.drain(..count) {
+            if !dropped.is_rewrite {
+                self.snapshots.remove(&dropped.offset);
+            }
+        }
     }
 
     /// Stops in-flight flushes and compaction from writing to the partition directory.
@@ -273,7 +289,8 @@ impl Log {
         let epochs = self.pending_epochs();
         self.derived.write_epochs(&epochs)?;
         let snapshot = self.snapshot();
-        self.derived.write_snapshot(self.generation, &snapshot)?;
+        self.derived
+            .write_snapshot(&self.shared, self.generation, &snapshot)?;
         // A compaction pass in flight must not write after the clean-shutdown marker.
         self.retire();
         self.state.sync_dir(&self.dir)?;
@@ -302,6 +319,7 @@ impl Log {
         PendingSnapshot {
             offset: self.log_end_offset(),
             producers: self.producers.clone(),
+            is_rewrite: self.snapshots.contains(&self.log_end_offset()),
         }
     }
 

@@ -2,10 +2,14 @@
 //!
 //! Kafka's `.snapshot` holds each producer's last batch. Ottla's `.producers` holds the last five,
 //! so that a retry of any in-flight batch is still detected as a duplicate after a restart (P-8).
+//! If the log has transaction markers, a section with their state follows the producers.
 
 use bytes::{Buf, BufMut};
 
-use crate::producers::{BATCHES_KEPT, Producer, Producers, WrittenBatch};
+use ottla_types::Offset;
+
+use crate::producers::{BATCHES_KEPT, Completed, Producer, Producers, WrittenBatch};
+use crate::txn_index::{Checksum, Manifest};
 
 /// Format version of Kafka's `.snapshot` file.
 const KAFKA_VERSION: i16 = 1;
@@ -85,7 +89,7 @@ pub(crate) fn decode_kafka(bytes: &[u8]) -> Option<Producers> {
 }
 
 /// Encodes a `.producers` file.
-pub(crate) fn encode(producers: &Producers) -> Vec<u8> {
+pub(crate) fn encode(producers: &Producers, manifest: &Manifest) -> Vec<u8> {
     let mut body = Vec::with_capacity(4 + producers.len() * (ENTRY + BATCH));
     body.put_u32(u32::try_from(producers.len()).unwrap_or(u32::MAX));
     let mut all: Vec<_> = producers.iter().collect();
@@ -104,6 +108,7 @@ pub(crate) fn encode(producers: &Producers) -> Vec<u8> {
             body.put_i64(batch.timestamp);
         }
     }
+    encode_transactions(producers, manifest, &mut body);
     let mut out = Vec::with_capacity(10 + body.len());
     out.put_u32(MAGIC);
     out.put_u16(VERSION);
@@ -113,7 +118,7 @@ pub(crate) fn encode(producers: &Producers) -> Vec<u8> {
 }
 
 /// Decodes a `.producers` file. Returns `None` if it is corrupt.
-pub(crate) fn decode(bytes: &[u8]) -> Option<Producers> {
+pub(crate) fn decode(bytes: &[u8]) -> Option<(Producers, Manifest)> {
     let mut input = bytes;
     if input.remaining() < 14 || input.get_u32() != MAGIC || input.get_u16() != VERSION {
         return None;
@@ -148,12 +153,74 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<Producers> {
         producer.last_timestamp = last_timestamp;
         producers.insert(id, producer);
     }
-    (!input.has_remaining()).then_some(producers)
+    let manifest = decode_transactions(input, &mut producers)?;
+    Some((producers, manifest))
+}
+
+fn encode_transactions(producers: &Producers, manifest: &Manifest, out: &mut Vec<u8>) {
+    let mut markers: Vec<(i64, i64)> = producers
+        .iter()
+        .filter_map(|(id, producer)| Some((id, producer.last_marker?)))
+        .collect();
+    markers.sort_unstable();
+    let completed = &producers.unstable.completed;
+    if markers.is_empty() && completed.is_empty() && *manifest == Manifest::default() {
+        return;
+    }
+    out.put_u64(markers.len() as u64);
+    for (id, offset) in markers {
+        out.put_i64(id);
+        out.put_i64(offset);
+    }
+    out.put_u64(completed.len() as u64);
+    for transaction in completed {
+        out.put_i64(transaction.first_offset);
+        out.put_i64(transaction.marker_offset);
+    }
+    out.put_i64(manifest.start.get());
+    out.put_u64(manifest.segments.len() as u64);
+    for (base_offset, checksum) in &manifest.segments {
+        out.put_i64(base_offset.get());
+        out.put_u64(checksum.len as u64);
+        out.put_u32(checksum.crc);
+    }
+}
+
+fn decode_transactions(mut input: &[u8], producers: &mut Producers) -> Option<Manifest> {
+    let mut manifest = Manifest::default();
+    if input.is_empty() {
+        return Some(manifest);
+    }
+    for _ in 0..input.try_get_u64().ok()? {
+        producers.set_last_marker(input.try_get_i64().ok()?, input.try_get_i64().ok()?);
+    }
+    for _ in 0..input.try_get_u64().ok()? {
+        producers.unstable.completed.push_back(Completed {
+            first_offset: input.try_get_i64().ok()?,
+            marker_offset: input.try_get_i64().ok()?,
+        });
+    }
+    manifest.start = Offset::new(input.try_get_i64().ok()?)?;
+    for _ in 0..input.try_get_u64().ok()? {
+        let base_offset = Offset::new(input.try_get_i64().ok()?)?;
+        let len = usize::try_from(input.try_get_u64().ok()?).ok()?;
+        let crc = input.try_get_u32().ok()?;
+        manifest.segments.insert(base_offset, Checksum { len, crc });
+    }
+    input.is_empty().then_some(manifest)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn sample_manifest() -> Manifest {
+        let start = Offset::saturating(3);
+        Manifest {
+            start,
+            segments: [(start, Checksum { len: 34, crc: 7 })].into(),
+        }
+    }
 
     fn sample_producers() -> Producers {
         let mut producers = Producers::default();
@@ -176,13 +243,13 @@ mod tests {
     #[test]
     fn producers_file_round_trips() {
         let producers = sample_producers();
-        assert_eq!(decode(&encode(&producers)), Some(producers.clone()));
-        assert_eq!(
-            producers
-                .first_open_transaction()
-                .map(ottla_types::Offset::get),
-            Some(55)
-        );
+        for manifest in [Manifest::default(), sample_manifest()] {
+            assert_eq!(
+                decode(&encode(&producers, &manifest)),
+                Some((producers.clone(), manifest))
+            );
+        }
+        assert_eq!(producers.unstable.first_open().map(Offset::get), Some(55));
     }
 
     #[test]
@@ -200,7 +267,7 @@ mod tests {
     #[test]
     fn s3_corrupt_snapshot_is_ignored() {
         for bytes in [
-            encode(&sample_producers()),
+            encode(&sample_producers(), &sample_manifest()),
             encode_kafka(&sample_producers()),
         ] {
             for at in 0..bytes.len() {

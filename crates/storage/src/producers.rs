@@ -6,12 +6,19 @@
 //! * The last five batches of each producer are kept, matching the in-flight limit (P-8).
 //! * Expiration uses the broker's monotonic clock, never client-supplied timestamps (P-8, P-50,
 //!   P-22).
-//! * At most `producer_ids_max` producers are tracked.
+//! * At most `producer_ids_max` producers without an open transaction are tracked. A
+//!   producer with an open transaction is never removed.
 
-use std::collections::{BTreeMap, HashMap};
+mod transactions;
+
+use std::collections::HashMap;
 
 use ottla_records::{BatchHeader, EndTransaction, next_sequence};
 use ottla_types::{MonotonicMs, Offset, ProducerEpoch, ProducerId};
+
+use crate::aborted::AbortedTransaction;
+
+pub(crate) use transactions::{Completed, UnstableTransactions};
 
 /// Number of recent batches per producer that are kept for duplicate detection.
 pub(crate) const BATCHES_KEPT: usize = 5;
@@ -49,6 +56,8 @@ pub(crate) struct Producer {
     pub(crate) epoch: i16,
     /// Coordinator epoch of the last transaction marker, or -1 if there was none.
     pub(crate) coordinator_epoch: i32,
+    /// Offset of the producer's last transaction marker.
+    pub(crate) last_marker: Option<i64>,
     /// First offset of the producer's open transaction in this partition.
     pub(crate) open_transaction: Option<i64>,
     /// Timestamp of the producer's last batch. Informational only: expiration does not use it.
@@ -65,6 +74,7 @@ impl Producer {
         Producer {
             epoch,
             coordinator_epoch: -1,
+            last_marker: None,
             open_transaction: None,
             last_timestamp: -1,
             idle_since: None,
@@ -92,6 +102,13 @@ impl Producer {
         self.last_timestamp = batch.timestamp;
     }
 
+    /// Returns the offset of the producer's last batch or marker.
+    fn last_offset(&self) -> Option<i64> {
+        self.last()
+            .map(|batch| batch.last_offset)
+            .max(self.last_marker)
+    }
+
     fn enter_epoch(&mut self, epoch: i16) {
         if self.epoch != epoch {
             self.epoch = epoch;
@@ -101,14 +118,14 @@ impl Producer {
 
     fn apply(&mut self, header: &BatchHeader) {
         self.enter_epoch(header.producer_epoch);
-        self.push(WrittenBatch {
-            last_sequence: header.last_sequence(),
-            last_offset: header.last_offset().get(),
-            offset_delta: header.last_offset_delta,
-            timestamp: header.max_timestamp,
-        });
-        if header.attributes.is_transactional() && self.open_transaction.is_none() {
-            self.open_transaction = Some(header.base_offset);
+        self.last_timestamp = header.max_timestamp;
+        if header.base_sequence >= 0 {
+            self.push(WrittenBatch {
+                last_sequence: header.last_sequence(),
+                last_offset: header.last_offset().get(),
+                offset_delta: header.last_offset_delta,
+                timestamp: header.max_timestamp,
+            });
         }
     }
 
@@ -131,6 +148,10 @@ impl Producer {
             return SequenceVerdict::FencedEpoch {
                 current: ProducerEpoch::saturating(self.epoch),
             };
+        }
+        // The group coordinator writes transactional offsets without sequence numbers.
+        if header.base_sequence < 0 && header.attributes.is_transactional() {
+            return SequenceVerdict::New;
         }
         let expected = if header.producer_epoch > self.epoch {
             0
@@ -190,6 +211,8 @@ pub struct ActiveProducer {
     pub last_timestamp: i64,
     /// Coordinator epoch of the last transaction marker.
     pub coordinator_epoch: Option<i32>,
+    /// Offset of the last transaction marker.
+    pub last_marker_offset: Option<Offset>,
     /// First offset of the producer's open transaction.
     pub transaction_start_offset: Option<Offset>,
 }
@@ -198,8 +221,7 @@ pub struct ActiveProducer {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Producers {
     producers: HashMap<i64, Producer>,
-    /// Maps the first offset of each open transaction to its producer id.
-    open: BTreeMap<i64, i64>,
+    pub(crate) unstable: UnstableTransactions,
 }
 
 impl Producers {
@@ -217,7 +239,7 @@ impl Producers {
 
     pub(crate) fn insert(&mut self, id: i64, producer: Producer) {
         if let Some(first) = producer.open_transaction {
-            self.open.insert(first, id);
+            self.unstable.open.insert(first, id);
         }
         self.producers.insert(id, producer);
     }
@@ -234,43 +256,68 @@ impl Producers {
     }
 
     /// Updates the producer state for an appended batch. `marker` is the content of a control
-    /// batch.
-    pub(crate) fn apply(&mut self, header: &BatchHeader, marker: Option<EndTransaction>) {
+    /// batch. Returns the transaction that the batch aborts, if any.
+    pub(crate) fn apply(
+        &mut self,
+        header: &BatchHeader,
+        marker: Option<EndTransaction>,
+    ) -> Option<AbortedTransaction> {
         let id = header.producer_id;
         if id < 0 || (header.attributes.is_control() && marker.is_none()) {
-            return;
+            return None;
         }
         let producer = self
             .producers
             .entry(id)
             .or_insert_with(|| Producer::new(header.producer_epoch));
         producer.idle_since = None;
-        let was_open = producer.open_transaction;
-        if let Some(marker) = marker {
-            // A transaction marker fences older producer epochs even if the transaction wrote no
-            // records here.
-            producer.enter_epoch(header.producer_epoch);
-            producer.coordinator_epoch = marker.coordinator_epoch;
-            producer.last_timestamp = header.max_timestamp;
-            producer.open_transaction = None;
-        } else {
+        let Some(marker) = marker else {
             producer.apply(header);
-        }
-        match (was_open, producer.open_transaction) {
-            (Some(first), None) => {
-                self.open.remove(&first);
+            if header.attributes.is_transactional() && producer.open_transaction.is_none() {
+                producer.open_transaction = Some(header.base_offset);
+                self.unstable.open.insert(header.base_offset, id);
             }
-            (None, Some(first)) => {
-                self.open.insert(first, id);
-            }
-            _ => {}
+            return None;
+        };
+        // A marker fences older producer epochs even if the transaction wrote no records here.
+        producer.enter_epoch(header.producer_epoch);
+        producer.coordinator_epoch = marker.coordinator_epoch;
+        producer.last_timestamp = header.max_timestamp;
+        producer.last_marker = Some(header.base_offset);
+        let ended = Completed {
+            first_offset: producer.open_transaction.take()?,
+            marker_offset: header.base_offset,
+        };
+        self.unstable.complete(ended, marker.commit)
+    }
+
+    /// Sets the offset of a known producer's last marker.
+    pub(crate) fn set_last_marker(&mut self, id: i64, offset: i64) {
+        if let Some(producer) = self.producers.get_mut(&id) {
+            producer.last_marker = Some(offset);
         }
+    }
+
+    /// Replaces the transaction state with the result of scanning the whole log.
+    pub(crate) fn adopt_transactions(&mut self, scanned: Producers) {
+        for producer in self.producers.values_mut() {
+            producer.open_transaction = None;
+        }
+        let open = scanned.producers.into_iter();
+        self.producers
+            .extend(open.filter(|(_, producer)| producer.open_transaction.is_some()));
+        self.unstable = scanned.unstable;
     }
 
     /// Returns whether compaction must keep this batch's header so that replicas can rebuild its
     /// producer's state. That applies to the last five batches, and to the one before them in case
-    /// those five are truncated.
+    /// those five are truncated. It also applies to the last marker, which fences older epochs.
     pub(crate) fn depends_on(&self, header: &BatchHeader) -> bool {
+        if header.attributes.is_control() {
+            let producer = self.producers.get(&header.producer_id);
+            return producer
+                .is_some_and(|producer| producer.last_marker == Some(header.base_offset));
+        }
         let producer = self
             .producers
             .get(&header.producer_id)
@@ -283,12 +330,12 @@ impl Producers {
             })
     }
 
-    /// Returns the first offset of the oldest open transaction.
-    pub(crate) fn first_open_transaction(&self) -> Option<Offset> {
-        self.open
-            .keys()
-            .next()
-            .map(|first| Offset::saturating(*first))
+    /// Returns the producers that have an open transaction, oldest transaction first.
+    pub(crate) fn open_transactions(&self) -> impl Iterator<Item = (ProducerId, ProducerEpoch)> {
+        self.unstable.open.values().filter_map(|id| {
+            let epoch = self.producers.get(id)?.epoch;
+            Some((ProducerId(*id), ProducerEpoch::saturating(epoch)))
+        })
     }
 
     /// Removes producers that have been idle for `expiration_ms` and have no open transaction. Idle
@@ -301,38 +348,41 @@ impl Producers {
         });
     }
 
-    /// If there are more than `max` producers, evicts the least recently active down to 90% of
-    /// `max`.
+    /// If more than `max` producers have no open transaction, evicts the least recently active of
+    /// them down to 90% of `max`.
     pub(crate) fn bound(&mut self, max: usize) {
-        if self.producers.len() <= max {
+        if self.producers.len() <= max.saturating_add(self.unstable.open.len()) {
             return;
         }
         let mut order: Vec<(i64, i64)> = self
             .producers
             .iter()
             .filter(|(_, producer)| producer.open_transaction.is_none())
-            .map(|(id, producer)| (producer.last().map_or(-1, |batch| batch.last_offset), *id))
+            .map(|(id, producer)| (producer.last_offset().unwrap_or(-1), *id))
             .collect();
         order.sort_unstable();
-        let surplus = self.producers.len() - max / 10 * 9;
+        let surplus = order.len().saturating_sub(max / 10 * 9);
         for (_, id) in order.into_iter().take(surplus) {
             self.producers.remove(&id);
         }
     }
 
+    pub(crate) fn describe_one(&self, id: i64) -> Option<ActiveProducer> {
+        self.producers.get(&id).map(|producer| ActiveProducer {
+            producer_id: ProducerId(id),
+            producer_epoch: ProducerEpoch::saturating(producer.epoch),
+            last_sequence: producer.last().map(|batch| batch.last_sequence),
+            last_timestamp: producer.last_timestamp,
+            coordinator_epoch: (producer.coordinator_epoch >= 0)
+                .then_some(producer.coordinator_epoch),
+            last_marker_offset: producer.last_marker.map(Offset::saturating),
+            transaction_start_offset: producer.open_transaction.map(Offset::saturating),
+        })
+    }
+
     pub(crate) fn describe(&self) -> Vec<ActiveProducer> {
-        let mut all: Vec<ActiveProducer> = self
-            .iter()
-            .map(|(id, producer)| ActiveProducer {
-                producer_id: ProducerId(id),
-                producer_epoch: ProducerEpoch::saturating(producer.epoch),
-                last_sequence: producer.last().map(|batch| batch.last_sequence),
-                last_timestamp: producer.last_timestamp,
-                coordinator_epoch: (producer.coordinator_epoch >= 0)
-                    .then_some(producer.coordinator_epoch),
-                transaction_start_offset: producer.open_transaction.map(Offset::saturating),
-            })
-            .collect();
+        let ids = self.producers.keys();
+        let mut all: Vec<_> = ids.filter_map(|id| self.describe_one(*id)).collect();
         all.sort_unstable_by_key(|producer| producer.producer_id);
         all
     }

@@ -2,7 +2,8 @@
 //!
 //! # Invariants
 //! * Readers and the writer never block each other. The segment list is an immutable snapshot that
-//!   is replaced as a whole, and the active segment's end is one atomic word.
+//!   is replaced as a whole, and the active segment's end is one atomic word. Only a query for
+//!   aborted transactions below the last abort marker takes a lock.
 //! * Only complete batches are served, and never corrupt ones (P-28).
 //! * A read that overlaps a truncation is retried.
 
@@ -17,6 +18,7 @@ use bytes::Bytes;
 use ottla_records::{BatchError, batches, check_crc};
 use ottla_types::Offset;
 
+use crate::aborted::AbortedIndex;
 use crate::cleaner_marks::CleanerCheckpoint;
 use crate::dir_state::DirState;
 use crate::error::ReadError;
@@ -24,6 +26,7 @@ use crate::files::{File, is_removed, is_unreadable, read_full_at};
 use crate::scan::{Corruption, LocatedBatch, ScanError};
 use crate::segment::Segment;
 
+mod aborted;
 mod damage;
 mod marks;
 mod scrub;
@@ -77,6 +80,7 @@ pub(crate) struct Shared {
     pub(crate) damage: ArcSwapOption<Damage>,
     /// The durable contents of the `cleaner-marks` file.
     pub(crate) cleaner: ArcSwap<CleanerCheckpoint>,
+    pub(crate) aborted: AbortedIndex,
 }
 
 /// A cheap handle for reading one log.

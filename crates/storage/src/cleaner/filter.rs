@@ -1,19 +1,23 @@
 //! Decides which records a cleaning pass retains. No I/O.
 //!
 //! # Invariants
-//! * A record is removed only if a later record has its key, if it has no key, or if it is an
-//!   expired tombstone.
+//! * A record is removed only if a later record has its key, if it has no key, if it was aborted,
+//!   or if it is an expired tombstone. An aborted record never replaces a value.
 //! * A tombstone is removed only below the clean offset that the pass began with. The values that
 //!   it deleted are then durably gone, wherever this pass is interrupted.
+//! * A retained data batch loses its transactional flag. Below the clean offset no record depends
+//!   on a marker, so markers can expire like tombstones.
+//! * A marker is kept whole or removed. Some clients fail on a control batch without records.
 
 use std::borrow::Cow;
 use std::ops::Range;
 
 use ottla_mutants::{Mutant, active};
-use ottla_records::{BatchError, BatchHeader, OpenBatch, emptied_batch};
+use ottla_records::{BatchError, BatchHeader, OpenBatch, clear_transactional, emptied_batch};
 use ottla_types::{Offset, WallClockMs};
 
 use super::key_map::KeyMap;
+use super::transactions::Transactions;
 use crate::epoch_cache::EpochCache;
 use crate::producers::Producers;
 
@@ -29,15 +33,19 @@ pub(super) struct Filter {
     pub(super) new_horizon: WallClockMs,
     pub(super) epochs: EpochCache,
     pub(super) producers: Producers,
-    /// The offset after the last tombstone removed.
+    pub(super) transactions: Transactions,
+    /// The offset after the last tombstone or marker removed.
     pub(super) purged: Offset,
-    /// The earliest delete horizon among the retained tombstones.
+    /// The earliest delete horizon among the retained tombstones and markers.
     pub(super) next_horizon: Option<WallClockMs>,
 }
 
 impl Filter {
     /// Adds the keys of a batch in the dirty range to the map.
     pub(super) fn map(&mut self, header: &BatchHeader, batch: &[u8]) -> Result<(), BatchError> {
+        if header.attributes.is_control() || self.transactions.is_aborted(header) {
+            return Ok(());
+        }
         for record in OpenBatch::new(header, batch)?.records() {
             let record = record?;
             let offset = Offset::saturating(record.offset);
@@ -58,14 +66,57 @@ impl Filter {
         batch: &'a [u8],
         ends_segment: bool,
     ) -> Result<Option<Cow<'a, [u8]>>, BatchError> {
-        if let Some(retained) = self.retained_records(header, batch)? {
-            return Ok(Some(retained));
+        if header.first_offset() >= self.dirty.end {
+            return Ok(Some(Cow::Borrowed(batch)));
         }
+        if header.attributes.is_control() {
+            return self.retained_marker(header, batch, ends_segment);
+        }
+        let mut retained = match self.retained_records(header, batch)? {
+            Some(retained) => {
+                self.transactions.on_retained(header);
+                retained
+            }
+            None if !self.needs_header(header, ends_segment) => return Ok(None),
+            None if header.record_count == 0 => Cow::Borrowed(batch),
+            None => Cow::Owned(emptied_batch(header)),
+        };
+        if header.attributes.is_transactional() {
+            clear_transactional(retained.to_mut())?;
+        }
+        Ok(Some(retained))
+    }
+
+    /// Returns whether a replica needs this batch to derive offsets, epochs or producer state.
+    fn needs_header(&self, header: &BatchHeader, ends_segment: bool) -> bool {
         let ends_epoch = self.epochs.epoch_at(header.next_offset()) != header.leader_epoch();
-        let keep_header = ends_segment || ends_epoch || self.producers.depends_on(header);
-        Ok(keep_header.then(|| match header.record_count {
-            0 => Cow::Borrowed(batch),
-            _ => Cow::Owned(emptied_batch(header)),
+        ends_segment || ends_epoch || self.producers.depends_on(header)
+    }
+
+    /// Filters a marker. As in Kafka, it gets a delete horizon once its transaction has no records.
+    fn retained_marker<'a>(
+        &mut self,
+        header: &BatchHeader,
+        batch: &'a [u8],
+        ends_segment: bool,
+    ) -> Result<Option<Cow<'a, [u8]>>, BatchError> {
+        let has_records = self.transactions.on_marker(header);
+        if has_records || header.next_offset() > self.dirty.start {
+            return Ok(Some(Cow::Borrowed(batch)));
+        }
+        let old_horizon = delete_horizon(header);
+        if header.record_count == 0 || (old_horizon.is_some() && old_horizon <= self.expire_until) {
+            if self.needs_header(header, ends_segment) {
+                return Ok(Some(Cow::Borrowed(batch)));
+            }
+            self.purged = self.purged.max(header.next_offset());
+            return Ok(None);
+        }
+        let horizon = old_horizon.unwrap_or(self.new_horizon);
+        self.next_horizon = self.next_horizon.into_iter().chain([horizon]).min();
+        Ok(Some(match old_horizon {
+            Some(_) => Cow::Borrowed(batch),
+            None => Cow::Owned(OpenBatch::new(header, batch)?.retain(&[true], Some(horizon.0))?),
         }))
     }
 
@@ -75,10 +126,7 @@ impl Filter {
         batch: &'a [u8],
     ) -> Result<Option<Cow<'a, [u8]>>, BatchError> {
         let (first, next) = (header.first_offset(), header.next_offset());
-        let old_horizon = header
-            .attributes
-            .has_delete_horizon()
-            .then_some(WallClockMs(header.base_timestamp));
+        let old_horizon = delete_horizon(header);
         let is_clean = next <= self.dirty.start;
         let is_mapped = first >= self.dirty.start && next <= self.dirty.end;
         let mut latest = self.keys.latest_in(first, next).peekable();
@@ -87,10 +135,10 @@ impl Filter {
             .filter(|(_, is_tombstone)| !is_tombstone)
             .count();
 
-        if first >= self.dirty.end {
-            return Ok(Some(Cow::Borrowed(batch)));
-        }
-        if header.record_count == 0 || (is_mapped && latest.peek().is_none()) {
+        if header.record_count == 0
+            || self.transactions.is_aborted(header)
+            || (is_mapped && latest.peek().is_none())
+        {
             return Ok(None);
         }
         if Ok(live_values) == usize::try_from(header.record_count)
@@ -137,4 +185,9 @@ impl Filter {
             ))
         })
     }
+}
+
+fn delete_horizon(header: &BatchHeader) -> Option<WallClockMs> {
+    let is_set = header.attributes.has_delete_horizon();
+    is_set.then_some(WallClockMs(header.base_timestamp))
 }

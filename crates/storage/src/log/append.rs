@@ -276,7 +276,9 @@ impl Log {
                 // A gap left by compaction belongs to the epoch of the batch after it.
                 self.assign_epoch(epoch, self.log_end_offset());
             }
-            self.producers.apply(header, *marker);
+            if let Some(aborted) = self.producers.apply(header, *marker) {
+                self.shared.aborted.push(aborted);
+            }
             // Evict producers after each batch, as recovery does, so that both reach the same state
             //
             self.producers.bound(self.config.producer_ids_max);

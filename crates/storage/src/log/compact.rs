@@ -56,9 +56,9 @@ impl Log {
             .first()
             .unwrap_or(&self.active.segment)
             .base_offset;
-        let stable = high_watermark
-            .min(unsynced)
-            .min(self.first_open_transaction().unwrap_or(unsynced));
+        let stable = self
+            .advance_last_stable_offset(high_watermark)
+            .min(unsynced);
         let stable = &self.sealed[..self
             .sealed
             .partition_point(|segment| segment.end().offset <= stable)];
@@ -136,6 +136,7 @@ impl Log {
         {
             return Err(CleanError::Interrupted);
         }
+        let clean = pass.clean_offset();
         let Some(replacement) = pass.take_swap() else {
             return Ok(());
         };
@@ -148,14 +149,26 @@ impl Log {
             .position(|segment| Arc::ptr_eq(segment, &inputs[0]));
         let first = first.ok_or(CleanError::Interrupted)?;
         let segment = replacement.swap(|input| self.rename_to_deleted(input))?;
+        let offsets = segment.base_offset..segment.end().offset;
+        let had_aborts = self.shared.aborted.count(offsets.clone()) > 0;
+        // An earlier pass removed the records of these transactions, and this one may remove their
+        // markers.
+        self.shared
+            .aborted
+            .remove(offsets.start..offsets.end.min(clean));
         self.sealed
             .splice(first..first + inputs.len(), [Arc::new(segment)]);
         self.publish_segments();
+        if had_aborts {
+            self.derived.txn_indexes().invalidate(offsets);
+            self.queue_snapshot();
+        }
         Ok(())
     }
 
     /// Prepares a follower's log for batches read from a log with the marks `source`. Returns false
-    /// if that would resurrect a deleted key: the log must then be discarded and copied again.
+    /// if that could resurrect a deleted key or skip the marker of an open transaction: the log must
+    /// then be discarded and copied again.
     ///
     /// # Errors
     /// The marks cannot be written, and the batches must not be appended.
@@ -165,7 +178,8 @@ impl Log {
             return Ok(true);
         }
         let is_empty = self.log_start_offset == end;
-        if !is_empty && own.may_miss_tombstones(end, source) {
+        let may_miss_marker = source.purged > end && self.first_open_transaction().is_some();
+        if may_miss_marker || (!is_empty && own.may_miss_tombstones(end, source)) {
             return Ok(false);
         }
         self.update_cleaner_checkpoint(

@@ -16,6 +16,7 @@ use crate::dir_state::DirState;
 use crate::error::{DiskError, LogError};
 use crate::files::{Access, File};
 use crate::names;
+use crate::reader::Shared;
 use crate::segment::Segment;
 
 /// The fsyncs needed to make all earlier appends durable.
@@ -30,7 +31,8 @@ pub struct FlushJob {
     dir_changes: u64,
     sync_dir: bool,
     derived: Arc<DerivedFiles>,
-    epochs: Option<PendingEpochs>,
+    /// The state to write along with `snapshots`, if there are any.
+    snapshot_state: Option<(PendingEpochs, Arc<Shared>)>,
     snapshots: Vec<PendingSnapshot>,
 }
 
@@ -115,12 +117,13 @@ impl FlushJob {
     }
 
     fn write_derived(&self) -> Result<(), DiskError> {
-        let Some(epochs) = &self.epochs else {
+        let Some((epochs, log)) = &self.snapshot_state else {
             return Ok(());
         };
         self.derived.write_epochs(epochs)?;
         for snapshot in &self.snapshots {
-            self.derived.write_snapshot(self.generation, snapshot)?;
+            self.derived
+                .write_snapshot(log, self.generation, snapshot)?;
         }
         self.sync_entries()
     }
@@ -192,7 +195,8 @@ impl Log {
             self.write_producer_snapshot();
         }
         let snapshots = std::mem::take(&mut self.pending_snapshots);
-        let epochs = (!snapshots.is_empty()).then(|| self.pending_epochs());
+        let snapshot_state =
+            (!snapshots.is_empty()).then(|| (self.pending_epochs(), Arc::clone(&self.shared)));
         let (up_to, end) = (self.log_end_offset(), self.active.end());
         let active = (self.flushed_offset < up_to && end.position > 0)
             .then(|| Arc::clone(&self.active.segment.file));
@@ -206,7 +210,7 @@ impl Log {
             dir_changes: self.dir_changes,
             sync_dir: self.dir_synced < self.dir_changes,
             derived: Arc::clone(&self.derived),
-            epochs,
+            snapshot_state,
             snapshots,
         })
     }

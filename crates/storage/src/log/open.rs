@@ -19,6 +19,7 @@ use ottla_types::{Offset, PartitionId, WallClockMs};
 use super::Log;
 use super::recover::{Recovered, recover_segments};
 use super::truncate::decode_floor;
+use crate::aborted::AbortedIndex;
 use crate::active::ActiveSegment;
 use crate::cleaner_marks::CleanerCheckpoint;
 use crate::config::LogConfig;
@@ -98,6 +99,7 @@ pub(super) struct Listing {
     pub(super) logs: BTreeSet<Offset>,
     pub(super) indexed: BTreeSet<Offset>,
     snapshots: BTreeSet<Offset>,
+    txn_indexes: BTreeSet<Offset>,
     /// Whether a `.damaged` file exists, which marks corruption still to be reported to the
     /// controller.
     pub(super) damaged: bool,
@@ -143,7 +145,7 @@ impl OpenLog {
             indexes_rebuilt: recovered.indexes_rebuilt,
             ..Recovery::default()
         };
-        self.assemble(recovered, listing.snapshots, floor.is_some(), recovery)
+        self.assemble(recovered, listing, floor.is_some(), recovery)
     }
 
     /// Removes files left by interrupted deletions, compactions and writes, and completes segment
@@ -194,12 +196,14 @@ impl OpenLog {
                 names::LOG => listing.logs.insert(base),
                 names::OFFSET_INDEX => offsets.insert(base),
                 names::TIME_INDEX => times.insert(base),
+                names::TXN_INDEX => listing.txn_indexes.insert(base),
                 names::SNAPSHOT | names::PRODUCERS => listing.snapshots.insert(base),
                 _ => false,
             };
         }
         for base in offsets
             .union(&times)
+            .chain(&listing.txn_indexes)
             .filter(|base| !listing.logs.contains(base))
         {
             for suffix in [names::OFFSET_INDEX, names::TIME_INDEX, names::TXN_INDEX] {
@@ -214,7 +218,7 @@ impl OpenLog {
     fn assemble(
         self,
         mut recovered: Recovered,
-        mut snapshots: BTreeSet<Offset>,
+        mut listing: Listing,
         floor: bool,
         mut recovery: Recovery,
     ) -> Result<(Log, Recovery), LogError> {
@@ -244,10 +248,13 @@ impl OpenLog {
             high_watermark.min(truncated_to)
         });
         recovery.high_watermark = high_watermark.clamp(log_start_offset, log_end_offset);
-        let later = snapshots.split_off(&log_end_offset.next());
+        let later = listing.snapshots.split_off(&log_end_offset.next());
         let generation = self.state.new_generation();
         let derived = DerivedFiles::new(self.dir.clone(), Arc::clone(&self.state), generation);
         derived.set_epochs_version(1);
+        for base_offset in listing.txn_indexes {
+            derived.txn_indexes().insert(base_offset);
+        }
         for offset in &later {
             derived.remove_snapshot(*offset)?;
         }
@@ -278,6 +285,7 @@ assumed
             state: Arc::clone(&self.state),
             dir: self.dir.clone(),
             damage: ArcSwapOption::empty(),
+            aborted: AbortedIndex::default(),
         };
         let mut log = Log {
             topic: self.topic,
@@ -301,7 +309,7 @@ assumed
             dir_synced: 0,
             pending_snapshots: Vec::new(),
             unsnapshotted_bytes: 0,
-            snapshots,
+            snapshots: listing.snapshots,
             floor: None,
             detached: false,
             dirty_since: BTreeMap::new(),
@@ -354,7 +362,7 @@ impl Log {
         self.epochs = found.clone().unwrap_or_default();
         self.epochs.truncate_from_end(self.log_end_offset());
         self.epochs.truncate_from_start(self.log_start_offset);
-        self.rebuild_producers()?;
+        self.recover_producers()?;
         // The producer replay has already added the epochs that are newer than the checkpoint file.
         if found.is_none() || (!clean && !self.epochs_match_log()?) {
             self.rebuild_epochs()?;

@@ -1,11 +1,13 @@
-//! Rebuilds the producer state and the leader epoch cache from the batches (S-3).
+//! Rebuilds the producer state, aborted transactions and leader epochs from the batches (S-3, T-7).
 
 use std::sync::Arc;
 
-use ottla_records::end_transaction;
+use ottla_mutants::{Mutant, active};
+use ottla_records::{BatchError, EndTransaction, check_crc, end_transaction};
 use ottla_types::{LeaderEpoch, Offset};
 
 use super::Log;
+use crate::aborted::AbortedTransaction;
 use crate::epoch_cache::EpochCache;
 use crate::error::LogError;
 use crate::files::read_small_file;
@@ -14,11 +16,22 @@ use crate::producer_snapshot;
 use crate::producers::Producers;
 use crate::scan::{HeaderScan, LocatedBatch, SCAN_CHUNK, ScanError, read_batch};
 use crate::segment::Segment;
+use crate::txn_index::Manifest;
 
 /// Size limit for reading a control batch. A real one takes fewer than 100 bytes.
 const CONTROL_BYTES_MAX: usize = 64 * 1024;
 /// Maximum size of a producer snapshot. A larger file is treated as corrupt.
 const SNAPSHOT_BYTES_MAX: usize = 256 << 20;
+
+/// The producer state from which a replay starts.
+#[derive(Default)]
+struct ReplayStart {
+    offset: Offset,
+    producers: Producers,
+    manifest: Manifest,
+    /// A newer `.snapshot` file that has no valid `.producers` file beside it.
+    kafka_snapshot: Option<Producers>,
+}
 
 #[cfg(test)]
 impl Log {
@@ -54,32 +67,74 @@ impl Log {
             .collect()
     }
 
+    /// Loads the producer state and the aborted transactions of a log that was just opened.
+    pub(super) fn recover_producers(&mut self) -> Result<(), LogError> {
+        let start = self.newest_snapshot();
+        let stored = self
+            .derived
+            .txn_indexes()
+            .read(&self.shared, &start.manifest);
+        let is_index_valid = stored.is_some();
+        self.shared
+            .aborted
+            .replace(Offset::ZERO..start.offset, stored.unwrap_or_default());
+        // A flush that overlapped a segment swap may have written entries of removed markers.
+        self.shared
+            .aborted
+            .remove(Offset::ZERO..self.cleaner_marks().purged);
+        self.replay_from(start, is_index_valid)
+    }
+
     /// Rebuilds the producer state from the newest valid snapshot and the batches after it.
     pub(super) fn rebuild_producers(&mut self) -> Result<(), LogError> {
-        let end = self.log_end_offset();
-        let mut from = self.first_base_offset();
-        let mut producers = Producers::default();
+        self.replay_from(self.newest_snapshot(), true)
+    }
+
+    fn newest_snapshot(&self) -> ReplayStart {
         let mut kafka_snapshot = None;
-        for offset in self.snapshots.range(..=end).rev().copied() {
+        for offset in self
+            .snapshots
+            .range(..=self.log_end_offset())
+            .rev()
+            .copied()
+        {
             let read = |suffix| {
                 let path = self.dir.join(names::segment_file(offset, suffix));
                 read_small_file(&*self.state.files, &path, SNAPSHOT_BYTES_MAX)
                     .ok()
                     .flatten()
             };
-            if let Some(found) = read(names::PRODUCERS).and_then(|b| producer_snapshot::decode(&b))
+            if let Some((producers, manifest)) =
+                read(names::PRODUCERS).and_then(|b| producer_snapshot::decode(&b))
             {
-                (producers, from) = (found, offset);
-                break;
+                return ReplayStart {
+                    offset,
+                    producers,
+                    manifest,
+                    kafka_snapshot,
+                };
             }
             if kafka_snapshot.is_none() {
                 kafka_snapshot =
                     read(names::SNAPSHOT).and_then(|b| producer_snapshot::decode_kafka(&b));
             }
         }
-        self.producers = producers;
+        ReplayStart {
+            offset: self.first_base_offset(),
+            kafka_snapshot,
+            ..ReplayStart::default()
+        }
+    }
+
+    fn replay_from(&mut self, start: ReplayStart, is_index_valid: bool) -> Result<(), LogError> {
+        // Retention or compaction may have removed the marker of a transaction that is open in the
+        // snapshot. The replay would then join that transaction to the producer's next one.
+        let may_miss_markers = start.producers.unstable.first_open().is_some()
+            && start.offset < self.first_base_offset().max(self.cleaner_marks().touched);
+        self.producers = start.producers;
         self.unsnapshotted_bytes = 0;
-        self.for_each_batch(from, |log, segment, found, start| {
+        let mut aborted = Vec::new();
+        self.for_each_batch(start.offset, |log, segment, found, start| {
             if let Some(epoch) = found.header.leader_epoch()
                 && found.header.last_offset() >= log.log_start_offset
                 && log.epochs.latest().is_none_or(|latest| latest < epoch)
@@ -87,32 +142,66 @@ impl Log {
                 let start = start.max(log.log_start_offset);
                 log.assign_epoch(epoch, start);
             }
-            log.replay(segment, found)
+            aborted.extend(log.replay(segment, found)?);
+            log.unsnapshotted_bytes += found.header.size_bytes() as u64;
+            Ok(())
         })?;
         // Fall back to Kafka's `.snapshot` (one batch per producer) for producers that the replay
-        // did not see.
-        for (id, producer) in kafka_snapshot.iter().flat_map(Producers::iter) {
+        // did not see. The log has no open transaction of such a producer.
+        for (id, producer) in start.kafka_snapshot.iter().flat_map(Producers::iter) {
             if !self.producers.contains(id) {
-                self.producers.insert(id, producer.clone());
+                let mut producer = producer.clone();
+                producer.open_transaction = None;
+                self.producers.insert(id, producer);
             }
         }
         self.producers.bound(self.config.producer_ids_max);
+        if may_miss_markers || !is_index_valid {
+            return self.rescan_transactions();
+        }
+        self.shared
+            .aborted
+            .replace(start.offset..self.log_end_offset(), aborted);
         Ok(())
     }
 
-    fn replay(&mut self, segment: &Segment, found: &LocatedBatch) -> Result<(), ScanError> {
-        let header = &found.header;
-        let marker = if header.producer_id >= 0 && header.attributes.is_control() {
-            let batch = read_batch(&*segment.file, found, CONTROL_BYTES_MAX)?;
-            batch.and_then(|batch| end_transaction(&batch).ok().flatten())
-        } else {
-            None
-        };
-        self.producers.apply(header, marker);
+    /// Rebuilds the open and the aborted transactions from all batch headers and markers.
+    fn rescan_transactions(&mut self) -> Result<(), LogError> {
+        tracing::info!(dir = %self.dir.display(), "rebuilding the transaction index");
+        let (producers, mut aborted) = (std::mem::take(&mut self.producers), Vec::new());
+        let result = self.for_each_batch(self.first_base_offset(), |log, segment, found, _| {
+            aborted.extend(log.replay(segment, found)?);
+            Ok(())
+        });
+        let scanned = std::mem::replace(&mut self.producers, producers);
+        result?;
+        self.producers.adopt_transactions(scanned);
+        self.shared
+            .aborted
+            .replace(Offset::ZERO..self.log_end_offset(), aborted);
+        self.derived.txn_indexes().invalidate(..);
+        self.queue_snapshot();
+        Ok(())
+    }
+
+    /// Applies a stored batch to the producer state. Returns the transaction that it aborts, if any.
+    fn replay(
+        &mut self,
+        segment: &Segment,
+        found: &LocatedBatch,
+    ) -> Result<Option<AbortedTransaction>, ScanError> {
+        let mut header = found.header;
+        let marker = read_marker(segment, found)?;
+        // The cleaner skips batches below the log start offset, but may remove their markers.
+        if header.next_offset() <= self.log_start_offset
+            && header.next_offset() <= self.cleaner_marks().touched
+        {
+            header.attributes = header.attributes.without_transactional();
+        }
+        let aborted = self.producers.apply(&header, marker);
         // Enforce the limit during replay too: a log can contain any number of producer ids.
         self.producers.bound(self.config.producer_ids_max);
-        self.unsnapshotted_bytes += header.size_bytes() as u64;
-        Ok(())
+        Ok(aborted.filter(|_| !active(Mutant::AbortedIndexNotRebuilt)))
     }
 
     /// Calls `visit` for every batch from offset `from` on. Its last argument is the start offset of
@@ -189,4 +278,24 @@ impl Log {
         }
         Ok(None)
     }
+}
+
+/// Reads a transaction marker. Its CRC is checked, because one bit separates commit from abort.
+fn read_marker(
+    segment: &Segment,
+    found: &LocatedBatch,
+) -> Result<Option<EndTransaction>, ScanError> {
+    if !found.header.attributes.is_control() {
+        return Ok(None);
+    }
+    let batch = read_batch(&*segment.file, found, CONTROL_BYTES_MAX)?;
+    let batch = batch
+        .filter(|batch| check_crc(batch))
+        .ok_or(BatchError::Crc);
+    batch
+        .and_then(|batch| end_transaction(&batch))
+        .map_err(|error| ScanError::Bad {
+            position: found.position,
+            error: error.into(),
+        })
 }

@@ -210,6 +210,7 @@ impl Log {
         }
         self.dir_changes += 1;
         let first = self.first_base_offset();
+        self.shared.aborted.remove(Offset::ZERO..first);
         for offset in self.snapshots.range(..first).copied().collect::<Vec<_>>() {
             // Keep the newest snapshot, which may be the only record of idle producers.
             if self.snapshots.len() > 1 {

@@ -59,8 +59,12 @@ impl Log {
     /// been truncated, and [`Log::damage`] reports the corruption. An I/O error takes the log
     /// directory offline.
     pub fn truncate_to(&mut self, offset: Offset) -> Result<(), LogError> {
+        let removes_aborts = offset < self.shared.aborted.end();
         if self.truncate_segments(offset)? {
             self.rebuild_producers()?;
+            if removes_aborts {
+                self.queue_snapshot();
+            }
             self.limit_cleaner_marks()?;
         }
         Ok(())
@@ -198,9 +202,8 @@ impl Log {
     pub(super) fn enter_new_generation(&mut self) {
         self.generation = self.state.new_generation();
         self.derived.enter_generation(self.generation);
-        for dropped in self.pending_snapshots.drain(..) {
-            self.snapshots.remove(&dropped.offset);
-        }
+        self.shared.aborted.bump_version();
+        self.drop_pending_snapshots(self.pending_snapshots.len());
     }
 
     pub(super) fn remove_segment(&self, base_offset: Offset) -> Result<(), DiskError> {
@@ -216,8 +219,12 @@ impl Log {
         Ok(())
     }
 
-    /// Removes the leader epochs and producer snapshots beyond `end`, in memory and on disk.
+    /// Removes the aborted transactions, leader epochs and producer snapshots beyond `end`.
     pub(super) fn truncate_derived_state(&mut self, end: Offset) -> Result<(), LogError> {
+        self.shared.aborted.remove(end..self.shared.aborted.end());
+        self.derived
+            .txn_indexes()
+            .invalidate(end.min(self.active.base_offset())..);
         self.flushed_offset = self.flushed_offset.min(self.log_end_offset());
         self.mark.set(self.flushed_offset);
         self.unsynced.retain(|segment| segment.end().offset <= end);
