@@ -48,6 +48,7 @@ impl Admission<'_> {
                 id: entry.id,
                 batch: entry.batch,
                 header: entry.header,
+                txn: entry.txn,
                 ticket: Ticket {
                     acks,
                     completion: Arc::clone(&completion),
@@ -109,6 +110,7 @@ mod tests {
             },
             batch: bytes::BytesMut::zeroed(100),
             header,
+            txn: Default::default(),
         };
         let completion = admission.admit(vec![entry], Acks::All);
         assert!(

@@ -7,9 +7,13 @@ use bytes::{Bytes, BytesMut};
 use tokio::time::Instant;
 
 use ottla_metadata::Image;
-use ottla_records::BatchHeader;
-use ottla_storage::LogSlice;
-use ottla_types::{BrokerId, LeaderEpoch, Offset, PartitionId, WallClockMs};
+use ottla_records::{BatchHeader, EndTransaction, end_transaction_marker};
+use ottla_storage::{AbortedTransaction, LogSlice};
+use ottla_types::{
+    BrokerId, LeaderEpoch, Offset, PartitionId, ProducerEpoch, ProducerId, WallClockMs,
+};
+
+use crate::txn_check::TxnCheck;
 
 /// The broker's lifecycle state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,6 +50,36 @@ pub struct ProduceEntry {
     pub batch: BytesMut,
     /// The batch's parsed header.
     pub header: BatchHeader,
+    /// The coordinator's confirmation, for a transactional batch or a marker.
+    pub txn: TxnCheck,
+}
+
+impl ProduceEntry {
+    /// Builds the marker that ends a producer's transaction in partition `id`.
+    #[must_use]
+    pub fn marker(
+        id: PartitionId,
+        producer_id: ProducerId,
+        producer_epoch: ProducerEpoch,
+        end: EndTransaction,
+        now: WallClockMs,
+        txn: TxnCheck,
+    ) -> ProduceEntry {
+        let batch = end_transaction_marker(
+            now.0,
+            producer_id,
+            producer_epoch,
+            end.commit,
+            end.coordinator_epoch,
+        );
+        let header = BatchHeader::parse(&batch).expect("a batch that was just built has a header");
+        ProduceEntry {
+            id,
+            batch,
+            header,
+            txn,
+        }
+    }
 }
 
 /// The result of a successful append.
@@ -130,8 +164,11 @@ pub enum ProduceError {
     /// Nothing was written: the producer id has a newer epoch.
     #[error("producer epoch is fenced")]
     InvalidProducerEpoch,
-    /// Nothing was written: the batch is not transactional, but its producer has an open
-    /// transaction.
+    /// Nothing was written: the producer already has a marker from a newer coordinator epoch (T-3).
+    #[error("transaction coordinator epoch is fenced")]
+    CoordinatorFenced,
+    /// Nothing was written: the batch is transactional but its transaction has ended or was not
+    /// verified, or the batch is not transactional but its producer has an open transaction.
     #[error("transaction state does not allow this batch")]
     InvalidTxnState,
     /// Nothing was written: the disk is full.
@@ -244,15 +281,6 @@ impl FetchedRecords {
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
-}
-
-/// An aborted transaction that overlaps the fetched records.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct AbortedTransaction {
-    /// The producer that wrote the aborted transaction.
-    pub producer_id: ottla_types::ProducerId,
-    /// The first offset of the aborted transaction.
-    pub first_offset: Offset,
 }
 
 /// The records and offsets fetched from one partition.
@@ -406,7 +434,7 @@ pub struct ReplicaStatus {
     pub log_end_offset: Offset,
     /// All records below this offset are fsynced.
     pub flushed_offset: Offset,
-    /// Compaction may have removed tombstones below this offset.
+    /// Compaction may have removed tombstones and transaction markers below this offset.
     pub purged_offset: Offset,
     /// Size of the log on disk.
     pub size_bytes: u64,

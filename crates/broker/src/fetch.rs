@@ -274,6 +274,7 @@ pub(crate) fn fetch_now(
     let limits = ReadLimits {
         partitions: vec![(partition.offset, partition.max_bytes)],
         max_bytes: request.max_bytes,
+        isolation: request.isolation,
     };
     let read = reading::read_all(&plans, &limits, ReadMode::Copied);
     let result = read.and_then(|mut read| read.results.pop());

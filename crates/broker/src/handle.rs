@@ -18,7 +18,7 @@ use ottla_link::{ControllerError, Link, MetadataCache, QuorumDescription};
 use ottla_metadata::{Command, CommandError, Image, Outcome};
 use ottla_records::BatchHeader;
 use ottla_storage::{LogDir, LogReader};
-use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionId, ProducerId};
+use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionId, ProducerEpoch, ProducerId};
 
 use crate::{
     admission::Admission,
@@ -36,6 +36,7 @@ use crate::{
     rejected::{BatchSequence, BatchTarget},
     replica_fetcher::Fetchers,
     scrub_status::{DamagedReplica, ScrubStatus, Scrubbing},
+    txn_check::VerificationGuard,
     view::{PartitionRegistry, View},
     worker_pool::WorkerPool,
 };
@@ -223,6 +224,21 @@ impl BrokerHandle {
                     mailbox.post_rejected(target.clone(), batch, false);
                 }
             }
+        }
+    }
+
+    /// Returns the guard to take before verifying a transactional write with the coordinator, or
+    /// `None` if the transaction is already open in this partition and needs no verification.
+    #[must_use]
+    pub fn verification_guard(
+        &self,
+        id: PartitionId,
+        producer_id: ProducerId,
+        epoch: ProducerEpoch,
+    ) -> Option<VerificationGuard> {
+        match self.shared.registry.get(id) {
+            Some(handle) => handle.view.load().verification_guard((producer_id, epoch)),
+            None => Some(VerificationGuard::default()),
         }
     }
 
@@ -442,6 +458,11 @@ impl BrokerHandle {
             if view.role == ReplicaRole::Leader {
                 let in_sync = view.isr.len();
                 snapshot.leader_count += 1;
+                let lag = view
+                    .high_watermark
+                    .since(view.last_stable_offset())
+                    .unsigned_abs();
+                snapshot.last_stable_offset_lag = snapshot.last_stable_offset_lag.max(lag);
                 if let Some(record) = image.partition(handle.id) {
                     // Replicas being added by a reassignment do not make a partition
                     // under-replicated.

@@ -45,16 +45,17 @@ mod stall;
 mod strays;
 #[cfg(test)]
 mod testing;
+mod txn_check;
 mod used_counters;
 mod view;
 mod vital;
 mod worker_pool;
 
 pub use api::{
-    AbortedTransaction, Acks, BrokerState, DeleteRecordsError, DescribeProducersError, FetchError,
-    FetchPartition, FetchRequest, FetchResult, FetchedPartition, FetchedRecords, FoundOffset,
-    Isolation, LeaderHint, ListOffsetsError, LogDirInfo, NotServed, OffsetQuery, ProduceEntry,
-    ProduceError, Produced, Reader, ReplicaRole, ReplicaStatus,
+    Acks, BrokerState, DeleteRecordsError, DescribeProducersError, FetchError, FetchPartition,
+    FetchRequest, FetchResult, FetchedPartition, FetchedRecords, FoundOffset, Isolation,
+    LeaderHint, ListOffsetsError, LogDirInfo, NotServed, OffsetQuery, ProduceEntry, ProduceError,
+    Produced, Reader, ReplicaRole, ReplicaStatus,
 };
 pub use assembly::StartError;
 pub use completion::ProduceFuture;
@@ -67,9 +68,10 @@ pub use handle::BrokerHandle;
 pub use lifecycle::Broker;
 pub use metrics::{BrokerMetrics, CleanerGauges, Counter, CounterValues, MetricsSnapshot};
 pub use ottla_link::{ControllerError, QuorumDescription, QuorumReplica, check_cluster};
-pub use ottla_storage::{ActiveProducer, LogConfig, LogSlice, Stray};
+pub use ottla_storage::{AbortedTransaction, ActiveProducer, LogConfig, LogSlice, Stray};
 pub use rejected::BatchTarget;
 pub use scrub_status::{DamagedReplica, ScrubStatus};
 pub use strays::StrayError;
+pub use txn_check::{TxnCheck, VerificationGuard};
 pub use vital::vital;
 pub use worker_pool::panics_are_caught;

@@ -150,6 +150,8 @@ pub struct MetricsSnapshot {
     pub partition_count: usize,
     /// Partitions of the cluster without a leader, in this broker's image (M-2).
     pub offline_partitions: usize,
+    /// The largest distance from last stable offset to high watermark among the led partitions.
+    pub last_stable_offset_lag: u64,
     /// Fetches that wait for data.
     pub fetch_purgatory_size: usize,
     /// Bytes of produce requests queued in shard mailboxes.

@@ -15,6 +15,7 @@ mod log_start;
 mod produce;
 mod publish;
 mod teardown;
+mod transactions;
 
 mod session;
 mod stale_leader;
@@ -53,6 +54,7 @@ use produce::Produces;
 use publish::epoch_starts;
 
 use session::Session;
+use transactions::Transactions;
 
 /// The monotonic and wall-clock time at the start of a shard round.
 #[derive(Clone, Copy)]
@@ -83,6 +85,7 @@ pub(crate) struct Partition {
     replica: Replica,
     effects: Vec<Effect>,
     produces: Produces,
+    transactions: Transactions,
     /// Follower subscriptions, while this replica is the leader.
     sessions: BTreeMap<BrokerId, Session>,
     confirmations: Confirmations,
@@ -179,6 +182,7 @@ impl Partition {
             replica,
             effects: Vec::new(),
             produces: Produces::default(),
+            transactions: Transactions::default(),
             sessions: BTreeMap::new(),
             confirmations: Confirmations::default(),
             follower: FollowerState::default(),
@@ -433,6 +437,7 @@ impl Partition {
             self.send_marks();
         }
         self.send_ack(env);
+        self.refresh_transactions();
         // Publish before responding, so that a client can immediately read its acknowledged
         // records.
         if std::mem::take(&mut self.changes.view) {

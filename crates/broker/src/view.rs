@@ -19,9 +19,12 @@ use tokio::sync::Notify;
 
 use ottla_replication::lineage::EpochStart;
 use ottla_storage::LogReader;
-use ottla_types::{BrokerId, LeaderEpoch, Offset, PartitionEpoch, PartitionId};
+use ottla_types::{
+    BrokerId, LeaderEpoch, Offset, PartitionEpoch, PartitionId, ProducerEpoch, ProducerId,
+};
 
 use crate::api::{LeaderHint, NotServed, ReplicaRole, ReplicaStatus};
+use crate::txn_check::VerificationGuard;
 
 /// An immutable snapshot of a replica's role, offsets and log.
 #[derive(Default)]
@@ -45,12 +48,44 @@ pub(crate) struct View {
     pub(crate) reader: Option<LogReader>,
     /// Whether the log has corrupt records that no other replica is known to have.
     pub(crate) has_lost_records: bool,
+    pub(crate) transactions: TransactionView,
+}
+
+/// The published transaction state of a replica.
+#[derive(Clone, Default)]
+pub(crate) struct TransactionView {
+    pub(crate) last_stable_offset: Offset,
+    /// The version of the log's aborted transaction index that matches this view.
+    pub(crate) aborted_version: u64,
+    /// The producers of the oldest open transactions. Set only on the leader.
+    pub(crate) open: Option<Arc<[(ProducerId, ProducerEpoch)]>>,
+}
+
+impl TransactionView {
+    pub(crate) fn open(&self) -> &[(ProducerId, ProducerEpoch)] {
+        self.open.as_deref().unwrap_or_default()
+    }
 }
 
 impl View {
-    /// Without transactions every committed record is stable.
+    /// Returns the offset below which every transaction has a replicated marker (T-8).
     pub(crate) fn last_stable_offset(&self) -> Offset {
-        self.high_watermark
+        // The transaction state is not refreshed before the first round or after the log has failed.
+        self.transactions
+            .last_stable_offset
+            .max(self.log_start_offset)
+            .min(self.high_watermark)
+    }
+
+    /// Returns the guard for verifying a write, or `None` if the producer's transaction is open.
+    pub(crate) fn verification_guard(
+        &self,
+        producer: (ProducerId, ProducerEpoch),
+    ) -> Option<VerificationGuard> {
+        (!self.transactions.open().contains(&producer)).then(|| VerificationGuard {
+            leader_epoch: (self.role == ReplicaRole::Leader).then_some(self.leader_epoch),
+            log_end_offset: self.log_end_offset,
+        })
     }
 
     /// Panics if the view's offsets are out of order, because fetches would return wrong

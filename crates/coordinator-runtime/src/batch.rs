@@ -92,6 +92,7 @@ impl<S: StateMachine> Batcher<S> {
                 id: self.id,
                 batch,
                 header,
+                txn: ottla_broker::TxnCheck::None,
             },
             entries: std::mem::take(&mut self.entries),
             tokens: std::mem::take(&mut self.tokens),
@@ -129,6 +130,7 @@ pub(crate) fn write_error(error: &ProduceError) -> CoordinatorError {
         | ProduceError::EarlierBatchRejected
         | ProduceError::InvalidProducerEpoch
         | ProduceError::InvalidTxnState
+        | ProduceError::CoordinatorFenced
         | ProduceError::Corrupt => {
             error!(%error, "append to internal topic rejected");
             CoordinatorError::NotAvailable

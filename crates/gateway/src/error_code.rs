@@ -32,6 +32,7 @@ pub(crate) fn produce(error: &ProduceError) -> ErrorCode {
         ProduceError::TimedOut => ErrorCode::RequestTimedOut,
         ProduceError::OutOfOrderSequence => ErrorCode::OutOfOrderSequenceNumber,
         ProduceError::InvalidProducerEpoch => ErrorCode::InvalidProducerEpoch,
+        ProduceError::CoordinatorFenced => ErrorCode::TransactionCoordinatorFenced,
         ProduceError::InvalidTxnState => ErrorCode::InvalidTxnState,
         ProduceError::NoSpace | ProduceError::Storage => ErrorCode::KafkaStorageError,
         ProduceError::BatchTooLargeForSegment => ErrorCode::RecordListTooLarge,

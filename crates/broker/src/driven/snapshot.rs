@@ -34,6 +34,8 @@ pub struct ReplicaSnapshot {
     pub log_start_offset: Offset,
     /// The first offset not known to be committed.
     pub high_watermark: Offset,
+    /// The offset below which `read_committed` consumers may read.
+    pub last_stable_offset: Offset,
     /// The offset of the next appended record.
     pub log_end_offset: Offset,
     /// The offset below which all records are flushed to disk.
@@ -65,6 +67,7 @@ impl DrivenBroker {
                     leader_epoch: view.leader_epoch,
                     log_start_offset: view.log_start_offset,
                     high_watermark: view.high_watermark,
+                    last_stable_offset: view.last_stable_offset(),
                     log_end_offset: view.log_end_offset,
                     flushed_offset: view.flushed_offset,
                     epochs: Arc::clone(&view.epochs),
@@ -86,12 +89,24 @@ impl DrivenBroker {
     /// # Errors
     /// See [`FetchError`].
     pub fn fetch(&self, partition: &FetchPartition) -> Result<FetchedPartition, FetchError> {
+        self.fetch_isolated(partition, Isolation::ReadUncommitted)
+    }
+
+    /// Like [`DrivenBroker::fetch`], with the given isolation level.
+    ///
+    /// # Errors
+    /// See [`FetchError`].
+    pub fn fetch_isolated(
+        &self,
+        partition: &FetchPartition,
+        isolation: Isolation,
+    ) -> Result<FetchedPartition, FetchError> {
         let request = FetchRequest {
             partitions: Vec::new(),
             max_bytes: partition.max_bytes,
             min_bytes: 0,
             deadline: self.parts.shared.clock.instant(),
-            isolation: Isolation::ReadUncommitted,
+            isolation,
             reader: Reader::Consumer { rack: None },
         };
         fetch_now(

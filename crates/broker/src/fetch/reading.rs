@@ -13,7 +13,7 @@ use ottla_types::Offset;
 
 use super::{ReadPlan, residency::is_cached};
 use crate::{
-    api::{FetchError, FetchRequest, FetchedPartition, FetchedRecords},
+    api::{FetchError, FetchRequest, FetchedPartition, FetchedRecords, Isolation},
     view::View,
 };
 
@@ -37,6 +37,7 @@ pub(super) struct ReadLimits {
     pub(super) partitions: Vec<(Offset, usize)>,
     /// The byte limit for all partitions together.
     pub(super) max_bytes: usize,
+    pub(super) isolation: Isolation,
 }
 
 impl ReadLimits {
@@ -45,6 +46,7 @@ impl ReadLimits {
         ReadLimits {
             partitions: partitions.map(|p| (p.offset, p.max_bytes)).collect(),
             max_bytes: request.max_bytes,
+            isolation: request.isolation,
         }
     }
 }
@@ -97,6 +99,13 @@ pub(super) fn read_all(plans: &[ReadPlan], limits: &ReadLimits, mode: ReadMode) 
             continue;
         }
         let read = read_one(reader, (*offset, *upper), limit, first, mode);
+        let read = read.and_then(|(records, next_offset)| {
+            if limits.isolation == Isolation::ReadCommitted && !records.is_empty() {
+                let version = view.transactions.aborted_version;
+                response.aborted = reader.aborted_transactions(version, *offset..next_offset)?;
+            }
+            Ok((records, next_offset))
+        });
         match read {
             Ok((records, next_offset)) => {
                 has_more |= next_offset < *upper;

@@ -19,6 +19,7 @@ use crate::{
     completion::Ticket,
     lane::{CreditGuard, Lane},
     rejected::{BatchSequence, BatchTarget},
+    txn_check::TxnCheck,
 };
 
 /// A produced batch queued for its shard.
@@ -26,6 +27,7 @@ pub(crate) struct ProduceInput {
     pub(crate) id: PartitionId,
     pub(crate) batch: BytesMut,
     pub(crate) header: BatchHeader,
+    pub(crate) txn: TxnCheck,
     pub(crate) ticket: Ticket,
 }
 

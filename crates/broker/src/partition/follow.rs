@@ -150,7 +150,11 @@ impl Partition {
         let appended = match log.continue_from(input.cleaner_marks) {
             Ok(true) => log.append_as_follower(records, now.wall),
             Ok(false) => {
-                return self.refill(env, now, "the follower missed tombstones that have expired");
+                return self.refill(
+                    env,
+                    now,
+                    "the follower missed expired tombstones or markers",
+                );
             }
             Err(error) => Err(error.into()),
         };

@@ -38,6 +38,7 @@ impl Partition {
     /// Starts a new leader epoch and drops the subscriptions and confirmations of the previous one.
     pub(super) fn begin_epoch(&mut self, leader_epoch: LeaderEpoch, start: Offset) {
         self.sessions.clear();
+        self.transactions.markers.clear();
         self.confirmations.reject();
         if let Some(log) = self.log.as_mut() {
             log.assign_epoch(leader_epoch, start);

@@ -144,6 +144,9 @@ impl Partition {
         let high_watermark = self.replica.high_watermark();
         let Some(log) = self.log.as_mut() else { return };
         log.expire_producers(now.at);
+        self.transactions
+            .markers
+            .retain(|id, _| log.knows_producer(*id));
         let rolled = log.maybe_roll(now.wall);
         // Apply retention even if the roll failed on a full disk, because retention frees space.
         let outcome = log.apply_retention(time, high_watermark);

@@ -15,9 +15,13 @@ use crate::{
     env::Env,
     mailbox::ProduceInput,
     rejected::{BatchSequence, RejectedBatches, UnclaimedBatches},
+    txn_check::TxnCheck,
 };
 
-use super::{Now, Partition};
+use super::{
+    Now, Partition,
+    transactions::{MarkerId, MarkerVerdict, is_in_transaction},
+};
 
 /// Size at which the batches collected in a round are written with one vectored write.
 const GROUP_BYTES_MAX: usize = 4 << 20;
@@ -74,16 +78,18 @@ struct WriteGroup {
     batches: Vec<BytesMut>,
     tickets: Vec<(Ticket, BatchHeader)>,
     bytes: usize,
-    /// The epoch and last sequence number of each producer with a batch in this pending write.
-    producers: BTreeMap<i64, (i16, i32)>,
+    /// The index in `tickets` of each producer's last batch in this pending write.
+    producers: BTreeMap<i64, usize>,
+    /// The index in `tickets` and the id of each marker from a coordinator.
+    markers: Vec<(usize, MarkerId)>,
 }
 
 impl WriteGroup {
     fn push(&mut self, input: ProduceInput) {
         let header = input.header;
         if header.producer_id >= 0 {
-            let last = (header.producer_epoch, header.last_sequence());
-            self.producers.insert(header.producer_id, last);
+            self.producers
+                .insert(header.producer_id, self.tickets.len());
         }
         self.bytes += input.batch.len();
         self.batches.push(input.batch);
@@ -127,7 +133,7 @@ impl Partition {
             {
                 self.record_rejected(now, batch);
             }
-            match checked.and_then(|()| self.check_sequence(env, now, &mut group, &queued.header)) {
+            match checked.and_then(|()| self.check_sequence(env, now, &mut group, &queued)) {
                 Ok(None) => group.push(queued),
                 Ok(Some((original, end))) => self.appended(queued.ticket, original, end),
                 Err(error) => {
@@ -165,7 +171,9 @@ impl Partition {
             let (in_sync, required) = (leader.isr().len(), leader.min_isr());
             return Err(ProduceError::NotEnoughReplicas { in_sync, required });
         }
-        if env.disk.space.produce_blocked() {
+        self.check_txn_epoch(queued.txn)?;
+        // Markers are small, and rejecting them would block `read_committed` consumers.
+        if env.disk.space.produce_blocked() && !queued.header.attributes.is_control() {
             env.metrics.no_space_rejections.inc();
             return Err(ProduceError::NoSpace);
         }
@@ -185,26 +193,60 @@ impl Partition {
         env: &Env,
         now: Now,
         group: &mut WriteGroup,
-        header: &BatchHeader,
+        input: &ProduceInput,
     ) -> Result<Option<(Produced, Offset)>, ProduceError> {
+        let header = &input.header;
         if header.producer_id < 0 {
             return Ok(None);
         }
-        if let Some((epoch, last)) = group.producers.get(&header.producer_id) {
-            if *epoch == header.producer_epoch && next_sequence(*last) == header.base_sequence {
+        if let Some(last) = group.producers.get(&header.producer_id) {
+            if continues(&group.tickets[*last].1, header) {
                 return Ok(None);
             }
             // Append the pending batches first, so that the log's producer state includes them.
             self.append_group(env, now, group);
         }
+        if !header.attributes.is_control() {
+            return self.check_data_batch(now, header, input.txn);
+        }
+        match self.check_marker(input)? {
+            MarkerVerdict::New(id) => {
+                group.markers.extend(id.map(|id| (group.tickets.len(), id)));
+                Ok(None)
+            }
+            MarkerVerdict::Duplicate(base_offset) => {
+                let produced = Produced {
+                    base_offset,
+                    log_append_time: None,
+                    log_start_offset: self.replica.marks().log_start_offset,
+                };
+                Ok(Some((produced, base_offset.next())))
+            }
+        }
+    }
+
+    /// Checks a data batch against the log's producer state. Returns like `check_sequence`.
+    fn check_data_batch(
+        &mut self,
+        now: Now,
+        header: &BatchHeader,
+        txn: TxnCheck,
+    ) -> Result<Option<(Produced, Offset)>, ProduceError> {
         let log = self.log.as_ref().ok_or(ProduceError::Storage)?;
         let rejected = &mut self.produces.rejected;
         match (log.check_sequence(header), BatchSequence::new(header)) {
+            (SequenceVerdict::New | SequenceVerdict::OutOfOrder { .. }, _)
+                if header.attributes.is_transactional() && !is_in_transaction(log, header, txn) =>
+            {
+                Err(ProduceError::InvalidTxnState)
+            }
             (SequenceVerdict::New, None) => Ok(None),
             (SequenceVerdict::New, Some(batch)) => {
                 // The log accepts any first sequence from an unknown producer, so it cannot detect
-                // that an earlier batch was rejected (P-8).
-                if rejected.blocks(now.at, batch) && !log.knows_producer(header.producer_id) {
+                // that an earlier batch was rejected (P-8). Version 2 transactions start at 0.
+                let has_gap = rejected.blocks(now.at, batch)
+                    || (txn == TxnCheck::Added && header.base_sequence != 0);
+                if has_gap && !log.knows_producer(header.producer_id) {
                     return Err(rejected.gap_error(now.at, batch));
                 }
                 rejected.accepted(batch);
@@ -236,7 +278,10 @@ impl Partition {
 
     fn append_group(&mut self, env: &Env, now: Now, group: &mut WriteGroup) {
         let WriteGroup {
-            batches, tickets, ..
+            batches,
+            tickets,
+            markers,
+            ..
         } = std::mem::take(group);
         if batches.is_empty() {
             return;
@@ -250,6 +295,14 @@ impl Partition {
         };
 
         let outcome = log.append_many_as_leader(batches, epoch, now.wall);
+        if let Ok(appended) = &outcome {
+            for (at, id) in markers {
+                let last = (id, appended[at].base_offset);
+                self.transactions
+                    .markers
+                    .insert(tickets[at].1.producer_id, last);
+            }
+        }
         self.on_appended(env, now, tickets, outcome);
     }
 
@@ -362,6 +415,15 @@ impl Partition {
     pub(super) fn leader_epoch(&self) -> LeaderEpoch {
         self.replica.leader_epoch().unwrap_or_default()
     }
+}
+
+/// Returns whether `next` directly follows the same producer's data batch `last`, so that it needs
+/// no check against the log.
+fn continues(last: &BatchHeader, next: &BatchHeader) -> bool {
+    last.base_sequence >= 0
+        && last.producer_epoch == next.producer_epoch
+        && next_sequence(last.last_sequence()) == next.base_sequence
+        && last.attributes.is_transactional() == next.attributes.is_transactional()
 }
 
 fn produce_error(error: &AppendError) -> ProduceError {

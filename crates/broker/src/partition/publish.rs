@@ -51,6 +51,7 @@ impl Partition {
             min_isr: leader.map_or(1, |leader| leader.min_isr()),
             reader: self.log.as_ref().map(Log::reader),
             has_lost_records: self.damage.is_some_and(|damage| damage.is_last_copy),
+            transactions: self.transactions.view.clone(),
         };
         view.check();
         self.handle.view.store(Arc::new(view));

@@ -263,7 +263,12 @@ fn large_entry(id: PartitionId) -> ProduceEntry {
     }
     let batch = builder.build();
     let header = BatchHeader::parse(&batch).unwrap();
-    ProduceEntry { id, batch, header }
+    ProduceEntry {
+        id,
+        batch,
+        header,
+        txn: ottla_broker::TxnCheck::None,
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -123,6 +123,8 @@ fn storage(encoder: &mut DescriptorEncoder, stats: &MetricsSnapshot) -> fmt::Res
             "Time spent in flushes (M-13).";
         counter "ottla_broker_corrupt_batches_total" = counters.corrupt_batches,
             "Corrupt batches detected in transit or on disk (M-14).";
+        gauge "ottla_broker_last_stable_offset_lag_max" = stats.last_stable_offset_lag,
+            "Most offsets that open transactions hold back in a partition led by this broker.";
         gauge "ottla_broker_damaged_replicas" = stats.damaged_replicas,
             "Replicas on this broker that are damaged and not yet repaired (P-28).";
         counter "ottla_broker_damaged_replicas_found_total" = counters.damaged_replicas_found,

@@ -311,7 +311,12 @@ pub(crate) fn entry(
     builder.push(1, None, Some(value.as_bytes()), &[]);
     let batch = builder.build();
     let header = BatchHeader::parse(&batch).unwrap();
-    ProduceEntry { id, batch, header }
+    ProduceEntry {
+        id,
+        batch,
+        header,
+        txn: ottla_broker::TxnCheck::None,
+    }
 }
 
 pub(crate) async fn produce(

@@ -119,7 +119,12 @@ impl Validation {
                 ..ErrorCode::InvalidRecord.into()
             });
         }
-        self.valid.entries.push(ProduceEntry { id, batch, header });
+        self.valid.entries.push(ProduceEntry {
+            id,
+            batch,
+            header,
+            txn: ottla_broker::TxnCheck::None,
+        });
         Ok(id)
     }
 

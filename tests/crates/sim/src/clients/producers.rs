@@ -247,6 +247,7 @@ impl World {
             id,
             batch: batch.into(),
             header,
+            txn: ottla_broker::TxnCheck::None,
         };
         let acks = if all { Acks::All } else { Acks::Leader };
         let Some(broker) = &self.nodes[node].broker else {
@@ -369,6 +370,7 @@ impl World {
             }
             ProduceError::InvalidProducerEpoch
             | ProduceError::InvalidTxnState
+            | ProduceError::CoordinatorFenced
             | ProduceError::Corrupt
             | ProduceError::BatchTooLargeForSegment => {
                 self.found(vec![Violation::new(
