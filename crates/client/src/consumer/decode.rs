@@ -76,17 +76,18 @@ fn decode_into(
             return Err(corrupt(BatchError::Crc));
         }
         let next = header.last_offset().get() + 1;
+        let is_control = header.attributes.is_control();
+        let is_transactional = header.attributes.is_transactional();
+        let is_hidden = open_aborted.is_hidden(header.producer_id, next - 1, is_transactional);
+        // Kafka's log cleaner can leave a control batch without its record.
+        if is_control
+            && header.record_count > 0
+            && let Some(ControlType::Abort) = control_type(batch).map_err(corrupt)?
+        {
+            open_aborted.end(header.producer_id);
+        }
         if next > from {
-            let is_hidden = open_aborted.is_hidden(
-                header.producer_id,
-                header.base_offset,
-                header.attributes.is_transactional(),
-            );
-            if header.attributes.is_control() {
-                if let Some(ControlType::Abort) = control_type(batch).map_err(corrupt)? {
-                    open_aborted.end(header.producer_id);
-                }
-            } else if !is_hidden {
+            if !is_control && !is_hidden {
                 let records = decode_records(batch, batch_bytes_max).map_err(corrupt)?;
                 let visible = records.into_iter().filter(|record| record.offset >= from);
                 decoded.records.extend(visible.map(|record| {
@@ -131,11 +132,11 @@ impl<'a> Aborted<'a> {
         }
     }
 
-    fn is_hidden(&mut self, producer_id: i64, base_offset: i64, is_transactional: bool) -> bool {
+    fn is_hidden(&mut self, producer_id: i64, last_offset: i64, is_transactional: bool) -> bool {
         let Some(upcoming) = &mut self.upcoming else {
             return false;
         };
-        while let Some((producer, _)) = upcoming.pop_if(|(_, first)| *first <= base_offset) {
+        while let Some((producer, _)) = upcoming.pop_if(|(_, first)| *first <= last_offset) {
             self.open.insert(*producer);
         }
         is_transactional && self.open.contains(&producer_id)
@@ -225,6 +226,12 @@ mod tests {
         assert_eq!(next, Some((6, 3)));
         let (seen, _) = values(&bytes, 0, None);
         assert_eq!(seen, ["0=aborted", "1=committed", "3=of the next"]);
+    }
+
+    #[test]
+    fn an_abort_marker_below_the_fetch_offset_ends_its_transaction() {
+        let bytes = [marker(2, 1, false), batch(3, &["a"], Some(1))];
+        assert_eq!(values(&bytes, 3, Some(&[(1, 0)])).0, ["3=a"]);
     }
 
     #[test]
