@@ -25,7 +25,7 @@ use ottla_wire::{Request, RequestFrame, encode_request, negotiate};
 
 use crate::error::RequestError;
 
-pub(crate) use versions::ServedVersions;
+pub(crate) use versions::{ServedVersions, api_versions_request};
 
 /// Capacity of the queue of unwritten requests. Callers keep far fewer in flight.
 const OUTGOING_MAX: usize = 1024;

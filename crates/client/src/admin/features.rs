@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use ottla_types::BrokerId;
 use ottla_wire::{
-    StrBytes, Versions,
+    Versions,
     messages::{
-        ApiKey, ApiVersionsRequest, UpdateFeaturesRequest, UpdateFeaturesResponse,
+        ApiKey, UpdateFeaturesRequest, UpdateFeaturesResponse,
         update_features_request::FeatureUpdateKey,
     },
 };
@@ -15,7 +15,7 @@ use super::{
     Admin, AdminError, BrokerError, check_item,
     route::{RetryPolicy, check_response, first_transient},
 };
-use crate::leaders::text;
+use crate::{connection::api_versions_request, leaders::text};
 
 /// The contents of one broker's ApiVersions response.
 #[derive(Clone, Debug)]
@@ -93,16 +93,7 @@ impl Admin {
     /// # Errors
     /// The request failed.
     pub async fn broker_versions(&self, broker: BrokerId) -> Result<BrokerVersions, AdminError> {
-        let build = |version: i16| {
-            let mut request = ApiVersionsRequest::default();
-            if version >= 3 {
-                request.client_software_name = StrBytes::from_static_str("ottla-client");
-                request.client_software_version =
-                    StrBytes::from_static_str(env!("CARGO_PKG_VERSION"));
-            }
-            request
-        };
-        let response = self.send_to_broker(broker, build).await?;
+        let response = self.send_to_broker(broker, api_versions_request).await?;
         check_response(response.error_code, None)?;
         let apis = response.api_keys.iter().map(|row| {
             let known = ApiKey::try_from(row.api_key).ok();
@@ -158,13 +149,11 @@ impl Admin {
                 }
                 row
             });
-            let mut request = UpdateFeaturesRequest::default()
+            // Version 0 has no dry run. Encoding then fails, so the update cannot be applied.
+            UpdateFeaturesRequest::default()
                 .with_timeout_ms(self.timeout_ms())
-                .with_feature_updates(rows.collect());
-            if version >= 1 {
-                request.validate_only = validate_only;
-            }
-            request
+                .with_feature_updates(rows.collect())
+                .with_validate_only(validate_only)
         };
         let error_of = |response: &UpdateFeaturesResponse| first_transient([response.error_code]);
         let response = self

@@ -64,16 +64,22 @@ pub(super) async fn query(
     }
 }
 
-async fn call(
-    connection: &Connection,
-    version: i16,
-    deadline: Instant,
-) -> Result<ApiVersionsResponse, RequestError> {
+/// Builds an ApiVersions request that identifies this client (KIP-511).
+pub(crate) fn api_versions_request(version: i16) -> ApiVersionsRequest {
     let mut request = ApiVersionsRequest::default();
     if version >= 3 {
         request.client_software_name = StrBytes::from_static_str("ottla-client");
         request.client_software_version = StrBytes::from_static_str(env!("CARGO_PKG_VERSION"));
     }
+    request
+}
+
+async fn call(
+    connection: &Connection,
+    version: i16,
+    deadline: Instant,
+) -> Result<ApiVersionsResponse, RequestError> {
+    let request = api_versions_request(version);
     let frame = ottla_wire::encode_request(version, connection.client_id(), &request)?;
     let bytes = connection.start(frame, true, deadline)?.wait().await?;
     // An UNSUPPORTED_VERSION response is always encoded as v0. The error code comes first in every
@@ -98,6 +104,8 @@ pub(crate) fn api_name(key: i16) -> &'static str {
         };
     }
     names!(
+        AddPartitionsToTxn AddOffsetsToTxn TxnOffsetCommit EndTxn WriteTxnMarkers
+        ListTransactions DescribeTransactions
         Produce Fetch ListOffsets Metadata OffsetCommit OffsetFetch FindCoordinator JoinGroup
         Heartbeat LeaveGroup SyncGroup DescribeGroups ListGroups ApiVersions CreateTopics
         DeleteTopics DeleteRecords InitProducerId OffsetForLeaderEpoch DescribeConfigs
