@@ -15,6 +15,7 @@ mod replicas;
 mod route;
 mod strays;
 mod topics;
+mod transactions;
 
 use std::{sync::Arc, time::Duration};
 
@@ -33,6 +34,7 @@ pub use partitions::{ElectionType, ProducerState, Reassignment};
 pub use replica_log::ReplicaLog;
 pub use replicas::PartitionDescription;
 pub use topics::NewTopic;
+pub use transactions::{TransactionDescription, TransactionListing};
 
 use crate::{cluster::Cluster, config::ClientConfig, error::RequestError, producer::ConfigError};
 

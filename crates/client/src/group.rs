@@ -1,9 +1,9 @@
-//! Group coordinator requests, shared by the consumer and the admin client.
+//! Coordinator requests, shared by the consumer, the transactional producer and the admin client.
 
 mod commit;
 mod coordinator;
 
-pub use commit::CommittedOffset;
+pub use commit::{CommittedOffset, GroupOffsets};
 pub(crate) use commit::{Committer, commit, committed};
 pub(crate) use coordinator::Coordinator;
 
@@ -11,7 +11,7 @@ use ottla_wire::ErrorCode;
 
 use crate::error::RequestError;
 
-/// A failed request to the group coordinator.
+/// A failed request to a group or transaction coordinator.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum GroupError {
     /// The coordinator returned an error code.

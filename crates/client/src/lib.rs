@@ -11,6 +11,7 @@
 //! | consume specific partitions and offsets | [`Consumer::assign`], [`Consumer::seek`] | `--example assign` |
 //! | find offsets by timestamp | [`Consumer::list_offsets`] | `--example assign` |
 //! | commit and fetch offsets | [`Consumer::commit_offsets`], [`Consumer::committed`] | `--example assign` |
+//! | write records and offsets atomically | [`TransactionalProducer`] | `--example copy` |
 //! | manage topics, configs and groups | [`Admin`] | `--example admin` |
 //!
 //! Records without a key use sticky partitioning (KIP-794).
@@ -40,7 +41,8 @@ pub use admin::{
     ConfigChange, ConfigEntry, ConfigResource, ConfigSynonym, ElectionType, FeatureRange,
     FeatureUpdate, FinalizedFeature, GroupDescription, GroupListing, GroupMember, LogDir,
     LogDirReplica, MemberToRemove, NewTopic, PartitionDescription, ProducerState,
-    QuorumDescription, QuorumReplica, Reassignment, ReplicaLog, UpgradeType,
+    QuorumDescription, QuorumReplica, Reassignment, ReplicaLog, TransactionDescription,
+    TransactionListing, UpgradeType,
 };
 pub use cluster::TopicError;
 pub use config::ClientConfig;
@@ -49,7 +51,7 @@ pub use consumer::{
     RebalanceEvent,
 };
 pub use error::RequestError;
-pub use group::{CommittedOffset, GroupError};
+pub use group::{CommittedOffset, GroupError, GroupOffsets};
 pub use leaders::PartitionError;
 pub use metadata::{Metadata, Node, Partition, Topic, TopicPartition};
 pub use offsets::{IsolationLevel, ListedOffset, OffsetSpec};
@@ -58,5 +60,6 @@ pub use ottla_types::{BrokerId, TopicId};
 pub use ottla_wire::{ErrorCode, strays::StrayPartition};
 pub use producer::{
     Acks, ConfigError, Delivery, DeliveryError, Producer, ProducerConfig, ProducerRecord,
-    RecordMetadata, SendError, partition_for_key,
+    RecordMetadata, SendError, TransactionCause, TransactionConfig, TransactionError,
+    TransactionVersion, TransactionalProducer, partition_for_key,
 };

@@ -13,6 +13,7 @@ mod queue;
 mod record;
 mod request;
 mod sender;
+mod transactional;
 
 use std::{sync::Arc, time::Duration};
 
@@ -25,6 +26,10 @@ use tokio::{
 pub use config::{Acks, ConfigError, ProducerConfig};
 pub use partitioner::partition_for_key;
 pub use record::{Delivery, DeliveryError, ProducerRecord, RecordMetadata, SendError};
+pub use transactional::{
+    TransactionCause, TransactionConfig, TransactionError, TransactionVersion,
+    TransactionalProducer,
+};
 
 use self::{
     accumulator::{Accumulator, Closed},
@@ -67,7 +72,13 @@ impl Producer {
     /// # Errors
     /// The configuration is invalid.
     pub fn new(config: ProducerConfig) -> Result<Producer, ConfigError> {
+        Producer::start(config, false)
+    }
+
+    fn start(config: ProducerConfig, is_transactional: bool) -> Result<Producer, ConfigError> {
         config.check()?;
+        // A transactional producer gets its producer id from the transaction coordinator instead.
+        let needs_producer_id = config.idempotent && !is_transactional;
         let cluster = Cluster::new(config.client.clone());
         cluster.want(|wanted| wanted.create_missing = config.create_missing_topics);
         let rules = QueueRules {
@@ -84,7 +95,7 @@ impl Producer {
             wake: Notify::new(),
             config,
         });
-        let sender = sender::Sender::new(Arc::clone(&shared), cluster.clone());
+        let sender = sender::Sender::new(Arc::clone(&shared), cluster.clone(), needs_producer_id);
         cluster.tasks().spawn(sender.run());
         Ok(Producer {
             handle: Arc::new(Handle {
@@ -111,15 +122,7 @@ impl Producer {
         if bytes > limit_bytes {
             return Err(SendError::TooLarge { bytes, limit_bytes });
         }
-        let metadata = handle.metadata(&record, block_until).await?;
-        let partition = match handle.partition(&record, &metadata, bytes) {
-            // The partition may have been added since the last metadata refresh.
-            Err(SendError::NoSuchPartition(_)) => {
-                let metadata = handle.newer_metadata(&record, block_until).await?;
-                handle.partition(&record, &metadata, bytes)?
-            }
-            found => found?,
-        };
+        let partition = handle.locate(&record, bytes, block_until).await?;
         let permit = handle.reserve_buffer(bytes, block_until).await?;
         let timestamp = record.timestamp.unwrap_or_else(wall_clock_ms);
         record.partition = Some(partition.partition);
@@ -165,6 +168,24 @@ impl Producer {
 }
 
 impl Handle {
+    /// Chooses the partition for a record of `bytes` bytes, waiting for metadata if necessary.
+    async fn locate(
+        &self,
+        record: &ProducerRecord,
+        bytes: usize,
+        deadline: Instant,
+    ) -> Result<TopicPartition, SendError> {
+        let metadata = self.metadata(record, deadline).await?;
+        match self.partition(record, &metadata, bytes) {
+            // The partition may have been added since the last metadata refresh.
+            Err(SendError::NoSuchPartition(_)) => {
+                let metadata = self.newer_metadata(record, deadline).await?;
+                self.partition(record, &metadata, bytes)
+            }
+            found => found,
+        }
+    }
+
     async fn metadata(
         &self,
         record: &ProducerRecord,

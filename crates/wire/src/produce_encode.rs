@@ -1,7 +1,7 @@
 //! The Produce request, encoded as a list of chunks so that record bytes are never copied.
 
 use bytes::{BufMut, Bytes};
-use kafka_protocol::messages;
+use kafka_protocol::{messages, protocol::StrBytes};
 
 use crate::{
     client::{ClientCodecError, RequestFrame, begin_request},
@@ -11,6 +11,8 @@ use crate::{
 /// A Produce request (versions 3 to 13) that the client is about to send.
 #[derive(Clone, Debug)]
 pub struct ProduceRequestData {
+    /// The producer's `transactional.id`, or `None` for a non-transactional producer.
+    pub transactional_id: Option<StrBytes>,
     /// The required acknowledgements: 0 (none), 1 (leader) or -1 (all in-sync replicas).
     pub acks: i16,
     /// Maximum time in milliseconds that the leader waits for replication.
@@ -36,7 +38,7 @@ impl ProduceRequestData {
     /// exceeds the maximum frame size.
     pub fn encode(&self, version: i16, client_id: &str) -> Result<RequestFrame, ClientCodecError> {
         let mut out = begin_request::<messages::ProduceRequest>(version, client_id);
-        out.string(None); // The request has no transactional id.
+        out.string(self.transactional_id.as_deref());
         out.buf.put_i16(self.acks);
         out.buf.put_i32(self.timeout_ms);
         out.length(Some(self.topics.len()));
@@ -70,6 +72,7 @@ mod tests {
     fn data(topic: TopicKey) -> ProduceRequestData {
         let large = Bytes::from(vec![7u8; INLINE_BYTES_MAX + 1]);
         ProduceRequestData {
+            transactional_id: None,
             acks: -1,
             timeout_ms: 1500,
             topics: vec![

@@ -60,6 +60,8 @@ pub struct ProducerState {
     pub last_sequence: Option<i32>,
     /// Timestamp of the producer's last batch, in Unix milliseconds.
     pub last_timestamp: i64,
+    /// Coordinator epoch of the producer's last transaction marker.
+    pub coordinator_epoch: Option<i32>,
     /// First offset of the producer's open transaction.
     pub transaction_start_offset: Option<i64>,
 }
@@ -324,6 +326,7 @@ fn producers(
                 producer_epoch: state.producer_epoch,
                 last_sequence: (state.last_sequence >= 0).then_some(state.last_sequence),
                 last_timestamp: state.last_timestamp,
+                coordinator_epoch: Some(state.coordinator_epoch).filter(|epoch| *epoch >= 0),
                 transaction_start_offset: (state.current_txn_start_offset >= 0)
                     .then_some(state.current_txn_start_offset),
             });

@@ -139,7 +139,7 @@ async fn run(
         let polled = *heartbeat_state.last_poll.lock();
         if now.duration_since(polled) > timing.max_poll_interval {
             tracing::warn!(
-                group = coordinator.group(),
+                group = coordinator.key(),
                 "max poll interval exceeded, leaving the group"
             );
             super::membership::leave(&coordinator, &member, now + timing.interval).await;
@@ -161,7 +161,7 @@ async fn run(
         let deadline = now + timing.session_timeout / 3;
         let build = |version: i16| {
             let mut request = HeartbeatRequest::default()
-                .with_group_id(GroupId(text(coordinator.group())))
+                .with_group_id(GroupId(text(coordinator.key())))
                 .with_generation_id(member.generation_id)
                 .with_member_id(text(&member.member_id));
             if version >= 3 {
@@ -193,7 +193,7 @@ async fn run(
                 );
             }
             Ok(error @ ErrorCode::UnknownMemberId) => {
-                tracing::debug!(group = coordinator.group(), %error, "membership lost");
+                tracing::debug!(group = coordinator.key(), %error, "membership lost");
                 return heartbeat_state.report(
                     &stop,
                     MemberStatus::Lost {
@@ -207,7 +207,7 @@ async fn run(
             }
             Ok(error) => return heartbeat_state.report(&stop, MemberStatus::Fenced(error)),
             Err(error) => {
-                tracing::debug!(group = coordinator.group(), %error, "heartbeat failed");
+                tracing::debug!(group = coordinator.key(), %error, "heartbeat failed");
                 pause = RETRY.min(timing.interval);
             }
         }

@@ -127,7 +127,7 @@ impl JoinAttempt {
         loop {
             let join_config = &self.join_config;
             let member_id = &self.member_id;
-            let group = self.coordinator.group().to_owned();
+            let group = self.coordinator.key().to_owned();
             let build = |version: i16| {
                 let protocols = join_config.assignors.iter().map(|assignor| {
                     JoinGroupRequestProtocol::default()
@@ -234,7 +234,7 @@ impl JoinAttempt {
         }
         let build = |version: i16| {
             let mut request = SyncGroupRequest::default()
-                .with_group_id(GroupId(text(self.coordinator.group())))
+                .with_group_id(GroupId(text(self.coordinator.key())))
                 .with_generation_id(joined.generation_id)
                 .with_member_id(text(&self.member_id))
                 .with_assignments(rows);

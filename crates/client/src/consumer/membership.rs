@@ -192,7 +192,7 @@ pub(super) async fn leave(coordinator: &Coordinator, member: &Committer, deadlin
     }
     let build = |version: i16| {
         let mut request = LeaveGroupRequest::default();
-        request.group_id = GroupId(text(coordinator.group()));
+        request.group_id = GroupId(text(coordinator.key()));
         if version >= 3 {
             let identity = MemberIdentity::default().with_member_id(text(&member.member_id));
             request.members = vec![identity];
@@ -208,7 +208,7 @@ pub(super) async fn leave(coordinator: &Coordinator, member: &Committer, deadlin
     match left {
         Ok(_) | Err(crate::group::GroupError::Rejected(ErrorCode::UnknownMemberId)) => {}
         Err(error) => {
-            tracing::debug!(group = coordinator.group(), %error, "did not leave the group")
+            tracing::debug!(group = coordinator.key(), %error, "did not leave the group")
         }
     }
 }

@@ -11,7 +11,7 @@ use super::{
     record::ConsumerError,
 };
 use crate::{
-    group::{self, CommittedOffset, Committer, Coordinator, GroupError},
+    group::{self, CommittedOffset, Committer, Coordinator, GroupError, GroupOffsets},
     leaders::PartitionError,
     metadata::TopicPartition,
     offsets::{self, ListedOffset, OffsetSpec},
@@ -114,6 +114,23 @@ impl Consumer {
         let deadline = Instant::now() + self.config.client.request_timeout;
         self.end_background_commit().await;
         self.commit_now(offsets, deadline).await
+    }
+
+    /// Prepares `offsets`, usually [`Consumer::positions`], for
+    /// [`TransactionalProducer::send_offsets`](crate::TransactionalProducer::send_offsets).
+    ///
+    /// # Errors
+    /// No group id is configured, or the consumer has lost its membership.
+    pub fn group_offsets(
+        &mut self,
+        offsets: BTreeMap<TopicPartition, CommittedOffset>,
+    ) -> Result<GroupOffsets, ConsumerError> {
+        self.drain_events();
+        Ok(GroupOffsets {
+            group_id: self.coordinator()?.key().to_owned(),
+            committer: self.committer(&offsets)?,
+            offsets,
+        })
     }
 
     pub(super) async fn commit_until(&mut self, deadline: Instant) -> Result<(), ConsumerError> {

@@ -47,6 +47,14 @@ impl CommittedOffset {
     }
 }
 
+/// Offsets to commit in a transaction, with the group membership that fences them (KIP-447).
+#[derive(Clone, Debug)]
+pub struct GroupOffsets {
+    pub(crate) group_id: String,
+    pub(crate) committer: Committer,
+    pub(crate) offsets: BTreeMap<TopicPartition, CommittedOffset>,
+}
+
 /// The member id, instance id and generation sent in group requests.
 #[derive(Clone, Debug)]
 pub(crate) struct Committer {
@@ -93,7 +101,7 @@ pub(crate) async fn commit(
                 .with_partitions(partitions.collect())
         });
         let mut request = OffsetCommitRequest::default()
-            .with_group_id(GroupId(text(coordinator.group())))
+            .with_group_id(GroupId(text(coordinator.key())))
             .with_generation_id_or_member_epoch(committer.generation_id)
             .with_member_id(text(&committer.member_id))
             .with_topics(topics.collect());
@@ -166,11 +174,11 @@ pub(crate) async fn committed(
                 rows.collect()
             });
             let group = OffsetFetchRequestGroup::default()
-                .with_group_id(GroupId(text(coordinator.group())))
+                .with_group_id(GroupId(text(coordinator.key())))
                 .with_topics(topics);
             request.groups = vec![group];
         } else {
-            request.group_id = GroupId(text(coordinator.group()));
+            request.group_id = GroupId(text(coordinator.key()));
             request.topics = topics.map(|topics| {
                 let rows = topics.into_iter().map(|(name, rows)| {
                     OffsetFetchRequestTopic::default()

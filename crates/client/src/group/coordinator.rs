@@ -1,4 +1,4 @@
-//! Discovers and caches a group's coordinator, and sends requests to it.
+//! Discovers and caches a group or transaction coordinator, and sends requests to it.
 
 use std::{sync::Arc, time::Duration};
 
@@ -20,11 +20,16 @@ use crate::{
     metadata::Node,
 };
 
-/// A handle to one group's coordinator; cheap to clone.
+const KEY_TYPE_GROUP: i8 = 0;
+const KEY_TYPE_TRANSACTION: i8 = 1;
+
+/// A handle to the coordinator of one group or transactional id; cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Coordinator {
     cluster: Cluster,
-    group: Arc<str>,
+    key: Arc<str>,
+    key_type: i8,
+    version_max: i16,
     known: Arc<Mutex<Option<BrokerId>>>,
 }
 
@@ -32,13 +37,31 @@ impl Coordinator {
     pub(crate) fn new(cluster: Cluster, group: &str) -> Coordinator {
         Coordinator {
             cluster,
-            group: group.into(),
+            key: group.into(),
+            key_type: KEY_TYPE_GROUP,
+            version_max: i16::MAX,
             known: Arc::default(),
         }
     }
 
-    pub(crate) fn group(&self) -> &str {
-        &self.group
+    pub(crate) fn for_transaction(cluster: Cluster, transactional_id: &str) -> Coordinator {
+        Coordinator {
+            key_type: KEY_TYPE_TRANSACTION,
+            ..Coordinator::new(cluster, transactional_id)
+        }
+    }
+
+    /// Returns a handle whose requests use an API version of at most `version_max`.
+    pub(crate) fn capped(&self, version_max: i16) -> Coordinator {
+        Coordinator {
+            version_max,
+            ..self.clone()
+        }
+    }
+
+    /// Returns the group id or transactional id.
+    pub(crate) fn key(&self) -> &str {
+        &self.key
     }
 
     pub(crate) fn cluster(&self) -> &Cluster {
@@ -58,7 +81,10 @@ impl Coordinator {
         build: impl FnOnce(i16) -> R,
     ) -> Result<R::Response, GroupError> {
         let broker = self.find(deadline).await?;
-        let result = self.cluster.call(broker, lane, deadline, build).await;
+        let result = self
+            .cluster
+            .call_capped(broker, lane, self.version_max, deadline, build)
+            .await;
         result.map_err(|error| {
             self.forget();
             GroupError::Request(error)
@@ -105,7 +131,7 @@ impl Coordinator {
                 Ok(node) if node.id != broker => return,
                 Ok(_) => {}
                 Err(error) => {
-                    let group = self.group();
+                    let group = self.key();
                     tracing::debug!(group, ?error, "coordinator lookup failed");
                 }
             }
@@ -191,13 +217,13 @@ impl Coordinator {
 
     /// Sends FindCoordinator to any available broker.
     async fn discover(&self, deadline: Instant) -> Result<Node, GroupError> {
-        let group = Arc::clone(&self.group);
+        let (key, key_type) = (Arc::clone(&self.key), self.key_type);
         let build = move |version: i16| {
-            let mut request = FindCoordinatorRequest::default();
+            let mut request = FindCoordinatorRequest::default().with_key_type(key_type);
             if version >= 4 {
-                request.coordinator_keys = vec![text(&group)];
+                request.coordinator_keys = vec![text(&key)];
             } else {
-                request.key = text(&group);
+                request.key = text(&key);
             }
             request
         };

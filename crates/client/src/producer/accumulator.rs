@@ -11,12 +11,14 @@ use tokio::{
     time::Instant,
 };
 
-use super::batch::{Batch, Identity};
+use super::batch::{Batch, Identity, Transaction};
 use super::queue::{Outcome, Queue, QueueRules};
 use super::record::{DeliveryError, ProducerRecord, RecordMetadata};
 use crate::metadata::TopicPartition;
 
 pub(super) struct Accumulator {
+    /// The transaction that new batches belong to.
+    pub(super) transaction: Option<Arc<Transaction>>,
     rules: QueueRules,
     queues: BTreeMap<TopicPartition, Queue>,
     /// Number of incomplete batches per batch id. The halves of a split batch share an id.
@@ -36,6 +38,7 @@ pub(super) struct Closed;
 impl Accumulator {
     pub(super) fn new(rules: QueueRules) -> Accumulator {
         Accumulator {
+            transaction: None,
             rules,
             queues: BTreeMap::new(),
             unsettled: BTreeMap::new(),
@@ -78,6 +81,7 @@ impl Accumulator {
         self.next_batch_id += 1;
         self.unsettled.insert(id, 1);
         let mut batch = Batch::new(partition, id, now, deadline);
+        batch.transaction.clone_from(&self.transaction);
         batch.push(record, timestamp, waiter, permit);
         queue.push(batch);
         Ok(true)
@@ -111,7 +115,11 @@ impl Accumulator {
         partition: &TopicPartition,
         identity: Option<Identity>,
     ) -> Option<Batch> {
-        self.queues.get_mut(partition)?.take(identity)
+        let queue = self.queues.get_mut(partition)?;
+        if let Some(transaction) = &self.transaction {
+            queue.set_identity(transaction.identity);
+        }
+        queue.take(identity)
     }
 
     pub(super) fn pause(&mut self, partition: &TopicPartition, now: Instant) {
@@ -125,6 +133,7 @@ impl Accumulator {
         let Some(queue) = self.queues.get_mut(&batch.partition) else {
             return;
         };
+        let outcome = queue.restrict_retries(&batch, outcome);
         let id = batch.id;
         let remaining = match &outcome {
             Outcome::Written { .. } | Outcome::Failed(_) => 0,

@@ -1,5 +1,7 @@
 //! A producer batch: its records, their delivery futures and its sequence number.
 
+use std::sync::{Arc, OnceLock};
+
 use bytes::Bytes;
 use tokio::{
     sync::{OwnedSemaphorePermit, oneshot},
@@ -8,6 +10,7 @@ use tokio::{
 
 use ottla_records::{BatchBuilder, Codec};
 use ottla_types::{ProducerEpoch, ProducerId};
+use ottla_wire::StrBytes;
 
 use super::record::{DeliveryError, ProducerRecord, RecordMetadata};
 use crate::metadata::TopicPartition;
@@ -17,6 +20,16 @@ use crate::metadata::TopicPartition;
 pub(super) struct Identity {
     pub(super) id: ProducerId,
     pub(super) epoch: ProducerEpoch,
+}
+
+/// State shared by the batches of one transaction.
+pub(super) struct Transaction {
+    /// The transactional id.
+    pub(super) id: StrBytes,
+    pub(super) identity: Identity,
+    pub(super) produce_version_max: i16,
+    /// The first delivery error. Once it is set, the transaction cannot commit.
+    pub(super) failure: OnceLock<DeliveryError>,
 }
 
 /// A batch's order within its partition: the order of the first send, then the first record's index
@@ -42,6 +55,7 @@ pub(super) struct Batch {
     pub(super) may_have_happened: bool,
     pub(super) last_error: Option<String>,
     pub(super) is_expired: bool,
+    pub(super) transaction: Option<Arc<Transaction>>,
     size_bytes: usize,
     entries: Vec<Entry>,
     encoded: Option<Bytes>,
@@ -65,6 +79,7 @@ impl Batch {
             may_have_happened: false,
             last_error: None,
             is_expired: false,
+            transaction: None,
             size_bytes: ottla_records::BATCH_OVERHEAD,
             entries: Vec::new(),
             encoded: None,
@@ -123,6 +138,9 @@ impl Batch {
         if let Some((identity, sequence)) = self.stamp {
             builder = builder.producer(identity.id, identity.epoch, sequence);
         }
+        if self.transaction.is_some() {
+            builder = builder.transactional();
+        }
         for Entry {
             record, timestamp, ..
         } in &self.entries
@@ -170,6 +188,9 @@ impl Batch {
 
     /// Completes each record's delivery future with `error`.
     pub(super) fn fail(&mut self, error: &DeliveryError) {
+        if let Some(transaction) = &self.transaction {
+            transaction.failure.get_or_init(|| error.clone());
+        }
         for entry in &mut self.entries {
             if let Some(waiter) = entry.waiter.take() {
                 let _ = waiter.send(Err(error.clone()));
@@ -214,6 +235,7 @@ impl Batch {
             may_have_happened: self.may_have_happened,
             last_error: self.last_error.clone(),
             is_expired: self.is_expired,
+            transaction: self.transaction.clone(),
             size_bytes: size(&rest),
             entries: rest,
             encoded: None,

@@ -236,7 +236,10 @@ impl Queue {
                 batch.succeed(base_offset, log_append_time, now);
             }
             Outcome::OutOfOrder { code } => {
-                self.out_of_order(&batch, order, code);
+                if self.is_gap_permanent(&batch) {
+                    tracing::debug!(partition = %batch.partition, %code, "sequence has a gap, epoch is bumped");
+                    self.must_bump = true;
+                }
                 batch.last_error = Some(code.to_string());
                 self.schedule_retry(batch, now, false);
             }
@@ -275,22 +278,44 @@ impl Queue {
         }
     }
 
-    fn out_of_order(&mut self, batch: &Batch, order: Order, code: ErrorCode) {
+    /// Switches to a transaction's producer id and epoch. Sequences restart at 0 if either changed.
+    pub(super) fn set_identity(&mut self, identity: Identity) {
+        if self.identity.replace(identity) != Some(identity) {
+            self.next_sequence = 0;
+            self.has_acked_batch = false;
+        }
+    }
+
+    /// Turns a retry of a transactional batch into a failure if its transaction cannot commit, or
+    /// if the retry needs an epoch bump, which only the coordinator may grant.
+    pub(super) fn restrict_retries(&self, batch: &Batch, outcome: Outcome) -> Outcome {
+        let Some(transaction) = &batch.transaction else {
+            return outcome;
+        };
+        match outcome {
+            Outcome::Written { .. } | Outcome::Failed(_) => outcome,
+            _ if transaction.failure.get().is_some() => {
+                Outcome::Failed(DeliveryError::TransactionAborted)
+            }
+            Outcome::OutOfOrder { code } if self.is_gap_permanent(batch) => {
+                Outcome::Failed(rejected(code, false))
+            }
+            _ => outcome,
+        }
+    }
+
+    /// Returns whether no pending batch can fill the sequence gap before `batch`.
+    fn is_gap_permanent(&self, batch: &Batch) -> bool {
         let earlier_is_open = self
             .in_flight
             .iter()
             .copied()
             .chain(self.retry.iter().filter_map(|earlier| earlier.order))
-            .any(|earlier| earlier < order);
+            .any(|earlier| Some(earlier) < batch.order);
         let is_current = batch
             .stamp
             .is_none_or(|(identity, _)| Some(identity) == self.identity);
-        if !earlier_is_open && is_current {
-            // No earlier batch is pending, so the sequence gap is permanent. Bump the producer
-            // epoch.
-            tracing::debug!(partition = %batch.partition, %code, "sequence has a gap, epoch is bumped");
-            self.must_bump = true;
-        }
+        !earlier_is_open && is_current
     }
 
     fn schedule_retry(&mut self, batch: Batch, now: Instant, immediately: bool) {
@@ -430,6 +455,7 @@ fn with_history(error: DeliveryError, earlier: bool) -> DeliveryError {
         },
         other @ (DeliveryError::TimedOut { .. }
         | DeliveryError::Closed { .. }
+        | DeliveryError::TransactionAborted
         | DeliveryError::Unsupported(_)) => other,
     }
 }

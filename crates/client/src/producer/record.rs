@@ -163,6 +163,10 @@ pub enum DeliveryError {
         /// Whether the record was sent and may have been written.
         may_have_happened: bool,
     },
+    /// The record's transaction failed or was aborted. The record may be in the log, but
+    /// `read_committed` consumers never receive it.
+    #[error("the transaction was aborted")]
+    TransactionAborted,
     /// The request cannot be encoded, or the broker does not support it; nothing was written.
     #[error("{0}")]
     Unsupported(String),
@@ -181,6 +185,7 @@ impl DeliveryError {
                 may_have_happened, ..
             }
             | DeliveryError::Closed { may_have_happened } => *may_have_happened,
+            DeliveryError::TransactionAborted => true,
             DeliveryError::Unsupported(_) => false,
         }
     }

@@ -46,6 +46,9 @@ pub(super) fn send(
     let id_of = |batch: &Batch| metadata.topic(&batch.partition.topic)?.id;
     let all_have_ids = batches.iter().all(|batch| id_of(batch).is_some());
     let cap = if all_have_ids { i16::MAX } else { LAST_BY_NAME };
+    let transaction = batches.first().and_then(|batch| batch.transaction.as_ref());
+    let cap = transaction.map_or(cap, |transaction| cap.min(transaction.produce_version_max));
+    let transactional_id = transaction.map(|transaction| transaction.id.clone());
     let version = connection.version_of::<ProduceRequest>(cap)?;
     let mut keys = BTreeMap::new();
     let mut topics: BTreeMap<std::sync::Arc<str>, Vec<(i32, Bytes)>> = BTreeMap::new();
@@ -67,6 +70,7 @@ pub(super) fn send(
         Some(ProduceTopicData { topic, partitions })
     });
     let data = ProduceRequestData {
+        transactional_id,
         acks: acks.to_wire(),
         timeout_ms: i32::try_from(request_timeout.as_millis()).unwrap_or(i32::MAX),
         topics: topics.collect(),

@@ -80,10 +80,10 @@ pub(super) struct Sender {
 }
 
 impl Sender {
-    pub(super) fn new(shared: Arc<Shared>, cluster: Cluster) -> Sender {
+    pub(super) fn new(shared: Arc<Shared>, cluster: Cluster, needs_producer_id: bool) -> Sender {
         // The channel capacity is not critical, because the spawned tasks can wait when it is full.
         let (report, events) = mpsc::channel(256);
-        let producer_id = if shared.config.idempotent {
+        let producer_id = if needs_producer_id {
             ProducerIdState::Wanted
         } else {
             ProducerIdState::NotNeeded

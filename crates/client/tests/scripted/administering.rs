@@ -117,3 +117,11 @@ async fn request_to_an_unknown_broker_fails_quickly() {
     assert!(is_unknown, "{error:?}");
     admin.close().await;
 }
+
+#[tokio::test]
+async fn a_feature_dry_run_is_not_sent_in_a_version_that_would_apply_it() {
+    let cluster = FakeCluster::start(1).await;
+    let admin = Admin::new(ClientConfig::new(cluster.bootstrap())).unwrap();
+    let result = admin.update_features(&BTreeMap::new(), true).await;
+    assert!(matches!(result, Err(AdminError::Request(error)) if !error.may_have_happened()));
+}

@@ -12,7 +12,7 @@ use ottla_wire::{
     encode_response,
     messages::{
         self, ApiVersionsResponse, InitProducerIdResponse, MetadataResponse, ProduceResponse,
-        api_versions_response::ApiVersion,
+        api_versions_response::{ApiVersion, FinalizedFeatureKey},
         metadata_response::{
             MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
         },
@@ -84,6 +84,10 @@ pub(crate) struct Model {
     /// The highest ApiVersions version that the brokers support.
     pub(crate) api_versions_max: i16,
     pub(crate) produce_max: i16,
+    /// The finalized level of `transaction.version`.
+    pub(crate) transaction_version: i16,
+    /// A summary of each request that was part of a transaction.
+    pub(crate) transaction_requests: Vec<String>,
     /// Handles the APIs that the fake broker does not implement itself.
     pub(crate) handler: Option<Handler>,
     producers: BTreeMap<i64, Producer>,
@@ -189,6 +193,9 @@ impl Model {
             Api::InitProducerId => {
                 let mut response = InitProducerIdResponse::default();
                 response.producer_id = 7.into();
+                let request: messages::InitProducerIdRequest =
+                    decode_request(header.version, body.freeze()).unwrap();
+                response.producer_epoch = request.producer_epoch + 1;
                 respond(header, &response)
             }
             Api::Produce => self.produce(broker, header, body),
@@ -213,9 +220,14 @@ impl Model {
             let frame = encode_response(Api::ApiVersions, 0, header.correlation_id, &response);
             return Reply::Respond(frame.unwrap());
         }
+        let feature = FinalizedFeatureKey::default()
+            .with_name(StrBytes::from_static_str("transaction.version"))
+            .with_max_version_level(self.transaction_version);
+        response.finalized_features.push(feature);
         for api in Api::ALL {
             let max = match api {
                 Api::Produce => self.produce_max,
+                Api::UpdateFeatures => 0,
                 Api::ApiVersions => self.api_versions_max,
                 _ => api.versions().max,
             };
@@ -270,6 +282,17 @@ impl Model {
             TopicKey::Name(name) => assert_eq!(&**name, TOPIC),
         }
         let records = topic.partitions[0].records.as_deref().unwrap();
+        let (batch, _) = batches(records).next().unwrap().unwrap();
+        assert_eq!(
+            batch.attributes.is_transactional(),
+            request.transactional_id.is_some()
+        );
+        if request.transactional_id.is_some() {
+            self.transaction_requests.push(format!(
+                "Produce v{} epoch {} sequence {}",
+                header.version, batch.producer_epoch, batch.base_sequence
+            ));
+        }
         let mut response = PartitionProduceResponse::default()
             .with_index(topic.partitions[0].index)
             .with_base_offset(-1);

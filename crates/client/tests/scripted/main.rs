@@ -10,3 +10,4 @@ mod joining;
 mod losing;
 mod producing;
 mod seeking;
+mod transacting;

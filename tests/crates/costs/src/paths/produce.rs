@@ -34,6 +34,7 @@ pub(super) fn batch(records: usize) -> BytesMut {
 pub(super) fn decode() -> Result<Iteration> {
     let partitions = (0..4).map(|index| (index, batch(ONE).freeze()));
     let request = ProduceRequestData {
+        transactional_id: None,
         acks: -1,
         timeout_ms: 30_000,
         topics: vec![ProduceTopicData {
