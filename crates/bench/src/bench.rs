@@ -3,11 +3,15 @@
 
 use std::{io, sync::Arc, time::Duration};
 
-use ottla_client::{ConfigError, ConsumerError, Producer, SendError, TopicPartition};
+use ottla_client::{
+    ConfigError, ConsumerError, Producer, SendError, TopicPartition, TransactionError,
+    TransactionalProducer,
+};
 use tokio::task::JoinSet;
 
 use crate::{
     alarm::{Alarm, alarms},
+    committer::Committer,
     measurements::Measurements,
     pace::{Pace, Schedule},
     payload::{Payload, Stamps},
@@ -28,6 +32,9 @@ pub enum BenchError {
     /// The producer rejected a record.
     #[error("produce: {0}")]
     Send(#[from] SendError),
+    /// A transactional producer could not continue.
+    #[error(transparent)]
+    Transaction(#[from] TransactionError),
     /// Prefilling the topic for a consume benchmark failed.
     #[error("prefill the topic: {0}")]
     Fill(String),
@@ -54,6 +61,7 @@ pub struct Bench {
     stamps: Option<Stamps>,
     readers: Vec<Reader>,
     receivers: Vec<Receiver>,
+    committers: Vec<Committer>,
 }
 
 /// A running benchmark. Dropping it aborts its clients.
@@ -64,7 +72,7 @@ pub struct Running {
 }
 
 impl Bench {
-    /// Creates the consumers, and prefills the topic if the plan requires it.
+    /// Creates the consumers and transactional producers, and prefills the topic if necessary.
     ///
     /// # Errors
     /// Fails if the client configuration is invalid, a request fails, or there are no records to
@@ -75,6 +83,7 @@ impl Bench {
             stamps: (plan.workload == Workload::EndToEnd).then(Stamps::new),
             readers: Vec::new(),
             receivers: Vec::new(),
+            committers: Vec::new(),
             plan,
         };
         if bench.plan.workload == Workload::Consume && bench.plan.fill_bytes > 0 {
@@ -85,6 +94,10 @@ impl Bench {
             let config = bench.plan.consumer.clone();
             match (bench.plan.workload, &bench.stamps) {
                 (Workload::Produce, _) => {}
+                (Workload::Transactions, _) => {
+                    let committer = bench.committer(client).await?;
+                    bench.committers.push(committer);
+                }
                 (Workload::EndToEnd, Some(stamps)) if !partitions.is_empty() => {
                     let receiver = Receiver::open(config, partitions, stamps.clone());
                     bench.receivers.push(receiver.await?);
@@ -111,6 +124,18 @@ impl Bench {
             None => Ok(()),
             Some(failure) => Err(BenchError::Fill(failure)),
         }
+    }
+
+    async fn committer(&self, client: u32) -> Result<Committer, BenchError> {
+        let mut config = self.plan.transaction.clone();
+        config.transactional_id = format!("{}-{client}", config.transactional_id);
+        Ok(Committer {
+            producer: TransactionalProducer::init(self.plan.producer.clone(), &config).await?,
+            topic: Arc::clone(&self.plan.topic),
+            partitions: (0..self.plan.partitions).cycle(),
+            payload: self.payload.for_client(client),
+            records: self.plan.transaction_records.into(),
+        })
     }
 
     fn writer(&self, client: u32, run: &Arc<Run>, pace: Pace) -> Result<Writer, BenchError> {
@@ -143,17 +168,21 @@ impl Bench {
         }
         let paced = match plan.workload {
             Workload::Consume => u32::try_from(self.readers.len()).unwrap_or(u32::MAX),
-            Workload::Produce | Workload::EndToEnd => plan.clients,
+            Workload::Produce | Workload::EndToEnd | Workload::Transactions => plan.clients,
         };
         let mut reading = std::mem::take(&mut self.readers).into_iter();
         for (client, alarm) in (0..paced).zip(alarms(paced)?) {
             let pace = self.plan.pace(client, paced, alarm);
-            match reading.next() {
-                Some(reader) => {
+            match (reading.next(), self.committers.pop()) {
+                (Some(reader), _) => {
                     let reading = reader.read(Arc::clone(&run), pace);
                     readers.spawn(stop_on_error(Arc::clone(&run), reading));
                 }
-                None => {
+                (None, Some(committer)) => {
+                    let committing = committer.run(Arc::clone(&run), pace);
+                    writers.spawn(stop_on_error(Arc::clone(&run), committing));
+                }
+                (None, None) => {
                     let writing = self.writer(client, &run, pace)?.write();
                     writers.spawn(stop_on_error(Arc::clone(&run), writing));
                 }

@@ -14,6 +14,7 @@
 
 mod alarm;
 mod bench;
+mod committer;
 mod latencies;
 mod measurements;
 mod pace;
@@ -29,5 +30,5 @@ mod writer;
 pub use bench::{Bench, BenchError, Running};
 pub use plan::{Plan, Workload};
 pub use plot::plot;
-pub use report::{Percentile, Report, ThroughputSample};
+pub use report::{Percentile, Report, ThroughputSample, TransactionReport};
 pub use run::Run;

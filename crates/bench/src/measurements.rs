@@ -20,6 +20,10 @@ pub(crate) struct Measurements {
     pub(crate) failure: Option<String>,
     /// Number of records that were scheduled but not sent before the run ended.
     pub(crate) missed: u64,
+    /// Number of transactions committed in the measurement window.
+    pub(crate) commits: u64,
+    /// Longest time that one producer went without a commit; `None` without transactions.
+    pub(crate) longest_gap_ns: Option<u64>,
 }
 
 impl Measurements {
@@ -30,6 +34,8 @@ impl Measurements {
             failed: 0,
             failure: None,
             missed: 0,
+            commits: 0,
+            longest_gap_ns: None,
         }
     }
 
@@ -46,6 +52,12 @@ impl Measurements {
             }
             self.intervals[interval] += amount;
         }
+    }
+
+    /// Adds a period without a commit, excluding any part of it in the warm-up.
+    pub(crate) fn add_gap(&mut self, run: &Run, from_ns: u64, to_ns: u64) {
+        let gap_ns = to_ns.saturating_sub(from_ns.max(run.window_start_ns()));
+        self.longest_gap_ns = self.longest_gap_ns.max(Some(gap_ns));
     }
 
     pub(crate) fn add_failure(&mut self, count: u64, error: &impl ToString) {
@@ -83,6 +95,8 @@ impl Measurements {
         self.failed += other.failed;
         self.failure = self.failure.take().or(other.failure);
         self.missed += other.missed;
+        self.commits += other.commits;
+        self.longest_gap_ns = self.longest_gap_ns.max(other.longest_gap_ns);
     }
 }
 

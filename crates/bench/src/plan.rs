@@ -2,7 +2,7 @@
 
 use std::{num::NonZeroU64, sync::Arc, time::Duration};
 
-use ottla_client::{ConsumerConfig, ProducerConfig};
+use ottla_client::{ConsumerConfig, ProducerConfig, TransactionConfig};
 
 /// The kind of load, which also defines what latency means.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -14,6 +14,8 @@ pub enum Workload {
     Consume,
     /// Produce and consume concurrently. Latency is the time from sending a record to consuming it.
     EndToEnd,
+    /// Produce in transactions. Latency is the time from beginning a transaction to its commit.
+    Transactions,
 }
 
 /// Parameters of one benchmark run.
@@ -31,6 +33,10 @@ pub struct Plan {
     pub producer: ProducerConfig,
     /// Consumer configuration.
     pub consumer: ConsumerConfig,
+    /// Transaction settings. Each client appends `-` and its index to the transactional id.
+    pub transaction: TransactionConfig,
+    /// Number of records per transaction.
+    pub transaction_records: u32,
     /// Size of each record value in bytes.
     pub record_bytes: usize,
     /// Target records per second across all clients; `None` is unthrottled.

@@ -32,10 +32,24 @@ pub struct Report {
     pub failure: Option<String>,
     /// Records that were scheduled but never sent, because the target rate was too high.
     pub missed: u64,
+    /// Additional results of the transactions workload.
+    #[serde(flatten)]
+    pub transactions: Option<TransactionReport>,
     /// Latency by percentile.
     pub percentiles: Vec<Percentile>,
     /// Throughput over time.
     pub timeline: Vec<ThroughputSample>,
+}
+
+/// Commit statistics for the measurement window.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub struct TransactionReport {
+    /// Number of committed transactions.
+    pub commits: u64,
+    /// Committed transactions per second.
+    pub commits_per_s: f64,
+    /// Longest time that any one producer went without a commit.
+    pub longest_gap_ms: f64,
 }
 
 /// One point of the latency distribution.
@@ -84,6 +98,11 @@ impl Report {
             failed: measured.failed,
             failure: measured.failure,
             missed: measured.missed,
+            transactions: measured.longest_gap_ns.map(|gap_ns| TransactionReport {
+                commits: measured.commits,
+                commits_per_s: measured.commits as f64 / seconds,
+                longest_gap_ms: gap_ns as f64 / 1e6,
+            }),
         }
     }
 }

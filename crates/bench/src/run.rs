@@ -79,6 +79,10 @@ impl Run {
         self.interval_ns
     }
 
+    pub(crate) fn window_start_ns(&self) -> u64 {
+        self.window_start_ns
+    }
+
     /// Returns the length of the measurement window.
     pub(crate) fn window_ns(&self) -> u64 {
         self.end_ns().saturating_sub(self.window_start_ns)

@@ -8,7 +8,7 @@ use std::{fs::File, num::NonZeroU64, path::PathBuf, sync::Arc, thread, time::Dur
 
 use clap::{Args, ValueEnum};
 use ottla_bench::{Bench, BenchError, Plan, Report};
-use ottla_client::{ConsumerConfig, ProducerConfig};
+use ottla_client::{ConsumerConfig, ProducerConfig, TransactionConfig, TransactionVersion};
 
 use self::{progress::Progress, summary::Summary, topic::BenchTopic};
 use crate::{
@@ -35,8 +35,11 @@ Examples:
       many connections, many partitions
   ottla bench produce --config flush.messages=1
       fsync every write before acknowledging it
+  ottla bench transactions --clients 32 --record-bytes 100
+      commits per second, and the longest time that a producer went without a commit
 
-Latency is send to acknowledgement (produce), send to receipt (e2e) or poll time (consume).
+Latency is send to acknowledgement (produce), send to receipt (e2e), poll time (consume) or \
+begin to commit (transactions).
 
 Use --rate to measure latency. Without it, latency is mostly queueing time in the client.
 
@@ -88,12 +91,12 @@ pub struct BenchArguments {
     /// or 1 for e2e)
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     in_flight: Option<u32>,
-    /// Use this existing topic instead of a temporary one; produce and e2e add records to it
+    /// Use this existing topic instead of a temporary one; all workloads but consume write to it
     #[arg(long, value_name = "TOPIC", conflicts_with_all = ["partitions", "replication_factor", "config"])]
     topic: Option<String>,
-    /// Number of partitions of the temporary topic
-    #[arg(long, short = 'p', value_name = "N", default_value_t = 12, value_parser = clap::value_parser!(i32).range(1..))]
-    partitions: i32,
+    /// Number of partitions of the temporary topic (default: 12, or 3 for transactions)
+    #[arg(long, short = 'p', value_name = "N", value_parser = clap::value_parser!(i32).range(1..))]
+    partitions: Option<i32>,
     /// Replication factor of the temporary topic (default: the broker's)
     #[arg(long, short = 'r', value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
     replication_factor: Option<i16>,
@@ -106,6 +109,15 @@ pub struct BenchArguments {
     /// Write charts of latency percentiles and throughput to this file
     #[arg(long, value_name = "FILE.svg")]
     plot: Option<PathBuf>,
+    /// Records per transaction, sent to the partitions in turn
+    #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..))]
+    transaction_records: u32,
+    /// Highest version of the transaction protocol to use (KIP-890)
+    #[arg(long, value_name = "N", default_value_t = 2, value_parser = clap::value_parser!(u8).range(1..=2))]
+    transaction_version: u8,
+    /// Use the transactional ids PREFIX-0, PREFIX-1 and so on (default: a unique prefix)
+    #[arg(long, value_name = "PREFIX")]
+    transactional_id: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -116,6 +128,8 @@ enum Workload {
     Consume,
     /// Produce and consume concurrently; latency is the time from send to receipt
     E2e,
+    /// Produce in transactions; latency is the time from begin to commit
+    Transactions,
 }
 
 impl BenchArguments {
@@ -130,12 +144,13 @@ impl BenchArguments {
             Workload::Produce => ottla_bench::Workload::Produce,
             Workload::Consume => ottla_bench::Workload::Consume,
             Workload::E2e => ottla_bench::Workload::EndToEnd,
+            Workload::Transactions => ottla_bench::Workload::Transactions,
         };
         let in_flight = match (self.in_flight, self.workload, self.rate) {
             (Some(given), ..) => usize::try_from(given).unwrap_or(usize::MAX),
             (None, _, Some(_)) => IN_FLIGHT_AT_RATE,
             (None, Workload::E2e, None) => 1,
-            (None, Workload::Produce | Workload::Consume, None) => IN_FLIGHT,
+            (None, _, None) => IN_FLIGHT,
         };
         let disk_bytes = self.disk_mib.saturating_mul(1 << 20);
         let fill_bytes = match self.topic {
@@ -149,6 +164,8 @@ impl BenchArguments {
             clients: self.clients,
             producer: self.producer_config()?,
             consumer: ConsumerConfig::new(client_config(&self.common.connection)?),
+            transaction: self.transaction_config(),
+            transaction_records: self.transaction_records,
             record_bytes: self.record_bytes,
             rate: self.rate,
             in_flight_max: in_flight,
@@ -157,6 +174,21 @@ impl BenchArguments {
             written_bytes_max: disk_bytes / topic.replicas,
             fill_bytes,
         })
+    }
+
+    fn partitions(&self) -> i32 {
+        let is_transactional = self.workload == Workload::Transactions;
+        self.partitions
+            .unwrap_or(if is_transactional { 3 } else { 12 })
+    }
+
+    fn transaction_config(&self) -> TransactionConfig {
+        let prefix = self.transactional_id.clone();
+        let mut config = TransactionConfig::new(prefix.unwrap_or_else(topic::unique_name));
+        if self.transaction_version == 1 {
+            config.version_max = TransactionVersion::V1;
+        }
+        config
     }
 
     fn producer_config(&self) -> Outcome<ProducerConfig> {
@@ -250,6 +282,7 @@ fn failure(error: BenchError) -> Failure {
     match error {
         BenchError::Config(_) => Failure::usage(error.to_string()),
         BenchError::Send(error) => send_failure(&error),
+        BenchError::Transaction(error) => error.into(),
         BenchError::Empty(_) => Failure::not_found(error.to_string())
             .hint("add records with `ottla produce`, or omit --topic to use a prefilled topic"),
         BenchError::NothingMeasured => {

@@ -2,7 +2,7 @@
 
 use std::{fmt, io, process::ExitCode};
 
-use ottla_client::{AdminError, BrokerError, ErrorCode, RequestError};
+use ottla_client::{AdminError, BrokerError, ErrorCode, RequestError, TransactionError};
 
 /// The category of a failure, which determines the exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -123,6 +123,7 @@ impl From<BrokerError> for Failure {
             ErrorCode::UnknownTopicOrPartition
             | ErrorCode::UnknownTopicId
             | ErrorCode::GroupIdNotFound
+            | ErrorCode::TransactionalIdNotFound
             | ErrorCode::ResourceNotFound
             | ErrorCode::BrokerIdNotRegistered => Exit::NotFound,
             _ => Exit::Failed,
@@ -169,11 +170,34 @@ impl From<RequestError> for Failure {
     }
 }
 
+impl From<TransactionError> for Failure {
+    fn from(error: TransactionError) -> Failure {
+        let mut failure = Failure::failed(error.to_string());
+        match error {
+            TransactionError::InvalidUse(_) => failure.exit = Exit::Usage,
+            TransactionError::Abortable(cause) | TransactionError::Fatal(cause) => {
+                failure.hint = cause.code().and_then(hint_for).map(str::to_owned);
+            }
+            TransactionError::TimedOut(_) => {}
+        }
+        failure
+    }
+}
+
 /// Returns a hint for the user about a Kafka error code.
 const fn hint_for(code: ErrorCode) -> Option<&'static str> {
     Some(match code {
         ErrorCode::UnknownTopicOrPartition => "`ottla topic list` lists the topics",
         ErrorCode::GroupIdNotFound => "`ottla group list` lists the groups",
+        ErrorCode::TransactionalIdNotFound => "`ottla transaction list` lists the ids",
+        ErrorCode::ProducerFenced
+        | ErrorCode::InvalidProducerEpoch
+        | ErrorCode::InvalidTxnState => {
+            "the transaction timed out or was aborted, or another producer uses its id"
+        }
+        ErrorCode::InvalidTransactionTimeout => {
+            "the timeout must be positive and at most the brokers' transaction.max.timeout.ms"
+        }
         ErrorCode::TopicAlreadyExists => {
             "inspect it with `ottla topic describe`, or use --if-not-exists"
         }

@@ -33,6 +33,7 @@ mod stray;
 mod text;
 mod time;
 mod topic;
+mod transaction;
 
 pub use arguments::EXIT_CODES;
 pub use run::{Command, run};

@@ -4,11 +4,14 @@ mod deliveries;
 mod input;
 mod progress;
 mod record;
+mod sink;
 
 use std::{path::PathBuf, time::Duration};
 
 use clap::{Args, ValueEnum};
-use ottla_client::{ErrorCode, Producer, ProducerConfig, ProducerRecord, SendError, TopicError};
+use ottla_client::{
+    ErrorCode, ProducerConfig, ProducerRecord, SendError, TopicError, TransactionConfig,
+};
 use tokio::{sync::mpsc, time::Instant};
 
 use self::{
@@ -16,6 +19,7 @@ use self::{
     input::Line,
     progress::Progress,
     record::LineParser,
+    sink::Sink,
 };
 use crate::{
     arguments::{Common, EXIT_CODES, Format},
@@ -37,6 +41,8 @@ Examples:
   ottla produce orders --header source=import --compression zstd lines.txt more.txt
   ottla produce orders --input json <<< '{\"key\":\"k\",\"value\":\"v\",\"headers\":{\"h\":\"x\"}}'
   ottla consume orders -o json --from-beginning --until-end | ottla produce copy --input json
+  ottla produce orders --transactional-id import-1 lines.txt
+      read_committed consumers receive either all lines or none
 
 JSON input has one object per line: key, value (or key_base64, value_base64), headers, partition, \
 timestamp (milliseconds since 1970, or a date with a time). A null value is a tombstone.
@@ -92,6 +98,12 @@ pub struct ProduceArguments {
     /// Timeout for delivering a record, including retries
     #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = parse_duration)]
     delivery_timeout: Duration,
+    /// Send all input in one transaction, which is aborted on any error or interrupt
+    #[arg(long, value_name = "ID")]
+    transactional_id: Option<String>,
+    /// Time after which the coordinator aborts the transaction
+    #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = parse_duration, requires = "transactional_id")]
+    transaction_timeout: Duration,
     /// Do not print progress or a summary
     #[arg(long, short = 'q')]
     quiet: bool,
@@ -118,18 +130,25 @@ pub(crate) async fn run(arguments: ProduceArguments) -> Outcome {
             }
         })?;
     session.admin.close().await;
-    let producer = Producer::new(producer_config(&arguments)?)
-        .map_err(|error| Failure::usage(error.to_string()))?;
-    let mut signals = Signals::new()?;
+
     let parser = LineParser::new(&arguments)?;
     let mut input = input::start(&arguments.files, arguments.max_record_bytes)?;
+    let transaction = arguments
+        .transactional_id
+        .as_ref()
+        .map(|id| TransactionConfig {
+            timeout: arguments.transaction_timeout,
+            ..TransactionConfig::new(id)
+        });
+    let mut sink = Sink::open(producer_config(&arguments)?, transaction).await?;
+    let mut signals = Signals::new()?;
     let began = Instant::now();
     let (accepted, mut deliveries) = mpsc::channel(IN_FLIGHT_MAX);
     let progress = Progress::new(input.size_bytes, arguments.quiet);
     let stats = DeliveryStats::default();
     let feeding = async {
         let mut feed = Feed {
-            producer: &producer,
+            sink: &mut sink,
             parser: &parser,
             accepted,
             stats: &stats,
@@ -143,19 +162,18 @@ pub(crate) async fn run(arguments: ProduceArguments) -> Outcome {
             )),
         };
         drop(feed);
-        tokio::select! {
-            () = producer.flush() => fed,
-            () = signals.next() => {
-                // Closing without a timeout fails the records in flight, which are then counted as
-                // failed.
-                producer.close(Duration::ZERO).await;
-                Err(Failure::new(Exit::Interrupted, "interrupted twice: some records were not delivered"))
-            }
-        }
+        let finished = tokio::select! {
+            finished = sink.finish(fed) => finished,
+            () = signals.next() => Err(Failure::new(
+                Exit::Interrupted,
+                "interrupted twice: some records were not delivered",
+            )),
+        };
+        sink.close().await;
+        finished
     };
     let counting = deliveries::count(&mut deliveries, &stats);
     let (fed, ()) = tokio::join!(feeding, counting);
-    producer.close(Duration::from_secs(1)).await;
     progress.end();
     report(&arguments, &stats, began.elapsed())?;
     fed?;
@@ -167,7 +185,7 @@ pub(crate) async fn run(arguments: ProduceArguments) -> Outcome {
 
 /// Converts input lines to records and sends them to the producer.
 struct Feed<'a> {
-    producer: &'a Producer,
+    sink: &'a mut Sink,
     parser: &'a LineParser,
     accepted: mpsc::Sender<InFlight>,
     stats: &'a DeliveryStats,
@@ -191,11 +209,18 @@ impl Feed<'_> {
     async fn send_line(&mut self, line: Line) -> Outcome {
         let location = line.location;
         let record = self.parser.record(&line.bytes).map_err(|reason| {
-            Failure::failed(format!("{location}: {reason}"))
-                .hint("the lines before it were delivered")
+            let failure = Failure::failed(format!("{location}: {reason}"));
+            match self.sink {
+                Sink::Plain(_) => failure.hint("the lines before it were delivered"),
+                Sink::Transaction(_) => failure,
+            }
         })?;
         let bytes = size(&record);
-        match self.producer.send(record).await {
+        let sent = match self.sink {
+            Sink::Plain(producer) => producer.send(record).await,
+            Sink::Transaction(producer) => Ok(producer.send(record).await?),
+        };
+        match sent {
             Ok(delivery) => {
                 let in_flight = InFlight {
                     location,

@@ -7,7 +7,7 @@ use clap::Subcommand;
 use crate::{
     bench, cluster, config, consume, dump_log,
     failure::{Failure, Outcome},
-    group, produce, scrub, stray, topic,
+    group, produce, scrub, stray, topic, transaction,
 };
 
 /// The client commands of `ottla`.
@@ -21,6 +21,8 @@ pub enum Command {
     Consume(Box<consume::ConsumeArguments>),
     /// Inspect and delete consumer groups, and reset their offsets
     Group(group::GroupArguments),
+    /// List, inspect and abort transactions
+    Transaction(transaction::TransactionArguments),
     /// Show and change topic, broker and group configs
     Config(config::ConfigArguments),
     /// Inspect brokers, the controller quorum, log directories and features
@@ -69,6 +71,7 @@ fn execute(command: Command) -> Outcome {
             Command::Produce(arguments) => produce::run(*arguments).await,
             Command::Consume(arguments) => consume::run(*arguments).await,
             Command::Group(arguments) => group::run(arguments).await,
+            Command::Transaction(arguments) => transaction::run(arguments).await,
             Command::Config(arguments) => config::run(arguments).await,
             Command::Cluster(arguments) => cluster::run(arguments).await,
             Command::Stray(arguments) => stray::run(arguments).await,

@@ -65,7 +65,7 @@ impl<'a> Summary<'a> {
         }
         eprintln!("{}", self.title());
         let report = self.report;
-        let mut columns = Columns::new(&[
+        let mut header = vec![
             "RECORDS/S#",
             "MB/S#",
             "P50-MS#",
@@ -73,7 +73,7 @@ impl<'a> Summary<'a> {
             "P99-MS#",
             "P99.9-MS#",
             "MAX-MS#",
-        ]);
+        ];
         let latencies = [
             report.p50_ms,
             report.p90_ms,
@@ -86,7 +86,14 @@ impl<'a> Summary<'a> {
             format!("{:.2}", report.mb_per_s),
         ];
         let latencies = latencies.map(|ms| format!("{ms:.3}"));
-        columns.row(rates.into_iter().chain(latencies));
+        let mut cells: Vec<String> = rates.into_iter().chain(latencies).collect();
+        if let Some(transactions) = report.transactions {
+            header.extend(["COMMITS/S#", "LONGEST-GAP-MS#"]);
+            cells.push(format!("{:.0}", transactions.commits_per_s));
+            cells.push(format!("{:.3}", transactions.longest_gap_ms));
+        }
+        let mut columns = Columns::new(&header);
+        columns.row(cells);
         columns.print()
     }
 

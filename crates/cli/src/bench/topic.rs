@@ -16,6 +16,11 @@ use crate::{
 /// Maximum attempts to delete the temporary topic, which can time out during a controller election.
 const DELETE_ATTEMPTS: u32 = 5;
 
+/// Returns a name that no other benchmark run uses.
+pub(super) fn unique_name() -> String {
+    format!("ottla-bench-{}-{}", wall_clock_ms(), std::process::id())
+}
+
 pub(super) struct BenchTopic {
     pub(super) name: Arc<str>,
     pub(super) partitions: i32,
@@ -29,9 +34,9 @@ impl BenchTopic {
             let topics = named_topics(session, &[name]).await?;
             return Ok(BenchTopic::new(name, topics.get(name.as_str()), false));
         }
-        let name = format!("ottla-bench-{}-{}", wall_clock_ms(), std::process::id());
+        let name = unique_name();
         let topic = NewTopic {
-            partitions: Some(arguments.partitions),
+            partitions: Some(arguments.partitions()),
             replication_factor: arguments.replication_factor,
             configs: unique_pairs(&arguments.config)?,
             ..NewTopic::new(&name)
