@@ -1,5 +1,5 @@
-//! Pure state machines for consumer groups and their offsets, and the record formats of
-//! `__consumer_offsets`.
+//! Pure state machines for consumer groups and for transactions ([`transaction`]), and the record
+//! formats of their internal topics.
 //!
 //! Inputs carry their time, and outputs are [`Effect`]s. This crate has no clock, randomness or
 //! I/O: `ottla-coordinator-runtime` writes the records and delivers the responses.
@@ -24,6 +24,7 @@ mod placement;
 mod record;
 mod request;
 mod subscription;
+pub mod transaction;
 
 pub use committed::{CommittedGroup, CommittedOffset, CommittedState};
 pub use config::GroupRules;

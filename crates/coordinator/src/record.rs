@@ -5,7 +5,7 @@
 
 mod group_metadata;
 mod offset_commit;
-mod wire;
+pub(crate) mod wire;
 
 use bytes::{BufMut, Bytes};
 
@@ -22,7 +22,7 @@ const OFFSET_COMMIT_LEGACY: i16 = 0;
 const OFFSET_COMMIT: i16 = 1;
 const GROUP_METADATA: i16 = 2;
 
-/// An error in decoding a record of `__consumer_offsets`.
+/// An error in decoding a record of an internal topic.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     /// The key or value is truncated.

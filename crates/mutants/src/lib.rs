@@ -43,6 +43,8 @@ pub enum Mutant {
     ProducersForgotten,
     /// MU-12: a group coordinator responds before it has loaded its whole log.
     AnswerBeforeLoaded,
+    /// MU-13: EndTxn is accepted from any producer epoch.
+    EndTxnEpochNotChecked,
     /// MU-14: recovery does not index the aborted transactions that it replays.
     AbortedIndexNotRebuilt,
     /// MU-15: the Raft log and vote are not fsynced.
@@ -66,6 +68,8 @@ pub enum Mutant {
     StaleDirectoryStaysEligible,
     /// MU-24: a follower truncates committed records that a cleanly elected leader lacks.
     CommittedRecordsTruncated,
+    /// MU-25: a transaction's markers are sent before its decision is durable.
+    MarkerBeforeDecision,
 }
 
 /// Returns whether the injected bug is enabled: never, without the `mutants` feature.

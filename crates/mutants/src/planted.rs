@@ -20,7 +20,7 @@ static CHOSEN: AtomicU8 = AtomicU8::new(UNREAD);
 
 impl Mutant {
     /// All mutants, ordered by number.
-    pub const ALL: [Mutant; 23] = [
+    pub const ALL: [Mutant; 25] = [
         Mutant::AckBeforeReplication,
         Mutant::PendingRemovalCounts,
         Mutant::ReportBeforeFlush,
@@ -33,6 +33,7 @@ impl Mutant {
         Mutant::FetchBeyondHighWatermark,
         Mutant::ProducersForgotten,
         Mutant::AnswerBeforeLoaded,
+        Mutant::EndTxnEpochNotChecked,
         Mutant::AbortedIndexNotRebuilt,
         Mutant::RaftNotSynced,
         Mutant::HashOrder,
@@ -44,6 +45,7 @@ impl Mutant {
         Mutant::SwapNotAtomic,
         Mutant::StaleDirectoryStaysEligible,
         Mutant::CommittedRecordsTruncated,
+        Mutant::MarkerBeforeDecision,
     ];
 
     /// Returns the number in the mutant's name, such as 4 for MU-4.
@@ -62,6 +64,7 @@ impl Mutant {
             Mutant::FetchBeyondHighWatermark => 10,
             Mutant::ProducersForgotten => 11,
             Mutant::AnswerBeforeLoaded => 12,
+            Mutant::EndTxnEpochNotChecked => 13,
             Mutant::AbortedIndexNotRebuilt => 14,
             Mutant::RaftNotSynced => 15,
             Mutant::HashOrder => 16,
@@ -73,6 +76,7 @@ impl Mutant {
             Mutant::SwapNotAtomic => 22,
             Mutant::StaleDirectoryStaysEligible => 23,
             Mutant::CommittedRecordsTruncated => 24,
+            Mutant::MarkerBeforeDecision => 25,
         }
     }
 }

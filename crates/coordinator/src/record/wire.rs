@@ -1,4 +1,4 @@
-//! The Kafka primitive encodings that the records of `__consumer_offsets` use.
+//! The Kafka primitive encodings that the records of the internal topics use.
 //!
 //! Every length is checked against the remaining input before allocating.
 
@@ -7,16 +7,16 @@ use bytes::{BufMut, Bytes};
 use super::{DecodeError, EncodeError};
 
 /// Reads primitives off the front of a slice.
-pub(super) struct Reader<'a> {
+pub(crate) struct Reader<'a> {
     rest: &'a [u8],
 }
 
 impl<'a> Reader<'a> {
-    pub(super) fn new(bytes: &'a [u8]) -> Reader<'a> {
+    pub(crate) fn new(bytes: &'a [u8]) -> Reader<'a> {
         Reader { rest: bytes }
     }
 
-    pub(super) fn remaining(&self) -> usize {
+    pub(crate) fn remaining(&self) -> usize {
         self.rest.len()
     }
 
@@ -33,23 +33,27 @@ impl<'a> Reader<'a> {
         self.take(N)?.try_into().map_err(|_| DecodeError::Short)
     }
 
-    pub(super) fn i16(&mut self) -> Result<i16, DecodeError> {
+    pub(crate) fn i8(&mut self) -> Result<i8, DecodeError> {
+        Ok(i8::from_be_bytes(self.array()?))
+    }
+
+    pub(crate) fn i16(&mut self) -> Result<i16, DecodeError> {
         Ok(i16::from_be_bytes(self.array()?))
     }
 
-    pub(super) fn i32(&mut self) -> Result<i32, DecodeError> {
+    pub(crate) fn i32(&mut self) -> Result<i32, DecodeError> {
         Ok(i32::from_be_bytes(self.array()?))
     }
 
-    pub(super) fn i64(&mut self) -> Result<i64, DecodeError> {
+    pub(crate) fn i64(&mut self) -> Result<i64, DecodeError> {
         Ok(i64::from_be_bytes(self.array()?))
     }
 
-    pub(super) fn u128(&mut self) -> Result<u128, DecodeError> {
+    pub(crate) fn u128(&mut self) -> Result<u128, DecodeError> {
         Ok(u128::from_be_bytes(self.array()?))
     }
 
-    pub(super) fn uvarint(&mut self) -> Result<u32, DecodeError> {
+    pub(crate) fn uvarint(&mut self) -> Result<u32, DecodeError> {
         let mut value: u32 = 0;
         for shift in [0u32, 7, 14, 21, 28] {
             let [byte] = self.array()?;
@@ -70,7 +74,7 @@ impl<'a> Reader<'a> {
         Ok(text.to_owned())
     }
 
-    pub(super) fn nullable_string(&mut self) -> Result<Option<String>, DecodeError> {
+    pub(crate) fn nullable_string(&mut self) -> Result<Option<String>, DecodeError> {
         match self.i16()? {
             -1 => Ok(None),
             length => {
@@ -81,7 +85,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    pub(super) fn string(&mut self) -> Result<String, DecodeError> {
+    pub(crate) fn string(&mut self) -> Result<String, DecodeError> {
         self.nullable_string()?
             .ok_or(DecodeError::Malformed("string"))
     }
@@ -95,41 +99,41 @@ impl<'a> Reader<'a> {
         }
     }
 
-    pub(super) fn compact_nullable_string(&mut self) -> Result<Option<String>, DecodeError> {
+    pub(crate) fn compact_nullable_string(&mut self) -> Result<Option<String>, DecodeError> {
         match self.compact_length()? {
             None => Ok(None),
             Some(length) => Self::text(self.take(length)?).map(Some),
         }
     }
 
-    pub(super) fn compact_string(&mut self) -> Result<String, DecodeError> {
+    pub(crate) fn compact_string(&mut self) -> Result<String, DecodeError> {
         self.compact_nullable_string()?
             .ok_or(DecodeError::Malformed("string"))
     }
 
-    pub(super) fn bytes(&mut self) -> Result<Bytes, DecodeError> {
+    pub(crate) fn bytes(&mut self) -> Result<Bytes, DecodeError> {
         let length = usize::try_from(self.i32()?).map_err(|_| DecodeError::Malformed("bytes"))?;
         Ok(Bytes::copy_from_slice(self.take(length)?))
     }
 
-    pub(super) fn compact_bytes(&mut self) -> Result<Bytes, DecodeError> {
+    pub(crate) fn compact_bytes(&mut self) -> Result<Bytes, DecodeError> {
         let length = self
             .compact_length()?
             .ok_or(DecodeError::Malformed("bytes"))?;
         Ok(Bytes::copy_from_slice(self.take(length)?))
     }
 
-    pub(super) fn array_length(&mut self) -> Result<usize, DecodeError> {
+    pub(crate) fn array_length(&mut self) -> Result<usize, DecodeError> {
         usize::try_from(self.i32()?).map_err(|_| DecodeError::Malformed("array"))
     }
 
-    pub(super) fn compact_array_length(&mut self) -> Result<usize, DecodeError> {
+    pub(crate) fn compact_array_length(&mut self) -> Result<usize, DecodeError> {
         self.compact_length()?
             .ok_or(DecodeError::Malformed("array"))
     }
 
     /// Passes each tagged field to the callback, which should ignore unknown tags (KIP-482).
-    pub(super) fn tagged_fields(
+    pub(crate) fn tagged_fields(
         &mut self,
         mut field: impl FnMut(u32, Reader<'a>) -> Result<(), DecodeError>,
     ) -> Result<(), DecodeError> {
@@ -142,14 +146,14 @@ impl<'a> Reader<'a> {
     }
 }
 
-pub(super) fn put_string(out: &mut Vec<u8>, text: &str) -> Result<(), EncodeError> {
+pub(crate) fn put_string(out: &mut Vec<u8>, text: &str) -> Result<(), EncodeError> {
     let length = i16::try_from(text.len()).map_err(|_| EncodeError { bytes: text.len() })?;
     out.put_i16(length);
     out.put_slice(text.as_bytes());
     Ok(())
 }
 
-pub(super) fn put_nullable_string(
+pub(crate) fn put_nullable_string(
     out: &mut Vec<u8>,
     text: Option<&str>,
 ) -> Result<(), EncodeError> {
@@ -162,14 +166,14 @@ pub(super) fn put_nullable_string(
     }
 }
 
-pub(super) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) -> Result<(), EncodeError> {
+pub(crate) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) -> Result<(), EncodeError> {
     let length = i32::try_from(bytes.len()).map_err(|_| EncodeError { bytes: bytes.len() })?;
     out.put_i32(length);
     out.put_slice(bytes);
     Ok(())
 }
 
-pub(super) fn put_uvarint(out: &mut Vec<u8>, mut value: u32) {
+pub(crate) fn put_uvarint(out: &mut Vec<u8>, mut value: u32) {
     while value >= 0x80 {
         out.put_u8(u8::try_from(value & 0x7f).unwrap_or(0) | 0x80);
         value >>= 7;
@@ -177,7 +181,7 @@ pub(super) fn put_uvarint(out: &mut Vec<u8>, mut value: u32) {
     out.put_u8(u8::try_from(value).unwrap_or(0));
 }
 
-pub(super) fn put_compact_string(out: &mut Vec<u8>, text: &str) -> Result<(), EncodeError> {
+pub(crate) fn put_compact_string(out: &mut Vec<u8>, text: &str) -> Result<(), EncodeError> {
     // As in Kafka, compact strings have the same 32,767-byte limit as ordinary strings.
     i16::try_from(text.len()).map_err(|_| EncodeError { bytes: text.len() })?;
     let length = u32::try_from(text.len()).map_err(|_| EncodeError { bytes: text.len() })?;

@@ -1,0 +1,33 @@
+//! The transaction coordinator (KIP-98, KIP-360, KIP-890) for one partition of
+//! `__transaction_state`.
+//!
+//! `rules.rs` decides each request from the state of its transactional id. [`TxnCoordinator`]
+//! persists the new state, orders responses after it, and sends the markers (`markers.rs`).
+//!
+//! # Invariants
+//! * A response is sent only after the state that it depends on is committed (T-1).
+//! * Markers are sent only after the decision is committed, and the next transaction starts only
+//!   after all markers are committed (T-2).
+//! * A transition is never rolled back. A failed write may still commit, so it is repeated until it
+//!   succeeds or the leadership ends.
+
+mod api;
+mod coordinator;
+mod live;
+mod markers;
+mod metadata;
+mod record;
+mod rules;
+
+pub use self::{
+    api::{
+        AddPartitions, Cluster, EndTxn, InitProducer, Marker, MarkerResult, Route, TxnCompletion,
+        TxnError, TxnOutbound, TxnReply, TxnRequest, TxnRules,
+    },
+    coordinator::TxnCoordinator,
+    metadata::{Producer, TxnMetadata, TxnState},
+    record::TxnRecord,
+};
+
+#[cfg(test)]
+mod tests;

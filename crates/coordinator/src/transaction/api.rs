@@ -1,0 +1,211 @@
+//! The inputs, outputs and errors of the transaction coordinator.
+
+use ottla_types::{BrokerId, LeaderEpoch, PartitionId, PartitionIndex, ProducerId};
+
+use crate::effect::CoordinatorError;
+
+use super::metadata::{Producer, TxnMetadata};
+
+/// The limits that the transaction coordinator enforces; the defaults are Kafka's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TxnRules {
+    /// `transaction.max.timeout.ms`.
+    pub timeout_ms_max: i32,
+    /// `transactional.id.expiration.ms`.
+    pub id_expiration_ms: u64,
+    /// Maximum size of a batch in `__transaction_state` (`message.max.bytes`).
+    pub batch_bytes_max: usize,
+}
+
+impl Default for TxnRules {
+    fn default() -> TxnRules {
+        TxnRules {
+            timeout_ms_max: 900_000,
+            id_expiration_ms: 604_800_000,
+            batch_bytes_max: 1_048_588,
+        }
+    }
+}
+
+/// Fences earlier producers of a transactional id and aborts their open transaction (T-4).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct InitProducer {
+    /// The producer's `transactional.id`.
+    pub transactional_id: String,
+    /// The producer's `transaction.timeout.ms`.
+    pub timeout_ms: i32,
+    /// The id and epoch of a running producer that requests an epoch bump (KIP-360).
+    pub current: Option<Producer>,
+}
+
+/// Adds partitions to a producer's transaction, starting one if none is open.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AddPartitions {
+    /// The producer's `transactional.id`.
+    pub transactional_id: String,
+    /// The producer that sent the request.
+    pub producer: Producer,
+    /// The partitions to add or verify.
+    pub partitions: Vec<PartitionId>,
+    /// Whether to only check that the partitions were added earlier (KIP-890 part 1).
+    pub verify_only: bool,
+}
+
+/// Commits or aborts a producer's transaction.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct EndTxn {
+    /// The producer's `transactional.id`.
+    pub transactional_id: String,
+    /// The producer that sent the request.
+    pub producer: Producer,
+    /// True to commit, false to abort.
+    pub commit: bool,
+    /// Whether the client uses transaction version 2, in which every transaction has its own epoch.
+    pub bump_epoch: bool,
+}
+
+/// A request to the transaction coordinator.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TxnRequest {
+    /// Responds with [`TxnReply::Producer`].
+    Init(InitProducer),
+    /// Responds with [`TxnReply::Missing`].
+    Add(AddPartitions),
+    /// Responds with [`TxnReply::Producer`].
+    End(EndTxn),
+    /// Responds with the [`TxnReply::Metadata`] of this transactional id.
+    Describe(String),
+}
+
+impl TxnRequest {
+    pub(super) fn transactional_id(&self) -> &str {
+        match self {
+            TxnRequest::Init(request) => &request.transactional_id,
+            TxnRequest::Add(request) => &request.transactional_id,
+            TxnRequest::End(request) => &request.transactional_id,
+            TxnRequest::Describe(transactional_id) => transactional_id,
+        }
+    }
+}
+
+/// A successful response of the transaction coordinator.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TxnReply {
+    /// The id and epoch for the producer's next transaction.
+    Producer(Producer),
+    /// The requested partitions that are not in the transaction. Empty unless `verify_only` is set.
+    Missing(Vec<PartitionId>),
+    /// The state of a transactional id.
+    Metadata(TxnMetadata),
+}
+
+/// An error of any transaction API. Only a request that fails with `Coordinator` may still take
+/// effect, and an InitProducerId that fails with `Concurrent` may have started an abort.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum TxnError {
+    /// The coordinator is unavailable, or could not persist the change.
+    #[error(transparent)]
+    Coordinator(#[from] CoordinatorError),
+    /// The markers of the previous transaction were not written while the request was held.
+    #[error("the previous transaction is still completing")]
+    Concurrent,
+    /// A partition is not in the coordinator's metadata, which may lag behind the client's.
+    #[error("the transaction coordinator does not know the partition")]
+    UnknownPartition,
+    /// The transactional id is empty or too long.
+    #[error("the transactional id is empty or too long")]
+    InvalidTransactionalId,
+    /// The timeout is not positive or exceeds `transaction.max.timeout.ms`.
+    #[error("the transaction timeout is out of bounds")]
+    InvalidTimeout,
+    /// The transactional id is unknown or belongs to another producer id.
+    #[error("the producer id is not assigned to the transactional id")]
+    InvalidProducerIdMapping,
+    /// The request's producer epoch is not the current one.
+    #[error("the producer is fenced")]
+    ProducerFenced,
+    /// No transaction is open, or it already ended with the opposite outcome.
+    #[error("the transaction's state does not allow the request")]
+    InvalidState,
+    /// The producer wrote to a partition that it had not added to its transaction.
+    #[error("the partition was not added to the transaction")]
+    Abortable,
+    /// The transactional id to describe does not exist.
+    #[error("no such transactional id")]
+    NotFound,
+}
+
+impl TxnError {
+    /// Returns whether the same request may succeed later.
+    #[must_use]
+    pub fn is_retriable(self) -> bool {
+        matches!(
+            self,
+            TxnError::Coordinator(_) | TxnError::Concurrent | TxnError::UnknownPartition
+        ) && self != CoordinatorError::RecordTooLarge.into()
+    }
+}
+
+/// A commit or abort marker for one partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Marker {
+    /// The partition to append the marker to.
+    pub partition: PartitionId,
+    /// The partition's leader epoch. A leader in any other epoch rejects the marker.
+    pub leader_epoch: LeaderEpoch,
+    /// The producer id and epoch of the control batch.
+    pub producer: Producer,
+    /// True for a commit, false for an abort.
+    pub commit: bool,
+    /// The leader epoch of the coordinator's partition of `__transaction_state` (T-3).
+    pub coordinator_epoch: LeaderEpoch,
+    /// The transaction's number, which increases within a coordinator epoch. The leader uses it to
+    /// discard a delayed duplicate, which could otherwise end the producer's next transaction.
+    pub sequence: u64,
+}
+
+/// The outcome of one attempt to write a marker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MarkerResult {
+    /// The transaction has ended on the partition.
+    Written,
+    /// The marker may or may not have been appended, and must be sent again.
+    Retry,
+}
+
+/// A request from the transaction coordinator to another component. Each needs one completion.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TxnOutbound {
+    /// Append these markers on this broker with acks=all.
+    Markers(BrokerId, Vec<Marker>),
+    /// Allocate a producer id.
+    ProducerId,
+}
+
+/// The result of a [`TxnOutbound`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TxnCompletion {
+    /// The outcome of each marker.
+    Markers(Vec<(Marker, MarkerResult)>),
+    /// The allocated producer id, or `None` if the controller was unavailable.
+    ProducerId(Option<ProducerId>),
+}
+
+/// The destination of a partition's markers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Route {
+    /// The partition's topic id and index.
+    pub partition: PartitionId,
+    /// The partition's leader, or `None` while it is offline.
+    pub leader: Option<BrokerId>,
+    /// The partition's leader epoch.
+    pub leader_epoch: LeaderEpoch,
+}
+
+/// The cluster metadata that the transaction coordinator reads.
+pub trait Cluster {
+    /// Returns the name of the partition's topic, if the partition exists.
+    fn topic_name(&self, partition: PartitionId) -> Option<&str>;
+    /// Returns the partition's leader, if the partition exists.
+    fn route(&self, topic: &str, partition: PartitionIndex) -> Option<Route>;
+}

@@ -1,0 +1,129 @@
+//! Routes the markers of one decided transaction to the partition leaders until all are written.
+
+use std::collections::BTreeMap;
+
+use ottla_types::{BrokerId, LeaderEpoch, MonotonicMs, PartitionIndex};
+
+use super::{
+    api::{Cluster, Marker, MarkerResult, Route, TxnOutbound},
+    metadata::{TxnMetadata, TxnState},
+};
+
+const BACKOFF_MS_MIN: u64 = 5;
+const BACKOFF_MS_MAX: u64 = 500;
+
+/// The latest attempt to write the marker of one partition.
+#[derive(Default)]
+struct Attempt {
+    route: Option<Route>,
+    /// The time of the retry, once the attempt has failed.
+    retry_at: Option<MonotonicMs>,
+}
+
+/// The markers of one transaction that are not yet known to be committed.
+pub(super) struct PendingMarkers {
+    pub(super) sequence: u64,
+    coordinator_epoch: LeaderEpoch,
+    since: MonotonicMs,
+    attempts: BTreeMap<(String, PartitionIndex), Attempt>,
+}
+
+impl PendingMarkers {
+    pub(super) fn new(
+        now: MonotonicMs,
+        prepared: &TxnMetadata,
+        coordinator_epoch: LeaderEpoch,
+        sequence: u64,
+    ) -> PendingMarkers {
+        let attempts = prepared.partitions.iter().flat_map(|(topic, partitions)| {
+            partitions
+                .iter()
+                .map(|index| ((topic.clone(), *index), Attempt::default()))
+        });
+        PendingMarkers {
+            sequence,
+            coordinator_epoch,
+            since: now,
+            attempts: attempts.collect(),
+        }
+    }
+
+    pub(super) fn remaining(&self) -> usize {
+        self.attempts.len()
+    }
+
+    pub(super) fn next_deadline(&self) -> Option<MonotonicMs> {
+        self.attempts
+            .values()
+            .filter_map(|attempt| attempt.retry_at)
+            .min()
+    }
+
+    /// Returns one request per leader with the markers that are due. A new leader gets its marker
+    /// immediately, even if the request to the old leader is still in flight.
+    pub(super) fn dispatch(
+        &mut self,
+        now: MonotonicMs,
+        cluster: &dyn Cluster,
+        prepared: &TxnMetadata,
+    ) -> impl Iterator<Item = TxnOutbound> + use<> {
+        let mut by_leader: BTreeMap<BrokerId, Vec<Marker>> = BTreeMap::new();
+        self.attempts.retain(|(topic, index), attempt| {
+            // An unknown partition was deleted. The coordinator that added it had it in its
+            // metadata, and every later coordinator was elected by a later metadata record.
+            let Some(route) = cluster.route(topic, *index) else {
+                return false;
+            };
+            if attempt.route == Some(route) && attempt.retry_at.is_none_or(|at| now < at) {
+                return true;
+            }
+            *attempt = Attempt {
+                route: Some(route),
+                retry_at: None,
+            };
+            if let Some(leader) = route.leader {
+                by_leader.entry(leader).or_default().push(Marker {
+                    partition: route.partition,
+                    leader_epoch: route.leader_epoch,
+                    producer: prepared.producer,
+                    commit: prepared.state == TxnState::PrepareCommit,
+                    coordinator_epoch: self.coordinator_epoch,
+                    sequence: self.sequence,
+                });
+            }
+            true
+        });
+        by_leader
+            .into_iter()
+            .map(|(leader, markers)| TxnOutbound::Markers(leader, markers))
+    }
+
+    pub(super) fn on_result(
+        &mut self,
+        now: MonotonicMs,
+        cluster: &dyn Cluster,
+        marker: &Marker,
+        result: MarkerResult,
+    ) {
+        let Some(topic) = cluster.topic_name(marker.partition) else {
+            return;
+        };
+        let key = (topic.to_owned(), marker.partition.partition);
+        let Some(attempt) = self.attempts.get_mut(&key) else {
+            return;
+        };
+        // Ignore even a success from an earlier leader. The marker in flight to the new leader
+        // would not be recognized as a duplicate there, and could end the next transaction.
+        if attempt.route.map(|route| route.leader_epoch) != Some(marker.leader_epoch) {
+            return;
+        }
+        match result {
+            MarkerResult::Written => drop(self.attempts.remove(&key)),
+            MarkerResult::Retry => {
+                let backoff_ms =
+                    (now.ms_since(self.since) / 4).clamp(BACKOFF_MS_MIN, BACKOFF_MS_MAX);
+                attempt.retry_at = Some(now.plus_ms(backoff_ms));
+            }
+        }
+    }
+}

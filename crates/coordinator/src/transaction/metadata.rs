@@ -1,0 +1,169 @@
+//! The persistent state of one transactional id.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_types::{PartitionIndex, ProducerEpoch, ProducerId, WallClockMs};
+
+/// A producer id together with one of its epochs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Producer {
+    /// The producer id.
+    pub id: ProducerId,
+    /// The producer epoch.
+    pub epoch: ProducerEpoch,
+}
+
+impl Producer {
+    /// Converts wire values. Returns `None` if either is negative.
+    #[must_use]
+    pub fn new(id: i64, epoch: i16) -> Option<Producer> {
+        Some(Producer {
+            id: ProducerId::new(id)?,
+            epoch: ProducerEpoch::new(epoch)?,
+        })
+    }
+
+    pub(super) fn first(id: ProducerId) -> Producer {
+        Producer {
+            id,
+            epoch: ProducerEpoch::ZERO,
+        }
+    }
+
+    pub(super) fn bumped(self) -> Producer {
+        Producer {
+            epoch: self.epoch.next(),
+            ..self
+        }
+    }
+
+    /// Returns whether this is the last epoch that a client may use. The highest epoch is reserved
+    /// for the markers that fence it (T-5).
+    pub(super) fn is_exhausted(self) -> bool {
+        self.epoch.get() >= i16::MAX - 1
+    }
+}
+
+/// The state of a transactional id. The discriminants are the codes in Kafka's record format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(i8)]
+pub enum TxnState {
+    /// The producer is initialized and has not started a transaction.
+    Empty = 0,
+    /// A transaction is open.
+    Ongoing = 1,
+    /// The commit is decided, and its markers are being written.
+    PrepareCommit = 2,
+    /// The abort is decided, and its markers are being written.
+    PrepareAbort = 3,
+    /// All commit markers are written.
+    CompleteCommit = 4,
+    /// All abort markers are written.
+    CompleteAbort = 5,
+}
+
+impl TxnState {
+    /// All transaction states.
+    pub const ALL: [TxnState; 6] = [
+        TxnState::Empty,
+        TxnState::Ongoing,
+        TxnState::PrepareCommit,
+        TxnState::PrepareAbort,
+        TxnState::CompleteCommit,
+        TxnState::CompleteAbort,
+    ];
+
+    /// Returns the name that Kafka's APIs use for the state.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            TxnState::Empty => "Empty",
+            TxnState::Ongoing => "Ongoing",
+            TxnState::PrepareCommit => "PrepareCommit",
+            TxnState::PrepareAbort => "PrepareAbort",
+            TxnState::CompleteCommit => "CompleteCommit",
+            TxnState::CompleteAbort => "CompleteAbort",
+        }
+    }
+
+    /// Returns whether the outcome is decided but markers may still be missing.
+    #[must_use]
+    pub fn is_prepared(self) -> bool {
+        matches!(self, TxnState::PrepareCommit | TxnState::PrepareAbort)
+    }
+
+    /// Returns whether the transaction can hold back the last stable offset of a partition.
+    #[must_use]
+    pub fn is_open(self) -> bool {
+        self == TxnState::Ongoing || self.is_prepared()
+    }
+
+    /// Returns true for a commit, false for an abort, and `None` if nothing is decided.
+    #[must_use]
+    pub fn decision(self) -> Option<bool> {
+        match self {
+            TxnState::Empty | TxnState::Ongoing => None,
+            TxnState::PrepareCommit | TxnState::CompleteCommit => Some(true),
+            TxnState::PrepareAbort | TxnState::CompleteAbort => Some(false),
+        }
+    }
+}
+
+/// The complete state of a transactional id, as stored in each of its records.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TxnMetadata {
+    /// The current producer. In a prepared state, the id and epoch that the markers carry.
+    pub producer: Producer,
+    /// The producer before the last epoch bump, if it may still retry or recover (KIP-360). `None`
+    /// after another instance fenced it, and once the next transaction has started.
+    pub previous: Option<Producer>,
+    /// The id that replaces an exhausted producer id once the markers are written.
+    pub next_producer_id: Option<ProducerId>,
+    /// The producer's `transaction.timeout.ms`.
+    pub timeout_ms: i32,
+    /// The state of the latest transaction.
+    pub state: TxnState,
+    /// The partitions of the open transaction, by topic name.
+    pub partitions: BTreeMap<String, BTreeSet<PartitionIndex>>,
+    /// The start time of the latest transaction.
+    pub started_at: Option<WallClockMs>,
+    /// The time of the last change, from which the transactional id's expiry is computed.
+    pub updated_at: WallClockMs,
+    /// 2 if the producer's last EndTxn used transaction version 2, else 0. Informational.
+    pub client_version: i16,
+}
+
+impl TxnMetadata {
+    /// Returns the id and epoch that the client's next request must carry.
+    pub(super) fn owner(&self) -> Producer {
+        self.next_producer_id.map_or(self.producer, Producer::first)
+    }
+
+    /// Returns whether a transaction is ongoing and includes the partition.
+    pub(super) fn includes(&self, topic: &str, partition: PartitionIndex) -> bool {
+        let partitions = self.partitions.get(topic);
+        self.state == TxnState::Ongoing && partitions.is_some_and(|set| set.contains(&partition))
+    }
+
+    /// Returns the state that follows a prepared state once all markers are written.
+    pub(super) fn completed(&self) -> TxnMetadata {
+        TxnMetadata {
+            producer: self.owner(),
+            next_producer_id: None,
+            state: if self.state == TxnState::PrepareCommit {
+                TxnState::CompleteCommit
+            } else {
+                TxnState::CompleteAbort
+            },
+            partitions: BTreeMap::new(),
+            ..*self
+        }
+    }
+
+    /// Returns the milliseconds since the latest transaction started, or zero if there is none.
+    #[must_use]
+    pub fn age_ms(&self, now: WallClockMs) -> u64 {
+        let started_at = self.started_at.unwrap_or(now);
+        u64::try_from(now.0.saturating_sub(started_at.0)).unwrap_or(0)
+    }
+}

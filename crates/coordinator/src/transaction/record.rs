@@ -1,0 +1,166 @@
+//! The records of `__transaction_state`, in Kafka's binary format: key version 0, value version 1.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::{BufMut, Bytes};
+
+use ottla_types::{PartitionIndex, ProducerId, WallClockMs};
+
+use crate::record::{
+    DecodeError, EncodeError,
+    wire::{Reader, put_compact_string, put_string, put_uvarint},
+};
+
+use super::metadata::{Producer, TxnMetadata, TxnState};
+
+const KEY_TYPE: i16 = 0;
+const VERSION: i16 = 1;
+const TAG_PREVIOUS_PRODUCER_ID: u32 = 0;
+const TAG_NEXT_PRODUCER_ID: u32 = 1;
+const TAG_CLIENT_VERSION: u32 = 2;
+/// An Ottla extension, which lets a new coordinator recognize retries. Kafka's tools skip it.
+const TAG_PREVIOUS_EPOCH: u32 = 10_000;
+
+/// A decoded record of `__transaction_state`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TxnRecord {
+    /// The producer's `transactional.id`.
+    pub transactional_id: String,
+    /// The state of the transactional id; `None` for a tombstone.
+    pub value: Option<TxnMetadata>,
+}
+
+impl TxnRecord {
+    /// Encodes the record's key and value for the log.
+    pub fn encode(&self) -> Result<(Bytes, Option<Bytes>), EncodeError> {
+        let mut key = Vec::with_capacity(4 + self.transactional_id.len());
+        key.put_i16(KEY_TYPE);
+        put_string(&mut key, &self.transactional_id)?;
+        Ok((
+            key.into(),
+            self.value.as_ref().map(encode_value).transpose()?,
+        ))
+    }
+
+    /// Decodes a record. Returns `None` for an unknown key type.
+    pub fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<TxnRecord>, DecodeError> {
+        let mut reader = Reader::new(key);
+        if reader.i16()? != KEY_TYPE {
+            return Ok(None);
+        }
+        Ok(Some(TxnRecord {
+            transactional_id: reader.string()?,
+            value: value.map(decode_value).transpose()?,
+        }))
+    }
+}
+
+/// Returns an upper bound on the size of a batch that holds any state of this transaction.
+pub(super) fn batch_bytes_bound(transactional_id: &str, value: &TxnMetadata) -> usize {
+    let topics = value.partitions.iter();
+    let topics = topics.map(|(topic, partitions)| 8 + topic.len() + 4 * partitions.len());
+    256 + transactional_id.len() + topics.sum::<usize>()
+}
+
+fn encode_value(value: &TxnMetadata) -> Result<Bytes, EncodeError> {
+    let mut out = Vec::with_capacity(128);
+    out.put_i16(VERSION);
+    out.put_i64(value.producer.id.get());
+    out.put_i16(value.producer.epoch.get());
+    out.put_i32(value.timeout_ms);
+    out.put_i8(value.state as i8);
+    // Kafka writes a null array in state Empty.
+    let is_null = value.state == TxnState::Empty && value.partitions.is_empty();
+    put_length(&mut out, value.partitions.len() + usize::from(!is_null))?;
+    for (topic, partitions) in &value.partitions {
+        put_compact_string(&mut out, topic)?;
+        put_length(&mut out, partitions.len() + 1)?;
+        for partition in partitions {
+            out.put_i32(partition.get());
+        }
+        put_uvarint(&mut out, 0);
+    }
+    out.put_i64(value.updated_at.0);
+    out.put_i64(value.started_at.map_or(-1, |time| time.0));
+    let previous_id = value.previous.map(|previous| previous.id.get());
+    let previous_epoch = value.previous.map(|previous| previous.epoch.get().into());
+    let version = (value.client_version != 0).then_some(value.client_version.into());
+    let tags: [(u32, usize, Option<i64>); 4] = [
+        (TAG_PREVIOUS_PRODUCER_ID, 8, previous_id),
+        (
+            TAG_NEXT_PRODUCER_ID,
+            8,
+            value.next_producer_id.map(ProducerId::get),
+        ),
+        (TAG_CLIENT_VERSION, 2, version),
+        (TAG_PREVIOUS_EPOCH, 2, previous_epoch),
+    ];
+    let tags = tags
+        .into_iter()
+        .filter_map(|(tag, size, field)| Some((tag, size, field?)));
+    put_length(&mut out, tags.clone().count())?;
+    for (tag, size, field) in tags {
+        put_uvarint(&mut out, tag);
+        put_length(&mut out, size)?;
+        out.put_int(field, size);
+    }
+    Ok(out.into())
+}
+
+fn put_length(out: &mut Vec<u8>, length: usize) -> Result<(), EncodeError> {
+    put_uvarint(
+        out,
+        u32::try_from(length).map_err(|_| EncodeError { bytes: length })?,
+    );
+    Ok(())
+}
+
+fn decode_value(bytes: &[u8]) -> Result<TxnMetadata, DecodeError> {
+    let mut reader = Reader::new(bytes);
+    let version = reader.i16()?;
+    if version != VERSION {
+        return Err(DecodeError::UnsupportedVersion {
+            value: "TransactionLogValue",
+            version,
+            newest: VERSION,
+        });
+    }
+    let producer = Producer::new(reader.i64()?, reader.i16()?);
+    let (timeout_ms, code) = (reader.i32()?, reader.i8()?);
+    let state = TxnState::ALL.into_iter().find(|state| *state as i8 == code);
+    let mut partitions = BTreeMap::new();
+    for _ in 0..reader.uvarint()?.saturating_sub(1) {
+        let indexes: &mut BTreeSet<_> = partitions.entry(reader.compact_string()?).or_default();
+        for _ in 0..reader.compact_array_length()? {
+            let index = PartitionIndex::new(reader.i32()?);
+            indexes.insert(index.ok_or(DecodeError::Malformed("partition"))?);
+        }
+        reader.tagged_fields(|_, _| Ok(()))?;
+    }
+    let (updated_at, started_at) = (reader.i64()?, reader.i64()?);
+    let (mut previous_id, mut previous_epoch, mut next_id, mut client_version) = (-1, -1, -1, 0);
+    reader.tagged_fields(|tag, mut field| {
+        match tag {
+            TAG_PREVIOUS_PRODUCER_ID => previous_id = field.i64()?,
+            TAG_NEXT_PRODUCER_ID => next_id = field.i64()?,
+            TAG_CLIENT_VERSION => client_version = field.i16()?,
+            TAG_PREVIOUS_EPOCH => previous_epoch = field.i16()?,
+            _ => {}
+        }
+        Ok(())
+    })?;
+    if reader.remaining() > 0 {
+        return Err(DecodeError::Trailing(reader.remaining()));
+    }
+    Ok(TxnMetadata {
+        producer: producer.ok_or(DecodeError::Malformed("producer"))?,
+        previous: Producer::new(previous_id, previous_epoch),
+        next_producer_id: ProducerId::new(next_id),
+        timeout_ms,
+        state: state.ok_or(DecodeError::Malformed("transaction state"))?,
+        partitions,
+        started_at: (started_at >= 0).then_some(WallClockMs(started_at)),
+        updated_at: WallClockMs(updated_at),
+        client_version,
+    })
+}
