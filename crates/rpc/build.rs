@@ -1,7 +1,12 @@
 //! Compiles `proto/` with protox, so that no protoc is needed.
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let files = ["raft.proto", "controller.proto", "replication.proto"];
+    let files = [
+        "raft.proto",
+        "controller.proto",
+        "replication.proto",
+        "transactions.proto",
+    ];
     // Use a relative path, because several checkouts may share one target directory.
     let root = "../../proto";
     println!("cargo:rerun-if-changed={root}");

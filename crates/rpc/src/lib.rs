@@ -50,3 +50,16 @@ pub mod replication {
     //! The replication service that followers call on partition leaders.
     tonic::include_proto!("ottla.replication.v1");
 }
+
+#[allow(
+    missing_docs,
+    unreachable_pub,
+    clippy::all,
+    clippy::unwrap_used,
+    clippy::allow_attributes_without_reason,
+    reason = "generated"
+)]
+pub mod transactions {
+    //! The service between transaction coordinators and partition leaders.
+    tonic::include_proto!("ottla.transactions.v1");
+}
