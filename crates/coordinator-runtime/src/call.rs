@@ -122,7 +122,7 @@ impl<S: StateMachine> Request<S> {
     }
 }
 
-/// A withheld successful response. Calling it with an error sends that error instead.
+/// A withheld response. Calling it with an error sends that error instead.
 pub(crate) type Unconfirmed = Box<dyn FnOnce(Result<(), CoordinatorError>) + Send>;
 
 /// A call that waits for its reply. Calling it responds, unless leadership must be confirmed first.
@@ -202,7 +202,7 @@ fn respond<S: StateMachine, C: Call<S>>(
     sender: oneshot::Sender<CallResult<S, C::Response>>,
     result: CallResult<S, C::Response>,
 ) -> Option<Unconfirmed> {
-    if C::CONFIRM_LEADERSHIP && result.is_ok() {
+    if C::CONFIRM_LEADERSHIP && result.as_ref().err().is_none_or(S::is_fatal) {
         return Some(Box::new(move |confirmed| {
             drop(sender.send(confirmed.map_err(S::Error::from).and(result)));
         }));

@@ -30,4 +30,6 @@ pub struct TopicSpec {
     pub brokers_expected: usize,
     /// The topic's `segment.bytes`.
     pub segment_bytes: u64,
+    /// Topic configs other than `cleanup.policy` and `segment.bytes`.
+    pub configs: Vec<(&'static str, String)>,
 }

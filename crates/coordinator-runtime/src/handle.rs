@@ -11,6 +11,7 @@ use ottla_types::BrokerId;
 
 use crate::{
     call::{Call, PendingResponse, Request},
+    config::TopicSpec,
     machine::StateMachine,
     topic::InternalTopic,
 };
@@ -36,6 +37,12 @@ impl<S: StateMachine> Clone for Handle<S> {
 }
 
 impl<S: StateMachine> Handle<S> {
+    /// Returns the coordinator's internal topic.
+    #[must_use]
+    pub fn topic(&self) -> &TopicSpec {
+        &self.topic.spec
+    }
+
     /// Returns the broker that coordinates `key`, creating the internal topic if it is missing.
     ///
     /// # Errors

@@ -5,7 +5,7 @@
 //! [`Call`]s, batches their records, and responds once those are committed.
 //!
 //! [`Runtime`] is the sans-IO core: it takes [`Event`]s and returns [`Work`]. [`Service`] drives it
-//! on tokio, and callers use its [`Handle`]. [`groups`] is the instance for consumer groups.
+//! on tokio, and callers use its [`Handle`]. [`groups`] and [`transactions`] are its instances.
 //!
 //! # Invariants
 //! * A partition serves only in the leader epoch in which it was activated, and only after all
@@ -28,6 +28,7 @@ mod runtime;
 mod service;
 mod tail;
 mod topic;
+pub mod transactions;
 mod work;
 
 pub use broker::BrokerAccess;

@@ -62,6 +62,12 @@ pub trait StateMachine: Sized + Send + 'static {
     /// Creates the state of an empty partition.
     fn new(config: &Self::Config) -> Self;
 
+    /// Returns whether an error is fatal for the client. A deposed leader must not return such an
+    /// error from its stale state, so the leadership is confirmed as for a success.
+    fn is_fatal(_error: &Self::Error) -> bool {
+        false
+    }
+
     /// Encodes a record as key and value. Returns `None` if a field is too long for the schema.
     fn encode(record: &Self::Record) -> Option<(Bytes, Option<Bytes>)>;
 
@@ -98,7 +104,12 @@ pub trait StateMachine: Sized + Send + 'static {
 
     /// Handles the result of an [`Effect::Persist`]. On success its records are already applied.
     /// After a failure they may still be committed, and are then applied before any later write.
-    fn on_persisted(&mut self, now: Now, token: PersistToken, result: Result<(), CoordinatorError>);
+    fn on_persisted(
+        &mut self,
+        cx: Context<'_>,
+        token: PersistToken,
+        result: Result<(), CoordinatorError>,
+    );
 
     /// Handles the completion of an [`Effect::Send`] emitted since the last activation.
     fn on_completed(&mut self, _cx: Context<'_>, _completion: Self::Completion) {}
@@ -126,5 +137,5 @@ pub trait StateMachine: Sized + Send + 'static {
     fn on_metadata(&mut self, _cx: Context<'_>) {}
 
     /// Adds this partition's counts to `metrics`.
-    fn add_metrics(&self, _metrics: &mut Self::Metrics) {}
+    fn add_metrics(&self, _now: Now, _metrics: &mut Self::Metrics) {}
 }

@@ -173,11 +173,11 @@ impl<S: StateMachine> Partition<S> {
                 match effect {
                     Effect::Reply(token, reply) => self.responses.reply(env.step, token, reply),
                     Effect::Persist(token, records) if records.is_empty() => {
-                        machine.on_persisted(env.now, token, Ok(()));
+                        machine.on_persisted(env.context(), token, Ok(()));
                     }
                     Effect::Persist(token, records) => {
                         if let Err(error) = batcher.add(token, records) {
-                            machine.on_persisted(env.now, token, Err(error));
+                            machine.on_persisted(env.context(), token, Err(error));
                         }
                     }
                     Effect::Send(outbound) => env.work.push(Work::Send(activation, outbound)),
@@ -208,7 +208,7 @@ impl<S: StateMachine> Partition<S> {
 
     fn apply_writes(&mut self, env: &Env<S>) {
         self.writes
-            .apply(env.now, self.role.epoch(), &mut self.state);
+            .apply(env.context(), self.role.epoch(), &mut self.state);
         self.dirty = true;
     }
 

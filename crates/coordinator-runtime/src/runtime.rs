@@ -301,7 +301,7 @@ impl<S: StateMachine> Runtime<S> {
             self.next_metrics = now.plus_ms(METRICS_INTERVAL_MS);
             let mut metrics = S::Metrics::default();
             self.machines()
-                .for_each(|machine| machine.add_metrics(&mut metrics));
+                .for_each(|machine| machine.add_metrics(self.env.now, &mut metrics));
             self.env.work.push(Work::Metrics(metrics));
         }
     }

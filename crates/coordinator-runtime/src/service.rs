@@ -224,17 +224,10 @@ async fn tail<S: StateMachine>(broker: Arc<dyn BrokerAccess>, read: TailRead) ->
 struct Clock(Instant);
 
 impl Clock {
-    #[allow(
-        clippy::disallowed_methods,
-        reason = "the driver reads the clocks for the runtime"
-    )]
     fn now(&self) -> Now {
-        let wall = SystemTime::now()
-            .duration_since(UNIX_EPOCH)
-            .unwrap_or_default();
         Now {
             monotonic: MonotonicMs(u64::try_from(self.0.elapsed().as_millis()).unwrap_or(u64::MAX)),
-            wall: WallClockMs(i64::try_from(wall.as_millis()).unwrap_or(i64::MAX)),
+            wall: wall_clock(),
         }
     }
 
@@ -242,4 +235,15 @@ impl Clock {
         let instant = self.0.checked_add(Duration::from_millis(time.0));
         instant.unwrap_or_else(|| Instant::now() + Duration::from_secs(86_400))
     }
+}
+
+#[allow(
+    clippy::disallowed_methods,
+    reason = "the driver reads the clocks for the runtime"
+)]
+pub(crate) fn wall_clock() -> WallClockMs {
+    let elapsed = SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap_or_default();
+    WallClockMs(i64::try_from(elapsed.as_millis()).unwrap_or(i64::MAX))
 }

@@ -31,7 +31,8 @@ impl TopicSpec {
     }
 
     /// Returns the partition that stores `key`, or `None` if the topic does not exist.
-    pub(crate) fn partition_for<'a>(
+    #[must_use]
+    pub fn partition_for<'a>(
         &self,
         image: &'a Image,
         key: &str,
@@ -64,7 +65,7 @@ impl TopicSpec {
 /// An internal topic that is created when a client first looks for a coordinator.
 pub(crate) struct InternalTopic {
     broker: Arc<dyn BrokerAccess>,
-    spec: TopicSpec,
+    pub(crate) spec: TopicSpec,
     /// Held by the request that is creating the topic. Concurrent requests fail and are retried.
     creating: Mutex<()>,
     first_requested: OnceLock<Instant>,
@@ -123,11 +124,14 @@ impl InternalTopic {
 fn create_command(spec: &TopicSpec) -> Option<Command> {
     let id = Uuid::new_v4();
     let (seed, _) = id.as_u64_pair();
-    let configs = BTreeMap::from([
-        ("cleanup.policy".to_owned(), "compact".to_owned()),
-        ("compression.type".to_owned(), "producer".to_owned()),
-        ("segment.bytes".to_owned(), spec.segment_bytes.to_string()),
-    ]);
+    let common = [
+        ("cleanup.policy", "compact".to_owned()),
+        ("segment.bytes", spec.segment_bytes.to_string()),
+    ];
+    let configs = common.into_iter().chain(spec.configs.clone());
+    let configs = configs
+        .map(|(key, value)| (key.to_owned(), value))
+        .collect();
     let topic = CreateTopic {
         name: spec.name.clone(),
         topic_id: TopicId::new(id)?,

@@ -74,6 +74,7 @@ impl GroupsConfig {
                 replication_factor: self.offsets_topic_replication_factor,
                 brokers_expected: self.brokers_expected,
                 segment_bytes: self.offsets_topic_segment_bytes,
+                configs: vec![("compression.type", "producer".to_owned())],
             },
             batch_bytes_max: self.offsets_batch_bytes_max,
             write_timeout_ms: self.offsets_commit_timeout_ms,

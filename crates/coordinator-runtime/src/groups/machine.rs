@@ -97,11 +97,11 @@ impl StateMachine for Coordinator {
 
     fn on_persisted(
         &mut self,
-        now: Now,
+        cx: Context<'_>,
         token: PersistToken,
         result: Result<(), CoordinatorError>,
     ) {
-        Coordinator::on_persisted(self, now, token, result.map_err(GroupError::from));
+        Coordinator::on_persisted(self, cx.now, token, result.map_err(GroupError::from));
     }
 
     fn next_deadline(&self) -> Option<MonotonicMs> {
@@ -128,7 +128,7 @@ impl StateMachine for Coordinator {
         self.on_topics_changed(&ImageTopics(cx.image));
     }
 
-    fn add_metrics(&self, metrics: &mut GroupMetrics) {
+    fn add_metrics(&self, _: Now, metrics: &mut GroupMetrics) {
         metrics.offsets += self.committed().offset_count();
         for state in self.states() {
             metrics.groups += 1;

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use ottla_coordinator::{CoordinatorError, Now, PersistToken};
+use ottla_coordinator::{CoordinatorError, PersistToken};
 use ottla_types::{LeaderEpoch, Offset};
 
 use crate::{
-    machine::{Entry, StateMachine},
+    machine::{Context, Entry, StateMachine},
     tail::{DecodedBatch, Position},
     work::Ticket,
 };
@@ -75,7 +75,7 @@ impl<R> Writes<R> {
     /// Applies finished appends in order and reports each completed write to the state machine.
     pub(super) fn apply<S: StateMachine<Record = R>>(
         &mut self,
-        now: Now,
+        cx: Context<'_>,
         epoch: Option<LeaderEpoch>,
         state: &mut ReplayedState<S>,
     ) {
@@ -94,7 +94,7 @@ impl<R> Writes<R> {
             if let Ok(base) = result {
                 let offset = base.plus(i64::try_from(entries.len()).unwrap_or(i64::MAX));
                 let end = Position { offset, epoch };
-                state.replay(now, [DecodedBatch { end, entries }]);
+                state.replay(cx.now, [DecodedBatch { end, entries }]);
             }
             // A write that spans batches is the first write of the next batch.
             let continued = self.appends.front().and_then(|next| next.tokens.first());
@@ -103,7 +103,7 @@ impl<R> Writes<R> {
                 if continued != Some(&token) {
                     state
                         .machine
-                        .on_persisted(now, token, error.map_or(Ok(()), Err));
+                        .on_persisted(cx, token, error.map_or(Ok(()), Err));
                 } else if let Some(error) = error {
                     self.errors.insert(token, error);
                 }

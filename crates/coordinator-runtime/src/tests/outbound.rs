@@ -73,7 +73,12 @@ impl StateMachine for Ids {
             .push(Effect::Persist(PersistToken(token.0), vec![id]));
     }
 
-    fn on_persisted(&mut self, _: Now, token: PersistToken, result: Result<(), CoordinatorError>) {
+    fn on_persisted(
+        &mut self,
+        _: Context<'_>,
+        token: PersistToken,
+        result: Result<(), CoordinatorError>,
+    ) {
         let reply = result.map(|()| self.stored.clone()).map_err(Into::into);
         self.effects.push(Effect::Reply(ReplyToken(token.0), reply));
     }

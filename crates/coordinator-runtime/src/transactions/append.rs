@@ -1,0 +1,58 @@
+//! Appends a coordinator's markers to the partitions that this broker leads.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use ottla_broker::{Acks, BrokerHandle, ProduceEntry, ProduceError, Produced, TxnCheck};
+use ottla_coordinator::transaction::{Marker, MarkerResult};
+use ottla_records::EndTransaction;
+use ottla_types::WallClockMs;
+
+use crate::service::wall_clock;
+
+use super::config::WRITE_TIMEOUT_MS;
+
+/// Builds the control batch of a marker, to be produced with acks=all.
+#[must_use]
+pub fn marker_entry(marker: &Marker, now: WallClockMs) -> ProduceEntry {
+    let end = EndTransaction {
+        commit: marker.commit,
+        coordinator_epoch: marker.coordinator_epoch.get(),
+    };
+    let check = TxnCheck::Marker {
+        leader_epoch: marker.leader_epoch,
+        sequence: marker.sequence,
+    };
+    let producer = marker.producer;
+    ProduceEntry::marker(
+        marker.partition,
+        producer.id,
+        producer.epoch,
+        end,
+        now,
+        check,
+    )
+}
+
+/// Converts the result of a marker's append.
+#[must_use]
+pub fn marker_result(result: &Result<Produced, ProduceError>) -> MarkerResult {
+    match result {
+        // A partition accepts a newer producer epoch only when the older transaction has ended.
+        Ok(_) | Err(ProduceError::InvalidProducerEpoch) => MarkerResult::Written,
+        // A fenced coordinator also retries, until the metadata deposes it.
+        Err(_) => MarkerResult::Retry,
+    }
+}
+
+pub(super) async fn append_markers(broker: &BrokerHandle, markers: &[Marker]) -> Vec<MarkerResult> {
+    let now = wall_clock();
+    let entries = markers
+        .iter()
+        .map(|marker| marker_entry(marker, now))
+        .collect();
+    let deadline = Instant::now() + Duration::from_millis(WRITE_TIMEOUT_MS);
+    let results = broker.produce(entries, Acks::All, deadline).await;
+    results.iter().map(marker_result).collect()
+}

@@ -1,0 +1,150 @@
+//! The calling side of the transaction streams between brokers.
+//!
+//! A stream is opened by the first call to a peer. When it breaks, its calls fail and the next call
+//! opens a new one. The callers own retries and backoff.
+
+use std::{collections::HashMap, error::Error, sync::Arc, time::Duration};
+
+use parking_lot::Mutex;
+use tokio::{
+    sync::{mpsc, oneshot},
+    time::{Instant, timeout, timeout_at},
+};
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use tracing::debug;
+
+use ottla_broker::BrokerHandle;
+use ottla_rpc::transactions::{
+    Call, Outcome, Reply, call::Body, transactions_client::TransactionsClient,
+};
+use ottla_types::BrokerId;
+
+/// Maximum number of unanswered calls on one stream.
+pub(super) const CALLS_MAX: usize = 8_192;
+/// The connect timeout, and the interval and timeout of HTTP/2 pings.
+const LIVENESS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The unanswered calls of a stream by id; `None` once the stream has ended.
+type Waiters = Mutex<Option<HashMap<u64, oneshot::Sender<Reply>>>>;
+
+struct Stream {
+    address: String,
+    calls: mpsc::Sender<Call>,
+    waiters: Arc<Waiters>,
+    last_id: u64,
+}
+
+/// This broker's streams to the other brokers.
+pub(super) struct Peers {
+    pub(super) broker: BrokerHandle,
+    pub(super) stop: CancellationToken,
+    pub(super) tasks: TaskTracker,
+    streams: Mutex<HashMap<BrokerId, Stream>>,
+}
+
+impl Peers {
+    pub(super) fn new(broker: BrokerHandle) -> Peers {
+        Peers {
+            broker,
+            stop: CancellationToken::new(),
+            tasks: TaskTracker::new(),
+            streams: Mutex::default(),
+        }
+    }
+
+    /// Calls a peer and returns exactly `count` outcomes. Without a valid reply by the deadline,
+    /// all are [`Outcome::Retry`].
+    pub(super) async fn call(
+        &self,
+        peer: BrokerId,
+        body: Body,
+        count: usize,
+        deadline: Instant,
+    ) -> Vec<Outcome> {
+        let reply = async {
+            timeout_at(deadline, self.send(peer, body)?)
+                .await
+                .ok()?
+                .ok()
+        };
+        let outcomes = reply
+            .await
+            .map(|reply| reply.outcomes().collect::<Vec<_>>());
+        outcomes
+            .filter(|outcomes| outcomes.len() == count)
+            .unwrap_or_else(|| vec![Outcome::Retry; count])
+    }
+
+    fn send(&self, peer: BrokerId, body: Body) -> Option<oneshot::Receiver<Reply>> {
+        let image = self.broker.image();
+        let address = &image.broker(peer)?.replication_address;
+        let mut streams = self.streams.lock();
+        let is_usable =
+            |stream: &Stream| stream.address == *address && stream.waiters.lock().is_some();
+        if !streams.get(&peer).is_some_and(is_usable) {
+            streams.insert(peer, self.open(address.clone()));
+        }
+        let stream = streams.get_mut(&peer)?;
+        let mut waiters = stream.waiters.lock();
+        let waiters = waiters
+            .as_mut()
+            .filter(|waiters| waiters.len() < CALLS_MAX)?;
+        stream.last_id += 1;
+        let (id, body) = (stream.last_id, Some(body));
+        stream.calls.try_send(Call { id, body }).ok()?;
+        let (sender, receiver) = oneshot::channel();
+        waiters.insert(id, sender);
+        Some(receiver)
+    }
+
+    fn open(&self, address: String) -> Stream {
+        let (calls, queued) = mpsc::channel(CALLS_MAX);
+        let waiters = Arc::new(Mutex::new(Some(HashMap::new())));
+        let stream = Stream {
+            address: address.clone(),
+            calls,
+            waiters: Arc::clone(&waiters),
+            last_id: 0,
+        };
+        let stop = self.stop.clone();
+        self.tasks.spawn(async move {
+            let ended = stop
+                .run_until_cancelled(exchange(&address, queued, &waiters))
+                .await;
+            waiters.lock().take();
+            if let Some(Err(error)) = ended {
+                debug!(address, %error, "transaction stream failed");
+            }
+        });
+        stream
+    }
+}
+
+/// Connects, sends the queued calls and delivers the replies, until the stream ends.
+async fn exchange(
+    address: &str,
+    mut queued: mpsc::Receiver<Call>,
+    waiters: &Waiters,
+) -> Result<(), Box<dyn Error + Send + Sync>> {
+    let channel = ottla_rpc::endpoint(address)?
+        .connect_timeout(LIVENESS_TIMEOUT)
+        .http2_keep_alive_interval(LIVENESS_TIMEOUT)
+        .keep_alive_timeout(LIVENESS_TIMEOUT)
+        .connect()
+        .await?;
+    let mut client = TransactionsClient::new(channel);
+    let calls = futures::stream::poll_fn(move |cx| queued.poll_recv(cx));
+    let mut replies = timeout(LIVENESS_TIMEOUT, client.exchange(calls))
+        .await??
+        .into_inner();
+    while let Some(reply) = replies.message().await? {
+        let waiter = waiters
+            .lock()
+            .as_mut()
+            .and_then(|waiters| waiters.remove(&reply.id));
+        if let Some(waiter) = waiter {
+            drop(waiter.send(reply));
+        }
+    }
+    Ok(())
+}
