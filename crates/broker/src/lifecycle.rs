@@ -5,6 +5,7 @@ use std::{io, sync::Arc, thread::JoinHandle, time::Duration};
 use futures::{FutureExt as _, Stream, StreamExt as _};
 use tokio::{net::TcpStream, task::spawn_blocking};
 use tokio_util::sync::CancellationToken;
+use tonic::service::Routes;
 use tracing::{error, info};
 use uuid::Uuid;
 
@@ -37,14 +38,11 @@ pub struct Broker {
 
 impl Broker {
     /// Starts a broker. It registers immediately and recovers its logs in the background, so bind
-    /// the Kafka listeners first. `followers` yields the accepted replication connections.
+    /// the Kafka listeners first. Call [`Broker::serve_peers`] next.
     ///
     /// # Errors
     /// See [`StartError`]. Later failures are logged and show in [`BrokerHandle::state`].
-    pub async fn start(
-        config: BrokerConfig,
-        followers: impl Stream<Item = TcpStream> + Send + 'static,
-    ) -> Result<Broker, StartError> {
+    pub async fn start(config: BrokerConfig) -> Result<Broker, StartError> {
         let cleaner_threads = (config.cleaner_settings)(&Image::default()).threads;
         let platform = Platform {
             clock: Clock::new(),
@@ -66,9 +64,8 @@ impl Broker {
         parts.register(Uuid::new_v4());
         parts.shared.link.start(stop_link.clone())?;
 
-        let mut tasks = parts.background_tasks(recover_with_retries(Arc::clone(&parts)).boxed());
-        let listener = serve_replication(Arc::clone(&parts.peers.streams), followers);
-        tasks.push(("replication listener", listener.boxed()));
+        let tasks = parts.background_tasks(recover_with_retries(Arc::clone(&parts)).boxed());
+
         for (name, task) in tasks {
             let stop = parts.stop.clone();
             parts
@@ -80,6 +77,23 @@ impl Broker {
             shards,
             stop_link,
         })
+    }
+
+    /// Serves replication and the given gRPC `services` on the connections of other brokers.
+    pub fn serve_peers(
+        &self,
+        connections: impl Stream<Item = TcpStream> + Send + 'static,
+        services: Routes,
+    ) {
+        let streams = Arc::clone(&self.parts.peers.streams);
+        let listener = vital(
+            "replication listener",
+            serve_replication(streams, services, connections),
+        );
+        let stop = self.parts.stop.clone();
+        self.parts
+            .tasks
+            .spawn(stop.run_until_cancelled_owned(listener));
     }
 
     /// Returns a cloneable handle for sending requests to the broker.
@@ -164,6 +178,7 @@ async fn recover_with_retries(parts: Arc<Parts>) -> Option<Recovered> {
 
 async fn serve_replication(
     streams: Arc<FollowerStreams>,
+    services: Routes,
     followers: impl Stream<Item = TcpStream> + Send + 'static,
 ) {
     let service = ReplicateService::new(ReplicationService { streams }, FOLLOWER_MESSAGE_BYTES_MAX);
@@ -177,6 +192,7 @@ async fn serve_replication(
         .max_frame_size(HTTP2_FRAME_BYTES_MAX)
         .http2_keepalive_interval(Some(Duration::from_secs(2)))
         .http2_keepalive_timeout(Some(Duration::from_secs(2)))
+        .add_routes(services)
         .add_service(service);
     if let Err(error) = server.serve_with_incoming(incoming).await {
         error!(%error, "replication listener");

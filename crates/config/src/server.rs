@@ -39,6 +39,8 @@ pub struct ServerConfig {
     pub topics: TopicCreationConfig,
     /// Consumer group settings.
     pub groups: GroupConfig,
+    /// Transaction coordinator settings.
+    pub transactions: TransactionConfig,
     /// Log storage settings.
     pub storage: StorageConfig,
     /// Replication settings.
@@ -153,6 +155,25 @@ pub struct GroupConfig {
     pub offsets_topic_replication_factor: Option<i16>,
     /// `offsets.topic.segment.bytes`.
     pub offsets_topic_segment_bytes: u32,
+}
+
+/// Transaction coordinator settings.
+#[derive(Clone, Debug, PartialEq)]
+pub struct TransactionConfig {
+    /// `transaction.max.timeout.ms`.
+    pub max_timeout_ms: i32,
+    /// `transactional.id.expiration.ms`.
+    pub id_expiration_ms: u64,
+    /// `transaction.remove.expired.transaction.cleanup.interval.ms`.
+    pub remove_expired_interval_ms: u64,
+    /// `transaction.state.log.num.partitions`.
+    pub state_log_num_partitions: i32,
+    /// `transaction.state.log.replication.factor`; `None` is min(3, registered brokers).
+    pub state_log_replication_factor: Option<i16>,
+    /// `transaction.state.log.min.isr`.
+    pub state_log_min_isr: i32,
+    /// `transaction.state.log.segment.bytes`.
+    pub state_log_segment_bytes: u64,
 }
 
 /// Log storage settings.

@@ -12,7 +12,8 @@ use crate::{
     roles::Roles,
     server::{
         ClusterConfig, ConnectionLimits, GroupConfig, NetworkConfig, ReplicationConfig,
-        ServerConfig, StorageConfig, ThreadConfig, TopicCreationConfig, parse_overrides_per_ip,
+        ServerConfig, StorageConfig, ThreadConfig, TopicCreationConfig, TransactionConfig,
+        parse_overrides_per_ip,
     },
     statics::StaticConfig,
     text::{parse_bool, split_list},
@@ -56,6 +57,7 @@ impl ServerConfig {
                 default_replication_factor: values.optional("default.replication.factor"),
             },
             groups: values.groups(),
+            transactions: values.transactions(),
             storage: StorageConfig {
                 log_retention_check_interval_ms: values.number("log.retention.check.interval.ms"),
                 log_flush_offset_checkpoint_interval_ms: values
@@ -258,6 +260,19 @@ impl Values<'_> {
                 .number("max.incremental.fetch.session.cache.slots"),
             max_request_partition_size_limit: self.number("max.request.partition.size.limit"),
             request_timeout_ms: self.number("request.timeout.ms"),
+        }
+    }
+
+    fn transactions(&self) -> TransactionConfig {
+        TransactionConfig {
+            max_timeout_ms: self.number("transaction.max.timeout.ms"),
+            id_expiration_ms: self.number("transactional.id.expiration.ms"),
+            remove_expired_interval_ms: self
+                .number("transaction.remove.expired.transaction.cleanup.interval.ms"),
+            state_log_num_partitions: self.number("transaction.state.log.num.partitions"),
+            state_log_replication_factor: self.optional("transaction.state.log.replication.factor"),
+            state_log_min_isr: self.number("transaction.state.log.min.isr"),
+            state_log_segment_bytes: self.number("transaction.state.log.segment.bytes"),
         }
     }
 

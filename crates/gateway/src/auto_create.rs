@@ -43,6 +43,18 @@ async fn create(shared: &Shared, name: &str, deadline: Instant) {
         );
         return;
     }
+    if name == topic_names::TRANSACTIONS_TOPIC {
+        let found = shared
+            .transactions
+            .coordinator()
+            .find_coordinator(name, deadline)
+            .await;
+        tracing::debug!(
+            ?found,
+            "metadata request triggered creation of the transaction topic"
+        );
+        return;
+    }
     let topics = &shared.config.server.topics;
     let command = Command::CreateTopics {
         topics: vec![CreateTopic {

@@ -7,7 +7,7 @@ use tokio::{sync::Semaphore, time::Instant};
 use tokio_util::task::TaskTracker;
 
 use ottla_broker::BrokerHandle;
-use ottla_coordinator_runtime::groups::GroupsHandle;
+use ottla_coordinator_runtime::{groups::GroupsHandle, transactions::TransactionsHandle};
 use ottla_metadata::Image;
 use ottla_wire::{Encodable, RequestHeader, encode_response};
 
@@ -29,6 +29,7 @@ const CONTROLLER_WAIT_MAX: Duration = Duration::from_secs(600);
 pub(crate) struct Shared {
     pub(crate) broker: BrokerHandle,
     pub(crate) groups: GroupsHandle,
+    pub(crate) transactions: TransactionsHandle,
     pub(crate) config: GatewayConfig,
     pub(crate) metrics: Arc<GatewayMetrics>,
     pub(crate) sessions: FetchSessions,
@@ -64,6 +65,10 @@ impl RequestContext {
 
     pub(crate) fn groups(&self) -> &GroupsHandle {
         &self.shared.groups
+    }
+
+    pub(crate) fn transactions(&self) -> &TransactionsHandle {
+        &self.shared.transactions
     }
 
     pub(crate) fn image(&self) -> Arc<Image> {

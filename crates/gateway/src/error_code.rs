@@ -8,7 +8,7 @@ use ottla_broker::{
     ListOffsetsError, NotServed, ProduceError,
 };
 use ottla_config::AlterBrokerError;
-use ottla_coordinator_runtime::groups::GroupError;
+use ottla_coordinator_runtime::{groups::GroupError, transactions::TxnError};
 use ottla_metadata::CommandError;
 use ottla_records::InvalidBatch;
 use ottla_wire::ErrorCode;
@@ -207,6 +207,35 @@ pub(crate) fn sync_group(error: &GroupError) -> ErrorCode {
         ErrorCode::RebalanceInProgress
     } else {
         group(error)
+    }
+}
+
+/// Returns the Kafka error code for a transaction coordinator error.
+pub(crate) fn transaction(error: TxnError) -> ErrorCode {
+    match error {
+        TxnError::Coordinator(error) => group(&error.into()),
+        TxnError::Concurrent => ErrorCode::ConcurrentTransactions,
+        // The coordinator's metadata lags. Clients retry this code in every transaction API.
+        TxnError::UnknownPartition => ErrorCode::CoordinatorLoadInProgress,
+        TxnError::InvalidTransactionalId => ErrorCode::InvalidRequest,
+        TxnError::InvalidTimeout => ErrorCode::InvalidTransactionTimeout,
+        TxnError::InvalidProducerIdMapping => ErrorCode::InvalidProducerIdMapping,
+        TxnError::ProducerFenced => ErrorCode::ProducerFenced,
+        TxnError::InvalidState => ErrorCode::InvalidTxnState,
+        TxnError::Abortable => ErrorCode::TransactionAbortable,
+        TxnError::NotFound => ErrorCode::TransactionalIdNotFound,
+    }
+}
+
+/// Returns the Produce error code for a batch that failed its transaction verification (KIP-890).
+pub(crate) fn verification(error: TxnError, version: i16) -> ErrorCode {
+    match error {
+        TxnError::ProducerFenced => ErrorCode::InvalidProducerEpoch,
+        TxnError::Abortable if version < 11 => ErrorCode::InvalidTxnState,
+        TxnError::Concurrent if version >= 12 => ErrorCode::ConcurrentTransactions,
+        // Producers do not expect coordinator errors. They retry this code on the same broker.
+        error if error.is_retriable() => ErrorCode::NotEnoughReplicas,
+        error => transaction(error),
     }
 }
 

@@ -17,7 +17,7 @@ use tracing::Instrument as _;
 
 use ottla_broker::BrokerHandle;
 use ottla_config::{ConnectionLimits, NetworkConfig};
-use ottla_coordinator_runtime::groups::GroupsHandle;
+use ottla_coordinator_runtime::{groups::GroupsHandle, transactions::TransactionsHandle};
 
 use crate::{
     GatewayConfig,
@@ -72,6 +72,7 @@ impl Gateway {
     pub fn start(
         broker: BrokerHandle,
         groups: GroupsHandle,
+        transactions: TransactionsHandle,
         config: GatewayConfig,
         listeners: Vec<GatewayListener>,
         shutdown: CancellationToken,
@@ -83,6 +84,7 @@ impl Gateway {
         let shared = Arc::new(Shared {
             broker,
             groups,
+            transactions,
             config,
             metrics: Arc::new(GatewayMetrics::new(listeners.len(), apis)),
             sessions: FetchSessions::new(slots),

@@ -21,6 +21,8 @@ use crate::{
     peer::Peer,
 };
 
+mod add_offsets_to_txn;
+mod add_partitions_to_txn;
 mod alter_configs;
 mod alter_partition_reassignments;
 mod api_versions;
@@ -42,7 +44,9 @@ mod describe_log_dirs;
 mod describe_producers;
 mod describe_quorum;
 mod describe_topic_partitions;
+mod describe_transactions;
 mod elect_leaders;
+mod end_txn;
 mod fetch;
 mod find_coordinator;
 mod heartbeat;
@@ -54,6 +58,7 @@ mod list_config_resources;
 mod list_groups;
 mod list_offsets;
 mod list_partition_reassignments;
+mod list_transactions;
 mod logger_changes;
 mod metadata;
 mod offset_commit;
@@ -65,6 +70,7 @@ mod strays;
 mod sync_group;
 mod unregister_broker;
 mod update_features;
+mod write_txn_markers;
 
 pub(crate) use produce::METADATA_WAITS_MAX;
 
@@ -121,6 +127,10 @@ pub(crate) static ROUTES: &[Route] = routes! {
     DeleteRecords 0..=2 => delete_records;
     InitProducerId 0..=5 => init_producer_id;
     OffsetForLeaderEpoch 2..=4 => offset_for_leader_epoch;
+    AddPartitionsToTxn 0..=3 => add_partitions_to_txn;
+    AddOffsetsToTxn 0..=4 => add_offsets_to_txn;
+    EndTxn 0..=5 => end_txn;
+    WriteTxnMarkers 1..=1 => write_txn_markers;
     DescribeAcls 1..=3 => describe_acls;
     CreateAcls 1..=3 => create_acls;
     DeleteAcls 1..=3 => delete_acls;
@@ -139,6 +149,8 @@ pub(crate) static ROUTES: &[Route] = routes! {
     DescribeCluster 0..=2 => describe_cluster;
     DescribeProducers 0..=0 => describe_producers;
     UnregisterBroker 0..=0 => unregister_broker;
+    DescribeTransactions 0..=0 => describe_transactions;
+    ListTransactions 0..=2 => list_transactions;
     ListConfigResources 0..=1 => list_config_resources;
     DescribeTopicPartitions 0..=0 => describe_topic_partitions;
 };

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
+use ottla_coordinator_runtime::transactions::{Producer, TxnError};
 use ottla_metadata::{Image, PartitionRecord, TopicImage};
 use ottla_types::{BrokerId, PartitionId, PartitionIndex, TopicId};
 use ottla_wire::{ErrorCode, TopicKey, messages};
@@ -72,4 +73,13 @@ pub(crate) fn offline_replicas(image: &Image, state: &PartitionRecord) -> Vec<me
 /// Converts broker ids to the type used in Kafka messages.
 pub(crate) fn wire_ids<'a>(ids: impl IntoIterator<Item = &'a BrokerId>) -> Vec<messages::BrokerId> {
     ids.into_iter().map(|id| id.get().into()).collect()
+}
+
+/// Returns the producer of a transactional request. A negative id or epoch gets the same error as
+/// any other value that does not match the coordinator's.
+pub(crate) fn producer(id: i64, epoch: i16) -> Result<Producer, TxnError> {
+    if id < 0 {
+        return Err(TxnError::InvalidProducerIdMapping);
+    }
+    Producer::new(id, epoch).ok_or(TxnError::ProducerFenced)
 }

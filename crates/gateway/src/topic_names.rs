@@ -1,10 +1,12 @@
 //! The names of Kafka's internal topics.
 
+pub(crate) use ottla_coordinator_runtime::transactions::TRANSACTIONS_TOPIC;
+
 /// The internal topic that stores group metadata and committed offsets.
 pub(crate) const OFFSETS_TOPIC: &str = "__consumer_offsets";
 /// The reserved name of Kafka's KRaft metadata log. Ottla never creates a topic with this name.
 pub(crate) const METADATA_TOPIC: &str = "__cluster_metadata";
-const INTERNAL: [&str; 3] = [OFFSETS_TOPIC, "__transaction_state", "__share_group_state"];
+const INTERNAL: [&str; 3] = [OFFSETS_TOPIC, TRANSACTIONS_TOPIC, "__share_group_state"];
 
 /// Returns whether a topic is internal, and therefore not writable by ordinary clients.
 pub(crate) fn is_internal(name: &str) -> bool {

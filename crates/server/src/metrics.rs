@@ -16,7 +16,7 @@ use std::fmt;
 
 use ottla_broker::MetricsSnapshot;
 use ottla_controller::ControllerMetrics;
-use ottla_coordinator_runtime::groups::GroupMetrics;
+use ottla_coordinator_runtime::{groups::GroupMetrics, transactions::TransactionMetrics};
 use ottla_gateway::GatewaySnapshot;
 use prometheus_client::{
     collector::Collector,
@@ -30,6 +30,7 @@ pub(crate) struct NodeMetrics {
     pub(crate) started_at_seconds: f64,
     pub(crate) broker: Option<MetricsSnapshot>,
     pub(crate) groups: Option<GroupMetrics>,
+    pub(crate) transactions: Option<TransactionMetrics>,
     pub(crate) gateway: Option<GatewaySnapshot>,
     pub(crate) controller: Option<ControllerMetrics>,
 }
@@ -54,6 +55,9 @@ impl Collector for NodeMetrics {
         }
         if let Some(stats) = &self.groups {
             broker::groups(encoder, stats)?;
+        }
+        if let Some(stats) = &self.transactions {
+            broker::transactions(encoder, stats)?;
         }
         if let Some(stats) = &self.gateway {
             gateway::encode(encoder, stats)?;

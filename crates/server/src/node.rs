@@ -8,7 +8,10 @@ use std::{
 use ottla_broker::{Broker, BrokerConfig, BrokerHandle, BrokerState};
 use ottla_config::{QuorumConfig, ServerConfig};
 use ottla_controller::{Controller, ControllerHandle};
-use ottla_coordinator_runtime::groups::{Groups, GroupsHandle};
+use ottla_coordinator_runtime::{
+    groups::{Groups, GroupsHandle},
+    transactions::{Transactions, TransactionsHandle},
+};
 use ottla_gateway::{Gateway, GatewayConfig, GatewayListener, GatewayMetrics, Loggers};
 use parking_lot::Mutex;
 use tokio::{
@@ -44,6 +47,7 @@ pub(crate) struct Node {
     controller: Option<Controller>,
     broker: Option<Broker>,
     groups: Option<Groups>,
+    transactions: Option<Transactions>,
     gateway: Option<Gateway>,
     shutdown: CancellationToken,
     tasks: TaskTracker,
@@ -67,6 +71,7 @@ impl Node {
             controller: None,
             broker: None,
             groups: None,
+            transactions: None,
             gateway: None,
             shutdown: CancellationToken::new(),
             tasks: TaskTracker::new(),
@@ -168,26 +173,35 @@ impl Node {
     ) -> Result<(), ExitReason> {
         let (replication, mut accepted) = mpsc::channel(FOLLOWERS_QUEUED_MAX);
         let followers = futures::stream::poll_fn(move |cx| accepted.poll_recv(cx));
-        let started = Broker::start(config, followers).await;
+        let started = Broker::start(config).await;
         let broker = started.map_err(|error| ExitReason::Start(with_causes(&error)))?;
         let groups = Groups::start(
             Arc::new(broker.handle()),
             wiring::groups_config(&self.config),
             CancellationToken::new(),
         );
+        let transactions =
+            Transactions::start(broker.handle(), wiring::transactions_config(&self.config));
+        broker.serve_peers(followers, transactions.routes());
         let gateway = start_gateway(
             &self.config,
             broker.handle(),
             groups.handle(),
+            transactions.handle(),
             clients,
             &replication,
             loggers,
         );
         self.state.groups.lock().replace(groups.handle());
+        self.state
+            .transactions
+            .lock()
+            .replace(transactions.handle());
         self.state.broker.lock().replace(broker.handle());
         self.state.gateway.lock().replace(gateway.metrics());
         self.broker = Some(broker);
         self.groups = Some(groups);
+        self.transactions = Some(transactions);
         self.gateway = Some(gateway);
         Ok(())
     }
@@ -254,6 +268,9 @@ impl Node {
         if let Some(gateway) = self.gateway.take() {
             gateway.stop().await;
         }
+        if let Some(transactions) = self.transactions.take() {
+            transactions.stop().await;
+        }
         if let Some(groups) = self.groups.take() {
             groups.stop().await;
         }
@@ -293,6 +310,7 @@ fn start_gateway(
     config: &Arc<ServerConfig>,
     broker: BrokerHandle,
     groups: GroupsHandle,
+    transactions: TransactionsHandle,
     clients: Vec<Bound>,
     replication: &mpsc::Sender<TcpStream>,
     loggers: Arc<dyn Loggers>,
@@ -313,7 +331,14 @@ fn start_gateway(
     }
     let mut config = GatewayConfig::new(Arc::clone(config));
     config.loggers = loggers;
-    Gateway::start(broker, groups, config, listeners, CancellationToken::new())
+    Gateway::start(
+        broker,
+        groups,
+        transactions,
+        config,
+        listeners,
+        CancellationToken::new(),
+    )
 }
 
 /// Handles used by the HTTP endpoints, set as each role starts.
@@ -323,6 +348,7 @@ struct NodeState {
     controller: Mutex<Option<ControllerHandle>>,
     broker: Mutex<Option<BrokerHandle>>,
     groups: Mutex<Option<GroupsHandle>>,
+    transactions: Mutex<Option<TransactionsHandle>>,
     gateway: Mutex<Option<Arc<GatewayMetrics>>>,
 }
 
@@ -342,6 +368,7 @@ impl NodeState {
             controller: Mutex::new(None),
             broker: Mutex::new(None),
             groups: Mutex::new(None),
+            transactions: Mutex::new(None),
             gateway: Mutex::new(None),
         }
     }
@@ -389,6 +416,11 @@ impl NodeStatus for NodeState {
                 .as_ref()
                 .map(BrokerHandle::metrics_snapshot),
             groups: self.groups.lock().as_ref().map(GroupsHandle::metrics),
+            transactions: self
+                .transactions
+                .lock()
+                .as_ref()
+                .map(|handle| handle.coordinator().metrics()),
             gateway: self.gateway.lock().as_deref().map(GatewayMetrics::snapshot),
             controller: self
                 .controller

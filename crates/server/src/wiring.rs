@@ -3,5 +3,5 @@
 mod broker;
 mod controller;
 
-pub(crate) use broker::{broker_config, groups_config};
+pub(crate) use broker::{broker_config, groups_config, transactions_config};
 pub(crate) use controller::controller_config;

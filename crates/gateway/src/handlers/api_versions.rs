@@ -12,9 +12,10 @@ use super::{CountErrors, File, ROUTES, Route, count, route};
 use crate::{connection::Response, context::RequestContext};
 
 /// The supported features, each with its minimum and maximum level.
-const SUPPORTED: [(&str, i16, i16); 2] = [
+const SUPPORTED: [(&str, i16, i16); 3] = [
     ("metadata.version", 7, 27),
     ("eligible.leader.replicas.version", 0, 1),
+    ("transaction.version", 0, 2),
 ];
 
 /// Returns the minimum and maximum supported level of a feature.

@@ -33,6 +33,11 @@ pub(super) async fn handle(
                 ErrorCode::InvalidPartitions,
                 "cannot add partitions to the offsets topic: groups would lose their offsets",
             )
+        } else if topic.name.as_str() == topic_names::TRANSACTIONS_TOPIC {
+            reject(
+                ErrorCode::InvalidPartitions,
+                "cannot add partitions to the transaction topic: open transactions would hang",
+            )
         } else {
             Ok(command(topic))
         }

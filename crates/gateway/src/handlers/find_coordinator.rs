@@ -1,5 +1,8 @@
-//! FindCoordinator: returns the broker that coordinates a group.
+//! FindCoordinator: returns the broker that coordinates a group or a transactional id.
 
+use std::time::Duration;
+
+use ottla_metadata::Image;
 use ottla_types::BrokerId;
 use ottla_wire::{
     ErrorCode, StrBytes,
@@ -10,11 +13,14 @@ use ottla_wire::{
 };
 
 use super::{CountErrors, count};
-use crate::{context::RequestContext, endpoints::live_endpoint, error_code};
+use crate::{context::RequestContext, endpoints::live_endpoint};
 
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
 const SHARE: i8 = 2;
+
+/// Maximum time to wait for the successor of a transaction coordinator that appears to be dead.
+const ELECTION_WAIT: Duration = Duration::from_millis(500);
 
 pub(super) async fn handle(
     cx: &RequestContext,
@@ -49,24 +55,23 @@ struct Found {
 type Rejection = (ErrorCode, &'static str);
 
 async fn find(cx: &RequestContext, key_type: i8, key: &str) -> Result<Found, Rejection> {
-    match key_type {
-        GROUP => {}
-        TRANSACTION => {
-            let message = "transactions are not served by this broker yet";
-            return Err((ErrorCode::UnsupportedVersion, message));
-        }
+    let found = match key_type {
+        GROUP => cx
+            .groups()
+            .find_coordinator(key, cx.default_deadline())
+            .await
+            .ok(),
+        TRANSACTION => transaction_coordinator(cx, key).await,
         SHARE => {
             let message = "share groups are not served by this broker yet";
             return Err((ErrorCode::UnsupportedVersion, message));
         }
         _ => return Err((ErrorCode::InvalidRequest, "unknown coordinator type")),
-    }
-    let found = cx
-        .groups()
-        .find_coordinator(key, cx.default_deadline())
-        .await;
-    let node_id =
-        found.map_err(|error| (error_code::group(&error), "coordinator not available"))?;
+    };
+    let node_id = found.ok_or((
+        ErrorCode::CoordinatorNotAvailable,
+        "coordinator not available",
+    ))?;
     let image = cx.image();
     let (_, endpoint) = live_endpoint(&image, node_id, &cx.peer.listener).ok_or((
         ErrorCode::CoordinatorNotAvailable,
@@ -77,6 +82,22 @@ async fn find(cx: &RequestContext, key_type: i8, key: &str) -> Result<Found, Rej
         host: endpoint.host.clone(),
         port: endpoint.port,
     })
+}
+
+/// Returns the coordinator of a transactional id. If its replica stream has just broken, waits for
+/// the election, so that the client does not back off from a dead broker (ADR 4).
+async fn transaction_coordinator(cx: &RequestContext, key: &str) -> Option<BrokerId> {
+    let coordinator = cx.transactions().coordinator();
+    coordinator
+        .find_coordinator(key, cx.default_deadline())
+        .await
+        .ok()?;
+    let current = |image: &Image| coordinator.topic().coordinator_for(image, key);
+    let is_settled = |image: &Image| !current(image).is_some_and(|id| cx.broker().is_suspect(id));
+    cx.broker()
+        .image_until(is_settled, cx.arrived + ELECTION_WAIT)
+        .await;
+    current(&cx.image())
 }
 
 fn coordinator(key: StrBytes, found: Result<Found, Rejection>) -> Coordinator {

@@ -1,42 +1,53 @@
-//! InitProducerId: allocates an id for an idempotent producer (KIP-98). Transactions are
-//! unsupported.
+//! InitProducerId: allocates an id for an idempotent producer, or starts a new epoch of a
+//! transactional id (KIP-98, KIP-360).
 
+use ottla_coordinator_runtime::transactions::{InitProducer, Producer, TxnError};
+use ottla_types::ProducerEpoch;
 use ottla_wire::{
     ErrorCode,
     messages::{InitProducerIdRequest, InitProducerIdResponse, ProducerId},
 };
 
 use super::{CountErrors, count};
-use crate::context::RequestContext;
+use crate::{context::RequestContext, error_code};
 
 pub(super) async fn handle(
     cx: &RequestContext,
     request: InitProducerIdRequest,
 ) -> InitProducerIdResponse {
-    let response = InitProducerIdResponse::default();
-    let reject = |response: InitProducerIdResponse, code: ErrorCode| {
-        response
-            .with_error_code(code.code())
-            .with_producer_id(ProducerId(-1))
-            .with_producer_epoch(-1)
+    let (code, id, epoch) = match init(cx, request).await {
+        Ok(producer) => (ErrorCode::None, producer.id.get(), producer.epoch.get()),
+        Err(code) => (code, -1, -1),
     };
-    match request.transactional_id.as_ref().map(|id| id.as_str()) {
-        Some("") => return reject(response, ErrorCode::InvalidRequest),
-        Some(_) => return reject(response, ErrorCode::UnsupportedVersion),
-        None => {}
-    }
+    InitProducerIdResponse::default()
+        .with_error_code(code.code())
+        .with_producer_id(ProducerId(id))
+        .with_producer_epoch(epoch)
+}
+
+async fn init(cx: &RequestContext, request: InitProducerIdRequest) -> Result<Producer, ErrorCode> {
     if (request.producer_id.0 < 0) != (request.producer_epoch < 0) {
-        return reject(response, ErrorCode::InvalidRequest);
+        return Err(ErrorCode::InvalidRequest);
     }
-    match cx.broker().next_producer_id().await {
-        Ok(id) => response
-            .with_producer_id(ProducerId(id.get()))
-            .with_producer_epoch(0),
-        Err(error) => {
+    let Some(transactional_id) = request.transactional_id else {
+        let id = cx.broker().next_producer_id().await.map_err(|error| {
             tracing::warn!(%error, "allocate producer id");
             // Kafka returns the same retriable error while it waits for a block of producer ids.
-            reject(response, ErrorCode::CoordinatorLoadInProgress)
-        }
+            ErrorCode::CoordinatorLoadInProgress
+        })?;
+        return Ok(Producer {
+            id,
+            epoch: ProducerEpoch::ZERO,
+        });
+    };
+    let call = InitProducer {
+        transactional_id: transactional_id.to_string(),
+        timeout_ms: request.transaction_timeout_ms,
+        current: Producer::new(request.producer_id.0, request.producer_epoch),
+    };
+    match cx.transactions().coordinator().call(call).await {
+        Err(TxnError::ProducerFenced) if cx.version() < 4 => Err(ErrorCode::InvalidProducerEpoch),
+        result => result.map_err(error_code::transaction),
     }
 }
 

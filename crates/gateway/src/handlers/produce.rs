@@ -15,7 +15,7 @@ use ottla_metadata::{Image, TopicImage};
 use ottla_records::{BatchHeader, InvalidBatch, RecordError};
 use ottla_types::{PartitionId, PartitionIndex, TopicId};
 use ottla_wire::{
-    DecodeError, ErrorCode, NodeEndpoint, ProduceRequest, TopicKey,
+    DecodeError, ErrorCode, NodeEndpoint, ProduceRequest, StrBytes, TopicKey,
     messages::{
         BrokerId, ProduceResponse, TopicName,
         produce_response::{
@@ -27,6 +27,7 @@ use ottla_wire::{
 
 use super::{CountErrors, File, count};
 mod topics;
+mod transaction;
 mod validate;
 
 use crate::{
@@ -59,7 +60,14 @@ pub(super) fn admit(cx: RequestContext, body: BytesMut) -> Result<Call<File>, De
     }
     let validation = Validation::begin(ResolvedRequest::new(&cx, request, topics));
     if validation.is_done() {
-        return Ok(Call::Admitted(validation.finish(|| false).enqueue(cx)));
+        let valid = validation.finish(|| false);
+        return Ok(if valid.has_transactional_batches() {
+            Call::Admitting(Box::new(|permit| {
+                Box::pin(verify_and_enqueue(cx, valid, permit))
+            }))
+        } else {
+            Call::Admitted(valid.enqueue(cx))
+        });
     }
     Ok(Call::Admitting(Box::new(|permit| {
         Box::pin(validate_and_enqueue(cx, validation, permit))
@@ -74,18 +82,14 @@ async fn validate_and_enqueue(
     permit: MemoryPermit,
 ) -> Admitted<File> {
     if validation.is_done() {
-        let response = validation.finish(|| false).enqueue(cx);
-        return Admitted { response, permit };
+        return verify_and_enqueue(cx, validation.finish(|| false), permit).await;
     }
     let shared = &cx.shared;
     let validated = run_with_permit(&shared.decompressions, &shared.tasks, permit, |abandoned| {
         validation.finish(|| abandoned.is_cancelled())
     });
     match validated.await {
-        Ok((valid, permit)) => Admitted {
-            response: valid.enqueue(cx),
-            permit,
-        },
+        Ok((valid, permit)) => verify_and_enqueue(cx, valid, permit).await,
         Err(error) => {
             tracing::error!(%error, "validate batches");
             Admitted {
@@ -96,12 +100,25 @@ async fn validate_and_enqueue(
     }
 }
 
+async fn verify_and_enqueue(
+    cx: RequestContext,
+    mut valid: ValidatedRequest,
+    permit: MemoryPermit,
+) -> Admitted<File> {
+    if valid.has_transactional_batches() {
+        valid.verify_transaction(&cx).await;
+    }
+    let response = valid.enqueue(cx);
+    Admitted { response, permit }
+}
+
 /// A Produce request whose partitions are resolved but whose batches are not yet validated.
 struct ResolvedRequest {
     version: i16,
     /// The required acknowledgements, or `None` if the request's `acks` is not 0, 1 or -1.
     acks: Option<Acks>,
     timeout_ms: i32,
+    transactional_id: Option<StrBytes>,
     topics: Vec<TopicKey>,
     slots: Vec<PartitionEntry>,
 }
@@ -211,6 +228,7 @@ impl ResolvedRequest {
             version: cx.version(),
             acks,
             timeout_ms: request.timeout_ms,
+            transactional_id: request.transactional_id,
             topics,
             slots,
         }
@@ -255,6 +273,7 @@ struct ValidatedRequest {
     acks: Acks,
     needs_response: bool,
     timeout_ms: i32,
+    transactional_id: Option<StrBytes>,
     topics: Vec<TopicKey>,
     /// The topic index, partition index and validation result of each partition. The `Ok` results
     /// correspond to `entries`, in order.

@@ -3,7 +3,7 @@
 use std::{fmt, time::Duration};
 
 use ottla_broker::MetricsSnapshot;
-use ottla_coordinator_runtime::groups::GroupMetrics;
+use ottla_coordinator_runtime::{groups::GroupMetrics, transactions::TransactionMetrics};
 use prometheus_client::encoding::DescriptorEncoder;
 
 use super::encode::{gauge_family, metrics};
@@ -178,6 +178,23 @@ pub(super) fn groups(encoder: &mut DescriptorEncoder, groups: &GroupMetrics) -> 
             "Groups in state Empty.";
         gauge "kafka_coordinator_group_groupmetadatamanager_numoffsets" = groups.offsets,
             "Committed offsets of the groups coordinated by this broker.";
+    }
+}
+
+pub(super) fn transactions(
+    encoder: &mut DescriptorEncoder,
+    stats: &TransactionMetrics,
+) -> fmt::Result {
+    metrics! { encoder;
+        gauge "ottla_transactions_ids" = stats.transactional_ids,
+            "Transactional ids coordinated by this broker.";
+        gauge "ottla_transactions_open" = stats.open,
+            "Ongoing or completing transactions coordinated by this broker.";
+        gauge "ottla_transactions_oldest_open_seconds"
+            = Duration::from_millis(stats.oldest_open_ms).as_secs_f64(),
+            "Age of the oldest ongoing or completing transaction coordinated by this broker.";
+        gauge "ottla_transactions_pending_markers" = stats.pending_markers,
+            "Commit and abort markers that partition leaders have not yet acknowledged.";
     }
 }
 

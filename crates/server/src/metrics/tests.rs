@@ -26,6 +26,7 @@ fn page(api: &'static str) -> String {
         started_at_seconds: 1.0,
         broker: Some(Default::default()),
         groups: Some(Default::default()),
+        transactions: Some(Default::default()),
         gateway: Some(gateway),
         controller: Some(Default::default()),
     };

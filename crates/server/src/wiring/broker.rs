@@ -1,4 +1,4 @@
-//! Builds the broker and group coordinator configurations from the node's configuration.
+//! Builds the broker and coordinator configurations from the node's configuration.
 
 use std::sync::Arc;
 
@@ -8,7 +8,10 @@ use ottla_broker::{
 use ottla_config::{
     CleanerConfig, QuorumConfig, ServerConfig, TimestampType, TopicConfig, address,
 };
-use ottla_coordinator_runtime::groups::{GroupsConfig, OFFSETS_TOPIC};
+use ottla_coordinator_runtime::{
+    groups::{GroupsConfig, OFFSETS_TOPIC},
+    transactions::{TRANSACTIONS_TOPIC, TransactionsConfig, TxnRules},
+};
 use ottla_metadata::{ConfigResource, Endpoint, SecurityProtocol};
 use ottla_records::TimestampType as RecordTimestampType;
 use ottla_storage::{CompactionConfig, LogConfig};
@@ -112,9 +115,9 @@ fn topic_settings(server: &Arc<ServerConfig>) -> TopicSettingsOf {
         let producer_id_expiration_ms =
             server.producer_id_expiration_ms(broker_configs, cluster_configs);
         let mut log = log_config(&config, producer_id_expiration_ms);
-        // Never apply retention to `__consumer_offsets`, whatever its config: only the group
-        // coordinator may expire offsets (G-8).
-        log.cleanup_delete &= topic != OFFSETS_TOPIC;
+        // Never apply retention to a coordinator's topic, whatever its config: only the
+        // coordinator may expire its state (G-8).
+        log.cleanup_delete &= ![OFFSETS_TOPIC, TRANSACTIONS_TOPIC].contains(&topic);
         TopicSettings {
             log,
             flush_mode: config.flush_mode(),
@@ -187,5 +190,23 @@ pub(crate) fn groups_config(server: &ServerConfig) -> GroupsConfig {
         offsets_batch_bytes_max: usize::try_from(topic_defaults.max_message_bytes)
             .unwrap_or(usize::MAX),
         ..GroupsConfig::default()
+    }
+}
+
+pub(crate) fn transactions_config(server: &ServerConfig) -> TransactionsConfig {
+    let (transactions, groups) = (&server.transactions, groups_config(server));
+    TransactionsConfig {
+        rules: TxnRules {
+            timeout_ms_max: transactions.max_timeout_ms,
+            id_expiration_ms: transactions.id_expiration_ms,
+            batch_bytes_max: groups.offsets_batch_bytes_max,
+        },
+        expiry_interval_ms: transactions.remove_expired_interval_ms,
+        partitions: transactions.state_log_num_partitions,
+        replication_factor: transactions.state_log_replication_factor,
+        min_isr: transactions.state_log_min_isr,
+        segment_bytes: transactions.state_log_segment_bytes,
+        brokers_expected: groups.brokers_expected,
+        ..TransactionsConfig::default()
     }
 }

@@ -132,7 +132,8 @@ impl Cluster {
             stream.set_nodelay(true).unwrap();
             Some((stream, listener))
         });
-        let broker = Broker::start(config, followers).await.unwrap();
+        let broker = Broker::start(config).await.unwrap();
+        broker.serve_peers(followers, tonic::service::Routes::default());
         self.brokers.insert(id, broker);
     }
 

@@ -63,6 +63,7 @@ impl Validation {
                 acks: plan.acks.unwrap_or(Acks::None),
                 needs_response: plan.acks != Some(Acks::None),
                 timeout_ms: plan.timeout_ms,
+                transactional_id: plan.transactional_id,
                 topics: plan.topics,
                 entries: Vec::with_capacity(plan.slots.len()),
                 retriable: Vec::new(),
@@ -112,13 +113,6 @@ impl Validation {
     ) -> Result<PartitionId, Rejection> {
         let (id, batch) = (target.id, target.records);
         let header = admitted.map_err(|error| self.reject(id, &batch, error))?;
-        if header.attributes.is_transactional() {
-            let message = "transactions are not served by this broker yet";
-            return Err(Rejection {
-                message: Some(message.to_owned()),
-                ..ErrorCode::InvalidRecord.into()
-            });
-        }
         self.valid.entries.push(ProduceEntry {
             id,
             batch,
@@ -209,6 +203,7 @@ mod tests {
             version: 9,
             acks: Some(Acks::All),
             timeout_ms: 1_000,
+            transactional_id: None,
             topics: Vec::new(),
             slots: slots.collect(),
         };

@@ -1,0 +1,37 @@
+//! AddOffsetsToTxn: registers a group's partition of `__consumer_offsets` with a transaction
+//! (transaction version 1).
+
+use ottla_wire::{
+    ErrorCode,
+    messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse},
+};
+
+use super::{CountErrors, add_partitions_to_txn::add, count};
+use crate::context::RequestContext;
+
+pub(super) async fn handle(
+    cx: &RequestContext,
+    request: AddOffsetsToTxnRequest,
+) -> AddOffsetsToTxnResponse {
+    // Create the offsets topic if needed: clients look up the group coordinator only afterwards.
+    let (groups, group_id) = (cx.groups(), &request.group_id);
+    drop(
+        groups
+            .find_coordinator(group_id, cx.default_deadline())
+            .await,
+    );
+    let code = match groups.topic().partition_for(&cx.image(), group_id) {
+        Some((partition, _)) => {
+            let producer = (request.producer_id.0, request.producer_epoch);
+            add(cx, &request.transactional_id, producer, vec![partition]).await
+        }
+        None => ErrorCode::CoordinatorLoadInProgress,
+    };
+    AddOffsetsToTxnResponse::default().with_error_code(code.code())
+}
+
+impl CountErrors for AddOffsetsToTxnResponse {
+    fn count_errors(&self) -> usize {
+        count([self.error_code])
+    }
+}

@@ -1,0 +1,95 @@
+//! AddPartitionsToTxn: registers partitions with a transaction (transaction version 1).
+//!
+//! Versions 4 and later are for calls between Kafka brokers. Ottla's brokers use gRPC for those.
+
+use ottla_coordinator_runtime::transactions::{AddPartitions, TxnError};
+use ottla_types::PartitionId;
+use ottla_wire::{
+    ErrorCode,
+    messages::{
+        AddPartitionsToTxnRequest, AddPartitionsToTxnResponse,
+        add_partitions_to_txn_response::{
+            AddPartitionsToTxnPartitionResult, AddPartitionsToTxnTopicResult,
+        },
+    },
+};
+
+use super::{CountErrors, count};
+use crate::{context::RequestContext, error_code, lookup};
+
+pub(super) async fn handle(
+    cx: &RequestContext,
+    request: AddPartitionsToTxnRequest,
+) -> AddPartitionsToTxnResponse {
+    let image = cx.image();
+    let topics = &request.v3_and_below_topics;
+    let resolve = |topic: &str, index| lookup::partition_by_name(&image, topic, index);
+    let partitions: Result<Vec<_>, _> = topics
+        .iter()
+        .flat_map(|topic| {
+            topic
+                .partitions
+                .iter()
+                .map(|index| resolve(&topic.name, *index))
+        })
+        .collect();
+    let code = match partitions {
+        Ok(partitions) => {
+            let producer = (
+                request.v3_and_below_producer_id.0,
+                request.v3_and_below_producer_epoch,
+            );
+            add(
+                cx,
+                &request.v3_and_below_transactional_id,
+                producer,
+                partitions,
+            )
+            .await
+        }
+        Err(_) => ErrorCode::OperationNotAttempted,
+    };
+    let rows = topics.iter().map(|topic| {
+        let partitions = topic.partitions.iter().map(|index| {
+            let code = resolve(&topic.name, *index).err().unwrap_or(code);
+            AddPartitionsToTxnPartitionResult::default()
+                .with_partition_index(*index)
+                .with_partition_error_code(code.code())
+        });
+        AddPartitionsToTxnTopicResult::default()
+            .with_name(topic.name.clone())
+            .with_results_by_partition(partitions.collect())
+    });
+    AddPartitionsToTxnResponse::default().with_results_by_topic_v3_and_below(rows.collect())
+}
+
+/// Adds partitions on this broker's coordinator, for AddPartitionsToTxn or AddOffsetsToTxn.
+pub(super) async fn add(
+    cx: &RequestContext,
+    transactional_id: &str,
+    (producer_id, producer_epoch): (i64, i16),
+    partitions: Vec<PartitionId>,
+) -> ErrorCode {
+    let added = async {
+        let call = AddPartitions {
+            transactional_id: transactional_id.to_owned(),
+            producer: lookup::producer(producer_id, producer_epoch)?,
+            partitions,
+            verify_only: false,
+        };
+        cx.transactions().coordinator().call(call).await
+    };
+    match added.await {
+        Ok(_) => ErrorCode::None,
+        Err(TxnError::ProducerFenced) if cx.version() < 2 => ErrorCode::InvalidProducerEpoch,
+        Err(error) => error_code::transaction(error),
+    }
+}
+
+impl CountErrors for AddPartitionsToTxnResponse {
+    fn count_errors(&self) -> usize {
+        let topics = self.results_by_topic_v3_and_below.iter();
+        let partitions = topics.flat_map(|topic| &topic.results_by_partition);
+        count(partitions.map(|partition| partition.partition_error_code))
+    }
+}

@@ -1,0 +1,62 @@
+//! DescribeTransactions: returns the state of transactional ids on their coordinator (KIP-664).
+
+use std::collections::BTreeSet;
+
+use ottla_coordinator_runtime::transactions::{DescribeTransaction, TxnMetadata};
+use ottla_wire::messages::{
+    DescribeTransactionsRequest, DescribeTransactionsResponse, ProducerId, TopicName,
+    describe_transactions_response::{TopicData, TransactionState},
+};
+
+use super::{CountErrors, count};
+use crate::{context::RequestContext, error_code};
+
+/// Maximum number of concurrent coordinator calls for one request.
+const CALLS_MAX: usize = 256;
+
+pub(super) async fn handle(
+    cx: &RequestContext,
+    request: DescribeTransactionsRequest,
+) -> DescribeTransactionsResponse {
+    // Describe a repeated id once, so that a small request cannot cause a huge response.
+    let (mut ids, mut seen) = (request.transactional_ids, BTreeSet::new());
+    ids.retain(|id| seen.insert(id.clone()));
+    let mut rows = Vec::with_capacity(ids.len());
+    for ids in ids.chunks(CALLS_MAX) {
+        let calls = ids
+            .iter()
+            .map(|id| DescribeTransaction {
+                transactional_id: id.to_string(),
+            })
+            .collect();
+        let results = cx.transactions().coordinator().call_all(calls).await;
+        for (id, result) in ids.iter().zip(results) {
+            let row = result.map(row).unwrap_or_else(|error| {
+                TransactionState::default().with_error_code(error_code::transaction(error).code())
+            });
+            rows.push(row.with_transactional_id(id.clone()));
+        }
+    }
+    DescribeTransactionsResponse::default().with_transaction_states(rows)
+}
+
+fn row(txn: TxnMetadata) -> TransactionState {
+    let topics = txn.partitions.into_iter().map(|(topic, partitions)| {
+        TopicData::default()
+            .with_topic(TopicName(topic.into()))
+            .with_partitions(partitions.iter().map(|index| index.get()).collect())
+    });
+    TransactionState::default()
+        .with_transaction_state(txn.state.as_str().into())
+        .with_transaction_timeout_ms(txn.timeout_ms)
+        .with_transaction_start_time_ms(txn.started_at.map_or(-1, |time| time.0))
+        .with_producer_id(ProducerId(txn.producer.id.get()))
+        .with_producer_epoch(txn.producer.epoch.get())
+        .with_topics(topics.collect())
+}
+
+impl CountErrors for DescribeTransactionsResponse {
+    fn count_errors(&self) -> usize {
+        count(self.transaction_states.iter().map(|row| row.error_code))
+    }
+}

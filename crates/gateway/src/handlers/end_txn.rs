@@ -1,0 +1,41 @@
+//! EndTxn: commits or aborts a transaction. Responds once the decision is durable; the markers
+//! follow.
+
+use ottla_coordinator_runtime::transactions::{EndTxn, TxnError};
+use ottla_wire::{
+    ErrorCode,
+    messages::{EndTxnRequest, EndTxnResponse, ProducerId},
+};
+
+use super::{CountErrors, count};
+use crate::{context::RequestContext, error_code, lookup};
+
+pub(super) async fn handle(cx: &RequestContext, request: EndTxnRequest) -> EndTxnResponse {
+    let bump_epoch = cx.version() >= 5;
+    let ended = async {
+        let call = EndTxn {
+            transactional_id: request.transactional_id.to_string(),
+            producer: lookup::producer(request.producer_id.0, request.producer_epoch)?,
+            commit: request.committed,
+            bump_epoch,
+        };
+        cx.transactions().coordinator().call(call).await
+    };
+    let response = EndTxnResponse::default();
+    match ended.await {
+        Ok(next) if bump_epoch => response
+            .with_producer_id(ProducerId(next.id.get()))
+            .with_producer_epoch(next.epoch.get()),
+        Ok(_) => response,
+        Err(TxnError::ProducerFenced) if cx.version() < 2 => {
+            response.with_error_code(ErrorCode::InvalidProducerEpoch.code())
+        }
+        Err(error) => response.with_error_code(error_code::transaction(error).code()),
+    }
+}
+
+impl CountErrors for EndTxnResponse {
+    fn count_errors(&self) -> usize {
+        count([self.error_code])
+    }
+}

@@ -1,0 +1,115 @@
+//! ListTransactions: lists the transactional ids that this broker coordinates (KIP-664, KIP-994,
+//! KIP-1152).
+
+use std::collections::BTreeSet;
+
+use regex::{Regex, RegexBuilder};
+
+use ottla_coordinator_runtime::transactions::{TxnMetadata, TxnState};
+use ottla_wire::{
+    ErrorCode,
+    messages::{
+        ListTransactionsRequest, ListTransactionsResponse, ProducerId, TransactionalId,
+        list_transactions_response::TransactionState,
+    },
+};
+
+use super::{CountErrors, count};
+use crate::{clock::wall_clock, context::RequestContext, error_code};
+
+/// Transient states of Kafka's coordinator. They are valid filters and match nothing.
+const UNUSED_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
+/// Maximum length of a transactional id pattern, which bounds the memory for parsing it.
+const PATTERN_BYTES_MAX: usize = 4_096;
+/// Maximum size of a compiled transactional id pattern.
+const COMPILED_BYTES_MAX: usize = 4 << 20;
+
+pub(super) async fn handle(
+    cx: &RequestContext,
+    request: ListTransactionsRequest,
+) -> ListTransactionsResponse {
+    let response = ListTransactionsResponse::default();
+    let rows = match list(cx, &request).await {
+        Ok(rows) => rows,
+        Err(code) => return response.with_error_code(code.code()),
+    };
+    let mut unknown = request.state_filters;
+    let known = TxnState::ALL.map(TxnState::as_str);
+    unknown
+        .retain(|name| !known.contains(&name.as_str()) && !UNUSED_STATES.contains(&name.as_str()));
+    response
+        .with_unknown_state_filters(unknown)
+        .with_transaction_states(rows)
+}
+
+async fn list(
+    cx: &RequestContext,
+    request: &ListTransactionsRequest,
+) -> Result<Vec<TransactionState>, ErrorCode> {
+    let matches = filter(request);
+    let rows = cx.transactions().coordinator().scan(move |coordinator| {
+        let matching = coordinator.committed(None).filter(|(_, txn)| matches(txn));
+        matching.map(|(id, txn)| row(id, txn)).collect()
+    });
+    let mut rows = rows.await.map_err(error_code::transaction)?;
+    let Some(pattern) = request
+        .transactional_id_pattern
+        .clone()
+        .filter(|text| !text.is_empty())
+    else {
+        return Ok(rows);
+    };
+    // The client controls the cost of the pattern, so keep it off the async workers.
+    let filtered = cx.shared.tasks.spawn_blocking(move || {
+        let regex = compile(&pattern).ok_or(ErrorCode::InvalidRegularExpression)?;
+        rows.retain(|row| regex.is_match(&row.transactional_id));
+        Ok(rows)
+    });
+    filtered.await.unwrap_or(Err(ErrorCode::UnknownServerError))
+}
+
+/// Returns the predicate for the request's state, producer id and duration filters.
+fn filter(request: &ListTransactionsRequest) -> impl Fn(&TxnMetadata) -> bool + use<> {
+    let (mut states, names) = (TxnState::ALL.to_vec(), &request.state_filters);
+    states.retain(|state| {
+        names.is_empty() || names.iter().any(|name| name.as_str() == state.as_str())
+    });
+    let producers: BTreeSet<i64> = request.producer_id_filters.iter().map(|id| id.0).collect();
+    let (now, duration_ms) = (wall_clock(), request.duration_filter);
+    move |txn| {
+        // As in Kafka, an id without a start time counts as started at time -1.
+        let started_at = txn.started_at.map_or(-1, |time| time.0);
+        states.contains(&txn.state)
+            && (producers.is_empty() || producers.contains(&txn.producer.id.get()))
+            && (duration_ms < 0 || now.0.saturating_sub(started_at) > duration_ms)
+    }
+}
+
+/// Compiles a pattern that must match a whole transactional id.
+fn compile(pattern: &str) -> Option<Regex> {
+    if pattern.len() > PATTERN_BYTES_MAX {
+        return None;
+    }
+    let build = |text: &str| {
+        RegexBuilder::new(text)
+            .size_limit(COMPILED_BYTES_MAX)
+            .build()
+            .ok()
+    };
+    // Check the pattern alone first, because the added group could balance stray parentheses.
+    build(pattern)?;
+    build(&format!("^(?:{pattern})$"))
+}
+
+fn row(transactional_id: &str, txn: &TxnMetadata) -> TransactionState {
+    TransactionState::default()
+        .with_transactional_id(TransactionalId(transactional_id.to_owned().into()))
+        .with_producer_id(ProducerId(txn.producer.id.get()))
+        .with_transaction_state(txn.state.as_str().into())
+}
+
+impl CountErrors for ListTransactionsResponse {
+    fn count_errors(&self) -> usize {
+        count([self.error_code])
+    }
+}

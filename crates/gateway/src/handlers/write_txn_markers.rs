@@ -1,0 +1,87 @@
+//! WriteTxnMarkers: lets an operator abort a hanging transaction on a partition (KIP-664).
+//!
+//! Coordinators send their markers over gRPC. A commit marker is rejected here, because only a
+//! coordinator may decide to commit (T-2).
+
+use ottla_broker::{Acks, ProduceEntry, TxnCheck};
+use ottla_coordinator_runtime::transactions::Producer;
+use ottla_records::EndTransaction;
+use ottla_wire::{
+    ErrorCode,
+    messages::{
+        WriteTxnMarkersRequest, WriteTxnMarkersResponse,
+        write_txn_markers_request::WritableTxnMarker,
+        write_txn_markers_response::{
+            WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
+        },
+    },
+};
+
+use super::{CountErrors, count};
+use crate::{clock::wall_clock, context::RequestContext, error_code, lookup};
+
+pub(super) async fn handle(
+    cx: &RequestContext,
+    request: WriteTxnMarkersRequest,
+) -> WriteTxnMarkersResponse {
+    let mut response = WriteTxnMarkersResponse::default();
+    for marker in &request.markers {
+        let mut marker_row =
+            WritableTxnMarkerResult::default().with_producer_id(marker.producer_id);
+        for topic in &marker.topics {
+            let mut topic_row =
+                WritableTxnMarkerTopicResult::default().with_name(topic.name.clone());
+            for index in &topic.partition_indexes {
+                let error = abort(cx, marker, &topic.name, *index).await.err();
+                let row = WritableTxnMarkerPartitionResult::default()
+                    .with_partition_index(*index)
+                    .with_error_code(error.unwrap_or(ErrorCode::None).code());
+                topic_row.partitions.push(row);
+            }
+            marker_row.topics.push(topic_row);
+        }
+        response.markers.push(marker_row);
+    }
+    response
+}
+
+async fn abort(
+    cx: &RequestContext,
+    marker: &WritableTxnMarker,
+    topic: &str,
+    partition: i32,
+) -> Result<(), ErrorCode> {
+    let id = lookup::partition_by_name(&cx.image(), topic, partition)?;
+    let producer = Producer::new(marker.producer_id.0, marker.producer_epoch)
+        .filter(|_| !marker.transaction_result)
+        .ok_or(ErrorCode::InvalidRequest)?;
+    let end = EndTransaction {
+        commit: false,
+        coordinator_epoch: marker.coordinator_epoch,
+    };
+    let entry = ProduceEntry::marker(
+        id,
+        producer.id,
+        producer.epoch,
+        end,
+        wall_clock(),
+        TxnCheck::None,
+    );
+    for result in cx
+        .broker()
+        .produce(vec![entry], Acks::All, cx.default_deadline())
+        .await
+    {
+        result.map_err(|error| error_code::produce(&error))?;
+    }
+    tracing::info!(topic, partition, producer_id = %producer.id, "operator aborted a transaction");
+    Ok(())
+}
+
+impl CountErrors for WriteTxnMarkersResponse {
+    fn count_errors(&self) -> usize {
+        let topics = self.markers.iter().flat_map(|marker| &marker.topics);
+        let partitions = topics.flat_map(|topic| &topic.partitions);
+        count(partitions.map(|partition| partition.error_code))
+    }
+}
