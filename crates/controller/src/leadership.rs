@@ -122,18 +122,33 @@ impl Leadership {
         }
     }
 
+    /// Forms a new cluster, or finalizes the features that an existing cluster predates.
     async fn bootstrap(&self) -> Result<(), ProposeError> {
-        if self.cluster.read(|image, _| image.cluster_id.is_some()) {
-            return Ok(());
-        }
-        let cluster_id = self.cluster_id.clone().unwrap_or_else(random_cluster_id);
         let features = BTreeMap::from([
             ("metadata.version".to_owned(), METADATA_VERSION),
             ("eligible.leader.replicas.version".to_owned(), 1),
+            ("transaction.version".to_owned(), 2),
         ]);
-        tracing::info!(%cluster_id, "bootstrapping a new cluster");
+        let (existing_id, is_current) = self.cluster.read(|image, _| {
+            let is_current = features
+                .keys()
+                .all(|name| image.features.contains_key(name));
+            (image.cluster_id.clone(), is_current)
+        });
+        if is_current {
+            return Ok(());
+        }
+        let is_new = existing_id.is_none();
+        let cluster_id = existing_id
+            .or_else(|| self.cluster_id.clone())
+            .unwrap_or_else(random_cluster_id);
+        if is_new {
+            tracing::info!(%cluster_id, "bootstrapping a new cluster");
+        } else {
+            tracing::info!(?features, "finalizing new features");
+        }
         // Write the initial configs first, because the cluster id marks the bootstrap as complete.
-        if !self.initial_cluster_configs.is_empty() {
+        if is_new && !self.initial_cluster_configs.is_empty() {
             let ops = self.initial_cluster_configs.iter();
             let ops = ops.map(|(key, value)| (key.clone(), AlterConfigOp::Set(value.clone())));
             self.alter(ConfigResource::ClusterDefault, ops.collect())

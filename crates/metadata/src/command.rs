@@ -24,7 +24,8 @@ pub enum Command {
     /// Changes nothing. An image that includes a barrier includes every change committed before the
     /// barrier was sent.
     Barrier,
-    /// Sets the cluster id and the feature levels of a newly formed quorum.
+    /// Sets the cluster id and the feature levels of a newly formed quorum. On an existing cluster
+    /// with the same id, only finalizes the features that have no level yet.
     Bootstrap {
         /// The cluster's id.
         cluster_id: String,

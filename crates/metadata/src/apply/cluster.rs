@@ -18,14 +18,13 @@ impl Draft<'_> {
         features: &BTreeMap<String, i16>,
         formation_id: Uuid,
     ) -> Outcome {
-        match &self.image.cluster_id {
-            // This is a retry of the bootstrap command.
-            Some(ours) if ours == cluster_id => return Outcome::Done,
-            Some(ours) => {
-                let expected = ours.clone();
-                return Outcome::Refused(CommandError::InconsistentClusterId { expected });
-            }
-            None => {}
+        if let Some(expected) = self
+            .image
+            .cluster_id
+            .clone()
+            .filter(|ours| ours != cluster_id)
+        {
+            return Outcome::Refused(CommandError::InconsistentClusterId { expected });
         }
         if cluster_id.is_empty() {
             let reason = "the cluster id is empty".to_owned();
@@ -35,15 +34,19 @@ impl Draft<'_> {
             let reason = format!("feature {name} cannot have level {level}");
             return Outcome::Refused(CommandError::InvalidRequest(reason));
         }
-        self.emit(Record::Cluster {
-            cluster_id: cluster_id.to_owned(),
-            formation_id,
-        });
-        for (name, &level) in features {
-            self.emit(Record::Feature {
-                name: name.clone(),
-                level,
+        if self.image.cluster_id.is_none() {
+            self.emit(Record::Cluster {
+                cluster_id: cluster_id.to_owned(),
+                formation_id,
             });
+        }
+        for (name, &level) in features {
+            if !self.image.features.contains_key(name) {
+                self.emit(Record::Feature {
+                    name: name.clone(),
+                    level,
+                });
+            }
         }
         Outcome::Done
     }
