@@ -2,16 +2,29 @@
 
 use tracing::error;
 
-use ottla_broker::{Acks, ProduceEntry, ProduceError};
+use ottla_broker::{Acks, ProduceEntry, ProduceError, TxnCheck};
 use ottla_coordinator::{CoordinatorError, PersistToken};
 use ottla_mutants::{Mutant, active};
 use ottla_records::{BATCH_OVERHEAD, BatchBuilder, BatchHeader};
-use ottla_types::{PartitionId, WallClockMs};
+use ottla_types::{PartitionId, ProducerEpoch, ProducerId, WallClockMs};
 
 use crate::machine::{Entry, StateMachine};
 
 /// Upper bound on the framing that a record adds to its key and value in a batch.
 const RECORD_OVERHEAD_BYTES: usize = 32;
+/// The base sequence of a batch that the log must not deduplicate.
+const NO_SEQUENCE: i32 = -1;
+
+/// The transaction in which a call's records are appended.
+#[derive(Clone, Copy, Debug)]
+pub struct WriteTransaction {
+    /// The id of the transactional producer.
+    pub producer_id: ProducerId,
+    /// The producer's current epoch.
+    pub producer_epoch: ProducerEpoch,
+    /// The result of verifying the partition with the transaction coordinator.
+    pub check: TxnCheck,
+}
 
 /// A record batch that is ready to be appended.
 pub(crate) struct Batch<R> {
@@ -27,6 +40,7 @@ pub(crate) struct Batcher<S: StateMachine> {
     id: PartitionId,
     bytes_max: usize,
     wall: WallClockMs,
+    transaction: Option<WriteTransaction>,
     builder: BatchBuilder,
     entries: Vec<Entry<S::Record>>,
     tokens: Vec<PersistToken>,
@@ -34,11 +48,17 @@ pub(crate) struct Batcher<S: StateMachine> {
 }
 
 impl<S: StateMachine> Batcher<S> {
-    pub(crate) fn new(id: PartitionId, bytes_max: usize, wall: WallClockMs) -> Batcher<S> {
+    pub(crate) fn new(
+        id: PartitionId,
+        bytes_max: usize,
+        wall: WallClockMs,
+        transaction: Option<WriteTransaction>,
+    ) -> Batcher<S> {
         Batcher {
             id,
             bytes_max,
             wall,
+            transaction,
             builder: BatchBuilder::new(wall.0),
             entries: Vec::new(),
             tokens: Vec::new(),
@@ -68,7 +88,10 @@ impl<S: StateMachine> Batcher<S> {
             }
             self.builder
                 .push(self.wall.0, Some(&key), value.as_deref(), &[]);
-            self.entries.push(Entry::Record(record));
+            self.entries.push(match self.transaction {
+                Some(transaction) => Entry::Transactional(transaction.producer_id, record),
+                None => Entry::Record(record),
+            });
             if self.tokens.last() != Some(&token) {
                 self.tokens.push(token);
             }
@@ -85,14 +108,26 @@ impl<S: StateMachine> Batcher<S> {
         if self.entries.is_empty() {
             return;
         }
-        let batch = std::mem::replace(&mut self.builder, BatchBuilder::new(self.wall.0)).build();
+        let mut builder = std::mem::replace(&mut self.builder, BatchBuilder::new(self.wall.0));
+        if let Some(transaction) = self.transaction {
+            builder = builder
+                .producer(
+                    transaction.producer_id,
+                    transaction.producer_epoch,
+                    NO_SEQUENCE,
+                )
+                .transactional();
+        }
+        let batch = builder.build();
         let header = BatchHeader::parse(&batch).expect("a batch that was just built has a header");
         self.closed.push(Batch {
             encoded: ProduceEntry {
                 id: self.id,
                 batch,
                 header,
-                txn: ottla_broker::TxnCheck::None,
+                txn: self
+                    .transaction
+                    .map_or(TxnCheck::None, |transaction| transaction.check),
             },
             entries: std::mem::take(&mut self.entries),
             tokens: std::mem::take(&mut self.tokens),
@@ -125,11 +160,11 @@ pub(crate) fn write_error(error: &ProduceError) -> CoordinatorError {
         | ProduceError::NoSpace
         | ProduceError::Throttled => CoordinatorError::NotAvailable,
         ProduceError::BatchTooLargeForSegment => CoordinatorError::RecordTooLarge,
-        // Unexpected for a well-formed batch without a producer id.
+        ProduceError::InvalidProducerEpoch => CoordinatorError::ProducerFenced,
+        ProduceError::InvalidTxnState => CoordinatorError::TransactionEnded,
+        // Unexpected for a well-formed batch without sequence numbers.
         ProduceError::OutOfOrderSequence
         | ProduceError::EarlierBatchRejected
-        | ProduceError::InvalidProducerEpoch
-        | ProduceError::InvalidTxnState
         | ProduceError::CoordinatorFenced
         | ProduceError::Corrupt => {
             error!(%error, "append to internal topic rejected");

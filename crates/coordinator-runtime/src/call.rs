@@ -5,7 +5,10 @@ use tracing::error;
 
 use ottla_coordinator::{CoordinatorError, ReplyToken};
 
-use crate::machine::{Context, StateMachine};
+use crate::{
+    batch::WriteTransaction,
+    machine::{Context, StateMachine},
+};
 
 /// One operation of a coordinator. Implementing this trait makes it callable through every driver.
 pub trait Call<S: StateMachine>: Send + 'static {
@@ -31,6 +34,11 @@ pub trait Call<S: StateMachine>: Send + 'static {
     /// Returns the response to give while the partition is loading. With `None` the call waits
     /// briefly for the load to finish and then fails with `LoadInProgress`.
     fn response_while_loading(&self) -> Option<Self::Response> {
+        None
+    }
+
+    /// Returns the transaction for the records that [`Call::serve`] writes, if there is one.
+    fn transaction(&self) -> Option<WriteTransaction> {
         None
     }
 
@@ -139,6 +147,7 @@ pub(crate) enum CallState<R> {
 pub(crate) trait AnyCall<S: StateMachine>: Send {
     fn key(&self) -> &str;
     fn waits_for_load(&self) -> bool;
+    fn transaction(&self) -> Option<WriteTransaction>;
     fn serve(
         self: Box<Self>,
         machine: &mut S,
@@ -157,6 +166,10 @@ struct Envelope<S: StateMachine, C: Call<S>> {
 impl<S: StateMachine, C: Call<S>> AnyCall<S> for Envelope<S, C> {
     fn key(&self) -> &str {
         self.call.key()
+    }
+
+    fn transaction(&self) -> Option<WriteTransaction> {
+        self.call.transaction()
     }
 
     fn waits_for_load(&self) -> bool {

@@ -324,7 +324,7 @@ mod tests {
             state.apply(NOW, record(group, 0));
             state.apply(NOW, record(group, 1));
         }
-        state.apply_transactional(ProducerId(4), record(1, 1));
+        state.apply_transactional(NOW, ProducerId(4), record(1, 1));
         state
     }
 
@@ -376,7 +376,7 @@ mod tests {
     #[test]
     fn a_transaction_that_commits_during_a_checkpoint_survives_a_restart() {
         let mut state = state();
-        state.apply_transactional(ProducerId(5), record(0, 7));
+        state.apply_transactional(NOW, ProducerId(5), record(0, 7));
         let mut draft = begin(&state);
         assert_eq!(draft.add(&state), Some(false));
         state.end_transaction(NOW, ProducerId(5), true);
@@ -384,6 +384,30 @@ mod tests {
         let mut restored = restore(decode::<Coordinator>(id(1), &draft.finish()).unwrap());
         restored.end_transaction(NOW, ProducerId(5), true);
         assert_eq!(restored.committed(), state.committed());
+    }
+
+    #[test]
+    fn a_checkpoint_keeps_the_log_order_of_pending_and_plain_offsets() {
+        let commit = |partition, offset| {
+            let mut record = record(0, partition);
+            if let OffsetsRecord::Offset {
+                value: Some(value), ..
+            } = &mut record
+            {
+                value.offset = offset;
+            }
+            record
+        };
+        let mut state = Coordinator::new(GroupRules::default());
+        state.apply_transactional(NOW, ProducerId(2), commit(0, 1));
+        state.apply(NOW, commit(0, 2));
+        state.apply_transactional(NOW, ProducerId(2), commit(1, 1));
+        state.apply_transactional(NOW, ProducerId(1), commit(1, 2));
+        let mut restored = restore(decode::<Coordinator>(id(1), &encode(&state).0).unwrap());
+        restored.end_transaction(NOW, ProducerId(1), true);
+        restored.end_transaction(NOW, ProducerId(2), true);
+        let (_, records) = restored.committed().records_after(None).unwrap();
+        assert_eq!(records, [commit(0, 2), commit(1, 2)]);
     }
 
     #[test]

@@ -10,7 +10,7 @@ use ottla_coordinator::Coordinator;
 use crate::{handle::Handle, service::Service};
 
 pub use self::{
-    calls::{DeleteGroup, DeleteOffsets, DescribeGroup, JoinGroup},
+    calls::{DeleteGroup, DeleteOffsets, DescribeGroup, JoinGroup, TxnCommit},
     config::{GroupsConfig, OFFSETS_TOPIC},
     machine::GroupMetrics,
 };
@@ -18,7 +18,7 @@ pub use ottla_coordinator::{
     CommitPartition, CommitRequest, CommitTopic, CommittedOffset, CommittedTopic, DeletedOffset,
     DescribedMember, FetchOffsetsRequest, FetchedOffset, FetchedTopic, GenerationId,
     GroupDescription, GroupError, GroupListing, GroupState, HeartbeatRequest, JoinRequest, Joined,
-    JoinedMember, LeaveRequest, LeavingMember, Protocol, SyncRequest, Synced,
+    JoinedMember, LeaveRequest, LeavingMember, Protocol, SyncRequest, Synced, check_group_id,
 };
 
 /// The running group coordinator of one broker.

@@ -31,6 +31,7 @@ mod topic;
 pub mod transactions;
 mod work;
 
+pub use batch::WriteTransaction;
 pub use broker::BrokerAccess;
 pub use call::{Call, PendingResponse, Request, Served};
 pub use checkpoint::{DiskJob, DiskResult};

@@ -92,6 +92,12 @@ pub trait StateMachine: Sized + Send + 'static {
         std::iter::empty()
     }
 
+    /// Returns whether applied records wait for a transaction marker. Markers are appended by the
+    /// transaction coordinator, so even an active partition must read them from the log.
+    fn awaits_marker(&self) -> bool {
+        false
+    }
+
     /// Starts serving: this broker leads the partition in `epoch` and has replayed its log.
     fn activate(&mut self, cx: Context<'_>, epoch: LeaderEpoch);
 

@@ -13,7 +13,7 @@ use ottla_mutants::{Mutant, active};
 use ottla_types::{LeaderEpoch, MonotonicMs, Offset, PartitionId};
 
 use crate::{
-    batch::{Batcher, acks},
+    batch::{Batcher, WriteTransaction, acks},
     call::{AnyCall, CallState},
     checkpoint::{Checkpoint, DiskJob},
     machine::StateMachine,
@@ -130,6 +130,11 @@ impl<S: StateMachine> Partition<S> {
     /// Serves a call for a partition that this broker leads according to the metadata.
     pub(crate) fn serve(&mut self, env: &mut Env<S>, call: Box<dyn AnyCall<S>>) {
         let token = ReplyToken(env.ticket(self.id).number);
+        let transaction = call.transaction();
+        if transaction.is_some() {
+            // A transaction's records need their own batches, after those of earlier calls.
+            self.perform_effects(env, None);
+        }
         let state = match self.role {
             Role::Active(..) => call.serve(&mut self.state.machine, env.context(), token),
             Role::Loading(_) => CallState::Done(call.serve_while_loading()),
@@ -140,6 +145,9 @@ impl<S: StateMachine> Partition<S> {
             Role::Standby => return call.reject(CoordinatorError::NotAvailable),
         };
         self.responses.add(env.step, token, state);
+        if transaction.is_some() {
+            self.perform_effects(env, transaction);
+        }
         self.dirty = true;
     }
 
@@ -148,9 +156,7 @@ impl<S: StateMachine> Partition<S> {
         if !std::mem::take(&mut self.dirty) {
             return;
         }
-        if let Role::Active(_, activation) = self.role {
-            self.perform_effects(env, activation);
-        }
+        self.perform_effects(env, None);
         if let Some(epoch) = self.role.epoch()
             && self.responses.needs_confirmation()
         {
@@ -164,9 +170,17 @@ impl<S: StateMachine> Partition<S> {
         }
     }
 
-    fn perform_effects(&mut self, env: &mut Env<S>, activation: Ticket) {
+    fn perform_effects(&mut self, env: &mut Env<S>, transaction: Option<WriteTransaction>) {
+        let Role::Active(_, activation) = self.role else {
+            return;
+        };
         let machine = &mut self.state.machine;
-        let mut batcher = Batcher::<S>::new(self.id, env.config.batch_bytes_max, env.now.wall);
+        let mut batcher = Batcher::<S>::new(
+            self.id,
+            env.config.batch_bytes_max,
+            env.now.wall,
+            transaction,
+        );
         let mut effects = machine.take_effects();
         while !effects.is_empty() {
             for effect in effects {
@@ -194,7 +208,7 @@ impl<S: StateMachine> Partition<S> {
         }
     }
 
-    /// Handles an append's result. Returns true if the log must be read before it can be applied.
+    /// Handles an append's result. Returns true if the log must be read.
     pub(crate) fn on_appended(
         &mut self,
         env: &Env<S>,
@@ -203,7 +217,12 @@ impl<S: StateMachine> Partition<S> {
     ) -> bool {
         self.writes.set_result(ticket, result);
         self.apply_writes(env);
-        self.writes.has_gap()
+        self.writes.has_gap() || self.awaits_marker()
+    }
+
+    /// Returns whether this partition is serving and has records that wait for a marker.
+    pub(crate) fn awaits_marker(&self) -> bool {
+        self.active().is_some_and(S::awaits_marker)
     }
 
     fn apply_writes(&mut self, env: &Env<S>) {
@@ -241,6 +260,7 @@ impl<S: StateMachine> Partition<S> {
     pub(crate) fn read_position(&self, now: MonotonicMs, is_behind: bool) -> Option<Position> {
         let needed = self.active().is_none()
             || self.writes.has_gap()
+            || self.awaits_marker()
             || (is_behind && self.writes.is_empty());
         self.state
             .position
@@ -264,7 +284,7 @@ impl<S: StateMachine> Partition<S> {
                 let progressed = !batches.is_empty();
                 self.state.replay(env.now, batches);
                 self.apply_writes(env);
-                return progressed;
+                return progressed || self.awaits_marker();
             }
             ReadOutcome::OutOfRange { log_start } => {
                 if offset < log_start || status.is_some_and(|status| status.log_end_offset < offset)

@@ -7,3 +7,4 @@ mod failover;
 mod hosting;
 mod outbound;
 mod steps;
+mod txn_offsets;

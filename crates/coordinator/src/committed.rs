@@ -9,7 +9,10 @@ use std::{collections::BTreeMap, ops::Bound};
 
 use ottla_types::{LeaderEpoch, MonotonicMs, PartitionIndex, ProducerId, TopicId, WallClockMs};
 
-use crate::record::{GroupMetadataValue, OffsetCommitValue, OffsetsRecord};
+use crate::{
+    pending::PendingOffsets,
+    record::{GroupMetadataValue, OffsetCommitValue, OffsetsRecord},
+};
 
 /// A group's committed offset for one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -105,13 +108,17 @@ pub struct CommittedState {
     groups: BTreeMap<String, CommittedGroup>,
     /// The number of committed offsets across all groups.
     offset_count: usize,
-    /// The offset commit records of each producer's open transaction, in log order (G-7).
-    open: BTreeMap<ProducerId, Vec<OffsetsRecord>>,
+    pub(crate) pending: PendingOffsets,
 }
 
 impl CommittedState {
     /// Applies a committed non-transactional record.
     pub fn apply(&mut self, now: MonotonicMs, record: OffsetsRecord) {
+        self.pending.supersede(&record);
+        self.store(now, record);
+    }
+
+    fn store(&mut self, now: MonotonicMs, record: OffsetsRecord) {
         match record {
             OffsetsRecord::Offset {
                 group_id,
@@ -162,39 +169,32 @@ impl CommittedState {
 
     /// Buffers a transactional record until the producer's commit or abort marker arrives.
     pub fn apply_transactional(&mut self, producer_id: ProducerId, record: OffsetsRecord) {
-        self.open.entry(producer_id).or_default().push(record);
+        self.pending.add(producer_id, record);
     }
 
     /// Applies the producer's buffered records on commit, or discards them on abort.
     pub fn end_transaction(&mut self, now: MonotonicMs, producer_id: ProducerId, commit: bool) {
-        for record in self.open.remove(&producer_id).unwrap_or_default() {
-            if commit {
-                self.apply(now, record);
-            }
+        for record in self.pending.end(producer_id, commit) {
+            self.store(now, record);
         }
     }
 
     /// Returns whether an open transaction has a pending offset for this group and partition.
     #[must_use]
     pub fn is_unstable(&self, group_id: &str, topic: &str, partition: PartitionIndex) -> bool {
-        self.open.values().flatten().any(|record| match record {
-            OffsetsRecord::Offset {
-                group_id: g,
-                topic: t,
-                partition: p,
-                ..
-            } => g == group_id && t == topic && *p == partition,
-            OffsetsRecord::Group { .. } => false,
-        })
+        self.pending.contains(group_id, topic, partition)
     }
 
     /// Returns whether an open transaction has any pending offset for this group.
     #[must_use]
     pub fn has_open_transaction(&self, group_id: &str) -> bool {
-        self.open.values().flatten().any(|record| match record {
-            OffsetsRecord::Offset { group_id: g, .. } => g == group_id,
-            OffsetsRecord::Group { .. } => false,
-        })
+        self.pending.partitions_of(group_id).next().is_some()
+    }
+
+    /// Returns whether any offset waits for a transaction marker.
+    #[must_use]
+    pub fn has_pending_offsets(&self) -> bool {
+        !self.pending.is_empty()
     }
 
     /// Returns the committed metadata and offsets of one group.
@@ -228,11 +228,9 @@ impl CommittedState {
         Some((group_id, metadata.into_iter().chain(offsets).collect()))
     }
 
-    /// Returns the records of open transactions, in log order for each producer.
+    /// Returns the records of open transactions, in log order for each key.
     pub fn open_records(&self) -> impl Iterator<Item = (ProducerId, &OffsetsRecord)> {
-        self.open
-            .iter()
-            .flat_map(|(producer_id, records)| records.iter().map(|record| (*producer_id, record)))
+        self.pending.records()
     }
 
     /// Returns the number of committed offsets across all groups.

@@ -84,24 +84,34 @@ impl Coordinator {
 
     /// Applies a committed record. The caller passes records in log order.
     pub fn apply(&mut self, now: Now, record: OffsetsRecord) {
-        // An offset commit that timed out can still be committed after its group was dropped, so
-        // recreate the group.
+        self.recreate_group(now, &record);
+        self.committed.apply(now.monotonic, record);
+    }
+
+    /// Recreates the group of an offset commit that timed out and was replicated after the group
+    /// had been dropped.
+    fn recreate_group(&mut self, now: Now, record: &OffsetsRecord) {
         if self.active
             && let OffsetsRecord::Offset {
                 group_id,
                 value: Some(_),
                 ..
-            } = &record
+            } = record
             && !self.groups.contains_key(group_id)
         {
             self.groups
                 .insert(group_id.clone(), Group::new(group_id, now));
         }
-        self.committed.apply(now.monotonic, record);
     }
 
     /// Buffers a replicated record of a transaction that is still open (G-7).
-    pub fn apply_transactional(&mut self, producer_id: ProducerId, record: OffsetsRecord) {
+    pub fn apply_transactional(
+        &mut self,
+        now: Now,
+        producer_id: ProducerId,
+        record: OffsetsRecord,
+    ) {
+        self.recreate_group(now, &record);
         self.committed.apply_transactional(producer_id, record);
     }
 
@@ -122,6 +132,11 @@ impl Coordinator {
                 None => Group::new(group_id, now),
             };
             self.groups.insert(group_id.clone(), group);
+        }
+        for group_id in self.committed.pending.group_ids() {
+            self.groups
+                .entry(group_id.clone())
+                .or_insert_with(|| Group::new(group_id, now));
         }
         let ids: Vec<String> = self.groups.keys().cloned().collect();
         for group_id in ids {
@@ -338,7 +353,8 @@ impl Coordinator {
     fn reschedule_or_remove(&mut self, group_id: &str) {
         let is_unused = |group: &Group| group.is_idle() && !group.had_generation();
         let removable = self.groups.get(group_id).is_some_and(is_unused)
-            && self.committed.group(group_id).is_none();
+            && self.committed.group(group_id).is_none()
+            && !self.committed.has_open_transaction(group_id);
         if removable {
             // This group was never stored. A group that has had a generation is kept instead: its
             // record may still be in flight, and the generation id must not be reused (G-4).

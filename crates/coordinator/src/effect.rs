@@ -50,4 +50,10 @@ pub enum CoordinatorError {
     /// A record does not fit in one batch of the internal topic.
     #[error("the record is too large")]
     RecordTooLarge,
+    /// A transactional write has an older producer epoch than the partition has seen.
+    #[error("the producer epoch is fenced")]
+    ProducerFenced,
+    /// A transaction ended between the verification of its write and the append (KIP-890).
+    #[error("the transaction has ended")]
+    TransactionEnded,
 }

@@ -66,6 +66,12 @@ pub enum GroupError {
     /// The request's record does not fit in one batch of the offsets topic.
     #[error("the record is too large")]
     RecordTooLarge,
+    /// A transactional write has an older producer epoch than the partition has seen.
+    #[error("the producer epoch is fenced")]
+    ProducerFenced,
+    /// A transaction ended between the verification of its write and the append (KIP-890).
+    #[error("the transaction has ended")]
+    TransactionEnded,
 }
 
 impl From<CoordinatorError> for GroupError {
@@ -75,6 +81,8 @@ impl From<CoordinatorError> for GroupError {
             CoordinatorError::LoadInProgress => GroupError::CoordinatorLoadInProgress,
             CoordinatorError::NotCoordinator => GroupError::NotCoordinator,
             CoordinatorError::RecordTooLarge => GroupError::RecordTooLarge,
+            CoordinatorError::ProducerFenced => GroupError::ProducerFenced,
+            CoordinatorError::TransactionEnded => GroupError::TransactionEnded,
         }
     }
 }

@@ -20,6 +20,7 @@ mod error;
 mod generation;
 mod group;
 mod outbox;
+mod pending;
 mod placement;
 mod record;
 mod request;
@@ -39,7 +40,7 @@ pub use record::{
     DecodeError, EncodeError, GroupMetadataValue, MemberMetadata, OffsetCommitValue, OffsetsRecord,
 };
 pub use request::{
-    CommitPartition, CommitRequest, CommitTopic, CommittedTopic, DescribedMember,
+    CommitKind, CommitPartition, CommitRequest, CommitTopic, CommittedTopic, DescribedMember,
     FetchOffsetsRequest, FetchedOffset, FetchedTopic, GroupDescription, GroupListing,
     HeartbeatRequest, JoinRequest, Joined, JoinedMember, LeaveRequest, LeavingMember, Protocol,
     SyncRequest, Synced,

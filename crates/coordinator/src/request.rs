@@ -159,7 +159,16 @@ pub struct CommitTopic {
     pub partitions: Vec<CommitPartition>,
 }
 
-/// An OffsetCommit request.
+/// The API through which offsets are committed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CommitKind {
+    /// OffsetCommit: the offsets take effect once they are replicated.
+    Plain,
+    /// TxnOffsetCommit: the offsets take effect with the transaction's commit marker.
+    Transactional,
+}
+
+/// An OffsetCommit request, or the group's part of a TxnOffsetCommit request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommitRequest {
     /// The group id.

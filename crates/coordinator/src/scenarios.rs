@@ -8,4 +8,5 @@ mod pending_ids;
 mod properties;
 mod size_limit;
 mod static_members;
+mod txn_offsets;
 mod world;

@@ -197,6 +197,8 @@ pub(crate) fn group(error: &GroupError) -> ErrorCode {
         GroupError::OffsetMetadataTooLarge => ErrorCode::OffsetMetadataTooLarge,
         GroupError::UnknownTopicOrPartition => ErrorCode::UnknownTopicOrPartition,
         GroupError::RecordTooLarge => ErrorCode::UnknownServerError,
+        GroupError::ProducerFenced => ErrorCode::InvalidProducerEpoch,
+        GroupError::TransactionEnded => ErrorCode::InvalidTxnState,
     }
 }
 

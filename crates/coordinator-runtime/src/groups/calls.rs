@@ -1,13 +1,14 @@
 //! The calls of the group coordinator, one [`Call`] implementation per operation.
 
 use ottla_coordinator::{
-    CommitRequest, CommittedTopic, Coordinator, DeletedOffset, FetchOffsetsRequest, FetchedTopic,
-    GroupDescription, GroupError, HeartbeatRequest, JoinRequest, Joined, LeaveRequest, Reply,
-    ReplyToken, SyncRequest, Synced, check_group_id,
+    CommitKind, CommitRequest, CommittedTopic, Coordinator, DeletedOffset, FetchOffsetsRequest,
+    FetchedTopic, GroupDescription, GroupError, HeartbeatRequest, JoinRequest, Joined,
+    LeaveRequest, Reply, ReplyToken, SyncRequest, Synced, check_group_id,
 };
 use ottla_types::PartitionIndex;
 
 use crate::{
+    batch::WriteTransaction,
     call::{Call, Served},
     deferred,
     machine::Context,
@@ -119,7 +120,46 @@ impl Call<Coordinator> for CommitRequest {
     }
 
     fn serve(self, groups: &mut Coordinator, cx: Context<'_>, token: ReplyToken) -> Outcome<Self> {
-        groups.commit_offsets(cx.now, &self, &ImageTopics(cx.image), token);
+        groups.commit_offsets(
+            cx.now,
+            &self,
+            CommitKind::Plain,
+            &ImageTopics(cx.image),
+            token,
+        );
+        deferred!(Reply::Commit)
+    }
+}
+
+/// Commits offsets in a transaction. They stay pending until the transaction's marker (G-7).
+pub struct TxnCommit {
+    /// The group, the member and the offsets.
+    pub request: CommitRequest,
+    /// The transaction, which must include the group's offsets partition.
+    pub transaction: WriteTransaction,
+}
+
+impl Call<Coordinator> for TxnCommit {
+    type Response = Vec<CommittedTopic>;
+    const CONFIRM_LEADERSHIP: bool = false;
+
+    fn key(&self) -> &str {
+        &self.request.group_id
+    }
+
+    fn transaction(&self) -> Option<WriteTransaction> {
+        Some(self.transaction)
+    }
+
+    fn serve(self, groups: &mut Coordinator, cx: Context<'_>, token: ReplyToken) -> Outcome<Self> {
+        let topics = ImageTopics(cx.image);
+        groups.commit_offsets(
+            cx.now,
+            &self.request,
+            CommitKind::Transactional,
+            &topics,
+            token,
+        );
         deferred!(Reply::Commit)
     }
 }

@@ -68,7 +68,9 @@ impl StateMachine for Coordinator {
     fn apply(&mut self, now: Now, entry: Entry<OffsetsRecord>) {
         match entry {
             Entry::Record(record) => Coordinator::apply(self, now, record),
-            Entry::Transactional(producer, record) => self.apply_transactional(producer, record),
+            Entry::Transactional(producer, record) => {
+                self.apply_transactional(now, producer, record)
+            }
             Entry::Marker(producer, marker) => self.end_transaction(now, producer, marker.commit),
         }
     }
@@ -79,6 +81,10 @@ impl StateMachine for Coordinator {
 
     fn open_transactions(&self) -> impl Iterator<Item = (ProducerId, &OffsetsRecord)> {
         self.committed().open_records()
+    }
+
+    fn awaits_marker(&self) -> bool {
+        self.committed().has_pending_offsets()
     }
 
     fn activate(&mut self, cx: Context<'_>, _epoch: LeaderEpoch) {

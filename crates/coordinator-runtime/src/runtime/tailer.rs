@@ -30,24 +30,24 @@ impl Tailer {
         is_loading: bool,
     ) {
         let mut positions = BTreeMap::new();
-        let mut has_records = false;
+        let mut expects_records = false;
         for partition in partitions {
             let status = (env.replica_status)(partition.id);
             let is_behind =
                 status.is_some_and(|status| status.high_watermark > partition.state.offset());
             if let Some(position) = partition.read_position(env.now.monotonic, is_behind) {
-                has_records |= is_behind;
+                expects_records |= is_behind || partition.awaits_marker();
                 positions.insert(partition.id, position);
             }
         }
         let wait_ms = if is_loading { WAIT_LOADING_MS } else { WAIT_MS };
-        // Replace the read in flight only if it could miss available records or delay a failover.
+        // Replace the read in flight only if it could miss expected records or delay a failover.
         let unchanged = self
             .in_flight
             .as_ref()
             .map_or(positions.is_empty(), |read| {
                 let covers_all = positions.keys().all(|id| read.positions.contains_key(id));
-                (covers_all || !has_records) && read.wait_ms <= wait_ms
+                (covers_all || !expects_records) && read.wait_ms <= wait_ms
             });
         if !unchanged {
             self.in_flight = (!positions.is_empty()).then_some(TailRead { positions, wait_ms });

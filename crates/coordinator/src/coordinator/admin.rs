@@ -53,7 +53,7 @@ impl Coordinator {
         }
     }
 
-    /// Writes tombstones for the group's metadata and for all its committed and in-flight offsets.
+    /// Writes tombstones for the group's metadata and for its committed, pending and in-flight offsets.
     pub(super) fn remove_group(&mut self, now: Now, group_id: &str, token: Option<ReplyToken>) {
         let Some(group) = self.groups.get_mut(group_id) else {
             return;
@@ -61,6 +61,7 @@ impl Coordinator {
         let mut offsets: BTreeSet<(String, PartitionIndex)> =
             group.pending_offsets().cloned().collect();
         offsets.extend(self.in_doubt.partitions_of(group_id).cloned());
+        offsets.extend(self.committed.pending.partitions_of(group_id));
         if let Some(stored) = self.committed.group(group_id) {
             let partitions = stored.offsets.iter().flat_map(|(topic, partitions)| {
                 partitions
@@ -166,6 +167,7 @@ impl Coordinator {
     fn is_stored_or_pending(&self, group_id: &str, topic: &str, partition: PartitionIndex) -> bool {
         let stored = self.committed.group(group_id);
         stored.is_some_and(|group| group.offset(topic, partition).is_some())
+            || self.committed.is_unstable(group_id, topic, partition)
             || self
                 .groups
                 .get(group_id)

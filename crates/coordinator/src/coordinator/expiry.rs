@@ -78,8 +78,8 @@ impl Coordinator {
         let Some(group) = self.groups.get(group_id) else {
             return;
         };
-        if self.in_doubt.has_group(group_id) {
-            return; // A tombstone could delete a newer, in-doubt offset.
+        if self.in_doubt.has_group(group_id) || self.committed.has_open_transaction(group_id) {
+            return; // A tombstone could delete a newer offset that is in doubt or pending.
         }
         let Some(stored) = self.committed.group(group_id) else {
             if group.is_idle() && group.had_generation() {
@@ -89,7 +89,7 @@ impl Coordinator {
             }
             return;
         };
-        if group.state() == GroupState::Dead || self.committed.has_open_transaction(group_id) {
+        if group.state() == GroupState::Dead {
             return;
         }
         let policy = ExpiryPolicy::for_group(group);

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_types::{PartitionIndex, WallClockMs};
 
 use crate::{
-    CommitPartition, CommitRequest, CommitTopic, CommittedGroup, CommittedTopic,
+    CommitKind, CommitPartition, CommitRequest, CommitTopic, CommittedGroup, CommittedTopic,
     FetchOffsetsRequest, FetchedOffset, FetchedTopic, GroupError, Now, OffsetCommitValue,
     OffsetsRecord, Reply, ReplyToken, group::Group, outbox::Purpose,
 };
@@ -17,15 +17,17 @@ use crate::{
 use super::{Coordinator, GROUP_ID_BYTES_MAX, Topics};
 
 impl Coordinator {
-    /// Handles an OffsetCommit request. The reply is emitted once the records are committed (G-1).
+    /// Handles an offset commit. The reply is emitted once the records are replicated (G-1). For a
+    /// transactional commit, the caller must append the records in the producer's transaction.
     pub fn commit_offsets(
         &mut self,
         now: Now,
         request: &CommitRequest,
+        kind: CommitKind,
         topics: &dyn Topics,
         token: ReplyToken,
     ) {
-        if let Err(error) = self.check_commit(now, request) {
+        if let Err(error) = self.check_commit(now, request, kind) {
             self.outbox.reply(token, Reply::Commit(Err(error)));
             return;
         }
@@ -74,13 +76,18 @@ impl Coordinator {
         self.outbox.persist(records, purpose);
     }
 
-    fn check_commit(&mut self, now: Now, request: &CommitRequest) -> Result<(), GroupError> {
+    fn check_commit(
+        &mut self,
+        now: Now,
+        request: &CommitRequest,
+        kind: CommitKind,
+    ) -> Result<(), GroupError> {
         // Unlike the membership APIs, OffsetCommit accepts an empty group id.
         if request.group_id.len() > GROUP_ID_BYTES_MAX {
             return Err(GroupError::InvalidGroupId);
         }
         match self.groups.get_mut(&request.group_id) {
-            Some(group) => group.check_commit(now, request),
+            Some(group) => group.check_commit(now, request, kind),
             // Only a commit without a generation may create the group.
             None if request.generation.is_some() => Err(GroupError::GroupIdNotFound),
             None => Ok(()),

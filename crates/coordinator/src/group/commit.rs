@@ -3,17 +3,18 @@
 use ottla_mutants::{Mutant, active};
 use ottla_types::PartitionIndex;
 
-use crate::{CommitRequest, CommittedTopic, GroupError};
+use crate::{CommitKind, CommitRequest, CommittedTopic, GroupError};
 
 use super::{Group, GroupState, Now};
 
 impl Group {
-    /// Checks that the sender may commit offsets now (G-2). A valid commit also extends the
+    /// Checks that the sender may commit offsets now (G-2). A valid plain commit also extends the
     /// member's session.
     pub(crate) fn check_commit(
         &mut self,
         now: Now,
         request: &CommitRequest,
+        kind: CommitKind,
     ) -> Result<(), GroupError> {
         if self.state == GroupState::Dead {
             return Err(GroupError::CoordinatorNotAvailable);
@@ -29,11 +30,20 @@ impl Group {
             && request.member_id.is_none()
             && request.group_instance_id.is_none();
         if anonymous {
-            return Err(GroupError::UnknownMemberId);
+            // TxnOffsetCommit names no member before version 3; only the producer epoch fences it.
+            return match kind {
+                CommitKind::Plain => Err(GroupError::UnknownMemberId),
+                CommitKind::Transactional => Ok(()),
+            };
         }
         let member_id = request.member_id.as_deref().unwrap_or_default();
         self.check_member(member_id, request.group_instance_id.as_deref())?;
         self.check_generation(request.generation)?;
+        if kind == CommitKind::Transactional {
+            // The record precedes the next assignment in the log, so a partition's next owner
+            // finds the offset unstable (KIP-447).
+            return Ok(());
+        }
         if self.state == GroupState::CompletingRebalance {
             return Err(GroupError::RebalanceInProgress);
         }

@@ -243,7 +243,7 @@ fn transactional_offsets_take_effect_at_the_commit_marker() {
     };
     world
         .coordinator
-        .apply_transactional(ProducerId(1), record.clone());
+        .apply_transactional(world.now, ProducerId(1), record.clone());
     assert!(fetch(&world).unstable, "G-7");
     world
         .coordinator
@@ -252,7 +252,9 @@ fn transactional_offsets_take_effect_at_the_commit_marker() {
         (fetch(&world).unstable, world.offset("t")),
         (false, Some(1))
     );
-    world.coordinator.apply_transactional(ProducerId(1), record);
+    world
+        .coordinator
+        .apply_transactional(world.now, ProducerId(1), record);
     world
         .coordinator
         .end_transaction(world.now, ProducerId(1), true);

@@ -8,7 +8,7 @@ use uuid::Uuid;
 use ottla_types::{MonotonicMs, PartitionIndex, TopicId, WallClockMs};
 
 use crate::{
-    CommitPartition, CommitRequest, CommitTopic, CommittedTopic, Coordinator, Effect,
+    CommitKind, CommitPartition, CommitRequest, CommitTopic, CommittedTopic, Coordinator, Effect,
     FetchOffsetsRequest, GenerationId, GroupError, GroupRules, HeartbeatRequest, JoinRequest,
     Joined, Now, OffsetsRecord, PersistToken, Protocol, Reply, ReplyToken, SyncRequest, Synced,
     Topics,
@@ -288,7 +288,7 @@ impl World {
     pub(super) fn commit(&mut self, request: &CommitRequest) -> ReplyToken {
         let token = self.token();
         self.coordinator
-            .commit_offsets(self.now, request, &self.topics, token);
+            .commit_offsets(self.now, request, CommitKind::Plain, &self.topics, token);
         self.settle();
         token
     }

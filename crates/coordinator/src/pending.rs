@@ -1,0 +1,127 @@
+//! Offsets that open transactions have written and that wait for a commit or abort marker (G-7).
+//!
+//! # Invariant
+//! Among a partition's committed offset records, the one latest in the log wins, regardless of the
+//! order of the markers. Compaction keeps that record too, so replaying a compacted log gives the
+//! same state as replaying the full log.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_types::{PartitionIndex, ProducerId};
+
+use crate::record::OffsetsRecord;
+
+/// A group id, a topic name and a partition index.
+type Key = (String, String, PartitionIndex);
+
+/// The offset commits of all open transactions in one offsets partition.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct PendingOffsets {
+    /// Each producer's latest record for a key, in log order. The record is `None` once a later
+    /// record has been committed, but the offset remains unstable until the marker, as in Kafka.
+    by_key: BTreeMap<Key, Vec<(ProducerId, Option<OffsetsRecord>)>>,
+    by_producer: BTreeMap<ProducerId, BTreeSet<Key>>,
+}
+
+impl PendingOffsets {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.by_key.is_empty()
+    }
+
+    /// Adds a transactional record. Only offset commits can be transactional; others are ignored.
+    pub(crate) fn add(&mut self, producer_id: ProducerId, record: OffsetsRecord) {
+        let (Some(key), OffsetsRecord::Offset { value: Some(_), .. }) = (key(&record), &record)
+        else {
+            return;
+        };
+        self.by_producer
+            .entry(producer_id)
+            .or_default()
+            .insert(key.clone());
+        let writers = self.by_key.entry(key).or_default();
+        writers.retain(|(writer, _)| *writer != producer_id);
+        writers.push((producer_id, Some(record)));
+    }
+
+    /// Cancels the pending offsets that a non-transactional commit or tombstone overwrites.
+    pub(crate) fn supersede(&mut self, record: &OffsetsRecord) {
+        if self.is_empty() {
+            return;
+        }
+        let Some(key) = key(record) else { return };
+        if matches!(record, OffsetsRecord::Offset { value: None, .. }) {
+            self.by_key.remove(&key);
+        } else if let Some(writers) = self.by_key.get_mut(&key) {
+            writers.iter_mut().for_each(|(_, earlier)| *earlier = None);
+        }
+    }
+
+    /// Ends a producer's transaction and returns the records that take effect.
+    pub(crate) fn end(&mut self, producer_id: ProducerId, commit: bool) -> Vec<OffsetsRecord> {
+        let mut committed = Vec::new();
+        for key in self.by_producer.remove(&producer_id).unwrap_or_default() {
+            let Some(writers) = self.by_key.get_mut(&key) else {
+                continue;
+            };
+            let Some(index) = writers
+                .iter()
+                .position(|(writer, _)| *writer == producer_id)
+            else {
+                continue;
+            };
+            let (_, record) = writers.remove(index);
+            if commit {
+                committed.extend(record);
+                writers[..index]
+                    .iter_mut()
+                    .for_each(|(_, earlier)| *earlier = None);
+            }
+            if writers.is_empty() {
+                self.by_key.remove(&key);
+            }
+        }
+        committed
+    }
+
+    pub(crate) fn contains(&self, group_id: &str, topic: &str, partition: PartitionIndex) -> bool {
+        !self.is_empty()
+            && self
+                .by_key
+                .contains_key(&(group_id.to_owned(), topic.to_owned(), partition))
+    }
+
+    /// Returns the partitions for which a group has a pending offset.
+    pub(crate) fn partitions_of(
+        &self,
+        group_id: &str,
+    ) -> impl Iterator<Item = (String, PartitionIndex)> {
+        let first = (group_id.to_owned(), String::new(), PartitionIndex(0));
+        self.by_key
+            .range(first..)
+            .take_while(move |((group, ..), _)| group == group_id)
+            .map(|((_, topic, partition), _)| (topic.clone(), *partition))
+    }
+
+    /// Returns the group id of each pending offset.
+    pub(crate) fn group_ids(&self) -> impl Iterator<Item = &String> {
+        self.by_key.keys().map(|(group_id, ..)| group_id)
+    }
+
+    /// Returns the records that can still take effect, in log order for each key.
+    pub(crate) fn records(&self) -> impl Iterator<Item = (ProducerId, &OffsetsRecord)> {
+        let writers = self.by_key.values().flatten();
+        writers.filter_map(|(producer_id, record)| Some((*producer_id, record.as_ref()?)))
+    }
+}
+
+fn key(record: &OffsetsRecord) -> Option<Key> {
+    match record {
+        OffsetsRecord::Offset {
+            group_id,
+            topic,
+            partition,
+            ..
+        } => Some((group_id.clone(), topic.clone(), *partition)),
+        OffsetsRecord::Group { .. } => None,
+    }
+}
