@@ -31,6 +31,8 @@ class Api:
     flexible: int
     request: Sequence[Field]
     response: Sequence[Field]
+    #: Whether a response may carry tagged fields, which the decoder skips.
+    tagged: bool = False
 
 
 def _f(name: str, kind: "str | list[Field] | list[str]", since: int = 0, until: int = 99) -> Field:
@@ -171,7 +173,7 @@ def encode(api: Api, version: int, correlation: int, values: Mapping[str, Any]) 
 def decode(api: Api, version: int, frame: bytes) -> Record:
     """Decodes a response frame that starts at the correlation id."""
     flexible = version >= api.flexible
-    reader = _Reader(frame, 5 if flexible else 4, flexible)
+    reader = _Reader(frame, 5 if flexible else 4, flexible, api.tagged)
     found = reader.fields(api.response, version)
     if reader.at != len(frame):
         raise ValueError(f"{len(frame) - reader.at} trailing bytes in a response of API {api.key} version {version}")
@@ -209,15 +211,18 @@ def _put_length(value: Any, flexible: bool, plain: str) -> bytes:
 
 
 class _Reader:
-    def __init__(self, data: bytes, at: int, flexible: bool) -> None:
+    def __init__(self, data: bytes, at: int, flexible: bool, tagged: bool) -> None:
         self.at = at
-        self._data, self._flexible = data, flexible
+        self._data, self._flexible, self._tagged = data, flexible, tagged
 
     def fields(self, fields: Sequence[Field], version: int) -> Record:
         present = [field for field in fields if field.since <= version <= field.until]
         found = {field.name: self._one(field.kind, version) for field in present}
-        if self._flexible and self._varint():
-            raise ValueError("unexpected tagged field")
+        for _ in range(self._varint() if self._flexible else 0):
+            tag, size = self._varint(), self._varint()
+            if not self._tagged:
+                raise ValueError(f"unexpected tagged field {tag}")
+            self.at += size
         return found
 
     def _one(self, kind: "str | list[Field] | list[str]", version: int) -> Any:
@@ -231,6 +236,8 @@ class _Reader:
             self.at += length
             return data.decode() if kind == "str" else data
         count = self._length(">i")
+        if count > 0 and isinstance(kind[0], str):
+            return [self._one(kind[0], version) for _ in range(count)]
         return None if count < 0 else [self.fields(kind, version) for _ in range(count)]  # type: ignore[arg-type]
 
     def _length(self, plain: str) -> int:

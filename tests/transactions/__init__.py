@@ -1,0 +1,1 @@
+"""Transactions, request by request: the contract shared with Apache Kafka, and Ottla under faults."""
