@@ -68,6 +68,7 @@ mod offset_for_leader_epoch;
 mod produce;
 mod strays;
 mod sync_group;
+mod txn_offset_commit;
 mod unregister_broker;
 mod update_features;
 mod write_txn_markers;
@@ -131,6 +132,7 @@ pub(crate) static ROUTES: &[Route] = routes! {
     AddOffsetsToTxn 0..=4 => add_offsets_to_txn;
     EndTxn 0..=5 => end_txn;
     WriteTxnMarkers 1..=1 => write_txn_markers;
+    TxnOffsetCommit 0..=5 => txn_offset_commit;
     DescribeAcls 1..=3 => describe_acls;
     CreateAcls 1..=3 => create_acls;
     DeleteAcls 1..=3 => delete_acls;

@@ -1,0 +1,167 @@
+//! TxnOffsetCommit: stores a group's consumed offsets as part of a producer's transaction.
+
+use ottla_coordinator_runtime::{
+    WriteTransaction,
+    groups::{
+        CommitPartition, CommitRequest, CommitTopic, CommittedTopic, GenerationId, GroupError,
+        TxnCommit, check_group_id,
+    },
+    transactions::Producer,
+};
+use ottla_types::{LeaderEpoch, PartitionIndex};
+use ottla_wire::{
+    ErrorCode,
+    messages::{
+        TopicName, TxnOffsetCommitRequest, TxnOffsetCommitResponse,
+        txn_offset_commit_request::TxnOffsetCommitRequestTopic,
+        txn_offset_commit_response::{
+            TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
+        },
+    },
+};
+
+use super::{CountErrors, count, non_empty};
+use crate::{context::RequestContext, error_code};
+
+pub(super) async fn handle(
+    cx: &RequestContext,
+    request: TxnOffsetCommitRequest,
+) -> TxnOffsetCommitResponse {
+    let topics = match commit(cx, &request).await {
+        Ok(committed) => committed.into_iter().map(committed_topic).collect(),
+        Err(code) => {
+            let code = code_for_version(code, cx.version());
+            request
+                .topics
+                .iter()
+                .map(|topic| failed_topic(topic, code))
+                .collect()
+        }
+    };
+    TxnOffsetCommitResponse::default().with_topics(topics)
+}
+
+async fn commit(
+    cx: &RequestContext,
+    request: &TxnOffsetCommitRequest,
+) -> Result<Vec<CommittedTopic>, ErrorCode> {
+    let group_code = |error: GroupError| error_code::group(&error);
+    check_group_id(&request.group_id).map_err(group_code)?;
+    let transaction = verify(cx, request).await?;
+    let request = CommitRequest {
+        group_id: request.group_id.to_string(),
+        generation: (request.generation_id >= 0).then_some(GenerationId(request.generation_id)),
+        member_id: non_empty(&request.member_id),
+        group_instance_id: request.group_instance_id.as_ref().map(ToString::to_string),
+        retention_ms: None,
+        topics: request.topics.iter().map(commit_topic).collect(),
+    };
+    cx.groups()
+        .call(TxnCommit {
+            request,
+            transaction,
+        })
+        .await
+        .map_err(group_code)
+}
+
+/// Ensures that the transaction includes the group's offsets partition. From version 5 on, the
+/// client sends no AddOffsetsToTxn, and the partition is added here (KIP-890).
+async fn verify(
+    cx: &RequestContext,
+    request: &TxnOffsetCommitRequest,
+) -> Result<WriteTransaction, ErrorCode> {
+    let partition = match cx
+        .groups()
+        .topic()
+        .partition_for(&cx.image(), &request.group_id)
+    {
+        Some((id, record)) if record.leader == Some(cx.broker().broker_id()) => id,
+        _ => return Err(ErrorCode::NotCoordinator),
+    };
+    let producer = Producer::new(request.producer_id.0, request.producer_epoch)
+        .ok_or(ErrorCode::InvalidProducerIdMapping)?;
+    let mut checks = cx
+        .transactions()
+        .verify(
+            &request.transactional_id,
+            producer,
+            &[partition],
+            cx.version() >= 5,
+        )
+        .await;
+    match checks.pop() {
+        Some(Ok(check)) => Ok(WriteTransaction {
+            producer_id: producer.id,
+            producer_epoch: producer.epoch,
+            check,
+        }),
+        Some(Err(error)) if !error.is_retriable() => Err(error_code::transaction(error)),
+        // Clients retry this code without looking for another group coordinator.
+        _ => Err(ErrorCode::CoordinatorLoadInProgress),
+    }
+}
+
+/// Replaces the error codes that clients do not expect from this version of the API.
+fn code_for_version(code: ErrorCode, version: i16) -> ErrorCode {
+    match code {
+        ErrorCode::GroupIdNotFound => ErrorCode::IllegalGeneration,
+        ErrorCode::ProducerFenced => ErrorCode::InvalidProducerEpoch,
+        ErrorCode::TransactionAbortable if version < 4 => ErrorCode::InvalidTxnState,
+        ErrorCode::CoordinatorLoadInProgress if version < 2 => ErrorCode::CoordinatorNotAvailable,
+        code => code,
+    }
+}
+
+fn commit_topic(topic: &TxnOffsetCommitRequestTopic) -> CommitTopic {
+    let partitions = topic.partitions.iter().map(|partition| CommitPartition {
+        partition: PartitionIndex(partition.partition_index),
+        offset: partition.committed_offset,
+        leader_epoch: LeaderEpoch::new(partition.committed_leader_epoch),
+        metadata: partition
+            .committed_metadata
+            .as_deref()
+            .unwrap_or_default()
+            .to_owned(),
+    });
+    CommitTopic {
+        name: topic.name.to_string(),
+        partitions: partitions.collect(),
+    }
+}
+
+fn row(partition_index: i32, code: ErrorCode) -> TxnOffsetCommitResponsePartition {
+    TxnOffsetCommitResponsePartition::default()
+        .with_partition_index(partition_index)
+        .with_error_code(code.code())
+}
+
+fn committed_topic(topic: CommittedTopic) -> TxnOffsetCommitResponseTopic {
+    let rows = topic.partitions.into_iter().map(|(partition, result)| {
+        let code = result.map_or_else(|error| error_code::group(&error), |()| ErrorCode::None);
+        row(partition.get(), code)
+    });
+    TxnOffsetCommitResponseTopic::default()
+        .with_name(TopicName(topic.name.into()))
+        .with_partitions(rows.collect())
+}
+
+fn failed_topic(
+    topic: &TxnOffsetCommitRequestTopic,
+    code: ErrorCode,
+) -> TxnOffsetCommitResponseTopic {
+    let rows = topic
+        .partitions
+        .iter()
+        .map(|partition| row(partition.partition_index, code));
+    TxnOffsetCommitResponseTopic::default()
+        .with_name(topic.name.clone())
+        .with_partitions(rows.collect())
+}
+
+impl CountErrors for TxnOffsetCommitResponse {
+    fn count_errors(&self) -> usize {
+        let partitions = self.topics.iter().flat_map(|topic| &topic.partitions);
+        count(partitions.map(|partition| partition.error_code))
+    }
+}
