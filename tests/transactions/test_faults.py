@@ -125,6 +125,26 @@ def test_a_new_coordinator_enforces_the_timeout(brokers: Brokers, offset: GroupO
     assert (offset.partition.read(), offset.stable()) == (["a"], 1)
 
 
+def test_a_truncated_abort_marker_has_no_effect(brokers: Brokers) -> None:
+    cluster, producer, partition = brokers.cluster, Producer(brokers, V1).start(), Partition(brokers)
+    producer.send(partition, "a")
+    (segment,) = (cluster.data_dir(1) / f"{partition.topic}-0").glob("*.log")
+    before, marker = segment.read_bytes(), producer.identity | {"commit": False, "topics": partition.entry()}
+    cluster.kill(2, 3)
+    with closing(Connection(brokers.addresses[1])) as connection:
+        connection.send(protocol.WRITE_MARKERS, 1, markers=[marker])
+        until("an unreplicated marker", LIMIT_S, lambda: segment.read_bytes() != before)
+        cluster.kill(1)
+    cluster.start_node(2)
+    cluster.restart(3)
+    producer.commit()
+    cluster.restart(1)
+    topics.wait_in_sync(cluster, partition.topic)
+    cluster.stop(partition.leader())
+    until("broker 1 leads", LIMIT_S, lambda: partition.leader() == 1)
+    assert (partition.markers(), partition.fetch()["aborted"], partition.read()) == ([("commit", 0)], [], ["a"])
+
+
 @pytest.mark.parametrize("removal", ["retention", "DeleteRecords"])
 def test_a_new_replica_learns_of_a_transaction_whose_start_was_deleted(brokers: Brokers, removal: str) -> None:
     retention = {"retention.ms": "3600000" if removal == "retention" else "-1"}
