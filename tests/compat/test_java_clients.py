@@ -12,7 +12,7 @@ pytestmark = [pytest.mark.full, pytest.mark.targets("kafka"), pytest.mark.kafka_
 
 _SOURCES = {
     "Producers": "producer", "Consumers": "consumer", "Groups": "groups", "Admins": "admin", "GroupAdmins": "admin",
-    "StreamsApps": "streams",
+    "Transactions": "transactions", "StreamsApps": "streams",
 }
 
 

@@ -29,12 +29,10 @@ class NotYet:
     what: str
     reason: str
     arguments: Sequence[str]
-    address_first: bool = False
 
 
 _SECURITY = "there is no security yet: no authorizer, SASL or delegation tokens"
 _QUOTAS = "there are no quotas yet"
-_TRANSACTIONS = "there are no transactions yet"
 _SHARE = "there are no share groups yet"
 _STREAMS = "there is no streams group protocol yet"
 _METRICS = "there is no client telemetry yet"
@@ -60,12 +58,6 @@ NOT_YET = (
     NotYet("client-metrics", "alter", _METRICS, (
         "--alter", "--name", "m", "--metrics", "org.apache.kafka", "--interval", "1000",
     )),
-    NotYet("transactions", "list", _TRANSACTIONS, ("list",), True),
-    NotYet("transactions", "describe", _TRANSACTIONS, ("describe", "--transactional-id", "t"), True),
-    NotYet("producer-perf-test", "with a transactional id", _TRANSACTIONS, (
-        "--topic", "not-yet", "--num-records", "10", "--record-size", "10", "--throughput", "-1",
-        "--transactional-id", "t", "--transaction-duration-ms", "100", "--command-property", "max.block.ms=8000",
-    )),
     NotYet("share-groups", "describe", _SHARE, ("--describe", "--group", "s")),
     NotYet("console-share-consumer", "consume", _SHARE, ("--topic", "not-yet", "--timeout-ms", "8000")),
     NotYet("streams-groups", "describe", _STREAMS, ("--describe", "--group", "s")),
@@ -83,8 +75,7 @@ def _parameter(row: NotYet) -> object:
 
 @pytest.mark.parametrize("row", [_parameter(row) for row in NOT_YET])
 def test_is_rejected_clearly(world: World, row: NotYet) -> None:
-    address = ("--bootstrap-server", world.bootstrap)
-    line = (*address, *row.arguments) if row.address_first else (*row.arguments, *address)
+    line = (*row.arguments, "--bootstrap-server", world.bootstrap)
     done = world.jvm.tool(f"kafka-{row.tool}", *line, limit_s=_LIMIT_S + 10)
     if world.is_kafka:
         return  # Kafka may succeed, or fail because the feature is not configured.

@@ -68,3 +68,19 @@ def failure(call: Any) -> str:
     except KafkaException as error:
         return str(error.args[0].name())
     return "NO_ERROR"
+
+
+def transactional_producer(world: World, transactional_id: str, **config: Any) -> Producer:
+    """Creates a producer and initializes its transactions."""
+    producer = Producer({"bootstrap.servers": world.bootstrap, "transactional.id": transactional_id, **config})
+    producer.init_transactions(60)
+    return producer
+
+
+def begin(producer: Producer, topic: str, value: bytes, partitions: int = 1) -> None:
+    """Begins a transaction and writes the value to each partition."""
+    producer.list_topics(topic, 30)  # Otherwise the first record waits for the periodic metadata refresh.
+    producer.begin_transaction()
+    for partition in range(partitions):
+        producer.produce(topic, value, partition=partition)
+    equal(producer.flush(30), 0, "undelivered messages")
