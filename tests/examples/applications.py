@@ -45,6 +45,10 @@ class Applications:
         del self._running[name]
         return code
 
+    def send_signal(self, name: str, number: signal.Signals) -> None:
+        """Signals a program without waiting."""
+        self._running[name].signal(number)
+
     def stop(self, name: str, how: signal.Signals = signal.SIGTERM) -> None:
         """Signals a program and waits until it exits."""
         self._running[name].signal(how)

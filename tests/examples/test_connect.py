@@ -3,6 +3,7 @@
 import http.client
 import json
 import signal
+from collections.abc import Sequence
 from contextlib import closing
 from typing import Any
 
@@ -10,6 +11,7 @@ import pytest
 
 from examples import clients
 from examples.applications import Applications
+from examples.exactly_once import run_with_crashes
 from harness import topics
 from harness.cluster import Cluster
 from harness.kafka import kafka_home
@@ -21,12 +23,13 @@ pytestmark = [pytest.mark.full, pytest.mark.kafka_home, pytest.mark.timeout(900)
 class Worker:
     """A running Connect worker and its REST API."""
 
-    def __init__(self, apps: Applications, bootstrap: str) -> None:
+    def __init__(self, apps: Applications, bootstrap: str, name: str = "", exactly_once: str = "disabled") -> None:
         port = free_block(1)
-        self._apps, self.name, self.address = apps, f"worker-{port}", f"127.0.0.1:{port}"
+        self._apps, self.name, self.address = apps, name or f"worker-{port}", f"127.0.0.1:{port}"
         config = apps.configure(self.name, "connect/worker.properties", {
             "bootstrap.servers": bootstrap, "listeners": f"http://{self.address}",
             "plugin.path": next(kafka_home().glob("libs/connect-file-*.jar")),
+            "exactly.once.source.support": exactly_once,
         })
         apps.start_script(self.name, "connect-distributed.sh", config)
 
@@ -99,3 +102,24 @@ def test_a_file_is_copied_through_a_topic(cluster: Cluster, apps: Applications) 
     third = Worker(apps, bootstrap)
     assert_copied(third)
     assert sorted(third.request("GET", "/connectors")) == ["sink", "source"]
+
+
+def test_an_exactly_once_source_writes_each_line_once(cluster: Cluster, apps: Applications) -> None:
+    source, flights = apps.workspace / "source.jsonl", clients.flights(20_000)
+    source.touch()
+    topics.create(cluster.bootstrap, "lines", 1)
+
+    def start(name: str) -> None:
+        worker = Worker(apps, cluster.bootstrap, name, exactly_once="enabled")
+        if name == "first":
+            worker.request("PUT", "/connectors/source/config", {
+                "connector.class": "FileStreamSource", "topic": "lines", "file": str(source),
+                "exactly.once.support": "required",
+            })
+
+    def write(records: Sequence[clients.Record]) -> None:
+        with source.open("ab") as file:
+            file.writelines(record.value + b"\n" for record in records)
+
+    output = run_with_crashes(cluster, apps, start, write, flights, "lines", len(flights))
+    assert [message.value() for message in output] == [flight.value for flight in flights]

@@ -4,11 +4,14 @@ import json
 import re
 import signal
 from collections import defaultdict
+from collections.abc import Mapping
+from functools import partial
 
 import pytest
 
 from examples import clients
 from examples.applications import EXAMPLES, Applications
+from examples.exactly_once import run_with_crashes
 from flights.data import FLIGHTS, manufacturers
 from harness import topics
 from harness.cluster import Cluster
@@ -23,11 +26,6 @@ CHANGELOG, REPARTITION = f"{GROUP}-totals-changelog", f"{GROUP}-by-manufacturer-
 def test_daily_delays_equal_an_offline_computation(cluster: Cluster, apps: Applications, count: int) -> None:
     bootstrap, flights = cluster.bootstrap, clients.flights(count)
 
-    def start(name: str) -> None:
-        overrides = {"bootstrap.servers": bootstrap, "state.dir": apps.workspace / f"{name}-state"}
-        config = apps.configure(name, "streams/streams.properties", overrides)
-        apps.start_script(name, "kafka-run-class.sh", EXAMPLES / "streams/FlightDelays.java", config)
-
     def feed(quarter: int) -> None:
         """Returns when the application has begun to process this input. Every quarter has flights of every day."""
         before = clients.written(bootstrap, OUTPUT)
@@ -37,10 +35,8 @@ def test_daily_delays_equal_an_offline_computation(cluster: Cluster, apps: Appli
     def drain() -> None:
         apps.until("all input to be committed", lambda: clients.caught_up(bootstrap, GROUP, "flights", REPARTITION))
 
-    for topic, config in {"flights": clients.KEEP, "planes": clients.COMPACT, OUTPUT: clients.COMPACT}.items():
-        topics.create(bootstrap, topic, 3, config)
-    clients.produce(bootstrap, "planes", clients.planes())
-    start("first")
+    create_topics(bootstrap)
+    start(apps, bootstrap, "first")
     feed(0)
 
     victim = clients.leader(cluster, CHANGELOG)
@@ -52,7 +48,7 @@ def test_daily_delays_equal_an_offline_computation(cluster: Cluster, apps: Appli
 
     # The second instance has an empty state directory, and the killed broker catches up from a compacted log.
     windows = clients.compact(cluster, CHANGELOG)
-    start("second")
+    start(apps, bootstrap, "second")
     feed(3)
     drain()
     restored = re.findall(rf"restored (\d+) records from {CHANGELOG}", apps.log("second"))
@@ -60,6 +56,32 @@ def test_daily_delays_equal_an_offline_computation(cluster: Cluster, apps: Appli
     cluster.restart(victim)
     topics.wait_in_sync(cluster, CHANGELOG)
     assert clients.table(clients.read(bootstrap, OUTPUT)) == daily_delays(flights)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("count", [30_000, pytest.param(FLIGHTS, marks=pytest.mark.long)])
+def test_exactly_once_counts_each_departure_once(cluster: Cluster, apps: Applications, count: int) -> None:
+    bootstrap, flights = cluster.bootstrap, clients.flights(count)
+    expected = daily_delays(flights)
+    create_topics(bootstrap, output_config=clients.KEEP)
+    launch = partial(start, apps, bootstrap, guarantee="exactly_once_v2")
+    departures = sum(int(totals.split()[0]) for totals in expected.values())
+    write = partial(clients.produce, bootstrap, "flights")
+    assert clients.table(run_with_crashes(cluster, apps, launch, write, flights, OUTPUT, departures)) == expected
+
+
+def create_topics(bootstrap: str, output_config: Mapping[str, str] = clients.COMPACT) -> None:
+    for topic, config in {"flights": clients.KEEP, "planes": clients.COMPACT, OUTPUT: output_config}.items():
+        topics.create(bootstrap, topic, 3, config)
+    clients.produce(bootstrap, "planes", clients.planes())
+
+
+def start(apps: Applications, bootstrap: str, name: str, guarantee: str = "at_least_once") -> None:
+    """Starts an instance with an empty state directory."""
+    state = apps.workspace / f"{name}-state"
+    overrides = {"bootstrap.servers": bootstrap, "state.dir": state, "processing.guarantee": guarantee}
+    config = apps.configure(name, "streams/streams.properties", overrides)
+    apps.start_script(name, "kafka-run-class.sh", EXAMPLES / "streams/FlightDelays.java", config)
 
 
 def daily_delays(flights: list[clients.Record]) -> dict[bytes, bytes]:

@@ -45,10 +45,11 @@ public class FlightDelays {
     /**
      * The aggregate. After a crash, at-least-once processing repeats input. The last offset counted from each input
      * partition is stored in the same record as the sums, so a repeated departure is recognized and skipped.
+     * Exactly-once processing needs no such check.
      */
     record Totals(long departures, long delay, Map<Integer, Long> lastOffsets) {
-        Totals add(Departure next) {
-            if (next.offset() <= lastOffsets.getOrDefault(next.partition(), -1L)) {
+        Totals add(Departure next, boolean deduplicate) {
+            if (deduplicate && next.offset() <= lastOffsets.getOrDefault(next.partition(), -1L)) {
                 return this;
             }
             var offsets = new HashMap<>(lastOffsets);
@@ -57,7 +58,7 @@ public class FlightDelays {
         }
     }
 
-    static Topology topology() {
+    static Topology topology(boolean deduplicate) {
         var text = Serdes.String();
         var builder = new StreamsBuilder();
         var planes = builder.table("planes", Consumed.with(text, text), Materialized.as("planes"));
@@ -74,7 +75,7 @@ public class FlightDelays {
                 Grouped.with("by-manufacturer", text, json(Departure.class)))
             // The input is not sorted by time, so every window of the year stays open.
             .windowedBy(TimeWindows.ofSizeAndGrace(Duration.ofDays(1), Duration.ofDays(366)))
-            .aggregate(() -> new Totals(0, 0, Map.of()), (key, departure, totals) -> totals.add(departure), store)
+            .aggregate(() -> new Totals(0, 0, Map.of()), (key, next, totals) -> totals.add(next, deduplicate), store)
             .toStream((key, totals) -> key.window().startTime().toString().substring(0, 10) + " " + key.key())
             .mapValues(totals -> totals.departures() + " " + totals.delay())
             .to("daily-delays", Produced.with(text, text));
@@ -86,7 +87,8 @@ public class FlightDelays {
         try (var reader = Files.newBufferedReader(Path.of(arguments[0]))) {
             properties.load(reader);
         }
-        var streams = new KafkaStreams(topology(), properties);
+        boolean exactlyOnce = "exactly_once_v2".equals(properties.get("processing.guarantee"));
+        var streams = new KafkaStreams(topology(!exactlyOnce), properties);
         streams.setGlobalStateRestoreListener(new PrintRestores());
         Runtime.getRuntime().addShutdownHook(new Thread(streams::close));
         streams.start();
