@@ -52,6 +52,7 @@ bench:
     tests/python.sh -m bench.lifecycle --page docs/reference/benchmarks.md
     tests/python.sh -m bench.curves --page docs/reference/benchmarks.md
     tests/python.sh -m bench.compaction --page docs/reference/benchmarks.md
+    tests/python.sh -m bench.transactions --page docs/reference/benchmarks.md
 
 # Benchmarks this build against another Ottla BINARY.
 bench-against BINARY *ARGUMENTS:
