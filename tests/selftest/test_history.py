@@ -49,6 +49,9 @@ def _rest(history: History) -> None:
     history.note("c", "ownership", group="g", change="assigned", partitions=[place("t", 0)])
     history.note("n", "fault", fault="cut", phase="probe", target="node 2", in_force=True, seen="refused")
     history.note("n", "event", event="leader-change", seen="epoch 3")
+    for op in ("begin-transaction", "abort-transaction", "begin-transaction"):
+        history.note("p", op)
+    history.ok(history.invoke("p", "commit-transaction"))
 
 
 class TestAgreement:

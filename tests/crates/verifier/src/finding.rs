@@ -36,23 +36,37 @@ rules! {
     K2 = 2, "duplicate";
     K3 = 3, "lost write";
     K4 = 4, "unseen";
-    K5 = 5, "read of what was never written";
+    K5 = 5, "aborted or phantom read";
+    K6 = 6, "transaction read its own write";
     K7 = 7, "skip within a poll";
     K8 = 8, "step back within a poll";
     K9 = 9, "skip between polls";
     K10 = 10, "step back between polls";
+    K11 = 11, "transaction interleaved";
     K12 = 12, "records of one send out of order";
     K13 = 13, "sends out of order";
+    K14 = 14, "write cycle (G0)";
+    K15 = 15, "read cycle (G1c)";
+    K16 = 16, "read before commit";
+    K17 = 17, "torn transaction";
     K18 = 18, "gap";
     K19 = 19, "log end went back";
     K20 = 20, "committed offset went back";
     K21 = 21, "two owners";
     K22 = 22, "acknowledged elsewhere";
     K23 = 23, "leader epochs out of order";
+    K24 = 24, "not exactly once";
     K25 = 25, "admin operations not linearizable";
     K26 = 26, "lag remains";
     K27 = 27, "latest value lost";
     K28 = 28, "deleted key came back";
+}
+
+impl RuleId {
+    /// Returns whether the rule describes allowed behaviour, and so never finds an anomaly.
+    pub const fn is_informational(self) -> bool {
+        matches!(self, Self::K11 | Self::K14)
+    }
 }
 
 impl fmt::Display for RuleId {

@@ -24,6 +24,7 @@
 //! | `commit-offset` | `group`, `partitions` with `offset` | | `error` |
 //! | `committed-offset` | `group`, `partitions` | `partitions` with `offset` (none: nothing is committed) | `error` |
 //! | `list-offsets` | `spec` (`latest`, `earliest`, `timestamp`), `partitions` | `partitions` with `offset` | `error` |
+//! | `commit-transaction` | | | `error` |
 //! | `final-read` | | `partitions` with `start`, `end` | `error` |
 //! | `admin` | `action` (`create`, `delete`, `configure`, `describe`), `name`, `configs` | `exists`, `configs` (of `describe`) | `error` |
 //!
@@ -32,6 +33,7 @@
 //! | `assign` | `partitions`: the complete new assignment, each with its starting `offset` if known |
 //! | `subscribe` | `topics` (empty to unsubscribe), `group` |
 //! | `seek` | `partitions` |
+//! | `begin-transaction`, `abort-transaction` | none |
 //! | `crash-client` | none; the process exited or crashed |
 //! | `ownership` | `group`, `change` (`assigned`, `revoked`, `lost`), `partitions`, as the member `process` sees it |
 //! | `fault` | `fault`, `phase` (`start`, `probe`, `stop`), `target`, `in_force`, `seen` |
@@ -57,6 +59,17 @@
 //! * A process has one poll in flight. A client that cannot distinguish `revoked` from `lost`
 //!   writes `lost`.
 //! * Record a deleted and recreated topic under a different name.
+//!
+//! # Transactions
+//!
+//! * A transaction contains the operations that its process invokes between `begin-transaction` and
+//!   `commit-transaction`, `abort-transaction` or `crash-client`. Each records its own response.
+//! * A transaction counts as aborted unless its commit is invoked. All retries of the commit are
+//!   one operation, and the abort that follows a failed commit is not recorded.
+//! * Polls use `read_committed`, and `committed-offset` uses `require_stable`. The final read starts
+//!   when no transaction is open.
+//! * For each entry of the header's `copies`, input values are unique within their topic. An output
+//!   value is the input value, `@`, and a suffix that is unique to the transaction.
 
 mod fields;
 mod header;

@@ -11,6 +11,7 @@ mod fill;
 mod names;
 mod resolve;
 mod topics;
+mod transactions;
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -64,6 +65,9 @@ pub struct History {
     pub(crate) admin: Vec<AdminCall>,
     pub(crate) ownership: Vec<Ownership>,
     pub(crate) faults: Vec<FaultMark>,
+    pub(crate) transactions: Vec<Transaction>,
+    /// The transaction index of each operation in a transaction, unless it failed by itself.
+    pub(crate) transaction_of: HashMap<u32, u32>,
     pub(crate) events: BTreeMap<EventName, u64>,
     /// The error message of each failed operation, as an id in `texts`.
     pub(crate) errors: BTreeMap<u32, u32>,
@@ -126,6 +130,15 @@ pub(crate) struct Read {
     pub(crate) value: u32,
     pub(crate) epoch: u32,
     pub(crate) offset: u64,
+}
+
+#[derive(Debug)]
+pub(crate) struct Transaction {
+    pub(crate) process: u32,
+    /// The line number of `begin-transaction`.
+    pub(crate) line: u32,
+    /// The commit operation, or `None` if no commit was requested.
+    pub(crate) commit: Option<u32>,
 }
 
 /// One poll operation, with its records as an index range of [`History::reads`].

@@ -6,6 +6,7 @@
 mod aborted;
 mod admin;
 mod commits;
+mod copies;
 mod epochs;
 mod final_read;
 mod keys;
@@ -16,6 +17,7 @@ mod offsets;
 mod owners;
 mod polls;
 mod send_order;
+mod transactions;
 
 use crate::{finding::Findings, history::History, log::Log};
 
@@ -35,12 +37,14 @@ const LOG_RULES: &[LogRule] = &[
 ];
 
 const HISTORY_RULES: &[HistoryRule] = &[
-    polls::check,   // K-7 to K-10, K-18
-    log_end::check, // K-19
-    commits::check, // K-20
-    owners::check,  // K-21
-    admin::check,   // K-25
-    lag::check,     // K-26
+    polls::check,        // K-7 to K-10, K-18
+    log_end::check,      // K-19
+    commits::check,      // K-20
+    owners::check,       // K-21
+    admin::check,        // K-25
+    lag::check,          // K-26
+    transactions::check, // K-6, K-11, K-14 to K-17
+    copies::check,       // K-24
 ];
 
 /// The sorted observed offsets of every partition. For a compacted partition, only those that

@@ -74,6 +74,7 @@ fn the_recorder_writes_what_the_reader_reads() {
     let mut writer = Writer { recorder, time: 0 };
     write_clients(&mut writer);
     write_rest(&mut writer);
+    write_transactions(&mut writer);
     let written = writer.recorder.into_inner();
     let (written, golden) = (
         String::from_utf8(written).unwrap(),
@@ -94,6 +95,19 @@ fn the_recorder_writes_what_the_reader_reads() {
         assert_eq!(written, golden);
     }
     assert_eq!(written.len(), golden.len());
+}
+
+fn write_transactions(writer: &mut Writer) {
+    for op in [
+        Op::BeginTransaction,
+        Op::AbortTransaction,
+        Op::BeginTransaction,
+    ] {
+        let line = writer.at("p", op);
+        writer.recorder.note(&line).unwrap();
+    }
+    let commit = writer.at("p", Op::CommitTransaction);
+    writer.call(commit, Kind::Ok, Line::default());
 }
 
 /// Records sample sends, polls and consumer events.

@@ -39,8 +39,11 @@ fn verdict_without(name: &str, disabled: &[RuleId]) -> Verdict {
     }
 }
 
+/// Returns the violated rules, and the informational rules that reported something.
 fn anomalies(verdict: &Verdict) -> BTreeSet<RuleId> {
-    let is_anomaly = |group: &&ottla_verifier::Group| group.severity == Severity::Anomaly;
+    let is_anomaly = |group: &&ottla_verifier::Group| {
+        group.severity == Severity::Anomaly || group.rule.is_informational()
+    };
     verdict
         .groups
         .iter()
@@ -84,6 +87,7 @@ fn violations_are_detected_and_near_misses_are_valid() {
                 "{name} does not fire {rule}: {found:?}"
             );
         } else if !name.contains("-report") {
+            assert!(!found.contains(&rule), "{name} fires {rule}");
             assert_eq!(
                 verdict.decision,
                 Decision::Valid,

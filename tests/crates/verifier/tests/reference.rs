@@ -3,6 +3,8 @@
 
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
+#[path = "reference/copy_job.rs"]
+mod copy_job;
 #[path = "reference/edits.rs"]
 mod edits;
 #[path = "reference/world.rs"]
@@ -13,6 +15,7 @@ use std::collections::BTreeSet;
 use ottla_verifier::{RuleId, Severity, Verdict, format::Line, read_history, text, verify};
 use proptest::prelude::*;
 
+use copy_job::DEFECTS;
 use edits::EDITS;
 use world::World;
 
@@ -37,6 +40,17 @@ fn script() -> impl Strategy<Value = Vec<u32>> {
 }
 
 proptest! {
+    #[test]
+    fn a_copy_job_violates_exactly_the_rules_of_its_defect(
+        script in script(),
+        defect in proptest::option::of(proptest::sample::select(DEFECTS)),
+    ) {
+        let file = copy_job::history(&script, defect.map(|(ending, _)| ending));
+        let verdict = verify(&read_history(file.as_bytes()).unwrap());
+        let expected = defect.iter().flat_map(|(_, rules)| *rules).copied().collect();
+        prop_assert_eq!(found(&verdict), expected, "{}", text(&verdict));
+    }
+
     #[test]
     fn a_reference_log_shows_no_anomaly(script in script()) {
         let verdict = verify_lines(&World::play(&script).lines);
@@ -82,6 +96,11 @@ fn every_edit_is_possible_and_the_edits_reach_every_rule() {
             "{name} was possible in {times} of 40 histories"
         );
     }
-    let all: BTreeSet<RuleId> = RuleId::ALL.iter().copied().collect();
+    seen.extend(DEFECTS.iter().flat_map(|(_, rules)| *rules).copied());
+    let all: BTreeSet<RuleId> = RuleId::ALL
+        .iter()
+        .copied()
+        .filter(|rule| !rule.is_informational())
+        .collect();
     assert_eq!(seen, all);
 }

@@ -56,6 +56,7 @@ impl Op {
             | Self::CommittedOffset
             | Self::ListOffsets
             | Self::FinalRead
+            | Self::CommitTransaction
             | Self::Admin => false,
             Self::Assign
             | Self::Subscribe
@@ -63,6 +64,8 @@ impl Op {
             | Self::CrashClient
             | Self::Ownership
             | Self::Fault
+            | Self::BeginTransaction
+            | Self::AbortTransaction
             | Self::Event => true,
         }
     }
@@ -81,21 +84,22 @@ impl Op {
             (Self::CommittedOffset | Self::ListOffsets | Self::FinalRead, Stage::Ok) => {
                 (&["partitions"], &[])
             }
-            (Self::FinalRead, Stage::Invoke) => (&[], &[]),
+            (Self::FinalRead | Self::CommitTransaction, Stage::Invoke) => (&[], &[]),
             (Self::Admin, Stage::Invoke) => (&["action", "name"], &["configs"]),
             (Self::Admin, Stage::Ok) => (&[], &["exists", "configs"]),
-            (Self::CommitOffset, Stage::Ok) => (&[], &[]),
+            (Self::CommitOffset | Self::CommitTransaction, Stage::Ok) => (&[], &[]),
             (
                 Self::CommitOffset
                 | Self::CommittedOffset
                 | Self::ListOffsets
                 | Self::FinalRead
+                | Self::CommitTransaction
                 | Self::Admin,
                 _,
             ) => (&[], &["error"]),
             (Self::Assign | Self::Seek, _) => (&["partitions"], &[]),
             (Self::Subscribe, _) => (&["topics"], &["group"]),
-            (Self::CrashClient, _) => (&[], &[]),
+            (Self::CrashClient | Self::BeginTransaction | Self::AbortTransaction, _) => (&[], &[]),
             (Self::Ownership, _) => (&["group", "change", "partitions"], &[]),
             (Self::Fault, _) => (&["fault", "phase"], &["target", "in_force", "seen"]),
             (Self::Event, _) => (&["event"], &["partitions", "seen"]),

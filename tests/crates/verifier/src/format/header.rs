@@ -28,6 +28,9 @@ pub struct Header {
     /// The settings of topics that are transactional, compacted or subject to retention.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub topics: BTreeMap<String, TopicSettings>,
+    /// The input topic of each topic that an exactly-once copy job writes (K-24).
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub copies: BTreeMap<String, String>,
     /// Milliseconds after the last fault within which every consumer must have caught up (F-6).
     #[serde(default = "heal_limit_ms", skip_serializing_if = "is_heal_limit_ms")]
     pub heal_limit_ms: u64,
@@ -42,6 +45,7 @@ impl Header {
             faults: Vec::new(),
             wanted: Vec::new(),
             topics: BTreeMap::new(),
+            copies: BTreeMap::new(),
             heal_limit_ms: HEAL_LIMIT_MS,
         }
     }

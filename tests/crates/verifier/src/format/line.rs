@@ -125,6 +125,12 @@ words! {
         Send = "send",
         /// A consumer polls for records.
         Poll = "poll",
+        /// A producer begins a transaction.
+        BeginTransaction = "begin-transaction",
+        /// A producer commits its transaction.
+        CommitTransaction = "commit-transaction",
+        /// A producer gives up its transaction without requesting a commit.
+        AbortTransaction = "abort-transaction",
         /// A consumer is manually assigned a set of partitions.
         Assign = "assign",
         /// The consumer joins a group.

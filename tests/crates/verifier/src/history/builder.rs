@@ -15,6 +15,8 @@ pub(super) struct Builder {
     last_times: Vec<u64>,
     /// Whether each process has a poll in flight.
     polling: Vec<bool>,
+    /// The index of each process's open transaction.
+    pub(super) open_transactions: HashMap<u32, u32>,
 }
 
 /// The data that an invocation leaves for its completion line.
@@ -69,6 +71,8 @@ impl Builder {
             admin: Vec::new(),
             ownership: Vec::new(),
             faults: Vec::new(),
+            transactions: Vec::new(),
+            transaction_of: HashMap::new(),
             events: BTreeMap::new(),
             errors: BTreeMap::new(),
             writers: Vec::new(),
@@ -81,6 +85,7 @@ impl Builder {
             open: HashMap::new(),
             last_times: Vec::new(),
             polling: Vec::new(),
+            open_transactions: HashMap::new(),
         }
     }
 
@@ -114,6 +119,7 @@ impl Builder {
     /// Builds the history's indexes. Operations that never completed keep an unknown outcome.
     pub(super) fn finish(mut self) -> Result<History, FormatError> {
         self.open.clear();
+        super::transactions::apply_outcomes(&mut self.history);
         super::resolve::resolve(&mut self.history)?;
         Ok(self.history)
     }
@@ -145,6 +151,9 @@ impl Builder {
         let operation = u32::try_from(self.history.operations.len())
             .map_err(|_| at.error("id", "too many operations"))?;
         let (first, count) = self.fill_invoke(at, operation, line)?;
+        if let Some(transaction) = self.open_transactions.get(&at.process) {
+            self.history.transaction_of.insert(operation, *transaction);
+        }
         self.history.operations.push(Operation {
             process: at.process,
             op: line.op,
@@ -199,6 +208,7 @@ impl Builder {
             Op::Assign => self.assign(at, line)?,
             Op::Seek => ControlKind::Seek(self.places(at, "partitions", &line.partitions)?),
             Op::CrashClient => {
+                self.open_transactions.remove(&at.process);
                 *self.polling(at) = false;
                 ControlKind::Crash
             }

@@ -52,6 +52,9 @@ impl Builder {
             | Op::CommittedOffset
             | Op::ListOffsets
             | Op::Admin
+            | Op::BeginTransaction
+            | Op::CommitTransaction
+            | Op::AbortTransaction
             | Op::Assign
             | Op::Subscribe
             | Op::Seek

@@ -26,8 +26,11 @@ impl Builder {
             }
             Op::ListOffsets => Ok((u32::from(line.spec == Some(crate::format::Spec::Latest)), 0)),
             Op::Admin => self.fill_admin(at, operation, line),
+            Op::CommitTransaction => self.end_transaction(at, Some(operation)).map(|()| (0, 0)),
             Op::Poll
             | Op::FinalRead
+            | Op::BeginTransaction
+            | Op::AbortTransaction
             | Op::Assign
             | Op::Subscribe
             | Op::Seek
@@ -150,7 +153,7 @@ impl Builder {
         Ok(configs)
     }
 
-    /// Stores a single-line ownership, fault or cluster event.
+    /// Stores a single-line transaction, ownership, fault or cluster event.
     pub(super) fn fill_single(
         &mut self,
         at: LineContext,
@@ -191,8 +194,11 @@ impl Builder {
                     *self.history.events.entry(event).or_default() += 1;
                 }
             }
+            Op::BeginTransaction => self.begin_transaction(at)?,
+            Op::AbortTransaction => self.end_transaction(at, None)?,
             Op::Send
             | Op::Poll
+            | Op::CommitTransaction
             | Op::Assign
             | Op::Subscribe
             | Op::Seek

@@ -49,6 +49,11 @@ impl Topics {
         partition
     }
 
+    /// Returns the id of a topic that the history names.
+    pub(crate) fn find(&self, name: &str) -> Option<u32> {
+        self.names.find(name)
+    }
+
     /// Returns the number of partitions across all topics.
     pub(crate) fn partitions(&self) -> u32 {
         u32::try_from(self.partitions.len()).unwrap_or(super::NO_PARTITION)

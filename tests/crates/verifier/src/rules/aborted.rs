@@ -1,4 +1,4 @@
-//! K-5: no consumer reads a record that was never sent or whose send definitely failed.
+//! K-5: no consumer reads a record that was never sent, or whose send or transaction failed.
 
 use crate::{
     finding::{Finding, Findings, RuleId},
