@@ -12,7 +12,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from chaos import kinds, ledger, report
+from chaos import kinds, ledger, report, transactions
 from chaos.episode import Settings, play
 from chaos.fault import FAULTS
 from chaos.load import require_program
@@ -51,6 +51,10 @@ def _parse() -> argparse.Namespace:
     parser.add_argument("--rate", type=float, default=300, help="records/s per client (default: %(default)s)")
     parser.add_argument("--hold", type=float, metavar="SECONDS", help="duration of each fault (default: random)")
     parser.add_argument("--page", action="store_true", help="use flush mode page instead of ack")
+    parser.add_argument(
+        "--copy-jobs", nargs="*", choices=transactions.CLIENTS, default=list(transactions.CLIENTS),
+        help="clients that run an exactly-once copy job (default: all; java needs KAFKA_HOME)",
+    )
     parser.add_argument("--report", type=Path, default=Path("chaos.html"), help="HTML report (default: %(default)s)")
     parser.add_argument("--ledger", type=Path, help="append a summary row to this Markdown file")
     parser.add_argument("--list", action="store_true", help="list the faults and exit")
@@ -98,7 +102,9 @@ def _outside(arguments: argparse.Namespace) -> int:
 def _inside(arguments: argparse.Namespace) -> int:
     console, directory = Console(), arguments.inside
     faults = arguments.faults.split(",")
-    settings = Settings(arguments.seed, arguments.minutes, faults, arguments.rate, arguments.page, arguments.hold)
+    settings = Settings(
+        arguments.seed, arguments.minutes, faults, arguments.rate, arguments.page, arguments.hold, arguments.copy_jobs
+    )
     try:
         rig = _rig(arguments)
     except Skipped as reason:

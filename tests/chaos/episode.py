@@ -4,19 +4,21 @@ import json
 import shutil
 import time
 from collections.abc import Callable
+from contextlib import ExitStack
 from dataclasses import asdict, dataclass, field
 from functools import partial
 from pathlib import Path
 from random import Random
 from typing import Any
 
-from chaos import figures, keyed
+from chaos import figures, keyed, transactions
 from chaos.fault import FAULTS, Fault
 from chaos.load import GROUP, OURS, PARTITIONS, THEIRS, Load
 from chaos.names import TopicChurn
 from chaos.nemesis import Nemesis
 from chaos.offsets import Offsets
 from chaos.rig import Rig
+from chaos.transactions import CopyJob
 from chaos.watch import Watch
 from harness import history as histories
 from harness.cluster import Violation
@@ -47,6 +49,8 @@ class Settings:
     flush_page: bool = False
     #: Duration of every fault, or None for random durations.
     hold_s: float | None = None
+    #: The clients that run an exactly-once copy job.
+    copy_jobs: list[str] = field(default_factory=list)
 
 
 @dataclass
@@ -85,12 +89,18 @@ def play(rig: Rig, settings: Settings, directory: Path, log: Callable[[str], Non
     outcome, began = Outcome(settings, rig.name), time.monotonic()
     random, body = Random(settings.seed), History(directory / "body.jsonl")
     try:
-        with rig.cluster, body:
+        commands = transactions.commands(settings.copy_jobs, log)
+        with rig.cluster, body, ExitStack() as stack:
             config = {"segment.bytes": str(_SEGMENT_BYTES)}
             if settings.flush_page:
                 config["flush.messages"] = str(2**63 - 1)
             with Load(rig.cluster.bootstrap, directory, body, settings.rate, config) as load:
-                names = (*TOPICS, keyed.KEYED)
+                jobs = [
+                    stack.enter_context(CopyJob(rig, client, command, directory, body, settings.seed, config))
+                    for client, command in commands.items()
+                ]
+                outputs = [job.output for job in jobs]
+                names = (*TOPICS, keyed.KEYED, *outputs)
                 nemesis = Nemesis(rig, body, _chosen(rig, settings), random, names, GROUP, log, settings.hold_s)
                 offsets = Offsets(rig.cluster.bootstrap, GROUP, THEIRS, PARTITIONS, body)
                 with Watch(rig, TOPICS, body) as watch, TopicChurn(rig, body, settings.seed), offsets:
@@ -99,19 +109,22 @@ def play(rig: Rig, settings: Settings, directory: Path, log: Callable[[str], Non
                     finally:
                         outcome.findings += nemesis.findings
                         outcome.events = watch.events
+                        for job in jobs:
+                            job.heal()
                 outcome.findings += offsets.findings
                 log("faults finished; waiting for consumers to catch up")
                 outcome.findings += load.finish()
+            outcome.findings += _finish_jobs(rig, jobs, load.acknowledged, log)
             _read_all(rig, body)
             removed = keyed.final_read(rig.cluster.bootstrap, body)
             log(f"compaction has removed {removed} records of {keyed.KEYED}")
             # In the containers, the log cleaner runs only every 15 seconds.
             if not removed and (rig.name != "compose" or settings.minutes >= 1):
                 outcome.findings.append(f"L-6: {keyed.KEYED} was never compacted")
-            outcome.findings += _replicas(rig)
+            outcome.findings += _replicas(rig, [*TOPICS, *outputs])
             outcome.findings += violated_invariants(rig.binary, rig.cluster.bootstrap)
             outcome.findings += _panics(rig)
-            _run_verifier(directory, body, nemesis, outcome, log)
+            _run_verifier(directory, body, jobs, nemesis, outcome, log)
             if not outcome.is_good:
                 raise Violation(outcome.findings)
     except Violation:
@@ -129,16 +142,26 @@ def _chosen(rig: Rig, settings: Settings) -> list[Fault]:
     return [fault for fault in chosen if not (settings.flush_page and fault.name == "power-all")]
 
 
+def _finish_jobs(rig: Rig, jobs: list[CopyJob], inputs: int, log: Callable[[str], None]) -> list[str]:
+    """Lets the copy jobs catch up, checks that no transaction stays open, and reads the output topics."""
+    found = [finding for job in jobs for finding in job.finish(inputs)]
+    found += transactions.open_transactions(rig)
+    for job in jobs:
+        job.final_read()
+        log(job.summary())
+    return found
+
+
 def _read_all(rig: Rig, body: History) -> None:
     for topic in TOPICS:
         for _ in LogReader(rig.cluster.bootstrap, topic, recorded=FinalRead(body, topic, number_in)):
             pass
 
 
-def _replicas(rig: Rig) -> list[str]:
+def _replicas(rig: Rig, names: list[str]) -> list[str]:
     """Checks that the replicas of each partition become byte-identical (R-2)."""
     found = []
-    for topic in TOPICS:
+    for topic in names:
         try:
             until(f"equal replicas of {topic}", 30, partial(_equal, rig, topic), poll_s=0.5)
         except LimitExceeded as error:
@@ -159,7 +182,7 @@ def _panics(rig: Rig) -> list[str]:
 
 
 def _run_verifier(
-    directory: Path, body: History, nemesis: Nemesis, outcome: Outcome, log: Callable[[str], None]
+    directory: Path, body: History, jobs: list[CopyJob], nemesis: Nemesis, outcome: Outcome, log: Callable[[str], None]
 ) -> None:
     """Prepends the history header and runs the verifier.
 
@@ -169,10 +192,12 @@ def _run_verifier(
     planned = sorted({name for round_ in nemesis.rounds for name in round_.faults})
     wanted = (*OUTAGE_EVENTS, "coordinator-move") if any(round_.replaces for round_ in nemesis.rounds) else ()
     with History(whole) as history:
-        topics = {keyed.KEYED: {"compacted": True}}
-        history.begin(f"chaos {outcome.settings.seed}", planned, wanted, topics, heal_limit_ms=_HEAL_LIMIT_MS)
+        topics = {keyed.KEYED: {"compacted": True}} | {job.output: {"transactional": True} for job in jobs}
+        copies = {job.output: THEIRS for job in jobs}
+        history.begin(f"chaos {outcome.settings.seed}", planned, wanted, topics, _HEAL_LIMIT_MS, copies)
     with whole.open("ab") as to, body.path.open("rb") as rest:
         shutil.copyfileobj(rest, to)
+        to.writelines(job.history_lines() for job in jobs)
     log("verifying the history")
     outcome.verdict, outcome.output = histories.run_verifier(whole)
     if outcome.verdict != 0:

@@ -49,7 +49,7 @@ def require_program() -> None:
 
 
 #: Disable timestamp validation: a broker whose clock was set back would reject records as too far in the future.
-_ANY_TIME = {"message.timestamp.after.max.ms": str(2**63 - 1)}
+ANY_TIME = {"message.timestamp.after.max.ms": str(2**63 - 1)}
 
 
 def _debug_config(contexts: str, path: Path) -> dict[str, Any]:
@@ -69,15 +69,16 @@ class Load:
     ) -> None:
         self._history, self._bootstrap = history, bootstrap
         for topic in (THEIRS, OURS):
-            topics.create(bootstrap, topic, PARTITIONS, {**_ANY_TIME, **config})
+            topics.create(bootstrap, topic, PARTITIONS, {**ANY_TIME, **config})
         # The `eos` log shows sequence numbers and epoch bumps, which explain most idempotence failures.
         debug = _debug_config("eos", directory / "librdkafka.log")
         client = {**SHORT_TIMEOUTS, "message.timeout.ms": _DELIVERY_TIMEOUT_MS, **debug}
         self._steady = SteadyLoad(bootstrap, THEIRS, PARTITIONS, rate, _RECORD_BYTES, client=client, history=history)
         # These debug contexts help to diagnose a stuck consumer.
-        self._tail = Tail(bootstrap, THEIRS, history, _debug_config("cgrp,topic,metadata", directory / "reader.log"))
+        debug = _debug_config("cgrp,topic,metadata", directory / "reader.log")
+        self._tail = Tail(bootstrap, THEIRS, Polls(history, f"reader-{THEIRS}", THEIRS, number_in), debug)
         self.group = Group(GROUP, bootstrap, THEIRS, PARTITIONS, directory, config=SHORT_TIMEOUTS)
-        topics.create(bootstrap, keyed.KEYED, keyed.PARTITIONS, {**_ANY_TIME, **config, **keyed.CONFIG})
+        topics.create(bootstrap, keyed.KEYED, keyed.PARTITIONS, {**ANY_TIME, **config, **keyed.CONFIG})
         #: The `ottla-chaos` processes, by log file.
         self._ours: dict[Path, subprocess.Popen[bytes]] = {}
         for topic, partitions, workload in ((OURS, PARTITIONS, []), (keyed.KEYED, keyed.PARTITIONS, ["keyed"])):
@@ -102,6 +103,11 @@ class Load:
         self._steady.finish(limit_s=0 if kind else 10)
         self._tail.stop()
         self.group.__exit__()
+
+    @property
+    def acknowledged(self) -> int:
+        """The number of acknowledged records in the librdkafka topic."""
+        return self._steady.acks.acked
 
     def finish(self) -> list[str]:
         """Stops producing, waits for all consumers to reach the end, and returns any failures."""
@@ -133,8 +139,8 @@ def _last_errors(log: Path) -> str:
 class Tail:
     """A librdkafka consumer that tails a topic and records its polls."""
 
-    def __init__(self, bootstrap: str, topic: str, history: History, debug: Mapping[str, Any]) -> None:
-        self._topic, self._polls = topic, Polls(history, f"reader-{topic}", topic, number_in)
+    def __init__(self, bootstrap: str, topic: str, polls: Polls, debug: Mapping[str, Any]) -> None:
+        self._topic, self._polls = topic, polls
         settings: dict[str, Any] = {
             "bootstrap.servers": bootstrap, "group.id": f"reader-{topic}", "enable.auto.commit": False,
             "auto.offset.reset": "error", "check.crcs": True, "fetch.wait.max.ms": 200,

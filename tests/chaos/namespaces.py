@@ -31,8 +31,8 @@ class Namespaces(Rig):
             node: {"log.dirs": str(disks.log.path), "metadata.log.dir": str(disks.metadata.path)}
             for node, disks in self.disks.items()
         }
-        # Use few `__consumer_offsets` partitions, which would otherwise account for most files on the small disks.
-        properties = {"offsets.topic.num.partitions": "3", **(extra or {})}
+        # Use few partitions for internal topics, which would otherwise account for most files on the small disks.
+        properties = {"offsets.topic.num.partitions": "3", "transaction.state.log.num.partitions": "3", **(extra or {})}
         self.cluster = OttlaProcesses(binary, extra=properties, only=places, hosts=self.links.hosts)
         for node, disks in self.disks.items():
             self.cluster.launch[node] = Launch(self.links.launch(node).prefix, disks.shim.launch.env)

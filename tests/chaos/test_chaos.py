@@ -8,12 +8,16 @@ pytestmark = pytest.mark.isolated("net", "mount")
 
 
 @pytest.mark.alone
-@pytest.mark.parametrize(("minutes", "faults"), [
-    pytest.param(0.2, "kill,cut", id="2-kinds"),
-    pytest.param(0.8, "kill,pause,cut,partial,power,power-all,slow-disk,stop", id="8-kinds", marks=pytest.mark.full),
+@pytest.mark.parametrize(("minutes", "faults", "jobs"), [
+    pytest.param(0.2, "kill,cut", ["librdkafka"], id="2-kinds"),
+    pytest.param(
+        0.8, "kill,pause,cut,partial,power,power-all,slow-disk,stop", ["librdkafka", "java"],
+        id="8-kinds", marks=pytest.mark.full,
+    ),
 ])
-def test_random_faults(run_program: Callable[..., None], minutes: float, faults: str) -> None:
-    run_program("chaos", f"--minutes={minutes}", "--seed=3", f"--faults={faults}", "--report=/dev/null")
+def test_random_faults(run_program: Callable[..., None], minutes: float, faults: str, jobs: list[str]) -> None:
+    options = (f"--minutes={minutes}", "--seed=3", f"--faults={faults}", "--report=/dev/null")
+    run_program("chaos", *options, "--copy-jobs", *jobs)
 
 
 @pytest.mark.parametrize(("flush", "rounds"), [("ack", 2), pytest.param("page", 1, marks=pytest.mark.full)])

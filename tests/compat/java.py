@@ -43,7 +43,7 @@ class Jvm(Program):
         libs = f"{home}/libs/*"
         options = ["-Xmx384M", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Djava.awt.headless=true"]
         options.append(f"-Dlog4j2.configurationFile={SOURCES}/log4j2.properties")
-        super().__init__(["java", *options, "-cp", f"{_classes(home)}:{libs}", "compat.Main", bootstrap])
+        super().__init__(["java", *options, "-cp", f"{compiled(home, SOURCES)}:{libs}", "compat.Main", bootstrap])
 
     def tool(self, name: str, *arguments: str, stdin: str = "", limit_s: float = 60) -> Output:
         """Runs the main class of `bin/NAME.sh`. A non-zero exit code is returned, not raised."""
@@ -61,9 +61,9 @@ def checks(source: str) -> list[tuple[str, str]]:
     return [(name, needs) for needs, name in _CHECK.findall((SOURCES / f"{source}.java").read_text())]
 
 
-def _classes(home: Path) -> Path:
+def compiled(home: Path, sources: Path) -> Path:
     """Compiles the Java sources if needed and returns the class directory, cached by sources and Kafka version."""
-    files = sorted(SOURCES.glob("*.java"))
+    files = sorted(sources.glob("*.java"))
     clients = sorted(path.name for path in (home / "libs").glob("kafka-clients-*"))
     key = hashlib.sha256(b"".join(path.read_bytes() for path in files) + repr(clients).encode()).hexdigest()[:16]
     cache = Path(os.environ.get("OTTLA_TESTS_CACHE", Path.home() / ".cache/ottla-tests"))

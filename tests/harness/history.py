@@ -74,11 +74,14 @@ class History:
     def begin(
         self, run: str, faults: Sequence[str] = (), wanted: Sequence[str] = (),
         topics: Mapping[str, Mapping[str, bool]] | None = None, heal_limit_ms: int | None = None,
+        copies: Mapping[str, str] | None = None,
     ) -> None:
         """Writes the header line. Exactly one process must call this, before any event is written."""
         header: dict[str, Fields] = {"history": 1, "run": run, "faults": list(faults), "wanted": list(wanted)}
         if topics:
             header["topics"] = topics
+        if copies:
+            header["copies"] = copies
         if heal_limit_ms is not None:
             header["heal_limit_ms"] = heal_limit_ms
         self._write(header)

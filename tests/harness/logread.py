@@ -91,3 +91,33 @@ class LogReader:
                 if time.monotonic() > deadline:
                     raise
                 time.sleep(0.1)
+
+
+def read_to_eof(bootstrap: str, topic: str, partitions: int, recorded: FinalRead, limit_s: float = 120) -> int:
+    """Records a read of a compacted or transactional topic, and returns how many offsets had no visible record."""
+    consumer = Consumer({
+        "bootstrap.servers": bootstrap, "group.id": f"final-{topic}", "enable.auto.commit": False, "log_level": 2,
+        "auto.offset.reset": "error", "check.crcs": True, "enable.partition.eof": True, "fetch.wait.max.ms": 100,
+        "isolation.level": "read_committed", **CLIENT,
+    })
+    bounds: dict[int, tuple[int, int]] = {}
+    count, deadline = 0, time.monotonic() + limit_s
+    try:
+        consumer.assign([TopicPartition(topic, number, 0) for number in range(partitions)])
+        recorded.assign(dict.fromkeys(range(partitions), 0))
+        while len(bounds) < partitions:
+            if time.monotonic() > deadline:
+                raise LimitExceeded(f"reading {topic}: only {bounds} after {limit_s} s")
+            recorded.begin_poll()
+            messages = consumer.consume(2000, timeout=0.2)
+            recorded.end_poll(messages)
+            for message in messages:
+                error = message.error()
+                if error is None:
+                    count += 1
+                elif error.code() == KafkaError._PARTITION_EOF:
+                    bounds[message.partition() or 0] = (0, message.offset() or 0)
+    finally:
+        consumer.close()
+    recorded.reached(bounds)
+    return sum(end for _, end in bounds.values()) - count
