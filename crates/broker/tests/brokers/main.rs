@@ -23,3 +23,4 @@ mod new_leader;
 mod reassign;
 mod rejected_batches;
 mod retention;
+mod transactions;

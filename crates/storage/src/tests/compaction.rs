@@ -13,6 +13,8 @@ use crate::{
 mod faults;
 mod replicas;
 mod rules;
+mod transaction_model;
+mod transactions;
 
 const RETENTION_MS: i64 = 1_000;
 const LIMITS: CleanLimits = CleanLimits {

@@ -1,0 +1,188 @@
+//! The last stable offset, the transaction index, and compaction of transactional logs.
+
+use std::collections::BTreeSet;
+
+use ottla_records::{batches, end_transaction, end_transaction_marker};
+use ottla_types::{MonotonicMs, ProducerEpoch, ProducerId};
+
+use super::*;
+use crate::tests::support::{offset, segment_path};
+
+impl TestLog {
+    pub(super) fn put_in_transaction(&mut self, producer: i64, records: &str) {
+        let last = self
+            .log
+            .producer(producer)
+            .and_then(|known| known.last_sequence);
+        let builder = BatchBuilder::new(NOW.0).producer(
+            ProducerId(producer),
+            ProducerEpoch::ZERO,
+            last.map_or(0, |last| last + 1),
+        );
+        self.put_with(builder.transactional(), records);
+    }
+
+    pub(super) fn end_transaction(&mut self, producer: i64, commit: bool) {
+        let marker =
+            end_transaction_marker(NOW.0, ProducerId(producer), ProducerEpoch::ZERO, commit, 1);
+        self.log.append_as_leader(marker, epoch(0), NOW).unwrap();
+    }
+
+    /// Returns the record offsets that Kafka's Java consumer would deliver from `from..stable`.
+    pub(super) fn read_committed(&self, from: i64, stable: i64) -> Vec<i64> {
+        let (reader, mut position, mut seen) = (self.log.reader(), offset(from), Vec::new());
+        loop {
+            let (bytes, next) = reader.read(position, offset(stable), 500, true).unwrap();
+            if bytes.is_empty() {
+                return seen;
+            }
+            let mut listed = reader
+                .aborted_transactions(reader.aborted_version(), position..next)
+                .unwrap();
+            let mut aborted = BTreeSet::new();
+            for (header, batch) in batches(&bytes).map(Result::unwrap) {
+                let begun =
+                    listed.extract_if(.., |entry| entry.first_offset <= header.last_offset());
+                aborted.extend(begun.map(|entry| entry.producer_id.get()));
+                if header.attributes.is_control() {
+                    if !end_transaction(batch)
+                        .unwrap()
+                        .expect("a whole marker")
+                        .commit
+                    {
+                        aborted.remove(&header.producer_id);
+                    }
+                } else if !(header.attributes.is_transactional()
+                    && aborted.contains(&header.producer_id))
+                {
+                    let records = decode_records(batch, 1 << 20).unwrap();
+                    seen.extend(
+                        records
+                            .iter()
+                            .map(|record| record.offset)
+                            .filter(|at| *at >= from),
+                    );
+                }
+            }
+            position = next;
+        }
+    }
+}
+
+/// Returns a log with a committed transaction at offsets 0 and 1 and an aborted one at 2 and 3.
+fn committed_then_aborted() -> TestLog {
+    let mut rig = compacted(EAGER);
+    for (records, commit) in [("k=1", true), ("k=2", false)] {
+        rig.put_in_transaction(7, records);
+        rig.end_transaction(7, commit);
+    }
+    rig
+}
+
+#[test]
+fn t8_an_unreplicated_marker_stays_unstable_across_a_restart() {
+    let mut rig = committed_then_aborted().restart();
+    let stable = [1, 2, 3, 4].map(|at| rig.log.advance_last_stable_offset(offset(at)).get());
+    assert_eq!(stable, [0, 2, 2, 4]);
+}
+
+#[test]
+fn t7_the_index_has_kafkas_format_and_is_rebuilt_only_if_lost() {
+    let rig = committed_then_aborted().restart();
+    let path = segment_path(&rig.partition_dir(), 0, "txnindex");
+    let expected = [
+        &[0, 0],
+        [7i64, 2, 3, 4].map(i64::to_be_bytes).as_flattened(),
+    ]
+    .concat();
+    assert_eq!(rig.files.content(&path).unwrap(), expected);
+    assert!(!rig.log.needs_flush());
+    rig.files.lose(&path);
+    let mut rig = rig.kill();
+    assert_eq!(rig.read_committed(0, 4), [0]);
+    rig.flush();
+    assert_eq!(rig.files.content(&path).unwrap(), expected);
+    rig.log.truncate_to(offset(3)).unwrap();
+    rig.flush();
+    assert_eq!(rig.files.content(&path), None);
+}
+
+#[test]
+fn a_marker_with_a_flipped_outcome_is_damage() {
+    let rig = committed_then_aborted().restart();
+    let dir = rig.partition_dir();
+    rig.files.lose(&segment_path(&dir, 0, "txnindex"));
+    rig.files.corrupt(&segment_path(&dir, 0, "log"), |bytes| {
+        *bytes.iter_mut().nth_back(8).unwrap() ^= 1
+    });
+    let rig = rig.restart();
+    assert!(rig.recovery.damaged_below_durable);
+    assert_eq!(rig.log.first_open_transaction(), Some(offset(2)));
+}
+
+#[test]
+fn an_aborted_transaction_is_removed_in_three_passes() {
+    let mut rig = committed_then_aborted();
+    let reader = rig.log.reader();
+    let version = reader.aborted_version();
+    let listed = |version| reader.aborted_transactions(version, offset(0)..offset(4));
+    let markers = |rig: &TestLog| -> Vec<_> {
+        let markers = rig
+            .headers()
+            .into_iter()
+            .filter(|header| header.attributes.is_control());
+        markers
+            .map(|header| (header.base_offset, header.attributes.0))
+            .collect()
+    };
+    rig.clean(10).unwrap();
+    assert!(!rig.records().contains(&"2:k=2".to_owned()));
+    assert_eq!(listed(version).unwrap().len(), 1);
+
+    rig.put("other=1");
+    rig.clean(20).unwrap();
+    assert!(listed(version).is_err(), "an older read must be retried");
+    assert_eq!(listed(reader.aborted_version()).unwrap(), []);
+
+    rig.clean(20 + RETENTION_MS).unwrap();
+    assert_eq!(
+        markers(&rig),
+        [(1, 0x30), (3, 0x70)],
+        "the last marker stays"
+    );
+    assert_eq!(rig.clean(30 + RETENTION_MS), None);
+
+    rig.end_transaction(7, true);
+    rig.clean(40 + RETENTION_MS).unwrap();
+    assert_eq!(markers(&rig), [(1, 0x30), (5, 0x30)]);
+    assert_eq!(rig.log.cleaner_marks().purged, offset(4));
+    assert_eq!(rig.read_committed(0, 6), [0, 4]);
+}
+
+#[test]
+fn a_transactional_tombstone_erases_its_key_without_further_writes() {
+    let mut rig = committed_then_aborted();
+    rig.put_in_transaction(7, "k");
+    rig.end_transaction(7, true);
+    rig.clean(10).unwrap();
+    assert_eq!(rig.read_committed(0, 6), [4]);
+    rig.clean(10 + RETENTION_MS).unwrap();
+    assert!(!rig.records().iter().any(|record| record.contains('k')));
+}
+
+#[test]
+fn a_producer_with_an_open_transaction_is_never_removed() {
+    let mut rig = TestLog::new(LogConfig {
+        producer_ids_max: 10,
+        ..config()
+    });
+    rig.put_in_transaction(0, "a=1 b=1");
+    (1..30).for_each(|producer| rig.end_transaction(producer, true));
+    rig.log.set_log_start_offset(offset(20)).unwrap();
+    for now in [0, 1 << 40] {
+        rig.log.expire_producers(MonotonicMs(now));
+    }
+    let mut rig = rig.restart();
+    assert_eq!(rig.log.producer_count(), 1);
+    assert_eq!(rig.log.advance_last_stable_offset(offset(31)), offset(20));
+}
