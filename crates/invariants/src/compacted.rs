@@ -8,7 +8,7 @@ use std::{
     hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
 };
 
-use ottla_records::{BatchError, batches, decode_records};
+use ottla_records::{BatchError, batches, decode_records, end_transaction};
 
 use crate::{BatchFacts, ReplicaFacts, Violation};
 
@@ -52,6 +52,45 @@ pub fn record_facts(bytes: &[u8], into: &mut Vec<RecordFacts>) -> Result<(), Bat
     Ok(())
 }
 
+/// Collects the records of a log, except those of aborted and open transactions.
+#[derive(Debug, Default)]
+pub struct CommittedRecords {
+    committed: Vec<RecordFacts>,
+    /// The records of each producer's open transaction.
+    open: BTreeMap<i64, Vec<RecordFacts>>,
+}
+
+impl CommittedRecords {
+    /// Adds the next whole batches of the log.
+    ///
+    /// # Errors
+    /// A batch cannot be decoded.
+    pub fn push(&mut self, bytes: &[u8]) -> Result<(), BatchError> {
+        for batch in batches(bytes) {
+            let (header, batch) = batch?;
+            if let Some(marker) = end_transaction(batch)? {
+                let records = self
+                    .open
+                    .remove(&header.producer_id)
+                    .filter(|_| marker.commit);
+                self.committed.extend(records.unwrap_or_default());
+            } else if header.attributes.is_transactional() {
+                record_facts(batch, self.open.entry(header.producer_id).or_default())?;
+            } else {
+                record_facts(batch, &mut self.committed)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the committed records in offset order.
+    #[must_use]
+    pub fn finish(mut self) -> Vec<RecordFacts> {
+        self.committed.sort_by_key(|record| record.offset);
+        self.committed
+    }
+}
+
 /// Like [`crate::check_batches`], for a compacted log: offsets (S-1) and leader epochs never
 /// decrease, and a producer's sequence gap is no larger than the offset gap.
 pub fn check_compacted_batches(replica: &ReplicaFacts<'_>, violations: &mut Vec<Violation>) {
@@ -85,10 +124,10 @@ pub fn check_compacted_batches(replica: &ReplicaFacts<'_>, violations: &mut Vec<
     }
 }
 
-/// Compares two compacted replicas from offset `floor` up to the lower high watermark: batch
+/// Compares two compacted replicas from offset `floor` up to the lower last stable offset: batch
 /// headers, records (L-1), and the latest record of each key (L-2, L-3).
 ///
-/// Pass each replica with its records from `floor` to its log end offset.
+/// Pass each replica with its [`CommittedRecords`] from `floor` to its log end offset.
 pub fn check_compacted_pair(
     pair: [(&ReplicaFacts<'_>, &[RecordFacts]); 2],
     floor: i64,
@@ -96,7 +135,7 @@ pub fn check_compacted_pair(
 ) {
     let [(one, ours), (other, theirs)] = pair;
     let common =
-        floor.max(one.log_start).max(other.log_start)..one.high_watermark.min(other.high_watermark);
+        floor.max(one.log_start).max(other.log_start)..one.last_stable.min(other.last_stable);
     let mut report = |id, x: &dyn std::fmt::Debug, y: &dyn std::fmt::Debug| {
         let message = format!(
             "{} has {x:?} where broker {} has {y:?}",
@@ -187,6 +226,28 @@ mod tests {
         let mut violations = Vec::new();
         check(&mut violations);
         violations.first().map(|violation| violation.id)
+    }
+
+    #[test]
+    fn aborted_and_open_records_are_not_compared() {
+        use ottla_records::{BatchBuilder, end_transaction_marker, stamp};
+        use ottla_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
+
+        let data = |id| {
+            let mut builder = BatchBuilder::new(0).producer(ProducerId(id), ProducerEpoch::ZERO, 0);
+            builder.push(0, Some(b"key"), None, &[]);
+            builder.transactional().build()
+        };
+        let marker =
+            |id, commit| end_transaction_marker(0, ProducerId(id), ProducerEpoch::ZERO, commit, 0);
+        let mut records = CommittedRecords::default();
+        for (offset, mut batch) in
+            (0..).zip([data(1), data(2), data(3), marker(1, false), marker(2, true)])
+        {
+            stamp(&mut batch, Offset::saturating(offset), LeaderEpoch::ZERO);
+            records.push(&batch).unwrap();
+        }
+        assert!(records.finish().iter().map(|record| record.offset).eq([1]));
     }
 
     #[test]

@@ -27,7 +27,9 @@ use std::fmt;
 
 pub use batch::{BatchFacts, batch_facts};
 pub use committed::Committed;
-pub use compacted::{RecordFacts, check_compacted_batches, check_compacted_pair, record_facts};
+pub use compacted::{
+    CommittedRecords, RecordFacts, check_compacted_batches, check_compacted_pair, record_facts,
+};
 pub use groups::{Assignment, Groups, Moment, Patience};
 pub use promises::{Promises, Value};
 pub use replica::{ReplicaFacts, check_batches, check_marks, check_pair, check_replica};

@@ -1,7 +1,7 @@
 //! Reads one replica's offsets and batch summaries.
 
 use ottla_client::{Admin, AdminError, BrokerId, ErrorCode, TopicPartition};
-use ottla_invariants::{BatchFacts, RecordFacts, batch_facts, record_facts};
+use ottla_invariants::{BatchFacts, CommittedRecords, RecordFacts, batch_facts};
 use ottla_records::{batches, check_crc};
 
 /// Maximum bytes per fetch request.
@@ -83,6 +83,7 @@ impl ReplicaSnapshot {
         is_compacted: bool,
     ) -> Result<(), ReadError> {
         let mut next = from.max(self.log_start);
+        let mut records = CommittedRecords::default();
         while next < self.log_end {
             let page = admin
                 .read_replica(partition, self.broker, next, PAGE_BYTES)
@@ -98,7 +99,9 @@ impl ReplicaSnapshot {
             }
             batch_facts(&page.records, &mut self.batches).map_err(|error| damaged(&error))?;
             if is_compacted {
-                record_facts(&page.records, &mut self.records).map_err(|error| damaged(&error))?;
+                records
+                    .push(&page.records)
+                    .map_err(|error| damaged(&error))?;
             }
             let reached = self.batches.last().map_or(next, |batch| batch.next);
             if reached <= next {
@@ -107,6 +110,7 @@ impl ReplicaSnapshot {
             }
             next = reached;
         }
+        self.records = records.finish();
         Ok(())
     }
 }
