@@ -5,6 +5,7 @@
 
 mod entries;
 mod item;
+mod native;
 mod reader;
 mod segment;
 mod state;
@@ -28,7 +29,7 @@ Examples:
   ottla dump-log -o json data/orders-0/leader-epoch-checkpoint
 
 Files are recognized by their names: .log, .index, .timeindex, .txnindex, .snapshot, \
-leader-epoch-checkpoint; others are skipped.
+.producers, cleaner-marks, leader-epoch-checkpoint; others are skipped.
 
 Exit codes: 0 all files are valid, 1 all are damaged or unreadable, 2 invalid arguments, \
 3 no such file, 4 some files are damaged or unreadable.";
@@ -157,6 +158,8 @@ enum Kind {
     TimeIndex,
     TxnIndex,
     Snapshot,
+    Producers,
+    CleanerMarks,
     Epochs,
 }
 
@@ -170,6 +173,9 @@ fn kind(name: &str) -> Option<Kind> {
     if name == "leader-epoch-checkpoint" {
         return Some(Kind::Epochs);
     }
+    if name == "cleaner-marks" {
+        return Some(Kind::CleanerMarks);
+    }
     match name.rsplit_once('.')?.1 {
         // Kafka's KRaft snapshots (`.checkpoint`) also consist of record batches.
         "log" | "checkpoint" => Some(Kind::Segment),
@@ -177,6 +183,7 @@ fn kind(name: &str) -> Option<Kind> {
         "timeindex" => Some(Kind::TimeIndex),
         "txnindex" => Some(Kind::TxnIndex),
         "snapshot" => Some(Kind::Snapshot),
+        "producers" => Some(Kind::Producers),
         _ => None,
     }
 }
@@ -193,7 +200,8 @@ fn dump_file(dump: &mut Dump<'_>, path: &Path) -> Outcome {
     let Some(kind) = kind(name) else {
         let message = format!("skipping {shown}: unrecognized file type");
         return Err(Failure::usage(message).hint(
-            "supported: .log, .index, .timeindex, .txnindex, .snapshot and leader-epoch-checkpoint",
+            "supported: .log, .index, .timeindex, .txnindex, .snapshot, .producers, \
+             cleaner-marks and leader-epoch-checkpoint",
         ));
     };
     dump.item(&Item::File { path: &shown })?;
@@ -204,6 +212,8 @@ fn dump_file(dump: &mut Dump<'_>, path: &Path) -> Outcome {
         Kind::TimeIndex => entries::time_index(dump, path, base),
         Kind::TxnIndex => entries::txn_index(dump, path),
         Kind::Snapshot => state::snapshot(dump, path),
+        Kind::Producers => native::dump(dump, path, native::producers),
+        Kind::CleanerMarks => native::dump(dump, path, native::cleaner_marks),
         Kind::Epochs => state::epochs(dump, path),
     };
     let contents = dumped.map_err(|failure| match failure.exit {

@@ -29,6 +29,12 @@ pub(super) enum Item<'a> {
         last_stable_offset: i64,
     },
     Producer(Producer),
+    CleanerMarks {
+        purged: i64,
+        clean: i64,
+        touched: i64,
+        next_delete_horizon: Option<i64>,
+    },
     Epoch {
         epoch: i32,
         start_offset: i64,
@@ -138,6 +144,16 @@ impl Item<'_> {
                  offset {last_stable_offset}"
             ),
             Item::Producer(producer) => producer.text(out),
+            Item::CleanerMarks {
+                purged,
+                clean,
+                touched,
+                next_delete_horizon,
+            } => writeln!(
+                out,
+                "  purged {purged}, clean {clean}, touched {touched}, next delete horizon {}",
+                or_dash(next_delete_horizon.map(show_timestamp))
+            ),
             Item::Epoch {
                 epoch,
                 start_offset,

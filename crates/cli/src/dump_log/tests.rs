@@ -250,6 +250,7 @@ proptest! {
         bytes in prop::collection::vec(any::<u8>(), 0..300),
         name in prop::sample::select(vec![
             LOG, INDEX, "0.timeindex", "0.txnindex", "0.snapshot", "leader-epoch-checkpoint",
+            "0.producers", "cleaner-marks",
         ]),
     ) {
         dumped(&[(name, &bytes)]);
