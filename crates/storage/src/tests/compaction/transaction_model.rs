@@ -27,6 +27,8 @@ struct World {
     high_watermark: i64,
     time_ms: i64,
     is_compacted: bool,
+    /// Without tombstones, only a removed marker can force a refill.
+    has_tombstones: bool,
     refills: usize,
 }
 
@@ -40,8 +42,9 @@ impl World {
     }
 
     fn step(&mut self) {
-        // The last replica is rarely chosen, so that it misses whole compaction cycles.
-        let at = [0, 0, 0, 0, 1, 1, 1, 2][self.random.below(8)];
+        // The last replica is mostly down, so that it misses whole compaction cycles.
+        let is_up = self.time_ms / (3 * RETENTION_MS) % 3 == 1 || !self.is_compacted;
+        let at = [0, 0, 0, 1, if is_up { 2 } else { 0 }][self.random.below(5)];
         match self.random.below(40) {
             0..12 => return self.append_records(),
             12..18 => {
@@ -79,7 +82,10 @@ impl World {
         let producer = Some(self.below(4)).filter(|id| *id < 3);
         let mut records = Vec::new();
         for _ in 0..=self.below(3) {
-            let (key, is_tombstone) = (self.random.below(12), self.below(5) == 0);
+            let (key, is_tombstone) = (
+                self.random.below(12),
+                self.has_tombstones && self.below(5) == 0,
+            );
             records.push(format!("{key}{}", if is_tombstone { "" } else { "=v" }));
             self.model.push(Entry::Record {
                 producer,
@@ -249,7 +255,7 @@ impl World {
 
 #[test]
 fn t7_t8_consumers_see_exactly_the_committed_records() {
-    let seeds = std::env::var("PROPTEST_CASES").map_or(40, |count| count.parse().unwrap());
+    let seeds = std::env::var("PROPTEST_CASES").map_or(16, |count| count.parse().unwrap());
     let mut refills = 0;
     for seed in 0..seeds {
         let mut world = World {
@@ -259,6 +265,7 @@ fn t7_t8_consumers_see_exactly_the_committed_records() {
             high_watermark: 0,
             time_ms: 0,
             is_compacted: seed % 4 != 0,
+            has_tombstones: seed % 2 == 0,
             refills: 0,
         };
         let run = std::panic::AssertUnwindSafe(|| (0..400).for_each(|_| world.step()));

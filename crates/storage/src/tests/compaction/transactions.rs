@@ -186,3 +186,66 @@ fn a_producer_with_an_open_transaction_is_never_removed() {
     assert_eq!(rig.log.producer_count(), 1);
     assert_eq!(rig.log.advance_last_stable_offset(offset(31)), offset(20));
 }
+
+/// Replaces key `k` and compacts until all earlier markers of producer 7 have expired.
+fn purge_markers(rig: &mut TestLog) {
+    for pass in 1..=3 {
+        rig.put("k=3");
+        rig.end_transaction(7, false);
+        rig.clean(pass * 2 * RETENTION_MS).unwrap();
+    }
+}
+
+#[test]
+fn a_follower_that_missed_a_removed_marker_must_refill() {
+    let mut leader = committed_then_aborted();
+    let batches = leader.contents();
+    purge_markers(&mut leader);
+    // The follower stopped before the commit or the abort marker, and may have deleted its records.
+    for (copied, start) in [(1, 0), (3, 0), (3, 3)] {
+        let mut follower = compacted(EAGER);
+        follower
+            .log
+            .append_as_follower(&batches[..copied], NOW)
+            .unwrap();
+        follower.log.set_log_start_offset(offset(start)).unwrap();
+        assert!(
+            !follower
+                .log
+                .continue_from(leader.log.cleaner_marks())
+                .unwrap()
+        );
+    }
+}
+
+#[test]
+fn recovery_does_not_reopen_a_transaction_whose_marker_was_removed() {
+    // The transaction is open either in an old snapshot, or in a batch below the log start offset.
+    for has_snapshot in [true, false] {
+        let mut rig = compacted(EAGER);
+        let dir = rig.partition_dir();
+        rig.put_in_transaction(7, "k=1");
+        // Two large batches keep the first segment from being merged.
+        for key in ["a", "b"] {
+            rig.put(&format!("{key}={}", "x".repeat(700)));
+        }
+        rig.end_transaction(7, true);
+        rig.log.set_log_start_offset(offset(1)).unwrap();
+        for pass in 1..=3 {
+            rig.log.expire_producers(MonotonicMs(1 << (30 + pass)));
+            rig.put("k=2");
+            rig.clean(pass * 2 * RETENTION_MS).unwrap();
+        }
+        assert_eq!(rig.log.cleaner_marks().purged, offset(4));
+        rig.checkpoint();
+        let kept = has_snapshot.then(|| segment_path(&dir, 2, "producers"));
+        for path in rig.files.paths(&dir) {
+            if path.extension().is_some_and(|ending| ending == "producers")
+                && Some(&path) != kept.as_ref()
+            {
+                rig.files.lose(&path);
+            }
+        }
+        assert_eq!(rig.kill().log.first_open_transaction(), None);
+    }
+}
