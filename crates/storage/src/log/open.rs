@@ -222,32 +222,8 @@ impl OpenLog {
         floor: bool,
         mut recovery: Recovery,
     ) -> Result<(Log, Recovery), LogError> {
-        let mark = self.marks.log_start_offset.unwrap_or(Offset::ZERO);
-        let mut log_end_offset = recovered.active.end().offset;
-        if log_end_offset < mark {
-            // All recovered records are below the log start offset, so start an empty log there.
-            recovery.checkpoint_ahead = true;
-            self.drop_all(&mut recovered, mark)?;
-            log_end_offset = mark;
-        }
-        let first = recovered
-            .sealed
-            .first()
-            .map_or(recovered.active.base_offset(), |s| s.base_offset);
-        let log_start_offset = mark.max(first);
-        let high_watermark = self.marks.high_watermark.unwrap_or(log_start_offset);
-        recovery.checkpoint_ahead |= high_watermark > log_end_offset
-            || self
-                .marks
-                .recovery_point
-                .is_some_and(|point| point > log_end_offset);
-        // After a crash, the checkpointed high watermark may predate a truncation. It must not
-        // cover the records appended since.
-        let truncated_to = self.marks.durable_floor.filter(|_| !self.clean);
-        let high_watermark = truncated_to.map_or(high_watermark, |truncated_to| {
-            high_watermark.min(truncated_to)
-        });
-        recovery.high_watermark = high_watermark.clamp(log_start_offset, log_end_offset);
+        let log_start_offset = self.reconcile_offsets(&mut recovered, &mut recovery)?;
+        let log_end_offset = recovered.active.end().offset;
         let later = listing.snapshots.split_off(&log_end_offset.next());
         let generation = self.state.new_generation();
         let derived = DerivedFiles::new(self.dir.clone(), Arc::clone(&self.state), generation);
@@ -265,28 +241,7 @@ impl OpenLog {
             log_start_offset,
             self.config.counts_flushed_only(),
         );
-        let segments = recovered.sealed.iter().cloned();
-        let segments = segments
-            .chain([Arc::clone(&recovered.active.segment)])
-            .collect();
-        let cleaner = self.marks.cleaner.unwrap_or_else(|| {
-tracing::error!(dir = %self.dir.display(), "cleaner-marks is damaged, the whole log counts as dirty");
-let mut assumed = CleanerCheckpoint::default();
-assumed.marks.touched = log_end_offset;
-assumed
-});
-        let shared = Shared {
-            cleaner: ArcSwap::from_pointee(cleaner),
-            snapshot: ArcSwap::from_pointee(Snapshot {
-                generation,
-                segments,
-            }),
-            log_start_offset: AtomicI64::new(log_start_offset.get()),
-            state: Arc::clone(&self.state),
-            dir: self.dir.clone(),
-            damage: ArcSwapOption::empty(),
-            aborted: AbortedIndex::default(),
-        };
+        let shared = self.shared(&recovered, generation, log_start_offset);
         let mut log = Log {
             topic: self.topic,
             id: self.id,
@@ -324,6 +279,67 @@ assumed
             log.state.sync_dir(&log.dir)?;
         }
         Ok((log, recovery))
+    }
+
+    /// Reconciles the checkpointed offsets with the recovered segments. Returns the log start offset.
+    fn reconcile_offsets(
+        &self,
+        recovered: &mut Recovered,
+        recovery: &mut Recovery,
+    ) -> Result<Offset, LogError> {
+        let mark = self.marks.log_start_offset.unwrap_or(Offset::ZERO);
+        let mut log_end_offset = recovered.active.end().offset;
+        if log_end_offset < mark {
+            // All recovered records are below the log start offset, so start an empty log there.
+            recovery.checkpoint_ahead = true;
+            self.drop_all(recovered, mark)?;
+            log_end_offset = mark;
+        }
+        let first = recovered
+            .sealed
+            .first()
+            .map_or(recovered.active.base_offset(), |s| s.base_offset);
+        let log_start_offset = mark.max(first);
+        let high_watermark = self.marks.high_watermark.unwrap_or(log_start_offset);
+        recovery.checkpoint_ahead |= high_watermark > log_end_offset
+            || self
+                .marks
+                .recovery_point
+                .is_some_and(|point| point > log_end_offset);
+        // After a crash, the checkpointed high watermark may predate a truncation. It must not
+        // cover the records appended since.
+        let truncated_to = self.marks.durable_floor.filter(|_| !self.clean);
+        let high_watermark = truncated_to.map_or(high_watermark, |truncated_to| {
+            high_watermark.min(truncated_to)
+        });
+        recovery.high_watermark = high_watermark.clamp(log_start_offset, log_end_offset);
+        Ok(log_start_offset)
+    }
+
+    fn shared(&self, recovered: &Recovered, generation: u64, log_start_offset: Offset) -> Shared {
+        let segments = recovered.sealed.iter().cloned();
+        let segments = segments
+            .chain([Arc::clone(&recovered.active.segment)])
+            .collect();
+        let cleaner = self.marks.cleaner.unwrap_or_else(|| {
+            let dir = self.dir.display();
+            tracing::error!(%dir, "cleaner-marks is damaged, the whole log counts as dirty");
+            let mut assumed = CleanerCheckpoint::default();
+            assumed.marks.touched = recovered.active.end().offset;
+            assumed
+        });
+        Shared {
+            cleaner: ArcSwap::from_pointee(cleaner),
+            snapshot: ArcSwap::from_pointee(Snapshot {
+                generation,
+                segments,
+            }),
+            log_start_offset: AtomicI64::new(log_start_offset.get()),
+            state: Arc::clone(&self.state),
+            dir: self.dir.clone(),
+            damage: ArcSwapOption::empty(),
+            aborted: AbortedIndex::default(),
+        }
     }
 
     /// Removes all segments, newest first, and creates an empty segment at `start`.
