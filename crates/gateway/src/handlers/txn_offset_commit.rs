@@ -6,7 +6,6 @@ use ottla_coordinator_runtime::{
         CommitPartition, CommitRequest, CommitTopic, CommittedTopic, GenerationId, GroupError,
         TxnCommit, check_group_id,
     },
-    transactions::Producer,
 };
 use ottla_types::{LeaderEpoch, PartitionIndex};
 use ottla_wire::{
@@ -21,7 +20,7 @@ use ottla_wire::{
 };
 
 use super::{CountErrors, count, non_empty};
-use crate::{context::RequestContext, error_code};
+use crate::{context::RequestContext, error_code, lookup};
 
 pub(super) async fn handle(
     cx: &RequestContext,
@@ -79,8 +78,8 @@ async fn verify(
         Some((id, record)) if record.leader == Some(cx.broker().broker_id()) => id,
         _ => return Err(ErrorCode::NotCoordinator),
     };
-    let producer = Producer::new(request.producer_id.0, request.producer_epoch)
-        .ok_or(ErrorCode::InvalidProducerIdMapping)?;
+    let producer = lookup::producer(request.producer_id.0, request.producer_epoch)
+        .map_err(error_code::transaction)?;
     let mut checks = cx
         .transactions()
         .verify(
