@@ -30,6 +30,8 @@ MUTANTS = (
     Mutant("MU-10", "consumers can fetch above the high watermark"),
     Mutant("MU-11", "a new leader loses the producer state of its log", ("lag",), ("K-2",)),
     Mutant("MU-12", "a group coordinator responds before it has loaded its whole log"),
+    Mutant("MU-13", "EndTxn is accepted from any producer epoch"),
+    Mutant("MU-14", "recovery does not index the aborted transactions that it replays"),
     Mutant("MU-15", "the Raft log and vote are not fsynced", ("power",), ("K-25", "S-10")),
     Mutant("MU-16", "leader election depends on hash map iteration order"),
     Mutant("MU-17", "log recovery keeps batches with an invalid CRC"),
@@ -40,6 +42,7 @@ MUTANTS = (
     Mutant("MU-22", "the cleaner removes the old segments before it commits their replacement"),
     Mutant("MU-23", "a broker restored from an old copy of its log directory stays eligible for leadership"),
     Mutant("MU-24", "a follower truncates committed records that a cleanly elected leader lacks"),
+    Mutant("MU-25", "a transaction's markers are sent before its decision is durable"),
 )
 
 

@@ -87,8 +87,10 @@ impl World {
                 self.violated("S-7", message);
             }
             self.compare(node, replica.id, &before, &seen, has_refilled);
+            self.fold_transactions(&replica);
             self.check_keys(node, replica.id, &before, &seen);
             self.seen.insert(key, seen);
+            self.check_transactions(node, &replica, before.leads);
             self.check_partition(node, replica.id, before.log_end);
         }
     }

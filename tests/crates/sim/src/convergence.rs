@@ -47,7 +47,7 @@ impl World {
     /// Ends the run if the cluster has converged, or reports R-19 once the time limit has passed.
     pub(crate) fn check_convergence(&mut self) {
         self.clients.stopping = true;
-        let missing = self.missing();
+        let missing = self.missing().or_else(|| self.unfinished_transaction());
         self.has_converged |= missing.is_none();
         let missing = missing.or_else(|| self.unfinished_compaction());
         if missing.is_none() {
@@ -134,6 +134,7 @@ impl World {
         self.check_all();
         let mut found = Vec::new();
         self.final_read();
+        self.final_committed_read();
         std::mem::take(&mut self.clients.journal).verify(&mut found);
         for id in self.partitions.clone() {
             let leader = self.leader_of(id);

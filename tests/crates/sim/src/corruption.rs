@@ -5,7 +5,6 @@
 
 use std::path::{Path, PathBuf};
 
-use ottla_coordinator_runtime::groups::OFFSETS_TOPIC;
 use ottla_records::batches;
 use ottla_storage::testing::MemFiles;
 use ottla_types::PartitionId;
@@ -73,7 +72,7 @@ impl World {
         let topic = if is_client_topic {
             TOPIC
         } else {
-            OFFSETS_TOPIC
+            &self.topic_name(id)?
         };
         let dir = PathBuf::from(format!("/data/{topic}-{}", id.partition));
         // After a truncation, the checkpointed recovery point is stale until the next checkpoint.

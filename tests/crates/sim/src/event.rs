@@ -6,7 +6,9 @@ use ottla_link::SessionState;
 use ottla_metadata::{Command, Outcome, sessions::Beat};
 use ottla_types::BrokerEpoch;
 
-use crate::{clients::ClientMessage, groups::GroupMessage, params::Micros};
+use crate::{
+    clients::ClientMessage, groups::GroupMessage, net::Place, params::Micros, tasks::Action,
+};
 
 /// An event for one incarnation of a broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,7 +25,7 @@ pub(crate) enum NodeEvent {
     Recover,
     /// The broker receives metadata from the controller.
     Metadata,
-    /// The group coordinator runs one step.
+    /// The group and transaction coordinators run one step.
     Groups,
 }
 
@@ -64,6 +66,8 @@ pub(crate) enum Event {
     Client(ClientMessage),
     /// A group member's timer fires, or a group request or response arrives.
     Group(GroupMessage),
+    /// A timer or message of a task arrives at the given place.
+    Action(Place, Action),
     /// A planned fault begins.
     Fault { number: usize },
     /// A planned fault ends.

@@ -11,7 +11,7 @@ mod zombies;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_coordinator_runtime::groups::GroupsConfig;
+use ottla_coordinator_runtime::groups::{GroupsConfig, OFFSETS_TOPIC};
 use ottla_invariants::Patience;
 use ottla_types::PartitionId;
 
@@ -40,7 +40,7 @@ pub(crate) struct GroupParams {
     fault_chance: u64,
     initial_delay_ms: u64,
     commit_timeout_ms: u64,
-    retention_ms: u64,
+    pub(crate) retention_ms: u64,
     checkpoint_ms: u64,
 }
 
@@ -119,7 +119,8 @@ impl World {
         let Some(params) = self.params.groups.clone() else {
             return;
         };
-        self.create_offsets_topic(&params);
+        let partitions = self.create_fixed_topic(OFFSETS_TOPIC, 1, params.partitions);
+        self.groups.folded = partitions.into_iter().map(|id| (id, 0)).collect();
         for number in 0..params.groups * params.members {
             let group = format!("g{}", number % params.groups);
             let is_static = self.rng.chance(300);
@@ -131,16 +132,27 @@ impl World {
         }
     }
 
-    /// Returns a random partition of the offsets topic half of the time, if that topic exists.
-    pub(crate) fn offsets_partition(&self, rng: &mut Rng) -> Option<PartitionId> {
-        let all: Vec<PartitionId> = self.groups.folded.keys().copied().collect();
+    /// Returns a random partition that groups or transactions use half of the time, if any exists.
+    pub(crate) fn coordinated_partition(&self, rng: &mut Rng) -> Option<PartitionId> {
+        let transactional = self
+            .transactions
+            .state
+            .iter()
+            .chain(&self.transactions.output);
+        let all: Vec<PartitionId> = self
+            .groups
+            .folded
+            .keys()
+            .chain(transactional)
+            .copied()
+            .collect();
         if all.is_empty() || rng.chance(500) {
             return None;
         }
         rng.pick(&all)
     }
 
-    /// Collects the output of a node's group coordinator and schedules its next step.
+    /// Collects the output of a node's coordinators and schedules their next step.
     pub(crate) fn pump_groups(&mut self, node: usize) {
         if self.params.groups.is_none() {
             return;
@@ -148,7 +160,10 @@ impl World {
         self.collect_group_responses(node);
         let at = &mut self.nodes[node];
         let Some(groups) = &mut at.groups else { return };
-        let next = groups.next_step();
+        let mut next = groups.next_step();
+        if let Some(transactions) = &mut at.transactions {
+            next = next.min(transactions.next_step());
+        }
         let when = if next <= at.clock.now() {
             self.now + self.rng.between(2, 200)
         } else {
@@ -170,7 +185,7 @@ impl World {
         }
     }
 
-    /// Runs one step of a node's group coordinator.
+    /// Runs one step of each of a node's coordinators.
     pub(crate) fn step_groups(&mut self, node: usize) {
         let key = (node, self.nodes[node].incarnation);
         if self.groups.step_at.get(&key) != Some(&self.now) {
@@ -180,6 +195,7 @@ impl World {
         if let Some(groups) = &mut self.nodes[node].groups {
             groups.step();
         }
+        self.step_transactions(node);
         self.check_coordinators(node);
         self.pump(node);
     }

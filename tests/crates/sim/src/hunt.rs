@@ -15,7 +15,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use ottla_sim::{Outcome, Params, run};
 
 /// Coverage points that a search over many seeds is expected to reach.
-const COVERAGE_POINTS: [&str; 50] = [
+const COVERAGE_POINTS: [&str; 61] = [
     "a log was truncated",
     "a truncation removed several epochs",
     "a leader was elected",
@@ -66,6 +66,17 @@ const COVERAGE_POINTS: [&str; 50] = [
     "an offset expired",
     "a group was removed",
     "an admin request was retried",
+    "a version 1 transaction committed",
+    "a version 2 transaction committed",
+    "a transaction was aborted",
+    "a transaction was left to time out",
+    "a transactional producer was fenced",
+    "a transactional id expired",
+    "a producer epoch was exhausted",
+    "a write failed its verification",
+    "a partition rejected a late transactional write",
+    "a consumer skipped an aborted transaction",
+    "an offset was unstable",
 ];
 
 /// Options of a seed search.
@@ -74,6 +85,7 @@ pub(crate) struct Search {
     pub(crate) from: Option<u64>,
     pub(crate) seeds: Option<u64>,
     pub(crate) compacted: bool,
+    pub(crate) transactional: bool,
     pub(crate) keep_going: bool,
     pub(crate) demand_coverage: bool,
 }
@@ -128,7 +140,10 @@ pub(crate) fn hunt(search: &Search) -> bool {
             if seed >= end {
                 return;
             }
-            if search.compacted && !Params::of(seed).is_compacted() {
+            let params = Params::of(seed);
+            if (search.compacted && !params.is_compacted())
+                || (search.transactional && !params.is_transactional())
+            {
                 continue;
             }
             let outcome = run(seed, false);

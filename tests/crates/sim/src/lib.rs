@@ -30,10 +30,12 @@ mod rng;
 mod shrink;
 mod standby;
 mod streams;
+mod tasks;
 #[cfg(test)]
 mod tests;
 mod topics;
 mod trace;
+mod transactions;
 mod world;
 
 use std::{

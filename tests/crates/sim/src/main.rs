@@ -44,6 +44,9 @@ enum Command {
         /// Run only seeds with compacted topics
         #[arg(long, conflicts_with = "seeds")]
         compacted: bool,
+        /// Run only seeds with transactions
+        #[arg(long, conflicts_with = "seeds")]
+        transactional: bool,
         /// Continue after a seed fails
         #[arg(long)]
         keep_going: bool,
@@ -71,6 +74,7 @@ fn main() -> ExitCode {
             from,
             seeds,
             compacted,
+            transactional,
             keep_going,
             demand_coverage,
         } => hunt::hunt(&hunt::Search {
@@ -78,6 +82,7 @@ fn main() -> ExitCode {
             from,
             seeds,
             compacted,
+            transactional,
             keep_going,
             demand_coverage,
         }),

@@ -18,7 +18,7 @@ use serde_json::json;
 
 /// The mutants that the simulator can detect, each with the invariants it is expected to violate.
 /// Any other violation does not count as detection.
-const EXPECTED: [(Mutant, &[&str]); 21] = [
+const EXPECTED: [(Mutant, &[&str]); 24] = [
     (Mutant::AckBeforeReplication, &["P-1", "P-2", "P-3"]),
     (Mutant::PendingRemovalCounts, &["R-3", "R-4", "R-5"]),
     (Mutant::ReportBeforeFlush, &["R-3", "R-4", "R-5"]),
@@ -31,6 +31,8 @@ const EXPECTED: [(Mutant, &[&str]); 21] = [
     (Mutant::FetchBeyondHighWatermark, &["P-40", "P-41"]),
     (Mutant::ProducersForgotten, &["R-16", "P-3", "P-8"]),
     (Mutant::AnswerBeforeLoaded, &["G-4", "G-6", "P-44"]),
+    (Mutant::EndTxnEpochNotChecked, &["P-51", "P-52", "T-5"]),
+    (Mutant::AbortedIndexNotRebuilt, &["T-7"]),
     (Mutant::HashOrder, &["C-2"]),
     (Mutant::TornBatchKept, &["S-1"]),
     (Mutant::CommitBeforeReplication, &["G-1", "G-4", "P-44"]),
@@ -40,6 +42,7 @@ const EXPECTED: [(Mutant, &[&str]); 21] = [
     (Mutant::SwapNotAtomic, &["S-1", "L-2", "L-3"]),
     (Mutant::StaleDirectoryStaysEligible, &["R-4", "R-5"]),
     (Mutant::CommittedRecordsTruncated, &["R-7"]),
+    (Mutant::MarkerBeforeDecision, &["T-1", "T-2"]),
 ];
 
 #[derive(Parser)]

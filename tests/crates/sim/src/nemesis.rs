@@ -1,6 +1,5 @@
 //! Injects and heals faults.
 
-use ottla_coordinator_runtime::groups::OFFSETS_TOPIC;
 use ottla_metadata::{Command, ElectLeaders, ElectionKind, Reassignment};
 use ottla_storage::testing::{Faults, MemFiles};
 use ottla_types::BrokerId;
@@ -119,7 +118,11 @@ impl World {
             FaultKind::Reassign => self.reassign(&mut rng),
             FaultKind::DeleteRecords => {
                 // There may be no topic yet.
-                if let Some(id) = rng.pick(&self.partitions) {
+                let picked = [
+                    rng.pick(&self.partitions),
+                    rng.pick(&self.transactions.output),
+                ];
+                for id in picked.into_iter().flatten() {
                     self.delete_records(id);
                 }
             }
@@ -338,10 +341,11 @@ impl World {
         if self.controllers.active.is_none() {
             return;
         }
-        let (topic, id) = match (self.offsets_partition(rng), rng.pick(&self.partitions)) {
-            (Some(id), _) => (OFFSETS_TOPIC, id),
-            (None, Some(id)) => (TOPIC, id),
-            (None, None) => return,
+        let Some(id) = self
+            .coordinated_partition(rng)
+            .or(rng.pick(&self.partitions))
+        else {
+            return;
         };
         let mut brokers: Vec<BrokerId> = self.nodes.iter().map(|node| node.id).collect();
         let mut replicas = Vec::new();
@@ -351,7 +355,7 @@ impl World {
         let replicas = (!rng.chance(100)).then_some(replicas);
         self.commit(Command::AlterPartitionReassignments {
             reassignments: vec![Reassignment {
-                topic: topic.to_owned(),
+                topic: self.topic_name(id).unwrap_or_else(|| TOPIC.to_owned()),
                 partition: id.partition,
                 replicas,
             }],
@@ -388,6 +392,7 @@ impl World {
         if !host_is_up {
             self.record_flushed(node);
         }
+        self.drop_tasks(node);
         let cut = self.rng.draw();
         let at = &mut self.nodes[node];
         at.drop_paused_events();
@@ -396,6 +401,7 @@ impl World {
         at.requests.clear();
         at.hand_over = None;
         at.groups = None;
+        at.transactions = None;
         at.broker = None;
         // If this incarnation had not recovered its logs yet, the previous crash still determines
         // what recovery must find.
@@ -426,12 +432,16 @@ impl World {
         self.end_streams(node, true);
         self.session_broke(node);
         self.drain_mailboxes(node);
+        self.drop_tasks(node);
         let at = &mut self.nodes[node];
         at.jobs.clear();
         at.requests.clear();
         at.hand_over = None;
         if let Some(groups) = at.groups.take() {
             groups.stop();
+        }
+        if let Some(transactions) = at.transactions.take() {
+            transactions.stop();
         }
         let stopped = at.broker.take().map(|broker| broker.stop());
         if matches!(stopped, Some(Ok(()))) {

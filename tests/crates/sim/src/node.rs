@@ -13,8 +13,8 @@ use ottla_broker::{
     BrokerConfig, LogConfig, TopicSettings,
     driven::{DrivenBroker, DrivenClock, Job},
 };
-use ottla_coordinator::Coordinator;
-use ottla_coordinator_runtime::groups::OFFSETS_TOPIC;
+use ottla_coordinator::{Coordinator, transaction::TxnCoordinator};
+use ottla_coordinator_runtime::{groups::OFFSETS_TOPIC, transactions::TRANSACTIONS_TOPIC};
 use ottla_link::{RequestId, Subject};
 use ottla_metadata::sessions::Beat;
 use ottla_storage::testing::{Faults, MemFiles};
@@ -55,6 +55,8 @@ pub(crate) struct Node {
     pub(crate) broker: Option<DrivenBroker>,
     /// The group coordinator, while the broker runs in a simulation with groups.
     pub(crate) groups: Option<DrivenCoordinator<Coordinator>>,
+    /// The transaction coordinator, while the broker runs in a simulation with transactions.
+    pub(crate) transactions: Option<DrivenCoordinator<TxnCoordinator>>,
     pub(crate) clock: Arc<DrivenClock>,
     started: Micros,
     /// Drift of the node's monotonic clock, in parts per million.
@@ -106,6 +108,7 @@ impl Node {
             incarnation: 0,
             broker: None,
             groups: None,
+            transactions: None,
             clock: Arc::new(DrivenClock::default()),
             started: 0,
             drift,
@@ -190,6 +193,15 @@ impl Node {
             let (clock, files) = (Arc::clone(&self.clock), self.files.clone());
             DrivenCoordinator::new(Arc::new(broker.handle()), clock, files, groups.config())
         });
+        self.transactions = params.transactions.map(|transactions| {
+            let (clock, files) = (Arc::clone(&self.clock), self.files.clone());
+            DrivenCoordinator::new(
+                Arc::new(broker.handle()),
+                clock,
+                files,
+                transactions.config(),
+            )
+        });
         self.broker = Some(broker);
         true
     }
@@ -200,10 +212,11 @@ impl Node {
             .instant_at(self.clock.now().plus_ms(timeout / MS))
     }
 
-    /// Takes the next disk job that the broker or its group coordinator has queued.
+    /// Takes the next disk job that the broker or a coordinator has queued.
     pub(crate) fn take_job(&mut self) -> Option<Job> {
         let job = self.broker.as_ref()?.take_job();
         job.or_else(|| self.groups.as_mut()?.jobs.pop_front())
+            .or_else(|| self.transactions.as_mut()?.jobs.pop_front())
     }
 }
 
@@ -247,8 +260,8 @@ fn config(id: BrokerId, files: &MemFiles, params: &Params) -> BrokerConfig {
     }
     config.topic_settings = Arc::new(move |_, topic| {
         let mut settings = settings.clone();
-        // The offsets topic must not expire records by age.
-        settings.log.cleanup_delete = topic != OFFSETS_TOPIC;
+        // The internal topics must not expire records by age.
+        settings.log.cleanup_delete = topic != OFFSETS_TOPIC && topic != TRANSACTIONS_TOPIC;
         if let Some(compaction) = compaction {
             compaction.apply(&mut settings.log);
         }

@@ -1,6 +1,8 @@
 //! The cluster parameters and the fault plan, both derived from the seed.
 
-use crate::{compaction::CompactionParams, groups::GroupParams, rng::Rng};
+use crate::{
+    compaction::CompactionParams, groups::GroupParams, rng::Rng, transactions::TransactionParams,
+};
 
 /// Virtual time, in microseconds since the start of the run.
 pub(crate) type Micros = u64;
@@ -44,6 +46,8 @@ pub struct Params {
     pub(crate) groups: Option<GroupParams>,
     /// Compaction settings; `None` in runs without compaction.
     pub(crate) compaction: Option<CompactionParams>,
+    /// Transaction settings; `None` in runs without transactions.
+    pub(crate) transactions: Option<TransactionParams>,
 }
 
 /// A kind of injected fault or administrative operation.
@@ -170,6 +174,13 @@ impl Params {
         let mut rng = Rng::new(seed ^ 0x7061_7261_6d73);
         let low = rng.between(20, 400);
         let producers = rng.index(4) + 1;
+        let mut groups = GroupParams::of(seed);
+        let transactions = groups.as_mut().and_then(|groups| {
+            let transactions = TransactionParams::of(seed)?;
+            // A copy job would process its input again if its offset expired.
+            groups.retention_ms = 24 * 3_600_000;
+            Some(transactions)
+        });
         Params {
             seed,
             brokers: rng.index(3) + 3,
@@ -197,7 +208,8 @@ impl Params {
             },
             expiring: rng.chance(500),
             scrub_every: rng.between(1, 20) * SECOND,
-            groups: GroupParams::of(seed),
+            groups,
+            transactions,
             compaction: CompactionParams::of(seed),
         }
     }
@@ -206,6 +218,12 @@ impl Params {
     #[must_use]
     pub fn is_compacted(&self) -> bool {
         self.compaction.is_some()
+    }
+
+    /// Returns whether the run uses transactions.
+    #[must_use]
+    pub fn is_transactional(&self) -> bool {
+        self.transactions.is_some()
     }
 
     /// Returns whether a cluster with these parameters is guaranteed to survive this kind of fault.

@@ -75,3 +75,26 @@ fn l3_a_replica_that_misses_tombstones_refills_and_the_run_is_repeatable() {
     }
     panic!("no replica was refilled");
 }
+
+#[test]
+fn p53_copy_jobs_survive_a_cluster_crash_and_the_run_is_repeatable() {
+    let crash = Fault {
+        at: 2 * SECOND,
+        kind: FaultKind::KillAll,
+        lasts: SECOND,
+        choice: 1,
+    };
+    let mut params = (1..)
+        .map(Params::of)
+        .find(Params::is_transactional)
+        .unwrap();
+    params.faults_until = 3 * SECOND;
+    let outcome = run_plan(params.clone(), vec![crash], false);
+    assert_eq!(outcome.violations, []);
+    assert!(
+        outcome
+            .reached
+            .contains_key("a consumer skipped an aborted transaction")
+    );
+    assert_eq!(run_plan(params, vec![crash], false).hash, outcome.hash);
+}

@@ -59,6 +59,7 @@ impl World {
         if first {
             self.start_clients();
             self.start_groups();
+            self.start_transactions();
         }
         for id in self.partitions.clone() {
             self.queue
@@ -98,6 +99,50 @@ impl World {
             }],
             validate_only: false,
         });
+    }
+
+    /// Creates a topic that lasts for the whole run and returns its partitions. `number` determines
+    /// its topic id.
+    pub(crate) fn create_fixed_topic(
+        &mut self,
+        name: &str,
+        number: u64,
+        partitions: i32,
+    ) -> Vec<PartitionId> {
+        let Some(topic_id) = TopicId::new(uuid::Uuid::from_u64_pair(8, number)) else {
+            return Vec::new();
+        };
+        self.commit(Command::CreateTopics {
+            topics: vec![CreateTopic {
+                name: name.to_owned(),
+                topic_id,
+                partitions: Some(partitions),
+                replication_factor: Some(3),
+                assignments: BTreeMap::new(),
+                configs: BTreeMap::new(),
+                seed: self.params.seed,
+            }],
+            validate_only: false,
+        });
+        (0..partitions)
+            .map(PartitionIndex)
+            .map(|partition| PartitionId {
+                topic_id,
+                partition,
+            })
+            .collect()
+    }
+
+    /// Returns the name of a partition's topic, unless that topic was deleted.
+    pub(crate) fn topic_name(&self, id: PartitionId) -> Option<String> {
+        Some(
+            self.controllers
+                .image()
+                .topics
+                .get(&id.topic_id)?
+                .name
+                .clone(),
+        )
     }
 
     fn start_clients(&mut self) {

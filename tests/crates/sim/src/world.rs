@@ -18,14 +18,16 @@ use crate::{
     late::Late,
     loss::Losses,
     nemesis::End,
-    net::Net,
+    net::{Net, Place},
     node::Node,
     params::{Fault, MS, Micros, Params},
     restore::Backup,
     rng::Rng,
     streams::Conn,
+    tasks::Tasks,
     topics::Topics,
     trace::Trace,
+    transactions::Transactions,
 };
 
 /// Event limit per run. Exceeding it indicates a livelock.
@@ -50,6 +52,8 @@ pub(crate) struct World {
     pub(crate) clients: Clients,
     pub(crate) topics: Topics,
     pub(crate) groups: Groups,
+    pub(crate) transactions: Transactions,
+    pub(crate) tasks: Tasks,
     pub(crate) compaction: Option<Compaction>,
     pub(crate) partitions: Vec<PartitionId>,
     pub(crate) seen: ReplicaStates,
@@ -92,6 +96,8 @@ impl World {
             clients: Clients::new(params.seed.is_multiple_of(4)),
             topics: Topics::default(),
             groups: Groups::default(),
+            transactions: Transactions::default(),
+            tasks: Tasks::new(),
             compaction: Compaction::new(&params, &plan),
             partitions: Vec::new(),
             seen: ReplicaStates::new(),
@@ -200,13 +206,7 @@ impl World {
                     self.on_controller_response(to, response);
                 }
             }
-            Event::Controller => {
-                self.probe_brokers();
-                self.check_sessions();
-                self.create_topic_if_due();
-                self.mark_repaired_nodes();
-                self.queue.put(self.now + 20 * MS, Event::Controller);
-            }
+            Event::Controller => self.controller_tick(),
             Event::Elected { term } => self.controllers_elected(term),
             Event::Commit {
                 from,
@@ -217,6 +217,7 @@ impl World {
             } => self.on_commit_due(from, incarnation, token, term, *command),
             Event::Client(message) => self.client_event(message),
             Event::Group(message) => self.group_event(message),
+            Event::Action(_, action) => action(self),
             Event::Fault { number } => self.fault(number),
             Event::Heal { number } => self.heal(number),
             Event::Start { node } => self.start(node),
@@ -232,10 +233,18 @@ impl World {
         }
     }
 
+    fn controller_tick(&mut self) {
+        self.probe_brokers();
+        self.check_sessions();
+        self.create_topic_if_due();
+        self.mark_repaired_nodes();
+        self.queue.put(self.now + 20 * MS, Event::Controller);
+    }
+
     /// Returns the node that handles an event. The event waits while that node is paused.
     fn node_of(&self, event: &Event) -> Option<usize> {
         match event {
-            Event::Node { node, .. } => Some(*node),
+            Event::Node { node, .. } | Event::Action(Place::Broker(node), _) => Some(*node),
             Event::Arrive { conn, to_leader } => self.receiver(*conn, *to_leader),
             Event::Response { to, .. } => Some(*to),
             Event::Client(
@@ -314,6 +323,7 @@ impl World {
             broker.poll_tasks();
         }
         self.collect_responses(node);
+        self.poll_tasks(node);
         self.pump_groups(node);
         self.poll_outbox(node);
         self.send_commands(node);

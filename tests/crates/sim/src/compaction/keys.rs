@@ -56,6 +56,12 @@ impl Compaction {
                     }
                     return Some(("L-5", offset, "is missing above the touched offset"));
                 }
+                if batch.is_aborted {
+                    if is_stored && offset < marks.clean.get() {
+                        return Some(("L-5", offset, "is aborted but kept below the clean offset"));
+                    }
+                    continue;
+                }
                 let later = keys.get(&record.key).copied();
                 keys.entry(record.key)
                     .or_insert(Latest { offset, is_stored });
@@ -93,9 +99,19 @@ impl Compaction {
             .filter(|batch| batch.appended < until);
         let mut keys = BTreeSet::new();
         batches
-            .flat_map(|batch| batch.records.iter().rev())
-            .filter(|record| !keys.insert(record.key) || (record.is_tombstone && tombstones_expire))
-            .map(|record| record.offset)
+            .flat_map(|batch| {
+                batch
+                    .records
+                    .iter()
+                    .rev()
+                    .map(|record| (batch.is_aborted, record))
+            })
+            .filter(|(is_aborted, record)| {
+                *is_aborted
+                    || !keys.insert(record.key)
+                    || (record.is_tombstone && tombstones_expire)
+            })
+            .map(|(_, record)| record.offset)
             .find(|offset| {
                 *offset >= seen.log_start && seen.stored.offsets.binary_search(offset).is_ok()
             })

@@ -16,6 +16,8 @@ pub(super) struct Original {
     facts: BatchFacts,
     pub(super) records: Vec<RecordFacts>,
     pub(super) appended: Micros,
+    /// Whether an abort marker for the batch is committed.
+    pub(super) is_aborted: bool,
 }
 
 /// The records that a compacted log actually stores.
@@ -90,6 +92,7 @@ impl Originals {
                 facts,
                 records: records.clone(),
                 appended: self.now,
+                is_aborted: false,
             });
             let is_subset = records
                 .iter()
@@ -107,6 +110,16 @@ impl Originals {
             from = facts.next;
         }
         Ok(())
+    }
+
+    /// Marks batches as aborted. Compaction must remove them, and they supersede no record.
+    pub(crate) fn abort(&mut self, id: PartitionId, aborted: &[BatchFacts]) {
+        let known = self.batches.entry(id).or_default();
+        for batch in aborted {
+            known
+                .entry((batch.leader_epoch, batch.base))
+                .and_modify(|original| original.is_aborted = true);
+        }
     }
 
     /// Returns the original batches of a reconstructed log, newest first.

@@ -1,41 +1,12 @@
-//! Creates the offsets topic and feeds its committed records to the group invariant checker.
-
-use std::collections::BTreeMap;
+//! Feeds the committed records of the offsets topic to the group invariant checker.
 
 use ottla_coordinator::{OffsetsRecord, partition_for_group};
-use ottla_coordinator_runtime::groups::OFFSETS_TOPIC;
-use ottla_metadata::{Command, CreateTopic};
 use ottla_records::{batches, decode_records};
-use ottla_types::{Offset, PartitionId, PartitionIndex, TopicId};
+use ottla_types::{Offset, PartitionId};
 
-use crate::{groups::GroupParams, params::MS, world::World};
+use crate::{params::MS, world::World};
 
 impl World {
-    pub(super) fn create_offsets_topic(&mut self, params: &GroupParams) {
-        let Some(topic_id) = TopicId::new(uuid::Uuid::from_u64_pair(8, 1)) else {
-            return;
-        };
-        self.commit(Command::CreateTopics {
-            topics: vec![CreateTopic {
-                name: OFFSETS_TOPIC.to_owned(),
-                topic_id,
-                partitions: Some(params.partitions),
-                replication_factor: Some(3),
-                assignments: BTreeMap::new(),
-                configs: BTreeMap::new(),
-                seed: self.params.seed,
-            }],
-            validate_only: false,
-        });
-        for partition in (0..params.partitions).map(PartitionIndex) {
-            let id = PartitionId {
-                topic_id,
-                partition,
-            };
-            self.groups.folded.insert(id, 0);
-        }
-    }
-
     /// Reads newly committed records of an offsets topic partition into the invariant checker.
     pub(crate) fn fold_groups(&mut self, node: usize, id: PartitionId) {
         let end = self.committed.end(id);
@@ -59,7 +30,10 @@ impl World {
             let before = position;
             for (header, batch) in batches(&bytes).flatten() {
                 if header.first_offset().get() >= position {
-                    records.extend(decode_records(batch, 1 << 20).unwrap_or_default());
+                    // The transaction checks cover the batches that have a producer id.
+                    if header.producer_id < 0 {
+                        records.extend(decode_records(batch, 1 << 20).unwrap_or_default());
+                    }
                     position = header.next_offset().get();
                 }
             }

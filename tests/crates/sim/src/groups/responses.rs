@@ -228,6 +228,8 @@ impl World {
             | GroupError::GroupSubscribedToTopic
             | GroupError::OffsetMetadataTooLarge
             | GroupError::UnknownTopicOrPartition
+            | GroupError::ProducerFenced
+            | GroupError::TransactionEnded
             | GroupError::RecordTooLarge => {
                 let message = format!("a valid request of {name} was rejected: {error}");
                 self.violated("G-2", message);

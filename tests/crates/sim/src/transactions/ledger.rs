@@ -1,0 +1,194 @@
+//! Compares what transactional clients requested with what the committed logs contain.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+};
+
+use ottla_coordinator::transaction::{Producer, TxnMetadata, TxnRecord, TxnState};
+use ottla_invariants::{BatchFacts, Violation};
+use ottla_records::EndTransaction;
+use ottla_types::PartitionId;
+
+use super::partition::PartitionHistory;
+
+/// One transaction as its client sees it, with the outcome that the coordinator has committed.
+#[derive(Debug)]
+pub(super) struct Transaction {
+    /// The transactional id.
+    pub(super) job: String,
+    pub(super) producer: Producer,
+    /// The input offsets that the transaction processes.
+    pub(super) input: Range<i64>,
+    /// Whether the client has sent a commit, which it does only after all writes were acknowledged.
+    pub(super) wants_commit: bool,
+    /// True for a commit, false for an abort.
+    pub(super) decision: Option<bool>,
+}
+
+/// The reference state of all transactions.
+#[derive(Default)]
+pub(super) struct Ledger {
+    /// All transactions that clients have begun, by number.
+    pub(super) transactions: Vec<Transaction>,
+    /// The transaction of each produced batch, by partition, producer and base sequence.
+    pub(super) batches: BTreeMap<(PartitionId, Producer, i32), usize>,
+    pub(super) partitions: BTreeMap<PartitionId, PartitionHistory>,
+    /// The committed coordinator state of each transactional id.
+    pub(super) states: BTreeMap<String, TxnMetadata>,
+    /// Each job's input offset after its last committed transaction.
+    progress: BTreeMap<String, i64>,
+    /// The producer ids and epochs that clients have received.
+    granted: BTreeSet<Producer>,
+}
+
+impl Ledger {
+    pub(super) fn progress(&self, job: &str) -> i64 {
+        self.progress.get(job).copied().unwrap_or(0)
+    }
+
+    /// Handles a committed record of `__transaction_state`.
+    pub(super) fn on_state(&mut self, record: TxnRecord) -> Result<(), Violation> {
+        let before = self.states.remove(&record.transactional_id);
+        let is_open = record.value.as_ref().is_some_and(|txn| txn.state.is_open());
+        if before.is_some_and(|txn| txn.state == TxnState::Ongoing) && !is_open {
+            return Err(Violation::new(
+                "T-1",
+                format!("{record:?} ends a transaction without a decision"),
+            ));
+        }
+        self.states
+            .extend(record.value.map(|txn| (record.transactional_id, txn)));
+        self.check_open_transactions()
+    }
+
+    /// Handles a committed marker. Returns the batches that it aborts.
+    pub(super) fn on_marker(
+        &mut self,
+        id: PartitionId,
+        batch: BatchFacts,
+        marker: EndTransaction,
+    ) -> Result<&[BatchFacts], Violation> {
+        let Some(span) = self
+            .partitions
+            .entry(id)
+            .or_default()
+            .on_marker(batch, marker)?
+        else {
+            return Ok(&[]);
+        };
+        let transaction = &self.transactions[span.transaction];
+        if transaction.decision != Some(marker.commit) {
+            let rule = if transaction.decision.is_none() {
+                "T-1"
+            } else {
+                "T-2"
+            };
+            return Err(Violation::new(
+                rule,
+                format!("{id}: {marker:?} at {} ends {transaction:?}", batch.base),
+            ));
+        }
+        Ok(if marker.commit { &[] } else { &span.batches })
+    }
+
+    /// Checks that the coordinator's committed state covers every transaction that is open in a
+    /// partition, and records the decisions in that state.
+    pub(super) fn check_open_transactions(&mut self) -> Result<(), Violation> {
+        let mut decided = Vec::new();
+        for (id, history) in &self.partitions {
+            for span in history.open.values() {
+                let transaction = &self.transactions[span.transaction];
+                let state = self.states.get(&transaction.job);
+                let covers = |txn: &&TxnMetadata| {
+                    let is_current = match txn.state {
+                        TxnState::Ongoing => {
+                            txn.producer == transaction.producer && transaction.decision.is_none()
+                        }
+                        other => other.is_prepared() && txn.producer.id == transaction.producer.id,
+                    };
+                    is_current
+                        && txn
+                            .partitions
+                            .get(&history.topic)
+                            .is_some_and(|set| set.contains(&id.partition))
+                };
+                let Some(txn) = state.filter(covers) else {
+                    let message =
+                        format!("{id}: {transaction:?} is open, but its coordinator has {state:?}");
+                    return Err(Violation::new("T-6", message));
+                };
+                decided.extend(
+                    txn.state
+                        .decision()
+                        .map(|commit| (span.transaction, commit)),
+                );
+            }
+        }
+        decided
+            .into_iter()
+            .try_for_each(|(number, commit)| self.decide(number, commit))
+    }
+
+    fn decide(&mut self, number: usize, commit: bool) -> Result<(), Violation> {
+        let transaction = &mut self.transactions[number];
+        let progress = self.progress.entry(transaction.job.clone()).or_default();
+        let (rule, problem) = match transaction.decision.replace(commit) {
+            Some(earlier) if earlier != commit => {
+                ("P-51", "had the opposite outcome before".to_owned())
+            }
+            Some(_) => return Ok(()),
+            None if !commit => return Ok(()),
+            None if !transaction.wants_commit => {
+                ("P-52", "commits without its client's request".to_owned())
+            }
+            None if transaction.input.start != *progress => {
+                ("P-53", format!("commits, but input {progress} is next"))
+            }
+            None => {
+                *progress = transaction.input.end;
+                return Ok(());
+            }
+        };
+        Err(Violation::new(rule, format!("{transaction:?} {problem}")))
+    }
+
+    /// Checks a successful InitProducerId response.
+    pub(super) fn on_initialized(&mut self, producer: Producer) -> Result<(), Violation> {
+        let open = self
+            .partitions
+            .values()
+            .filter_map(|history| history.open.get(&producer.id.get()));
+        let mut open = open.map(|span| &self.transactions[span.transaction]);
+        if let Some(earlier) = open.find(|transaction| transaction.producer < producer) {
+            return Err(Violation::new(
+                "T-4",
+                format!("{producer:?} is initialized while {earlier:?} is open"),
+            ));
+        }
+        self.on_granted(producer)
+    }
+
+    /// Checks that no client has received this producer id and epoch before.
+    pub(super) fn on_granted(&mut self, producer: Producer) -> Result<(), Violation> {
+        if producer.epoch.get() == i16::MAX || !self.granted.insert(producer) {
+            return Err(Violation::new(
+                "T-5",
+                format!("{producer:?} is reserved or was granted before"),
+            ));
+        }
+        Ok(())
+    }
+
+    /// Checks a successful EndTxn response.
+    pub(super) fn on_ended(&self, number: usize) -> Result<(), Violation> {
+        let transaction = &self.transactions[number];
+        if transaction.wants_commit && transaction.decision != Some(true) {
+            return Err(Violation::new(
+                "P-51",
+                format!("the commit of {transaction:?} was acknowledged"),
+            ));
+        }
+        Ok(())
+    }
+}
