@@ -150,22 +150,10 @@ impl Partition {
             first_subscription,
         );
         let epochs = epoch_starts(&log);
-        let view = View {
-            log_start_offset: marks.log_start_offset,
-            high_watermark: replica.high_watermark(),
-            log_end_offset: marks.log_end_offset,
-            flushed_offset: marks.flushed_offset,
-            size_bytes: log.size_bytes(),
-            epochs: Arc::clone(&epochs),
-
-            min_isr: 1,
-            reader: Some(log.reader()),
-            ..View::default()
-        };
-        Partition {
+        let mut partition = Partition {
             id,
             topic_id: ottla_rpc::convert::uuid_bytes(id.topic_id.uuid()),
-            handle: Arc::new(PartitionHandle::new(id, topic, view)),
+            handle: Arc::new(PartitionHandle::new(id, topic, View::default())),
             settings,
             metadata: Metadata::default(),
             log_start: LogStart::new(&log),
@@ -191,7 +179,10 @@ impl Partition {
                 ..Changes::default()
             },
             idle: false,
-        }
+        };
+        partition.refresh_transactions();
+        partition.publish();
+        partition
     }
 
     pub(crate) fn handle(&self) -> &Arc<PartitionHandle> {
