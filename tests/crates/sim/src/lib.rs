@@ -90,8 +90,11 @@ pub fn run_plan(params: Params, plan: Vec<Fault>, with_lines: bool) -> Outcome {
     // Report a panic in the code under test as a violation.
     let ran = catch_unwind(AssertUnwindSafe(|| {
         world.run();
-        let found = admins::play(world.params.seed, &mut world.trace);
-        world.found(found);
+        // Keep the first violation at the end of the trace.
+        if world.violations.is_empty() {
+            let found = admins::play(world.params.seed, &mut world.trace);
+            world.found(found);
+        }
     }));
     if let Err(panic) = ran {
         let text = panic
