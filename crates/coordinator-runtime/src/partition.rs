@@ -277,6 +277,7 @@ impl<S: StateMachine> Partition<S> {
         let retry_at = env.now.monotonic.plus_ms(READ_BACKOFF_MS);
         match result.outcome {
             ReadOutcome::Batches(batches) => {
+                let committed = status.as_ref().map(|status| status.high_watermark);
                 if status.is_some_and(|status| self.state.may_miss_tombstones(&status)) {
                     self.reload(env, "tombstones expired before they were applied");
                     return true;
@@ -284,7 +285,10 @@ impl<S: StateMachine> Partition<S> {
                 let progressed = !batches.is_empty();
                 self.state.replay(env.now, batches);
                 self.apply_writes(env);
-                return progressed || self.awaits_marker();
+                // A standby that has caught up pauses until the next poll. Otherwise every commit
+                // would cost each follower a new read over all of its partitions.
+                let pauses = self.role == Role::Standby && committed <= Some(self.state.offset());
+                return (progressed && !pauses) || self.awaits_marker();
             }
             ReadOutcome::OutOfRange { log_start } => {
                 if offset < log_start || status.is_some_and(|status| status.log_end_offset < offset)
