@@ -140,7 +140,7 @@ impl World {
             .filter(|seen| seen.is_from(at.incarnation))?;
         let history = self.transactions.history(id, seen.high_watermark)?;
         let complete_from = seen.log_start.max(seen.stored.marks.touched.get());
-        let valid = history.last_stable(complete_from, seen.high_watermark);
+        let valid = history.last_stable(complete_from, seen.high_watermark, seen.log_end);
         let last_stable = replica.last_stable_offset.get();
         // A follower that is copying a compacted range may not have reached the markers yet.
         if complete_from <= seen.high_watermark && !valid.contains(&last_stable) {

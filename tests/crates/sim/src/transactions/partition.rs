@@ -75,15 +75,17 @@ impl PartitionHistory {
         Ok(Some(self.ended.entry(batch.base).or_insert(span)))
     }
 
-    /// Returns the valid last stable offsets of a replica (T-8). This is a single offset, unless an
-    /// open transaction began below `complete_from`, where the replica may lack batches.
+    /// Returns the valid last stable offsets of a replica (T-8). There can be several: the replica
+    /// may lack batches below `complete_from`, and after a restart it may remember that markers
+    /// above its checkpointed high watermark are committed.
     pub(super) fn last_stable(
         &self,
         complete_from: i64,
         high_watermark: i64,
+        log_end: i64,
     ) -> RangeInclusive<i64> {
-        let first_unstable = |from: i64| {
-            let spans = self.ended.range(high_watermark..).map(|(_, span)| span);
+        let first_unstable = |from: i64, markers_from: i64| {
+            let spans = self.ended.range(markers_from..).map(|(_, span)| span);
             let batches = spans
                 .chain(self.open.values())
                 .flat_map(|span| &span.batches);
@@ -92,6 +94,6 @@ impl PartitionHistory {
                 .map(|batch| batch.base.max(from))
                 .fold(high_watermark, i64::min)
         };
-        first_unstable(0)..=first_unstable(complete_from)
+        first_unstable(0, high_watermark)..=first_unstable(complete_from, log_end)
     }
 }
