@@ -157,3 +157,18 @@ fn the_controllers_file_allows_unclean_elections_where_no_dynamic_config_says_ot
         .unwrap();
     assert_eq!(enabled(&world), (true, false));
 }
+
+#[test]
+fn a_repeated_bootstrap_only_finalizes_new_features() {
+    let mut world = World::with_brokers(1);
+    let formation_id = world.state.image().formation_id;
+    for level in [2, 1] {
+        world.apply(crate::Command::Bootstrap {
+            cluster_id: "c".to_owned(),
+            features: [("transaction.version".to_owned(), level)].into(),
+            formation_id: uuid::Uuid::max(),
+        });
+        assert_eq!(world.state.image().features["transaction.version"], 2);
+        assert_eq!(world.state.image().formation_id, formation_id);
+    }
+}
