@@ -59,13 +59,15 @@ def test_read_uncommitted_delivers_aborted_records(producer: Producer, partition
     assert partition.read(committed=False) == ["aborted"]
 
 
-def test_a_timestamp_lookup_respects_the_isolation_level(producer: Producer, partition: Partition) -> None:
+def test_a_timestamp_lookup_respects_the_isolation_level(producer: Producer, partition: Partition, target: str) -> None:
     """https://github.com/redpanda-data/redpanda/pull/3161: the result could be inside an open transaction."""
     now, max_timestamp = int(time.time() * 1000), -3
     partition.append("a", timestamp=now - 1)
     producer.send(partition, "b", timestamp=now)
     assert (partition.offset(now), partition.offset(now, committed=False)) == (-1, 1)
-    assert (partition.offset(max_timestamp), partition.offset(max_timestamp, committed=False)) == (-1, 1)
+    assert partition.offset(max_timestamp, committed=False) == 1
+    # Kafka finds the hidden record and returns no offset. Ottla searches only the visible records.
+    assert partition.offset(max_timestamp) == (-1 if target == "kafka" else 0)
     producer.commit()
     assert partition.offset(now) == 1
 
