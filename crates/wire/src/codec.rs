@@ -66,6 +66,7 @@ impl<B: Buf> Reader<B> {
     }
 
     /// Reads the length prefix of a string; `None` means null.
+    #[inline(always)]
     pub(crate) fn string_length(&mut self) -> Result<Option<usize>, FormatError> {
         if !self.flexible {
             let len = self.buf.try_get_i16()?;
@@ -78,6 +79,7 @@ impl<B: Buf> Reader<B> {
     }
 
     /// Reads the length prefix of an array or a bytes field; `None` means null.
+    #[inline(always)]
     pub(crate) fn length(&mut self) -> Result<Option<usize>, FormatError> {
         let len = if self.flexible {
             i64::from(self.varint()?) - 1
@@ -88,6 +90,7 @@ impl<B: Buf> Reader<B> {
     }
 
     /// Reads the number of tagged fields that end a struct; always 0 in classic versions.
+    #[inline(always)]
     pub(crate) fn tag_count(&mut self) -> Result<u32, FormatError> {
         if self.flexible { self.varint() } else { Ok(0) }
     }
@@ -98,6 +101,7 @@ impl<B: Buf> Reader<B> {
         Ok((tag, self.available(size)?))
     }
 
+    #[inline(always)]
     pub(crate) fn skip_tags(&mut self) -> Result<(), FormatError> {
         for _ in 0..self.tag_count()? {
             let (_, size) = self.tag()?;
@@ -106,6 +110,7 @@ impl<B: Buf> Reader<B> {
         Ok(())
     }
 
+    #[inline(always)]
     fn nullable_length(&self, len: i64) -> Result<Option<usize>, FormatError> {
         match len {
             0.. => self.available(len).map(Some),
@@ -114,6 +119,7 @@ impl<B: Buf> Reader<B> {
         }
     }
 
+    #[inline(always)]
     fn available(&self, len: impl TryInto<usize>) -> Result<usize, FormatError> {
         match len.try_into() {
             Ok(len) if len <= self.buf.remaining() => Ok(len),
@@ -121,6 +127,7 @@ impl<B: Buf> Reader<B> {
         }
     }
 
+    #[inline(always)]
     fn varint(&mut self) -> Result<u32, FormatError> {
         let mut value = 0;
         for shift in [0, 7, 14, 21, 28] {
