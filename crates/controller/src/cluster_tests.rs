@@ -165,6 +165,27 @@ async fn a_follower_behind_a_purged_log_converges_by_snapshot() {
     net.stop_all().await;
 }
 
+#[tokio::test]
+async fn a_quorum_with_slow_syncs_keeps_deciding_and_fails_over() {
+    let mut net = TestQuorum::new(3);
+    net.start_all().await;
+    net.active().await;
+    for id in 1..=3 {
+        net.handle(id)
+            .quorum
+            .delay_syncs(Duration::from_millis(500));
+    }
+    // The leadership may change while the controllers measure their first slow syncs.
+    net.execute(create_topic("first", 1)).await;
+    let leader = net.active().await;
+    let period = net.handle(leader).active.borrow().clone().unwrap();
+    net.execute(create_topic("second", 1)).await;
+    assert!(!period.ended.is_cancelled(), "the controller stepped down");
+    net.kill(leader).await;
+    net.execute(create_topic("third", 1)).await;
+    net.stop_all().await;
+}
+
 /// A leader that loses its majority must stop being the active controller (B-10, P-17).
 #[tokio::test]
 async fn without_a_majority_nobody_is_active() {

@@ -70,7 +70,8 @@ impl Elections {
             if state.role == Role::Candidate && state.term > campaign_term {
                 campaign_term = state.term;
                 tracing::info!(term = state.term, "standing for election");
-                not_before = self.after(self.timing.vote_timeout);
+                not_before =
+                    self.after(self.timing.vote_timeout + self.quorum.election_extension());
             }
             let alone = state.all_voters() == BTreeSet::from([self.quorum.me()]);
             let may_campaign = matches!(state.role, Role::Follower | Role::Candidate)
@@ -90,7 +91,8 @@ impl Elections {
                     continue;
                 }
             }
-            if self.resigning.is_cancelled() || (!alone && self.contact.ends().0 > Instant::now()) {
+            let lease_end = self.contact.ends().0 + self.quorum.election_extension();
+            if self.resigning.is_cancelled() || (!alone && lease_end > Instant::now()) {
                 continue; // Leader contact or a granted vote extended the lease.
             }
             self.quorum.elect(state.term).await;
@@ -106,7 +108,7 @@ impl Elections {
         } else {
             self.timing.election_jitter
         };
-        lease_end + random(jitter)
+        lease_end + self.quorum.election_extension() + random(jitter)
     }
 
     /// Returns the current time plus `pause` and jitter.

@@ -29,7 +29,7 @@ use crate::{
 };
 
 /// The timeout for committing a new leader's first entries, after which activation is retried.
-const ACTIVATION_LIMIT: Duration = Duration::from_secs(2);
+const ACTIVATION_LIMIT: Duration = Duration::from_secs(10);
 /// The interval at which a raft leader checks that a majority still responds.
 const CHECK: Duration = Duration::from_millis(50);
 
@@ -48,7 +48,8 @@ pub(crate) type ActiveWatch = watch::Receiver<Option<Arc<Active>>>;
 pub(crate) struct Leadership {
     pub(crate) quorum: Arc<Quorum>,
     pub(crate) cluster: Arc<Cluster>,
-    /// The controller is deactivated if no majority has acknowledged it for this long.
+    /// The controller is deactivated if no majority has acknowledged it for this long. Slow syncs
+    /// or commits extend the limit.
     pub(crate) quorum_limit: Duration,
     pub(crate) cluster_id: Option<String>,
     pub(crate) initial_cluster_configs: BTreeMap<String, String>,
@@ -69,7 +70,7 @@ impl Leadership {
         let mut period: Option<(Arc<Active>, TaskTracker)> = None;
         loop {
             let state = changes.borrow_and_update().clone();
-            let leads = state.leads_within(self.quorum_limit);
+            let leads = state.leads_within(self.quorum_limit + self.quorum.step_down_extension());
             let over = period
                 .as_ref()
                 .filter(|(active, _)| !leads || active.term != state.term);

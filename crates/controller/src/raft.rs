@@ -11,6 +11,7 @@
 mod disk;
 mod freshness;
 mod guards;
+mod latency;
 mod layout;
 mod legacy;
 mod log_store;

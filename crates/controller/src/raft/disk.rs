@@ -3,12 +3,13 @@
 //! Jobs run in submission order, so votes, appends and truncations are never reordered (C-5). The
 //! thread is separate from the partition flush threads.
 
-use std::{path::Path, sync::Arc, thread};
+use std::{path::Path, sync::Arc, thread, time::Instant};
 
 use tokio::sync::{mpsc, oneshot};
 
 use ottla_types::BrokerId;
 
+use super::latency::Latency;
 use super::layout::Identity;
 use super::store::{Store, StoreError};
 
@@ -29,6 +30,10 @@ pub(crate) struct Disk {
     // gone.
     jobs: mpsc::Sender<Job>,
     identity: Identity,
+    pub(super) sync_latency: Arc<Latency>,
+    /// An artificial delay of each synced raft write.
+    #[cfg(test)]
+    pub(super) sync_delay: Arc<parking_lot::Mutex<std::time::Duration>>,
     _thread: Arc<Joined>,
 }
 
@@ -74,6 +79,9 @@ impl Disk {
         Ok(Disk {
             jobs,
             identity,
+            sync_latency: Arc::default(),
+            #[cfg(test)]
+            sync_delay: Arc::default(),
             _thread: Arc::new(Joined(Some(thread))),
         })
     }
@@ -95,6 +103,24 @@ impl Disk {
         }));
         self.jobs.send(job).await.map_err(|_| StoreError::Closed)?;
         wait.await.map_err(|_| StoreError::Closed)?
+    }
+
+    /// Runs a write that syncs the store, and records its latency.
+    pub(super) async fn run_synced(
+        &self,
+        write: impl FnOnce(&mut Store) -> Result<(), StoreError> + Send + 'static,
+    ) -> Result<(), StoreError> {
+        let started = Instant::now();
+        #[cfg(test)]
+        let delay = *self.sync_delay.lock();
+        #[cfg(test)]
+        let write = move |store: &mut Store| {
+            thread::sleep(delay);
+            write(store)
+        };
+        self.run(write).await?;
+        self.sync_latency.record(started.elapsed());
+        Ok(())
     }
 
     /// Closes the store and waits until its files are released.

@@ -7,6 +7,7 @@ use openraft::{LogIdOptionExt, LogState, OptionalSend, RaftLogReader};
 
 use super::disk::Disk;
 use super::layout;
+use super::network::Network;
 use super::types::{Entry, LogId, TypeConfig, Vote};
 
 /// The maximum size of the entries in one AppendEntries call, so that it meets its deadline on a
@@ -17,11 +18,16 @@ const APPEND_BYTES_MAX: usize = 1 << 20;
 #[derive(Clone)]
 pub(crate) struct LogStore {
     disk: Disk,
+    /// The network for [`Network::request_votes_early`]; `None` in tests of the store alone.
+    pub(super) network: Option<Network>,
 }
 
 impl LogStore {
     pub(crate) fn new(disk: Disk) -> LogStore {
-        LogStore { disk }
+        LogStore {
+            disk,
+            network: None,
+        }
     }
 
     async fn read(&self, range: impl RangeBounds<u64>, bytes_max: usize) -> io::Result<Vec<Entry>> {
@@ -81,11 +87,27 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let vote = *vote;
-        Ok(self.disk.run(move |store| store.save_vote(&vote)).await?)
+        self.disk
+            .run_synced(move |store| store.save_vote(&vote))
+            .await?;
+        // openraft sends a candidate's vote requests as soon as this call returns.
+        let limit = self.disk.sync_latency.extension();
+        if let Some(network) = &self.network
+            && !limit.is_zero()
+            && !vote.committed
+            && vote.leader_id.node_id == network.peers.me()
+        {
+            let last_log = self.disk.run(|store| store.bounds()).await?.last;
+            network.request_votes_early(vote, last_log, limit).await;
+        }
+        Ok(())
     }
 
     async fn save_committed(&mut self, id: Option<LogId>) -> io::Result<()> {
-        Ok(self.disk.run(move |store| store.save_committed(id)).await?)
+        Ok(self
+            .disk
+            .run_synced(move |store| store.save_committed(id))
+            .await?)
     }
 
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
@@ -101,7 +123,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             .into_iter()
             .map(|entry| (entry.log_id.index, layout::encode(&entry)))
             .collect();
-        let synced = self.disk.run(move |store| store.append(&entries)).await;
+        let synced = self
+            .disk
+            .run_synced(move |store| store.append(&entries))
+            .await;
         callback.io_completed(synced.clone().map_err(io::Error::from));
         Ok(synced?)
     }

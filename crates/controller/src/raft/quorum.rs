@@ -7,10 +7,10 @@ use std::{
         Arc,
         atomic::{AtomicU64, Ordering},
     },
-    time::Duration,
+    time::{Duration, Instant},
 };
 
-use openraft::errors::{ClientWriteError, RaftError};
+use openraft::errors::{ClientWriteError, ForwardReason, RaftError};
 use openraft::{ChangeMembers, async_runtime::watch::WatchReceiver};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
@@ -22,6 +22,7 @@ use ottla_types::BrokerId;
 use super::disk::Disk;
 use super::freshness::{Freshness, Report};
 use super::guards::Acknowledged;
+use super::latency::Latency;
 use super::log_store::LogStore;
 use super::network::Network;
 use super::quorum_state::QuorumState;
@@ -72,6 +73,8 @@ pub(crate) struct Quorum {
     pub(super) shared: Arc<Shared>,
     me: ReplicaKey,
     failures: mpsc::Sender<String>,
+    lease: Duration,
+    commit_latency: Latency,
 }
 
 /// State that outgoing and incoming raft calls share.
@@ -83,7 +86,7 @@ pub(super) struct Shared {
 }
 
 impl Shared {
-    fn state(&self) -> Arc<QuorumState> {
+    pub(super) fn state(&self) -> Arc<QuorumState> {
         self.state.borrow().clone()
     }
 
@@ -130,7 +133,8 @@ impl Quorum {
             peers,
             shared: shared.clone(),
         };
-        let log = LogStore::new(disk.clone());
+        let mut log = LogStore::new(disk.clone());
+        log.network = Some(network.clone());
         let raft = Raft::new(me, Arc::new(settings), network, log, machine).await;
         let raft = raft.map_err(|error| QuorumStartError::Raft(error.to_string()))?;
         // Wait for raft to respond, so that the first report to a peer reflects the stored state.
@@ -145,6 +149,8 @@ impl Quorum {
             shared,
             me,
             failures,
+            lease: config.quorum.lease,
+            commit_latency: Latency::default(),
         })
     }
 
@@ -160,6 +166,24 @@ impl Quorum {
     /// Returns a receiver of this node's view of the quorum.
     pub(crate) fn changes(&self) -> watch::Receiver<Arc<QuorumState>> {
         self.shared.state.clone()
+    }
+
+    /// Returns the extra time that elections need because this node's disk is slow.
+    pub(crate) fn election_extension(&self) -> Duration {
+        self.disk.sync_latency.extension()
+    }
+
+    /// Returns the extra time that a leader waits for a majority because syncs or commits are slow.
+    pub(crate) fn step_down_extension(&self) -> Duration {
+        self.commit_latency
+            .extension()
+            .max(self.election_extension())
+    }
+
+    /// Delays each synced raft write to simulate a slow disk.
+    #[cfg(test)]
+    pub(crate) fn delay_syncs(&self, delay: Duration) {
+        *self.disk.sync_delay.lock() = delay;
     }
 
     /// Reports a fatal controller error, which makes the process exit.
@@ -267,12 +291,32 @@ impl Quorum {
     }
 
     async fn write(&self, proposal: Proposal) -> Result<(u64, Option<Outcome>), ProposeError> {
-        let written = self
-            .raft
-            .client_write(proposal)
-            .await
-            .map_err(propose_error)?;
-        Ok((written.log_id.index, written.data.outcome))
+        let term = self.state().term;
+        loop {
+            let started = Instant::now();
+            let error = match self.raft.client_write(proposal.clone()).await {
+                Ok(written) => {
+                    self.commit_latency.record(started.elapsed());
+                    return Ok((written.log_id.index, written.data.outcome));
+                }
+                Err(error) => error,
+            };
+            // A slow sync lets openraft's lease expire. It then rejects writes before appending them.
+            let lease_expired = matches!(&error, RaftError::APIError(ClientWriteError::ForwardToLeader(to))
+                if to.reason == ForwardReason::LeaseExpired);
+            if !lease_expired || !self.wait_for_lease(term).await {
+                return Err(propose_error(error));
+            }
+        }
+    }
+
+    /// Waits for a majority to renew the leader lease. Returns whether it did so within `term`.
+    async fn wait_for_lease(&self, term: u64) -> bool {
+        let mut changes = self.changes();
+        let renewed =
+            changes.wait_for(|state| state.term != term || state.leads_within(self.lease));
+        let waited = tokio::time::timeout(self.lease + self.step_down_extension(), renewed).await;
+        matches!(waited, Ok(Ok(state)) if state.term == term)
     }
 
     /// Removes a voter from the quorum without keeping it as a learner.

@@ -213,6 +213,11 @@ impl raft_server::Raft for RaftService {
         ids.extend(request.prev_log_id);
         ids.extend(request.leader_commit);
         self.check_history(request.vote, &ids).await?;
+        let state = self.quorum.state();
+        if state.leader == Some(from) && state.term == request.vote.leader_id.term {
+            // Renew on arrival too, because the leader cancels a call that waits for a slow sync.
+            self.contact.renew(from);
+        }
         let committed_term = {
             let mut freshness = self.quorum.shared.freshness.lock();
             freshness.on_committed(request.leader_commit);
