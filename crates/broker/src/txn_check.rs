@@ -15,6 +15,9 @@ pub enum TxnCheck {
     /// Transaction version 2: the coordinator added the partition. The batch may open a
     /// transaction, because the marker that ends it will fence this producer epoch.
     Added,
+    /// A coordinator's own records, decided in this leader epoch of its partition. In a later epoch
+    /// they could overwrite the decisions of another coordinator.
+    CoordinatorState(LeaderEpoch),
     /// A marker from the coordinator. A retry is acknowledged without being appended, so that a
     /// delayed copy cannot end the producer's next transaction.
     Marker {

@@ -6,7 +6,7 @@ use ottla_broker::{Acks, ProduceEntry, ProduceError, TxnCheck};
 use ottla_coordinator::{CoordinatorError, PersistToken};
 use ottla_mutants::{Mutant, active};
 use ottla_records::{BATCH_OVERHEAD, BatchBuilder, BatchHeader};
-use ottla_types::{PartitionId, ProducerEpoch, ProducerId, WallClockMs};
+use ottla_types::{LeaderEpoch, PartitionId, ProducerEpoch, ProducerId, WallClockMs};
 
 use crate::machine::{Entry, StateMachine};
 
@@ -38,6 +38,7 @@ pub(crate) struct Batch<R> {
 /// Builds the batches of one partition for one step, in log order.
 pub(crate) struct Batcher<S: StateMachine> {
     id: PartitionId,
+    leader_epoch: LeaderEpoch,
     bytes_max: usize,
     wall: WallClockMs,
     transaction: Option<WriteTransaction>,
@@ -50,12 +51,14 @@ pub(crate) struct Batcher<S: StateMachine> {
 impl<S: StateMachine> Batcher<S> {
     pub(crate) fn new(
         id: PartitionId,
+        leader_epoch: LeaderEpoch,
         bytes_max: usize,
         wall: WallClockMs,
         transaction: Option<WriteTransaction>,
     ) -> Batcher<S> {
         Batcher {
             id,
+            leader_epoch,
             bytes_max,
             wall,
             transaction,
@@ -125,9 +128,10 @@ impl<S: StateMachine> Batcher<S> {
                 id: self.id,
                 batch,
                 header,
-                txn: self
-                    .transaction
-                    .map_or(TxnCheck::None, |transaction| transaction.check),
+                txn: self.transaction.map_or(
+                    TxnCheck::CoordinatorState(self.leader_epoch),
+                    |transaction| transaction.check,
+                ),
             },
             entries: std::mem::take(&mut self.entries),
             tokens: std::mem::take(&mut self.tokens),

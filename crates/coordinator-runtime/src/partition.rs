@@ -171,12 +171,13 @@ impl<S: StateMachine> Partition<S> {
     }
 
     fn perform_effects(&mut self, env: &mut Env<S>, transaction: Option<WriteTransaction>) {
-        let Role::Active(_, activation) = self.role else {
+        let Role::Active(epoch, activation) = self.role else {
             return;
         };
         let machine = &mut self.state.machine;
         let mut batcher = Batcher::<S>::new(
             self.id,
+            epoch,
             env.config.batch_bytes_max,
             env.now.wall,
             transaction,

@@ -47,12 +47,14 @@ pub(super) struct Transactions {
 }
 
 impl Partition {
-    /// Rejects a batch whose verification or marker id belongs to another leader epoch.
+    /// Rejects a batch that was verified or decided for another leader epoch.
     pub(super) fn check_txn_epoch(&self, txn: TxnCheck) -> Result<(), ProduceError> {
         let epoch = match txn {
             TxnCheck::None | TxnCheck::Added => return Ok(()),
             TxnCheck::Verified(guard) => guard.leader_epoch,
-            TxnCheck::Marker { leader_epoch, .. } => Some(leader_epoch),
+            TxnCheck::Marker { leader_epoch, .. } | TxnCheck::CoordinatorState(leader_epoch) => {
+                Some(leader_epoch)
+            }
         };
         if epoch != Some(self.leader_epoch()) {
             return Err(NotServed::NotLeader(self.metadata.leader).into());
@@ -72,7 +74,10 @@ impl Partition {
                 coordinator_epoch,
                 sequence,
             }),
-            TxnCheck::None | TxnCheck::Verified(_) | TxnCheck::Added => None,
+            TxnCheck::None
+            | TxnCheck::Verified(_)
+            | TxnCheck::Added
+            | TxnCheck::CoordinatorState(_) => None,
         };
         if let Some((last, offset)) = self.transactions.markers.get(&header.producer_id)
             && last.coordinator_epoch == coordinator_epoch
@@ -120,6 +125,7 @@ pub(super) fn is_in_transaction(log: &Log, header: &BatchHeader, txn: TxnCheck) 
     let producer = log.producer(header.producer_id);
     match txn {
         TxnCheck::Added => true,
+        TxnCheck::CoordinatorState(_) => false,
         TxnCheck::Verified(guard) => {
             producer.and_then(|producer| producer.last_marker_offset) < Some(guard.log_end_offset)
         }

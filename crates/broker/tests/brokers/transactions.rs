@@ -158,3 +158,17 @@ async fn t8_a_replicated_marker_wakes_consumers_and_survives_a_leader_change() {
         (2, stable.aborted)
     );
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn coordinator_records_of_another_leader_epoch_are_rejected() {
+    let cluster = Cluster::start_in_memory(1).await;
+    let id = partition(cluster.create_topic("t", 1, 1, &[]).await, 0);
+    let leader = cluster.leader(id).await;
+    let entries = [LeaderEpoch::ZERO.next(), LeaderEpoch::ZERO].map(|epoch| ProduceEntry {
+        txn: TxnCheck::CoordinatorState(epoch),
+        ..entry(id, "state", None)
+    });
+    let results = leader.produce(entries.into(), Acks::All, soon()).await;
+    assert!(matches!(results[0], Err(ProduceError::NotServed(_))));
+    assert_eq!(results[1].as_ref().unwrap().base_offset, Offset::ZERO);
+}
