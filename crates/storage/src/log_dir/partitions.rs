@@ -409,8 +409,8 @@ impl LogDir {
         let state = &self.state;
         let from = self.path().join(names::partition_dir(topic, partition));
         let path = from.join(names::PARTITION_METADATA);
-        let known = read_small_file(&*state.files, &path, SMALL_BYTES_MAX);
-        if matches!(known, Ok(Some(bytes)) if meta::decode_partition_metadata(&bytes).is_some()) {
+        let known = self.read_partition_file(&path)?;
+        if matches!(known, Some(bytes) if meta::decode_partition_metadata(&bytes).is_some()) {
             return Ok(()); // The directory has since been recreated with a topic id.
         }
         self.rename_to_stray(topic, partition, "no topic id")?;

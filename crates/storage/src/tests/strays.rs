@@ -123,3 +123,19 @@ fn recovery_without_a_recovery_point_keeps_the_truncated_data() {
         .sum();
     assert_eq!(kept, written);
 }
+
+#[test]
+fn a_transient_read_error_does_not_make_a_partition_a_stray() {
+    let mut rig = TestLog::new(config());
+    rig.append("a", 1);
+    let files = rig.files.after_kill();
+    let dir = open(&files);
+    files.set_faults(Faults {
+        fail_opens: true,
+        ..Faults::default()
+    });
+    assert!(dir.mark_as_stray(TOPIC, id()).unwrap_err().is_transient());
+    files.set_faults(Faults::default());
+    let (log, _) = dir.open_log(TOPIC, id(), config(), NOW).unwrap();
+    assert_eq!(log.log_end_offset(), offset(1));
+}
