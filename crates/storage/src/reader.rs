@@ -78,6 +78,9 @@ pub(crate) struct Shared {
     pub(crate) dir: PathBuf,
     /// The corruption found by a read or scrub, if any.
     pub(crate) damage: ArcSwapOption<Damage>,
+    /// The log end offset at which `cleaner-marks` was found damaged, or zero. Any tombstone or
+    /// marker below it may have been removed.
+    pub(crate) marks_lost_below: Offset,
     /// The durable contents of the `cleaner-marks` file.
     pub(crate) cleaner: ArcSwap<CleanerCheckpoint>,
     pub(crate) aborted: AbortedIndex,

@@ -329,6 +329,10 @@ impl OpenLog {
             assumed
         });
         Shared {
+            marks_lost_below: self
+                .marks
+                .cleaner
+                .map_or(cleaner.marks.touched, |_| Offset::ZERO),
             cleaner: ArcSwap::from_pointee(cleaner),
             snapshot: ArcSwap::from_pointee(Snapshot {
                 generation,

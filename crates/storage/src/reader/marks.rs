@@ -26,6 +26,9 @@ impl Shared {
         let before = **self.cleaner.load();
         let mut after = before;
         change(&mut after);
+        // `purged` must not pass `clean`, or a follower's refill would restart after every batch.
+        let assumed = self.marks_lost_below.min(after.marks.clean);
+        after.marks.purged = after.marks.purged.max(assumed);
         if after != before {
             self.state
                 .replace_file(&self.dir.join(names::CLEANER_MARKS), &after.encode())?;

@@ -110,3 +110,18 @@ fn records_of_a_new_history_below_the_old_marks_are_compacted() {
         assert_eq!(rig.restart().records(), ["1:kept=2"]);
     }
 }
+
+#[test]
+fn a_leader_with_damaged_marks_assumes_that_it_removed_tombstones() {
+    let (leader, uncompacted, mut follower) = (purged(), uncompacted(), compacted(EAGER));
+    (0..2).for_each(|_| assert!(copy_batch(&uncompacted, &mut follower)));
+    let path = leader.partition_dir().join(crate::names::CLEANER_MARKS);
+    leader.files.corrupt(&path, |bytes| bytes[10] ^= 1);
+    let mut leader = leader.restart();
+    leader.clean(20 + RETENTION_MS).unwrap();
+    let leader = leader.restart();
+    assert!(!copy_batch(&leader, &mut follower));
+    follower.log.truncate_fully_and_start_at(offset(0)).unwrap();
+    copy_all(&leader, &mut follower);
+    assert_eq!(follower.table(), uncompacted.table());
+}
