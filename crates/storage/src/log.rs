@@ -87,6 +87,8 @@ pub struct Log {
     floor: Option<u64>,
     /// Set if the segment files were removed but no new active segment could be created.
     detached: bool,
+    /// Set while `producers` does not match the log, because a truncation could not rebuild it.
+    producers_stale: bool,
     /// Time when the cleaner first saw each dirty segment, by base offset. Tracked only if
     /// `max.compaction.lag.ms` is set.
     dirty_since: BTreeMap<Offset, WallClockMs>,
@@ -197,7 +199,8 @@ impl Log {
         }
     }
 
-    /// Checks a batch's producer epoch and sequence numbers before it is appended (KIP-98).
+    /// Checks a batch's producer epoch and sequence numbers before it is appended (KIP-98). Call
+    /// [`Log::ensure_producer_state`] first.
     #[must_use]
     pub fn check_sequence(&self, header: &BatchHeader) -> SequenceVerdict {
         self.producers.check(header)
@@ -247,10 +250,11 @@ impl Log {
     /// brings the `.txnindex` files up to date.
     fn queue_snapshot(&mut self) {
         let offset = self.log_end_offset();
-        if self
-            .pending_snapshots
-            .last()
-            .is_some_and(|last| last.offset == offset)
+        if self.producers_stale
+            || self
+                .pending_snapshots
+                .last()
+                .is_some_and(|last| last.offset == offset)
         {
             return;
         }
@@ -299,13 +303,14 @@ impl Log {
         Ok(())
     }
 
-    fn ensure_writable(&self) -> Result<(), DiskError> {
+    fn ensure_writable(&mut self) -> Result<(), DiskError> {
         if self.detached {
             // Return a retriable error for this log only. `NoSpace` would pause the whole
             // directory.
             return Err(DiskError::TooManyFiles);
         }
-        self.state.ensure_online()
+        self.state.ensure_online()?;
+        self.ensure_producer_state()
     }
 
     fn pending_epochs(&self) -> PendingEpochs {

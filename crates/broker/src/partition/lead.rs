@@ -41,6 +41,8 @@ impl Partition {
         self.transactions.markers.clear();
         self.confirmations.reject();
         if let Some(log) = self.log.as_mut() {
+            // After an error the log rejects writes, and each produce request retries the rebuild.
+            let _ = log.ensure_producer_state();
             log.assign_epoch(leader_epoch, start);
         }
         self.refresh_epochs();

@@ -148,7 +148,7 @@ impl Partition {
         self.append_group(env, now, &mut group);
     }
 
-    fn check_may_append(&self, env: &Env, queued: &ProduceInput) -> Result<(), ProduceError> {
+    fn check_may_append(&mut self, env: &Env, queued: &ProduceInput) -> Result<(), ProduceError> {
         if self.log.is_none() {
             // The log has failed. Redirect the client if the controller has already elected another
             // leader.
@@ -172,6 +172,10 @@ impl Partition {
             return Err(ProduceError::NotEnoughReplicas { in_sync, required });
         }
         self.check_txn_epoch(queued.txn)?;
+        if let Some(log) = self.log.as_mut() {
+            log.ensure_producer_state()
+                .map_err(|error| produce_error(&error.into()))?;
+        }
         // Markers are small, and rejecting them would block `read_committed` consumers.
         if env.disk.space.produce_blocked() && !queued.header.attributes.is_control() {
             env.metrics.no_space_rejections.inc();

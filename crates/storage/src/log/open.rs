@@ -267,6 +267,7 @@ impl OpenLog {
             snapshots: listing.snapshots,
             floor: None,
             detached: false,
+            producers_stale: false,
             dirty_since: BTreeMap::new(),
             closed_since: BTreeMap::new(),
         };

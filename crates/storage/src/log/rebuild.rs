@@ -8,8 +8,9 @@ use ottla_types::{LeaderEpoch, Offset};
 
 use super::Log;
 use crate::aborted::AbortedTransaction;
+use crate::dir_state::check_partition_read;
 use crate::epoch_cache::EpochCache;
-use crate::error::LogError;
+use crate::error::{DiskError, LogError};
 use crate::files::read_small_file;
 use crate::names;
 use crate::producer_snapshot;
@@ -69,7 +70,7 @@ impl Log {
 
     /// Loads the producer state and the aborted transactions of a log that was just opened.
     pub(super) fn recover_producers(&mut self) -> Result<(), LogError> {
-        let start = self.newest_snapshot();
+        let start = self.newest_snapshot()?;
         let stored = self
             .derived
             .txn_indexes()
@@ -87,10 +88,32 @@ impl Log {
 
     /// Rebuilds the producer state from the newest valid snapshot and the batches after it.
     pub(super) fn rebuild_producers(&mut self) -> Result<(), LogError> {
-        self.replay_from(self.newest_snapshot(), true)
+        self.producers_stale = false;
+        let result = self
+            .newest_snapshot()
+            .and_then(|start| self.replay_from(start, true));
+        // A retry cannot fix corruption. It is recorded as damage, and the replica is repaired.
+        self.producers_stale = matches!(result, Err(LogError::Disk(_)));
+        result
     }
 
-    fn newest_snapshot(&self) -> ReplayStart {
+    /// Rebuilds the producer state if a disk error prevented that after a truncation (P-8, T-8).
+    ///
+    /// # Errors
+    /// The log still cannot be read. It rejects writes and has no stable records until it can.
+    pub fn ensure_producer_state(&mut self) -> Result<(), DiskError> {
+        if !self.producers_stale {
+            return Ok(());
+        }
+        match self.rebuild_producers() {
+            Ok(()) => self.queue_snapshot(),
+            Err(LogError::Disk(error)) => return Err(error),
+            Err(_) => {}
+        }
+        self.limit_cleaner_marks()
+    }
+
+    fn newest_snapshot(&self) -> Result<ReplayStart, LogError> {
         let mut kafka_snapshot = None;
         for offset in self
             .snapshots
@@ -100,30 +123,33 @@ impl Log {
         {
             let read = |suffix| {
                 let path = self.dir.join(names::segment_file(offset, suffix));
-                read_small_file(&*self.state.files, &path, SNAPSHOT_BYTES_MAX)
-                    .ok()
-                    .flatten()
+                let bytes = read_small_file(&*self.state.files, &path, SNAPSHOT_BYTES_MAX);
+                match check_partition_read("read", &path, bytes) {
+                    // Skip only a damaged snapshot: a replay cannot see batches that were deleted.
+                    Err(error) if !error.is_transient() => Ok(None),
+                    result => result,
+                }
             };
             if let Some((producers, manifest)) =
-                read(names::PRODUCERS).and_then(|b| producer_snapshot::decode(&b))
+                read(names::PRODUCERS)?.and_then(|b| producer_snapshot::decode(&b))
             {
-                return ReplayStart {
+                return Ok(ReplayStart {
                     offset,
                     producers,
                     manifest,
                     kafka_snapshot,
-                };
+                });
             }
             if kafka_snapshot.is_none() {
                 kafka_snapshot =
-                    read(names::SNAPSHOT).and_then(|b| producer_snapshot::decode_kafka(&b));
+                    read(names::SNAPSHOT)?.and_then(|b| producer_snapshot::decode_kafka(&b));
             }
         }
-        ReplayStart {
+        Ok(ReplayStart {
             offset: self.first_base_offset(),
             kafka_snapshot,
             ..ReplayStart::default()
-        }
+        })
     }
 
     fn replay_from(&mut self, start: ReplayStart, is_index_valid: bool) -> Result<(), LogError> {

@@ -10,6 +10,9 @@ impl Log {
     /// the oldest transaction without a marker below the high watermark (T-8). The result lies
     /// between the log start offset and the high watermark.
     pub fn advance_last_stable_offset(&mut self, high_watermark: Offset) -> Offset {
+        if self.producers_stale {
+            return self.log_start_offset.min(high_watermark);
+        }
         let first = self.producers.unstable.advance(high_watermark);
         first.map_or(high_watermark, |first| {
             first.max(self.log_start_offset).min(high_watermark)

@@ -57,10 +57,14 @@ impl Log {
     /// # Errors
     /// After [`DiskError::NoSpace`] the log is unchanged. After [`LogError::Corrupt`] it may have
     /// been truncated, and [`Log::damage`] reports the corruption. An I/O error takes the log
-    /// directory offline.
+    /// directory offline. After [`DiskError::TooManyFiles`] the log may have been truncated; see
+    /// [`Log::ensure_producer_state`].
     pub fn truncate_to(&mut self, offset: Offset) -> Result<(), LogError> {
         let removes_aborts = offset < self.shared.aborted.end();
-        if self.truncate_segments(offset)? {
+        let end = self.log_end_offset();
+        let truncated = self.truncate_segments(offset);
+        self.producers_stale |= truncated.is_err() && self.log_end_offset() < end;
+        if truncated? {
             self.rebuild_producers()?;
             if removes_aborts {
                 self.queue_snapshot();
@@ -167,6 +171,7 @@ impl Log {
         self.publish_segments();
         self.publish_log_start_offset();
         self.producers = crate::producers::Producers::default();
+        self.producers_stale = false;
         self.truncate_derived_state(Offset::ZERO)
     }
 

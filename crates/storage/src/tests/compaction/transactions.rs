@@ -6,7 +6,8 @@ use ottla_records::{batches, end_transaction, end_transaction_marker};
 use ottla_types::{MonotonicMs, ProducerEpoch, ProducerId};
 
 use super::*;
-use crate::tests::support::{offset, segment_path};
+use crate::testing::{FailedReads, Faults};
+use crate::tests::support::{batch, offset, segment_path};
 
 impl TestLog {
     pub(super) fn put_in_transaction(&mut self, producer: i64, records: &str) {
@@ -247,5 +248,48 @@ fn recovery_does_not_reopen_a_transaction_whose_marker_was_removed() {
             }
         }
         assert_eq!(rig.kill().log.first_open_transaction(), None);
+    }
+}
+
+#[test]
+fn a_failed_producer_replay_blocks_the_log_until_a_retry_succeeds() {
+    const EMFILE: i32 = 24;
+    for (base_offset, suffix) in [(2, "producers"), (0, "log")] {
+        let mut rig = compacted(EAGER);
+        rig.put("a=1");
+        rig.put_in_transaction(7, "b=1");
+        rig = rig.restart();
+        (0..50).for_each(|_| rig.put("a=2"));
+        let marker = rig.log.log_end_offset();
+        rig.end_transaction(7, true);
+        let dir = rig.partition_dir();
+        if suffix == "log" {
+            rig.files.lose(&segment_path(&dir, 2, "producers"));
+        }
+        let path = segment_path(&dir, base_offset, suffix);
+        rig.files.set_faults(Faults {
+            fail_reads: Some(FailedReads {
+                path,
+                errno: EMFILE,
+            }),
+            ..Faults::default()
+        });
+        assert!(rig.log.truncate_to(marker).unwrap_err().is_transient());
+        assert_eq!(rig.log.log_end_offset(), marker);
+        assert_eq!(rig.log.advance_last_stable_offset(marker), offset(0));
+        assert!(
+            rig.log
+                .append_as_leader(batch("c", 1), epoch(9), NOW)
+                .is_err()
+        );
+        // The incomplete state must not be persisted either.
+        rig.log.write_producer_snapshot();
+        rig.files.set_faults(Faults::default());
+        rig.flush();
+        rig.log
+            .append_as_leader(batch("c", 1), epoch(9), NOW)
+            .unwrap();
+        assert_eq!(rig.log.advance_last_stable_offset(marker), offset(1));
+        assert_eq!(rig.kill().log.first_open_transaction(), Some(offset(1)));
     }
 }
