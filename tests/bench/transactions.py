@@ -64,7 +64,8 @@ def main() -> int:
     rows = []
     for name, values in runs.items():
         kafka, *ours = (median(values[system]) for system in clusters)
-        rows.append((*name, f"{kafka:,.1f}", *(cell for v in ours for cell in (f"{v:,.1f}", f"{v / kafka:.2f}"))))
+        cells = [(f"{value:,.1f}", f"{value / kafka:.2f}" if kafka else "–") for value in ours]
+        rows.append((*name, f"{kafka:,.1f}", *itertools.chain(*cells)))
     console.table(_HEADER, rows)
     if arguments.page:
         how = f"median of {arguments.rounds} rounds"
