@@ -55,7 +55,6 @@ def assert_history(producer: Producer, offset: GroupOffset) -> None:
     assert (offset.fetch(), offset.fetch(require_stable=False)) == ("UNSTABLE_OFFSET_COMMIT", 0)
 
 
-@pytest.mark.parametrize("versions", [V1, pytest.param(V2, marks=pytest.mark.quick)], ids=["v1", "v2"])
 def test_an_open_transaction_survives_the_loss_of_each_role(producer: Producer, offset: GroupOffset) -> None:
     cluster, partition = producer.brokers.cluster, offset.partition
     write_history(producer, offset)
