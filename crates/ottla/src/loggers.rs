@@ -32,6 +32,7 @@ const LOGGERS: [&str; 23] = [
     "ottla_records",
     "ottla_replication",
     "ottla_rpc",
+    "ottla_security",
     "ottla_server",
     "ottla_storage",
     "ottla_types",

@@ -1,1 +1,38 @@
-//! TLS and SASL for servers and clients.
+//! TLS and SASL for servers and clients, configured with Kafka's keys.
+//!
+//! [`ListenerSecurity`] is the server side of a listener and [`ClientSecurity`] the client side.
+//! SASL exchanges take and return bytes, so the Kafka protocol, gRPC and HTTP share them.
+//!
+//! # Invariants
+//! * An invalid or unsupported setting is a [`SettingError`], never a weaker fallback.
+//! * No error message and no `Debug` output contains a password, key or token.
+//! * An unknown user and a wrong password get the same responses after the same work.
+
+mod audit;
+mod authority;
+mod client;
+mod error;
+mod http;
+mod jaas;
+mod listener;
+mod oauth;
+mod plain;
+mod principal;
+mod properties;
+mod protocol;
+mod sasl;
+pub mod scram;
+mod stream;
+mod tls;
+
+pub use audit::audit_login;
+pub use authority::{CertificateAuthority, IssuedCertificate};
+pub use client::ClientSecurity;
+pub use error::{AuthError, SettingError};
+pub use listener::ListenerSecurity;
+pub use principal::{Login, Principal};
+pub use properties::Properties;
+pub use protocol::{Mechanism, SecurityProtocol};
+pub use sasl::{ClientExchange, SaslClient, SaslServer, ServerExchange, Step};
+pub use stream::{BufferedSocket, Stream, TlsStream};
+pub use tls::PrincipalMapper;

@@ -8,6 +8,7 @@ mod epoch;
 mod flush;
 mod id;
 mod offset;
+mod scram;
 mod time;
 mod topic_name;
 
@@ -15,5 +16,6 @@ pub use epoch::{BrokerEpoch, LeaderEpoch, PartitionEpoch, ProducerEpoch};
 pub use flush::FlushMode;
 pub use id::{BrokerId, ParseTopicIdError, PartitionId, PartitionIndex, ProducerId, TopicId};
 pub use offset::Offset;
+pub use scram::{ScramCredential, ScramMechanism, ScramUser, ScramUsers, SecretBytes};
 pub use time::{MonotonicMs, WallClockMs};
 pub use topic_name::validate_topic_name;

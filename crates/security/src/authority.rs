@@ -1,0 +1,64 @@
+//! A throwaway certificate authority for development clusters and tests.
+
+use std::{io, time::Duration};
+
+use rcgen::{
+    BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa,
+    KeyPair, KeyUsagePurpose,
+};
+
+const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+/// The longest validity that macOS accepts from a private authority.
+const VALID_DAYS: u32 = 825;
+
+/// A self-signed certificate authority whose key exists only in memory.
+pub struct CertificateAuthority(CertifiedIssuer<'static, KeyPair>);
+
+/// A certificate for server and client authentication, with its private key.
+pub struct IssuedCertificate {
+    /// The certificate in PEM format.
+    pub certificate_pem: String,
+    /// The unencrypted PKCS #8 key in PEM format.
+    pub key_pem: String,
+}
+
+impl CertificateAuthority {
+    /// Generates an authority with the subject `CN=<name>`.
+    pub fn new(name: &str) -> io::Result<CertificateAuthority> {
+        let mut params = params(name, Vec::new())?;
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+        let issuer = KeyPair::generate().and_then(|key| CertifiedIssuer::self_signed(params, key));
+        issuer.map(CertificateAuthority).map_err(io::Error::other)
+    }
+
+    /// Returns the authority's certificate in PEM format, for trust stores.
+    #[must_use]
+    pub fn certificate_pem(&self) -> String {
+        self.0.pem()
+    }
+
+    /// Issues a certificate with the subject `CN=<name>` for these host names and IP addresses.
+    pub fn issue(&self, name: &str, hosts: &[&str]) -> io::Result<IssuedCertificate> {
+        let mut params = params(name, hosts.iter().map(|host| (*host).to_owned()).collect())?;
+        params.use_authority_key_identifier_extension = true;
+        params.extended_key_usages = vec![
+            ExtendedKeyUsagePurpose::ServerAuth,
+            ExtendedKeyUsagePurpose::ClientAuth,
+        ];
+        let key = KeyPair::generate().map_err(io::Error::other)?;
+        let certificate = params.signed_by(&key, &self.0).map_err(io::Error::other)?;
+        Ok(IssuedCertificate {
+            certificate_pem: certificate.pem(),
+            key_pem: key.serialize_pem(),
+        })
+    }
+}
+
+fn params(name: &str, hosts: Vec<String>) -> io::Result<CertificateParams> {
+    let mut params = CertificateParams::new(hosts).map_err(io::Error::other)?;
+    params.distinguished_name.push(DnType::CommonName, name);
+    params.not_before = x509_parser::time::ASN1Time::now().to_datetime() - DAY;
+    params.not_after = params.not_before + DAY * VALID_DAYS;
+    Ok(params)
+}

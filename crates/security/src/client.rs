@@ -1,0 +1,93 @@
+//! The client side of a security protocol, for Kafka clients and for connections between nodes.
+
+use std::{io, sync::Arc};
+
+use rustls::{ClientConfig, pki_types::ServerName};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+
+use crate::{
+    error::SettingError,
+    properties::Properties,
+    protocol::SecurityProtocol,
+    sasl::SaslClient,
+    stream::{BufferedSocket, Stream},
+    tls::{self, Reloading},
+};
+
+/// The TLS and SASL configuration of outgoing connections. The default is plaintext.
+#[derive(Clone, Debug, Default)]
+pub struct ClientSecurity {
+    protocol: SecurityProtocol,
+    tls: Option<Arc<Reloading<ClientConfig>>>,
+    sasl: Option<Arc<SaslClient>>,
+}
+
+impl ClientSecurity {
+    /// Reads client properties with the key names of the Java client or of librdkafka.
+    pub fn from_properties(properties: &Properties) -> Result<ClientSecurity, SettingError> {
+        let mechanism_key = properties
+            .first(&["sasl.mechanism", "sasl.mechanisms"])
+            .map_or("sasl.mechanism", |(key, _)| key);
+        ClientSecurity::new(
+            properties,
+            properties.parse("security.protocol", "PLAINTEXT")?,
+            mechanism_key,
+        )
+    }
+
+    /// Reads the settings with which a node connects to the listener `name` of other nodes.
+    /// `mechanism_key` is the config key that selects the SASL mechanism.
+    pub fn for_listener(
+        properties: &Properties,
+        name: &str,
+        protocol: SecurityProtocol,
+        mechanism_key: &str,
+    ) -> Result<ClientSecurity, SettingError> {
+        if protocol.uses_sasl() {
+            // Report a missing mechanism under its documented key, which has no listener prefix.
+            properties.parse::<crate::protocol::Mechanism>(mechanism_key, "GSSAPI")?;
+        }
+        ClientSecurity::new(&properties.for_listener(name), protocol, mechanism_key)
+    }
+
+    fn new(
+        properties: &Properties,
+        protocol: SecurityProtocol,
+        mechanism_key: &str,
+    ) -> Result<ClientSecurity, SettingError> {
+        let tls = || Reloading::new(properties, Box::new(tls::client_config));
+        let sasl = || SaslClient::new(properties, properties.parse(mechanism_key, "GSSAPI")?);
+        Ok(ClientSecurity {
+            protocol,
+            tls: protocol.uses_tls().then(tls).transpose()?,
+            sasl: protocol.uses_sasl().then(sasl).transpose()?.map(Arc::new),
+        })
+    }
+
+    /// Returns the security protocol.
+    #[must_use]
+    pub fn protocol(&self) -> SecurityProtocol {
+        self.protocol
+    }
+
+    /// Returns the SASL client, if the protocol requires a login.
+    #[must_use]
+    pub fn sasl(&self) -> Option<&SaslClient> {
+        self.sasl.as_deref()
+    }
+
+    /// Performs the TLS handshake with `host`, if any. The caller sets the timeout. A rejection by
+    /// either side has the kind `InvalidData`.
+    pub async fn connect(&self, host: &str, socket: TcpStream) -> io::Result<Stream> {
+        let Some(tls) = &self.tls else {
+            return Ok(Stream::Plain(socket));
+        };
+        tls.refresh().await;
+        let host = ServerName::try_from(host.trim_matches(['[', ']']).to_owned())
+            .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+        let handshake =
+            Box::pin(TlsConnector::from(tls.current()).connect(host, BufferedSocket::new(socket)));
+        Ok(Stream::tls(handshake.await.map_err(tls::explain)?.into()))
+    }
+}

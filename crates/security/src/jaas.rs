@@ -1,0 +1,196 @@
+//! Parses `sasl.jaas.config` and JAAS files. Errors never quote the input, which holds passwords.
+
+use crate::{
+    error::SettingError,
+    properties::{Properties, is_kafka_class},
+    protocol::Mechanism,
+};
+
+pub(crate) const CONFIG_KEY: &str = "sasl.jaas.config";
+const FILE_KEY: &str = "java.security.auth.login.config";
+const CONTROL_FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
+
+/// A login module's class name and options.
+type Module = (String, Properties);
+
+/// Returns the options of the mechanism's login module, which are empty without a JAAS config.
+pub(crate) fn options(
+    properties: &Properties,
+    mechanism: Mechanism,
+) -> Result<Properties, SettingError> {
+    // On a server, a JAAS file takes precedence over an unprefixed value, which Kafka ignores.
+    let prefers_inline = properties.listener().is_none() || properties.is_overridden(CONFIG_KEY);
+    let (key, modules) = match (properties.get(CONFIG_KEY), properties.get(FILE_KEY)) {
+        (Some(text), file) if prefers_inline || file.is_none() => (CONFIG_KEY, parse_config(text)),
+        (_, Some(path)) => (FILE_KEY, read_section(path, properties.listener())),
+        (_, None) => return Ok(Properties::default()),
+    };
+    let modules = modules.map_err(|reason| properties.error(key, reason))?;
+    // Kafka's two password modules are interchangeable for `username` and `password`.
+    let names: &[&str] = match mechanism {
+        Mechanism::Plain => &["PlainLoginModule", "ScramLoginModule"],
+        Mechanism::Scram(_) => &["ScramLoginModule", "PlainLoginModule"],
+        Mechanism::OAuthBearer => &["OAuthBearerLoginModule"],
+    };
+    let found = names.iter().find_map(|name| {
+        modules
+            .iter()
+            .find(|(class, _)| is_kafka_class(class, name))
+    });
+    match found {
+        Some((_, options)) => Ok(options.clone()),
+        None if modules.is_empty() => Ok(Properties::default()),
+        None => Err(properties.error(
+            key,
+            format!(
+                "{mechanism} needs Kafka's {}; other login modules are not supported",
+                names[0]
+            ),
+        )),
+    }
+}
+
+fn parse_config(text: &str) -> Result<Vec<Module>, String> {
+    let mut parser = Parser(text);
+    let module = parser.module()?;
+    if !parser.at_end() {
+        return Err("expected exactly one login module".to_owned());
+    }
+    Ok(vec![module])
+}
+
+fn read_section(path: &str, listener: Option<&str>) -> Result<Vec<Module>, String> {
+    let text = std::fs::read_to_string(path).map_err(|error| format!("read {path}: {error}"))?;
+    let mut parser = Parser(&text);
+    let sections = parser.sections().map_err(|reason| {
+        let line = text[..text.len() - parser.0.len()].split('\n').count();
+        format!("{path} line {line}: {reason}")
+    })?;
+    let section = |wanted: &str| sections.iter().find(|(name, _)| name == wanted);
+    let found = match listener {
+        Some(listener) => section(&format!("{listener}.KafkaServer")).or(section("KafkaServer")),
+        None => section("KafkaClient"),
+    };
+    Ok(found
+        .map(|(_, modules)| modules.clone())
+        .unwrap_or_default())
+}
+
+/// The unparsed rest of a JAAS text.
+struct Parser<'a>(&'a str);
+
+impl Parser<'_> {
+    fn sections(&mut self) -> Result<Vec<(String, Vec<Module>)>, &'static str> {
+        let mut sections = Vec::new();
+        while !self.at_end() {
+            let name = self
+                .word()
+                .filter(|_| self.eat('{'))
+                .ok_or("expected a section name and {")?;
+            let mut modules = Vec::new();
+            while !self.eat('}') {
+                modules.push(self.module()?);
+            }
+            self.eat(';');
+            sections.push((name, modules));
+        }
+        Ok(sections)
+    }
+
+    fn module(&mut self) -> Result<Module, &'static str> {
+        let class = self.word().ok_or("expected a login module class")?;
+        self.word()
+            .filter(|flag| CONTROL_FLAGS.contains(&flag.to_ascii_lowercase().as_str()))
+            .ok_or("expected a control flag such as `required` after the login module")?;
+        let mut options = Vec::new();
+        while !self.eat(';') {
+            let key = self
+                .word()
+                .ok_or("a login module must end with a semicolon")?;
+            let value = if self.eat('=') { self.word() } else { None };
+            options.push((
+                key,
+                value.ok_or("expected an option of the form name=\"value\"")?,
+            ));
+        }
+        Ok((class, options.into_iter().collect()))
+    }
+
+    /// Skips whitespace and comments, and returns whether the text has ended.
+    fn at_end(&mut self) -> bool {
+        loop {
+            self.0 = self.0.trim_start();
+            let terminator = match self.0.get(..2) {
+                Some("//") => "\n",
+                Some("/*") => "*/",
+                _ => return self.0.is_empty(),
+            };
+            self.0 = self.0[2..]
+                .split_once(terminator)
+                .map_or("", |(_, rest)| rest);
+        }
+    }
+
+    fn eat(&mut self, symbol: char) -> bool {
+        let found = !self.at_end() && self.0.starts_with(symbol);
+        if found {
+            self.0 = &self.0[symbol.len_utf8()..];
+        }
+        found
+    }
+
+    /// Reads a bare word or a quoted string.
+    fn word(&mut self) -> Option<String> {
+        let Some(quote) = ['"', '\''].into_iter().find(|quote| self.eat(*quote)) else {
+            let end = self
+                .0
+                .find(|c: char| c.is_whitespace() || "=;{}\"'".contains(c));
+            let (word, rest) = self.0.split_at(end.unwrap_or(self.0.len()));
+            self.0 = rest;
+            return (!word.is_empty()).then(|| word.to_owned());
+        };
+        let (mut chars, mut word) = (self.0.chars(), String::new());
+        loop {
+            word.push(match chars.next()? {
+                '\\' => match chars.next()? {
+                    'n' => '\n',
+                    'r' => '\r',
+                    't' => '\t',
+                    escaped => escaped,
+                },
+                c if c == quote => break,
+                c => c,
+            });
+        }
+        self.0 = chars.as_str();
+        Some(word)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn quotes_escapes_and_comments_are_parsed() {
+        let text =
+            "// a\nS { a.B REQUIRED /* ; */ u=admin p = \"a;\\\"//\" \"x@y\"='z'; c.D optional; };";
+        let (name, modules) = Parser(text).sections().unwrap().remove(0);
+        assert_eq!((name.as_str(), modules.len()), ("S", 2));
+        let options: Vec<_> = modules[0].1.iter().collect();
+        assert_eq!(options, [("p", "a;\"//"), ("u", "admin"), ("x@y", "z")]);
+    }
+
+    #[test]
+    fn x11_errors_do_not_quote_the_input() {
+        for text in [
+            "a hunter2;",
+            "a required hunter2;",
+            "a required p=\"hunter2;",
+            "a required p=hunter2",
+            "a required; hunter2",
+        ] {
+            assert!(!parse_config(text).unwrap_err().contains("hunter2"));
+        }
+    }
+}

@@ -1,0 +1,199 @@
+//! The server side of a listener's security protocol.
+
+use std::{io, sync::Arc, time::Duration};
+
+use tokio::net::TcpStream;
+use tokio_rustls::TlsAcceptor;
+
+use crate::{
+    error::SettingError,
+    principal::Principal,
+    properties::Properties,
+    protocol::{Mechanism, SecurityProtocol},
+    sasl::SaslServer,
+    stream::{BufferedSocket, Stream},
+    tls::{self, PrincipalMapper, RELOAD_INTERVAL, Reloading, ServerTls},
+};
+
+const CLIENT_AUTH: &str = "ssl.client.auth";
+
+/// The TLS and SASL configuration of one listener.
+#[derive(Debug, Default)]
+pub struct ListenerSecurity {
+    name: String,
+    protocol: SecurityProtocol,
+    tls: Option<(Arc<Reloading<ServerTls>>, PrincipalMapper)>,
+    sasl: Option<Arc<SaslServer>>,
+    login_timeout: Duration,
+    requires_certificate: bool,
+    warnings: Vec<String>,
+}
+
+impl ListenerSecurity {
+    /// Reads the listener's settings and loads its key store, trust store and JAAS file.
+    pub fn new(
+        properties: &Properties,
+        name: &str,
+        protocol: SecurityProtocol,
+    ) -> Result<ListenerSecurity, SettingError> {
+        let properties = properties.for_listener(name);
+        properties.check_class("principal.builder.class", &["DefaultKafkaPrincipalBuilder"])?;
+        let mut listener = ListenerSecurity {
+            protocol,
+            login_timeout: Duration::from_millis(
+                properties.parse("ottla.login.timeout.ms", "30000")?,
+            ),
+            ..ListenerSecurity::plaintext(name)
+        };
+        if protocol.uses_tls() {
+            listener.configure_tls(&properties)?;
+        }
+        if protocol.uses_sasl() {
+            let sasl = SaslServer::new(&properties)?;
+            for mechanism in sasl.mechanisms() {
+                if !protocol.uses_tls() && !matches!(mechanism, Mechanism::Scram(_)) {
+                    listener.warnings.push(format!(
+                        "{mechanism} without TLS exposes credentials to the network"
+                    ));
+                }
+            }
+            if sasl
+                .validator()
+                .is_some_and(|validator| validator.is_unencrypted())
+            {
+                listener
+                    .warnings
+                    .push("the JWKS endpoint does not use https".to_owned());
+            }
+            listener.sasl = Some(Arc::new(sasl));
+        }
+        Ok(listener)
+    }
+
+    /// Returns a listener without encryption or authentication.
+    #[must_use]
+    pub fn plaintext(name: &str) -> ListenerSecurity {
+        ListenerSecurity {
+            name: name.to_owned(),
+            login_timeout: Duration::from_secs(30),
+            ..ListenerSecurity::default()
+        }
+    }
+
+    fn configure_tls(&mut self, properties: &Properties) -> Result<(), SettingError> {
+        let mut client_auth = properties
+            .get(CLIENT_AUTH)
+            .unwrap_or("none")
+            .to_ascii_lowercase();
+        if self.protocol.uses_sasl()
+            && client_auth != "none"
+            && !properties.is_overridden(CLIENT_AUTH)
+        {
+            self.warnings.push(format!(
+                "{CLIENT_AUTH} applies to SASL_SSL only with the listener prefix (KIP-684)"
+            ));
+            "none".clone_into(&mut client_auth);
+        }
+        self.requires_certificate = client_auth == "required";
+        let tls = Reloading::new(
+            properties,
+            Box::new(move |properties| tls::server_config(properties, &client_auth)),
+        )?;
+        if tls.current().expires_at < x509_parser::time::ASN1Time::now().timestamp() {
+            self.warnings.push("the certificate has expired".to_owned());
+        }
+        self.tls = Some((
+            tls,
+            properties.parse("ssl.principal.mapping.rules", "DEFAULT")?,
+        ));
+        Ok(())
+    }
+
+    /// Returns the listener name.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Returns the security protocol.
+    #[must_use]
+    pub fn protocol(&self) -> SecurityProtocol {
+        self.protocol
+    }
+
+    /// Returns the SASL server, if clients must log in with SASL.
+    #[must_use]
+    pub fn sasl(&self) -> Option<&Arc<SaslServer>> {
+        self.sasl.as_ref()
+    }
+
+    /// Returns whether a peer can connect without a certificate and without a SASL login.
+    #[must_use]
+    pub fn allows_anonymous(&self) -> bool {
+        self.sasl.is_none() && !self.requires_certificate
+    }
+
+    /// Returns the time allowed for the TLS handshake, and again for the SASL login.
+    #[must_use]
+    pub fn login_timeout(&self) -> Duration {
+        self.login_timeout
+    }
+
+    /// Returns descriptions of valid but risky settings, to be logged at startup.
+    #[must_use]
+    pub fn warnings(&self) -> &[String] {
+        &self.warnings
+    }
+
+    /// Returns the earliest expiry in the current certificate chain, in Unix seconds.
+    #[must_use]
+    pub fn certificate_expiry(&self) -> Option<i64> {
+        self.tls.as_ref().map(|(tls, _)| tls.current().expires_at)
+    }
+
+    /// Performs the TLS handshake, if any. The principal comes from the client certificate on an
+    /// `SSL` listener and is anonymous otherwise. A rejection has the kind `InvalidData`.
+    pub async fn accept(&self, socket: TcpStream) -> io::Result<(Stream, Principal)> {
+        let Some((tls, mapper)) = &self.tls else {
+            return Ok((Stream::Plain(socket), Principal::anonymous()));
+        };
+        let acceptor = TlsAcceptor::from(Arc::clone(&tls.current().config));
+        let handshake = Box::pin(acceptor.accept(BufferedSocket::new(socket)));
+        let stream = tokio::time::timeout(self.login_timeout, handshake)
+            .await?
+            .map_err(tls::explain)?;
+        let principal = match stream.get_ref().1.peer_certificates() {
+            Some([leaf, ..]) if self.sasl.is_none() => mapper
+                .principal(leaf)
+                .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?,
+            _ => Principal::anonymous(),
+        };
+        Ok((Stream::tls(stream.into()), principal))
+    }
+
+    /// Fetches the keys that sign OAUTHBEARER tokens. Call it once before accepting connections.
+    pub async fn load_keys(&self) -> Result<(), SettingError> {
+        match self.sasl().and_then(|sasl| sasl.validator()) {
+            Some(validator) => validator.load().await,
+            None => Ok(()),
+        }
+    }
+
+    /// Reloads changed TLS stores and refreshes token keys. Never returns; drop it to stop.
+    pub async fn maintain(&self) {
+        let stores = async {
+            let Some((tls, _)) = &self.tls else { return };
+            loop {
+                tokio::time::sleep(RELOAD_INTERVAL).await;
+                tls.refresh().await;
+            }
+        };
+        let keys = async {
+            match self.sasl().and_then(|sasl| sasl.validator()) {
+                Some(validator) => validator.maintain().await,
+                None => std::future::pending().await,
+            }
+        };
+        tokio::join!(stores, keys);
+    }
+}

@@ -1,0 +1,50 @@
+//! The authenticated identity of a peer.
+
+use std::{fmt, sync::Arc, time::Duration};
+
+const USER_PREFIX: &str = "User:";
+
+/// An identity in the form that ACLs use, such as `User:alice`.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Principal(Arc<str>);
+
+impl Principal {
+    /// Returns `User:ANONYMOUS`, the principal of an unauthenticated connection.
+    #[must_use]
+    pub fn anonymous() -> Principal {
+        Principal::user("ANONYMOUS")
+    }
+
+    /// Returns `User:<name>`.
+    #[must_use]
+    pub fn user(name: &str) -> Principal {
+        Principal(format!("{USER_PREFIX}{name}").into())
+    }
+
+    /// Returns the principal including its type, such as `User:alice`.
+    #[must_use]
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+
+    /// Returns the name without the principal type.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        &self.0[USER_PREFIX.len()..]
+    }
+}
+
+impl fmt::Display for Principal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+/// The result of a successful login.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Login {
+    /// The authenticated identity.
+    pub principal: Principal,
+    /// Time until the client must authenticate again (KIP-368); `None` is unlimited.
+    pub lifetime: Option<Duration>,
+}

@@ -1,0 +1,130 @@
+//! The names of security protocols and SASL mechanisms.
+
+use std::{fmt, str::FromStr};
+
+use ottla_types::ScramMechanism;
+
+/// Kafka's security protocol of a listener.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum SecurityProtocol {
+    /// No encryption and no authentication.
+    #[default]
+    Plaintext,
+    /// TLS, optionally with client certificates.
+    Ssl,
+    /// SASL without encryption.
+    SaslPlaintext,
+    /// SASL over TLS.
+    SaslSsl,
+}
+
+impl SecurityProtocol {
+    /// Returns Kafka's name of the protocol.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Plaintext => "PLAINTEXT",
+            Self::Ssl => "SSL",
+            Self::SaslPlaintext => "SASL_PLAINTEXT",
+            Self::SaslSsl => "SASL_SSL",
+        }
+    }
+
+    /// Returns whether connections are encrypted.
+    #[must_use]
+    pub const fn uses_tls(self) -> bool {
+        matches!(self, Self::Ssl | Self::SaslSsl)
+    }
+
+    /// Returns whether clients must log in with SASL.
+    #[must_use]
+    pub const fn uses_sasl(self) -> bool {
+        matches!(self, Self::SaslPlaintext | Self::SaslSsl)
+    }
+}
+
+impl FromStr for SecurityProtocol {
+    type Err = String;
+
+    fn from_str(name: &str) -> Result<Self, String> {
+        [Self::Plaintext, Self::Ssl, Self::SaslPlaintext, Self::SaslSsl]
+            .into_iter()
+            .find(|protocol| protocol.name().eq_ignore_ascii_case(name))
+            .ok_or_else(|| format!("{name:?} is not a security protocol: use PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL"))
+    }
+}
+
+impl fmt::Display for SecurityProtocol {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+/// A supported SASL mechanism.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mechanism {
+    /// A user name and a clear-text password (RFC 4616).
+    Plain,
+    /// A salted challenge and response (RFC 5802).
+    Scram(ScramMechanism),
+    /// A signed JSON Web Token (RFC 7628).
+    OAuthBearer,
+}
+
+impl Mechanism {
+    /// All supported mechanisms.
+    pub const ALL: [Mechanism; 4] = [
+        Self::Plain,
+        Self::Scram(ScramMechanism::Sha256),
+        Self::Scram(ScramMechanism::Sha512),
+        Self::OAuthBearer,
+    ];
+
+    /// Returns the registered SASL name.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Plain => "PLAIN",
+            Self::Scram(mechanism) => mechanism.name(),
+            Self::OAuthBearer => "OAUTHBEARER",
+        }
+    }
+
+    /// Returns Kafka's message for a failed login, which does not reveal the cause (X-9).
+    #[must_use]
+    pub fn failure_message(self) -> String {
+        match self {
+            Self::Plain => "Authentication failed: Invalid username or password".to_owned(),
+            Self::Scram(_) => format!(
+                "Authentication failed during authentication due to invalid credentials with \
+                 SASL mechanism {self}"
+            ),
+            Self::OAuthBearer => r#"{"status":"invalid_token"}"#.to_owned(),
+        }
+    }
+}
+
+impl FromStr for Mechanism {
+    type Err = String;
+
+    fn from_str(name: &str) -> Result<Self, String> {
+        let found = Self::ALL
+            .into_iter()
+            .find(|known| known.name().eq_ignore_ascii_case(name));
+        found.ok_or_else(|| {
+            let note = if name == "GSSAPI" {
+                " (Kerberos, Kafka's default)"
+            } else {
+                ""
+            };
+            let supported = Self::ALL.map(Self::name).join(", ");
+            format!("SASL mechanism {name}{note} is not supported: use one of {supported}")
+        })
+    }
+}
+
+impl fmt::Display for Mechanism {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}

@@ -1,0 +1,11 @@
+//! TLS: key and trust stores, rustls configurations, reloading, and certificate principals.
+
+mod config;
+mod mapper;
+mod reload;
+mod stores;
+mod verify;
+
+pub(crate) use config::{ServerTls, client_config, explain, server_config};
+pub use mapper::PrincipalMapper;
+pub(crate) use reload::{RELOAD_INTERVAL, Reloading};
