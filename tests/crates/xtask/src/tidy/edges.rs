@@ -15,23 +15,24 @@ const EXEMPT: [&str; 2] = ["ottla-workspace-hack", "ottla-fuzz"];
 /// The workspace crates that each crate may depend on, from the lowest layer up.
 const EDGES: &[(&str, &[&str])] = &[
     ("ottla-types", &[]),
+("ottla-access", &[]),
     // Injected bugs for mutation tests, behind a feature that shipped binaries never enable.
     ("ottla-mutants", &[]),
     ("ottla-records", &["types"]),
     ("ottla-replication", &["types", "mutants", "records"]),
-    ("ottla-metadata", &["types", "mutants", "records"]),
+    ("ottla-metadata", &["types", "access", "mutants", "records"]),
     ("ottla-coordinator", &["types", "mutants", "records"]),
     // Checks replica snapshots from the simulator or from `ottla cluster debug-check`.
     ("ottla-invariants", &["types", "records"]),
     ("ottla-storage", &["types", "mutants", "records"]),
     ("ottla-rpc", &["types", "records"]),
     ("ottla-wire", &["types", "records"]),
-    ("ottla-config", &["types", "records"]),
+    ("ottla-config", &["types", "access", "records"]),
     ("ottla-link", &["types", "replication", "metadata", "rpc"]),
     (
         "ottla-broker",
         &[
-            "types",
+            "types", "access",
             "mutants",
             "link",
             "records",
@@ -100,7 +101,7 @@ const EDGES: &[(&str, &[&str])] = &[
     (
         "ottla-gateway",
         &[
-            "types",
+            "types", "access",
             "records",
             "metadata",
             "coordinator",

@@ -1,0 +1,247 @@
+//! An ACL binding and its parts, with Kafka's names and wire codes (KIP-140, KIP-290).
+
+use std::{fmt, str::FromStr};
+
+use serde::{Deserialize, Serialize};
+
+/// The literal resource name, or the host, that matches every value.
+pub(crate) const WILDCARD: &str = "*";
+
+macro_rules! coded_enum {
+    ($(#[$doc:meta])* $name:ident { $($variant:ident = $code:literal $text:literal,)* }) => {
+        $(#[$doc])*
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+        pub enum $name {
+            $(#[doc = concat!("Kafka's `", $text, "`.")] $variant,)*
+        }
+
+        impl $name {
+            /// All values, sorted by wire code.
+            pub const ALL: &[$name] = &[$($name::$variant),*];
+
+            /// Returns the code used in the Kafka protocol.
+            #[must_use]
+            pub const fn code(self) -> i8 {
+                match self { $($name::$variant => $code,)* }
+            }
+
+            /// Returns the value with this wire code. `ANY` and `UNKNOWN` are not values.
+            #[must_use]
+            pub const fn from_code(code: i8) -> Option<$name> {
+                match code { $($code => Some($name::$variant),)* _ => None }
+            }
+
+            /// Returns Kafka's upper-case name.
+            #[must_use]
+            pub const fn name(self) -> &'static str {
+                match self { $($name::$variant => $text,)* }
+            }
+        }
+
+        impl fmt::Display for $name {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str(self.name())
+            }
+        }
+
+        /// Parses a name, ignoring case, dashes and underscores.
+        impl FromStr for $name {
+            type Err = String;
+
+            fn from_str(text: &str) -> Result<$name, String> {
+                let plain = |text: &str| text.replace(['-', '_'], "").to_ascii_uppercase();
+                let found = $name::ALL.iter().find(|value| plain(value.name()) == plain(text));
+                found.copied().ok_or_else(|| format!("expected one of {}", [$($text),*].join(", ")))
+            }
+        }
+    };
+}
+
+coded_enum! {
+    /// The type of resource that an ACL protects.
+    ResourceType {
+        Topic = 2 "TOPIC",
+        Group = 3 "GROUP",
+        Cluster = 4 "CLUSTER",
+        TransactionalId = 5 "TRANSACTIONAL_ID",
+        DelegationToken = 6 "DELEGATION_TOKEN",
+        User = 7 "USER",
+    }
+}
+
+coded_enum! {
+    /// The way an ACL's resource name is compared with the name of a resource.
+    PatternType {
+        Literal = 3 "LITERAL",
+        Prefixed = 4 "PREFIXED",
+    }
+}
+
+coded_enum! {
+    /// An action on a resource.
+    Operation {
+        All = 2 "ALL",
+        Read = 3 "READ",
+        Write = 4 "WRITE",
+        Create = 5 "CREATE",
+        Delete = 6 "DELETE",
+        Alter = 7 "ALTER",
+        Describe = 8 "DESCRIBE",
+        ClusterAction = 9 "CLUSTER_ACTION",
+        DescribeConfigs = 10 "DESCRIBE_CONFIGS",
+        AlterConfigs = 11 "ALTER_CONFIGS",
+        IdempotentWrite = 12 "IDEMPOTENT_WRITE",
+        CreateTokens = 13 "CREATE_TOKENS",
+        DescribeTokens = 14 "DESCRIBE_TOKENS",
+        TwoPhaseCommit = 15 "TWO_PHASE_COMMIT",
+    }
+}
+
+coded_enum! {
+    /// The effect of a matching ACL.
+    Permission {
+        Deny = 2 "DENY",
+        Allow = 3 "ALLOW",
+    }
+}
+
+impl ResourceType {
+    /// Returns the operations that an authorized-operations field can report (KIP-430).
+    #[must_use]
+    pub const fn operations(self) -> &'static [Operation] {
+        use Operation::*;
+        match self {
+            ResourceType::Topic => &[
+                Read,
+                Write,
+                Create,
+                Delete,
+                Alter,
+                Describe,
+                DescribeConfigs,
+                AlterConfigs,
+            ],
+            ResourceType::Group => &[Read, Delete, Describe, DescribeConfigs, AlterConfigs],
+            ResourceType::Cluster => &[
+                Create,
+                Alter,
+                Describe,
+                ClusterAction,
+                DescribeConfigs,
+                AlterConfigs,
+                IdempotentWrite,
+            ],
+            ResourceType::TransactionalId => &[Write, Describe, TwoPhaseCommit],
+            ResourceType::DelegationToken => &[Describe],
+            ResourceType::User => &[CreateTokens, DescribeTokens],
+        }
+    }
+}
+
+/// A resource that a client wants to access. It need not exist.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Resource<'a> {
+    /// The type of the resource.
+    pub kind: ResourceType,
+    /// The topic name, group id or transactional id.
+    pub name: &'a str,
+}
+
+impl<'a> Resource<'a> {
+    /// The cluster, which has a fixed name.
+    pub const CLUSTER: Resource<'static> = Resource {
+        kind: ResourceType::Cluster,
+        name: "kafka-cluster",
+    };
+
+    /// Returns the resource of a topic.
+    #[must_use]
+    pub const fn topic(name: &'a str) -> Resource<'a> {
+        let kind = ResourceType::Topic;
+        Resource { kind, name }
+    }
+
+    /// Returns the resource of a group.
+    #[must_use]
+    pub const fn group(name: &'a str) -> Resource<'a> {
+        let kind = ResourceType::Group;
+        Resource { kind, name }
+    }
+
+    /// Returns the resource of a transactional id.
+    #[must_use]
+    pub const fn transactional_id(name: &'a str) -> Resource<'a> {
+        let kind = ResourceType::TransactionalId;
+        Resource { kind, name }
+    }
+}
+
+impl fmt::Display for Resource<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}", self.kind, self.name)
+    }
+}
+
+/// A rule that allows or denies one principal one operation on a pattern of resources.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Acl {
+    /// The type of the resources.
+    pub resource_type: ResourceType,
+    /// A resource name or prefix. The literal name `*` matches every resource of the type.
+    pub resource_name: String,
+    /// Whether `resource_name` is a whole name or a prefix.
+    pub pattern_type: PatternType,
+    /// A principal such as `User:alice`, or `User:*` for everyone.
+    pub principal: String,
+    /// The client's IP address, or `*` for every address.
+    pub host: String,
+    /// The operation that the ACL allows or denies.
+    pub operation: Operation,
+    /// Whether the ACL allows or denies the operation.
+    pub permission: Permission,
+}
+
+impl Acl {
+    /// Checks that the ACL may be stored.
+    ///
+    /// # Errors
+    /// The resource name or the principal is malformed.
+    pub fn validate(&self) -> Result<(), &'static str> {
+        if self.resource_name.is_empty() {
+            return Err("the resource name is empty");
+        }
+        if self.resource_type == ResourceType::Cluster
+            && self.resource_name != Resource::CLUSTER.name
+        {
+            return Err("the only valid name for the CLUSTER resource is kafka-cluster");
+        }
+        if !self.principal.contains(':') {
+            return Err("the principal must have the form type:name, such as User:alice");
+        }
+        Ok(())
+    }
+
+    /// Returns whether the ACL's pattern covers a resource name.
+    pub(crate) fn covers(&self, name: &str) -> bool {
+        match self.pattern_type {
+            PatternType::Literal => self.resource_name == name || self.resource_name == WILDCARD,
+            PatternType::Prefixed => name.starts_with(&self.resource_name),
+        }
+    }
+}
+
+impl fmt::Display for Acl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "{} {} on {}:{}:{} for {} from {}",
+            self.permission,
+            self.operation,
+            self.resource_type,
+            self.pattern_type,
+            self.resource_name,
+            self.principal,
+            self.host
+        )
+    }
+}

@@ -1,0 +1,107 @@
+//! Measures usage against a rate limit and computes throttle times.
+//!
+//! Usage adds to a debt that drains at the permitted rate. A client is delayed by the time that its
+//! debt exceeds the burst allowance. The allowance shrinks while the debt lasts, so a burst is
+//! repaid and the average rate converges on the limit, as it does with Kafka's sampled window.
+
+use std::time::Duration;
+
+/// The longest throttle time that the Kafka protocol can express.
+const DELAY_MAX: Duration = Duration::from_millis((1 << 31) - 1);
+
+/// The usage that is tolerated without delay, as a time at the permitted rate.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Burst {
+    /// The allowance of a client that has no debt.
+    pub initial: Duration,
+    /// The allowance of a client that is continuously in debt.
+    pub sustained: Duration,
+}
+
+/// The recent usage of one quota. Times are measured from any fixed origin.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct RateMeter {
+    /// Usage that had not drained at `updated`.
+    debt: f64,
+    rate: f64,
+    updated: Duration,
+    in_debt_since: Duration,
+}
+
+impl RateMeter {
+    /// Records usage against a limit of `rate` per second. A negative amount is a refund.
+    pub fn record(&mut self, now: Duration, rate: f64, amount: f64) {
+        if self.is_idle(now) {
+            self.in_debt_since = now;
+        }
+        self.debt = (self.debt_at(now) + amount).max(0.0);
+        self.rate = rate;
+        self.updated = self.updated.max(now);
+    }
+
+    /// Returns the throttle time as of the last [`RateMeter::record`].
+    #[must_use]
+    pub fn delay(&self, burst: Burst) -> Duration {
+        if self.debt <= 0.0 {
+            return Duration::ZERO;
+        }
+        let elapsed = self.updated.saturating_sub(self.in_debt_since);
+        let allowance = burst.initial.saturating_sub(elapsed).max(burst.sustained);
+        let drain_time =
+            Duration::try_from_secs_f64(self.debt / self.rate).unwrap_or(Duration::MAX);
+        drain_time.saturating_sub(allowance).min(DELAY_MAX)
+    }
+
+    /// Returns whether all usage has drained, so that the meter is equivalent to a new one.
+    #[must_use]
+    pub fn is_idle(&self, now: Duration) -> bool {
+        self.debt_at(now) <= 0.0
+    }
+
+    fn debt_at(&self, now: Duration) -> f64 {
+        (self.debt - self.rate * now.saturating_sub(self.updated).as_secs_f64()).max(0.0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const BURST: Burst = Burst {
+        initial: Duration::from_secs(10),
+        sustained: Duration::from_secs(1),
+    };
+
+    #[test]
+    fn a_first_burst_is_throttled_as_in_kafka() {
+        for (bytes, seconds) in [(95e3, 0), (130e3, 3), (200e3, 10), (1e6, 90)] {
+            let mut meter = RateMeter::default();
+            meter.record(Duration::from_secs(500), 10e3, bytes);
+            assert_eq!(meter.delay(BURST), Duration::from_secs(seconds));
+        }
+    }
+
+    #[test]
+    fn a_greedy_client_averages_its_quota_including_the_burst() {
+        for request in [1e3, 16e3, 500e3] {
+            let (mut meter, mut now, mut sent) = (RateMeter::default(), Duration::ZERO, 0.0);
+            while now < Duration::from_secs(30) {
+                meter.record(now, 1e6, request);
+                sent += request;
+                now += meter.delay(BURST) + Duration::from_micros(100);
+            }
+            let rate = sent / now.as_secs_f64();
+            assert!((0.95e6..1.05e6).contains(&rate), "{request}: {rate}");
+        }
+    }
+
+    #[test]
+    fn raising_the_limit_shortens_the_delay() {
+        let mut meter = RateMeter::default();
+        meter.record(Duration::ZERO, f64::MIN_POSITIVE, 1e6);
+        assert_eq!(meter.delay(BURST), DELAY_MAX);
+        meter.record(Duration::ZERO, 1e6, 0.0);
+        assert_eq!(meter.delay(BURST), Duration::ZERO);
+        assert!(meter.is_idle(Duration::from_secs(1)));
+    }
+}

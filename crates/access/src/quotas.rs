@@ -1,0 +1,269 @@
+//! The configured client quotas, and the precedence among them (KIP-55, KIP-546, KIP-612).
+
+use std::{collections::BTreeMap, fmt, net::IpAddr, str::FromStr, sync::Arc};
+
+use serde::{Deserialize, Serialize};
+
+/// The quantity that a quota limits on each broker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum QuotaKind {
+    /// Bytes of Produce requests per second.
+    Produce,
+    /// Bytes of fetched records per second.
+    Fetch,
+    /// Request handling time, in percent of one thread (KIP-124).
+    Request,
+    /// Partitions created or deleted per second (KIP-599).
+    ControllerMutation,
+    /// New connections per second from one IP address.
+    ConnectionCreation,
+}
+
+impl QuotaKind {
+    /// All kinds, in declaration order.
+    pub const ALL: [QuotaKind; 5] = [
+        QuotaKind::Produce,
+        QuotaKind::Fetch,
+        QuotaKind::Request,
+        QuotaKind::ControllerMutation,
+        QuotaKind::ConnectionCreation,
+    ];
+
+    /// Returns Kafka's config key for the quota.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            QuotaKind::Produce => "producer_byte_rate",
+            QuotaKind::Fetch => "consumer_byte_rate",
+            QuotaKind::Request => "request_percentage",
+            QuotaKind::ControllerMutation => "controller_mutation_rate",
+            QuotaKind::ConnectionCreation => "connection_creation_rate",
+        }
+    }
+
+    /// Validates a value for this kind of quota.
+    ///
+    /// # Errors
+    /// The value is not positive, is too large, or is a fraction where an integer is required.
+    pub fn value(self, value: f64) -> Result<QuotaValue, String> {
+        let (is_integer, max) = match self {
+            QuotaKind::Produce | QuotaKind::Fetch => (true, 2_f64.powi(63)),
+            QuotaKind::Request | QuotaKind::ControllerMutation => (false, f64::MAX),
+            QuotaKind::ConnectionCreation => (true, f64::from(i32::MAX)),
+        };
+        let problem = if value.is_nan() || value <= 0.0 {
+            "must be greater than 0"
+        } else if value > max {
+            "is too large"
+        } else if is_integer && value.fract() > 0.0 {
+            "must be an integer"
+        } else {
+            return Ok(QuotaValue(value.to_bits()));
+        };
+        Err(format!("{} {problem}", self.name()))
+    }
+}
+
+impl FromStr for QuotaKind {
+    type Err = String;
+
+    fn from_str(key: &str) -> Result<QuotaKind, String> {
+        let found = QuotaKind::ALL.into_iter().find(|kind| kind.name() == key);
+        found.ok_or_else(|| {
+            let known = QuotaKind::ALL.map(QuotaKind::name).join(", ");
+            format!("unknown quota key: expected one of {known}")
+        })
+    }
+}
+
+/// A positive, finite limit, stored as the bits of an `f64`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct QuotaValue(u64);
+
+impl QuotaValue {
+    /// Returns the limit in the unit of its [`QuotaKind`].
+    #[must_use]
+    pub const fn get(self) -> f64 {
+        f64::from_bits(self.0)
+    }
+}
+
+/// The user or client id part of a quota entity.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum EntityName {
+    /// The entity has no such part, so all names share the quota.
+    Absent,
+    /// Each name without a quota of its own gets this quota separately.
+    Default,
+    /// One user name or client id.
+    Named(Arc<str>),
+}
+
+/// The clients that a quota applies to.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum QuotaEntity {
+    /// A user, a client id, or a pair of both.
+    Client {
+        /// The principal's name, without `User:`.
+        user: EntityName,
+        /// The `client.id` of the request header.
+        client_id: EntityName,
+    },
+    /// An IP address, or `None` for the default of all addresses.
+    Ip(Option<IpAddr>),
+}
+
+impl QuotaEntity {
+    /// Returns the entity types and names as in the Kafka protocol. `None` is the default entity.
+    #[must_use]
+    pub fn components(&self) -> Vec<(&'static str, Option<String>)> {
+        let component = |(kind, name): (&'static str, &EntityName)| match name {
+            EntityName::Absent => None,
+            EntityName::Default => Some((kind, None)),
+            EntityName::Named(name) => Some((kind, Some(name.to_string()))),
+        };
+        match self {
+            QuotaEntity::Client { user, client_id } => {
+                let parts = [("user", user), ("client-id", client_id)];
+                parts.into_iter().filter_map(component).collect()
+            }
+            QuotaEntity::Ip(address) => vec![("ip", address.map(|address| address.to_string()))],
+        }
+    }
+}
+
+impl fmt::Display for QuotaEntity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let parts = self.components().into_iter();
+        let parts =
+            parts.map(|(kind, name)| format!("{kind}={}", name.as_deref().unwrap_or("<default>")));
+        f.write_str(&Vec::from_iter(parts).join(","))
+    }
+}
+
+/// The quota that applies to a client, and the group of clients that shares it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ClientQuota {
+    /// The configured limit.
+    pub value: QuotaValue,
+    /// Whether usage is measured separately for each user.
+    pub per_user: bool,
+    /// Whether usage is measured separately for each client id.
+    pub per_client_id: bool,
+}
+
+/// All client quotas of a cluster. Cheap to clone: the table is copied on write.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Quotas(Arc<BTreeMap<QuotaEntity, BTreeMap<QuotaKind, QuotaValue>>>);
+
+impl Quotas {
+    /// Returns whether no quota is set.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Iterates over the entities that have at least one quota.
+    pub fn iter(&self) -> impl Iterator<Item = (&QuotaEntity, &BTreeMap<QuotaKind, QuotaValue>)> {
+        self.0.iter()
+    }
+
+    /// Sets one quota of an entity, or removes it if `value` is `None`.
+    pub fn set(&mut self, entity: &QuotaEntity, kind: QuotaKind, value: Option<QuotaValue>) {
+        let entities = Arc::make_mut(&mut self.0);
+        let values = entities.entry(entity.clone()).or_default();
+        match value {
+            Some(value) => values.insert(kind, value),
+            None => values.remove(&kind),
+        };
+        if values.is_empty() {
+            entities.remove(entity);
+        }
+    }
+
+    /// Returns a client's most specific quota of each kind, in the order of [`QuotaKind::ALL`].
+    #[must_use]
+    pub fn for_client(
+        &self,
+        user: &str,
+        client_id: &str,
+    ) -> [Option<ClientQuota>; QuotaKind::ALL.len()] {
+        let by_precedence = |name: &str| {
+            [
+                EntityName::Named(name.into()),
+                EntityName::Default,
+                EntityName::Absent,
+            ]
+        };
+        let client_ids = by_precedence(client_id);
+        let mut found = [None; QuotaKind::ALL.len()];
+        for user in by_precedence(user) {
+            for client_id in &client_ids {
+                let entity = QuotaEntity::Client {
+                    user: user.clone(),
+                    client_id: client_id.clone(),
+                };
+                for (&kind, &value) in self.0.get(&entity).into_iter().flatten() {
+                    found[kind as usize].get_or_insert(ClientQuota {
+                        value,
+                        per_user: user != EntityName::Absent,
+                        per_client_id: *client_id != EntityName::Absent,
+                    });
+                }
+            }
+        }
+        found
+    }
+
+    /// Returns the connection creation rate that applies to an address.
+    #[must_use]
+    pub fn for_address(&self, address: IpAddr) -> Option<QuotaValue> {
+        let get = |address| self.0.get(&QuotaEntity::Ip(address));
+        let values = get(Some(address)).or_else(|| get(None))?;
+        values.get(&QuotaKind::ConnectionCreation).copied()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_most_specific_entity_decides_each_kind() {
+        let name = |text: &str| match text {
+            "-" => EntityName::Absent,
+            "*" => EntityName::Default,
+            text => EntityName::Named(text.into()),
+        };
+        let mut quotas = Quotas::default();
+        for (level, rate) in ["-*", "-c", "*-", "**", "*c", "u-", "u*", "uc"]
+            .into_iter()
+            .zip(1..)
+        {
+            let (user, client_id) = level.split_at(1);
+            let entity = QuotaEntity::Client {
+                user: name(user),
+                client_id: name(client_id),
+            };
+            let value = QuotaKind::Produce.value(f64::from(rate)).unwrap();
+            quotas.set(&entity, QuotaKind::Produce, Some(value));
+            let expected = ClientQuota {
+                value,
+                per_user: user != "-",
+                per_client_id: client_id != "-",
+            };
+            assert_eq!(
+                quotas.for_client("u", "c"),
+                [Some(expected), None, None, None, None]
+            );
+        }
+    }
+
+    #[test]
+    fn invalid_values_are_rejected() {
+        for value in [0.0, -1.0, 1.5, 1e30, f64::NAN, f64::INFINITY] {
+            assert!(QuotaKind::Fetch.value(value).is_err(), "{value}");
+        }
+        assert!(QuotaKind::Request.value(0.5).is_ok());
+    }
+}
