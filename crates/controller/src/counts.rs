@@ -52,6 +52,9 @@ impl PartitionCounts {
             | Record::Broker(_)
             | Record::RemoveBroker { .. }
             | Record::Config { .. }
+            | Record::Acl(_)
+            | Record::RemoveAcl(_)
+            | Record::Quotas(_)
             | Record::ProducerIds { .. }
             | Record::Feature { .. } => {}
         }

@@ -4,6 +4,7 @@
 //! * Replaying the returned records reproduces the state: [`Draft::emit`] is the only writer.
 //! * A rejected command, or a rejected item of a command, has no effect.
 
+mod access;
 mod alter_partition;
 mod brokers;
 mod cluster;
@@ -168,6 +169,9 @@ impl Draft<'_> {
                 broker_epoch,
                 partitions,
             } => self.alter_partitions(*broker_id, *broker_epoch, partitions, live),
+            Command::CreateAcls(acls) => self.create_acls(acls),
+            Command::DeleteAcls(filters) => self.delete_acls(filters),
+            Command::AlterQuotas(alterations) => self.alter_quotas(alterations),
             Command::ElectLeaders { request } => self.elect_leaders(request, live),
             Command::AlterPartitionReassignments {
                 reassignments,

@@ -32,6 +32,9 @@ impl Changed {
                 Record::Config { .. } => changed.configs = true,
                 Record::Cluster { .. }
                 | Record::Topic { .. }
+                | Record::Acl(_)
+                | Record::RemoveAcl(_)
+                | Record::Quotas(_)
                 | Record::ProducerIds { .. }
                 | Record::Feature { .. } => {}
             }

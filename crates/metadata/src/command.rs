@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use ottla_access::{Acl, AclFilter};
 use ottla_types::{
     BrokerEpoch, BrokerId, FlushMode, LeaderEpoch, Offset, PartitionEpoch, PartitionId,
     PartitionIndex, ProducerId, TopicId,
@@ -15,7 +16,7 @@ use ottla_types::{
 
 use crate::{
     AlterPartitionError, CommandError, ConfigResource, DirectoryEpoch, Endpoint, ImportTarget,
-    PartitionRecord, StraySource,
+    PartitionRecord, QuotaAlteration, StraySource,
 };
 
 /// A request to change the cluster metadata.
@@ -156,6 +157,12 @@ pub enum Command {
         /// The ISR changes. Each succeeds or fails independently.
         partitions: Vec<AlterPartition>,
     },
+    /// Creates ACLs. Each succeeds or fails independently.
+    CreateAcls(Vec<Acl>),
+    /// Deletes the ACLs that any of the filters selects.
+    DeleteAcls(Vec<AclFilter>),
+    /// Changes client quotas. The gateway has already validated entities and values.
+    AlterQuotas(Vec<QuotaAlteration>),
     /// Runs preferred or unclean leader elections.
     ElectLeaders {
         /// The election type and the partitions.
@@ -195,6 +202,9 @@ impl Command {
             Command::Barrier
                 | Command::Bootstrap { .. }
                 | Command::UnregisterBroker { .. }
+                | Command::CreateAcls(_)
+                | Command::DeleteAcls(_)
+                | Command::AlterQuotas(_)
                 | Command::DeleteTopics { .. }
                 | Command::AlterConfigs { .. }
                 | Command::AdvanceCounters { .. }
@@ -422,6 +432,10 @@ pub enum Outcome {
     AlteredConfigs(Vec<Result<(), CommandError>>),
     /// One result per ISR proposal, in request order, with the partition's new state.
     AlteredPartitions(Vec<(PartitionId, Result<PartitionRecord, AlterPartitionError>)>),
+    /// One result per ACL, in request order.
+    CreatedAcls(Vec<Result<(), CommandError>>),
+    /// The deleted ACLs of each filter, in request order.
+    DeletedAcls(Vec<Vec<Acl>>),
     /// One election result per partition.
     Elections(Vec<(String, PartitionIndex, Result<(), CommandError>)>),
     /// One result per reassignment, in request order.

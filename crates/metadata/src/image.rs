@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
+use ottla_access::{Acls, Quotas};
 use ottla_types::{BrokerId, PartitionId, PartitionIndex, ProducerId, TopicId};
 use uuid::Uuid;
 
@@ -44,6 +45,12 @@ pub struct Image {
     pub deleted_topics: Tombstones,
     /// All registered brokers by node id.
     pub brokers: BTreeMap<BrokerId, Arc<BrokerRecord>>,
+    /// All ACLs.
+    #[serde(default, skip_serializing_if = "Acls::is_empty")]
+    pub acls: Acls,
+    /// All client quotas.
+    #[serde(default, skip_serializing_if = "Quotas::is_empty")]
+    pub quotas: Quotas,
     /// The dynamic configs of each resource.
     pub configs: BTreeMap<ConfigResource, BTreeMap<String, String>>,
     /// Finalized feature levels.
@@ -88,6 +95,13 @@ impl Image {
                     Arc::make_mut(topic)
                         .partitions
                         .insert(id.partition, state.clone());
+                }
+            }
+            Record::Acl(acl) => self.acls.insert(acl.clone()),
+            Record::RemoveAcl(acl) => drop(self.acls.remove(acl)),
+            Record::Quotas(alteration) => {
+                for (&kind, &value) in &alteration.values {
+                    self.quotas.set(&alteration.entity, kind, value);
                 }
             }
             Record::Broker(broker) => {

@@ -43,7 +43,7 @@ pub use error::{AlterPartitionError, CommandError};
 pub use image::{Image, TopicImage};
 pub use invariants::violations_between;
 pub use record::{
-    BrokerRecord, ConfigResource, DirectoryEpoch, Endpoint, PartitionRecord, Record, ReportedLog,
-    SecurityProtocol,
+    BrokerRecord, ConfigResource, DirectoryEpoch, Endpoint, PartitionRecord, QuotaAlteration,
+    Record, ReportedLog, SecurityProtocol,
 };
 pub use tombstones::Tombstones;

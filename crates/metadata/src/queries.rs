@@ -3,7 +3,7 @@
 use ottla_types::{BrokerId, LeaderEpoch, PartitionId, TopicId};
 use uuid::Uuid;
 
-use crate::{BrokerRecord, Image, PartitionRecord, Record};
+use crate::{BrokerRecord, Image, PartitionRecord, QuotaAlteration, Record};
 
 impl Image {
     /// Applies metadata records and advances the image to `index`.
@@ -36,6 +36,12 @@ impl Image {
                 name: name.clone(),
                 level,
             });
+        }
+        records.extend(self.acls.iter().cloned().map(Record::Acl));
+        for (entity, values) in self.quotas.iter() {
+            let values = values.iter().map(|(&kind, &value)| (kind, Some(value)));
+            let (entity, values) = (entity.clone(), values.collect());
+            records.push(Record::Quotas(QuotaAlteration { entity, values }));
         }
         for broker in self.brokers.values() {
             records.push(Record::Broker(broker.as_ref().clone()));

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use ottla_access::{Acl, QuotaEntity, QuotaKind, QuotaValue};
 use ottla_types::{
     BrokerEpoch, BrokerId, FlushMode, LeaderEpoch, Offset, PartitionEpoch, PartitionId, ProducerId,
     TopicId,
@@ -40,6 +41,12 @@ pub enum Record {
         /// The partition's complete new state.
         state: PartitionRecord,
     },
+    /// An ACL was created.
+    Acl(Acl),
+    /// An ACL was deleted.
+    RemoveAcl(Acl),
+    /// The client quotas of one entity changed.
+    Quotas(QuotaAlteration),
     /// A new or changed broker registration.
     Broker(BrokerRecord),
     /// A broker is no longer registered.
@@ -246,4 +253,13 @@ pub enum ConfigResource {
     ControllerFile,
     /// A group, by id.
     Group(String),
+}
+
+/// Changes to the client quotas of one entity.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QuotaAlteration {
+    /// The user, client id or IP address.
+    pub entity: QuotaEntity,
+    /// The new limits. `None` removes a quota, and unlisted quotas are unchanged.
+    pub values: BTreeMap<QuotaKind, Option<QuotaValue>>,
 }

@@ -108,6 +108,9 @@ fn is_admin_change(command: &Command) -> bool {
     matches!(
         command,
         Command::CreateTopics { .. }
+            | Command::CreateAcls(_)
+            | Command::DeleteAcls(_)
+            | Command::AlterQuotas(_)
             | Command::DeleteTopics { .. }
             | Command::CreatePartitions { .. }
             | Command::ImportStrays { .. }
