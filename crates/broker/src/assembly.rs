@@ -133,7 +133,11 @@ impl Parts {
             router,
             link,
         });
-        let peers = Peers { fetchers, streams };
+        let peers = Peers {
+            fetchers,
+            streams,
+            throttle: Arc::default(),
+        };
         Ok(Arc::new(Parts {
             shared,
             disk,

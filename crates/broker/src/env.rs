@@ -7,6 +7,7 @@ use ottla_link::Link;
 use crate::{
     cleaner::Cleaner, clock::Clock, config::BrokerConfig, disk::Disk, mailbox::Mailbox,
     metrics::BrokerMetrics, replica_fetcher::Fetchers, replica_stream::FollowerStreams,
+    throttle::ReplicationThrottle,
 };
 
 /// The broker services available to a shard and its partitions.
@@ -29,4 +30,6 @@ pub(crate) struct Peers {
     pub(crate) fetchers: Arc<Fetchers>,
     /// Streams opened by this broker's followers.
     pub(crate) streams: Arc<FollowerStreams>,
+    /// Rate limits for followers that are catching up.
+    pub(crate) throttle: Arc<ReplicationThrottle>,
 }

@@ -45,6 +45,7 @@ mod stall;
 mod strays;
 #[cfg(test)]
 mod testing;
+mod throttle;
 mod txn_check;
 mod used_counters;
 mod view;

@@ -66,6 +66,8 @@ counters! {
     replication_bytes_in,
     /// Bytes sent to followers.
     replication_bytes_out,
+    /// Bytes read for followers under a replication throttle.
+    throttled_replication_bytes,
     /// Replicas removed from the ISR of a partition that this broker leads.
     isr_shrinks,
     /// Replicas added to the ISR of a partition that this broker leads.

@@ -15,6 +15,7 @@ mod log_start;
 mod produce;
 mod publish;
 mod teardown;
+mod throttling;
 mod transactions;
 
 mod session;
@@ -312,6 +313,9 @@ impl Partition {
             self.replica.on_tick(now.at, &mut self.effects);
         }
         self.perform(env, now);
+        for follower in Vec::from_iter(self.throttled_followers()) {
+            self.advance_session(env, follower);
+        }
         let wait_ms = self.settings.log.flush_ms;
         if self
             .flush
@@ -413,8 +417,10 @@ impl Partition {
         let marks = self.replica.marks();
         let is_leader = self.replica.leader().is_some();
         let is_behind = is_leader && self.replica.high_watermark() < marks.log_end_offset;
-        let has_retries =
-            self.follower.no_space || self.flush.failed || self.flush.unflushed_since.is_some();
+        let has_retries = self.follower.no_space
+            || self.flush.failed
+            || self.flush.unflushed_since.is_some()
+            || self.throttled_followers().next().is_some();
         let has_requests =
             !self.produces.is_idle() || !self.confirmations.is_idle() || !self.log_start.is_idle();
         deadline.is_none() && self.damage.is_none() && !(is_behind || has_retries || has_requests)

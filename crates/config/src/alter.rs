@@ -75,7 +75,10 @@ pub fn check_broker_config(
     use AlterBrokerError::{InvalidConfig, InvalidRequest};
     check_length(name, value).map_err(InvalidConfig)?;
     if THROTTLE_RATES.contains(&name) {
-        let reason = "replication quotas are not available yet";
+        if value.trim().parse::<i64>().is_ok_and(|rate| rate >= 0) {
+            return Ok(());
+        }
+        let reason = "expected a number of bytes per second";
         return Err(InvalidRequest(ConfigError::new(name, value, reason)));
     }
     let Some(key) = broker_key(name) else {
@@ -218,7 +221,7 @@ mod tests {
                 ("listeners", "PLAINTEXT://:9092"),
                 ("ottla.shards", "2"),
                 ("log.cleanup.policy", "purge"),
-                ("leader.replication.throttled.rate", "5"),
+                ("leader.replication.throttled.rate", "-5"),
                 ("max.connections.per.ip.overrides", "x"),
             ] {
                 let rejected = check(name, value, scope);

@@ -21,7 +21,7 @@ use crate::{
 
 use super::{
     Now, Partition,
-    session::{CHUNK_BYTES, Session, State},
+    session::{Session, State},
 };
 
 /// The outcome of handling a follower's subscription.
@@ -255,7 +255,7 @@ impl Partition {
 
     /// Advances a lagging follower's session: reads its next chunk from disk, or switches to live
     /// pushes once it has caught up.
-    fn advance_session(&mut self, env: &Env, follower: BrokerId) {
+    pub(super) fn advance_session(&mut self, env: &Env, follower: BrokerId) {
         let log_end = self.replica.marks().log_end_offset;
         let Some(session) = self.sessions.get_mut(&follower) else {
             return;
@@ -277,7 +277,12 @@ impl Partition {
             session.state = State::Waiting;
             return;
         }
-        let Some(log) = self.log.as_ref() else { return };
+        let Some(bytes) = self.catch_up_bytes(env, follower) else {
+            return;
+        };
+        let (Some(log), Some(session)) = (&self.log, self.sessions.get_mut(&follower)) else {
+            return;
+        };
         let (reader, generation) = (log.reader(), log.generation());
         let cleaner_marks = log.cleaner_marks();
         session.state = State::Reading {
@@ -289,7 +294,7 @@ impl Partition {
         let (id, subscription, from) = (self.id, session.subscription, session.next);
         let mailbox = Arc::clone(&env.mailbox);
         env.disk.io_pool.submit(move || {
-            let result = reader.read(from, log_end, CHUNK_BYTES, true);
+            let result = reader.read(from, log_end, bytes, true);
             let read = ChunkRead {
                 id,
                 follower,
@@ -339,6 +344,7 @@ impl Partition {
                 return;
             }
         };
+        session.settle_throttle(env, self.id, chunk.len());
         let compacted = (read.from < marks.touched).then_some(rpc::Compacted {
             from_offset: read.from.get(),
             purged_offset: marks.purged.get(),

@@ -15,7 +15,7 @@ use bytes::Bytes;
 
 use ottla_types::{BrokerEpoch, MonotonicMs, Offset};
 
-use crate::lane::Lane;
+use crate::{lane::Lane, throttle::Grant};
 
 /// Size of one disk read for a follower that is catching up.
 pub(super) const CHUNK_BYTES: usize = 1 << 20;
@@ -38,7 +38,7 @@ pub(super) enum State {
     },
     /// The session waits for the follower to acknowledge all records sent on the catch-up stream.
     Draining,
-    /// The session waits for flow-control credit or for an acknowledgement.
+    /// The session waits for flow-control credit, an acknowledgement or the replication throttle.
     Waiting,
 }
 
@@ -58,6 +58,8 @@ pub(super) struct Session {
     pub(super) catch_up_end: Option<Offset>,
     /// When the follower subscribed, or last acknowledged new records.
     pub(super) progressed_at: MonotonicMs,
+    /// The replication throttle's decision about the latest catch-up read.
+    pub(super) grant: Grant,
 }
 
 impl Session {
@@ -78,6 +80,7 @@ impl Session {
             outstanding_bytes: 0,
             catch_up_end: None,
             progressed_at: now,
+            grant: Grant::Unlimited,
         }
     }
 

@@ -16,6 +16,8 @@ impl Shard {
     pub(super) fn on_image(&mut self, now: Now, image: Arc<Image>, changed: &Changed) {
         self.image = image;
         let image = Arc::clone(&self.image);
+        let throttle = &self.env.peers.throttle;
+        throttle.configure(&image, self.env.config.broker_id);
         let mut ids: BTreeSet<PartitionId> = BTreeSet::new();
         if changed.all || changed.configs {
             self.env

@@ -92,6 +92,9 @@ fn traffic(encoder: &mut DescriptorEncoder, stats: &MetricsSnapshot) -> fmt::Res
         counter "kafka_server_brokertopicmetrics_replicationbytesout_total"
             = counters.replication_bytes_out,
             "Bytes sent to followers.";
+        counter "ottla_broker_throttled_replication_bytes_total"
+            = counters.throttled_replication_bytes,
+            "Bytes read for followers under a replication throttle.";
         counter "kafka_server_brokertopicmetrics_failedproducerequests_total"
             = counters.failed_produce_requests,
             "Produced batches that failed.";

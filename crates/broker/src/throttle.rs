@@ -1,0 +1,222 @@
+//! Replication throttles (KIP-73), which limit the rate at which out-of-sync replicas catch up.
+//!
+//! Leaders push records, so they enforce both sides of a throttle. A follower's rate is divided
+//! equally among the brokers that lead its throttled, out-of-sync replicas.
+//!
+//! # Invariant
+//! Traffic to a member of the ISR is neither delayed nor counted.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use parking_lot::Mutex;
+
+use ottla_access::{Burst, RateMeter};
+use ottla_metadata::{ConfigResource, Image};
+use ottla_types::{BrokerId, MonotonicMs, PartitionId, PartitionIndex};
+
+const LEADER_RATE: &str = "leader.replication.throttled.rate";
+const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
+const LEADER_REPLICAS: &str = "leader.replication.throttled.replicas";
+const FOLLOWER_REPLICAS: &str = "follower.replication.throttled.replicas";
+
+/// The allowance must exceed the shard's tick, on which throttled sessions are retried.
+const BURST: Burst = Burst {
+    initial: Duration::from_millis(500),
+    sustained: Duration::from_millis(500),
+};
+/// A throttled read is sized so that this many fit into one second of the rate.
+const READS_PER_SECOND: usize = 10;
+
+/// A follower's replica of a partition.
+type FollowerReplica = (PartitionId, BrokerId);
+
+/// The replication throttles of the partitions that this broker leads, shared by all shards.
+#[derive(Default)]
+pub(crate) struct ReplicationThrottle(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    image_index: u64,
+    /// The limits on each throttled replica.
+    limits: BTreeMap<FollowerReplica, Vec<Limit>>,
+    meters: BTreeMap<BrokerId, RateMeter>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+struct Limit {
+    /// The broker whose rate this is: the leader or the follower.
+    broker: BrokerId,
+    bytes_per_second: usize,
+}
+
+/// The throttle's decision about one catch-up read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Grant {
+    /// The replica is not throttled.
+    Unlimited,
+    /// This many bytes were reserved for the read.
+    Reserved(usize),
+    /// The rate is exceeded; retry at the next tick.
+    Wait,
+}
+
+impl ReplicationThrottle {
+    /// Recomputes the limits, unless another shard has already applied this image.
+    pub(crate) fn configure(&self, image: &Image, local: BrokerId) {
+        let mut state = self.0.lock();
+        if std::mem::replace(&mut state.image_index, image.index) != image.index {
+            state.limits = limits(image, local);
+            if state.limits.is_empty() {
+                state.meters.clear();
+            }
+        }
+    }
+
+    /// Requests permission to read up to `bytes` for a follower outside the ISR.
+    pub(crate) fn reserve(
+        &self,
+        replica: FollowerReplica,
+        now: MonotonicMs,
+        bytes: usize,
+    ) -> Grant {
+        let mut state = self.0.lock();
+        let limits = state.limits.get(&replica).into_iter().flatten();
+        let Some(rate) = limits.map(|limit| limit.bytes_per_second).min() else {
+            return Grant::Unlimited;
+        };
+        if state.record(replica, now, 0.0) {
+            return Grant::Wait;
+        }
+        let bytes = bytes.min(rate / READS_PER_SECOND).max(1);
+        state.record(replica, now, bytes as f64);
+        Grant::Reserved(bytes)
+    }
+
+    /// Replaces a reservation with the number of bytes that were actually read.
+    pub(crate) fn settle(
+        &self,
+        replica: FollowerReplica,
+        now: MonotonicMs,
+        reserved: usize,
+        read: usize,
+    ) {
+        self.0
+            .lock()
+            .record(replica, now, read as f64 - reserved as f64);
+    }
+}
+
+impl State {
+    /// Charges `bytes` to a replica's limits, and returns whether any of them is exceeded.
+    fn record(&mut self, replica: FollowerReplica, now: MonotonicMs, bytes: f64) -> bool {
+        let mut exceeded = false;
+        for limit in self.limits.get(&replica).into_iter().flatten() {
+            let meter = self.meters.entry(limit.broker).or_default();
+            meter.record(
+                Duration::from_millis(now.0),
+                limit.bytes_per_second as f64,
+                bytes,
+            );
+            exceeded |= !meter.delay(BURST).is_zero();
+        }
+        exceeded
+    }
+}
+
+/// Returns the limits on the out-of-sync replicas of the partitions that `local` leads.
+fn limits(image: &Image, local: BrokerId) -> BTreeMap<FollowerReplica, Vec<Limit>> {
+    let mut limits: BTreeMap<_, Vec<Limit>> = BTreeMap::new();
+    let mut add = |replica, broker, bytes_per_second| {
+        limits.entry(replica).or_default().push(Limit {
+            broker,
+            bytes_per_second,
+        });
+    };
+    if let Some(rate) = rate(image, local, LEADER_RATE) {
+        for (replica, leader) in listed_replicas(image, LEADER_REPLICAS) {
+            if leader == local {
+                add(replica, local, rate);
+            }
+        }
+    }
+    if image
+        .brokers
+        .keys()
+        .any(|broker| rate(image, *broker, FOLLOWER_RATE).is_some())
+    {
+        let listed = listed_replicas(image, FOLLOWER_REPLICAS);
+        let mut leaders: BTreeMap<BrokerId, BTreeSet<BrokerId>> = BTreeMap::new();
+        for &((_, follower), leader) in &listed {
+            leaders.entry(follower).or_default().insert(leader);
+        }
+        for (replica @ (_, follower), leader) in listed {
+            if leader == local
+                && let Some(rate) = rate(image, follower, FOLLOWER_RATE)
+            {
+                add(replica, follower, rate.div_ceil(leaders[&follower].len()));
+            }
+        }
+    }
+    limits
+}
+
+/// Returns a broker's throttled rate in bytes per second, if one is set.
+fn rate(image: &Image, broker: BrokerId, key: &str) -> Option<usize> {
+    let layers = [
+        ConfigResource::Broker(broker),
+        ConfigResource::ClusterDefault,
+    ];
+    let value = layers
+        .iter()
+        .find_map(|layer| image.configs_of(layer)?.get(key))?;
+    value.trim().parse().ok()
+}
+
+/// Returns the out-of-sync replicas that the topic config `key` throttles, each with its leader.
+fn listed_replicas(image: &Image, key: &str) -> Vec<(FollowerReplica, BrokerId)> {
+    let lists = image.configs.iter().filter_map(|(resource, configs)| {
+        let ConfigResource::Topic(name) = resource else {
+            return None;
+        };
+        Some((configs.get(key)?, image.topic(name)?))
+    });
+    let mut replicas = Vec::new();
+    for (list, topic) in lists {
+        let pairs = BTreeSet::from_iter(list.split(',').filter_map(parse_pair));
+        for (&partition, record) in &topic.partitions {
+            let Some(leader) = record.leader else {
+                continue;
+            };
+            let id = PartitionId {
+                topic_id: topic.topic_id,
+                partition,
+            };
+            for &follower in record
+                .replicas
+                .iter()
+                .filter(|replica| !record.isr.contains(replica))
+            {
+                let broker = if key == LEADER_REPLICAS {
+                    leader
+                } else {
+                    follower
+                };
+                if list.trim() == "*" || pairs.contains(&(partition, broker)) {
+                    replicas.push(((id, follower), leader));
+                }
+            }
+        }
+    }
+    replicas
+}
+
+fn parse_pair(text: &str) -> Option<(PartitionIndex, BrokerId)> {
+    let (partition, broker) = text.trim().split_once(':')?;
+    Some((
+        PartitionIndex(partition.parse().ok()?),
+        BrokerId(broker.parse().ok()?),
+    ))
+}
