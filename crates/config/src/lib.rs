@@ -19,6 +19,7 @@
 //! * Every [`ServerConfig`] is valid: its values were checked individually and in combination.
 //! * No unknown key is ignored silently, and a misspelt `ottla.*` or security key is an error.
 
+mod access;
 mod alter;
 mod cleaner;
 mod describe;
@@ -44,6 +45,7 @@ mod values;
 mod voters;
 mod zookeeper;
 
+pub use access::QuotaConfig;
 pub use alter::{
     AlterBrokerError, BrokerScope, check_broker_config, check_broker_config_removal,
     check_topic_config, check_topic_configs,

@@ -87,6 +87,7 @@ impl ServerConfig {
             implied::single_node(&mut statics);
             notes.push("no roles or quorum are configured: running as a single node".to_owned());
         }
+        warnings.extend(crate::access::unused_settings(&statics));
         warnings.extend(implied::heartbeat_interval(&mut statics));
         let config = ServerConfig::build(statics, &sources.hostname, single_node)?;
         Ok(Loaded {
@@ -321,9 +322,11 @@ controller.listener.names=CONTROLLER
     #[test]
     fn unavailable_features_are_rejected_with_the_reason() {
         for (line, word) in [
+            ("authorizer.class.name=com.example.Authorizer", "ACL"),
             (
-                "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
-                "ACL",
+                "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n\
+                 super.users=User:a,User:b",
+                "semicolon",
             ),
             ("remote.log.storage.system.enable=true", "tiering"),
             ("log.cleanup.policy=purge", "purge"),
@@ -344,7 +347,11 @@ controller.listener.names=CONTROLLER
         let loaded = ServerConfig::load(&sources).unwrap();
         assert_eq!(
             loaded.warnings,
-            ["accepted without effect: num.io.threads, super.users"]
+            [
+                "accepted without effect: num.io.threads",
+                "super.users has no effect without authorizer.class.name: every client may do \
+                 everything"
+            ]
         );
     }
 

@@ -5,10 +5,11 @@
 
 use std::{collections::BTreeMap, net::IpAddr, path::PathBuf};
 
+use ottla_access::Authorizer;
 use ottla_types::BrokerId;
 
 use crate::{
-    layers::Layers, listeners::Listeners, quorum::QuorumConfig, roles::Roles,
+    access::QuotaConfig, layers::Layers, listeners::Listeners, quorum::QuorumConfig, roles::Roles,
     statics::StaticConfig, text::split_list,
 };
 
@@ -37,6 +38,10 @@ pub struct ServerConfig {
     pub network: NetworkConfig,
     /// Settings for topic creation and deletion.
     pub topics: TopicCreationConfig,
+    /// The authorizer, or `None` if `authorizer.class.name` is unset and everything is allowed.
+    pub authorizer: Option<Authorizer>,
+    /// Client quota settings.
+    pub quotas: QuotaConfig,
     /// Consumer group settings.
     pub groups: GroupConfig,
     /// Transaction coordinator settings.

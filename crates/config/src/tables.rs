@@ -44,8 +44,8 @@ pub(crate) fn is_open_ended(key: &str) -> bool {
         "rlmm.config.",
         "rsm.config.",
     ];
-    const AUTHORIZER_KEYS: [&str; 2] = ["super.users", "allow.everyone.if.no.acl.found"];
-    PREFIXES.iter().any(|prefix| key.starts_with(prefix)) || AUTHORIZER_KEYS.contains(&key)
+
+    PREFIXES.iter().any(|prefix| key.starts_with(prefix))
 }
 
 fn find(table: &'static [ConfigKey], name: &str) -> Option<&'static ConfigKey> {
@@ -178,7 +178,7 @@ mod tests {
     fn kafka_4_3_has_340_broker_keys_and_33_topic_keys() {
         assert_eq!(
             broker_keys().iter().filter(|key| !key.is_ours()).count(),
-            340
+            340 + 2 // Kafka's authorizer defines two keys outside the broker's table.
         );
         assert_eq!(topic_keys().iter().filter(|key| !key.is_ours()).count(), 33);
     }

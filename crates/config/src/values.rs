@@ -6,6 +6,7 @@ use std::{collections::BTreeSet, path::PathBuf};
 use ottla_types::BrokerId;
 
 use crate::{
+    access::{self, QuotaConfig},
     error::{ConfigError, ConfigErrors},
     listeners::Listeners,
     quorum::QuorumConfig,
@@ -50,6 +51,8 @@ impl ServerConfig {
             listeners,
             cluster: values.cluster(),
             network: values.network(),
+            authorizer: access::authorizer(&statics)?,
+            quotas: QuotaConfig::read(|key| values.number(key)),
             topics: TopicCreationConfig {
                 auto_create_topics_enable: values.flag("auto.create.topics.enable"),
                 delete_topic_enable: values.flag("delete.topic.enable"),
