@@ -52,6 +52,8 @@ impl PartitionCounts {
             | Record::Broker(_)
             | Record::RemoveBroker { .. }
             | Record::Config { .. }
+            | Record::ScramUser(..)
+            | Record::ScramDecoyKey(_)
             | Record::Acl(_)
             | Record::RemoveAcl(_)
             | Record::Quotas(_)

@@ -150,6 +150,7 @@ pub(crate) fn command(error: &CommandError) -> ErrorCode {
         CommandError::InconsistentClusterId { .. } | CommandError::ForgottenByControllers => {
             ErrorCode::InconsistentClusterId
         }
+        CommandError::UnknownCredential => ErrorCode::ResourceNotFound,
         CommandError::TopicAlreadyExists(_) => ErrorCode::TopicAlreadyExists,
         CommandError::InvalidTopic(_) => ErrorCode::InvalidTopicException,
         CommandError::InvalidPartitions(_) => ErrorCode::InvalidPartitions,

@@ -15,6 +15,7 @@ mod election_requests;
 mod imports;
 mod partitions;
 mod reassignments;
+mod scram;
 mod stale_leaders;
 mod topic_names;
 mod topics;
@@ -152,6 +153,7 @@ impl Draft<'_> {
                 topics,
                 validate_only,
             } => self.tentative(*validate_only, |draft| draft.create_topics(topics, live)),
+            Command::AlterScram { changes, decoy_key } => self.alter_scram(changes, decoy_key),
             Command::DeleteTopics { topics } => self.delete_topics(topics),
             Command::CreatePartitions {
                 topics,

@@ -32,6 +32,8 @@ impl Changed {
                 Record::Config { .. } => changed.configs = true,
                 Record::Cluster { .. }
                 | Record::Topic { .. }
+                | Record::ScramUser(..)
+                | Record::ScramDecoyKey(_)
                 | Record::Acl(_)
                 | Record::RemoveAcl(_)
                 | Record::Quotas(_)

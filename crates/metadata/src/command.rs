@@ -25,6 +25,13 @@ pub enum Command {
     /// Changes nothing. An image that includes a barrier includes every change committed before the
     /// barrier was sent.
     Barrier,
+    /// Changes SCRAM credentials (KIP-554).
+    AlterScram {
+        /// The user names, each with its change.
+        changes: Vec<(String, crate::ScramChange)>,
+        /// A random key that becomes the cluster's decoy key if it has none yet.
+        decoy_key: ottla_types::SecretBytes,
+    },
     /// Sets the cluster id and the feature levels of a newly formed quorum. On an existing cluster
     /// with the same id, only finalizes the features that have no level yet.
     Bootstrap {
@@ -208,6 +215,7 @@ impl Command {
                 | Command::DeleteTopics { .. }
                 | Command::AlterConfigs { .. }
                 | Command::AdvanceCounters { .. }
+                | Command::AlterScram { .. }
                 | Command::AllocateProducerIds { .. }
         )
     }
@@ -432,6 +440,8 @@ pub enum Outcome {
     AlteredConfigs(Vec<Result<(), CommandError>>),
     /// One result per ISR proposal, in request order, with the partition's new state.
     AlteredPartitions(Vec<(PartitionId, Result<PartitionRecord, AlterPartitionError>)>),
+    /// One result per SCRAM change, in request order.
+    AlteredScram(Vec<Result<(), CommandError>>),
     /// One result per ACL, in request order.
     CreatedAcls(Vec<Result<(), CommandError>>),
     /// The deleted ACLs of each filter, in request order.

@@ -38,6 +38,9 @@ pub enum CommandError {
     /// The sender's broker epoch is not the current one.
     #[error("the broker epoch is stale")]
     StaleBrokerEpoch,
+    /// The SCRAM credential to delete does not exist.
+    #[error("the user has no credential for this mechanism")]
+    UnknownCredential,
     /// The broker is not registered.
     #[error("broker {0} is not registered")]
     BrokerNotRegistered(BrokerId),

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use serde::{Deserialize, Serialize};
 
 use ottla_access::{Acls, Quotas};
-use ottla_types::{BrokerId, PartitionId, PartitionIndex, ProducerId, TopicId};
+use ottla_types::{BrokerId, PartitionId, PartitionIndex, ProducerId, ScramUsers, TopicId};
 use uuid::Uuid;
 
 use crate::{BrokerRecord, ConfigResource, PartitionRecord, Record, Tombstones};
@@ -53,6 +53,9 @@ pub struct Image {
     pub quotas: Quotas,
     /// The dynamic configs of each resource.
     pub configs: BTreeMap<ConfigResource, BTreeMap<String, String>>,
+    /// The SCRAM credentials of all users.
+    #[serde(default, skip_serializing_if = "ScramUsers::is_unused")]
+    pub scram: Arc<ScramUsers>,
     /// Finalized feature levels.
     pub features: BTreeMap<String, i16>,
     /// First producer id of the next block.
@@ -116,6 +119,16 @@ impl Image {
                 key,
                 value,
             } => self.apply_config(resource, key, value),
+            Record::ScramUser(name, user) => {
+                let users = &mut Arc::make_mut(&mut self.scram).users;
+                match user {
+                    Some(user) => users.insert(name.clone(), user.clone()),
+                    None => users.remove(name),
+                };
+            }
+            Record::ScramDecoyKey(key) => {
+                Arc::make_mut(&mut self.scram).decoy_key = Some(key.clone())
+            }
             Record::ProducerIds { next } => self.next_producer_id = *next,
             Record::Feature { name, level: 0 } => {
                 self.features.remove(name);
@@ -141,6 +154,12 @@ impl Image {
                 }
             }
         }
+    }
+
+    /// Returns the SCRAM credentials of all users.
+    #[must_use]
+    pub fn scram(&self) -> &ScramUsers {
+        &self.scram
     }
 
     /// Looks up a topic by name.

@@ -23,6 +23,7 @@ mod placement;
 mod queries;
 mod reassignment;
 mod record;
+mod scram;
 pub mod sessions;
 mod settings;
 #[cfg(test)]
@@ -46,4 +47,5 @@ pub use record::{
     BrokerRecord, ConfigResource, DirectoryEpoch, Endpoint, PartitionRecord, QuotaAlteration,
     Record, ReportedLog, SecurityProtocol,
 };
+pub use scram::ScramChange;
 pub use tombstones::Tombstones;

@@ -37,6 +37,10 @@ impl Image {
                 level,
             });
         }
+        records.extend(self.scram.decoy_key.clone().map(Record::ScramDecoyKey));
+        for (name, user) in &self.scram.users {
+            records.push(Record::ScramUser(name.clone(), Some(user.clone())));
+        }
         records.extend(self.acls.iter().cloned().map(Record::Acl));
         for (entity, values) in self.quotas.iter() {
             let values = values.iter().map(|(&kind, &value)| (kind, Some(value)));

@@ -8,7 +8,7 @@ use uuid::Uuid;
 use ottla_access::{Acl, QuotaEntity, QuotaKind, QuotaValue};
 use ottla_types::{
     BrokerEpoch, BrokerId, FlushMode, LeaderEpoch, Offset, PartitionEpoch, PartitionId, ProducerId,
-    TopicId,
+    ScramUser, SecretBytes, TopicId,
 };
 
 /// One metadata change. Each record carries the complete new value, so applying it is idempotent.
@@ -63,6 +63,10 @@ pub enum Record {
         /// The new config value; `None` removes the key.
         value: Option<String>,
     },
+    /// The new SCRAM credentials of the named user; `None` removes the user.
+    ScramUser(String, Option<ScramUser>),
+    /// The key for the decoy salts of unknown SCRAM users.
+    ScramDecoyKey(SecretBytes),
     /// A block of producer ids was allocated.
     ProducerIds {
         /// The lowest producer id that is still unallocated.

@@ -82,3 +82,11 @@ pub struct ScramUsers {
     /// The key from which all nodes derive the same decoy salt for an unknown user.
     pub decoy_key: Option<SecretBytes>,
 }
+
+impl ScramUsers {
+    /// Returns whether the cluster has never had a SCRAM user.
+    #[must_use]
+    pub fn is_unused(&self) -> bool {
+        self.users.is_empty() && self.decoy_key.is_none()
+    }
+}

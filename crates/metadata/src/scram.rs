@@ -1,0 +1,47 @@
+//! Changes to SCRAM credentials (KIP-554).
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use ottla_types::{ScramCredential, ScramMechanism, ScramUser};
+
+use crate::error::CommandError;
+
+/// A change to the credentials of one user.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ScramChange {
+    /// Creates or replaces a credential.
+    Upsert(ScramMechanism, ScramCredential),
+    /// Deletes a credential, which must exist.
+    Delete(ScramMechanism),
+    /// Creates a user from a node's configuration, unless it exists or was created this way before.
+    Initialize(BTreeMap<ScramMechanism, ScramCredential>),
+}
+
+impl ScramChange {
+    /// Returns the user's entry after the change; `None` removes it.
+    pub(crate) fn apply(
+        &self,
+        before: Option<&ScramUser>,
+    ) -> Result<Option<ScramUser>, CommandError> {
+        let mut user = before.cloned().unwrap_or_default();
+        match self {
+            Self::Upsert(mechanism, credential) => {
+                user.credentials.insert(*mechanism, credential.clone());
+            }
+            Self::Delete(mechanism) => {
+                user.credentials
+                    .remove(mechanism)
+                    .ok_or(CommandError::UnknownCredential)?;
+            }
+            Self::Initialize(credentials) => {
+                user.initial = true;
+                if before.is_none() {
+                    user.credentials.clone_from(credentials);
+                }
+            }
+        }
+        Ok((user.initial || !user.credentials.is_empty()).then_some(user))
+    }
+}
