@@ -69,7 +69,9 @@ pub use handle::BrokerHandle;
 pub use lifecycle::Broker;
 pub use metrics::{BrokerMetrics, CleanerGauges, Counter, CounterValues, MetricsSnapshot};
 pub use ottla_link::{ControllerError, QuorumDescription, QuorumReplica, check_cluster};
-pub use ottla_storage::{AbortedTransaction, ActiveProducer, LogConfig, LogSlice, Stray};
+pub use ottla_storage::{
+    AbortedTransaction, ActiveProducer, LogConfig, LogSlice, Stray, without_waiting,
+};
 pub use rejected::BatchTarget;
 pub use scrub_status::{DamagedReplica, ScrubStatus};
 pub use strays::StrayError;

@@ -81,6 +81,11 @@ pub fn check_broker_config(
         let reason = "expected a number of bytes per second";
         return Err(InvalidRequest(ConfigError::new(name, value, reason)));
     }
+    if name.starts_with("listener.name.") {
+        let reason = "listener settings are static; to rotate a certificate, replace the store \
+                      file, which is reloaded automatically";
+        return Err(InvalidRequest(ConfigError::without_value(name, reason)));
+    }
     let Some(key) = broker_key(name) else {
         return Ok(());
     };

@@ -5,15 +5,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{error::ConfigError, roles::Roles, statics::StaticConfig, text::split_list};
+use ottla_security::SecurityProtocol;
 
-const PROTOCOLS: [&str; 4] = ["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"];
+use crate::{
+    error::ConfigError,
+    roles::Roles,
+    statics::{Origin, StaticConfig},
+    text::split_list,
+};
 
 /// A listener's bind address and advertised address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listener {
     /// Listener name in upper case.
     pub name: String,
+    /// The listener's entry in `listener.security.protocol.map`.
+    pub protocol: SecurityProtocol,
     /// Host to bind; empty for every interface.
     pub host: String,
     /// Port to bind; 0 lets the system choose.
@@ -31,6 +38,8 @@ pub struct Listeners {
     pub inter_broker: Option<String>,
     /// Controller gRPC listeners; empty on a broker-only node.
     pub controllers: Vec<Listener>,
+    /// Name and protocol of the listener on which this node connects to controllers.
+    pub controller: (String, SecurityProtocol),
     /// Host and port of the HTTP endpoints; `None` if HTTP is disabled.
     pub http: Option<(String, u16)>,
 }
@@ -45,7 +54,7 @@ impl Listeners {
         let bound = keys.bound()?;
         let controller_names = keys.names("controller.listener.names");
         keys.check_roles(&bound, &controller_names, roles)?;
-        keys.check_protocols(&bound, &controller_names)?;
+        let protocols = keys.protocols(&bound, &controller_names)?;
         let advertised = keys.advertised(&bound, &controller_names)?;
 
         let (mut controllers, mut others) = (Vec::new(), Vec::new());
@@ -53,6 +62,7 @@ impl Listeners {
             let is_controller = controller_names.contains(&name);
             let advertised = advertised.get(&name).cloned();
             let listener = Listener {
+                protocol: protocols[&name],
                 name,
                 host,
                 port,
@@ -74,6 +84,7 @@ impl Listeners {
         };
         Ok(Listeners {
             clients: others,
+            controller: (controller_names[0].clone(), protocols[&controller_names[0]]),
             inter_broker,
             controllers,
             http: keys.http()?,
@@ -165,9 +176,14 @@ impl Keys<'_> {
         Err(self.error("listeners", reason))
     }
 
-    fn check_protocols(&self, bound: &[Bound], controllers: &[String]) -> Result<(), ConfigError> {
+    /// Returns the protocols by listener name, with an entry for each given listener.
+    fn protocols(
+        &self,
+        bound: &[Bound],
+        controllers: &[String],
+    ) -> Result<BTreeMap<String, SecurityProtocol>, ConfigError> {
         const KEY: &str = "listener.security.protocol.map";
-        let mut protocols: BTreeMap<String, String> = BTreeMap::new();
+        let mut protocols: BTreeMap<String, SecurityProtocol> = BTreeMap::new();
         for item in split_list(self.text(KEY).unwrap_or_default()) {
             let pair = item
                 .split_once(':')
@@ -175,37 +191,35 @@ impl Keys<'_> {
             let Some((name, protocol)) = pair.filter(|(name, _)| !name.is_empty()) else {
                 return Err(self.error(KEY, format!("{item:?} is not NAME:PROTOCOL")));
             };
-            if !PROTOCOLS.contains(&protocol.as_str()) {
-                let error = self.error(KEY, format!("{protocol:?} is not a security protocol"));
-                return Err(error.accepted(PROTOCOLS.join(", ")));
-            }
+            let protocol = protocol
+                .parse()
+                .map_err(|reason: String| self.error(KEY, reason))?;
             let name = name.to_ascii_uppercase();
             if protocols.insert(name.clone(), protocol).is_some() {
                 return Err(self.error(KEY, format!("listener {name} occurs twice")));
             }
         }
-        if self.statics.explicit(KEY).is_none() {
-            // As in Kafka, controller listeners default to PLAINTEXT if no protocol map is set.
-            for name in controllers {
-                protocols
-                    .entry(name.clone())
-                    .or_insert_with(|| "PLAINTEXT".to_owned());
-            }
-        }
+        // As in Kafka, controller listeners default to PLAINTEXT only without a protocol map and
+        // without secured listeners. A single node's private loopback controller is exempt.
         let own = bound.iter().map(|(name, _, _)| name);
-        for name in own.chain(controllers) {
-            match protocols.get(name).map(String::as_str) {
-                Some("PLAINTEXT") => {}
-                Some(protocol) => {
-                    let reason = format!(
-                        "listener {name} uses {protocol}: TLS and SASL are not available yet"
-                    );
-                    return Err(self.error(KEY, reason).accepted("PLAINTEXT"));
-                }
-                None => return Err(self.error(KEY, format!("has no entry for listener {name}"))),
+        let is_open = own
+            .clone()
+            .filter_map(|name| protocols.get(name))
+            .all(|protocol| *protocol == SecurityProtocol::Plaintext);
+        let roles = self.statics.explicit("process.roles");
+        let is_single_node = roles.is_some_and(|setting| setting.origin == Origin::Implied);
+        if self.statics.explicit(KEY).is_none() && (is_open || is_single_node) {
+            for name in controllers {
+                protocols.entry(name.clone()).or_default();
             }
         }
-        Ok(())
+        match own
+            .chain(controllers)
+            .find(|name| !protocols.contains_key(*name))
+        {
+            Some(name) => Err(self.error(KEY, format!("has no entry for listener {name}"))),
+            None => Ok(protocols),
+        }
     }
 
     /// Returns the advertised host and port by listener name.
@@ -255,38 +269,32 @@ impl Keys<'_> {
     /// Returns the name of the inter-broker listener: the configured one, else PLAINTEXT as in
     /// Kafka, else the first client listener.
     fn inter_broker(&self, clients: &[Listener]) -> Result<String, ConfigError> {
-        const KEY: &str = "inter.broker.listener.name";
-        self.check_inter_broker_security()?;
-        let configured = self.text(KEY);
+        const NAME: &str = "inter.broker.listener.name";
+        const PROTOCOL: &str = "security.inter.broker.protocol";
+        let (key, configured) = match (self.text(NAME), self.statics.non_empty(PROTOCOL)) {
+            (Some(_), Some(_)) => {
+                return Err(self.error(PROTOCOL, format!("set this or {NAME}, not both")));
+            }
+            (None, Some(protocol)) => (PROTOCOL, Some(protocol)),
+            (name, None) => (NAME, name),
+        };
         let name = configured.unwrap_or("PLAINTEXT").to_ascii_uppercase();
         let named = clients.iter().find(|listener| listener.name == name);
-        let Some(listener) = named.or(clients.first().filter(|_| configured.is_none())) else {
-            return Err(self.error(KEY, format!("{name} is not in listeners")));
+        let may_fall_back = configured.is_none() || (key == PROTOCOL && name == "PLAINTEXT");
+        let Some(listener) = named.or(clients.first().filter(|_| may_fall_back)) else {
+            return Err(self.error(key, format!("{name} is not in listeners")));
         };
+        if key == PROTOCOL && listener.protocol.name() != name {
+            return Err(self.error(
+                key,
+                format!("listener {} uses {}", listener.name, listener.protocol),
+            ));
+        }
         if listener.advertised.is_none() {
             let reason = format!("{} is not in advertised.listeners", listener.name);
-            return Err(self.error(KEY, reason));
+            return Err(self.error(key, reason));
         }
         Ok(listener.name.clone())
-    }
-
-    fn check_inter_broker_security(&self) -> Result<(), ConfigError> {
-        const KEY: &str = "security.inter.broker.protocol";
-        let Some(setting) = self.statics.explicit(KEY) else {
-            return Ok(());
-        };
-        if self
-            .statics
-            .explicit("inter.broker.listener.name")
-            .is_some()
-        {
-            return Err(self.error(KEY, "set this or inter.broker.listener.name, not both"));
-        }
-        if setting.value != "PLAINTEXT" {
-            let error = self.error(KEY, "TLS and SASL are not available yet");
-            return Err(error.accepted("PLAINTEXT"));
-        }
-        Ok(())
     }
 
     fn http(&self) -> Result<Option<(String, u16)>, ConfigError> {

@@ -81,12 +81,13 @@ fn an_unset_host_is_advertised_as_this_machine_and_a_wildcard_is_not() {
 }
 
 #[test]
-fn unavailable_security_protocols_are_rejected() {
+fn wrong_security_protocols_are_rejected() {
     let error = rejected(&[
         "listeners=SSL://a:9092,CONTROLLER://a:9093",
         "listener.security.protocol.map=SSL:SSL,CONTROLLER:PLAINTEXT",
+        "security.inter.broker.protocol=SASL_SSL",
     ]);
-    assert!(error.contains("TLS and SASL are not available"), "{error}");
+    assert!(error.contains("SASL_SSL is not in listeners"), "{error}");
     let error = rejected(&[
         "listeners=A://a:9092,CONTROLLER://a:9093",
         "listener.security.protocol.map=A:X",

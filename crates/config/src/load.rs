@@ -3,14 +3,14 @@
 //! The order of precedence is override, environment, file, default. Unknown keys cause warnings,
 //! except for the cases in `unknown.rs`.
 
-use std::collections::BTreeMap;
-
 use crate::{
     env::{Variable, variable},
     error::{ConfigError, ConfigErrors},
     implied,
     key::{ConfigKey, Effect},
     properties::parse_properties,
+    providers::Providers,
+    security,
     server::ServerConfig,
     statics::{Origin, Setting, StaticConfig},
     tables::{broker_key, is_open_ended},
@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// The name and contents of a configuration file.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 pub struct ConfigFile {
     /// Path of the file, used in messages.
     pub name: String,
@@ -27,7 +27,7 @@ pub struct ConfigFile {
 }
 
 /// The inputs from which a node's configuration is loaded.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 pub struct Sources {
     /// The properties file, if any.
     pub file: Option<ConfigFile>,
@@ -59,17 +59,15 @@ impl ServerConfig {
         reader.read_file(sources.file.as_ref());
         reader.read_environment(&sources.environment);
         reader.read_overrides(&sources.overrides);
-        reader.warn_of_keys_without_effect();
+        reader.resolve_references(&sources.environment)?;
+        reader.check_effects();
         let Reader {
-            settings,
-            unknown,
+            mut statics,
+            mut unknown,
             mut errors,
             mut warnings,
         } = reader;
-        let (mut statics, unknown) = (
-            StaticConfig { settings },
-            StaticConfig { settings: unknown },
-        );
+        security::image_variables(&mut statics, &mut unknown)?;
         let single_node = implied::is_single_node(&statics);
         for (key, setting) in unknown.iter() {
             match unknown::check(key, &setting.origin, single_node) {
@@ -100,8 +98,8 @@ impl ServerConfig {
 
 #[derive(Default)]
 struct Reader {
-    settings: BTreeMap<String, Setting>,
-    unknown: BTreeMap<String, Setting>,
+    statics: StaticConfig,
+    unknown: StaticConfig,
     errors: Vec<ConfigError>,
     warnings: Vec<String>,
 }
@@ -119,7 +117,7 @@ impl Reader {
             }
         };
         for property in properties {
-            if self.settings.contains_key(&property.key) {
+            if self.statics.settings.contains_key(&property.key) {
                 let (key, line) = (&property.key, property.line);
                 self.warnings
                     .push(format!("{key} is set twice in {name}; using line {line}"));
@@ -137,6 +135,9 @@ impl Reader {
         let mut environment: Vec<_> = environment.iter().collect();
         environment.sort_by_key(|(name, _)| (name.starts_with("KAFKA_CFG_"), name));
         for (name, value) in environment {
+            if let Some((key, path)) = security::jaas_file(name, value) {
+                self.set(key, path, Origin::Environment(name.clone()));
+            }
             if let Variable::Sets(key) | Variable::Unknown(key) = variable(name, value) {
                 self.set(&key, value, Origin::Environment(name.clone()));
             }
@@ -159,6 +160,8 @@ impl Reader {
         let value = value.trim();
         let checked = match broker_key(key) {
             Some(known) if value.is_empty() && may_be_empty(known) => Ok(()),
+            // A value with a reference is validated after it is resolved.
+            Some(_) if value.contains("${") => Ok(()),
             Some(known) => known.check(value),
             None if is_per_listener_limit(key) => Err(ConfigError::new(
                 key,
@@ -169,6 +172,7 @@ impl Reader {
             None => {
                 let value = value.to_owned();
                 self.unknown
+                    .settings
                     .insert(key.to_owned(), Setting { value, origin });
                 return;
             }
@@ -180,21 +184,46 @@ impl Reader {
                     value: value.to_owned(),
                     origin,
                 };
-                self.settings.insert(key.to_owned(), setting);
+                self.statics.settings.insert(key.to_owned(), setting);
             }
         }
     }
 
-    /// Adds a single warning that lists all keys that are set but have no effect in Ottla.
-    fn warn_of_keys_without_effect(&mut self) {
-        let ignored = self
-            .settings
-            .iter()
-            .filter(|(key, setting)| match broker_key(key) {
-                Some(key) => key.effect == Effect::None && !key.is_default(&setting.value),
-                None => true,
-            });
-        let ignored: Vec<&str> = ignored.map(|(key, _)| key.as_str()).collect();
+    /// Replaces references to config providers, and validates the resulting values.
+    fn resolve_references(&mut self, environment: &[(String, String)]) -> Result<(), ConfigError> {
+        let providers = Providers::new(&self.statics, environment)?;
+        let settings = self.statics.settings.iter_mut();
+        for (key, setting) in settings.filter(|(_, setting)| setting.value.contains("${")) {
+            let resolved = providers.resolve(&setting.value);
+            let value = resolved
+                .map_err(|reason| ConfigError::without_value(key, reason).at(&setting.origin))?;
+            value.trim().clone_into(&mut setting.value);
+            if let Some(known) = broker_key(key) {
+                known
+                    .check(&value)
+                    .map_err(|error| error.at(&setting.origin))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Validates per-listener keys, and lists all keys without effect in a single warning.
+    fn check_effects(&mut self) {
+        let mut ignored = Vec::new();
+        for (key, setting) in self.statics.iter() {
+            let has_effect = match broker_key(key) {
+                Some(key) => Ok(key.effect != Effect::None || key.is_default(&setting.value)),
+                None if key.starts_with("listener.name.") => {
+                    security::check_listener_key(&self.statics, key, setting)
+                }
+                None => Ok(key.starts_with("config.providers.") && key.ends_with(".class")),
+            };
+            match has_effect {
+                Ok(true) => {}
+                Ok(false) => ignored.push(key),
+                Err(error) => self.errors.push(error),
+            }
+        }
         if !ignored.is_empty() {
             self.warnings
                 .push(format!("accepted without effect: {}", ignored.join(", ")));

@@ -33,13 +33,21 @@ impl fmt::Display for Origin {
     }
 }
 
-/// A static config value and its origin.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// A static config value and its origin. `Debug` omits the value, which may be a secret.
+#[derive(Clone, PartialEq, Eq)]
 pub struct Setting {
     /// The value, with surrounding whitespace removed.
     pub value: String,
     /// Where the value was set.
     pub origin: Origin,
+}
+
+impl fmt::Debug for Setting {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Setting")
+            .field("origin", &self.origin)
+            .finish_non_exhaustive()
+    }
 }
 
 /// The static broker configs. Each value has been validated individually.

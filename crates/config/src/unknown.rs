@@ -84,6 +84,10 @@ pub(crate) fn check(key: &str, origin: &Origin, single_node: bool) -> Result<Str
         let reason = "unknown key; ignoring it would make this node a cluster of its own";
         return Err(report(reason, Some(meant)));
     }
+    // The lines of a PEM key that lack their continuation backslash are parsed as config keys.
+    if key.len() >= 16 && !key.contains(['.', '_', '-']) {
+        return Ok(format!("{origin}: ignored a line that is not a setting"));
+    }
     Ok(report("unknown key, ignored", nearest(key, broker_keys())).to_string())
 }
 

@@ -1,8 +1,9 @@
 //! Configuration passed to the gateway at startup.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use ottla_config::ServerConfig;
+use ottla_types::ScramUser;
 
 use crate::loggers::{FixedLoggers, Loggers};
 
@@ -23,6 +24,8 @@ pub struct GatewayConfig {
     pub controller_wait_min: Duration,
     /// Reads and changes the log levels of the process.
     pub loggers: Arc<dyn Loggers>,
+    /// SCRAM users that are stored in the metadata before the listeners open.
+    pub initial_users: BTreeMap<String, ScramUser>,
 }
 
 impl GatewayConfig {
@@ -37,6 +40,7 @@ impl GatewayConfig {
             drain_limit: Duration::from_secs(2),
             controller_wait_min: Duration::from_secs(1),
             loggers: Arc::new(FixedLoggers),
+            initial_users: BTreeMap::new(),
         }
     }
 }

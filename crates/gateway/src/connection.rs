@@ -14,6 +14,7 @@
 mod frame_clock;
 mod memory;
 mod service;
+mod transport;
 
 use std::{
     collections::VecDeque,
@@ -27,12 +28,10 @@ use std::{
 
 use bytes::{BufMut as _, BytesMut};
 use futures::future::BoxFuture;
-use tokio::{
-    net::TcpStream,
-    time::{Instant, Sleep},
-};
+use tokio::time::{Instant, Sleep};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
+use ottla_security::Stream;
 use ottla_wire::{Chunk, Frame, FrameError, next_frame};
 
 use crate::{metrics::GatewayMetrics, outbox::Outbox};
@@ -65,6 +64,8 @@ pub(crate) struct ConnectionSettings {
 pub(crate) enum Closed {
     #[error("closed by the client")]
     ByPeer,
+    #[error("the login timed out")]
+    LoginTimeout,
     #[error("idle")]
     Idle,
     #[error("stalled in the middle of a request or response")]
@@ -103,7 +104,7 @@ enum Intake<F> {
 
 /// The socket, buffers and in-flight requests of one client connection.
 pub(crate) struct Connection<S: Service> {
-    stream: TcpStream,
+    stream: Stream,
     service: S,
     settings: ConnectionSettings,
     metrics: Arc<GatewayMetrics>,
@@ -122,7 +123,7 @@ pub(crate) struct Connection<S: Service> {
 
 impl<S: Service> Connection<S> {
     pub(crate) fn new(
-        stream: TcpStream,
+        stream: Stream,
         service: S,
         settings: ConnectionSettings,
         metrics: Arc<GatewayMetrics>,
@@ -130,7 +131,9 @@ impl<S: Service> Connection<S> {
         shutdown: CancellationToken,
     ) -> Connection<S> {
         let now = Instant::now();
-        let timer = Box::pin(tokio::time::sleep_until(now + tick_interval(&settings)));
+        let timer = Box::pin(tokio::time::sleep_until(next_tick(
+            now, &settings, &service,
+        )));
         Connection {
             stream,
             service,
@@ -152,7 +155,9 @@ impl<S: Service> Connection<S> {
 
     /// Serves requests until the connection closes, and returns the reason.
     pub(crate) async fn run(mut self) -> Closed {
-        poll_fn(|cx| self.poll(cx)).await
+        let closed = poll_fn(|cx| self.poll(cx)).await;
+        transport::close(&mut self.stream);
+        closed
     }
 
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Closed> {
@@ -232,6 +237,7 @@ impl<S: Service> Connection<S> {
                 Intake::Admitting(bytes, admission) => match admission.as_mut().poll(cx) {
                     Poll::Ready(Admitted { response, permit }) => {
                         let bytes = *bytes;
+                        self.service.on_admitted();
                         self.intake = Intake::Reading;
                         self.admitted(response, bytes, permit);
                         true
@@ -250,7 +256,8 @@ impl<S: Service> Connection<S> {
 
     /// Dispatches the next buffered frame, or reads from the socket if the frame is incomplete.
     fn poll_frame(&mut self, cx: &mut Context<'_>) -> Result<bool, Closed> {
-        match next_frame(&mut self.inbox, self.settings.frame_bytes_max)? {
+        let limit = self.service.login_bytes_max().unwrap_or(usize::MAX);
+        match next_frame(&mut self.inbox, limit.min(self.settings.frame_bytes_max))? {
             Frame::Whole(frame) => {
                 self.last_frame_bytes = frame.len();
                 self.frame_clock.stop();
@@ -287,7 +294,7 @@ impl<S: Service> Connection<S> {
 
     fn poll_read(&mut self, cx: &mut Context<'_>, reserve_bytes: usize) -> Result<bool, Closed> {
         loop {
-            match self.stream.poll_read_ready(cx) {
+            match transport::poll_read_ready(&mut self.stream, cx) {
                 Poll::Pending => {
                     if self.inbox.is_empty() {
                         // Free the read buffer while the connection is idle.
@@ -308,7 +315,7 @@ impl<S: Service> Connection<S> {
             };
             self.inbox.reserve(reserve_bytes);
             let mut buffer = (&mut self.inbox).limit(reserve_bytes);
-            match self.stream.try_read_buf(&mut buffer) {
+            match transport::try_read(&mut self.stream, cx, &mut buffer) {
                 Ok(0) => return self.on_disconnect(Closed::ByPeer),
                 Ok(read) => {
                     let read = u64::try_from(read).unwrap_or_default();
@@ -378,6 +385,10 @@ impl<S: Service> Connection<S> {
                 Response::Chunks(chunks) => {
                     chunks.into_iter().for_each(|chunk| self.outbox.push(chunk));
                 }
+                Response::Last(bytes) => {
+                    self.outbox.push(Chunk::Bytes(bytes));
+                    self.end_intake(Closed::ByHandler);
+                }
                 Response::Close => return Err(Closed::ByHandler),
             }
         }
@@ -394,7 +405,7 @@ impl<S: Service> Connection<S> {
     fn poll_write(&mut self, cx: &mut Context<'_>) -> bool {
         let mut progress = false;
         while !self.outbox.is_empty() {
-            match self.outbox.poll_write(cx, &self.stream) {
+            match self.outbox.poll_write(cx, &mut self.stream) {
                 Poll::Pending => break,
                 Poll::Ready(Ok(written)) => {
                     let written = u64::try_from(written).unwrap_or_default();
@@ -419,6 +430,9 @@ impl<S: Service> Connection<S> {
                 return Poll::Ready(std::mem::replace(closed, Closed::Stopping));
             }
             let now = Instant::now();
+            if self.service.login_deadline().is_some_and(|end| now >= end) {
+                return Poll::Ready(Closed::LoginTimeout);
+            }
             let inactive_for = now.duration_since(self.last_progress);
             let reading = matches!(self.intake, Intake::Reading) && self.has_capacity();
             let stalled = !self.outbox.is_empty() || (reading && !self.inbox.is_empty());
@@ -446,19 +460,20 @@ impl<S: Service> Connection<S> {
             }
             self.timer
                 .as_mut()
-                .reset(now + tick_interval(&self.settings));
+                .reset(next_tick(now, &self.settings, &self.service));
         }
         Poll::Pending
     }
 }
 
-/// Returns the interval between checks of a connection's idle and stall timeouts.
-fn tick_interval(settings: &ConnectionSettings) -> Duration {
+/// Returns the time of the next check of a connection's idle, stall and login timeouts.
+fn next_tick(now: Instant, settings: &ConnectionSettings, service: &impl Service) -> Instant {
     let limit = settings
         .idle_limit
         .unwrap_or(settings.stall_limit)
         .min(settings.stall_limit);
-    (limit / 4).max(Duration::from_millis(10))
+    let tick = now + (limit / 4).max(Duration::from_millis(10));
+    service.login_deadline().unwrap_or(tick).min(tick)
 }
 
 #[cfg(test)]

@@ -18,6 +18,9 @@ use tracing::Instrument as _;
 use ottla_broker::BrokerHandle;
 use ottla_config::{ConnectionLimits, NetworkConfig};
 use ottla_coordinator_runtime::{groups::GroupsHandle, transactions::TransactionsHandle};
+use ottla_security::{
+    AuthError, ListenerSecurity, Principal, SecurityProtocol, Stream, audit_login,
+};
 
 use crate::{
     GatewayConfig,
@@ -26,6 +29,7 @@ use crate::{
     context::Shared,
     fetch_session::FetchSessions,
     handlers::{Handlers, METADATA_WAITS_MAX, ROUTES},
+    initial_users,
     limits::{ConnectionCounts, ConnectionRate, ConnectionSlot},
     metrics::GatewayMetrics,
     peer::Peer,
@@ -49,10 +53,12 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 pub struct GatewayListener {
     /// The upper-case listener name from the `listeners` config.
     pub name: String,
+    /// The listener's TLS and SASL configuration.
+    pub security: Arc<ListenerSecurity>,
     /// A bound, non-blocking socket that is not listening yet.
     pub socket: std::net::TcpListener,
     /// On the inter-broker listener: receives the connections that start with the HTTP/2 preface.
-    pub replication: Option<mpsc::Sender<TcpStream>>,
+    pub replication: Option<mpsc::Sender<(Stream, Principal)>>,
 }
 
 /// The Kafka protocol server of a broker.
@@ -101,6 +107,7 @@ impl Gateway {
         for listener in listeners {
             let accept = Acceptor {
                 listener: listener.name,
+                security: listener.security,
                 replication: listener.replication,
                 over_limit: OverLimit::default(),
                 shared: Arc::clone(&shared),
@@ -154,7 +161,8 @@ fn decompressions_max() -> usize {
 
 struct Acceptor {
     listener: String,
-    replication: Option<mpsc::Sender<TcpStream>>,
+    security: Arc<ListenerSecurity>,
+    replication: Option<mpsc::Sender<(Stream, Principal)>>,
     over_limit: OverLimit,
     shared: Arc<Shared>,
     counts: Arc<ConnectionCounts>,
@@ -166,6 +174,7 @@ impl Acceptor {
     async fn run(self: Arc<Self>, socket: std::net::TcpListener) {
         let opened = async {
             self.shared.broker.wait_live().await;
+            initial_users::store(&self.shared).await;
             self.open(socket).await
         };
         let Some(listener) = self.shutdown.run_until_cancelled(opened).await else {
@@ -257,12 +266,13 @@ impl Acceptor {
 
     /// Closes a connection that exceeds the limits, unless it is a replication connection.
     async fn serve_over_limit(self: Arc<Self>, stream: TcpStream, address: SocketAddr) {
-        match &self.replication {
-            Some(replication) if self.over_limit.is_grpc(&stream).await => {
+        let detected = self.over_limit.run(self.handshake(stream, address)).await;
+        match (&self.replication, detected) {
+            (Some(replication), Some(Ok((accepted, Protocol::Grpc)))) => {
                 // The send fails only after broker shutdown.
-                let _ = replication.send(stream).await;
+                let _ = replication.send(accepted).await;
             }
-            Some(_) | None => self.count_over_limit(address),
+            _ => self.count_over_limit(address),
         }
     }
 
@@ -279,19 +289,26 @@ impl Acceptor {
             .shutdown
             .run_until_cancelled(self.route(stream, address, rate));
         let closed = match routed.await {
-            Some(Ok(Some(stream))) => Some(self.connection(stream, address).run().await),
+            Some(Ok(Some((stream, principal)))) => Some(
+                self.connection(stream, self.peer(address, principal))
+                    .run()
+                    .await,
+            ),
             Some(Err(closed)) => Some(closed),
             Some(Ok(None)) | None => None,
         };
         metrics.connection_closed();
         let Some(closed) = closed else { return };
         if let Closed::Frame(error) = &closed {
-            self.shared
-                .rejections
-                .log(&self.peer(address), None, None, error);
+            self.shared.rejections.log(
+                &self.peer(address, Principal::anonymous()),
+                None,
+                None,
+                error,
+            );
         }
         match &closed {
-            Closed::Idle | Closed::Stalled => {
+            Closed::Idle | Closed::Stalled | Closed::LoginTimeout => {
                 metrics.idle_closed.fetch_add(1, Relaxed);
             }
             Closed::Rejected | Closed::Frame(_) => {
@@ -309,42 +326,84 @@ impl Acceptor {
         stream: TcpStream,
         address: SocketAddr,
         rate: usize,
-    ) -> Result<Option<TcpStream>, Closed> {
-        let network = &self.shared.config.server.network;
+    ) -> Result<Option<(Stream, Principal)>, Closed> {
+        // The rate limit precedes the costly TLS handshake, unless the peer may be a follower.
+        if self.replication.is_none() && !self.wait_for_rate(address, rate).await {
+            return Ok(None);
+        }
+        let ((stream, principal), protocol) = self.handshake(stream, address).await?;
         if let Some(replication) = &self.replication {
-            let idle = network
-                .connections_max_idle_ms
-                .map_or(Duration::MAX, Duration::from_millis);
-            let detected = tokio::time::timeout(idle, shared_port::detect(&stream)).await;
-            if detected.map_err(|_| Closed::Idle)?? == Protocol::Grpc {
+            if protocol == Protocol::Grpc {
                 // The send fails only after broker shutdown.
-                let _ = replication.send(stream).await;
+                let _ = replication.send((stream, principal)).await;
+                return Ok(None);
+            }
+            if !self.wait_for_rate(address, rate).await {
                 return Ok(None);
             }
         }
+        if self.security.protocol() == SecurityProtocol::Ssl {
+            self.report_tls_login(address, Ok(&principal));
+        }
+        set_buffer_sizes(stream.tcp(), &self.shared.config.server.network)?;
+        Ok(Some((stream, principal)))
+    }
+
+    /// Waits for the connection rate limit. Returns `false` if too many connections are waiting.
+    async fn wait_for_rate(&self, address: SocketAddr, rate: usize) -> bool {
+        let network = &self.shared.config.server.network;
         let delayed_max = network.socket_listen_backlog_size.unsigned_abs();
         let Some(delay) = self.rate.admit(Instant::now(), rate, delayed_max) else {
             self.count_over_limit(address);
-            return Ok(None);
+            return false;
         };
         if !delay.is_zero() {
             tokio::time::sleep(delay).await;
         }
-        set_buffer_sizes(&stream, network)?;
-        Ok(Some(stream))
+        true
     }
 
-    fn peer(&self, address: SocketAddr) -> Peer {
+    /// Performs the TLS handshake, if any, and detects the protocol on the inter-broker listener.
+    async fn handshake(
+        &self,
+        socket: TcpStream,
+        address: SocketAddr,
+    ) -> Result<((Stream, Principal), Protocol), Closed> {
+        let (mut stream, principal) = self.security.accept(socket).await.inspect_err(|error| {
+            // A health check that only opens and closes the port is not a failed login.
+            if error.kind() == std::io::ErrorKind::InvalidData {
+                self.report_tls_login(address, Err(&AuthError::new(error.to_string())));
+            }
+        })?;
+        if self.replication.is_none() {
+            return Ok(((stream, principal), Protocol::Kafka));
+        }
+        let idle_ms = self.shared.config.server.network.connections_max_idle_ms;
+        let timeout = match self.security.sasl() {
+            Some(_) => self.security.login_timeout(),
+            None => idle_ms.map_or(Duration::MAX, Duration::from_millis),
+        };
+        let detected = tokio::time::timeout(timeout, shared_port::detect(&mut stream)).await;
+        Ok(((stream, principal), detected.map_err(|_| Closed::Idle)??))
+    }
+
+    fn report_tls_login(&self, address: SocketAddr, result: Result<&Principal, &AuthError>) {
+        self.shared.metrics.logins.record(result.is_ok(), false);
+        audit_login(&self.listener, address.ip().to_canonical(), "TLS", result);
+    }
+
+    fn peer(&self, address: SocketAddr, principal: Principal) -> Peer {
         Peer {
+            principal,
             listener: self.listener.clone(),
             address: address.ip().to_canonical(),
         }
     }
 
-    fn connection(&self, stream: TcpStream, address: SocketAddr) -> Connection<Handlers> {
+    fn connection(&self, stream: Stream, peer: Peer) -> Connection<Handlers> {
         Connection::new(
             stream,
-            Handlers::new(Arc::clone(&self.shared), self.peer(address)),
+            Handlers::new(Arc::clone(&self.shared), peer, &self.security),
             settings(&self.shared.config),
             Arc::clone(&self.shared.metrics),
             self.shared.budget.clone(),

@@ -8,6 +8,7 @@ use std::{fmt::Display, sync::Arc};
 use bytes::BytesMut;
 use tokio::time::Instant;
 
+use ottla_security::ListenerSecurity;
 use ottla_wire::{
     Api, DecodeError, HeaderError, HeaderSummary, Versions, decode_request, decoded_bytes_of_frame,
     take_header,
@@ -16,6 +17,7 @@ use ottla_wire::{
 use crate::{
     connection::{Call, Response, Service},
     context::{RequestContext, Shared},
+    login::LoginGate,
     metrics::CountErrors,
     outbox::File,
     peer::Peer,
@@ -25,6 +27,7 @@ mod add_offsets_to_txn;
 mod add_partitions_to_txn;
 mod alter_configs;
 mod alter_partition_reassignments;
+mod alter_user_scram_credentials;
 mod api_versions;
 mod config_changes;
 mod configs;
@@ -45,6 +48,7 @@ mod describe_producers;
 mod describe_quorum;
 mod describe_topic_partitions;
 mod describe_transactions;
+mod describe_user_scram_credentials;
 mod elect_leaders;
 mod end_txn;
 mod fetch;
@@ -66,6 +70,8 @@ mod offset_delete;
 mod offset_fetch;
 mod offset_for_leader_epoch;
 mod produce;
+mod sasl_authenticate;
+mod sasl_handshake;
 mod strays;
 mod sync_group;
 mod txn_offset_commit;
@@ -122,6 +128,7 @@ pub(crate) static ROUTES: &[Route] = routes! {
     SyncGroup 0..=5 => sync_group;
     DescribeGroups 0..=6 => describe_groups;
     ListGroups 0..=5 => list_groups;
+    SaslHandshake 0..=1 => sasl_handshake;
     ApiVersions 0..=4 => api_versions;
     CreateTopics 2..=7 => create_topics;
     DeleteTopics 1..=6 => delete_topics;
@@ -139,6 +146,7 @@ pub(crate) static ROUTES: &[Route] = routes! {
     DescribeConfigs 1..=4 => describe_configs;
     AlterConfigs 0..=2 => alter_configs;
     DescribeLogDirs 1..=4 => describe_log_dirs;
+    SaslAuthenticate 0..=2 => sasl_authenticate;
     CreatePartitions 0..=3 => create_partitions;
     DeleteGroups 0..=2 => delete_groups;
     ElectLeaders 0..=2 => elect_leaders;
@@ -146,6 +154,8 @@ pub(crate) static ROUTES: &[Route] = routes! {
     AlterPartitionReassignments 0..=1 => alter_partition_reassignments;
     ListPartitionReassignments 0..=0 => list_partition_reassignments;
     OffsetDelete 0..=0 => offset_delete;
+    DescribeUserScramCredentials 0..=0 => describe_user_scram_credentials;
+    AlterUserScramCredentials 0..=0 => alter_user_scram_credentials;
     DescribeQuorum 0..=2 => describe_quorum;
     UpdateFeatures 0..=2 => update_features;
     DescribeCluster 0..=2 => describe_cluster;
@@ -170,13 +180,17 @@ fn count(codes: impl IntoIterator<Item = i16>) -> usize {
 pub(crate) struct Handlers {
     shared: Arc<Shared>,
     peer: Arc<Peer>,
+    /// The SASL state, if the listener uses SASL.
+    login: Option<LoginGate>,
 }
 
 impl Handlers {
-    pub(crate) fn new(shared: Arc<Shared>, peer: Peer) -> Handlers {
+    pub(crate) fn new(shared: Arc<Shared>, peer: Peer, security: &ListenerSecurity) -> Handlers {
+        let peer = Arc::new(peer);
         Handlers {
+            login: LoginGate::new(&shared, &peer, security),
             shared,
-            peer: Arc::new(peer),
+            peer,
         }
     }
 
@@ -197,23 +211,52 @@ impl Service for Handlers {
         decoded_bytes_of_frame(frame)
     }
 
+    fn login_bytes_max(&self) -> Option<usize> {
+        self.login.as_ref()?.frame_bytes_max()
+    }
+
+    fn login_deadline(&self) -> Option<Instant> {
+        self.login.as_ref()?.deadline()
+    }
+
+    fn on_admitted(&mut self) {
+        if let Some(peer) = self.login.as_mut().and_then(LoginGate::on_admitted) {
+            self.peer = peer;
+        }
+    }
+
     fn call(&mut self, mut frame: BytesMut) -> Call<File> {
+        if let Some(login) = &mut self.login
+            && let Some(call) = login.intercept_frame(&mut frame)
+        {
+            return call;
+        }
         let frame_bytes = frame.len();
         let header = match take_header(&mut frame) {
             Ok(header) => Arc::new(header),
             Err(HeaderError::UnsupportedApiVersions { correlation_id, .. }) => {
+                if !self
+                    .login
+                    .as_mut()
+                    .is_none_or(LoginGate::admit_api_versions)
+                {
+                    return Call::Rejected;
+                }
                 let response = api_versions::unsupported(correlation_id);
                 return Call::Admitted(Box::pin(std::future::ready(response)));
             }
             Err(error) => return self.reject(HeaderSummary::peek(&frame).as_ref(), &error),
         };
-        let reject = |error: &dyn Display| self.reject(Some(&HeaderSummary::from(&*header)), error);
+        let summary = || HeaderSummary::from(&*header);
         let route = route(header.api).filter(|route| route.versions.contains(header.version));
         let Some(route) = route else {
-            return reject(&HeaderError::Unsupported {
-                api_key: header.api.key(),
-                api_version: header.version,
-            });
+            return self.reject(
+                Some(&summary()),
+                &HeaderError::Unsupported {
+                    api_key: header.api.key(),
+                    api_version: header.version,
+                },
+            );
         };
         let cx = RequestContext {
             shared: Arc::clone(&self.shared),
@@ -222,7 +265,13 @@ impl Service for Handlers {
             arrived: Instant::now(),
             frame_bytes,
         };
-        (route.admit)(cx, frame).unwrap_or_else(|error| reject(&format_args!("decode: {error}")))
+        if let Some(login) = &mut self.login
+            && let Some(call) = login.intercept(&cx, &mut frame)
+        {
+            return call;
+        }
+        (route.admit)(cx, frame)
+            .unwrap_or_else(|error| self.reject(Some(&summary()), &format_args!("decode: {error}")))
     }
 }
 

@@ -22,9 +22,11 @@ mod error_code;
 mod fetch_session;
 mod gateway;
 mod handlers;
+mod initial_users;
 mod leader_hint;
 mod limits;
 mod loggers;
+mod login;
 mod lookup;
 mod metrics;
 mod outbox;
@@ -37,4 +39,6 @@ mod topic_rules;
 pub use config::GatewayConfig;
 pub use gateway::{Gateway, GatewayListener};
 pub use loggers::{FixedLoggers, InvalidLogLevel, LogLevel, Loggers, ROOT_LOGGER};
-pub use metrics::{ApiSnapshot, GatewayMetrics, GatewaySnapshot, LATENCY_BUCKETS_SECONDS};
+pub use metrics::{
+    ApiSnapshot, GatewayMetrics, GatewaySnapshot, LATENCY_BUCKETS_SECONDS, LoginCounts,
+};

@@ -2,12 +2,17 @@
 //!
 //! The values are plain atomics. The server's exporter assigns the metric names and labels.
 
+mod logins;
+
 use std::{
     sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering::Relaxed},
     time::Duration,
 };
 
 use ottla_wire::Api;
+
+pub use logins::LoginCounts;
+use logins::LoginMetrics;
 
 /// Upper bounds of the request latency histogram buckets, excluding the final +Inf bucket.
 pub const LATENCY_BUCKETS_SECONDS: [f64; 16] = [
@@ -55,6 +60,7 @@ pub struct GatewayMetrics {
     /// Number of listeners that are not accepting connections yet.
     listeners_pending: AtomicUsize,
     connections: AtomicI64,
+    pub(crate) logins: LoginMetrics,
     pub(crate) connections_opened: AtomicU64,
     pub(crate) connections_refused: AtomicU64,
     pub(crate) requests_refused: AtomicU64,
@@ -73,6 +79,7 @@ impl GatewayMetrics {
                 .collect(),
             listeners_pending: AtomicUsize::new(listeners),
             connections: AtomicI64::new(0),
+            logins: LoginMetrics::default(),
             connections_opened: AtomicU64::new(0),
             connections_refused: AtomicU64::new(0),
             requests_refused: AtomicU64::new(0),
@@ -116,6 +123,8 @@ pub struct GatewaySnapshot {
     pub apis: Vec<ApiSnapshot>,
     /// Number of currently open client connections.
     pub connections: i64,
+    /// Numbers of TLS and SASL logins.
+    pub logins: LoginCounts,
     /// Number of connections accepted since startup.
     pub connections_opened: u64,
     /// Number of connections rejected by a connection limit.
@@ -162,6 +171,7 @@ impl GatewayMetrics {
         GatewaySnapshot {
             apis: self.apis.iter().map(api).collect(),
             connections: self.connections.load(Relaxed),
+            logins: self.logins.snapshot(),
             connections_opened: self.connections_opened.load(Relaxed),
             connections_refused: self.connections_refused.load(Relaxed),
             requests_refused: self.requests_refused.load(Relaxed),

@@ -1,5 +1,7 @@
 //! A connection's send queue. Writes memory chunks with `writev` and file ranges with `sendfile`.
 
+mod tls;
+
 use std::{
     collections::VecDeque,
     io::{self, IoSlice},
@@ -8,16 +10,20 @@ use std::{
 };
 
 use bytes::{Buf, Bytes};
-use tokio::{io::Interest, net::TcpStream};
+use tokio::io::Interest;
 
 use ottla_broker::LogSlice;
+use ottla_security::Stream;
 use ottla_wire::Chunk;
 
 /// Maximum number of chunks passed to one `writev` call.
 const SLICES_MAX: usize = 64;
 
 /// A file range that can be sent to a socket without copying through user space.
-pub(crate) trait FileSlice: Send + 'static {
+pub(crate) trait FileSlice: Clone + Send + 'static {
+    /// Fills `buffer`, starting `skip` bytes into the range.
+    fn read_exact_at(&self, skip: usize, buffer: &mut [u8]) -> io::Result<()>;
+
     /// Sends up to `bytes` bytes, starting `skip` bytes into the range. Returns the number sent.
     fn send_to(&self, socket: BorrowedFd<'_>, skip: usize, bytes: usize) -> io::Result<usize>;
 }
@@ -26,10 +32,17 @@ pub(crate) trait FileSlice: Send + 'static {
 const COPY_BYTES: usize = 64 * 1024;
 
 /// A range of a log segment file to send in a Fetch response.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct File(pub(crate) LogSlice);
 
 impl FileSlice for File {
+    fn read_exact_at(&self, skip: usize, buffer: &mut [u8]) -> io::Result<()> {
+        if self.0.read_at(skip, buffer)? < buffer.len() {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        Ok(())
+    }
+
     fn send_to(&self, socket: BorrowedFd<'_>, skip: usize, bytes: usize) -> io::Result<usize> {
         let Some(file) = self.0.descriptor()? else {
             let mut buffer = vec![0; bytes.min(COPY_BYTES)];
@@ -56,14 +69,19 @@ pub(crate) struct Outbox<F> {
     /// Bytes already sent of the file range at the front of the queue.
     skip: usize,
     bytes: usize,
+    window: tls::Window,
+    /// Whether the TLS stream may still hold unsent ciphertext.
+    needs_flush: bool,
 }
 
 impl<F: FileSlice> Outbox<F> {
-    pub(crate) const fn new() -> Outbox<F> {
+    pub(crate) fn new() -> Outbox<F> {
         Outbox {
             chunks: VecDeque::new(),
             skip: 0,
             bytes: 0,
+            window: tls::Window::default(),
+            needs_flush: false,
         }
     }
 
@@ -72,7 +90,7 @@ impl<F: FileSlice> Outbox<F> {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.chunks.is_empty()
+        self.chunks.is_empty() && !self.needs_flush
     }
 
     pub(crate) fn push(&mut self, chunk: Chunk<F>) {
@@ -94,13 +112,20 @@ impl<F: FileSlice> Outbox<F> {
     pub(crate) fn poll_write(
         &mut self,
         cx: &mut Context<'_>,
-        stream: &TcpStream,
+        stream: &mut Stream,
     ) -> Poll<io::Result<usize>> {
+        let stream = match stream {
+            Stream::Plain(socket) => &*socket,
+            Stream::Tls(tls) => return self.poll_write_tls(cx, tls),
+        };
         loop {
             ready!(stream.poll_write_ready(cx))?;
             let written = match self.chunks.front() {
                 None => return Poll::Ready(Ok(0)),
-                Some(Chunk::Bytes(_)) => self.write_bytes(stream),
+                Some(Chunk::Bytes(_)) => self.with_leading_bytes(|slices| match slices {
+                    [one] => stream.try_write(one),
+                    _ => stream.try_write_vectored(slices),
+                }),
                 Some(Chunk::File { slice, bytes }) => {
                     let left = bytes.saturating_sub(self.skip);
                     let send = || slice.send_to(stream.as_fd(), self.skip, left);
@@ -121,7 +146,8 @@ impl<F: FileSlice> Outbox<F> {
         }
     }
 
-    fn write_bytes(&self, stream: &TcpStream) -> io::Result<usize> {
+    /// Calls `write` with the memory chunks at the front of the queue.
+    fn with_leading_bytes<T>(&self, write: impl FnOnce(&[IoSlice<'_>]) -> T) -> T {
         let leading = self.chunks.iter().map_while(|chunk| match chunk {
             Chunk::Bytes(bytes) => Some(bytes),
             Chunk::File { .. } => None,
@@ -132,11 +158,7 @@ impl<F: FileSlice> Outbox<F> {
             *slot = IoSlice::new(bytes);
             count += 1;
         }
-        match slices.get(..count) {
-            Some([one]) => stream.try_write(one),
-            Some(some) => stream.try_write_vectored(some),
-            None => Ok(0),
-        }
+        write(&slices[..count])
     }
 
     fn advance(&mut self, written: usize) {
@@ -179,32 +201,64 @@ mod tests {
         net::{TcpListener, TcpStream},
     };
 
+    use ottla_security::{
+        CertificateAuthority, ClientSecurity, ListenerSecurity, Properties, SecurityProtocol,
+    };
+
     use super::*;
 
+    #[derive(Clone)]
     struct Pages(Vec<u8>);
 
     impl FileSlice for Pages {
+        /// Simulates a page cache miss for files that start with an odd byte.
+        fn read_exact_at(&self, skip: usize, buffer: &mut [u8]) -> io::Result<()> {
+            if self.0[0] % 2 == 1 && tokio::task::try_id().is_none() {
+                return Err(io::ErrorKind::WouldBlock.into());
+            }
+            io::Read::read_exact(&mut &self.0[skip..], buffer)
+        }
+
         fn send_to(&self, socket: BorrowedFd<'_>, skip: usize, bytes: usize) -> io::Result<usize> {
             let end = (skip + bytes.min(1000)).min(self.0.len());
             Ok(rustix::io::write(socket, &self.0[skip..end])?)
         }
     }
 
-    async fn pair() -> (TcpStream, TcpStream) {
+    async fn pair(protocol: SecurityProtocol) -> (Stream, Stream) {
+        let authority = CertificateAuthority::new("ca").unwrap();
+        let issued = authority.issue("broker", &["localhost"]).unwrap();
+        let properties = Properties::from_iter([
+            ("security.protocol", protocol.to_string()),
+            ("ssl.keystore.key", issued.key_pem + &issued.certificate_pem),
+            ("ssl.truststore.certificates", authority.certificate_pem()),
+        ]);
+        let server = ListenerSecurity::new(&properties, "A", protocol).unwrap();
+        let client = ClientSecurity::from_properties(&properties).unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let client = TcpStream::connect(listener.local_addr().unwrap())
+        let socket = TcpStream::connect(listener.local_addr().unwrap())
             .await
             .unwrap();
-        (listener.accept().await.unwrap().0, client)
+        let accept = server.accept(listener.accept().await.unwrap().0);
+        let (server, client) = tokio::join!(accept, client.connect("localhost", socket));
+        (server.unwrap().0, client.unwrap())
     }
 
     #[tokio::test]
     async fn chunks_and_files_arrive_in_order() {
-        let (server, mut client) = pair().await;
+        send_chunks_and_files(SecurityProtocol::Plaintext).await;
+        send_chunks_and_files(SecurityProtocol::Ssl).await;
+    }
+
+    async fn send_chunks_and_files(protocol: SecurityProtocol) {
+        let (mut server, mut client) = pair(protocol).await;
         let mut outbox = Outbox::new();
         let mut expected = Vec::new();
         for round in 0..200u8 {
-            let bytes = vec![round; 3000];
+            let bytes =
+                (round..=250)
+                    .collect::<Vec<u8>>()
+                    .repeat(if round < 20 { 2000 } else { 20 });
             expected.extend_from_slice(&bytes);
             outbox.push(if round % 3 == 0 {
                 Chunk::File {
@@ -222,7 +276,9 @@ mod tests {
         };
         let writer = async {
             while !outbox.is_empty() {
-                poll_fn(|cx| outbox.poll_write(cx, &server)).await.unwrap();
+                poll_fn(|cx| outbox.poll_write(cx, &mut server))
+                    .await
+                    .unwrap();
             }
             outbox.bytes()
         };
@@ -233,14 +289,16 @@ mod tests {
 
     #[tokio::test]
     async fn a_file_that_ends_early_is_an_error() {
-        let (server, _client) = pair().await;
+        let (mut server, _client) = pair(SecurityProtocol::Plaintext).await;
         let mut outbox = Outbox::new();
         outbox.push(Chunk::File {
             bytes: 10,
             slice: Pages(vec![1; 4]),
         });
-        poll_fn(|cx| outbox.poll_write(cx, &server)).await.unwrap();
-        let error = poll_fn(|cx| outbox.poll_write(cx, &server))
+        poll_fn(|cx| outbox.poll_write(cx, &mut server))
+            .await
+            .unwrap();
+        let error = poll_fn(|cx| outbox.poll_write(cx, &mut server))
             .await
             .unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::UnexpectedEof);

@@ -6,7 +6,9 @@
 use std::{collections::VecDeque, time::Duration};
 
 use parking_lot::Mutex;
-use tokio::{net::TcpStream, sync::oneshot};
+use tokio::{io::AsyncBufReadExt as _, sync::oneshot};
+
+use ottla_security::Stream;
 
 use crate::connection::Closed;
 
@@ -26,9 +28,16 @@ pub(crate) enum Protocol {
 }
 
 /// Detects the protocol from the first bytes. A partial HTTP/2 preface counts as gRPC.
-pub(crate) async fn detect(stream: &TcpStream) -> Result<Protocol, Closed> {
-    let mut first = [0; PREFACE.len()];
-    match stream.peek(&mut first).await? {
+pub(crate) async fn detect(stream: &mut Stream) -> Result<Protocol, Closed> {
+    let mut peeked = [0; PREFACE.len()];
+    let first = match stream {
+        Stream::Plain(socket) => {
+            let count = socket.peek(&mut peeked).await?;
+            &peeked[..count]
+        }
+        Stream::Tls(tls) => tls.fill_buf().await?,
+    };
+    match first.len().min(PREFACE.len()) {
         0 => Err(Closed::ByPeer),
         count if PREFACE.starts_with(&first[..count]) => Ok(Protocol::Grpc),
         _ => Ok(Protocol::Kafka),
@@ -43,8 +52,8 @@ pub(crate) struct OverLimit {
 }
 
 impl OverLimit {
-    /// Returns whether the connection sends the HTTP/2 preface before it times out or is evicted.
-    pub(crate) async fn is_grpc(&self, stream: &TcpStream) -> bool {
+    /// Runs a connection's TLS handshake and protocol detection until it times out or is evicted.
+    pub(crate) async fn run<T>(&self, detection: impl Future<Output = T>) -> Option<T> {
         let (slot, evicted) = oneshot::channel();
         {
             let mut waiting = self.waiting.lock();
@@ -54,8 +63,8 @@ impl OverLimit {
         }
         tokio::select! {
             biased;
-            detected = detect(stream) => matches!(detected, Ok(Protocol::Grpc)),
-            _ = tokio::time::timeout(OVER_LIMIT_TIMEOUT, evicted) => false,
+            detected = detection => Some(detected),
+            _ = tokio::time::timeout(OVER_LIMIT_TIMEOUT, evicted) => None,
         }
     }
 }
@@ -65,19 +74,19 @@ mod tests {
     use futures::FutureExt as _;
     use tokio::{
         io::{AsyncReadExt as _, AsyncWriteExt as _},
-        net::TcpListener,
+        net::{TcpListener, TcpStream},
     };
 
     use super::*;
 
     /// Returns the client and server ends of a connection on which the client has sent `bytes`.
-    async fn connection(bytes: &[u8]) -> (TcpStream, TcpStream) {
+    async fn connection(bytes: &[u8]) -> (TcpStream, Stream) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut client = TcpStream::connect(listener.local_addr().unwrap())
             .await
             .unwrap();
         client.write_all(bytes).await.unwrap();
-        (client, listener.accept().await.unwrap().0)
+        (client, Stream::Plain(listener.accept().await.unwrap().0))
     }
 
     #[tokio::test]
@@ -90,28 +99,29 @@ mod tests {
             (b"POST / HTTP/1.1\r\n", Protocol::Kafka),
         ] {
             let (_client, mut server) = connection(bytes).await;
-            assert_eq!(detect(&server).await.unwrap(), protocol);
+            assert_eq!(detect(&mut server).await.unwrap(), protocol);
             let mut read = vec![0; bytes.len()];
             server.read_exact(&mut read).await.unwrap();
             assert_eq!(read, bytes);
         }
-        let (_, probe) = connection(b"").await;
-        assert!(matches!(detect(&probe).await, Err(Closed::ByPeer)));
+        let (_, mut probe) = connection(b"").await;
+        assert!(matches!(detect(&mut probe).await, Err(Closed::ByPeer)));
     }
 
     #[tokio::test]
     async fn x7_a_follower_evicts_the_oldest_silent_connection() {
         let over_limit = OverLimit::default();
-        let (_client, silent) = connection(b"").await;
-        let (_client, follower) = connection(PREFACE).await;
+
+        let (_client, mut follower) = connection(PREFACE).await;
         let mut waiting = Vec::new();
         for _ in 0..OVER_LIMIT_MAX {
-            let mut wait = Box::pin(over_limit.is_grpc(&silent));
+            let mut wait = Box::pin(over_limit.run(std::future::pending::<()>()));
             assert_eq!((&mut wait).now_or_never(), None);
             waiting.push(wait);
         }
-        assert!(over_limit.is_grpc(&follower).await);
-        assert_eq!(waiting.remove(0).now_or_never(), Some(false));
-        assert!(!waiting.remove(0).await, "the others time out");
+        let detected = over_limit.run(detect(&mut follower)).await;
+        assert!(matches!(detected, Some(Ok(Protocol::Grpc))));
+        assert_eq!(waiting.remove(0).now_or_never(), Some(None));
+        assert!(waiting.remove(0).await.is_none(), "the others time out");
     }
 }

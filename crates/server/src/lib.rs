@@ -23,6 +23,7 @@ mod quorum;
 mod routes;
 mod run;
 mod scrub;
+mod security;
 mod signals;
 mod threads;
 mod wiring;

@@ -6,6 +6,7 @@ use std::{
 };
 
 use ottla_config::{Listener, ServerConfig};
+use ottla_security::SecurityProtocol;
 use socket2::{Domain, Protocol, Socket, Type};
 
 use crate::exit::ExitReason;
@@ -23,6 +24,7 @@ pub(crate) struct BoundListeners {
 /// A named listener and its bound socket.
 pub(crate) struct Bound {
     pub(crate) name: String,
+    pub(crate) protocol: SecurityProtocol,
     pub(crate) socket: TcpListener,
     /// Advertised host and port, if any.
     pub(crate) advertised: Option<(String, u16)>,
@@ -80,6 +82,7 @@ fn bind_listener(listener: &Listener, backlog: Option<i32>) -> Result<Bound, Exi
     });
     Ok(Bound {
         name: listener.name.clone(),
+        protocol: listener.protocol,
         socket,
         advertised,
     })
@@ -140,6 +143,7 @@ mod tests {
     #[test]
     fn port_zero_is_advertised_as_the_bound_port() {
         let listener = Listener {
+            protocol: SecurityProtocol::Plaintext,
             name: "PLAINTEXT".to_owned(),
             host: "127.0.0.1".to_owned(),
             port: 0,
@@ -156,6 +160,7 @@ mod tests {
         let taken = bind_address("127.0.0.1", 0, Some(10)).unwrap();
         let port = taken.local_addr().unwrap().port();
         let listener = Listener {
+            protocol: SecurityProtocol::Plaintext,
             name: "A".to_owned(),
             host: "127.0.0.1".to_owned(),
             port,

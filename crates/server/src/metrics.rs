@@ -28,6 +28,8 @@ use prometheus_client::{
 #[derive(Debug, Default)]
 pub(crate) struct NodeMetrics {
     pub(crate) started_at_seconds: f64,
+    /// The certificate expiry of each TLS listener, in Unix seconds.
+    pub(crate) certificate_expiries: Vec<(String, i64)>,
     pub(crate) broker: Option<MetricsSnapshot>,
     pub(crate) groups: Option<GroupMetrics>,
     pub(crate) transactions: Option<TransactionMetrics>,
@@ -50,6 +52,14 @@ impl Collector for NodeMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
         let encoder = &mut encoder;
         process::encode(encoder, self.started_at_seconds)?;
+        encode::gauge_family(
+            encoder,
+            "ottla_tls_certificate_expiry_timestamp_seconds",
+            "Earliest expiry in the certificate chain of a listener, in Unix time.",
+            self.certificate_expiries
+                .iter()
+                .map(|(name, expiry)| ([("listener", name.as_str())], *expiry)),
+        )?;
         if let Some(stats) = &self.broker {
             broker::encode(encoder, stats)?;
         }

@@ -13,12 +13,9 @@ use ottla_coordinator_runtime::{
     transactions::{Transactions, TransactionsHandle},
 };
 use ottla_gateway::{Gateway, GatewayConfig, GatewayListener, GatewayMetrics, Loggers};
+use ottla_security::{Principal, Stream};
 use parking_lot::Mutex;
-use tokio::{
-    net::{TcpListener, TcpStream},
-    runtime::Handle,
-    sync::mpsc,
-};
+use tokio::{net::TcpListener, runtime::Handle, sync::mpsc};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tracing::info;
 
@@ -31,7 +28,9 @@ use crate::{
     preflight::Preflight,
     quorum,
     routes::{self, NodeStatus},
-    scrub, wiring,
+    scrub,
+    security::NodeSecurity,
+    wiring,
 };
 
 const REJECTION_POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -64,7 +63,8 @@ impl Node {
         preflight: Preflight,
         stopping: &CancellationToken,
     ) -> Result<Node, ExitReason> {
-        let state = Arc::new(NodeState::new(&config));
+        let security = Arc::new(NodeSecurity::load(&config).await?);
+        let state = Arc::new(NodeState::new(&config, Arc::clone(&security)));
         let mut node = Node {
             config,
             state,
@@ -76,6 +76,9 @@ impl Node {
             shutdown: CancellationToken::new(),
             tasks: TaskTracker::new(),
         };
+        let shutdown = node.shutdown.clone();
+        node.tasks
+            .spawn(shutdown.run_until_cancelled_owned(security.maintain()));
         match node
             .start_roles(bound, loggers, control, &preflight, stopping)
             .await
@@ -173,6 +176,13 @@ impl Node {
     ) -> Result<(), ExitReason> {
         let (replication, mut accepted) = mpsc::channel(FOLLOWERS_QUEUED_MAX);
         let followers = futures::stream::poll_fn(move |cx| accepted.poll_recv(cx));
+        let is_open = !self.state.security.inter_broker.protocol().uses_sasl();
+        let followers = futures::StreamExt::filter_map(followers, move |(stream, _)| {
+            std::future::ready(match stream {
+                Stream::Plain(socket) if is_open => Some(socket),
+                _ => None,
+            })
+        });
         let started = Broker::start(config).await;
         let broker = started.map_err(|error| ExitReason::Start(with_causes(&error)))?;
         let groups = Groups::start(
@@ -185,6 +195,7 @@ impl Node {
         broker.serve_peers(followers, transactions.routes());
         let gateway = start_gateway(
             &self.config,
+            &self.state.security,
             broker.handle(),
             groups.handle(),
             transactions.handle(),
@@ -308,11 +319,12 @@ async fn wait_for_rejection(broker: &BrokerHandle) -> String {
 
 fn start_gateway(
     config: &Arc<ServerConfig>,
+    security: &NodeSecurity,
     broker: BrokerHandle,
     groups: GroupsHandle,
     transactions: TransactionsHandle,
     clients: Vec<Bound>,
-    replication: &mpsc::Sender<TcpStream>,
+    replication: &mpsc::Sender<(Stream, Principal)>,
     loggers: Arc<dyn Loggers>,
 ) -> Gateway {
     let mut listeners = Vec::with_capacity(clients.len());
@@ -324,6 +336,7 @@ fn start_gateway(
         info!(listener = bound.name, %address, %advertised, "bound kafka listener, which opens once the broker is live");
         let is_inter_broker = config.listeners.inter_broker.as_ref() == Some(&bound.name);
         listeners.push(GatewayListener {
+            security: security.listener(&bound.name),
             name: bound.name,
             socket: bound.socket,
             replication: is_inter_broker.then(|| replication.clone()),
@@ -331,6 +344,7 @@ fn start_gateway(
     }
     let mut config = GatewayConfig::new(Arc::clone(config));
     config.loggers = loggers;
+    config.initial_users.clone_from(&security.initial_users);
     Gateway::start(
         broker,
         groups,
@@ -344,6 +358,7 @@ fn start_gateway(
 /// Handles used by the HTTP endpoints, set as each role starts.
 struct NodeState {
     has_broker: bool,
+    security: Arc<NodeSecurity>,
     started_at_seconds: f64,
     controller: Mutex<Option<ControllerHandle>>,
     broker: Mutex<Option<BrokerHandle>>,
@@ -353,7 +368,7 @@ struct NodeState {
 }
 
 impl NodeState {
-    fn new(config: &ServerConfig) -> NodeState {
+    fn new(config: &ServerConfig, security: Arc<NodeSecurity>) -> NodeState {
         #[allow(
             clippy::disallowed_methods,
             reason = "the start time of the process, which only a dashboard reads"
@@ -361,6 +376,7 @@ impl NodeState {
         let now = SystemTime::now();
         NodeState {
             has_broker: config.roles.broker,
+            security,
             started_at_seconds: now
                 .duration_since(UNIX_EPOCH)
                 .unwrap_or_default()
@@ -410,6 +426,7 @@ impl NodeStatus for NodeState {
     fn metrics(&self) -> NodeMetrics {
         NodeMetrics {
             started_at_seconds: self.started_at_seconds,
+            certificate_expiries: self.security.certificate_expiries(),
             broker: self
                 .broker
                 .lock()

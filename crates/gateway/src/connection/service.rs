@@ -2,6 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 use futures::future::BoxFuture;
+use tokio::time::Instant;
 
 use ottla_wire::Chunk;
 
@@ -17,6 +18,19 @@ pub(crate) trait Service: Send {
     fn decoded_bytes_max(&self, frame: &BytesMut) -> usize {
         frame.len()
     }
+
+    /// Returns the frame size limit that applies until the client has logged in.
+    fn login_bytes_max(&self) -> Option<usize> {
+        None
+    }
+
+    /// Returns the time at which the connection is closed if its login is still incomplete.
+    fn login_deadline(&self) -> Option<Instant> {
+        None
+    }
+
+    /// Called when an asynchronous admission has finished, before the next frame is read.
+    fn on_admitted(&mut self) {}
 
     /// Starts handling a complete request frame.
     fn call(&mut self, frame: BytesMut) -> Call<Self::File>;
@@ -51,6 +65,8 @@ pub(crate) enum Response<F> {
     Bytes(Bytes),
     /// A response frame made of memory chunks and file ranges.
     Chunks(Vec<Chunk<F>>),
+    /// A response frame after which the connection is closed, as after a failed login.
+    Last(Bytes),
     /// Close the connection, after an internal error or a failed Produce request with acks=0.
     Close,
 }

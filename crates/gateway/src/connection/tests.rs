@@ -5,20 +5,12 @@ use std::sync::atomic::AtomicUsize;
 use bytes::{BufMut, Bytes};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
-    net::TcpListener,
+    net::{TcpListener, TcpStream},
     sync::Notify,
 };
 
 use super::*;
-use crate::outbox::FileSlice;
-
-struct NoFile;
-
-impl FileSlice for NoFile {
-    fn send_to(&self, _: std::os::fd::BorrowedFd<'_>, _: usize, _: usize) -> io::Result<usize> {
-        Err(io::ErrorKind::Unsupported.into())
-    }
-}
+use crate::outbox::File;
 
 /// A service that echoes frames. The first byte selects a behaviour: `w` waits for the gate, `x`
 /// closes, `!` is rejected, `n` gets no response, `a` delays admission, and `p` waits for the gate
@@ -30,7 +22,7 @@ struct Echo {
 }
 
 impl Service for Echo {
-    type File = NoFile;
+    type File = File;
 
     /// Reports a decoded size of 1000 times the frame size for frames that start with `d`.
     fn decoded_bytes_max(&self, frame: &BytesMut) -> usize {
@@ -42,7 +34,7 @@ impl Service for Echo {
             }
     }
 
-    fn call(&mut self, frame: BytesMut) -> Call<NoFile> {
+    fn call(&mut self, frame: BytesMut) -> Call<File> {
         self.calls.fetch_add(1, Relaxed);
         let (first, gate) = (frame.first().copied(), Arc::clone(&self.gate));
         let budget = self.budget.clone();
@@ -50,7 +42,7 @@ impl Service for Echo {
         response.put_u32(u32::try_from(frame.len()).unwrap());
         response.put(frame);
         let response = response.freeze();
-        let echo = |response: Bytes| -> BoxFuture<'static, Response<NoFile>> {
+        let echo = |response: Bytes| -> BoxFuture<'static, Response<File>> {
             Box::pin(async move { Response::Bytes(response) })
         };
         match first {
@@ -116,7 +108,14 @@ async fn fixture(settings: ConnectionSettings, budget: Option<MemoryBudget>) -> 
     let metrics = Arc::new(GatewayMetrics::new(0, []));
     let shutdown = CancellationToken::new();
     let stop = shutdown.clone();
-    let connection = Connection::new(stream, echo, settings, Arc::clone(&metrics), budget, stop);
+    let connection = Connection::new(
+        Stream::Plain(stream),
+        echo,
+        settings,
+        Arc::clone(&metrics),
+        budget,
+        stop,
+    );
     let tasks = tokio_util::task::TaskTracker::new();
     let served = tasks.spawn(connection.run());
     Fixture {

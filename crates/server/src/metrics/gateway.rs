@@ -18,6 +18,21 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder, stats: &GatewaySnapshot) -
         counter "kafka_server_socketservermetrics_connection_creation_total"
             = stats.connections_opened,
             "Client connections accepted.";
+        counter "kafka_server_socketservermetrics_successful_authentication_total"
+            = stats.logins.succeeded,
+            "Client connections that authenticated with TLS or SASL.";
+        counter "kafka_server_socketservermetrics_failed_authentication_total"
+            = stats.logins.failed,
+            "Client connections that failed the TLS handshake or the SASL login.";
+        counter "kafka_server_socketservermetrics_successful_reauthentication_total"
+            = stats.logins.renewed,
+            "Successful SASL re-authentications.";
+        counter "kafka_server_socketservermetrics_failed_reauthentication_total"
+            = stats.logins.renewals_failed,
+            "Failed SASL re-authentications.";
+        counter "kafka_server_socketservermetrics_expired_connections_killed_total"
+            = stats.logins.expired,
+            "Client connections closed because their SASL session had expired.";
         counter "ottla_gateway_connections_refused_total" = stats.connections_refused,
             "Client connections rejected by a connection limit.";
         counter "ottla_gateway_requests_refused_total" = stats.requests_refused,

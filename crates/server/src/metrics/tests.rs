@@ -15,6 +15,7 @@ fn page(api: &'static str) -> String {
     let gateway = GatewaySnapshot {
         apis: vec![api],
         connections: 0,
+        logins: Default::default(),
         connections_opened: 0,
         connections_refused: 0,
         requests_refused: 0,
@@ -24,6 +25,7 @@ fn page(api: &'static str) -> String {
     };
     let metrics = NodeMetrics {
         started_at_seconds: 1.0,
+        certificate_expiries: vec![("SSL".to_owned(), 1)],
         broker: Some(Default::default()),
         groups: Some(Default::default()),
         transactions: Some(Default::default()),

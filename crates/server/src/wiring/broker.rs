@@ -92,12 +92,18 @@ fn controllers(server: &ServerConfig) -> Vec<(Option<BrokerId>, String)> {
 fn endpoints(bound: &BoundListeners) -> Vec<Endpoint> {
     let advertised = bound.clients.iter().filter_map(|listener| {
         let (host, port) = listener.advertised.clone()?;
+        let security = match (listener.protocol.uses_sasl(), listener.protocol.uses_tls()) {
+            (false, false) => SecurityProtocol::Plaintext,
+            (false, true) => SecurityProtocol::Ssl,
+            (true, false) => SecurityProtocol::SaslPlaintext,
+            (true, true) => SecurityProtocol::SaslSsl,
+        };
         let listener = listener.name.clone();
         Some(Endpoint {
             listener,
             host,
             port,
-            security: SecurityProtocol::Plaintext,
+            security,
         })
     });
     advertised.collect()

@@ -15,7 +15,7 @@ const EXEMPT: [&str; 2] = ["ottla-workspace-hack", "ottla-fuzz"];
 /// The workspace crates that each crate may depend on, from the lowest layer up.
 const EDGES: &[(&str, &[&str])] = &[
     ("ottla-types", &[]),
-("ottla-access", &[]),
+    ("ottla-access", &[]),
     // Injected bugs for mutation tests, behind a feature that shipped binaries never enable.
     ("ottla-mutants", &[]),
     ("ottla-records", &["types"]),
@@ -24,15 +24,17 @@ const EDGES: &[(&str, &[&str])] = &[
     ("ottla-coordinator", &["types", "mutants", "records"]),
     // Checks replica snapshots from the simulator or from `ottla cluster debug-check`.
     ("ottla-invariants", &["types", "records"]),
+    ("ottla-security", &["types"]),
     ("ottla-storage", &["types", "mutants", "records"]),
     ("ottla-rpc", &["types", "records"]),
     ("ottla-wire", &["types", "records"]),
-    ("ottla-config", &["types", "access", "records"]),
+    ("ottla-config", &["types", "security", "access", "records"]),
     ("ottla-link", &["types", "replication", "metadata", "rpc"]),
     (
         "ottla-broker",
         &[
-            "types", "access",
+            "types",
+            "access",
             "mutants",
             "link",
             "records",
@@ -101,7 +103,9 @@ const EDGES: &[(&str, &[&str])] = &[
     (
         "ottla-gateway",
         &[
-            "types", "access",
+            "types",
+            "security",
+            "access",
             "records",
             "metadata",
             "coordinator",
@@ -115,6 +119,7 @@ const EDGES: &[(&str, &[&str])] = &[
         "ottla-server",
         &[
             "types",
+            "security",
             "records",
             "metadata",
             "storage",

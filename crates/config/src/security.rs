@@ -1,0 +1,150 @@
+//! Validates `listener.name.*` keys and maps the security variables of Kafka's container images.
+//!
+//! The `ottla-security` crate interprets the values.
+
+use ottla_security::{Mechanism, Properties};
+
+use crate::{
+    error::ConfigError,
+    key::Effect,
+    server::ServerConfig,
+    statics::{Origin, Setting, StaticConfig},
+    tables::broker_key,
+    text::split_list,
+    unknown,
+};
+
+const JAAS_FILE: &str = "java.security.auth.login.config";
+/// The directory in which the Apache and Confluent images expect stores and password files.
+const IMAGE_SECRETS: &str = "/etc/kafka/secrets";
+/// The key prefixes that a listener can override.
+const PER_LISTENER: [&str; 6] = [
+    "ssl.",
+    "sasl.",
+    "principal.",
+    "connections.max.reauth.",
+    "connection.failed.",
+    "ottla.login.",
+];
+
+impl ServerConfig {
+    /// Returns the static settings as input for `ottla-security`.
+    #[must_use]
+    pub fn security_properties(&self) -> Properties {
+        self.statics
+            .iter()
+            .map(|(key, setting)| (key, setting.value.as_str()))
+            .collect()
+    }
+}
+
+/// Validates a key that starts with `listener.name.`, and returns whether it has an effect.
+pub(crate) fn check_listener_key(
+    statics: &StaticConfig,
+    key: &str,
+    setting: &Setting,
+) -> Result<bool, ConfigError> {
+    let rename = |error| {
+        ConfigError {
+            key: key.to_owned(),
+            ..error
+        }
+        .at(&setting.origin)
+    };
+    let lists = [
+        "listener.security.protocol.map",
+        "controller.listener.names",
+    ];
+    let entries = lists
+        .iter()
+        .flat_map(|list| split_list(statics.value(list).unwrap_or_default()));
+    let names = entries
+        .filter_map(|entry| entry.split(':').next())
+        .chain(["http"]);
+    let suffixes = names.filter_map(|name| {
+        key.strip_prefix(&format!(
+            "listener.name.{}.",
+            name.trim().to_ascii_lowercase()
+        ))
+    });
+    let Some(suffix) = suffixes.min_by_key(|suffix| suffix.len()) else {
+        if !PER_LISTENER.iter().any(|prefix| key.contains(prefix)) {
+            return Ok(false);
+        }
+        let reason = "names no listener in listener.security.protocol.map; write the name in lower case, and _ as __ in a variable";
+        return Err(rename(ConfigError::without_value(key, reason)));
+    };
+    let mut mechanisms = Mechanism::ALL
+        .iter()
+        .map(|mechanism| format!("{mechanism}.").to_ascii_lowercase());
+    let name = mechanisms
+        .find_map(|prefix| suffix.strip_prefix(&prefix))
+        .unwrap_or(suffix);
+    let Some(known) = broker_key(name) else {
+        return unknown::check(name, &setting.origin, false)
+            .map(|_| false)
+            .map_err(rename);
+    };
+    if name != suffix && (name.starts_with("ssl.") || name == "sasl.enabled.mechanisms") {
+        return Err(rename(ConfigError::without_value(
+            key,
+            "cannot be set per mechanism",
+        )));
+    }
+    known.check(&setting.value).map_err(rename)?;
+    Ok(known.effect == Effect::Used && PER_LISTENER.iter().any(|prefix| name.starts_with(prefix)))
+}
+
+/// Returns the JAAS file that `KAFKA_OPTS` names, as a config key and value.
+pub(crate) fn jaas_file<'a>(variable: &str, value: &'a str) -> Option<(&'static str, &'a str)> {
+    let mut options = value
+        .split_whitespace()
+        .filter(|_| variable == "KAFKA_OPTS");
+    let path = options.find_map(|option| {
+        option
+            .trim_matches(['"', '\''])
+            .strip_prefix(&format!("-D{JAAS_FILE}="))
+    })?;
+    Some((JAAS_FILE, path.trim_matches(['"', '\'', '='])))
+}
+
+/// Translates `KAFKA_SSL_*_FILENAME` and `KAFKA_SSL_*_CREDENTIALS`, which arrive as unknown keys.
+pub(crate) fn image_variables(
+    statics: &mut StaticConfig,
+    unknown: &mut StaticConfig,
+) -> Result<(), ConfigError> {
+    if unknown.non_empty("ssl.keystore.filename").is_none() {
+        return Ok(());
+    }
+    for store in ["keystore", "truststore", "key"] {
+        for (from, to) in [("filename", "location"), ("credentials", "password")] {
+            let Some(Setting { value, origin }) =
+                unknown.settings.remove(&format!("ssl.{store}.{from}"))
+            else {
+                continue;
+            };
+            let key = format!("ssl.{store}.{to}");
+            let mut value = format!("{IMAGE_SECRETS}/{value}");
+            if to == "password" {
+                let error = |error| {
+                    ConfigError::without_value(
+                        &key,
+                        format!("read the file in {IMAGE_SECRETS}: {error}"),
+                    )
+                    .at(&origin)
+                };
+                value = std::fs::read_to_string(&value)
+                    .map_err(error)?
+                    .trim()
+                    .to_owned();
+            }
+            if statics
+                .explicit(&key)
+                .is_none_or(|setting| setting.origin != Origin::Override)
+            {
+                statics.settings.insert(key, Setting { value, origin });
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,43 @@
+//! Reads from and closes a plaintext or TLS stream.
+
+use std::{
+    io,
+    pin::Pin,
+    task::{Context, Poll},
+};
+
+use bytes::BufMut;
+use futures::FutureExt as _;
+use tokio::io::{AsyncBufRead as _, AsyncWriteExt as _};
+
+use ottla_security::Stream;
+
+/// Waits for data without a read buffer, which idle connections do not keep.
+pub(super) fn poll_read_ready(stream: &mut Stream, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+    match stream {
+        Stream::Plain(socket) => socket.poll_read_ready(cx),
+        Stream::Tls(tls) => Pin::new(&mut **tls).poll_fill_buf(cx).map_ok(|_| ()),
+    }
+}
+
+/// Reads the available bytes, or fails with `WouldBlock`.
+pub(super) fn try_read(
+    stream: &mut Stream,
+    cx: &mut Context<'_>,
+    buffer: &mut impl BufMut,
+) -> io::Result<usize> {
+    match stream {
+        Stream::Plain(socket) => socket.try_read_buf(buffer),
+        Stream::Tls(tls) => match tokio_util::io::poll_read_buf(Pin::new(tls), cx, buffer) {
+            Poll::Ready(read) => read,
+            Poll::Pending => Err(io::ErrorKind::WouldBlock.into()),
+        },
+    }
+}
+
+/// Tries to send TLS `close_notify`, without which OpenSSL clients report a protocol error.
+pub(super) fn close(stream: &mut Stream) {
+    if let Stream::Tls(tls) = stream {
+        let _ = tls.shutdown().now_or_never();
+    }
+}

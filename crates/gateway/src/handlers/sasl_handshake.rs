@@ -1,0 +1,19 @@
+//! SaslHandshake on a connection that needs no login. `login.rs` handles all other cases.
+
+use ottla_wire::{
+    ErrorCode,
+    messages::{SaslHandshakeRequest, SaslHandshakeResponse},
+};
+
+use super::{CountErrors, count};
+use crate::context::RequestContext;
+
+pub(super) async fn handle(_: &RequestContext, _: SaslHandshakeRequest) -> SaslHandshakeResponse {
+    SaslHandshakeResponse::default().with_error_code(ErrorCode::IllegalSaslState.code())
+}
+
+impl CountErrors for SaslHandshakeResponse {
+    fn count_errors(&self) -> usize {
+        count([self.error_code])
+    }
+}
