@@ -1,9 +1,10 @@
-"""Runs one Apache Kafka node with default settings, as a reference for responses."""
+"""Runs one Apache Kafka node, as a reference for responses."""
 
 import os
 import shutil
 import signal
 import subprocess
+from collections.abc import Mapping
 from pathlib import Path
 
 from harness.kafka import QUICK_JVM
@@ -19,8 +20,8 @@ _CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qk"
 class OneKafka:
     """A Kafka node that runs for the duration of a `with` block."""
 
-    def __init__(self, home: Path) -> None:
-        self._home = home
+    def __init__(self, home: Path, extra: Mapping[str, str] | None = None, jvm_options: str = "") -> None:
+        self._home, self._jvm_options = home, jvm_options
         self._root = run_directory("one-kafka")
         port = free_block(2)
         self.address = ("127.0.0.1", port)
@@ -31,12 +32,13 @@ class OneKafka:
             f"listeners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{port + 1}\n"
             "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT\n"
             f"controller.listener.names=CONTROLLER\nlog.dirs={self._root / 'data'}\n"
+            + "".join(f"{key}={value}\n" for key, value in (extra or {}).items())
         )
         self._process: Process | None = None
 
     def __enter__(self) -> "OneKafka":
         log = self._root / "log"
-        environment = {**os.environ, **QUICK_JVM, "KAFKA_HEAP_OPTS": "-Xmx256M"}
+        environment = {**os.environ, **QUICK_JVM, "KAFKA_HEAP_OPTS": "-Xmx256M", "KAFKA_OPTS": self._jvm_options}
         environment["KAFKA_LOG4J_CONFIG"] = str(self._home / "config/server-log4j2.properties")
         format_it = [self._home / "bin/kafka-storage.sh", "format", "-t", _CLUSTER_ID, "-c", self._properties]
         subprocess.run(format_it, env=environment, check=True, capture_output=True, timeout=60)
