@@ -26,7 +26,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ("ottla-invariants", &["types", "records"]),
     ("ottla-security", &["types"]),
     ("ottla-storage", &["types", "mutants", "records"]),
-    ("ottla-rpc", &["types", "records"]),
+    ("ottla-rpc", &["types", "records", "security"]),
     ("ottla-wire", &["types", "records"]),
     ("ottla-config", &["types", "security", "access", "records"]),
     ("ottla-link", &["types", "replication", "metadata", "rpc"]),
@@ -78,7 +78,10 @@ const EDGES: &[(&str, &[&str])] = &[
             "wire",
         ],
     ),
-    ("ottla-client", &["types", "records", "wire"]),
+    (
+        "ottla-client",
+        &["types", "records", "wire", "access", "security"],
+    ),
     ("ottla-bench", &["client"]),
     // Checks operation histories independently of the implementation. Shipped crates must not
     // depend on it.
@@ -128,11 +131,23 @@ const EDGES: &[(&str, &[&str])] = &[
             "coordinator-runtime",
             "controller",
             "gateway",
+            "access",
+            "rpc",
         ],
     ),
     (
         "ottla-cli",
-        &["types", "records", "wire", "invariants", "client", "bench"],
+        &[
+            "types",
+            "records",
+            "wire",
+            "invariants",
+            "client",
+            "bench",
+            "access",
+            "security",
+            "config",
+        ],
     ),
     ("ottla", &["config", "server", "cli"]),
     // The workload of chaos tests, which records a history for the verifier.
