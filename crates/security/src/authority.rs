@@ -11,7 +11,7 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 /// The longest validity that macOS accepts from a private authority.
 const VALID_DAYS: u32 = 825;
 
-/// A self-signed certificate authority whose key exists only in memory.
+/// A self-signed certificate authority.
 pub struct CertificateAuthority(CertifiedIssuer<'static, KeyPair>);
 
 /// A certificate for server and client authentication, with its private key.
@@ -25,10 +25,23 @@ pub struct IssuedCertificate {
 impl CertificateAuthority {
     /// Generates an authority with the subject `CN=<name>`.
     pub fn new(name: &str) -> io::Result<CertificateAuthority> {
+        CertificateAuthority::with_key(name, &CertificateAuthority::generate_key_pem()?)
+    }
+
+    /// Generates a private key for [`Self::with_key`].
+    pub fn generate_key_pem() -> io::Result<String> {
+        Ok(KeyPair::generate()
+            .map_err(io::Error::other)?
+            .serialize_pem())
+    }
+
+    /// Creates an authority that is interchangeable with any other of the same name and key.
+    pub fn with_key(name: &str, key_pem: &str) -> io::Result<CertificateAuthority> {
         let mut params = params(name, Vec::new())?;
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let issuer = KeyPair::generate().and_then(|key| CertifiedIssuer::self_signed(params, key));
+        let issuer =
+            KeyPair::from_pem(key_pem).and_then(|key| CertifiedIssuer::self_signed(params, key));
         issuer.map(CertificateAuthority).map_err(io::Error::other)
     }
 

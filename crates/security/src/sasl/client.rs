@@ -3,12 +3,13 @@
 use std::fmt;
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
+use base64::{Engine as _, prelude::BASE64_STANDARD};
 use secrecy::{ExposeSecret as _, SecretString};
 
 use crate::{
     error::{AuthError, SettingError},
     jaas,
-    oauth::TokenSource,
+    oauth::{self, TokenSource},
     properties::Properties,
     protocol::Mechanism,
     scram::ClientFirst,
@@ -82,6 +83,19 @@ impl SaslClient {
     #[must_use]
     pub fn mechanism(&self) -> Mechanism {
         self.mechanism
+    }
+
+    /// Returns the credentials as the value of an HTTP `Authorization` header.
+    pub async fn http_authorization(&self) -> Result<String, AuthError> {
+        match &self.credentials {
+            Credentials::Password(user, password) => {
+                let pair = format!("{user}:{}", password.expose_secret());
+                Ok(format!("Basic {}", BASE64_STANDARD.encode(pair)))
+            }
+            Credentials::Token(source) => oauth::parse_message(&source.message().await?)
+                .map(|(_, token)| format!("Bearer {token}"))
+                .ok_or_else(|| AuthError::new("the token is malformed")),
+        }
     }
 
     /// Starts an exchange and returns its first message. OAUTHBEARER may fetch a token first.
