@@ -4,18 +4,21 @@
 //! group coordinator, or to a specific broker. An API that the broker does not support fails with
 //! [`RequestError::UnsupportedVersion`].
 
+mod acls;
 mod cluster;
 mod configs;
 mod consumer_groups;
 mod features;
 mod groups;
 mod partitions;
+mod quotas;
 mod replica_log;
 mod replicas;
 mod route;
 mod strays;
 mod topics;
 mod transactions;
+mod users;
 
 use std::{sync::Arc, time::Duration};
 
@@ -31,6 +34,7 @@ pub use features::{
 };
 pub use groups::{GroupDescription, GroupListing, GroupMember, MemberToRemove};
 pub use partitions::{ElectionType, ProducerState, Reassignment};
+pub use quotas::QuotaEntity;
 pub use replica_log::ReplicaLog;
 pub use replicas::PartitionDescription;
 pub use topics::NewTopic;

@@ -213,6 +213,7 @@ impl Cluster {
         }
         let config = ConnectionConfig {
             client_id: self.inner.config.client_id.clone(),
+            security: self.inner.config.security.clone(),
             connect_timeout: self.inner.config.connect_timeout,
             response_bytes_max: self.inner.config.response_bytes_max,
         };

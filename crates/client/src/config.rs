@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use ottla_security::ClientSecurity;
+
 /// Connection, timeout and retry settings for the producer, consumer and admin client.
 #[derive(Clone, Debug)]
 pub struct ClientConfig {
@@ -9,10 +11,12 @@ pub struct ClientConfig {
     pub bootstrap: Vec<String>,
     /// `client.id`, which identifies this client in broker logs.
     pub client_id: String,
+    /// TLS and SASL settings: see [`ClientSecurity::from_properties`]. The default is plaintext.
+    pub security: ClientSecurity,
     /// Maximum wait for a response. On expiry the connection is closed and the request may be
     /// retried.
     pub request_timeout: Duration,
-    /// Maximum time to connect, including API version negotiation.
+    /// Maximum time to connect, including the login and API version negotiation.
     pub connect_timeout: Duration,
     /// Delay before the first retry. It doubles up to `retry_backoff_max`.
     pub retry_backoff: Duration,
@@ -36,6 +40,7 @@ impl ClientConfig {
         ClientConfig {
             bootstrap: bootstrap.into_iter().map(Into::into).collect(),
             client_id: "ottla-client".to_owned(),
+            security: ClientSecurity::default(),
             request_timeout: Duration::from_secs(30),
             connect_timeout: Duration::from_secs(5),
             retry_backoff: Duration::from_millis(20),

@@ -8,6 +8,7 @@
 //!   of a retry.
 
 mod io;
+mod sasl;
 mod versions;
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
@@ -15,12 +16,12 @@ use std::{collections::VecDeque, sync::Arc, time::Duration};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::{
-    net::TcpStream,
     sync::{mpsc, oneshot},
     time::{Instant, timeout_at},
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
+use ottla_security::ClientSecurity;
 use ottla_wire::{Request, RequestFrame, encode_request, negotiate};
 
 use crate::error::RequestError;
@@ -34,6 +35,7 @@ const OUTGOING_MAX: usize = 1024;
 #[derive(Clone, Debug)]
 pub(crate) struct ConnectionConfig {
     pub(crate) client_id: String,
+    pub(crate) security: ClientSecurity,
     pub(crate) connect_timeout: Duration,
     pub(crate) response_bytes_max: usize,
 }
@@ -56,6 +58,8 @@ struct Pending {
     next_correlation_id: i32,
     waiting: VecDeque<Waiting>,
     outgoing: mpsc::Sender<Outgoing>,
+    /// Receives the response to the SASL request in flight.
+    sasl_response: Option<oneshot::Sender<Bytes>>,
     /// The reason the connection was closed, or `None` while it is open.
     end: Option<String>,
 }
@@ -80,7 +84,7 @@ pub(crate) struct PendingResponse {
 }
 
 impl Connection {
-    /// Connects and negotiates API versions before `deadline`.
+    /// Connects, logs in and negotiates API versions before `deadline`.
     pub(crate) async fn open(
         address: &str,
         config: &ConnectionConfig,
@@ -93,15 +97,9 @@ impl Connection {
             address: address.to_owned(),
             reason,
         };
-        let connecting = timeout_at(deadline, TcpStream::connect(address));
-        let stream = connecting
-            .await
-            .map_err(|_| fail("timed out".to_owned()))?
-            .map_err(|error| fail(error.to_string()))?;
-        // Disable Nagle's algorithm, because frames are always written whole.
-        stream
-            .set_nodelay(true)
-            .map_err(|error| fail(error.to_string()))?;
+        let timed_out = |_| fail("timed out".to_owned());
+        let connecting = timeout_at(deadline, io::connect(address, &config.security));
+        let (reading, mut writing) = connecting.await.map_err(timed_out)??;
         let (outgoing, to_write) = mpsc::channel(OUTGOING_MAX);
         let shared = Arc::new(Shared {
             address: address.to_owned(),
@@ -110,29 +108,43 @@ impl Connection {
                 next_correlation_id: 0,
                 waiting: VecDeque::new(),
                 outgoing,
+                sasl_response: None,
                 end: None,
             }),
             ended: shutdown.child_token(),
         });
-        let (reading, writing) = stream.into_split();
-        tasks.spawn(io::write(writing, to_write, Arc::clone(&shared)));
+        // Stop the tasks if this function fails or is cancelled.
+        let abort = shared.ended.clone().drop_guard();
         tasks.spawn(io::read(
             reading,
             config.response_bytes_max,
             Arc::clone(&shared),
         ));
+        // Report connect errors from here on, because the caller's request has not been sent.
+        let not_sent = |error| match error {
+            RequestError::Authentication { .. } => error,
+            other => fail(other.to_string()),
+        };
+        let login = timeout_at(
+            deadline,
+            sasl::log_in(&mut writing, &shared, &config.security),
+        );
+        let renew_at = login.await.map_err(timed_out)?.map_err(not_sent)?;
+        let security = config.security.clone();
+        tasks.spawn(io::write(
+            writing,
+            to_write,
+            Arc::clone(&shared),
+            security,
+            renew_at,
+        ));
         let mut connection = Connection {
             shared,
             versions: Arc::default(),
         };
-        match versions::query(&connection, deadline).await {
-            Ok(versions) => connection.versions = Arc::new(versions),
-            Err(error) => {
-                connection.close("negotiation of versions failed");
-                // Report a connect error, because the caller's request has not been sent.
-                return Err(fail(error.to_string()));
-            }
-        }
+        let versions = versions::query(&connection, deadline).await;
+        connection.versions = Arc::new(versions.map_err(not_sent)?);
+        abort.disarm();
         Ok(connection)
     }
 
@@ -186,7 +198,7 @@ impl Connection {
         let Ok(permit) = pending.outgoing.clone().try_reserve_owned() else {
             return Err(rejected("the send queue is full"));
         };
-        pending.next_correlation_id = correlation_id.checked_add(1).unwrap_or(0);
+        pending.next_correlation_id = (correlation_id + 1) % sasl::CORRELATION_ID;
         let chunks = frame.into_chunks();
         let written = if expects_response {
             pending.waiting.push_back(Waiting {
@@ -264,6 +276,12 @@ impl Shared {
     /// match.
     fn complete(&self, correlation_id: i32, body: Bytes) -> bool {
         let mut pending = self.pending.lock();
+        if correlation_id == sasl::CORRELATION_ID {
+            return pending
+                .sasl_response
+                .take()
+                .is_some_and(|response| response.send(body).is_ok());
+        }
         let matches = pending
             .waiting
             .front()

@@ -14,6 +14,14 @@ pub enum RequestError {
         /// The cause of the connection failure.
         reason: String,
     },
+    /// A certificate or the SASL login was rejected; nothing was sent.
+    #[error("authentication with {address} failed: {reason}")]
+    Authentication {
+        /// The broker's address.
+        address: String,
+        /// The reason for the rejection.
+        reason: String,
+    },
     /// The broker is not in the cluster's metadata; nothing was sent.
     #[error("broker {0} is not known")]
     UnknownBroker(BrokerId),
@@ -60,6 +68,7 @@ impl RequestError {
             RequestError::Connect { .. }
             | RequestError::UnknownBroker(_)
             | RequestError::NotSentInTime
+            | RequestError::Authentication { .. }
             | RequestError::UnsupportedVersion { .. }
             | RequestError::Closed => false,
         }
@@ -74,6 +83,7 @@ impl RequestError {
             | RequestError::Disconnected { .. }
             | RequestError::TimedOut { .. } => true,
             RequestError::NotSentInTime
+            | RequestError::Authentication { .. }
             | RequestError::UnsupportedVersion { .. }
             | RequestError::Codec(_)
             | RequestError::Closed => false,

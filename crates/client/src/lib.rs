@@ -13,6 +13,7 @@
 //! | commit and fetch offsets | [`Consumer::commit_offsets`], [`Consumer::committed`] | `--example assign` |
 //! | write records and offsets atomically | [`TransactionalProducer`] | `--example copy` |
 //! | manage topics, configs and groups | [`Admin`] | `--example admin` |
+//! | connect with TLS or SASL | [`ClientConfig::security`] | |
 //!
 //! Records without a key use sticky partitioning (KIP-794).
 //!
@@ -41,8 +42,8 @@ pub use admin::{
     ConfigChange, ConfigEntry, ConfigResource, ConfigSynonym, ElectionType, FeatureRange,
     FeatureUpdate, FinalizedFeature, GroupDescription, GroupListing, GroupMember, LogDir,
     LogDirReplica, MemberToRemove, NewTopic, PartitionDescription, ProducerState,
-    QuorumDescription, QuorumReplica, Reassignment, ReplicaLog, TransactionDescription,
-    TransactionListing, UpgradeType,
+    QuorumDescription, QuorumReplica, QuotaEntity, Reassignment, ReplicaLog,
+    TransactionDescription, TransactionListing, UpgradeType,
 };
 pub use cluster::TopicError;
 pub use config::ClientConfig;
@@ -55,8 +56,10 @@ pub use group::{CommittedOffset, GroupError, GroupOffsets};
 pub use leaders::PartitionError;
 pub use metadata::{Metadata, Node, Partition, Topic, TopicPartition};
 pub use offsets::{IsolationLevel, ListedOffset, OffsetSpec};
+pub use ottla_access::{Acl, Operation, PatternType, Permission, ResourceType};
 pub use ottla_records::Codec;
-pub use ottla_types::{BrokerId, TopicId};
+pub use ottla_security::{ClientSecurity, Properties};
+pub use ottla_types::{BrokerId, ScramMechanism, TopicId};
 pub use ottla_wire::{ErrorCode, strays::StrayPartition};
 pub use producer::{
     Acks, ConfigError, Delivery, DeliveryError, Producer, ProducerConfig, ProducerRecord,

@@ -100,6 +100,8 @@ impl Cluster {
                     in_flight -= 1;
                     match received {
                         Some(Ok(response)) => return Ok(response),
+                        // Keep a rejected login, which explains more than an unreachable broker.
+                        Some(Err(_)) if matches!(last_error, RequestError::Authentication { .. }) => {}
                         Some(Err(error)) => last_error = error,
                         None => return Err(RequestError::Closed),
                     }

@@ -4,25 +4,65 @@ use std::{io::IoSlice, sync::Arc};
 
 use bytes::{Buf, Bytes, BytesMut};
 use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
-    net::tcp::{OwnedReadHalf, OwnedWriteHalf},
+    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
+    net::TcpStream,
     sync::mpsc,
+    time::Instant,
 };
 
+use ottla_security::{ClientSecurity, Stream};
 use ottla_wire::{Frame, next_frame, take_correlation_id};
 
-use super::{Outgoing, Shared};
+use super::{Outgoing, Shared, sasl};
+use crate::error::RequestError;
 
 /// Maximum number of queued requests that are written together.
 const ROUND_MAX: usize = 32;
 /// Maximum number of slices in one vectored write.
 const SLICES_MAX: usize = 64;
 
-/// Writes queued requests until the connection closes.
+pub(super) type Reader = Box<dyn AsyncRead + Send + Unpin>;
+pub(super) type Writer = Box<dyn AsyncWrite + Send + Unpin>;
+
+/// Opens a TCP connection and performs the TLS handshake, if any.
+pub(super) async fn connect(
+    address: &str,
+    security: &ClientSecurity,
+) -> Result<(Reader, Writer), RequestError> {
+    let connecting = async {
+        let socket = TcpStream::connect(address).await?;
+        // Disable Nagle's algorithm, because frames are always written whole.
+        socket.set_nodelay(true)?;
+        let (host, _) = address.rsplit_once(':').unwrap_or_default();
+        security.connect(host, socket).await
+    };
+    match connecting.await {
+        // Unlike the generic split, this one needs no lock.
+        Ok(Stream::Plain(socket)) => {
+            let (reader, writer) = socket.into_split();
+            Ok((Box::new(reader), Box::new(writer)))
+        }
+        Ok(stream) => {
+            let (reader, writer) = tokio::io::split(stream);
+            Ok((Box::new(reader), Box::new(writer)))
+        }
+        Err(error) => {
+            let (address, reason) = (address.to_owned(), error.to_string());
+            Err(match error.kind() {
+                std::io::ErrorKind::InvalidData => RequestError::Authentication { address, reason },
+                _ => RequestError::Connect { address, reason },
+            })
+        }
+    }
+}
+
+/// Writes queued requests until the connection closes. From `renew_at` on, logs in again first.
 pub(super) async fn write(
-    mut socket: OwnedWriteHalf,
+    mut socket: Writer,
     mut queue: mpsc::Receiver<Outgoing>,
     shared: Arc<Shared>,
+    security: ClientSecurity,
+    mut renew_at: Option<Instant>,
 ) {
     let mut round = Vec::with_capacity(ROUND_MAX);
     loop {
@@ -37,10 +77,17 @@ pub(super) async fn write(
             chunks.extend(outgoing.chunks);
             waiters.extend(outgoing.written);
         }
+        let writing = async {
+            if renew_at.is_some_and(|at| Instant::now() >= at) {
+                let login = sasl::log_in(&mut socket, &shared, &security).await;
+                renew_at = login.map_err(std::io::Error::other)?;
+            }
+            write_all(&mut socket, chunks).await
+        };
         let done = tokio::select! {
             biased;
             () = shared.ended.cancelled() => break,
-            done = write_all(&mut socket, chunks) => done,
+            done = writing => done,
         };
         if let Err(error) = done {
             for written in waiters {
@@ -56,7 +103,7 @@ pub(super) async fn write(
     shared.end("the client closed the connection");
 }
 
-async fn write_all(socket: &mut OwnedWriteHalf, chunks: Vec<Bytes>) -> std::io::Result<()> {
+pub(super) async fn write_all(socket: &mut Writer, chunks: Vec<Bytes>) -> std::io::Result<()> {
     let mut chunks = std::collections::VecDeque::from(chunks);
     while !chunks.is_empty() {
         let slices: Vec<IoSlice<'_>> = chunks
@@ -77,11 +124,11 @@ async fn write_all(socket: &mut OwnedWriteHalf, chunks: Vec<Bytes>) -> std::io::
             chunks.pop_front();
         }
     }
-    Ok(())
+    socket.flush().await
 }
 
 /// Reads responses until the connection closes.
-pub(super) async fn read(mut socket: OwnedReadHalf, limit_bytes: usize, shared: Arc<Shared>) {
+pub(super) async fn read(mut socket: Reader, limit_bytes: usize, shared: Arc<Shared>) {
     let reason = tokio::select! {
         biased;
         () = shared.ended.cancelled() => "the client closed the connection".to_owned(),
@@ -90,7 +137,7 @@ pub(super) async fn read(mut socket: OwnedReadHalf, limit_bytes: usize, shared: 
     shared.end(&reason);
 }
 
-async fn read_responses(socket: &mut OwnedReadHalf, limit_bytes: usize, shared: &Shared) -> String {
+async fn read_responses(socket: &mut Reader, limit_bytes: usize, shared: &Shared) -> String {
     let mut buffer = BytesMut::new();
     loop {
         match next_frame(&mut buffer, limit_bytes) {

@@ -106,6 +106,8 @@ pub(crate) fn api_name(key: i16) -> &'static str {
     names!(
         AddPartitionsToTxn AddOffsetsToTxn TxnOffsetCommit EndTxn WriteTxnMarkers
         ListTransactions DescribeTransactions
+        DescribeAcls CreateAcls DeleteAcls DescribeClientQuotas AlterClientQuotas
+        DescribeUserScramCredentials AlterUserScramCredentials
         Produce Fetch ListOffsets Metadata OffsetCommit OffsetFetch FindCoordinator JoinGroup
         Heartbeat LeaveGroup SyncGroup DescribeGroups ListGroups ApiVersions CreateTopics
         DeleteTopics DeleteRecords InitProducerId OffsetForLeaderEpoch DescribeConfigs
