@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 
-use crate::time::parse_duration;
+use crate::{command_config::CommandConfig, time::parse_duration};
 
 /// Description of the exit codes, appended to each command's help.
 pub const EXIT_CODES: &str = "\
@@ -14,17 +14,18 @@ Exit codes: 0 success, 1 failure, 2 invalid arguments, 3 not found or no match, 
 /// Options for connecting to the cluster.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Connection {
-    /// Comma-separated `HOST:PORT` list of bootstrap brokers
+    /// Comma-separated `HOST:PORT` list of bootstrap brokers (default: from --command-config, or localhost:9092)
     #[arg(
         long,
         short = 'b',
         env = "OTTLA_BOOTSTRAP",
-        default_value = "localhost:9092",
         value_name = "BROKERS",
         global = true,
         help_heading = "Connection"
     )]
-    pub(crate) bootstrap_server: String,
+    pub(crate) bootstrap_server: Option<String>,
+    #[command(flatten)]
+    pub(crate) config: CommandConfig,
     /// Request timeout, such as `10s` or `2m`
     #[arg(
         long,

@@ -210,6 +210,13 @@ const fn hint_for(code: ErrorCode) -> Option<&'static str> {
         ErrorCode::UnknownMemberId => {
             "the group has members: stop them first, `ottla group members` shows them"
         }
+        ErrorCode::TopicAuthorizationFailed
+        | ErrorCode::GroupAuthorizationFailed
+        | ErrorCode::ClusterAuthorizationFailed
+        | ErrorCode::TransactionalIdAuthorizationFailed => {
+            "an administrator can find the reason with `ottla acl check`"
+        }
+        ErrorCode::SecurityDisabled => "ACLs need authorizer.class.name on every node",
         ErrorCode::OffsetOutOfRange => "`ottla topic offsets` shows which offsets exist",
         ErrorCode::BrokerIdNotRegistered => "`ottla cluster describe` shows the brokers",
         _ => return None,

@@ -9,22 +9,27 @@
 //!
 //! Start with [`Command`], then [`run`].
 
+mod acl;
 mod arguments;
 mod batching;
 mod bench;
 mod clock;
 mod cluster;
+mod command_config;
 mod config;
 mod consume;
 mod dump_log;
 mod failure;
 mod group;
+mod healthcheck;
+mod http;
 mod items;
 #[cfg(test)]
 mod manual;
 mod output;
 mod pattern;
 mod produce;
+mod quota;
 mod run;
 mod scrub;
 mod session;
@@ -34,6 +39,7 @@ mod text;
 mod time;
 mod topic;
 mod transaction;
+mod user;
 
 pub use arguments::EXIT_CODES;
 pub use run::{Command, run};

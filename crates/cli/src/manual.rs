@@ -10,7 +10,8 @@ const HEAD: &str = "\
 # Command line
 
 The `ottla` binary contains both the server and the client commands described here. The commands \
-work with any Kafka-compatible cluster over a PLAINTEXT listener. Set the bootstrap brokers with \
+work with any Kafka-compatible cluster. `--command-config` names a Kafka client properties file, \
+of which the TLS and SASL settings, `bootstrap.servers` and `client.id` are used. Set the bootstrap brokers with \
 `-b` or `OTTLA_BOOTSTRAP`. Results are printed as tables, or as JSON with `-o json`; messages go \
 to standard error.
 

@@ -5,9 +5,9 @@ use std::process::ExitCode;
 use clap::Subcommand;
 
 use crate::{
-    bench, cluster, config, consume, dump_log,
+    acl, bench, cluster, config, consume, dump_log,
     failure::{Failure, Outcome},
-    group, produce, scrub, stray, topic, transaction,
+    group, healthcheck, produce, quota, scrub, stray, topic, transaction, user,
 };
 
 /// The client commands of `ottla`.
@@ -27,6 +27,14 @@ pub enum Command {
     Config(config::ConfigArguments),
     /// Inspect brokers, the controller quorum, log directories and features
     Cluster(cluster::ClusterArguments),
+    /// Manage SCRAM users
+    User(user::UserArguments),
+    /// List, add, delete and test ACLs
+    Acl(acl::AclArguments),
+    /// Manage client quotas
+    Quota(quota::QuotaArguments),
+    /// Check a node's health endpoint (exit code 0 on HTTP 200)
+    Healthcheck(healthcheck::HealthcheckArguments),
     /// Measure throughput and latency
     Bench(Box<bench::BenchArguments>),
     /// Print and verify log segments, indexes and snapshots
@@ -54,6 +62,7 @@ fn execute(command: Command) -> Outcome {
     let command = match command {
         Command::DumpLog(arguments) => return dump_log::run(&arguments),
         Command::Scrub(arguments) => return scrub::run(&arguments),
+        Command::Healthcheck(arguments) => return healthcheck::run(&arguments),
         other => other,
     };
     let workers = match &command {
@@ -74,6 +83,10 @@ fn execute(command: Command) -> Outcome {
             Command::Transaction(arguments) => transaction::run(arguments).await,
             Command::Config(arguments) => config::run(arguments).await,
             Command::Cluster(arguments) => cluster::run(arguments).await,
+            Command::User(arguments) => user::run(arguments).await,
+            Command::Acl(arguments) => acl::run(arguments).await,
+            Command::Quota(arguments) => quota::run(arguments).await,
+            Command::Healthcheck(arguments) => healthcheck::run(&arguments),
             Command::Stray(arguments) => stray::run(arguments).await,
             Command::Bench(arguments) => bench::run(*arguments).await,
             Command::DumpLog(arguments) => dump_log::run(&arguments),

@@ -4,17 +4,18 @@
 //! the command reads the files itself.
 
 mod directory;
-mod http;
 mod live;
 
-use std::path::PathBuf;
+use std::{path::PathBuf, time::Duration};
 
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 
 use crate::{
     arguments::Format,
+    command_config::CommandConfig,
     failure::{Failure, Outcome},
+    http::HttpClient,
 };
 
 const EXAMPLES: &str = "\
@@ -54,12 +55,19 @@ pub struct ScrubArguments {
     /// Output format
     #[arg(long, short = 'o', value_enum, default_value_t = Format::Table)]
     output: Format,
+    #[command(flatten)]
+    config: CommandConfig,
 }
 
 pub(crate) fn run(arguments: &ScrubArguments) -> Outcome {
     match &arguments.data_dir {
         Some(directory) => directory::scrub(directory, arguments.output),
-        None => live::scrub(&arguments.http, !arguments.status, arguments.output),
+        None => live::scrub(
+            &HttpClient::new(&arguments.config, Duration::from_secs(5))?,
+            &arguments.http,
+            !arguments.status,
+            arguments.output,
+        ),
     }
 }
 

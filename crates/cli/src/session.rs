@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ottla_client::{Admin, ClientConfig};
+use ottla_client::{Admin, AdminError, ClientConfig, RequestError};
 
 use crate::{
     arguments::{Common, Connection, Format},
@@ -43,10 +43,14 @@ impl Session {
     async fn connect(&self) -> Outcome {
         let found = self.admin.connect(CONNECT_TIMEOUT).await;
         found.map_err(|error| {
+            if let AdminError::Request(RequestError::Authentication { .. }) = error {
+                return Failure::from(error)
+                    .hint("check the settings in the --command-config file");
+            }
             let message = format!("no broker responded at {}: {error}", self.bootstrap);
             Failure::failed(message).hint(
-                "is the cluster up? Set its address with -b HOST:PORT or OTTLA_BOOTSTRAP; the \
-                 listener must be PLAINTEXT: TLS and SASL are not supported yet",
+                "is the cluster up? Set its address with -b HOST:PORT or OTTLA_BOOTSTRAP; a \
+                 listener with TLS or SASL needs matching settings in --command-config",
             )
         })
     }
@@ -54,15 +58,27 @@ impl Session {
 
 /// Builds the client config shared by admin clients, producers and consumers.
 pub(crate) fn client_config(connection: &Connection) -> Outcome<ClientConfig> {
-    let mut config = ClientConfig::new(brokers(&connection.bootstrap_server)?);
-    config.client_id = "ottla-cli".to_owned();
+    let (properties, security) = connection.config.load()?;
+    let list = connection
+        .bootstrap_server
+        .as_deref()
+        .or(properties.get("bootstrap.servers"));
+    let mut config = ClientConfig::new(brokers(
+        list.unwrap_or("localhost"),
+        security.protocol().name(),
+    )?);
+    config.security = security;
+    config.client_id = properties
+        .get("client.id")
+        .unwrap_or("ottla-cli")
+        .to_owned();
     config.request_timeout = connection.timeout;
     config.connect_timeout = connection.timeout.min(config.connect_timeout);
     Ok(config)
 }
 
-/// Parses a comma-separated `HOST[:PORT]` list. The default port is 9092.
-fn brokers(list: &str) -> Outcome<Vec<String>> {
+/// Parses a comma-separated `[PROTOCOL://]HOST[:PORT]` list. The default port is 9092.
+fn brokers(list: &str, protocol: &str) -> Outcome<Vec<String>> {
     let entries = list.split(',').map(str::trim);
     let entries: Vec<&str> = entries.filter(|entry| !entry.is_empty()).collect();
     if entries.is_empty() {
@@ -70,24 +86,26 @@ fn brokers(list: &str) -> Outcome<Vec<String>> {
             Failure::usage("the bootstrap list is empty").hint("for example -b localhost:9092")
         );
     }
-    entries.into_iter().map(broker).collect()
+    entries
+        .into_iter()
+        .map(|entry| broker(entry, protocol))
+        .collect()
 }
 
-fn broker(entry: &str) -> Outcome<String> {
+fn broker(entry: &str, configured: &str) -> Outcome<String> {
     let invalid = |reason: &str| {
         Failure::usage(format!("invalid broker address {entry:?}: {reason}"))
             .hint("HOST:PORT, for example localhost:9092 or [::1]:9092")
     };
     let address = match entry.split_once("://") {
         None => entry,
-        Some((protocol, address)) if protocol.eq_ignore_ascii_case("plaintext") => address,
+        Some((protocol, address)) if protocol.eq_ignore_ascii_case(configured) => address,
         Some((protocol, _)) => {
             let protocol = protocol.to_ascii_uppercase();
             return Err(Failure::usage(format!(
-                "{entry}: {protocol} is not supported, only PLAINTEXT; there is no TLS and no \
-                 SASL yet"
+                "{entry}: the security protocol is {configured}, not {protocol}"
             ))
-            .hint("use the HOST:PORT of a PLAINTEXT listener"));
+            .hint("configure TLS and SASL in a --command-config file"));
         }
     };
     if address.contains(['/', '@', ' ']) {
@@ -122,18 +140,19 @@ mod tests {
 
     #[test]
     fn brokers_are_hosts_with_ports() {
-        let parsed = brokers("a:1, b ,[::1]:3,::1,PLAINTEXT://c:4,").unwrap();
+        let parsed = brokers("a:1, b ,[::1]:3,::1,PLAINTEXT://c:4,", "PLAINTEXT").unwrap();
         assert_eq!(parsed, ["a:1", "b:9092", "[::1]:3", "[::1]:9092", "c:4"]);
         for invalid in ["", ",", ":9092", "a:b", "a:0", "a:99999", "a/b", "u@h:1"] {
-            assert!(brokers(invalid).is_err(), "{invalid}");
+            assert!(brokers(invalid, "PLAINTEXT").is_err(), "{invalid}");
         }
     }
 
     #[test]
-    fn tls_and_sasl_addresses_are_rejected() {
+    fn an_address_must_match_the_security_protocol() {
+        assert_eq!(brokers("ssl://h:1", "SSL").unwrap(), ["h:1"]);
         for listener in ["SSL://h:9093", "sasl_ssl://h:9093", "https://h"] {
-            let failure = brokers(listener).unwrap_err();
-            assert!(failure.message.contains("TLS"), "{failure}");
+            let failure = brokers(listener, "PLAINTEXT").unwrap_err();
+            assert!(failure.to_string().contains("TLS"), "{failure}");
         }
     }
 }

@@ -4,10 +4,11 @@ use std::{thread::sleep, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
-use super::{bar, http::request_json, verdict};
+use super::{bar, verdict};
 use crate::{
     arguments::Format,
     failure::{Failure, Outcome},
+    http::HttpClient,
     output::{Columns, print, print_json},
     text::show_bytes,
 };
@@ -57,7 +58,7 @@ struct Row {
     error: Option<String>,
 }
 
-pub(super) fn scrub(nodes: &[String], start: bool, format: Format) -> Outcome {
+pub(super) fn scrub(client: &HttpClient, nodes: &[String], start: bool, format: Format) -> Outcome {
     let method = if start { "POST" } else { "GET" };
     let mut rows: Vec<Row> = nodes
         .iter()
@@ -67,12 +68,12 @@ pub(super) fn scrub(nodes: &[String], start: bool, format: Format) -> Outcome {
                 status: None,
                 error: None,
             };
-            row.update(request_json(node, method, "/scrub"));
+            row.update(client.request_json(node, method, "/scrub"));
             row
         })
         .collect();
     if start {
-        wait(&mut rows);
+        wait(client, &mut rows);
     }
     if rows.iter().all(|row| row.error.is_some()) {
         let reason = rows.iter().find_map(|row| row.error.clone());
@@ -117,7 +118,7 @@ impl Row {
 }
 
 /// Polls the brokers until each has finished its scrub or stopped responding.
-fn wait(rows: &mut [Row]) {
+fn wait(client: &HttpClient, rows: &mut [Row]) {
     let bar = bar(0);
     let mut failures = vec![0; rows.len()];
     while rows.iter().any(Row::is_reading) {
@@ -126,7 +127,7 @@ fn wait(rows: &mut [Row]) {
             if !row.is_reading() {
                 continue;
             }
-            row.update(request_json(&row.node, "GET", "/scrub"));
+            row.update(client.request_json(&row.node, "GET", "/scrub"));
             *failures = if row.error.is_some() {
                 *failures + 1
             } else {
