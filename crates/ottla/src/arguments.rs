@@ -8,6 +8,8 @@ const EXAMPLES: &str = "\
 Examples:
   ottla dev
       run three nodes with temporary data; clients connect to localhost:9092
+  ottla dev --secure
+      the same with TLS, SCRAM and ACLs; prints the client settings
   ottla dev --brokers 1 --data-dir ./data --port 19092
       run one node and keep its data
   ottla server --config server.properties
@@ -74,10 +76,14 @@ pub(crate) enum Command {
     Server(ServerArguments),
     /// Run a whole cluster in one process, for development
     Dev(DevArguments),
+    /// Generate certificates, users and settings for a secured development cluster
+    ///
+    /// Prints the client settings. Running it again keeps the authority and the passwords, and renews
+    /// the nodes' certificate.
+    DevCredentials(CredentialsArguments),
     /// Print the configuration reference as Markdown
     ConfigDocs,
-    /// Check a node's health endpoint (exit code 0 on HTTP 200)
-    Healthcheck(HealthcheckArguments),
+
     #[command(flatten)]
     Client(ottla_cli::Command),
     /// Print a shell completion script
@@ -122,19 +128,29 @@ pub(crate) struct DevArguments {
     /// HTTP port of the first node
     #[arg(long, default_value_t = 8080)]
     pub(crate) http_port: u16,
+    /// Require TLS, SCRAM and ACLs, with generated certificates and passwords
+    #[arg(long)]
+    pub(crate) secure: bool,
     /// Set a config key on every node (repeatable)
     #[arg(long = "override", value_name = "KEY=VALUE")]
     pub(crate) overrides: Vec<String>,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct HealthcheckArguments {
-    /// URL of the health endpoint
-    #[arg(long, default_value = "http://127.0.0.1:8080/readyz")]
-    pub(crate) url: String,
-    /// Request timeout in milliseconds
-    #[arg(long, default_value_t = 2000, value_name = "MS")]
-    pub(crate) timeout_ms: u64,
+pub(crate) struct CredentialsArguments {
+    /// Directory for the generated files
+    pub(crate) directory: PathBuf,
+    /// Comma-separated names of the listeners that use SASL_SSL
+    #[arg(
+        long,
+        default_value = "SASL_SSL",
+        value_delimiter = ',',
+        value_name = "NAMES"
+    )]
+    pub(crate) listeners: Vec<String>,
+    /// Comma-separated host names for the nodes' certificate, in addition to localhost
+    #[arg(long, value_delimiter = ',', value_name = "NAMES")]
+    pub(crate) hosts: Vec<String>,
 }
 
 #[cfg(test)]

@@ -1,13 +1,13 @@
 //! Dispatches each subcommand to its implementation and converts the result to an exit code.
 
-use std::{io::Write as _, process::ExitCode, sync::Arc, time::Duration};
+use std::{io::Write as _, process::ExitCode, sync::Arc};
 
 use anyhow::{Context as _, Result};
 use clap::CommandFactory as _;
-use ottla_server::{DevOptions, ExitReason, Loggers, healthcheck, run_dev, run_server};
+use ottla_server::{DevCredentials, DevOptions, ExitReason, Loggers, run_dev, run_server};
 
 use crate::{
-    arguments::{Arguments, Command, CompletionArguments, DevArguments, HealthcheckArguments},
+    arguments::{Arguments, Command, CompletionArguments, DevArguments},
     logging,
 };
 
@@ -22,11 +22,23 @@ pub(crate) fn run(arguments: Arguments) -> ExitCode {
                 .and_then(|loggers| run_dev_cluster(dev, loggers));
             exit(&result.unwrap_or_else(|error| ExitReason::Start(format!("{error:#}"))))
         }
+        Command::DevCredentials(arguments) => {
+            let directory = &arguments.directory;
+            match DevCredentials::generate(directory, &arguments.listeners, &arguments.hosts) {
+                Ok(credentials) => {
+                    print!("{}", credentials.java);
+                    ExitCode::SUCCESS
+                }
+                Err(error) => exit(&ExitReason::Start(format!(
+                    "{}: {error}",
+                    directory.display()
+                ))),
+            }
+        }
         Command::ConfigDocs => {
             print!("{}", ottla_config::configuration_markdown());
             ExitCode::SUCCESS
         }
-        Command::Healthcheck(check) => run_healthcheck(&check),
         Command::Client(client) => match logging::start_for_client(&arguments.logging) {
             Ok(()) => ottla_cli::run(client),
             Err(error) => exit(&ExitReason::Config(format!("{error:#}"))),
@@ -82,7 +94,17 @@ fn run_dev_cluster(arguments: DevArguments, loggers: Arc<dyn Loggers>) -> Result
     } else {
         "kept"
     };
+    let generate = || DevCredentials::generate(&data_dir, &["SASL_SSL".to_owned()], &[]);
+    let credentials = arguments
+        .secure
+        .then(generate)
+        .transpose()
+        .context("generate credentials")?;
+    let scheme = if arguments.secure { "https" } else { "http" };
     let options = DevOptions {
+        security: credentials
+            .as_ref()
+            .map(|credentials| credentials.server.clone()),
         brokers: arguments.brokers,
         data_dir,
         port: arguments.port,
@@ -92,21 +114,15 @@ fn run_dev_cluster(arguments: DevArguments, loggers: Arc<dyn Loggers>) -> Result
     let http_port = options.http_port;
     let reason = run_dev(&options, loggers, &|bootstrap| {
         println!("bootstrap.servers={bootstrap}");
-        println!("metrics: http://127.0.0.1:{http_port}/metrics");
+        if let Some(credentials) = &credentials {
+            print!("{}", credentials.librdkafka);
+            println!(
+                "ottla and Java clients: export OTTLA_COMMAND_CONFIG={path}/client.properties"
+            );
+            println!("librdkafka clients: kcat -F {path}/librdkafka.properties");
+        }
+        println!("metrics: {scheme}://127.0.0.1:{http_port}/metrics");
         println!("data: {path} ({kept}); stop with ctrl-c");
     });
     Ok(reason)
-}
-
-fn run_healthcheck(arguments: &HealthcheckArguments) -> ExitCode {
-    match healthcheck(&arguments.url, Duration::from_millis(arguments.timeout_ms)) {
-        Ok(body) => {
-            print!("{body}");
-            ExitCode::SUCCESS
-        }
-        Err(error) => {
-            eprintln!("ottla: {error}");
-            ExitCode::FAILURE
-        }
-    }
 }
