@@ -75,6 +75,8 @@ pub struct BrokerConfig {
     pub files: Arc<dyn Files>,
     /// Node id and `host:port` of every configured controller; bootstrap servers have no id.
     pub controllers: Vec<(Option<BrokerId>, String)>,
+    /// The security protocols and credentials for connections to other nodes.
+    pub connectors: ottla_link::Connectors,
     /// Advertised addresses of the Kafka listeners.
     pub endpoints: Vec<Endpoint>,
     /// Advertised `host:port` of the replication service.
@@ -143,6 +145,7 @@ impl BrokerConfig {
             log_dir,
             files: Arc::new(OsFiles),
             controllers,
+            connectors: ottla_link::Connectors::default(),
             endpoints: Vec::new(),
             replication_address,
             rack: None,

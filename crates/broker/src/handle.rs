@@ -105,6 +105,12 @@ impl BrokerHandle {
         self.shared.image.load_full()
     }
 
+    /// Returns the connector for gRPC calls to `broker.replication_address`.
+    #[must_use]
+    pub fn connector(&self, broker: &ottla_metadata::BrokerRecord) -> &ottla_rpc::Connector {
+        self.shared.link.connectors().for_broker(broker)
+    }
+
     /// Subscribes to the metadata image's index, which changes with every update.
     #[must_use]
     pub fn image_changes(&self) -> watch::Receiver<u64> {

@@ -68,7 +68,9 @@ pub use confirm::CONFIRMATION_WAIT;
 pub use handle::BrokerHandle;
 pub use lifecycle::Broker;
 pub use metrics::{BrokerMetrics, CleanerGauges, Counter, CounterValues, MetricsSnapshot};
-pub use ottla_link::{ControllerError, QuorumDescription, QuorumReplica, check_cluster};
+pub use ottla_link::{
+    Connectors, ControllerError, QuorumDescription, QuorumReplica, check_cluster,
+};
 pub use ottla_storage::{
     AbortedTransaction, ActiveProducer, LogConfig, LogSlice, Stray, without_waiting,
 };

@@ -3,7 +3,7 @@
 use std::{io, sync::Arc, thread::JoinHandle, time::Duration};
 
 use futures::{FutureExt as _, Stream, StreamExt as _};
-use tokio::{net::TcpStream, task::spawn_blocking};
+use tokio::task::spawn_blocking;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 use tracing::{error, info};
@@ -82,7 +82,7 @@ impl Broker {
     /// Serves replication and the given gRPC `services` on the connections of other brokers.
     pub fn serve_peers(
         &self,
-        connections: impl Stream<Item = TcpStream> + Send + 'static,
+        connections: impl Stream<Item = ottla_rpc::Connection> + Send + 'static,
         services: Routes,
     ) {
         let streams = Arc::clone(&self.parts.peers.streams);
@@ -179,12 +179,12 @@ async fn recover_with_retries(parts: Arc<Parts>) -> Option<Recovered> {
 async fn serve_replication(
     streams: Arc<FollowerStreams>,
     services: Routes,
-    followers: impl Stream<Item = TcpStream> + Send + 'static,
+    followers: impl Stream<Item = ottla_rpc::Connection> + Send + 'static,
 ) {
     let service = ReplicateService::new(ReplicationService { streams }, FOLLOWER_MESSAGE_BYTES_MAX);
     // The listener closes before the broker stops; open replica streams must outlive it.
     let incoming = followers
-        .map(|stream| io::Result::Ok(ottla_rpc::Connection::from(stream)))
+        .map(io::Result::Ok)
         .chain(futures::stream::pending());
     let server = tonic::transport::Server::builder()
         .initial_stream_window_size(HTTP2_WINDOW_BYTES)

@@ -29,6 +29,7 @@ pub(crate) fn new_link(
         controllers: config.controllers.clone(),
         heartbeat_interval_ms: config.heartbeat_interval_ms,
         session_timeout_ms: config.session_timeout_ms,
+        connectors: config.connectors.clone(),
     };
     let host = LinkHost {
         router: Arc::clone(router),

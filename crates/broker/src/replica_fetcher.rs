@@ -251,14 +251,24 @@ impl Fetchers {
         lane: u32,
         target: &Target,
     ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
-        let channel = ottla_rpc::endpoint(&target.address)?
-            .connect_timeout(CONNECT_TIMEOUT)
-            .http2_keep_alive_interval(Duration::from_secs(2))
-            .keep_alive_timeout(Duration::from_secs(2))
-            .initial_stream_window_size(HTTP2_WINDOW_BYTES)
-            .initial_connection_window_size(HTTP2_WINDOW_BYTES)
-            .max_frame_size(HTTP2_FRAME_BYTES_MAX)
-            .connect()
+        let connector = {
+            let image = self.controller_link.metadata().load();
+            let leader = image
+                .brokers
+                .get(&link.leader)
+                .ok_or("the leader is not registered")?;
+            self.controller_link.connectors().for_broker(leader)
+        };
+        let channel = connector
+            .connect(&target.address, |endpoint| {
+                endpoint
+                    .connect_timeout(CONNECT_TIMEOUT)
+                    .http2_keep_alive_interval(Duration::from_secs(2))
+                    .keep_alive_timeout(Duration::from_secs(2))
+                    .initial_stream_window_size(HTTP2_WINDOW_BYTES)
+                    .initial_connection_window_size(HTTP2_WINDOW_BYTES)
+                    .max_frame_size(HTTP2_FRAME_BYTES_MAX)
+            })
             .await?;
         let out = Arc::new(SendQueue::new(lane));
         let hello = self.hello(link.leader, lane, target);

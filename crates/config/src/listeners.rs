@@ -42,6 +42,8 @@ pub struct Listeners {
     pub controller: (String, SecurityProtocol),
     /// Host and port of the HTTP endpoints; `None` if HTTP is disabled.
     pub http: Option<(String, u16)>,
+    /// Name and protocol of the listener whose certificate and users HTTP shares, if any.
+    pub http_security: Option<(String, SecurityProtocol)>,
 }
 
 impl Listeners {
@@ -88,6 +90,7 @@ impl Listeners {
             inter_broker,
             controllers,
             http: keys.http()?,
+            http_security: keys.http_security(&protocols)?,
         })
     }
 }
@@ -295,6 +298,24 @@ impl Keys<'_> {
             return Err(self.error(key, reason));
         }
         Ok(listener.name.clone())
+    }
+
+    fn http_security(
+        &self,
+        protocols: &BTreeMap<String, SecurityProtocol>,
+    ) -> Result<Option<(String, SecurityProtocol)>, ConfigError> {
+        const KEY: &str = "http.security.listener.name";
+        let Some(name) = self.text(KEY).map(str::to_ascii_uppercase) else {
+            return Ok(None);
+        };
+        let unknown = || {
+            self.error(
+                KEY,
+                format!("{name} is not in listener.security.protocol.map"),
+            )
+        };
+        let protocol = *protocols.get(&name).ok_or_else(unknown)?;
+        Ok(Some((name, protocol)))
     }
 
     fn http(&self) -> Result<Option<(String, u16)>, ConfigError> {

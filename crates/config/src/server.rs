@@ -99,6 +99,10 @@ pub struct NetworkConfig {
     pub queued_max_request_bytes: Option<usize>,
     /// `ottla.connection.requests.max`.
     pub connection_requests_max: usize,
+    /// `ottla.peer.connections.max`.
+    pub peer_connections_max: usize,
+    /// `http.metrics.public`.
+    pub http_metrics_public: bool,
     /// `fetch.max.bytes`.
     pub fetch_max_bytes: usize,
     /// `max.incremental.fetch.session.cache.slots`.

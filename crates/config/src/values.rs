@@ -258,6 +258,8 @@ impl Values<'_> {
             connection_limits: ConnectionLimits::read(|key| self.text(key).unwrap_or_default()),
             queued_max_request_bytes: self.limit("queued.max.request.bytes"),
             connection_requests_max: self.number("ottla.connection.requests.max"),
+            peer_connections_max: self.number("ottla.peer.connections.max"),
+            http_metrics_public: self.flag("http.metrics.public"),
             fetch_max_bytes: self.number("fetch.max.bytes"),
             max_incremental_fetch_session_cache_slots: self
                 .number("max.incremental.fetch.session.cache.slots"),

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
+use ottla_rpc::Connector;
 use ottla_types::BrokerId;
 
 /// One entry of `controller.quorum.voters`.
@@ -22,6 +23,8 @@ pub struct ControllerConfig {
     pub node_id: BrokerId,
     /// The value of `controller.quorum.voters`.
     pub voters: Vec<Voter>,
+    /// The security protocol and credentials for connections to the other voters.
+    pub connector: Connector,
     /// The parent directory of `__cluster_metadata`.
     pub data_dir: PathBuf,
     /// The expected `cluster.id`. If unset, an id is generated when the quorum first forms.
@@ -104,6 +107,7 @@ impl ControllerConfig {
             node_id,
             voters,
             data_dir,
+            connector: Connector::default(),
             cluster_id: None,
             session_timeout: Duration::from_millis(2_000),
             session_grace: Duration::from_millis(250),

@@ -4,11 +4,11 @@
 //! cannot make the leader appear dead.
 
 use std::{
-    net::TcpListener,
     sync::{Arc, OnceLock, atomic::AtomicU64},
     time::Duration,
 };
 
+use futures::StreamExt as _;
 use tokio::{
     runtime::Runtime,
     sync::{oneshot, watch},
@@ -29,6 +29,7 @@ use crate::{
     formation::Formation,
     handle::ControllerHandle,
     leadership::Leadership,
+    listener::{ControllerListener, Incoming, accept_all},
     peers::{MESSAGE_BYTES_MAX, Peers},
     raft::{Probe, Quorum, QuorumStartError, RaftService, ReplicaKey, StoreError, open_disk},
     service::{ControllerService, proposal_permits},
@@ -108,7 +109,7 @@ struct Parts {
 }
 
 impl Controller {
-    /// Starts a controller that serves `listener`. Returns once its store is open; it forms or
+    /// Starts a controller that serves `listeners`. Returns once its store is open; it forms or
     /// joins the quorum in the background, see [`ControllerHandle::wait_formed`].
     ///
     /// # Errors
@@ -116,20 +117,20 @@ impl Controller {
     #[inline(never)]
     pub fn start(
         config: ControllerConfig,
-        listener: TcpListener,
+        listeners: Vec<ControllerListener>,
         shutdown: CancellationToken,
     ) -> futures::future::BoxFuture<'static, Result<Controller, StartError>> {
         // Box the future, because an `async fn` would recompile openraft in the calling crate.
-        Box::pin(Controller::launch(config, listener, shutdown))
+        Box::pin(Controller::launch(config, listeners, shutdown))
     }
 
     async fn launch(
         config: ControllerConfig,
-        listener: TcpListener,
+        listeners: Vec<ControllerListener>,
         shutdown: CancellationToken,
     ) -> Result<Controller, StartError> {
         config.check().map_err(StartError::Config)?;
-        listener.set_nonblocking(true)?;
+
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(2)
             // With an unresponsive DNS server, each pending host name blocks one of these threads.
@@ -142,7 +143,7 @@ impl Controller {
         let (done, started) = oneshot::channel();
         if let Some(runtime) = &threads.0 {
             runtime.spawn(async move {
-                let _ = done.send(assemble(config, listener, shutdown).await);
+                let _ = done.send(assemble(config, listeners, shutdown).await);
             });
         }
         let result = started.await.unwrap_or_else(|_| {
@@ -216,9 +217,10 @@ impl Parts {
 
 async fn assemble(
     config: ControllerConfig,
-    listener: TcpListener,
+    listeners: Vec<ControllerListener>,
     outer: CancellationToken,
 ) -> Result<(Parts, ControllerHandle), StartError> {
+    let incoming = accept_all(listeners)?;
     let shutdown = outer.child_token();
     let tasks = TaskTracker::new();
     let disk = open_disk(&config.data_dir.join(STORE_DIRECTORY), config.node_id).await?;
@@ -229,7 +231,12 @@ async fn assemble(
     };
     let cluster_id = Arc::new(OnceLock::new());
     let cluster = Arc::new(Cluster::new(cluster_id.clone()));
-    let peers = Arc::new(Peers::new(me, &config.voters, cluster_id.clone()));
+    let peers = Arc::new(Peers::new(
+        me,
+        &config.voters,
+        cluster_id.clone(),
+        config.connector.clone(),
+    ));
     let quorum = Quorum::start(
         &config,
         disk,
@@ -250,7 +257,7 @@ async fn assemble(
     tracing::info!(replica = %me, cluster_id = peers.cluster_id(), "controller starts");
     Ok(wire(
         &config,
-        listener,
+        incoming,
         Wiring {
             quorum,
             cluster,
@@ -271,7 +278,7 @@ struct Wiring {
 
 fn wire(
     config: &ControllerConfig,
-    listener: TcpListener,
+    incoming: Incoming,
     wiring: Wiring,
 ) -> (Parts, ControllerHandle) {
     let Wiring {
@@ -367,7 +374,7 @@ fn wire(
         shutdown: shutdown.clone(),
         rejections: rejections.clone(),
     };
-    tasks.spawn(serve(listener, raft, brokers, shutdown.clone()));
+    tasks.spawn(serve(incoming, raft, brokers, shutdown.clone()));
 
     let handle = ControllerHandle {
         quorum: quorum.clone(),
@@ -394,18 +401,11 @@ fn wire(
 }
 
 async fn serve(
-    listener: TcpListener,
+    incoming: Incoming,
     raft: RaftService,
     brokers: ControllerService,
     shutdown: CancellationToken,
 ) {
-    let listener = match tokio::net::TcpListener::from_std(listener) {
-        Ok(listener) => listener,
-        Err(error) => {
-            tracing::error!(%error, "cannot serve the controller listener");
-            return;
-        }
-    };
     let peers = raft.peers.clone();
     let old_brokers = ottla_rpc::RejectOldBrokers(move || peers.incompatible("a broker"));
     let raft = RaftServer::new(raft)
@@ -422,7 +422,7 @@ async fn serve(
         .add_service(raft)
         .add_service(old_brokers)
         .add_service(brokers);
-    let incoming = ottla_rpc::incoming(listener);
+    let incoming = incoming.map(std::io::Result::Ok);
     let serving = server.serve_with_incoming_shutdown(incoming, shutdown.cancelled());
     tokio::pin!(serving);
     let drained = async {

@@ -8,11 +8,11 @@ use std::{
     convert::Infallible,
     future::{Ready, ready},
     io,
-    net::TcpListener,
     task::{Context, Poll},
     time::Duration,
 };
 
+use futures::StreamExt as _;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::{
@@ -25,8 +25,13 @@ use tonic::{
     transport::Server,
 };
 
-use ottla_rpc::raft::{IdentifyRequest, raft_client::RaftClient};
+use ottla_rpc::{
+    Connector,
+    raft::{IdentifyRequest, raft_client::RaftClient},
+};
 use ottla_types::BrokerId;
+
+use crate::listener::{ControllerListener, accept_all};
 
 const NODE_ID: &str = "ottla-node-id";
 /// A random number by which a process recognizes itself, even if another has the same node id.
@@ -48,14 +53,15 @@ pub struct Discovered {
 }
 
 /// Waits until every `host:port` has reported its node id, and meanwhile reports `node_id` on
-/// `listener`, which must be non-blocking. The results are in the order of `addresses`.
+/// `listeners`. The results are in the order of `addresses`.
 /// A controller that is discovering too counts only if it has the same `list_checksum`.
 ///
 /// # Errors
 /// If the listener cannot be served.
 pub async fn discover(
     node_id: BrokerId,
-    listener: &TcpListener,
+    listeners: Vec<ControllerListener>,
+    connector: &Connector,
     addresses: &[String],
     list_checksum: u32,
 ) -> io::Result<Vec<Discovered>> {
@@ -64,11 +70,13 @@ pub async fn discover(
         process_id: rand::random(),
         list_checksum,
     };
-    let incoming = ottla_rpc::incoming(tokio::net::TcpListener::from_std(listener.try_clone()?)?);
+    let incoming = accept_all(listeners)?.map(io::Result::Ok);
     let done = CancellationToken::new();
     let serving = Server::builder().serve_with_incoming_shutdown(me, incoming, done.cancelled());
     let mut serving = std::pin::pin!(serving);
-    let calls = addresses.iter().map(|address| me.wait_for(address));
+    let calls = addresses
+        .iter()
+        .map(|address| me.wait_for(connector, address));
     let found = tokio::select! {
         found = futures::future::join_all(calls) => found,
         _ = &mut serving => return Err(io::Error::other("the controller listener failed")),
@@ -87,14 +95,15 @@ struct Responder {
 }
 
 impl Responder {
-    async fn wait_for(self, address: &str) -> Discovered {
+    async fn wait_for(self, connector: &Connector, address: &str) -> Discovered {
         let mut warn_at = Instant::now() + FIRST_WARNING;
         loop {
-            let error = match tokio::time::timeout(CALL_TIMEOUT, self.identify(address)).await {
-                Ok(Ok(found)) => return found,
-                Ok(Err(status)) => status.message().to_owned(),
-                Err(elapsed) => elapsed.to_string(),
-            };
+            let error =
+                match tokio::time::timeout(CALL_TIMEOUT, self.identify(connector, address)).await {
+                    Ok(Ok(found)) => return found,
+                    Ok(Err(status)) => status.message().to_owned(),
+                    Err(elapsed) => elapsed.to_string(),
+                };
             if Instant::now() >= warn_at {
                 tracing::warn!(address, error, "waiting for a bootstrap controller");
                 warn_at = Instant::now() + WARN_INTERVAL;
@@ -103,18 +112,16 @@ impl Responder {
         }
     }
 
-    async fn identify(self, address: &str) -> Result<Discovered, Status> {
-        let endpoint = ottla_rpc::endpoint(address)
+    async fn identify(self, connector: &Connector, address: &str) -> Result<Discovered, Status> {
+        let channel = connector
+            .connect_lazy(address, |endpoint| endpoint)
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
         let request = IdentifyRequest {
             node_id: self.node_id.get(),
             protocol_version: ottla_rpc::PROTOCOL_VERSION,
             ..IdentifyRequest::default()
         };
-        let status = match RaftClient::new(endpoint.connect_lazy())
-            .identify(request)
-            .await
-        {
+        let status = match RaftClient::new(channel).identify(request).await {
             Ok(reply) => {
                 return Ok(Discovered {
                     node_id: BrokerId(reply.get_ref().node_id),

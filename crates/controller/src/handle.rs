@@ -107,6 +107,21 @@ impl ControllerHandle {
         self.cluster.read(|image, _| image.cluster_id.clone())
     }
 
+    /// Calls `read` with the applied metadata. Applying entries blocks until it returns.
+    pub fn with_image<T>(&self, read: impl FnOnce(&ottla_metadata::Image) -> T) -> T {
+        self.cluster.read(|image, _| read(image))
+    }
+
+    /// Returns whether this controller knows a leader and has applied its whole log.
+    #[must_use]
+    pub fn is_caught_up(&self) -> bool {
+        let state = self.quorum.state();
+        state.leader.is_some()
+            && state.applied >= state.last_log.map(|id| id.index)
+            && !self.quorum.is_stale()
+            && self.cluster_id().is_some()
+    }
+
     /// Waits until the cluster is bootstrapped and returns its id.
     pub async fn wait_formed(&self) -> Option<String> {
         let mut index = self.cluster.index_changes();

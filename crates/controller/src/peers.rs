@@ -17,7 +17,7 @@ use tonic::{
 
 use ottla_metadata::sessions::Dial;
 use ottla_rpc::{
-    PROTOCOL_VERSION, convert,
+    Connector, PROTOCOL_VERSION, convert,
     raft::{IdentifyRequest, RaftMessage, raft_client::RaftClient},
 };
 use ottla_types::BrokerId;
@@ -76,6 +76,7 @@ pub(crate) struct Peers {
     me: ReplicaKey,
     voters: BTreeMap<BrokerId, Voter>,
     cluster_id: Arc<OnceLock<String>>,
+    connector: Connector,
     channels: Mutex<BTreeMap<(String, u16), Channel>>,
     responses: Mutex<BTreeMap<ReplicaKey, Instant>>,
     /// The time at which the connection to each controller last broke.
@@ -90,6 +91,7 @@ impl Peers {
         me: ReplicaKey,
         voters: &[Voter],
         cluster_id: Arc<OnceLock<String>>,
+        connector: Connector,
     ) -> Peers {
         let voters = voters
             .iter()
@@ -99,6 +101,7 @@ impl Peers {
             me,
             voters,
             cluster_id,
+            connector,
             channels: Mutex::default(),
             responses: Mutex::default(),
             broken: Mutex::default(),
@@ -147,7 +150,10 @@ impl Peers {
         let channel = match channels.get(&key) {
             Some(channel) => channel.clone(),
             None => {
-                let channel = endpoint(host, port)?.connect_lazy();
+                let channel = self
+                    .connector
+                    .connect_lazy(&authority(host, port), set_timeouts)
+                    .ok()?;
                 channels.insert(key, channel.clone());
                 channel
             }
@@ -228,14 +234,11 @@ impl Peers {
     }
 }
 
-fn endpoint(host: &str, port: u16) -> Option<Endpoint> {
-    let endpoint = ottla_rpc::endpoint(&authority(host, port)).ok()?;
-    Some(
-        endpoint
-            .connect_timeout(CONNECT_TIMEOUT)
-            .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
-            .keep_alive_timeout(KEEPALIVE_TIMEOUT),
-    )
+fn set_timeouts(endpoint: Endpoint) -> Endpoint {
+    endpoint
+        .connect_timeout(CONNECT_TIMEOUT)
+        .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
+        .keep_alive_timeout(KEEPALIVE_TIMEOUT)
 }
 
 /// Formats `host:port`, with brackets around an IPv6 address.
@@ -278,7 +281,7 @@ mod tests {
             node_id: BrokerId(node),
             directory_id: uuid::Uuid::nil(),
         };
-        let peers = Peers::new(replica(1), &[], Arc::default());
+        let peers = Peers::new(replica(1), &[], Arc::default(), Connector::default());
         assert!(!peers.is_lost(BrokerId(2)));
         peers.record_response(replica(2));
         peers.broke(BrokerId(2));

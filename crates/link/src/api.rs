@@ -1,11 +1,12 @@
 //! The link's configuration, its callbacks into the broker, and the values that it returns.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use futures::future::BoxFuture;
 
-use ottla_metadata::{Changed, Image};
+use ottla_metadata::{BrokerRecord, Changed, Image};
 use ottla_replication::{IsrProposal, IsrResponse};
+use ottla_rpc::Connector;
 use ottla_types::{BrokerEpoch, BrokerId, PartitionId};
 
 /// The broker settings that the controller link needs.
@@ -21,6 +22,38 @@ pub struct LinkConfig {
     pub heartbeat_interval_ms: u64,
     /// The value of `broker.session.timeout.ms`.
     pub session_timeout_ms: u64,
+    /// The security protocols and credentials for connections to other nodes.
+    pub connectors: Connectors,
+}
+
+/// A broker's connectors to the listeners of other nodes. The default is plaintext.
+#[derive(Clone, Debug, Default)]
+pub struct Connectors {
+    /// The connector for the first listener in `controller.listener.names`.
+    pub controller: Connector,
+    /// The connector for this broker's inter-broker listener.
+    pub inter_broker: Connector,
+    /// The connectors for this broker's other listeners, by name. They are needed during a rolling
+    /// change of `inter.broker.listener.name`.
+    pub others: BTreeMap<String, Connector>,
+}
+
+impl Connectors {
+    /// Returns the connector for the listener at `broker.replication_address`.
+    #[must_use]
+    pub fn for_broker(&self, broker: &BrokerRecord) -> &Connector {
+        let (host, port) = broker
+            .replication_address
+            .rsplit_once(':')
+            .unwrap_or_default();
+        let mut endpoints = broker.endpoints.iter();
+        endpoints
+            .find(|endpoint| {
+                endpoint.host == host.trim_matches(['[', ']']) && port.parse() == Ok(endpoint.port)
+            })
+            .and_then(|endpoint| self.others.get(&endpoint.listener))
+            .unwrap_or(&self.inter_broker)
+    }
 }
 
 /// Callbacks from the controller link into its broker. They must not block or call the link.

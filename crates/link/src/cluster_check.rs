@@ -10,6 +10,7 @@ use uuid::Uuid;
 
 use ottla_metadata::CommandError;
 use ottla_rpc::{
+    Connector,
     controller::{DescribeQuorumReply, DescribeQuorumRequest, controller_client::ControllerClient},
     convert,
 };
@@ -24,13 +25,14 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 /// # Errors
 /// Returns the reason why the responding controllers would reject this broker.
 pub async fn check_cluster(
+    connector: &Connector,
     controllers: &[(Option<BrokerId>, String)],
     cluster_id: &str,
     formation_id: Option<Uuid>,
 ) -> Result<(), String> {
     let mut replies = JoinSet::new();
     for (_, address) in controllers {
-        replies.spawn(describe_once_formed(address.clone()));
+        replies.spawn(describe_once_formed(connector.clone(), address.clone()));
     }
     let formation_id = formation_id.map(convert::uuid_bytes);
     // After a mismatch, wait briefly for the other controllers: one wrong address must not stop the
@@ -58,9 +60,12 @@ pub async fn check_cluster(
 }
 
 /// Polls a controller until it reports a cluster id. Fails only on a protocol version mismatch.
-async fn describe_once_formed(address: String) -> Result<DescribeQuorumReply, String> {
+async fn describe_once_formed(
+    connector: Connector,
+    address: String,
+) -> Result<DescribeQuorumReply, String> {
     loop {
-        match timeout(ATTEMPT_TIMEOUT, describe(&address)).await {
+        match timeout(ATTEMPT_TIMEOUT, describe(&connector, &address)).await {
             Ok(Ok(reply)) if !reply.cluster_id.is_empty() => return Ok(reply),
             Ok(Err(status)) if status.code() == tonic::Code::Unimplemented => {
                 let peer = format!("the controller at {address}");
@@ -72,11 +77,14 @@ async fn describe_once_formed(address: String) -> Result<DescribeQuorumReply, St
     }
 }
 
-async fn describe(address: &str) -> Result<DescribeQuorumReply, tonic::Status> {
+async fn describe(
+    connector: &Connector,
+    address: &str,
+) -> Result<DescribeQuorumReply, tonic::Status> {
     let unavailable =
         |error: tonic::transport::Error| tonic::Status::unavailable(error.to_string());
-    let endpoint = ottla_rpc::endpoint(address).map_err(unavailable)?;
-    let mut client = ControllerClient::new(endpoint.connect().await.map_err(unavailable)?);
+    let channel = connector.connect(address, |endpoint| endpoint).await;
+    let mut client = ControllerClient::new(channel.map_err(unavailable)?);
     let reply = client
         .describe_quorum(DescribeQuorumRequest::default())
         .await?;

@@ -177,11 +177,17 @@ impl Controllers {
         if let Some(channel) = self.channels.lock().get(address) {
             return Ok(channel.clone());
         }
-        let endpoint = ottla_rpc::endpoint(address)?
-            .connect_timeout(CONNECT_TIMEOUT)
-            .http2_keep_alive_interval(Duration::from_secs(1))
-            .keep_alive_timeout(Duration::from_secs(1));
-        let channel = endpoint.connect().await.inspect_err(|_| {
+        let connecting = self
+            .config
+            .connectors
+            .controller
+            .connect(address, |endpoint| {
+                endpoint
+                    .connect_timeout(CONNECT_TIMEOUT)
+                    .http2_keep_alive_interval(Duration::from_secs(1))
+                    .keep_alive_timeout(Duration::from_secs(1))
+            });
+        let channel = connecting.await.inspect_err(|_| {
             self.unreachable
                 .lock()
                 .insert(address.to_owned(), Instant::now());

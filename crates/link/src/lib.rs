@@ -20,7 +20,8 @@ mod registration;
 mod retry;
 
 pub use api::{
-    ControllerError, Host, LinkConfig, LinkStats, QuorumDescription, QuorumReplica, SessionState,
+    Connectors, ControllerError, Host, LinkConfig, LinkStats, QuorumDescription, QuorumReplica,
+    SessionState,
 };
 pub use cache::MetadataCache;
 pub use cluster_check::check_cluster;

@@ -279,6 +279,12 @@ impl Link {
 
 /// Methods for following the metadata log.
 impl Link {
+    /// Returns the connectors to other nodes.
+    #[must_use]
+    pub fn connectors(&self) -> &crate::api::Connectors {
+        &self.inner.config.connectors
+    }
+
     /// Returns the cache that holds the current metadata image.
     #[inline]
     #[must_use]

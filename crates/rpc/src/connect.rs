@@ -1,13 +1,153 @@
-//! The starting point of every outgoing connection to another Ottla node.
+//! Opens every outgoing connection to another Ottla node: TCP, then TLS, then SASL, then HTTP/2.
 
-use tonic::transport::{Endpoint, Error};
+use std::{
+    io,
+    sync::Arc,
+    task::{Context, Poll},
+    time::Duration,
+};
 
-/// Returns the gRPC endpoint of the node at `address` (`host:port`). The transport is chosen only
-/// here; callers add their own timeouts and window sizes.
-///
-/// # Errors
-/// `address` is not a valid URI authority.
-pub fn endpoint(address: &str) -> Result<Endpoint, Error> {
-    let endpoint = Endpoint::from_shared(format!("http://{address}"))?;
-    Ok(endpoint.tcp_nodelay(true).keep_alive_while_idle(true))
+use hyper_util::{client::legacy::connect::HttpConnector, rt::TokioIo};
+use parking_lot::Mutex;
+use tokio::time::{Instant, timeout};
+use tonic::{
+    codegen::{BoxFuture, Service},
+    transport::{Channel, Endpoint, Error, Uri},
+};
+
+use ottla_security::{ClientSecurity, Stream};
+
+use crate::login;
+
+/// The timeout of the TLS handshake and the SASL login together.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The timeout of a whole connection attempt, which may include a request for an OAuth token.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(30);
+/// Minimum time between two warnings about failed logins.
+const WARN_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Connects to one listener of other nodes with its security protocol. The default is plaintext.
+#[derive(Clone, Debug, Default)]
+pub struct Connector {
+    security: ClientSecurity,
+    warned_at: Arc<Mutex<Option<Instant>>>,
+}
+
+impl Connector {
+    /// Creates a connector with this node's certificate and SASL credentials.
+    #[must_use]
+    pub fn new(security: ClientSecurity) -> Connector {
+        Connector {
+            security,
+            warned_at: Arc::default(),
+        }
+    }
+
+    /// Connects to `address` (`host:port`). `tune` sets timeouts and window sizes; its connect
+    /// timeout applies only to TCP, so it detects a dead host equally fast with every protocol.
+    ///
+    /// # Errors
+    /// The address is invalid, or the connection or the login failed.
+    pub async fn connect(
+        &self,
+        address: &str,
+        tune: impl FnOnce(Endpoint) -> Endpoint,
+    ) -> Result<Channel, Error> {
+        let (endpoint, transport) = self.prepare(address, tune)?;
+        endpoint.connect_with_connector(transport).await
+    }
+
+    /// Like [`Connector::connect`], but connects on the first call.
+    ///
+    /// # Errors
+    /// The address is invalid.
+    pub fn connect_lazy(
+        &self,
+        address: &str,
+        tune: impl FnOnce(Endpoint) -> Endpoint,
+    ) -> Result<Channel, Error> {
+        let (endpoint, transport) = self.prepare(address, tune)?;
+        Ok(endpoint.connect_with_connector_lazy(transport))
+    }
+
+    fn prepare(
+        &self,
+        address: &str,
+        tune: impl FnOnce(Endpoint) -> Endpoint,
+    ) -> Result<(Endpoint, Transport), Error> {
+        let endpoint = Endpoint::from_shared(format!("http://{address}"))?;
+        let endpoint = tune(endpoint.keep_alive_while_idle(true));
+        let mut tcp = HttpConnector::new();
+        tcp.set_nodelay(true);
+        tcp.set_connect_timeout(endpoint.get_connect_timeout());
+        let transport = Transport {
+            tcp,
+            connector: self.clone(),
+        };
+        Ok((endpoint.connect_timeout(ATTEMPT_TIMEOUT), transport))
+    }
+
+    /// Logs a rejected certificate or login. Callers retry quickly and log only at debug level.
+    fn warn(&self, uri: &Uri, error: &io::Error) {
+        let mut warned_at = self.warned_at.lock();
+        if error.kind() == io::ErrorKind::InvalidData
+            && warned_at.is_none_or(|at| at.elapsed() >= WARN_INTERVAL)
+        {
+            *warned_at = Some(Instant::now());
+            let address = uri.authority().map(|authority| authority.as_str());
+            let (protocol, reason) = (self.security.protocol().name(), error.to_string());
+            tracing::warn!(address, protocol, reason, "cannot log in to another node");
+        }
+    }
+}
+
+/// The service that a tonic channel calls whenever it connects or reconnects.
+#[derive(Clone)]
+struct Transport {
+    tcp: HttpConnector,
+    connector: Connector,
+}
+
+impl Transport {
+    async fn open(&mut self, uri: &Uri) -> io::Result<Stream> {
+        let security = &self.connector.security;
+        let sasl = match security.sasl() {
+            Some(sasl) => Some((
+                sasl.mechanism(),
+                sasl.start().await.map_err(login::rejected)?,
+            )),
+            None => None,
+        };
+        let socket = self.tcp.call(uri.clone()).await.map_err(io::Error::other)?;
+        let handshake = async {
+            let mut stream = security
+                .connect(uri.host().unwrap_or_default(), socket.into_inner())
+                .await?;
+            if let Some((mechanism, (exchange, message))) = sasl {
+                login::log_in(&mut stream, mechanism, exchange, message).await?;
+            }
+            Ok(stream)
+        };
+        timeout(HANDSHAKE_TIMEOUT, handshake).await?
+    }
+}
+
+impl Service<Uri> for Transport {
+    type Response = TokioIo<Stream>;
+    type Error = io::Error;
+    type Future = BoxFuture<Self::Response, io::Error>;
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.tcp.poll_ready(cx).map_err(io::Error::other)
+    }
+
+    fn call(&mut self, uri: Uri) -> Self::Future {
+        let mut transport = self.clone();
+        Box::pin(async move {
+            let stream = transport.open(&uri).await;
+            stream
+                .map(TokioIo::new)
+                .inspect_err(|error| transport.connector.warn(&uri, error))
+        })
+    }
 }

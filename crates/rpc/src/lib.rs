@@ -1,15 +1,19 @@
 //! gRPC messages and stubs between Ottla nodes, generated from `proto/`.
 //!
 //! Independent of the Kafka protocol. [`convert`] converts fields to and from `ottla-types`.
+//! A [`Connector`] opens connections and a [`Gate`] admits them; both apply TLS and SASL below gRPC.
 
 mod connect;
+mod connection;
 pub mod convert;
-mod incoming;
+mod gate;
+mod login;
 pub mod stream;
 mod version;
 
-pub use connect::endpoint;
-pub use incoming::{Connection, incoming};
+pub use connect::Connector;
+pub use connection::{Connection, PeerAccess};
+pub use gate::Gate;
 pub use version::{PROTOCOL_VERSION, RejectOldBrokers, version_mismatch};
 
 #[allow(

@@ -10,7 +10,7 @@ use ottla_config::{ConfigFile, Sources};
 use crate::exit::ExitReason;
 
 /// Options of `ottla dev`.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct DevOptions {
     /// Number of combined broker and controller nodes.
     pub brokers: u16,
@@ -22,6 +22,8 @@ pub struct DevOptions {
     pub http_port: u16,
     /// `key=value` config overrides applied to every node.
     pub overrides: Vec<String>,
+    /// With `--secure`, the generated server properties for a listener named `SASL_SSL`.
+    pub security: Option<String>,
 }
 
 /// Offset from a node's Kafka port to its controller port.
@@ -89,6 +91,10 @@ fn node_file(options: &DevOptions, node: u16, voters: &str) -> String {
     let kafka = options.port + node - 1;
     let controller = kafka + CONTROLLER_PORT_OFFSET;
     let http = options.http_port + node - 1;
+    let (listener, security) = options
+        .security
+        .as_deref()
+        .map_or(("PLAINTEXT", ""), |settings| ("SASL_SSL", settings));
     // Backslashes in the path must be escaped in a properties file.
     let data = options.data_dir.join(format!("node-{node}"));
     let data = data.display().to_string().replace('\\', "\\\\");
@@ -96,13 +102,13 @@ fn node_file(options: &DevOptions, node: u16, voters: &str) -> String {
         "process.roles=broker,controller
 node.id={node}
 controller.quorum.voters={voters}
-listeners=PLAINTEXT://127.0.0.1:{kafka},CONTROLLER://127.0.0.1:{controller}
-advertised.listeners=PLAINTEXT://localhost:{kafka}
+listeners={listener}://127.0.0.1:{kafka},CONTROLLER://127.0.0.1:{controller}
+advertised.listeners={listener}://localhost:{kafka}
 controller.listener.names=CONTROLLER
 http.listener=127.0.0.1:{http}
 log.dirs={data}
 group.initial.rebalance.delay.ms=0
-"
+{security}"
     )
 }
 
@@ -120,6 +126,7 @@ mod tests {
             port,
             http_port: 8080,
             overrides: Vec::new(),
+            security: None,
         }
     }
 

@@ -1,22 +1,23 @@
-//! The HTTP accept loop with its connection limits, and the minimal client behind `ottla
-//! healthcheck`.
+//! The HTTP accept loop with its connection limits.
 
 use std::{
     collections::VecDeque,
-    io::{Read as _, Write as _},
-    net::{TcpStream, ToSocketAddrs as _},
+    io,
     sync::{Arc, Weak},
     time::Duration,
 };
 
-use axum::Router;
+use axum::{Extension, Router};
 use hyper_util::{
     rt::{TokioIo, TokioTimer},
     service::TowerToHyperService,
 };
-use tokio::net::TcpListener;
+use ottla_security::{AuthError, ListenerSecurity, audit_login};
+use tokio::net::{TcpListener, TcpStream};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tracing::{debug, warn};
+
+use crate::http_auth::HttpClient;
 
 /// Maximum number of open HTTP connections. A new connection evicts the oldest, so that idle
 /// connections cannot block a health check.
@@ -29,6 +30,7 @@ const CONNECTION_AGE_MAX: Duration = Duration::from_secs(60);
 /// Accepts connections and serves them with `router` until `shutdown` is cancelled.
 pub(crate) async fn serve(
     listener: TcpListener,
+    security: Arc<ListenerSecurity>,
     router: Router,
     tasks: TaskTracker,
     shutdown: CancellationToken,
@@ -49,15 +51,10 @@ pub(crate) async fn serve(
                 continue;
             }
         };
-        let service = TowerToHyperService::new(router.clone());
+        let connection = serve_connection(stream, Arc::clone(&security), router.clone());
         let evicted = connections.admit();
         let shutdown = shutdown.clone();
         tasks.spawn(async move {
-            let connection = hyper::server::conn::http1::Builder::new()
-                .timer(TokioTimer::new())
-                .header_read_timeout(HEADER_TIMEOUT)
-                .max_buf_size(16 << 10)
-                .serve_connection(TokioIo::new(stream), service);
             tokio::select! {
                 result = tokio::time::timeout(CONNECTION_AGE_MAX, connection) => {
                     if let Ok(Err(error)) = result {
@@ -69,6 +66,33 @@ pub(crate) async fn serve(
             }
         });
     }
+}
+
+async fn serve_connection(
+    socket: TcpStream,
+    security: Arc<ListenerSecurity>,
+    router: Router,
+) -> io::Result<()> {
+    let address = socket.peer_addr()?.ip().to_canonical();
+    let accepted = tokio::time::timeout(HEADER_TIMEOUT, security.accept(socket)).await?;
+    let (stream, principal) = accepted.inspect_err(|error| {
+        if error.kind() == io::ErrorKind::InvalidData {
+            audit_login(
+                security.name(),
+                address,
+                "HTTP",
+                Err(&AuthError::new(error.to_string())),
+            );
+        }
+    })?;
+    let router = router.layer(Extension(HttpClient { address, principal }));
+    hyper::server::conn::http1::Builder::new()
+        .timer(TokioTimer::new())
+        .header_read_timeout(HEADER_TIMEOUT)
+        .max_buf_size(16 << 10)
+        .serve_connection(TokioIo::new(stream), TowerToHyperService::new(router))
+        .await
+        .map_err(io::Error::other)
 }
 
 /// Eviction tokens of the open connections, oldest first.
@@ -91,42 +115,10 @@ impl Connections {
     }
 }
 
-/// Sends `GET url` and returns the body on HTTP 200, or an error message otherwise. Used in
-/// container images that have no curl.
-pub fn healthcheck(url: &str, timeout: Duration) -> Result<String, String> {
-    let rest = url
-        .strip_prefix("http://")
-        .ok_or("the URL must start with http://")?;
-    let (host, path) = rest.split_once('/').unwrap_or((rest, ""));
-    let address = host
-        .to_socket_addrs()
-        .map_err(|error| format!("{host}: {error}"))?
-        .next();
-    let address = address.ok_or_else(|| format!("{host} has no address"))?;
-    let failed = |error: std::io::Error| format!("{url}: {error}");
-    let mut stream = TcpStream::connect_timeout(&address, timeout).map_err(failed)?;
-    stream.set_read_timeout(Some(timeout)).map_err(failed)?;
-    stream.set_write_timeout(Some(timeout)).map_err(failed)?;
-    let request = format!("GET /{path} HTTP/1.1\r\nhost: {host}\r\nconnection: close\r\n\r\n");
-    stream.write_all(request.as_bytes()).map_err(failed)?;
-    let mut response = String::new();
-    stream
-        .take(1 << 20)
-        .read_to_string(&mut response)
-        .map_err(failed)?;
-    let (head, body) = response
-        .split_once("\r\n\r\n")
-        .unwrap_or((response.as_str(), ""));
-    let status = head.split(' ').nth(1).unwrap_or("no status");
-    if status == "200" {
-        Ok(body.to_owned())
-    } else {
-        Err(format!("{status}: {}", body.trim()))
-    }
-}
-
 #[cfg(test)]
 pub(crate) mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
     use super::*;
 
     /// Serves `router`, opens `idle` connections that send nothing, and then requests `path`.
@@ -134,18 +126,36 @@ pub(crate) mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let (tasks, shutdown) = (TaskTracker::new(), CancellationToken::new());
-        tasks.spawn(serve(listener, router, tasks.clone(), shutdown.clone()));
+        let security = Arc::new(ListenerSecurity::plaintext("HTTP"));
+        tasks.spawn(serve(
+            listener,
+            security,
+            router,
+            tasks.clone(),
+            shutdown.clone(),
+        ));
         let mut connections = Vec::new();
         for _ in 0..idle {
-            connections.push(tokio::net::TcpStream::connect(address).await.unwrap());
+            connections.push(TcpStream::connect(address).await.unwrap());
         }
-        let url = format!("http://{address}{path}");
-        let response =
-            tokio::task::spawn_blocking(move || healthcheck(&url, HEADER_TIMEOUT / 2)).await;
+        let (mut stream, mut response) =
+            (TcpStream::connect(address).await.unwrap(), String::new());
+        stream
+            .write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes())
+            .await
+            .unwrap();
+        tokio::time::timeout(HEADER_TIMEOUT / 2, stream.read_to_string(&mut response))
+            .await
+            .unwrap()
+            .unwrap();
         shutdown.cancel();
         tasks.close();
         tasks.wait().await;
-        response.unwrap()
+        let (head, body) = response.split_once("\r\n\r\n").unwrap();
+        match head.split(' ').nth(1).unwrap() {
+            "200" => Ok(body.to_owned()),
+            status => Err(format!("{status}: {}", body.trim())),
+        }
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

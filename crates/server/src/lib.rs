@@ -10,14 +10,18 @@
 //!   drain, flush, write the clean-shutdown marker, exit 0 (M-22). A second signal or the shutdown
 //!   timeout exits immediately.
 
+mod access;
+mod credentials;
 mod dev;
 mod exit;
 mod hostname;
 mod http;
+mod http_auth;
 mod listen;
 mod members;
 mod metrics;
 mod node;
+mod peers;
 mod preflight;
 mod quorum;
 mod routes;
@@ -28,10 +32,10 @@ mod signals;
 mod threads;
 mod wiring;
 
+pub use credentials::DevCredentials;
 pub use dev::{DevOptions, dev_sources};
 pub use exit::ExitReason;
 pub use hostname::hostname;
-pub use http::healthcheck;
 pub use ottla_broker::panics_are_caught;
 pub use ottla_gateway::{LogLevel, Loggers, ROOT_LOGGER};
 pub use run::{run_dev, run_server};

@@ -1,37 +1,37 @@
 //! Starts, monitors and stops the roles of one node.
 
-use std::{
-    sync::Arc,
-    time::{Duration, SystemTime, UNIX_EPOCH},
-};
+mod state;
 
-use ottla_broker::{Broker, BrokerConfig, BrokerHandle, BrokerState};
+use std::{sync::Arc, time::Duration};
+
+use ottla_broker::{Broker, BrokerConfig, BrokerHandle};
 use ottla_config::{QuorumConfig, ServerConfig};
-use ottla_controller::{Controller, ControllerHandle};
+use ottla_controller::Controller;
 use ottla_coordinator_runtime::{
     groups::{Groups, GroupsHandle},
     transactions::{Transactions, TransactionsHandle},
 };
-use ottla_gateway::{Gateway, GatewayConfig, GatewayListener, GatewayMetrics, Loggers};
+use ottla_gateway::{Gateway, GatewayConfig, GatewayListener, Loggers};
 use ottla_security::{Principal, Stream};
-use parking_lot::Mutex;
 use tokio::{net::TcpListener, runtime::Handle, sync::mpsc};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tracing::info;
 
 use crate::{
+    access::Role,
     exit::{ExitReason, with_causes},
     http,
+    http_auth::{self, HttpAuth},
     listen::{Bound, BoundListeners},
     members,
-    metrics::NodeMetrics,
+    peers::Peers,
     preflight::Preflight,
     quorum,
     routes::{self, NodeStatus},
-    scrub,
     security::NodeSecurity,
     wiring,
 };
+use state::NodeState;
 
 const REJECTION_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Timeout for stopping the roles that are already running after another role fails to start.
@@ -42,6 +42,7 @@ const FOLLOWERS_QUEUED_MAX: usize = 64;
 /// A running node.
 pub(crate) struct Node {
     config: Arc<ServerConfig>,
+    peers: Peers,
     state: Arc<NodeState>,
     controller: Option<Controller>,
     broker: Option<Broker>,
@@ -66,6 +67,7 @@ impl Node {
         let security = Arc::new(NodeSecurity::load(&config).await?);
         let state = Arc::new(NodeState::new(&config, Arc::clone(&security)));
         let mut node = Node {
+            peers: Peers::new(&config, Arc::clone(&security))?,
             config,
             state,
             controller: None,
@@ -108,42 +110,23 @@ impl Node {
         if let Some(socket) = bound.http.take() {
             self.start_http(socket, Arc::clone(&self.state), control)?;
         }
-        if let Some(listener) = bound.controllers.first() {
-            let voters = quorum::voters(&self.config, &listener.socket);
+        if !bound.controllers.is_empty() {
+            let voters = quorum::voters(&self.config, &bound.controllers, &self.peers);
             let voters = stopping.run_until_cancelled(voters).await;
             let voters = voters.ok_or(ExitReason::Stopped)??;
             Arc::make_mut(&mut self.config).quorum = QuorumConfig::Voters(voters);
         }
-        let (config, state) = (Arc::clone(&self.config), Arc::clone(&self.state));
+        let config = Arc::clone(&self.config);
         let broker_config = if config.roles.broker {
-            Some(wiring::broker_config(&config, &bound)?)
+            Some(BrokerConfig {
+                connectors: self.peers.connectors.clone(),
+                ..wiring::broker_config(&config, &bound)?
+            })
         } else {
             None
         };
-        let BoundListeners {
-            clients,
-            controllers,
-            ..
-        } = bound;
-        // Only the first controller listener is served.
-        if let Some(Bound { socket, name, .. }) = controllers.into_iter().next() {
-            let address = format_address(socket.local_addr());
-            info!(listener = name, %address, "starting controller");
-            let mut controller_config = wiring::controller_config(&config);
-            controller_config
-                .cluster_id
-                .clone_from(&preflight.cluster_id);
-            preflight.label_new_store().await;
-            quorum::record_new(&config).await?;
-            let controller = Controller::start(controller_config, socket, CancellationToken::new());
-            let controller = controller
-                .await
-                .map_err(|error| ExitReason::Start(with_causes(&error)))?;
-            state.controller.lock().replace(controller.handle());
-            let label = preflight.clone().label_formed_store(controller.handle());
-            let shutdown = self.shutdown.clone();
-            self.tasks.spawn(shutdown.run_until_cancelled_owned(label));
-            self.controller = Some(controller);
+        if !bound.controllers.is_empty() {
+            self.start_controller(bound.controllers, preflight).await?;
         }
         if let Some(broker_config) = &broker_config {
             tokio::select! {
@@ -157,13 +140,45 @@ impl Node {
                 inter_broker_listener = config.listeners.inter_broker,
                 "starting broker"
             );
-            self.start_broker(broker_config, clients, loggers).await?;
+            self.start_broker(broker_config, bound.clients, loggers)
+                .await?;
         }
         if let Some(controller) = &self.controller {
             let recording = members::keep_current(config, controller.handle());
             self.tasks
                 .spawn(self.shutdown.clone().run_until_cancelled_owned(recording));
         }
+        Ok(())
+    }
+
+    async fn start_controller(
+        &mut self,
+        bound: Vec<Bound>,
+        preflight: &Preflight,
+    ) -> Result<(), ExitReason> {
+        for Bound { socket, name, .. } in &bound {
+            let address = format_address(socket.local_addr());
+            info!(listener = name, %address, "starting controller");
+        }
+        let listeners = self
+            .peers
+            .controller_listeners(&bound, Some(&self.peers.controller))
+            .map_err(quorum::listener_error)?;
+        let mut config = wiring::controller_config(&self.config);
+        config.cluster_id.clone_from(&preflight.cluster_id);
+        config.connector = self.peers.connectors.controller.clone();
+        preflight.label_new_store().await;
+        quorum::record_new(&self.config).await?;
+        let started = Controller::start(config, listeners, CancellationToken::new()).await;
+        let controller = started.map_err(|error| ExitReason::Start(with_causes(&error)))?;
+        self.peers
+            .controller
+            .attach(Role::Controller(controller.handle()));
+        self.state.controller.lock().replace(controller.handle());
+        let label = preflight.clone().label_formed_store(controller.handle());
+        let shutdown = self.shutdown.clone();
+        self.tasks.spawn(shutdown.run_until_cancelled_owned(label));
+        self.controller = Some(controller);
         Ok(())
     }
 
@@ -176,13 +191,8 @@ impl Node {
     ) -> Result<(), ExitReason> {
         let (replication, mut accepted) = mpsc::channel(FOLLOWERS_QUEUED_MAX);
         let followers = futures::stream::poll_fn(move |cx| accepted.poll_recv(cx));
-        let is_open = !self.state.security.inter_broker.protocol().uses_sasl();
-        let followers = futures::StreamExt::filter_map(followers, move |(stream, _)| {
-            std::future::ready(match stream {
-                Stream::Plain(socket) if is_open => Some(socket),
-                _ => None,
-            })
-        });
+        let inter_broker = self.config.listeners.inter_broker.as_deref();
+        let gate = self.peers.broker_gate(inter_broker.unwrap_or_default());
         let started = Broker::start(config).await;
         let broker = started.map_err(|error| ExitReason::Start(with_causes(&error)))?;
         let groups = Groups::start(
@@ -192,7 +202,11 @@ impl Node {
         );
         let transactions =
             Transactions::start(broker.handle(), wiring::transactions_config(&self.config));
-        broker.serve_peers(followers, transactions.routes());
+        self.peers.broker.attach(Role::Broker(broker.handle()));
+        broker.serve_peers(
+            gate.accept_shared(Box::pin(followers)),
+            transactions.routes(),
+        );
         let gateway = start_gateway(
             &self.config,
             &self.state.security,
@@ -229,9 +243,21 @@ impl Node {
             .map_err(|error| ExitReason::Start(format!("http.listener: {error}")))?;
         info!(%address, "listening for http");
         let tasks = self.tasks.clone();
+        let access = if self.config.roles.broker {
+            &self.peers.broker
+        } else {
+            &self.peers.controller
+        };
+        let auth = Arc::new(HttpAuth::new(
+            &self.config,
+            &state.security,
+            Arc::clone(access),
+        ));
         let serve = http::serve(
             listener,
-            routes::router(state),
+            Arc::clone(&auth.listener),
+            routes::router(state)
+                .layer(axum::middleware::from_fn_with_state(auth, http_auth::check)),
             tasks,
             self.shutdown.clone(),
         );
@@ -353,118 +379,6 @@ fn start_gateway(
         listeners,
         CancellationToken::new(),
     )
-}
-
-/// Handles used by the HTTP endpoints, set as each role starts.
-struct NodeState {
-    has_broker: bool,
-    security: Arc<NodeSecurity>,
-    started_at_seconds: f64,
-    controller: Mutex<Option<ControllerHandle>>,
-    broker: Mutex<Option<BrokerHandle>>,
-    groups: Mutex<Option<GroupsHandle>>,
-    transactions: Mutex<Option<TransactionsHandle>>,
-    gateway: Mutex<Option<Arc<GatewayMetrics>>>,
-}
-
-impl NodeState {
-    fn new(config: &ServerConfig, security: Arc<NodeSecurity>) -> NodeState {
-        #[allow(
-            clippy::disallowed_methods,
-            reason = "the start time of the process, which only a dashboard reads"
-        )]
-        let now = SystemTime::now();
-        NodeState {
-            has_broker: config.roles.broker,
-            security,
-            started_at_seconds: now
-                .duration_since(UNIX_EPOCH)
-                .unwrap_or_default()
-                .as_secs_f64(),
-            controller: Mutex::new(None),
-            broker: Mutex::new(None),
-            groups: Mutex::new(None),
-            transactions: Mutex::new(None),
-            gateway: Mutex::new(None),
-        }
-    }
-
-    fn broker_not_ready_reason(&self) -> Option<String> {
-        let Some(broker) = self.broker.lock().clone() else {
-            return Some("broker is starting and looking for the controller quorum".to_owned());
-        };
-        if broker.is_ready() {
-            let gateway = self.gateway.lock();
-            let open = gateway.as_ref().is_some_and(|gateway| gateway.is_open());
-            return (!open).then(|| "client listeners are not open yet".to_owned());
-        }
-        Some(match broker.state() {
-            BrokerState::Starting => "broker is looking for the controller quorum".to_owned(),
-            BrokerState::Recovering => {
-                "broker is recovering its logs or still fenced by the controller".to_owned()
-            }
-            BrokerState::Running => {
-                "broker is running but not ready: its metadata is behind, or a log directory failed"
-                    .to_owned()
-            }
-            BrokerState::PendingControlledShutdown | BrokerState::ShuttingDown => {
-                "broker is shutting down".to_owned()
-            }
-        })
-    }
-
-    fn controller_not_ready_reason(&self) -> Option<String> {
-        let Some(controller) = self.controller.lock().clone() else {
-            return Some("controller is starting".to_owned());
-        };
-        let formed = controller.cluster_id().is_some() && controller.leader().is_some();
-        (!formed).then(|| "the controller quorum has no leader".to_owned())
-    }
-}
-
-impl NodeStatus for NodeState {
-    fn metrics(&self) -> NodeMetrics {
-        NodeMetrics {
-            started_at_seconds: self.started_at_seconds,
-            certificate_expiries: self.security.certificate_expiries(),
-            broker: self
-                .broker
-                .lock()
-                .as_ref()
-                .map(BrokerHandle::metrics_snapshot),
-            groups: self.groups.lock().as_ref().map(GroupsHandle::metrics),
-            transactions: self
-                .transactions
-                .lock()
-                .as_ref()
-                .map(|handle| handle.coordinator().metrics()),
-            gateway: self.gateway.lock().as_deref().map(GatewayMetrics::snapshot),
-            controller: self
-                .controller
-                .lock()
-                .as_ref()
-                .map(ControllerHandle::metrics),
-        }
-    }
-
-    fn not_ready_reason(&self) -> Option<String> {
-        // A ready broker is in contact with the active controller, so a lagging controller role on
-        // the same node does not make the node unready.
-        if self.has_broker {
-            self.broker_not_ready_reason()
-        } else {
-            self.controller_not_ready_reason()
-        }
-    }
-
-    fn scrub(&self, begin: bool) -> Option<String> {
-        let broker = self.broker.lock().clone()?;
-        if begin {
-            broker.scrub();
-        }
-        let status = broker.scrub_status();
-        Some(scrub::page(broker.broker_id().get(), &status))
-    }
 }
 
 /// Returns `ottla.shutdown.timeout.ms` as a duration.

@@ -136,7 +136,13 @@ impl Preflight {
             "waiting for a controller to confirm the cluster"
         );
         let formation_id = self.log_owner.as_ref().and_then(|owner| owner.formation_id);
-        let checked = check_cluster(&config.controllers, cluster_id, formation_id).await;
+        let checked = check_cluster(
+            &config.connectors.controller,
+            &config.controllers,
+            cluster_id,
+            formation_id,
+        )
+        .await;
         checked.map_err(|error| rejected(&error))
     }
 

@@ -6,7 +6,7 @@
 //!   several clusters.
 //! * [`voters`] performs all validation and writes nothing.
 
-use std::{collections::BTreeSet, net::TcpListener, path::Path};
+use std::{collections::BTreeSet, path::Path};
 
 use ottla_config::{QuorumConfig, ServerConfig, Voter, address};
 use ottla_controller::discovery::discover;
@@ -16,7 +16,9 @@ use tracing::info;
 
 use crate::{
     exit::ExitReason,
+    listen::Bound,
     members::{Members, store_directory, voter_list},
+    peers::Peers,
 };
 
 /// The snapshot in which `kafka-storage.sh format` stores the initial voters (KIP-853).
@@ -25,16 +27,18 @@ const KAFKA_SNAPSHOT: &str = "__cluster_metadata-0/00000000000000000000-00000000
 const KAFKA_VOTERS_KEY: &[u8] = &[0, 0, 0, 6];
 
 /// Returns the quorum's voters, waiting for bootstrap servers whose node ids are not yet known.
+/// `listeners` are the controller's listeners and must not be empty.
 pub(crate) async fn voters(
     config: &ServerConfig,
-    listener: &TcpListener,
+    listeners: &[Bound],
+    peers: &Peers,
 ) -> Result<Vec<Voter>, ExitReason> {
     let recorded = Members::read(&store_directory(config));
     let voters = match &config.quorum {
         QuorumConfig::Voters(voters) => return Ok(voters.clone()),
         QuorumConfig::SingleNode => {
             check_sole_voter(config, recorded.as_ref())?;
-            let own = listener.local_addr().map_err(listener_error)?;
+            let own = listeners[0].socket.local_addr().map_err(listener_error)?;
             let host = if own.ip().is_unspecified() {
                 "127.0.0.1".to_owned()
             } else {
@@ -51,7 +55,7 @@ pub(crate) async fn voters(
                 check_sole_voter(config, recorded.as_ref())?;
             }
             let known = recorded.as_ref().map_or(&[][..], |members| &members.voters);
-            identify(config, listener, servers, known).await?
+            identify(config, listeners, peers, servers, known).await?
         }
     };
     info!(voters = voter_list(&voters), "controller quorum");
@@ -73,7 +77,7 @@ pub(crate) async fn record_new(config: &ServerConfig) -> Result<(), ExitReason> 
     written.map_err(|error| ExitReason::Start(format!("write to {}: {error}", directory.display())))
 }
 
-fn listener_error(error: std::io::Error) -> ExitReason {
+pub(crate) fn listener_error(error: std::io::Error) -> ExitReason {
     ExitReason::Start(format!("controller listener: {error}"))
 }
 
@@ -156,7 +160,8 @@ fn checksum(servers: &[(String, u16)]) -> u32 {
 /// node id.
 async fn identify(
     config: &ServerConfig,
-    listener: &TcpListener,
+    listeners: &[Bound],
+    peers: &Peers,
     servers: &[(String, u16)],
     known: &[Voter],
 ) -> Result<Vec<Voter>, ExitReason> {
@@ -180,7 +185,17 @@ async fn identify(
             ?addresses,
             "asking the bootstrap controllers for their node ids"
         );
-        let found = discover(config.node_id, listener, &addresses, checksum(servers)).await;
+        let listeners = peers
+            .controller_listeners(listeners, None)
+            .map_err(listener_error)?;
+        let found = discover(
+            config.node_id,
+            listeners,
+            &peers.connectors.controller,
+            &addresses,
+            checksum(servers),
+        )
+        .await;
         for ((host, port), found) in unknown.into_iter().zip(found.map_err(listener_error)?) {
             is_listed |= found.is_self;
             voters.push(Voter {

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use ottla_config::ServerConfig;
+use ottla_config::{QuorumConfig, ServerConfig};
 use ottla_security::{
     ClientSecurity, ListenerSecurity, Properties, SecurityProtocol, SettingError, scram,
 };
@@ -10,6 +10,9 @@ use ottla_types::ScramUser;
 use tracing::warn;
 
 use crate::exit::ExitReason;
+
+/// The JAAS login module for SCRAM.
+pub(crate) const SCRAM_MODULE: &str = "org.apache.kafka.common.security.scram.ScramLoginModule";
 
 /// The security of a node's listeners and of its connections to other nodes.
 #[derive(Default)]
@@ -31,17 +34,24 @@ impl NodeSecurity {
             initial_users: scram::initial_users(&properties)?,
             ..NodeSecurity::default()
         };
-        for listener in listeners.clients.iter().chain(&listeners.controllers) {
-            let security = ListenerSecurity::new(&properties, &listener.name, listener.protocol)?;
+        let bound = listeners.clients.iter().chain(&listeners.controllers);
+        let protocols: BTreeMap<_, _> = bound
+            .map(|listener| (listener.name.clone(), listener.protocol))
+            .chain(listeners.http_security.clone())
+            .collect();
+        for (listener, protocol) in protocols {
+            let security = ListenerSecurity::new(&properties, &listener, protocol)?;
             security.load_keys().await?;
             for reason in security.warnings() {
-                warn!(
-                    listener = listener.name,
-                    reason, "insecure listener setting"
-                );
+                warn!(listener, reason, "insecure listener setting");
             }
-            node.listeners
-                .insert(listener.name.clone(), Arc::new(security));
+            node.listeners.insert(listener, Arc::new(security));
+        }
+        if let Some((listener, SecurityProtocol::SaslPlaintext)) = &listeners.http_security {
+            warn!(
+                listener,
+                "http without tls exposes passwords to the network"
+            );
         }
         let (name, protocol) = &listeners.controller;
         node.controller = node.client(
@@ -105,29 +115,52 @@ impl NodeSecurity {
         Ok(client)
     }
 
-    /// Warns if a node that uses security accepts unauthenticated connections from other nodes.
+    /// Warns of listeners on which anyone can act as a node, except in local development setups.
     fn warn_of_anonymous_peers(&self, config: &ServerConfig) {
-        if self
-            .listeners
-            .values()
-            .all(|listener| listener.protocol() == SecurityProtocol::Plaintext)
-        {
-            return;
-        }
-        let controllers = config
-            .listeners
+        let listeners = &config.listeners;
+        let controllers = listeners
             .controllers
             .iter()
-            .map(|listener| &listener.name);
-        for listener in controllers.chain(&config.listeners.inter_broker) {
-            if self.listener(listener).allows_anonymous() {
+            .filter(|_| !has_private_controller(config));
+        let inter_broker = listeners
+            .clients
+            .iter()
+            .filter(|listener| Some(&listener.name) == listeners.inter_broker.as_ref());
+        for listener in controllers.chain(inter_broker) {
+            let is_local = config.quorum == QuorumConfig::SingleNode
+                || matches!(listener.host.as_str(), "127.0.0.1" | "::1" | "localhost");
+            if self.listener(&listener.name).allows_anonymous() && (is_secured(config) || !is_local)
+            {
                 warn!(
-                    listener,
+                    listener = listener.name,
+                    protocol = listener.protocol.name(),
                     "inter-node listener does not authenticate its peers; restrict access to its port"
                 );
             }
         }
     }
+}
+
+fn is_secured(config: &ServerConfig) -> bool {
+    let mut listeners = config
+        .listeners
+        .clients
+        .iter()
+        .chain(&config.listeners.controllers);
+    config.authorizer.is_some()
+        || listeners.any(|listener| listener.protocol != SecurityProtocol::Plaintext)
+}
+
+/// Returns whether this is a secured single node whose controller listener is implicit. Only its
+/// own broker may use that listener, or any local process could bypass the ACLs.
+pub(crate) fn has_private_controller(config: &ServerConfig) -> bool {
+    config.quorum == QuorumConfig::SingleNode
+        && is_secured(config)
+        && config
+            .listeners
+            .controllers
+            .iter()
+            .all(|listener| listener.port == 0)
 }
 
 impl From<SettingError> for ExitReason {

@@ -94,7 +94,11 @@ impl TestQuorum {
             Some(listener) => listener,
             None => rebind(node.address).await,
         };
-        let started = Controller::start(node.config.clone(), listener, CancellationToken::new());
+        let listeners = vec![crate::ControllerListener {
+            socket: listener,
+            gate: ottla_rpc::Gate::default(),
+        }];
+        let started = Controller::start(node.config.clone(), listeners, CancellationToken::new());
         node.running = Some(started.await?);
         Ok(())
     }
@@ -157,8 +161,9 @@ impl TestQuorum {
     }
 
     pub(super) fn raft_client(&self, id: i32) -> RaftClient<Channel> {
-        let endpoint = ottla_rpc::endpoint(&self.nodes[&id].address.to_string());
-        RaftClient::new(endpoint.unwrap().connect_lazy())
+        let address = self.nodes[&id].address.to_string();
+        let channel = ottla_rpc::Connector::default().connect_lazy(&address, |endpoint| endpoint);
+        RaftClient::new(channel.unwrap())
     }
 
     pub(super) fn handle(&self, id: i32) -> ControllerHandle {
@@ -212,8 +217,9 @@ impl TestQuorum {
     }
 
     pub(super) fn client(&self, id: i32) -> ControllerClient<Channel> {
-        let endpoint = ottla_rpc::endpoint(&self.nodes[&id].address.to_string());
-        ControllerClient::new(endpoint.unwrap().connect_lazy()).max_decoding_message_size(256 << 20)
+        let address = self.nodes[&id].address.to_string();
+        let channel = ottla_rpc::Connector::default().connect_lazy(&address, |endpoint| endpoint);
+        ControllerClient::new(channel.unwrap()).max_decoding_message_size(256 << 20)
     }
 
     /// Executes a command on the active controller, retrying as needed.

@@ -14,8 +14,9 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tracing::debug;
 
 use ottla_broker::BrokerHandle;
-use ottla_rpc::transactions::{
-    Call, Outcome, Reply, call::Body, transactions_client::TransactionsClient,
+use ottla_rpc::{
+    Connector,
+    transactions::{Call, Outcome, Reply, call::Body, transactions_client::TransactionsClient},
 };
 use ottla_types::BrokerId;
 
@@ -77,12 +78,16 @@ impl Peers {
 
     fn send(&self, peer: BrokerId, body: Body) -> Option<oneshot::Receiver<Reply>> {
         let image = self.broker.image();
-        let address = &image.broker(peer)?.replication_address;
+        let broker = image.broker(peer)?;
+        let address = &broker.replication_address;
         let mut streams = self.streams.lock();
         let is_usable =
             |stream: &Stream| stream.address == *address && stream.waiters.lock().is_some();
         if !streams.get(&peer).is_some_and(is_usable) {
-            streams.insert(peer, self.open(address.clone()));
+            streams.insert(
+                peer,
+                self.open(self.broker.connector(broker).clone(), address.clone()),
+            );
         }
         let stream = streams.get_mut(&peer)?;
         let mut waiters = stream.waiters.lock();
@@ -97,7 +102,7 @@ impl Peers {
         Some(receiver)
     }
 
-    fn open(&self, address: String) -> Stream {
+    fn open(&self, connector: Connector, address: String) -> Stream {
         let (calls, queued) = mpsc::channel(CALLS_MAX);
         let waiters = Arc::new(Mutex::new(Some(HashMap::new())));
         let stream = Stream {
@@ -109,7 +114,7 @@ impl Peers {
         let stop = self.stop.clone();
         self.tasks.spawn(async move {
             let ended = stop
-                .run_until_cancelled(exchange(&address, queued, &waiters))
+                .run_until_cancelled(exchange(&connector, &address, queued, &waiters))
                 .await;
             waiters.lock().take();
             if let Some(Err(error)) = ended {
@@ -122,15 +127,18 @@ impl Peers {
 
 /// Connects, sends the queued calls and delivers the replies, until the stream ends.
 async fn exchange(
+    connector: &Connector,
     address: &str,
     mut queued: mpsc::Receiver<Call>,
     waiters: &Waiters,
 ) -> Result<(), Box<dyn Error + Send + Sync>> {
-    let channel = ottla_rpc::endpoint(address)?
-        .connect_timeout(LIVENESS_TIMEOUT)
-        .http2_keep_alive_interval(LIVENESS_TIMEOUT)
-        .keep_alive_timeout(LIVENESS_TIMEOUT)
-        .connect()
+    let channel = connector
+        .connect(address, |endpoint| {
+            endpoint
+                .connect_timeout(LIVENESS_TIMEOUT)
+                .http2_keep_alive_interval(LIVENESS_TIMEOUT)
+                .keep_alive_timeout(LIVENESS_TIMEOUT)
+        })
         .await?;
     let mut client = TransactionsClient::new(channel);
     let calls = futures::stream::poll_fn(move |cx| queued.poll_recv(cx));

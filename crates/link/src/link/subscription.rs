@@ -164,6 +164,7 @@ mod tests {
             controllers: Vec::new(),
             heartbeat_interval_ms: 500,
             session_timeout_ms: 2_000,
+            connectors: Default::default(),
         };
         let delivered = Delivered::default();
         let link = Link::new(config, delivered.clone());

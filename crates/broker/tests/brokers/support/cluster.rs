@@ -127,11 +127,7 @@ impl Cluster {
             };
             TopicSettings { log, flush_mode }
         });
-        let followers = futures::stream::unfold(listener, |listener| async {
-            let (stream, _) = listener.accept().await.unwrap();
-            stream.set_nodelay(true).unwrap();
-            Some((stream, listener))
-        });
+        let followers = ottla_rpc::Gate::default().accept(listener);
         let broker = Broker::start(config).await.unwrap();
         broker.serve_peers(followers, tonic::service::Routes::default());
         self.brokers.insert(id, broker);

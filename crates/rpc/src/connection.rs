@@ -1,0 +1,145 @@
+//! An accepted connection from another node, which stays open only while its peer is authorized.
+
+use std::{
+    fmt, io,
+    net::IpAddr,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use tokio::{
+    io::{AsyncRead, AsyncWrite, ReadBuf},
+    sync::OwnedSemaphorePermit,
+    time::Instant,
+};
+use tonic::transport::server::{Connected, TcpConnectInfo};
+
+use ottla_security::{Login, Principal, Stream};
+use ottla_types::ScramUsers;
+
+use crate::login::PREFACE;
+
+/// The interval at which the authorization of an open connection is checked again.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The users and ACLs against which a node checks its peers.
+pub trait PeerAccess: fmt::Debug + Send + Sync + 'static {
+    /// Returns the SCRAM users in this node's copy of the cluster metadata.
+    fn scram_users(&self) -> Arc<ScramUsers>;
+
+    /// Returns whether the principal has CLUSTER_ACTION on the cluster, and logs a denial.
+    fn allows(&self, principal: &Principal, address: IpAddr) -> bool;
+}
+
+/// A connection from an authenticated and authorized node. Only a [`crate::Gate`] creates one.
+#[derive(Debug)]
+pub struct Connection {
+    stream: Stream,
+    /// The part of the HTTP/2 preface, consumed by the gate, that the server has yet to read.
+    preface: &'static [u8],
+    login: Login,
+    address: IpAddr,
+    access: Option<Arc<dyn PeerAccess>>,
+    opened_at: Instant,
+    checked_at: Instant,
+    _slot: OwnedSemaphorePermit,
+}
+
+impl Connection {
+    pub(crate) fn new(
+        stream: Stream,
+        login: Login,
+        address: IpAddr,
+        access: Option<Arc<dyn PeerAccess>>,
+        slot: OwnedSemaphorePermit,
+    ) -> Connection {
+        let now = Instant::now();
+        Connection {
+            stream,
+            preface: PREFACE,
+            login,
+            address,
+            access,
+            opened_at: now,
+            checked_at: now,
+            _slot: slot,
+        }
+    }
+
+    /// Returns whether the SASL session and the peer's permission are still valid. Checking on
+    /// reads is sufficient, because a peer must respond to keep-alive pings.
+    fn is_authorized(&mut self) -> bool {
+        if self.checked_at.elapsed() < CHECK_INTERVAL {
+            return true;
+        }
+        let Login {
+            principal,
+            lifetime,
+        } = &self.login;
+        let authorized = lifetime.is_none_or(|lifetime| self.opened_at.elapsed() < lifetime)
+            && self
+                .access
+                .as_ref()
+                .is_none_or(|access| access.allows(principal, self.address));
+        if authorized {
+            self.checked_at = Instant::now();
+        }
+        authorized
+    }
+}
+
+impl AsyncRead for Connection {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        if !self.preface.is_empty() {
+            Pin::new(&mut self.preface).poll_read(cx, buf)
+        } else if self.is_authorized() {
+            Pin::new(&mut self.stream).poll_read(cx, buf)
+        } else {
+            Poll::Ready(Err(io::ErrorKind::PermissionDenied.into()))
+        }
+    }
+}
+
+impl AsyncWrite for Connection {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(cx, buf)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bufs: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write_vectored(cx, bufs)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}
+
+impl Connected for Connection {
+    type ConnectInfo = TcpConnectInfo;
+
+    fn connect_info(&self) -> TcpConnectInfo {
+        self.stream.tcp().connect_info()
+    }
+}

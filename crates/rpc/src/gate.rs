@@ -1,0 +1,278 @@
+//! Authenticates and authorizes connections from other nodes before gRPC sees them.
+//!
+//! # Invariants
+//! * A gRPC server reads only from a [`Connection`], so no service needs a check of its own.
+//! * All handshakes of a listener run in one task, so a login flood occupies one thread.
+//! * Unfinished handshakes do not count against the limit on established connections.
+
+mod pending;
+#[cfg(test)]
+mod tests;
+
+use std::{future::ready, io, net::IpAddr, sync::Arc, time::Duration};
+
+use futures::{StreamExt as _, stream::BoxStream};
+use tokio::{
+    net::TcpListener,
+    sync::Semaphore,
+    time::{sleep, timeout},
+};
+use tonic::transport::server::TcpIncoming;
+
+use ottla_security::{
+    AuthError, ListenerSecurity, Login, Principal, SaslServer, Step, Stream, audit_login,
+};
+
+use crate::{
+    connection::{Connection, PeerAccess},
+    login::{self, Kind, rejected},
+};
+use pending::{PENDING_MAX, Pending};
+
+/// The backoff after a failed `accept`.
+const PAUSE: Duration = Duration::from_millis(50);
+/// The time until the HTTP/2 preface must arrive. Afterwards pings detect dead peers.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The delay before closing a rejected connection, which slows down the peer's retries.
+const REJECTION_DELAY: Duration = Duration::from_millis(100);
+
+/// The admission rules of one listener. The default admits every peer, in plaintext.
+#[derive(Clone, Debug)]
+pub struct Gate {
+    security: Arc<ListenerSecurity>,
+    access: Option<Arc<dyn PeerAccess>>,
+    slots: Arc<Semaphore>,
+}
+
+impl Default for Gate {
+    fn default() -> Gate {
+        Gate::new(
+            Arc::new(ListenerSecurity::plaintext("PLAINTEXT")),
+            None,
+            usize::MAX,
+        )
+    }
+}
+
+impl Gate {
+    /// Creates a gate. Without `access`, every authenticated peer is authorized and only the users
+    /// in the configuration can log in.
+    #[must_use]
+    pub fn new(
+        security: Arc<ListenerSecurity>,
+        access: Option<Arc<dyn PeerAccess>>,
+        connections_max: usize,
+    ) -> Gate {
+        let slots = Arc::new(Semaphore::new(connections_max.min(Semaphore::MAX_PERMITS)));
+        Gate {
+            security,
+            access,
+            slots,
+        }
+    }
+
+    /// Returns the admitted connections of a dedicated listener.
+    #[must_use]
+    pub fn accept(self, listener: TcpListener) -> BoxStream<'static, Connection> {
+        let security = Arc::clone(&self.security);
+        let sockets = with_backoff(TcpIncoming::from(listener).with_nodelay(Some(true)));
+        self.admit_all(sockets.map(move |socket| {
+            let security = Arc::clone(&security);
+            (
+                socket.peer_addr(),
+                async move { security.accept(socket).await },
+            )
+        }))
+    }
+
+    /// Returns the admitted connections among `streams`, which have completed the listener's TLS
+    /// handshake, if any, and come with the principal of their certificate.
+    #[must_use]
+    pub fn accept_shared(
+        self,
+        streams: BoxStream<'static, (Stream, Principal)>,
+    ) -> BoxStream<'static, Connection> {
+        self.admit_all(streams.map(|accepted| (accepted.0.tcp().peer_addr(), ready(Ok(accepted)))))
+    }
+
+    fn admit_all<F>(
+        self,
+        attempts: impl futures::Stream<Item = (io::Result<std::net::SocketAddr>, F)> + Send + 'static,
+    ) -> BoxStream<'static, Connection>
+    where
+        F: Future<Output = io::Result<(Stream, Principal)>> + Send + 'static,
+    {
+        let mut pending = Pending::default();
+        let handshakes = attempts.map(move |(address, tls)| {
+            let address = address.ok().map(|address| address.ip().to_canonical());
+            let registered = address.map(|address| (address, pending.register(address)));
+            let gate = self.clone();
+            async move {
+                let (address, evicted) = registered?;
+                let limit = HANDSHAKE_TIMEOUT.min(gate.security.login_timeout());
+                tokio::select! {
+                    admitted = gate.admit(tls, address) => admitted,
+                    _ = timeout(limit, evicted) => None,
+                }
+            }
+        });
+        handshakes
+            .buffer_unordered(PENDING_MAX + 1)
+            .filter_map(ready)
+            .boxed()
+    }
+
+    async fn admit(
+        &self,
+        tls: impl Future<Output = io::Result<(Stream, Principal)>>,
+        address: IpAddr,
+    ) -> Option<Connection> {
+        let listener = self.security.name();
+        let (mut stream, principal) = tls
+            .await
+            .inspect_err(|error| self.log_failure(address, error))
+            .ok()?;
+        let login = match self.handshake(&mut stream, principal, address).await {
+            Ok(login) => login,
+            Err(error) => {
+                self.log_failure(address, &error);
+                if matches!(
+                    error.kind(),
+                    io::ErrorKind::InvalidData | io::ErrorKind::PermissionDenied
+                ) {
+                    self.reject(&mut stream, &error).await;
+                }
+                return None;
+            }
+        };
+        let Ok(slot) = Arc::clone(&self.slots).try_acquire_owned() else {
+            tracing::warn!(listener, %address, "rejected a node: ottla.peer.connections.max reached");
+            sleep(REJECTION_DELAY).await;
+            return None;
+        };
+        Some(Connection::new(
+            stream,
+            login,
+            address,
+            self.access.clone(),
+            slot,
+        ))
+    }
+
+    /// Runs everything between the TLS handshake and the first HTTP/2 frame.
+    async fn handshake(
+        &self,
+        stream: &mut Stream,
+        principal: Principal,
+        address: IpAddr,
+    ) -> io::Result<Login> {
+        login::receive_preface(stream).await?;
+        let Some(sasl) = self.security.sasl() else {
+            if self.security.protocol().uses_tls() {
+                audit_login(self.security.name(), address, "SSL", Ok(&principal));
+            }
+            self.authorize(&principal, address)?;
+            return Ok(Login {
+                principal,
+                lifetime: None,
+            });
+        };
+        let (response, login) = self.authenticate(stream, sasl, address).await?;
+        self.authorize(&login.principal, address)?;
+        login::send(stream, Kind::Message, &response).await?;
+        login::receive_preface(stream).await?;
+        Ok(login)
+    }
+
+    /// Runs a SASL exchange. Returns the login and the final response, which is not sent yet.
+    async fn authenticate(
+        &self,
+        stream: &mut Stream,
+        sasl: &Arc<SaslServer>,
+        address: IpAddr,
+    ) -> io::Result<(Vec<u8>, Login)> {
+        let name = login::receive(stream, Kind::Mechanism).await?;
+        let mut message = login::receive(stream, Kind::Message).await?;
+        let mechanism = String::from_utf8_lossy(&name).parse().ok();
+        let mut exchange = mechanism
+            .and_then(|mechanism| sasl.start(mechanism))
+            .ok_or_else(|| rejected("the mechanism is not in sasl.enabled.mechanisms"))?;
+        let (listener, mechanism) = (self.security.name(), exchange.mechanism());
+        let users = self
+            .access
+            .as_ref()
+            .map(|access| access.scram_users())
+            .unwrap_or_default();
+        loop {
+            exchange.prepare(&message).await;
+            match exchange.step(&message, &users) {
+                Ok(Step::Challenge(challenge)) => {
+                    login::send(stream, Kind::Message, &challenge).await?
+                }
+                Ok(Step::Done(response, login)) => {
+                    audit_login(listener, address, mechanism.name(), Ok(&login.principal));
+                    return Ok((response, login));
+                }
+                Err(error) => {
+                    audit_login(listener, address, mechanism.name(), Err(&error));
+                    return Err(denied(mechanism.failure_message()));
+                }
+            }
+            message = login::receive(stream, Kind::Message).await?;
+        }
+    }
+
+    fn authorize(&self, principal: &Principal, address: IpAddr) -> io::Result<()> {
+        match &self.access {
+            Some(access) if !access.allows(principal, address) => Err(denied(format!(
+                "{principal} needs CLUSTER_ACTION: add it to super.users"
+            ))),
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Delays the rejected peer and, with SASL, sends it the reason.
+    async fn reject(&self, stream: &mut Stream, error: &io::Error) {
+        let Some(sasl) = self.security.sasl() else {
+            return sleep(REJECTION_DELAY).await;
+        };
+        sleep(sasl.failure_delay()).await;
+        let _ = login::send(stream, Kind::Rejection, error.to_string().as_bytes()).await;
+    }
+
+    /// Logs a failed handshake. Liveness probes disconnect without sending, which is no failure.
+    fn log_failure(&self, address: IpAddr, error: &io::Error) {
+        let (listener, protocol) = (self.security.name(), self.security.protocol());
+        if error.kind() == io::ErrorKind::InvalidData
+            && (protocol.uses_tls() || protocol.uses_sasl())
+        {
+            audit_login(
+                listener,
+                address,
+                protocol.name(),
+                Err(&AuthError::new(error.to_string())),
+            );
+        } else {
+            tracing::debug!(listener, %address, ?error, "peer handshake ended");
+        }
+    }
+}
+
+/// Returns the error for a rejection that is already in the audit log.
+fn denied(reason: String) -> io::Error {
+    io::Error::new(io::ErrorKind::PermissionDenied, reason)
+}
+
+/// Backs off after each failed `accept`, so that running out of file descriptors causes no busy
+/// loop. Also yields between connections.
+fn with_backoff<C>(
+    incoming: impl futures::Stream<Item = io::Result<C>>,
+) -> impl futures::Stream<Item = C> {
+    incoming.filter_map(|accepted| async {
+        if accepted.is_err() {
+            sleep(PAUSE).await;
+        }
+        tokio::task::yield_now().await;
+        accepted.ok()
+    })
+}

@@ -1,0 +1,87 @@
+//! The SASL exchange that precedes HTTP/2 between nodes.
+//!
+//! The client sends the HTTP/2 preface, which routes the connection on a port shared with Kafka
+//! clients, then its mechanism and its SASL messages. The server responds to each message. A frame
+//! is one byte for its kind, a big-endian `u16` length and the payload. After the last SASL message
+//! the client starts HTTP/2, with a second preface.
+
+use std::io;
+
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+use ottla_security::{ClientExchange, Mechanism, Stream};
+
+/// The HTTP/2 client connection preface (RFC 9113, section 3.4).
+pub(crate) const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+
+/// The kind of a login frame. An HTTP/2 SETTINGS frame starts with a zero byte, so it matches none.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u8)]
+pub(crate) enum Kind {
+    /// The name of the client's SASL mechanism.
+    Mechanism = b'M',
+    /// A SASL message in either direction.
+    Message = b'S',
+    /// The reason why the server is closing the connection.
+    Rejection = b'R',
+}
+
+/// Runs the client side of a login, starting with the exchange's first `message`.
+pub(crate) async fn log_in(
+    stream: &mut Stream,
+    mechanism: Mechanism,
+    mut exchange: ClientExchange,
+    mut message: Vec<u8>,
+) -> io::Result<()> {
+    stream.write_all(PREFACE).await?;
+    send(stream, Kind::Mechanism, mechanism.name().as_bytes()).await?;
+    loop {
+        send(stream, Kind::Message, &message).await?;
+        let response = receive(stream, Kind::Message).await?;
+        match exchange.step(&response).map_err(rejected)? {
+            Some(next) => message = next,
+            None => return Ok(()),
+        }
+    }
+}
+
+pub(crate) async fn receive_preface(stream: &mut Stream) -> io::Result<()> {
+    for expected in PREFACE.chunks(4) {
+        if stream.read_u32().await?.to_be_bytes() != expected {
+            return Err(rejected("expected gRPC; the peer uses another protocol"));
+        }
+    }
+    Ok(())
+}
+
+pub(crate) async fn send(stream: &mut Stream, kind: Kind, payload: &[u8]) -> io::Result<()> {
+    let length =
+        u16::try_from(payload.len()).map_err(|_| rejected("the SASL message exceeds 64 KiB"))?;
+    let frame = [&[kind as u8][..], &length.to_be_bytes(), payload].concat();
+    stream.write_all(&frame).await?;
+    stream.flush().await
+}
+
+/// Reads a frame of the `expected` kind and returns its payload.
+pub(crate) async fn receive(stream: &mut Stream, expected: Kind) -> io::Result<Vec<u8>> {
+    let kind = stream.read_u8().await?;
+    if kind != expected as u8 && kind != Kind::Rejection as u8 {
+        return Err(rejected(
+            "expected a SASL login; the peer uses another security protocol",
+        ));
+    }
+    let mut payload = vec![0; stream.read_u16().await?.into()];
+    stream.read_exact(&mut payload).await?;
+    if kind == Kind::Rejection as u8 {
+        return Err(rejected(format!(
+            "rejected by the peer: {:.256}",
+            String::from_utf8_lossy(&payload)
+        )));
+    }
+    Ok(payload)
+}
+
+/// Returns the error for a failed login. It has the same kind as a rejected TLS handshake.
+pub(crate) fn rejected(reason: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, reason)
+}

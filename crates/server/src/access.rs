@@ -1,0 +1,117 @@
+//! Checks principals on the gRPC and HTTP ports against one role's copy of the cluster metadata.
+//!
+//! Until that copy has caught up, only `super.users` are authorized, as in Kafka (KIP-801).
+
+use std::{
+    fmt,
+    net::IpAddr,
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+};
+
+use futures::FutureExt as _;
+use ottla_access::{Authorizer, Operation, Resource, Subject};
+use ottla_broker::{BrokerHandle, BrokerState};
+use ottla_controller::ControllerHandle;
+use ottla_metadata::Image;
+use ottla_rpc::PeerAccess;
+use ottla_security::Principal;
+use ottla_types::ScramUsers;
+
+/// A running role, which has a copy of the metadata.
+pub(crate) enum Role {
+    Broker(BrokerHandle),
+    Controller(ControllerHandle),
+}
+
+/// The users and ACLs of one role.
+#[derive(Default)]
+pub(crate) struct Access {
+    authorizer: Option<Authorizer>,
+    role: OnceLock<Role>,
+    loaded: AtomicBool,
+}
+
+impl Access {
+    pub(crate) fn new(authorizer: Option<Authorizer>) -> Arc<Access> {
+        Arc::new(Access {
+            authorizer,
+            ..Access::default()
+        })
+    }
+
+    /// Starts using the metadata of a role that has just started.
+    pub(crate) fn attach(&self, role: Role) {
+        self.role.get_or_init(|| role);
+    }
+
+    /// Returns whether the metadata has caught up at least once. It stays in use during elections.
+    pub(crate) fn is_loaded(&self) -> bool {
+        let caught_up = match self.role.get() {
+            Some(Role::Broker(broker)) => {
+                broker.state() == BrokerState::Running
+                    || broker.wait_live().now_or_never().is_some()
+            }
+            Some(Role::Controller(controller)) => controller.is_caught_up(),
+            None => false,
+        };
+        self.loaded.fetch_or(caught_up, Relaxed) || caught_up
+    }
+
+    /// Returns whether the principal may perform `operation` on the cluster, and logs a denial.
+    pub(crate) fn authorize(
+        &self,
+        principal: &Principal,
+        address: IpAddr,
+        operation: Operation,
+    ) -> bool {
+        let Some(authorizer) = &self.authorizer else {
+            return true;
+        };
+        let (principal, resource, loaded) =
+            (principal.as_str(), Resource::CLUSTER, self.is_loaded());
+        if authorizer.is_super_user(principal) {
+            return true;
+        }
+        let decision = match self.read(|image| image.acls.clone()).filter(|_| loaded) {
+            Some(acls) => match authorizer.authorize(
+                &acls,
+                Subject { principal, address },
+                operation,
+                resource,
+            ) {
+                decision if decision.is_allowed() => return true,
+                decision => decision.to_string(),
+            },
+            None => "the ACLs are not loaded yet; controllers must be in super.users".to_owned(),
+        };
+        tracing::warn!(target: "audit", principal, %address, %operation, %resource, decision, "access denied");
+        false
+    }
+
+    fn read<T>(&self, read: impl FnOnce(&Image) -> T) -> Option<T> {
+        Some(match self.role.get()? {
+            Role::Broker(broker) => read(&broker.image()),
+            Role::Controller(controller) => controller.with_image(read),
+        })
+    }
+}
+
+impl PeerAccess for Access {
+    fn scram_users(&self) -> Arc<ScramUsers> {
+        self.read(|image| Arc::clone(&image.scram))
+            .unwrap_or_default()
+    }
+
+    fn allows(&self, principal: &Principal, address: IpAddr) -> bool {
+        self.authorize(principal, address, Operation::ClusterAction)
+    }
+}
+
+impl fmt::Debug for Access {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Access").finish_non_exhaustive()
+    }
+}

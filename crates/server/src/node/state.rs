@@ -1,0 +1,127 @@
+//! The readiness, metrics and scrub status of a node, for the HTTP endpoints.
+
+use std::{
+    sync::Arc,
+    time::{SystemTime, UNIX_EPOCH},
+};
+
+use ottla_broker::{BrokerHandle, BrokerState};
+use ottla_config::ServerConfig;
+use ottla_controller::ControllerHandle;
+use ottla_coordinator_runtime::{groups::GroupsHandle, transactions::TransactionsHandle};
+use ottla_gateway::GatewayMetrics;
+use parking_lot::Mutex;
+
+use crate::{metrics::NodeMetrics, routes::NodeStatus, scrub, security::NodeSecurity};
+
+/// Handles used by the HTTP endpoints, set as each role starts.
+pub(super) struct NodeState {
+    has_broker: bool,
+    pub(super) security: Arc<NodeSecurity>,
+    started_at_seconds: f64,
+    pub(super) controller: Mutex<Option<ControllerHandle>>,
+    pub(super) broker: Mutex<Option<BrokerHandle>>,
+    pub(super) groups: Mutex<Option<GroupsHandle>>,
+    pub(super) transactions: Mutex<Option<TransactionsHandle>>,
+    pub(super) gateway: Mutex<Option<Arc<GatewayMetrics>>>,
+}
+
+impl NodeState {
+    pub(super) fn new(config: &ServerConfig, security: Arc<NodeSecurity>) -> NodeState {
+        #[allow(
+            clippy::disallowed_methods,
+            reason = "the start time of the process, which only a dashboard reads"
+        )]
+        let now = SystemTime::now();
+        NodeState {
+            has_broker: config.roles.broker,
+            security,
+            started_at_seconds: now
+                .duration_since(UNIX_EPOCH)
+                .unwrap_or_default()
+                .as_secs_f64(),
+            controller: Mutex::new(None),
+            broker: Mutex::new(None),
+            groups: Mutex::new(None),
+            transactions: Mutex::new(None),
+            gateway: Mutex::new(None),
+        }
+    }
+
+    fn broker_not_ready_reason(&self) -> Option<String> {
+        let Some(broker) = self.broker.lock().clone() else {
+            return Some("broker is starting and looking for the controller quorum".to_owned());
+        };
+        if broker.is_ready() {
+            let gateway = self.gateway.lock();
+            let open = gateway.as_ref().is_some_and(|gateway| gateway.is_open());
+            return (!open).then(|| "client listeners are not open yet".to_owned());
+        }
+        Some(match broker.state() {
+            BrokerState::Starting => "broker is looking for the controller quorum".to_owned(),
+            BrokerState::Recovering => {
+                "broker is recovering its logs or still fenced by the controller".to_owned()
+            }
+            BrokerState::Running => {
+                "broker is running but not ready: its metadata is behind, or a log directory failed"
+                    .to_owned()
+            }
+            BrokerState::PendingControlledShutdown | BrokerState::ShuttingDown => {
+                "broker is shutting down".to_owned()
+            }
+        })
+    }
+
+    fn controller_not_ready_reason(&self) -> Option<String> {
+        let Some(controller) = self.controller.lock().clone() else {
+            return Some("controller is starting".to_owned());
+        };
+        let formed = controller.cluster_id().is_some() && controller.leader().is_some();
+        (!formed).then(|| "the controller quorum has no leader".to_owned())
+    }
+}
+
+impl NodeStatus for NodeState {
+    fn metrics(&self) -> NodeMetrics {
+        NodeMetrics {
+            started_at_seconds: self.started_at_seconds,
+            certificate_expiries: self.security.certificate_expiries(),
+            broker: self
+                .broker
+                .lock()
+                .as_ref()
+                .map(BrokerHandle::metrics_snapshot),
+            groups: self.groups.lock().as_ref().map(GroupsHandle::metrics),
+            transactions: self
+                .transactions
+                .lock()
+                .as_ref()
+                .map(|handle| handle.coordinator().metrics()),
+            gateway: self.gateway.lock().as_deref().map(GatewayMetrics::snapshot),
+            controller: self
+                .controller
+                .lock()
+                .as_ref()
+                .map(ControllerHandle::metrics),
+        }
+    }
+
+    fn not_ready_reason(&self) -> Option<String> {
+        // A ready broker is in contact with the active controller, so a lagging controller role on
+        // the same node does not make the node unready.
+        if self.has_broker {
+            self.broker_not_ready_reason()
+        } else {
+            self.controller_not_ready_reason()
+        }
+    }
+
+    fn scrub(&self, begin: bool) -> Option<String> {
+        let broker = self.broker.lock().clone()?;
+        if begin {
+            broker.scrub();
+        }
+        let status = broker.scrub_status();
+        Some(scrub::page(broker.broker_id().get(), &status))
+    }
+}
