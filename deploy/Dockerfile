@@ -12,8 +12,8 @@ FROM ${BASE_IMAGE} AS base
 RUN groupadd --system --gid 10001 ottla \
     && useradd --system --uid 10001 --gid ottla --home-dir /var/lib/ottla --no-create-home \
         --shell /usr/sbin/nologin ottla \
-    && mkdir -p /var/lib/ottla /etc/ottla \
-    && chown ottla:ottla /var/lib/ottla
+    && mkdir -p /var/lib/ottla /etc/ottla/credentials \
+    && chown ottla:ottla /var/lib/ottla /etc/ottla/credentials
 ENV KAFKA_LOG_DIRS=/var/lib/ottla
 VOLUME /var/lib/ottla
 EXPOSE 9092 9093 8080

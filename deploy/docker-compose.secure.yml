@@ -1,0 +1,55 @@
+# The cluster of docker-compose.yml with TLS, SCRAM and ACLs on every port:
+#
+#     docker compose -f docker-compose.secure.yml up --detach
+#     docker compose -f docker-compose.secure.yml run --rm -T credentials > client.properties
+#     ottla topic list --command-config client.properties
+#
+# The `credentials` service generates a certificate authority and passwords once. Each of its runs prints the client
+# settings and renews the nodes' certificate, which they reload without a restart.
+version: "2.4"
+
+x-secured: &secured
+  command: ["server", "--config", "/etc/ottla/credentials/server.properties"]
+  environment:
+    KAFKA_LISTENER_SECURITY_PROTOCOL_MAP: HOST:SASL_SSL,DOCKER:SASL_SSL,CONTROLLER:SSL
+  volumes: ["credentials:/etc/ottla/credentials:ro"]
+  depends_on:
+    credentials: {condition: service_completed_successfully}
+  healthcheck:
+    test:
+      - CMD
+      - /usr/local/bin/ottla
+      - healthcheck
+      - --url=https://127.0.0.1:8080/readyz
+      - --command-config=/etc/ottla/credentials/client.properties
+
+services:
+  credentials:
+    image: ${OTTLA_IMAGE:-ottla:latest}
+    build: {context: .., dockerfile: deploy/Dockerfile, target: runtime}
+    command: ["dev-credentials", "/etc/ottla/credentials", "--listeners=HOST,DOCKER", "--hosts=broker-1,broker-2,broker-3"]
+    volumes: ["credentials:/etc/ottla/credentials"]
+    # The output contains the administrator's password.
+    logging: {driver: none}
+    network_mode: none
+    read_only: true
+    cap_drop: ["ALL"]
+    security_opt: ["no-new-privileges:true"]
+
+  broker-1:
+    <<: *secured
+    extends: {file: docker-compose.yml, service: broker-1}
+
+  broker-2:
+    <<: *secured
+    extends: {file: docker-compose.yml, service: broker-2}
+
+  broker-3:
+    <<: *secured
+    extends: {file: docker-compose.yml, service: broker-3}
+
+volumes:
+  credentials:
+  data-1:
+  data-2:
+  data-3:
