@@ -1,44 +1,144 @@
-//! The authorized-operations bit fields in Metadata and Describe responses (KIP-430).
+//! Authorizes a request against the ACLs in this broker's metadata image.
 //!
-//! Without an authorizer, every operation that a resource type supports is allowed, as in Kafka.
+//! Handlers check a name before they look it up, so that a denied client cannot learn whether the
+//! resource exists. Without an authorizer, every check succeeds without reading the image.
 
-/// The value reported when the client did not request authorized operations.
+use std::sync::{Arc, atomic::Ordering::Relaxed};
+
+use ottla_access::{Operation, Resource, ResourceType, Subject};
+use ottla_metadata::{Image, TopicImage};
+use ottla_wire::{ErrorCode, TopicKey};
+
+use crate::{context::RequestContext, error_code, lookup};
+
+/// The authorized-operations value reported when the client did not request the field.
 pub(crate) const NOT_REQUESTED: i32 = i32::MIN;
+/// The error message of a denial. Only the audit log has the reason.
+pub(crate) const DENIED: &str = "authorization failed";
 
-const READ: i32 = 1 << 3;
-const WRITE: i32 = 1 << 4;
-const CREATE: i32 = 1 << 5;
-const DELETE: i32 = 1 << 6;
-const ALTER: i32 = 1 << 7;
-const DESCRIBE: i32 = 1 << 8;
-const CLUSTER_ACTION: i32 = 1 << 9;
-const DESCRIBE_CONFIGS: i32 = 1 << 10;
-const ALTER_CONFIGS: i32 = 1 << 11;
-const IDEMPOTENT_WRITE: i32 = 1 << 12;
+impl RequestContext {
+    /// Requires an operation on a resource, and records a denial in the audit log.
+    pub(crate) fn authorize(
+        &self,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> Result<(), ErrorCode> {
+        let Some(authorizer) = &self.config().server.authorizer else {
+            return Ok(());
+        };
+        let image = self.image();
+        let decision = authorizer.authorize(&image.acls, self.subject(), operation, resource);
+        if decision.is_allowed() {
+            return Ok(());
+        }
+        self.shared.metrics.denials.fetch_add(1, Relaxed);
+        self.shared
+            .denials
+            .log(&self.peer, &self.header, operation, resource, decision);
+        Err(error_code::denied(resource.kind))
+    }
 
-/// Returns the authorized-operations bit field for a topic.
-pub(crate) const fn topic_operations(requested: bool) -> i32 {
-    let all = READ | WRITE | CREATE | DELETE | ALTER | DESCRIBE | DESCRIBE_CONFIGS | ALTER_CONFIGS;
-    if requested { all } else { NOT_REQUESTED }
-}
+    /// Returns whether an operation is allowed. For filters and alternatives, so nothing is logged.
+    pub(crate) fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        self.config()
+            .server
+            .authorizer
+            .as_ref()
+            .is_none_or(|authorizer| {
+                authorizer
+                    .authorize(&self.image().acls, self.subject(), operation, resource)
+                    .is_allowed()
+            })
+    }
 
-/// Returns the authorized-operations bit field for the cluster.
-pub(crate) const fn cluster_operations(requested: bool) -> i32 {
-    let all = CREATE
-        | CLUSTER_ACTION
-        | DESCRIBE_CONFIGS
-        | ALTER_CONFIGS
-        | IDEMPOTENT_WRITE
-        | ALTER
-        | DESCRIBE;
-    if requested { all } else { NOT_REQUESTED }
-}
+    /// Returns whether an operation is allowed on at least one resource of a type.
+    pub(crate) fn allows_any(&self, operation: Operation, kind: ResourceType) -> bool {
+        self.config()
+            .server
+            .authorizer
+            .as_ref()
+            .is_none_or(|authorizer| {
+                authorizer.allows_any(&self.image().acls, self.subject(), operation, kind)
+            })
+    }
 
-/// Returns the authorized-operations bit field for a group.
-pub(crate) const fn group_operations(requested: bool) -> i32 {
-    if requested {
-        READ | DESCRIBE | DELETE | DESCRIBE_CONFIGS | ALTER_CONFIGS
-    } else {
-        NOT_REQUESTED
+    /// Applies the route's `each` rule to one item of the request. A resource type that the rule
+    /// does not name is denied.
+    pub(crate) fn authorize_item(&self, resource: Resource<'_>) -> Result<(), ErrorCode> {
+        match self.item_operation(resource) {
+            Some(operation) => self.authorize(operation, resource),
+            None => Err(error_code::denied(resource.kind)),
+        }
+    }
+
+    /// Returns whether the route's `each` rule allows an item, without logging a denial.
+    pub(crate) fn allows_item(&self, resource: Resource<'_>) -> bool {
+        self.item_operation(resource)
+            .is_some_and(|operation| self.allows(operation, resource))
+    }
+
+    /// Removes the items that the route's `each` rule denies, and returns them.
+    pub(crate) fn take_denied<T>(
+        &self,
+        items: &mut Vec<T>,
+        resource: impl Fn(&T) -> Resource<'_>,
+    ) -> Vec<T> {
+        items
+            .extract_if(.., |item| self.authorize_item(resource(item)).is_err())
+            .collect()
+    }
+
+    /// Authorizes a topic as an item of the request, then looks it up.
+    pub(crate) fn topic_by_name<'a>(
+        &self,
+        image: &'a Image,
+        name: &str,
+    ) -> Result<&'a Arc<TopicImage>, ErrorCode> {
+        self.authorize_item(Resource::topic(name))?;
+        lookup::topic_by_name(image, name)
+    }
+
+    /// Looks up and authorizes a topic by name or id. As in Kafka, the existence of an id is no
+    /// secret, because ids cannot be guessed.
+    pub(crate) fn topic<'a>(
+        &self,
+        image: &'a Image,
+        key: &TopicKey,
+    ) -> Result<&'a Arc<TopicImage>, ErrorCode> {
+        match key {
+            TopicKey::Name(name) => self.topic_by_name(image, name),
+            TopicKey::Id(id) => {
+                let topic = lookup::topic_by_id(image, *id)?;
+                self.authorize_item(Resource::topic(&topic.name))?;
+                Ok(topic)
+            }
+        }
+    }
+
+    /// Returns the authorized-operations bit field of a resource (KIP-430).
+    pub(crate) fn authorized_operations(&self, requested: bool, resource: Resource<'_>) -> i32 {
+        if !requested {
+            return NOT_REQUESTED;
+        }
+        if !self.allows(Operation::Describe, resource) {
+            return 0;
+        }
+        let supported = resource.kind.operations().iter();
+        let allowed = supported.filter(|operation| self.allows(**operation, resource));
+        allowed.fold(0, |bits, operation| bits | (1 << operation.code()))
+    }
+
+    fn item_operation(&self, resource: Resource<'_>) -> Option<Operation> {
+        let rule = self.item_rule?;
+        rule.kinds
+            .contains(&resource.kind)
+            .then_some(rule.operation)
+    }
+
+    fn subject(&self) -> Subject<'_> {
+        Subject {
+            principal: self.peer.principal.as_str(),
+            address: self.peer.address,
+        }
     }
 }

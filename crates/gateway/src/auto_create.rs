@@ -8,27 +8,48 @@ use std::{collections::BTreeMap, sync::Arc};
 use tokio::time::Instant;
 use uuid::Uuid;
 
+use ottla_access::QuotaKind;
 use ottla_metadata::{Command, CreateTopic};
 use ottla_types::TopicId;
+use ottla_wire::ErrorCode;
 
-use crate::{context::Shared, topic_names};
+use crate::{
+    context::{RequestContext, Shared},
+    topic_names,
+};
 
 /// Maximum number of concurrent automatic topic creations. Further ones are skipped until the
 /// client retries.
 const RUNNING_MAX: usize = 100;
 
-/// Starts creating a topic in the background, unless its creation is already in progress.
-pub(crate) fn start(shared: &Arc<Shared>, name: &str, deadline: Instant) {
+/// Starts creating a topic in the background, unless its creation is already in progress or the
+/// client has exhausted its mutation quota.
+pub(crate) fn start(cx: &RequestContext, name: &str) {
+    let (shared, deadline) = (&cx.shared, cx.default_deadline());
+    let kind = QuotaKind::ControllerMutation;
+    if cx
+        .throttle
+        .as_ref()
+        .is_some_and(|throttle| !throttle.record(kind, 0.0).is_zero())
+    {
+        return;
+    }
     {
         let mut running = shared.auto_creating.lock();
         if running.len() >= RUNNING_MAX || !running.insert(name.to_owned()) {
             return;
         }
     }
+    if let Some(throttle) = &cx.throttle {
+        throttle.record(kind, shared.config.server.topics.num_partitions.into());
+    }
+    let audit = cx.audit(format!("create topic {name} automatically"));
     let (shared, name) = (Arc::clone(shared), name.to_owned());
     let tasks = shared.tasks.clone();
     tasks.spawn(async move {
         create(&shared, &name, deadline).await;
+        let exists = shared.broker.image().topic(&name).is_some();
+        audit.finish((!exists).then_some(ErrorCode::UnknownTopicOrPartition));
         shared.auto_creating.lock().remove(&name);
     });
 }
@@ -69,7 +90,10 @@ async fn create(shared: &Shared, name: &str, deadline: Instant) {
         validate_only: false,
     };
     match shared.broker.execute(command, deadline).await {
-        Ok((_, outcome)) => tracing::info!(topic = name, ?outcome, "topic created automatically"),
+        Ok((index, outcome)) => {
+            tracing::info!(topic = name, ?outcome, "topic created automatically");
+            shared.broker.wait_for_image(index, deadline).await;
+        }
         Err(error) => tracing::warn!(topic = name, %error, "create topic automatically"),
     }
 }

@@ -98,6 +98,8 @@ enum Intake<F> {
     AwaitingMemory(Option<BytesMut>, Instant, PendingPermit),
     /// A complete request is being admitted by the service.
     Admitting(usize, BoxFuture<'static, Admitted<F>>),
+    /// Reading is paused because the client exceeded a quota.
+    Muted(Pin<Box<Sleep>>),
     /// No more requests are read, because the client disconnected or the broker is stopping.
     Ended(Closed),
 }
@@ -221,6 +223,13 @@ impl<S: Service> Connection<S> {
             let has_capacity = self.has_capacity();
             let taken = match &mut self.intake {
                 Intake::Ended(_) => false,
+                Intake::Muted(timer) => {
+                    let is_over = timer.as_mut().poll(cx).is_ready();
+                    if is_over {
+                        self.intake = Intake::Reading;
+                    }
+                    is_over
+                }
                 Intake::AwaitingMemory(frame, since, permit) => match permit.as_mut().poll(cx) {
                     Poll::Ready(permit) => {
                         let frame = frame.take();
@@ -256,6 +265,13 @@ impl<S: Service> Connection<S> {
 
     /// Dispatches the next buffered frame, or reads from the socket if the frame is incomplete.
     fn poll_frame(&mut self, cx: &mut Context<'_>) -> Result<bool, Closed> {
+        // Mute only between frames, because a partial frame holds request memory.
+        if !self.frame_clock.is_running()
+            && let Some(until) = self.service.take_mute()
+        {
+            self.intake = Intake::Muted(Box::pin(tokio::time::sleep_until(until)));
+            return Ok(true);
+        }
         let limit = self.service.login_bytes_max().unwrap_or(usize::MAX);
         match next_frame(&mut self.inbox, limit.min(self.settings.frame_bytes_max))? {
             Frame::Whole(frame) => {
@@ -449,7 +465,8 @@ impl<S: Service> Connection<S> {
             if late || blocks_others || (stalled && inactive_for >= limit) {
                 return Poll::Ready(Closed::Stalled);
             }
-            let idle = self.in_flight.is_empty() && matches!(self.intake, Intake::Reading);
+            let idle = self.in_flight.is_empty()
+                && matches!(self.intake, Intake::Reading | Intake::Muted(_));
             if idle
                 && self
                     .settings

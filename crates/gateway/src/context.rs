@@ -6,6 +6,7 @@ use parking_lot::Mutex;
 use tokio::{sync::Semaphore, time::Instant};
 use tokio_util::task::TaskTracker;
 
+use ottla_access::{Operation, ResourceType};
 use ottla_broker::BrokerHandle;
 use ottla_coordinator_runtime::{groups::GroupsHandle, transactions::TransactionsHandle};
 use ottla_metadata::Image;
@@ -13,11 +14,13 @@ use ottla_wire::{Encodable, RequestHeader, encode_response};
 
 use crate::{
     GatewayConfig,
+    audit::{AuditedChange, DenialLog},
     connection::{MemoryBudget, Response},
     fetch_session::FetchSessions,
     metrics::{CountErrors, GatewayMetrics},
     outbox::File,
     peer::Peer,
+    quotas::{QuotaManager, Throttle},
     rejection_log::RejectionLog,
     topic_rules::TopicRulesCache,
 };
@@ -39,6 +42,8 @@ pub(crate) struct Shared {
     /// Limits the number of Produce requests that wait for a metadata update.
     pub(crate) metadata_waits: Semaphore,
     pub(crate) rejections: RejectionLog,
+    pub(crate) denials: DenialLog,
+    pub(crate) quotas: Arc<QuotaManager>,
     pub(crate) tasks: TaskTracker,
     /// Limits the number of Produce requests that are decompressed concurrently.
     pub(crate) decompressions: Arc<Semaphore>,
@@ -56,6 +61,16 @@ pub(crate) struct RequestContext {
     pub(crate) arrived: Instant,
     /// Size of the request frame, which stays in memory until the response is ready.
     pub(crate) frame_bytes: usize,
+    /// The `each` rule of the request's route, if it has one.
+    pub(crate) item_rule: Option<&'static ItemRule>,
+    /// The client's quotas, or `None` if it has none.
+    pub(crate) throttle: Option<Arc<Throttle>>,
+}
+
+/// The permission that an API requires on each item of a request.
+pub(crate) struct ItemRule {
+    pub(crate) operation: Operation,
+    pub(crate) kinds: &'static [ResourceType],
 }
 
 impl RequestContext {
@@ -109,6 +124,16 @@ impl RequestContext {
     /// Returns the deadline for a request without a timeout field, based on `request.timeout.ms`.
     pub(crate) fn default_deadline(&self) -> Instant {
         self.arrived + Duration::from_millis(self.config().server.network.request_timeout_ms)
+    }
+
+    /// Starts the audit log entry of an administrative change.
+    pub(crate) fn audit(&self, change: String) -> AuditedChange {
+        AuditedChange::new(&self.peer, &self.header, change)
+    }
+
+    /// Mutes the connection if the client is over a quota, and returns `throttle_time_ms`.
+    pub(crate) fn apply_throttle(&self) -> i32 {
+        self.throttle.as_deref().map_or(0, Throttle::finish)
     }
 
     /// Encodes a response and records the request in the metrics.

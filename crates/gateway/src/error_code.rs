@@ -3,6 +3,7 @@
 //! The matches are exhaustive, so a new error variant does not compile until it has a code. A write
 //! that may still succeed must never get a code that means definite failure (P-6, P-7).
 
+use ottla_access::ResourceType;
 use ottla_broker::{
     ControllerError, DeleteRecordsError, DescribeProducersError, FetchError, LeaderHint,
     ListOffsetsError, NotServed, ProduceError,
@@ -127,6 +128,19 @@ pub(crate) fn controller(error: &ControllerError) -> ErrorCode {
         // Clients never contact controllers directly, so report a retriable timeout.
         ControllerError::Unavailable(_) | ControllerError::TimedOut => ErrorCode::RequestTimedOut,
         ControllerError::TooLarge => ErrorCode::PolicyViolation,
+    }
+}
+
+/// Returns the Kafka error code for denied access to a type of resource.
+pub(crate) fn denied(kind: ResourceType) -> ErrorCode {
+    match kind {
+        ResourceType::Topic => ErrorCode::TopicAuthorizationFailed,
+        ResourceType::Group => ErrorCode::GroupAuthorizationFailed,
+        ResourceType::Cluster => ErrorCode::ClusterAuthorizationFailed,
+        ResourceType::TransactionalId => ErrorCode::TransactionalIdAuthorizationFailed,
+        ResourceType::DelegationToken | ResourceType::User => {
+            ErrorCode::DelegationTokenAuthorizationFailed
+        }
     }
 }
 

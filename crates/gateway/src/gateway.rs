@@ -24,6 +24,7 @@ use ottla_security::{
 
 use crate::{
     GatewayConfig,
+    audit::DenialLog,
     config_layers::DynamicLayers,
     connection::{Closed, Connection, ConnectionSettings, MemoryBudget},
     context::Shared,
@@ -33,6 +34,7 @@ use crate::{
     limits::{ConnectionCounts, ConnectionRate, ConnectionSlot},
     metrics::GatewayMetrics,
     peer::Peer,
+    quotas::QuotaManager,
     rejection_log::RejectionLog,
     shared_port::{self, OverLimit, Protocol},
     topic_rules::TopicRulesCache,
@@ -72,8 +74,8 @@ impl Gateway {
     /// [`Gateway::stop`].
     ///
     /// The sockets start listening only once this broker is unfenced. Until then its metadata is
-    /// stale and would make clients drop live brokers. Followers need not connect earlier, because
-    /// a fenced broker leads no partitions.
+    /// stale: it may lack ACLs and would make clients drop live brokers. Followers need not
+    /// connect earlier, because a fenced broker leads no partitions.
     #[must_use]
     pub fn start(
         broker: BrokerHandle,
@@ -87,12 +89,19 @@ impl Gateway {
         let slots = network.max_incremental_fetch_session_cache_slots;
         let budget = budget(network);
         let apis = ROUTES.iter().map(|route| route.api);
+        let metrics = Arc::new(GatewayMetrics::new(listeners.len(), apis));
+        let quotas = Arc::new(QuotaManager::new(
+            config.server.quotas,
+            Arc::clone(&metrics),
+        ));
         let shared = Arc::new(Shared {
             broker,
             groups,
             transactions,
             config,
-            metrics: Arc::new(GatewayMetrics::new(listeners.len(), apis)),
+            metrics,
+            quotas,
+            denials: DenialLog::default(),
             sessions: FetchSessions::new(slots),
             rules: TopicRulesCache::default(),
             auto_creating: parking_lot::Mutex::default(),
@@ -349,8 +358,18 @@ impl Acceptor {
         Ok(Some((stream, principal)))
     }
 
-    /// Waits for the connection rate limit. Returns `false` if too many connections are waiting.
+    /// Waits for the connection rate limits. Returns `false` if the connection must be closed.
     async fn wait_for_rate(&self, address: SocketAddr, rate: usize) -> bool {
+        let quotas = self.shared.broker.image().quotas.clone();
+        if !self
+            .shared
+            .quotas
+            .admit_connection(&quotas, address.ip())
+            .await
+        {
+            self.count_over_limit(address);
+            return false;
+        }
         let network = &self.shared.config.server.network;
         let delayed_max = network.socket_listen_backlog_size.unsigned_abs();
         let Some(delay) = self.rate.admit(Instant::now(), rate, delayed_max) else {

@@ -2,33 +2,37 @@
 //!
 //! To serve another API, add a module with `async fn handle(&RequestContext, Request) -> Response`
 //! and a row in the table. ApiVersions, request validation and metrics all derive from the table.
+//! `route.rs` explains the authorization rule in each row.
 
 use std::{fmt::Display, sync::Arc};
 
 use bytes::BytesMut;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use ottla_access::{Operation, Resource, ResourceType};
 use ottla_security::ListenerSecurity;
-use ottla_wire::{
-    Api, DecodeError, HeaderError, HeaderSummary, Versions, decode_request, decoded_bytes_of_frame,
-    take_header,
-};
+use ottla_wire::{Api, HeaderError, HeaderSummary, Versions, decoded_bytes_of_frame, take_header};
 
 use crate::{
     connection::{Call, Response, Service},
-    context::{RequestContext, Shared},
+    context::{ItemRule, RequestContext, Shared},
     login::LoginGate,
     metrics::CountErrors,
     outbox::File,
     peer::Peer,
+    quotas::{ConnectionThrottle, timed_call},
 };
 
+mod acls;
 mod add_offsets_to_txn;
 mod add_partitions_to_txn;
+mod alter_client_quotas;
 mod alter_configs;
 mod alter_partition_reassignments;
 mod alter_user_scram_credentials;
 mod api_versions;
+mod change_summary;
 mod config_changes;
 mod configs;
 mod controller_call;
@@ -39,7 +43,9 @@ mod delete_acls;
 mod delete_groups;
 mod delete_records;
 mod delete_topics;
+mod denied;
 mod describe_acls;
+mod describe_client_quotas;
 mod describe_cluster;
 mod describe_configs;
 mod describe_groups;
@@ -65,11 +71,13 @@ mod list_partition_reassignments;
 mod list_transactions;
 mod logger_changes;
 mod metadata;
+mod mutation_quota;
 mod offset_commit;
 mod offset_delete;
 mod offset_fetch;
 mod offset_for_leader_epoch;
 mod produce;
+mod route;
 mod sasl_authenticate;
 mod sasl_handshake;
 mod strays;
@@ -81,90 +89,66 @@ mod write_txn_markers;
 
 pub(crate) use produce::METADATA_WAITS_MAX;
 
-/// One served API: its versions and its entry point.
-pub(crate) struct Route {
-    pub(crate) api: Api,
-    versions: Versions,
-    admit: Admit,
-}
-
-/// Decodes a request body and returns the work that produces its response.
-type Admit = fn(RequestContext, BytesMut) -> Result<Call<File>, DecodeError>;
-
-/// Builds the route table. A row names a handler module, or an [`Admit`] function for an API that
-/// has its own codec.
-macro_rules! routes {
-    ($($api:ident $min:literal..=$max:literal => $module:ident $(::$admit:ident)?;)*) => {
-        &[$(Route {
-            api: Api::$api,
-            versions: Versions { min: $min, max: $max },
-            admit: routes!(@admit $module $($admit)?),
-        }),*]
-    };
-    (@admit $module:ident $admit:ident) => { $module::$admit };
-    (@admit $module:ident) => {
-        |cx, body| {
-            // Decode eagerly, so that a malformed request closes the connection immediately.
-            let request = decode_request(cx.version(), body.freeze())?;
-            Ok(Call::Admitted(Box::pin(async move {
-                cx.respond(&$module::handle(&cx, request).await)
-            })))
-        }
-    };
-}
+use route::{Route, routes};
 
 /// The served APIs, sorted by key. Any other API or version closes the connection.
 pub(crate) static ROUTES: &[Route] = routes! {
-    Produce 3..=13 => produce::admit;
-    Fetch 4..=18 => fetch::admit;
-    ListOffsets 1..=10 => list_offsets;
-    Metadata 0..=13 => metadata;
-    OffsetCommit 2..=9 => offset_commit;
-    OffsetFetch 1..=9 => offset_fetch;
-    FindCoordinator 0..=6 => find_coordinator;
-    JoinGroup 0..=9 => join_group;
-    Heartbeat 0..=4 => heartbeat;
-    LeaveGroup 0..=5 => leave_group;
-    SyncGroup 0..=5 => sync_group;
-    DescribeGroups 0..=6 => describe_groups;
-    ListGroups 0..=5 => list_groups;
-    SaslHandshake 0..=1 => sasl_handshake;
-    ApiVersions 0..=4 => api_versions;
-    CreateTopics 2..=7 => create_topics;
-    DeleteTopics 1..=6 => delete_topics;
-    DeleteRecords 0..=2 => delete_records;
-    InitProducerId 0..=5 => init_producer_id;
-    OffsetForLeaderEpoch 2..=4 => offset_for_leader_epoch;
-    AddPartitionsToTxn 0..=3 => add_partitions_to_txn;
-    AddOffsetsToTxn 0..=4 => add_offsets_to_txn;
-    EndTxn 0..=5 => end_txn;
-    WriteTxnMarkers 1..=1 => write_txn_markers;
-    TxnOffsetCommit 0..=5 => txn_offset_commit;
-    DescribeAcls 1..=3 => describe_acls;
-    CreateAcls 1..=3 => create_acls;
-    DeleteAcls 1..=3 => delete_acls;
-    DescribeConfigs 1..=4 => describe_configs;
-    AlterConfigs 0..=2 => alter_configs;
-    DescribeLogDirs 1..=4 => describe_log_dirs;
-    SaslAuthenticate 0..=2 => sasl_authenticate;
-    CreatePartitions 0..=3 => create_partitions;
-    DeleteGroups 0..=2 => delete_groups;
-    ElectLeaders 0..=2 => elect_leaders;
-    IncrementalAlterConfigs 0..=1 => incremental_alter_configs;
-    AlterPartitionReassignments 0..=1 => alter_partition_reassignments;
-    ListPartitionReassignments 0..=0 => list_partition_reassignments;
-    OffsetDelete 0..=0 => offset_delete;
-    DescribeUserScramCredentials 0..=0 => describe_user_scram_credentials;
-    AlterUserScramCredentials 0..=0 => alter_user_scram_credentials;
-    DescribeQuorum 0..=2 => describe_quorum;
-    UpdateFeatures 0..=2 => update_features;
-    DescribeCluster 0..=2 => describe_cluster;
-    DescribeProducers 0..=0 => describe_producers;
-    UnregisterBroker 0..=0 => unregister_broker;
-    DescribeTransactions 0..=0 => describe_transactions;
-    ListTransactions 0..=2 => list_transactions;
-    ListConfigResources 0..=1 => list_config_resources;
-    DescribeTopicPartitions 0..=0 => describe_topic_partitions;
+    Produce 3..=13 => produce::admit [each Write Topic | TransactionalId];
+    Fetch 4..=18 => fetch::admit [each Read Topic];
+    ListOffsets 1..=10 => list_offsets [each Describe Topic];
+    Metadata 0..=13 => metadata [each Describe Topic];
+    OffsetCommit 2..=9 => offset_commit [Read Group(group_id), each Read Topic];
+    OffsetFetch 1..=9 => offset_fetch [each Describe Group | Topic];
+    FindCoordinator 0..=6 => find_coordinator [each Describe Group | TransactionalId];
+    JoinGroup 0..=9 => join_group [Read Group(group_id)];
+    Heartbeat 0..=4 => heartbeat [Read Group(group_id)];
+    LeaveGroup 0..=5 => leave_group [Read Group(group_id)];
+    SyncGroup 0..=5 => sync_group [Read Group(group_id)];
+    DescribeGroups 0..=6 => describe_groups [each Describe Group];
+    ListGroups 0..=5 => list_groups [each Describe Group | Cluster];
+    SaslHandshake 0..=1 => sasl_handshake [open] no_throttle_field;
+    ApiVersions 0..=4 => api_versions [open];
+    CreateTopics 2..=7 => create_topics [each Create Topic | Cluster];
+    DeleteTopics 1..=6 => delete_topics [each Delete Topic | Cluster];
+    DeleteRecords 0..=2 => delete_records [each Delete Topic];
+    InitProducerId 0..=5 => init_producer_id [each Write TransactionalId];
+    OffsetForLeaderEpoch 2..=4 => offset_for_leader_epoch [each Describe Topic];
+    AddPartitionsToTxn 0..=3 => add_partitions_to_txn
+        [Write TransactionalId(v3_and_below_transactional_id), each Write Topic];
+    AddOffsetsToTxn 0..=4 => add_offsets_to_txn
+        [Write TransactionalId(transactional_id), Read Group(group_id)];
+    EndTxn 0..=5 => end_txn [Write TransactionalId(transactional_id)];
+    WriteTxnMarkers 1..=1 => write_txn_markers [each ClusterAction Cluster] no_throttle_field;
+    TxnOffsetCommit 0..=5 => txn_offset_commit
+        [Write TransactionalId(transactional_id), Read Group(group_id), each Read Topic];
+    DescribeAcls 1..=3 => describe_acls [Describe Cluster];
+    CreateAcls 1..=3 => create_acls [Alter Cluster];
+    DeleteAcls 1..=3 => delete_acls [Alter Cluster];
+    DescribeConfigs 1..=4 => describe_configs [each DescribeConfigs Topic | Group | Cluster];
+    AlterConfigs 0..=2 => alter_configs [each AlterConfigs Topic | Group | Cluster];
+    DescribeLogDirs 1..=4 => describe_log_dirs [Describe Cluster];
+    SaslAuthenticate 0..=2 => sasl_authenticate [open] no_throttle_field;
+    CreatePartitions 0..=3 => create_partitions [each Alter Topic];
+    DeleteGroups 0..=2 => delete_groups [each Delete Group];
+    ElectLeaders 0..=2 => elect_leaders [Alter Cluster];
+    IncrementalAlterConfigs 0..=1 => incremental_alter_configs
+        [each AlterConfigs Topic | Group | Cluster];
+    AlterPartitionReassignments 0..=1 => alter_partition_reassignments [Alter Cluster];
+    ListPartitionReassignments 0..=0 => list_partition_reassignments [Describe Cluster];
+    OffsetDelete 0..=0 => offset_delete [Delete Group(group_id), each Read Topic];
+    DescribeClientQuotas 0..=1 => describe_client_quotas [DescribeConfigs Cluster];
+    AlterClientQuotas 0..=1 => alter_client_quotas [AlterConfigs Cluster];
+    DescribeUserScramCredentials 0..=0 => describe_user_scram_credentials [Describe Cluster];
+    AlterUserScramCredentials 0..=0 => alter_user_scram_credentials [Alter Cluster];
+    DescribeQuorum 0..=2 => describe_quorum [Describe Cluster] no_throttle_field;
+    UpdateFeatures 0..=2 => update_features [Alter Cluster];
+    DescribeCluster 0..=2 => describe_cluster [open];
+    DescribeProducers 0..=0 => describe_producers [each Read Topic];
+    UnregisterBroker 0..=0 => unregister_broker [Alter Cluster];
+    DescribeTransactions 0..=0 => describe_transactions [each Describe TransactionalId | Topic];
+    ListTransactions 0..=2 => list_transactions [each Describe TransactionalId];
+    ListConfigResources 0..=1 => list_config_resources [DescribeConfigs Cluster];
+    DescribeTopicPartitions 0..=0 => describe_topic_partitions [each Describe Topic];
 };
 
 fn route(api: Api) -> Option<&'static Route> {
@@ -182,6 +166,8 @@ pub(crate) struct Handlers {
     peer: Arc<Peer>,
     /// The SASL state, if the listener uses SASL.
     login: Option<LoginGate>,
+    /// Created by the first request to which a quota applies.
+    throttle: Option<Arc<Mutex<ConnectionThrottle>>>,
 }
 
 impl Handlers {
@@ -189,6 +175,7 @@ impl Handlers {
         let peer = Arc::new(peer);
         Handlers {
             login: LoginGate::new(&shared, &peer, security),
+            throttle: None,
             shared,
             peer,
         }
@@ -217,6 +204,10 @@ impl Service for Handlers {
 
     fn login_deadline(&self) -> Option<Instant> {
         self.login.as_ref()?.deadline()
+    }
+
+    fn take_mute(&mut self) -> Option<Instant> {
+        self.throttle.as_ref()?.lock().mute_until.take()
     }
 
     fn on_admitted(&mut self) {
@@ -258,20 +249,31 @@ impl Service for Handlers {
                 },
             );
         };
+        let throttle = self.shared.quotas.throttle(
+            &self.shared.broker.image().quotas,
+            self.peer.principal.name(),
+            header.client_id.as_deref().unwrap_or_default(),
+            &mut self.throttle,
+        );
         let cx = RequestContext {
             shared: Arc::clone(&self.shared),
             peer: Arc::clone(&self.peer),
             header: Arc::clone(&header),
             arrived: Instant::now(),
             frame_bytes,
+            item_rule: route.item_rule,
+            throttle: throttle.clone(),
         };
         if let Some(login) = &mut self.login
             && let Some(call) = login.intercept(&cx, &mut frame)
         {
             return call;
         }
-        (route.admit)(cx, frame)
-            .unwrap_or_else(|error| self.reject(Some(&summary()), &format_args!("decode: {error}")))
+        timed_call(throttle, || {
+            (route.admit)(cx, frame).unwrap_or_else(|error| {
+                self.reject(Some(&summary()), &format_args!("decode: {error}"))
+            })
+        })
     }
 }
 

@@ -11,6 +11,7 @@
 //! * Only `error_code.rs` maps domain errors to Kafka error codes.
 
 mod access;
+mod audit;
 mod auto_create;
 mod clock;
 mod config;
@@ -31,6 +32,7 @@ mod lookup;
 mod metrics;
 mod outbox;
 mod peer;
+mod quotas;
 mod rejection_log;
 mod shared_port;
 mod topic_names;
@@ -41,4 +43,5 @@ pub use gateway::{Gateway, GatewayListener};
 pub use loggers::{FixedLoggers, InvalidLogLevel, LogLevel, Loggers, ROOT_LOGGER};
 pub use metrics::{
     ApiSnapshot, GatewayMetrics, GatewaySnapshot, LATENCY_BUCKETS_SECONDS, LoginCounts,
+    ThrottleSnapshot,
 };

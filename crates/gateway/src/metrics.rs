@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use ottla_access::QuotaKind;
 use ottla_wire::Api;
 
 pub use logins::LoginCounts;
@@ -65,6 +66,9 @@ pub struct GatewayMetrics {
     pub(crate) connections_refused: AtomicU64,
     pub(crate) requests_refused: AtomicU64,
     pub(crate) idle_closed: AtomicU64,
+    pub(crate) denials: AtomicU64,
+    /// The number of throttles and their total microseconds, by kind of quota.
+    throttles: [(AtomicU64, AtomicU64); QuotaKind::ALL.len()],
     pub(crate) bytes_read: AtomicU64,
     pub(crate) bytes_written: AtomicU64,
 }
@@ -84,6 +88,8 @@ impl GatewayMetrics {
             connections_refused: AtomicU64::new(0),
             requests_refused: AtomicU64::new(0),
             idle_closed: AtomicU64::new(0),
+            denials: AtomicU64::new(0),
+            throttles: Default::default(),
             bytes_read: AtomicU64::new(0),
             bytes_written: AtomicU64::new(0),
         }
@@ -116,6 +122,17 @@ pub struct ApiSnapshot {
     pub buckets: Vec<u64>,
 }
 
+/// A snapshot of the throttling that one kind of quota has caused.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ThrottleSnapshot {
+    /// The quota's config key, such as `producer_byte_rate`.
+    pub quota: &'static str,
+    /// Number of throttled requests or connections.
+    pub count: u64,
+    /// Sum of the throttle times in milliseconds.
+    pub total_ms: u64,
+}
+
 /// A snapshot of all gateway metrics.
 #[derive(Clone, Debug, PartialEq)]
 pub struct GatewaySnapshot {
@@ -133,6 +150,10 @@ pub struct GatewaySnapshot {
     pub requests_refused: u64,
     /// Connections closed for being idle or stalled.
     pub idle_closed: u64,
+    /// Operations that the authorizer denied.
+    pub denials: u64,
+    /// Throttling by kind of quota.
+    pub throttles: Vec<ThrottleSnapshot>,
     /// Bytes read from clients.
     pub bytes_read: u64,
     /// Bytes written to clients.
@@ -148,6 +169,15 @@ impl GatewayMetrics {
     pub(crate) fn connection_opened(&self) {
         self.connections_opened.fetch_add(1, Relaxed);
         self.connections.fetch_add(1, Relaxed);
+    }
+
+    pub(crate) fn record_throttle(&self, kind: QuotaKind, delay: Duration) {
+        let (count, micros) = &self.throttles[kind as usize];
+        count.fetch_add(1, Relaxed);
+        micros.fetch_add(
+            u64::try_from(delay.as_micros()).unwrap_or(u64::MAX),
+            Relaxed,
+        );
     }
 
     pub(crate) fn connection_closed(&self) {
@@ -168,6 +198,14 @@ impl GatewayMetrics {
                 .map(|bucket| bucket.load(Relaxed))
                 .collect(),
         };
+        let throttle = |kind: QuotaKind| {
+            let (count, micros) = &self.throttles[kind as usize];
+            ThrottleSnapshot {
+                quota: kind.name(),
+                count: count.load(Relaxed),
+                total_ms: micros.load(Relaxed) / 1000,
+            }
+        };
         GatewaySnapshot {
             apis: self.apis.iter().map(api).collect(),
             connections: self.connections.load(Relaxed),
@@ -176,6 +214,8 @@ impl GatewayMetrics {
             connections_refused: self.connections_refused.load(Relaxed),
             requests_refused: self.requests_refused.load(Relaxed),
             idle_closed: self.idle_closed.load(Relaxed),
+            denials: self.denials.load(Relaxed),
+            throttles: QuotaKind::ALL.map(throttle).into(),
             bytes_read: self.bytes_read.load(Relaxed),
             bytes_written: self.bytes_written.load(Relaxed),
         }

@@ -22,6 +22,11 @@ impl FrameClock {
         self.started.get_or_insert(now);
     }
 
+    /// Returns whether a frame is partially received.
+    pub(super) fn is_running(&self) -> bool {
+        self.started.is_some()
+    }
+
     /// Stops timing because the frame is complete.
     pub(super) fn stop(&mut self) {
         self.started = None;

@@ -32,6 +32,11 @@ pub(crate) trait Service: Send {
     /// Called when an asynchronous admission has finished, before the next frame is read.
     fn on_admitted(&mut self) {}
 
+    /// Returns the time until which a quota suspends reading, once for each throttle (KIP-219).
+    fn take_mute(&mut self) -> Option<Instant> {
+        None
+    }
+
     /// Starts handling a complete request frame.
     fn call(&mut self, frame: BytesMut) -> Call<Self::File>;
 }

@@ -1,6 +1,11 @@
 //! The broker's fetch session cache: lookup, creation and eviction.
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{
+    collections::HashMap,
+    hash::{BuildHasher as _, RandomState},
+    sync::Arc,
+    time::Duration,
+};
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -32,6 +37,8 @@ pub(crate) struct SessionRequest {
     pub(crate) session_epoch: i32,
     /// Whether the request identifies topics by id (Fetch version 13+).
     pub(crate) by_topic_id: bool,
+    /// The client's [`FetchSessions::owner`]. Sessions are invisible to other principals.
+    pub(crate) owner: u64,
 }
 
 /// The partitions and session state of a Fetch request in progress.
@@ -42,12 +49,23 @@ pub(crate) struct FetchContext {
     kind: Kind,
 }
 
+impl FetchContext {
+    /// Returns the session id for a response that reports no partitions and creates no session.
+    pub(crate) fn session_id(&self) -> i32 {
+        match self.kind {
+            Kind::Incremental { session_id, .. } => session_id,
+            Kind::Sessionless | Kind::Full { .. } => 0,
+        }
+    }
+}
+
 #[derive(Debug)]
 enum Kind {
     Sessionless,
     /// A full fetch, which creates a session once its response is ready.
     Full {
         by_topic_id: bool,
+        owner: u64,
     },
     Incremental {
         session_id: i32,
@@ -58,6 +76,7 @@ enum Kind {
 }
 
 struct Slot {
+    owner: u64,
     session: Arc<Mutex<Session>>,
     partitions: usize,
     last_used: Instant,
@@ -65,6 +84,7 @@ struct Slot {
 
 /// The fetch session cache, limited to `max.incremental.fetch.session.cache.slots` sessions.
 pub(crate) struct FetchSessions {
+    hasher: RandomState,
     slots: usize,
     sessions: Mutex<HashMap<i32, Slot>>,
 }
@@ -73,8 +93,14 @@ impl FetchSessions {
     pub(crate) fn new(slots: usize) -> FetchSessions {
         FetchSessions {
             slots,
+            hasher: RandomState::new(),
             sessions: Mutex::new(HashMap::new()),
         }
+    }
+
+    /// Returns the value that identifies a principal as the owner of sessions.
+    pub(crate) fn owner(&self, principal: &str) -> u64 {
+        self.hasher.hash_one(principal)
     }
 
     /// Applies a Fetch request to its session and returns the partitions to read.
@@ -89,21 +115,29 @@ impl FetchSessions {
             session_id,
             session_epoch,
             by_topic_id,
+            owner,
         } = request;
         if session_epoch == FINAL_EPOCH || session_epoch == INITIAL_EPOCH {
             if session_id != 0 {
-                self.sessions.lock().remove(&session_id);
+                let mut sessions = self.sessions.lock();
+                if sessions
+                    .get(&session_id)
+                    .is_some_and(|slot| slot.owner == owner)
+                {
+                    sessions.remove(&session_id);
+                }
             }
             let kind = if session_epoch == FINAL_EPOCH {
                 Kind::Sessionless
             } else {
-                Kind::Full { by_topic_id }
+                Kind::Full { by_topic_id, owner }
             };
             return Ok(FetchContext { partitions, kind });
         }
         let mut sessions = self.sessions.lock();
         let slot = sessions
             .get_mut(&session_id)
+            .filter(|slot| slot.owner == owner)
             .ok_or(SessionError::NotFound)?;
         let shared = Arc::clone(&slot.session);
         let mut session = shared.lock();
@@ -155,12 +189,12 @@ impl FetchSessions {
     ) -> Result<(i32, Vec<bool>), SessionError> {
         match &context.kind {
             Kind::Sessionless => Ok((0, vec![true; status.len()])),
-            Kind::Full { by_topic_id } => {
+            Kind::Full { by_topic_id, owner } => {
                 let mut session = Session::new(*by_topic_id, &context.partitions);
                 for ((key, _), status) in context.partitions.iter().zip(status) {
                     session.record_result(key, status);
                 }
-                let session_id = self.insert(session, now, fresh_ids);
+                let session_id = self.insert(session, *owner, now, fresh_ids);
                 Ok((session_id, vec![true; status.len()]))
             }
             Kind::Incremental {
@@ -183,7 +217,13 @@ impl FetchSessions {
     }
 
     /// Adds a session to the cache and returns its id, or 0 if the session was not cached.
-    fn insert(&self, session: Session, now: Instant, mut fresh_ids: impl FnMut() -> i32) -> i32 {
+    fn insert(
+        &self,
+        session: Session,
+        owner: u64,
+        now: Instant,
+        mut fresh_ids: impl FnMut() -> i32,
+    ) -> i32 {
         if session.is_empty() || self.slots == 0 {
             return 0;
         }
@@ -207,6 +247,7 @@ impl FetchSessions {
             Slot {
                 session,
                 partitions,
+                owner,
                 last_used: now,
             },
         );

@@ -14,7 +14,7 @@ use ottla_wire::{
     },
 };
 
-use super::{CountErrors, count};
+use super::{CountErrors, count, denied::Deny};
 use crate::{context::RequestContext, error_code, lookup};
 
 pub(super) async fn handle(
@@ -23,14 +23,20 @@ pub(super) async fn handle(
 ) -> AddPartitionsToTxnResponse {
     let image = cx.image();
     let topics = &request.v3_and_below_topics;
-    let resolve = |topic: &str, index| lookup::partition_by_name(&image, topic, index);
+    let found = Vec::from_iter(
+        topics
+            .iter()
+            .map(|topic| cx.topic_by_name(&image, &topic.name)),
+    );
+    let resolve = |position: usize, index| lookup::partition(found[position]?, index);
     let partitions: Result<Vec<_>, _> = topics
         .iter()
-        .flat_map(|topic| {
+        .enumerate()
+        .flat_map(|(position, topic)| {
             topic
                 .partitions
                 .iter()
-                .map(|index| resolve(&topic.name, *index))
+                .map(move |index| resolve(position, *index))
         })
         .collect();
     let code = match partitions {
@@ -49,9 +55,20 @@ pub(super) async fn handle(
         }
         Err(_) => ErrorCode::OperationNotAttempted,
     };
-    let rows = topics.iter().map(|topic| {
+    respond(&request, |position, index| {
+        resolve(position, index).err().unwrap_or(code)
+    })
+}
+
+/// Builds the response. `code_of` takes a topic's position in the request and a partition index.
+fn respond(
+    request: &AddPartitionsToTxnRequest,
+    code_of: impl Fn(usize, i32) -> ErrorCode,
+) -> AddPartitionsToTxnResponse {
+    let topics = request.v3_and_below_topics.iter().enumerate();
+    let rows = topics.map(|(position, topic)| {
         let partitions = topic.partitions.iter().map(|index| {
-            let code = resolve(&topic.name, *index).err().unwrap_or(code);
+            let code = code_of(position, *index);
             AddPartitionsToTxnPartitionResult::default()
                 .with_partition_index(*index)
                 .with_partition_error_code(code.code())
@@ -83,6 +100,12 @@ pub(super) async fn add(
         Ok(_) => ErrorCode::None,
         Err(TxnError::ProducerFenced) if cx.version() < 2 => ErrorCode::InvalidProducerEpoch,
         Err(error) => error_code::transaction(error),
+    }
+}
+
+impl Deny for AddPartitionsToTxnRequest {
+    fn deny(self, _: i16, code: ErrorCode) -> AddPartitionsToTxnResponse {
+        respond(&self, |_, _| code)
     }
 }
 

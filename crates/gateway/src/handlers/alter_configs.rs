@@ -14,7 +14,7 @@ use ottla_wire::messages::{
 
 use super::{
     CountErrors,
-    config_changes::{alter, alteration, set, value},
+    config_changes::{acl_resource, alter, alteration, set, value},
     controller_call::Rejection,
     count,
 };
@@ -35,7 +35,15 @@ pub(super) async fn handle(
             .with_resource_name(resource.resource_name)
             .with_configs(configs.collect())
     }));
-    let barrier = cx.broker().barrier(cx.default_deadline()).await;
+    // A barrier is a write to the metadata log, which an unauthorized client must not cause.
+    let is_allowed = |item: &AlterConfigsResource| {
+        cx.allows_item(acl_resource(item.resource_type, &item.resource_name))
+    };
+    let barrier = if resources.iter().any(is_allowed) {
+        cx.broker().barrier(cx.default_deadline()).await
+    } else {
+        Ok(())
+    };
     let image = cx.image();
     let rows = alter(
         cx,

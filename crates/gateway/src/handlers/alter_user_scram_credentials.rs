@@ -1,6 +1,6 @@
 //! AlterUserScramCredentials: creates, replaces and deletes SCRAM credentials (KIP-554).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_metadata::{Command, Outcome, ScramChange};
 use ottla_security::scram;
@@ -18,8 +18,9 @@ use super::{
     CountErrors,
     controller_call::{Call, Rejection, execute, merge_results, reject},
     count,
+    denied::Deny,
 };
-use crate::context::RequestContext;
+use crate::{access::DENIED, context::RequestContext};
 
 /// Maximum length of a user name or a salt.
 const FIELD_BYTES_MAX: usize = 1024;
@@ -125,6 +126,20 @@ fn upsertion(item: &ScramCredentialUpsertion) -> Result<ScramChange, Rejection> 
         mechanism,
         scram::credential(mechanism, &item.salted_password, &item.salt, iterations),
     ))
+}
+
+impl Deny for AlterUserScramCredentialsRequest {
+    fn deny(self, _: i16, code: ErrorCode) -> AlterUserScramCredentialsResponse {
+        let mut users = BTreeSet::from_iter(self.deletions.into_iter().map(|item| item.name));
+        users.extend(self.upsertions.into_iter().map(|item| item.name));
+        let rows = users.into_iter().map(|user| {
+            AlterUserScramCredentialsResult::default()
+                .with_user(user)
+                .with_error_code(code.code())
+                .with_error_message(Some(DENIED.into()))
+        });
+        AlterUserScramCredentialsResponse::default().with_results(rows.collect())
+    }
 }
 
 impl CountErrors for AlterUserScramCredentialsResponse {

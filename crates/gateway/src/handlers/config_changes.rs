@@ -3,6 +3,7 @@
 //! The gateway validates values and the controller applies them. Each resource succeeds or fails
 //! independently, and the changes to one resource are atomic.
 
+use ottla_access::Resource;
 use ottla_config::{BrokerScope, check_broker_config, check_topic_config};
 use ottla_metadata::{AlterConfigOp, Command, ConfigAlteration, ConfigResource, Outcome};
 use ottla_types::BrokerId;
@@ -16,9 +17,18 @@ use ottla_wire::{
 
 use super::{
     configs::resource,
-    controller_call::{Call, Rejection, execute, find_duplicates, missing_result, reject},
+    controller_call::{Call, Rejection, denial, execute, find_duplicates, missing_result, reject},
 };
 use crate::{context::RequestContext, error_code};
+
+/// Returns the ACL resource that protects a config resource.
+pub(super) fn acl_resource(kind: i8, name: &str) -> Resource<'_> {
+    match kind {
+        resource::TOPIC => Resource::topic(name),
+        resource::GROUP => Resource::group(name),
+        _ => Resource::CLUSTER,
+    }
+}
 
 /// Parses a resource type and name, rejecting resources that this broker cannot alter.
 fn parse_resource(cx: &RequestContext, kind: i8, name: &str) -> Result<ConfigResource, Rejection> {
@@ -130,6 +140,11 @@ pub(super) async fn alter(
         if !find_duplicates(resource.configs.iter().map(|config| &config.name)).is_empty() {
             return reject(ErrorCode::InvalidRequest, "duplicate config key in request");
         }
+        cx.authorize_item(acl_resource(
+            resource.resource_type,
+            &resource.resource_name,
+        ))
+        .map_err(denial)?;
         plan(resource)
     }));
     let alterations: Vec<_> = plans.iter().flatten().flatten().cloned().collect();

@@ -8,7 +8,8 @@ use tokio::time::Instant;
 use ottla_metadata::{Command, CommandError, Outcome};
 use ottla_wire::ErrorCode;
 
-use crate::{context::RequestContext, error_code};
+use super::change_summary;
+use crate::{access::DENIED, audit::AuditedChange, context::RequestContext, error_code};
 
 /// The error code and message for one rejected item of an admin request.
 pub(super) type Rejection = (ErrorCode, String);
@@ -16,6 +17,11 @@ pub(super) type Rejection = (ErrorCode, String);
 /// Returns an `Err` with the given Kafka error code and message.
 pub(super) fn reject<T>(code: ErrorCode, message: impl Into<String>) -> Result<T, Rejection> {
     Err((code, message.into()))
+}
+
+/// Returns the rejection for an authorization error code.
+pub(super) fn denial(code: ErrorCode) -> Rejection {
+    (code, DENIED.to_owned())
 }
 
 /// Returns the keys that occur more than once.
@@ -43,15 +49,43 @@ pub(super) async fn execute<T: Clone>(
     if call.items == 0 {
         return Vec::new();
     }
-    match execute_one(cx, call.command, call.deadline, call.validate_only, results).await {
+    let entries = if call.validate_only {
+        Vec::new()
+    } else {
+        audit(cx, &call.command)
+    };
+    let results = match submit(cx, call.command, call.deadline, call.validate_only, results).await {
         Ok(results) => results.into_iter().map(item_result).collect(),
         Err(rejection) => vec![Err(rejection); call.items],
+    };
+    for (entry, result) in entries.into_iter().zip(&results) {
+        entry.finish(result.as_ref().err().map(|(code, _)| *code));
     }
+    results
 }
 
 /// Executes a controller command and waits for this broker's metadata to include the change.
 /// `extract` returns the outcome's payload, or the outcome itself if it has the wrong type.
 pub(super) async fn execute_one<T>(
+    cx: &RequestContext,
+    command: Command,
+    deadline: Instant,
+    extract: impl FnOnce(Outcome) -> Result<T, Outcome>,
+) -> Result<T, Rejection> {
+    let entries = audit(cx, &command);
+    let result = submit(cx, command, deadline, false, extract).await;
+    for entry in entries {
+        entry.finish(result.as_ref().err().map(|(code, _)| *code));
+    }
+    result
+}
+
+fn audit(cx: &RequestContext, command: &Command) -> Vec<AuditedChange> {
+    let changes = change_summary::describe(command, &cx.image());
+    changes.into_iter().map(|change| cx.audit(change)).collect()
+}
+
+async fn submit<T>(
     cx: &RequestContext,
     command: Command,
     deadline: Instant,

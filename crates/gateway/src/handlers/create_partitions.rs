@@ -1,6 +1,7 @@
 //! CreatePartitions: increases the partition count of topics.
 
-use ottla_metadata::{Command, CreatePartitions, Outcome};
+use ottla_access::Resource;
+use ottla_metadata::{Command, CreatePartitions, Outcome, PARTITIONS_PER_REQUEST_MAX};
 use ottla_types::BrokerId;
 use ottla_wire::{
     ErrorCode,
@@ -13,8 +14,8 @@ use ottla_wire::{
 
 use super::{
     CountErrors,
-    controller_call::{Call, Rejection, find_duplicates, merge_results, reject},
-    count,
+    controller_call::{Call, Rejection, denial, find_duplicates, merge_results, reject},
+    count, mutation_quota,
 };
 use crate::{context::RequestContext, topic_names};
 
@@ -26,6 +27,8 @@ pub(super) async fn handle(
     let check = |topic: &CreatePartitionsTopic| {
         if duplicates.contains(topic.name.as_str()) {
             reject(ErrorCode::InvalidRequest, "duplicate topic in request")
+        } else if let Err(code) = cx.authorize_item(Resource::topic(&topic.name)) {
+            Err(denial(code))
         } else if topic.name.as_str() == topic_names::OFFSETS_TOPIC {
             // Groups are hashed to `__consumer_offsets` partitions, so adding partitions would lose
             // offsets.
@@ -42,8 +45,15 @@ pub(super) async fn handle(
             Ok(command(topic))
         }
     };
-    let checked: Vec<Result<CreatePartitions, Rejection>> =
+    let mut checked: Vec<Result<CreatePartitions, Rejection>> =
         request.topics.iter().map(check).collect();
+    let charges = mutation_quota::charge(cx, &mut checked, |topic| {
+        if request.validate_only {
+            0
+        } else {
+            added_partitions(cx, topic)
+        }
+    });
     let submitted: Vec<CreatePartitions> = checked.iter().flatten().cloned().collect();
     let call = Call {
         items: submitted.len(),
@@ -60,6 +70,7 @@ pub(super) async fn handle(
         other => Err(other),
     })
     .await;
+    mutation_quota::refund(cx, &charges, &created);
     let rows = request
         .topics
         .iter()
@@ -74,6 +85,22 @@ pub(super) async fn handle(
             }
         });
     CreatePartitionsResponse::default().with_results(rows.collect())
+}
+
+/// Returns the number of new partitions, or 0 if the controller will reject that number.
+fn added_partitions(cx: &RequestContext, topic: &CreatePartitions) -> usize {
+    let current = cx
+        .image()
+        .topic(&topic.name)
+        .map_or(0, |topic| topic.partitions.len());
+    let added = usize::try_from(topic.count)
+        .unwrap_or(0)
+        .saturating_sub(current);
+    if added > PARTITIONS_PER_REQUEST_MAX {
+        0
+    } else {
+        added
+    }
 }
 
 fn command(topic: &CreatePartitionsTopic) -> CreatePartitions {

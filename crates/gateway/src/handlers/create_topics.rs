@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ottla_access::{Operation, Resource};
 use ottla_config::check_topic_configs;
 use ottla_metadata::{Command, CommandError, CreateTopic, CreatedTopic, Outcome};
 use ottla_types::BrokerId;
@@ -17,8 +18,8 @@ use ottla_wire::{
 use super::{
     CountErrors,
     configs::source,
-    controller_call::{Call, Rejection, find_duplicates, merge_results, reject},
-    count,
+    controller_call::{Call, Rejection, denial, find_duplicates, merge_results, reject},
+    count, mutation_quota,
 };
 use crate::{auto_create::fresh_topic_id, config_layers, context::RequestContext, topic_names};
 
@@ -31,9 +32,19 @@ pub(super) async fn handle(
     cx: &RequestContext,
     request: CreateTopicsRequest,
 ) -> CreateTopicsResponse {
-    let checked = check_all(cx, &request.topics);
+    let mut checked = check_all(cx, &request.topics);
+    let charges = mutation_quota::charge(cx, &mut checked, |topic| {
+        if request.validate_only || cx.image().topic(&topic.name).is_some() {
+            return 0;
+        }
+        let count = topic
+            .partitions
+            .and_then(|count| usize::try_from(count).ok());
+        count.unwrap_or(topic.assignments.len())
+    });
     let submitted: Vec<CreateTopic> = checked.iter().flatten().cloned().collect();
     let created = execute(cx, submitted, &request).await;
+    mutation_quota::refund(cx, &charges, &created);
     let rows = request
         .topics
         .iter()
@@ -66,6 +77,10 @@ fn check_all(
     let check = |topic: &CreatableTopic| {
         if duplicates.contains(topic.name.as_str()) {
             return reject(ErrorCode::InvalidRequest, "duplicate topic in request");
+        }
+        if !cx.allows_item(Resource::CLUSTER) {
+            cx.authorize_item(Resource::topic(&topic.name))
+                .map_err(denial)?;
         }
         if partitions > PARTITIONS_MAX {
             let message = format!("more than {PARTITIONS_MAX} partitions in one request");
@@ -216,6 +231,14 @@ fn succeeded(
     if version < 5 {
         return row;
     }
+    let row = if version >= 7 {
+        row.with_topic_id(created.topic_id.uuid())
+    } else {
+        row
+    };
+    if !cx.allows(Operation::DescribeConfigs, Resource::topic(&new_topic.name)) {
+        return row.with_topic_config_error_code(ErrorCode::TopicAuthorizationFailed.code());
+    }
     let factor = usize::try_from(created.replication_factor).unwrap_or(1);
     let (broker_id, server) = (cx.broker().broker_id(), &cx.config().server);
     let entries = config_layers::describe(
@@ -233,15 +256,9 @@ fn succeeded(
             .with_config_source(source(entry.source))
             .with_is_sensitive(entry.sensitive)
     });
-    let row = row
-        .with_num_partitions(created.partitions)
+    row.with_num_partitions(created.partitions)
         .with_replication_factor(created.replication_factor)
-        .with_configs(Some(configs.collect()));
-    if version >= 7 {
-        row.with_topic_id(created.topic_id.uuid())
-    } else {
-        row
-    }
+        .with_configs(Some(configs.collect()))
 }
 
 fn failed(row: CreatableTopicResult, (code, message): Rejection) -> CreatableTopicResult {

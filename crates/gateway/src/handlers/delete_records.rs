@@ -49,8 +49,8 @@ async fn delete_in(
     firsts: Vec<bool>,
     deadline: Instant,
 ) -> DeleteRecordsTopicResult {
-    let found = image.topic(&topic.name).map(AsRef::as_ref);
-    let deletes = found.is_some_and(|found| policy_deletes(cx, image, found));
+    let found = cx.topic_by_name(image, &topic.name).map(AsRef::as_ref);
+    let deletes = found.is_ok_and(|found| policy_deletes(cx, image, found));
     let requested = topic.partitions.iter().zip(firsts);
     let rows = requested.map(|(requested, is_first)| async move {
         let row =
@@ -73,12 +73,12 @@ async fn delete_in(
 
 async fn delete(
     cx: &RequestContext,
-    topic: Option<&TopicImage>,
+    topic: Result<&TopicImage, ErrorCode>,
     deletes: bool,
     requested: &DeleteRecordsPartition,
     deadline: Instant,
 ) -> Result<Offset, ErrorCode> {
-    let topic = topic.ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    let topic = topic?;
     let id = lookup::partition(topic, requested.partition_index)?;
     if topic_names::is_internal(&topic.name) {
         return Err(ErrorCode::InvalidTopicException);
@@ -91,10 +91,15 @@ async fn delete(
         HIGH_WATERMARK => None,
         offset => Some(Offset::new(offset).ok_or(ErrorCode::OffsetOutOfRange)?),
     };
-    match cx.broker().delete_records(id, before, deadline).await {
-        Ok(low_watermark) => Ok(low_watermark),
-        Err(error) => Err(error_code::delete_records(&error)),
-    }
+    let (name, offset) = (&topic.name, requested.offset);
+    let audit = cx.audit(format!(
+        "delete records of {name}-{} before offset {offset}",
+        id.partition
+    ));
+    let deleted = cx.broker().delete_records(id, before, deadline).await;
+    let deleted = deleted.map_err(|error| error_code::delete_records(&error));
+    audit.finish(deleted.err());
+    deleted
 }
 
 /// Returns whether the cleanup policy allows DeleteRecords. Compact-only topics do not.

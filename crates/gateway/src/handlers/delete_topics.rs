@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use ottla_metadata::{Command, DeleteTopic, Outcome, TopicRef};
+use ottla_access::{Operation, Resource};
+use ottla_metadata::{Command, DeleteTopic, Image, Outcome, TopicImage, TopicRef};
 use ottla_types::TopicId;
 use ottla_wire::{
     ErrorCode,
@@ -14,8 +15,8 @@ use ottla_wire::{
 
 use super::{
     CountErrors,
-    controller_call::{Call, Rejection, execute, find_duplicates, merge_results, reject},
-    count,
+    controller_call::{Call, Rejection, denial, execute, find_duplicates, merge_results, reject},
+    count, mutation_quota,
 };
 use crate::context::RequestContext;
 
@@ -33,10 +34,13 @@ pub(super) async fn handle(
             .collect()
     };
     let duplicates = duplicate_ids(cx, &requested);
-    let checked: Vec<Result<TopicRef, Rejection>> = requested
+    let mut checked: Vec<Result<TopicRef, Rejection>> = requested
         .iter()
         .map(|topic| check(cx, topic, &duplicates))
         .collect();
+    let charges = mutation_quota::charge(cx, &mut checked, |topic| {
+        find(&cx.image(), topic).map_or(0, |topic| topic.partitions.len())
+    });
     let submitted: Vec<DeleteTopic> = checked
         .iter()
         .flatten()
@@ -55,6 +59,7 @@ pub(super) async fn handle(
         other => Err(other),
     })
     .await;
+    mutation_quota::refund(cx, &charges, &deleted);
     let rows = requested
         .into_iter()
         .zip(merge_results(checked, deleted))
@@ -99,10 +104,39 @@ fn check(
         (None, Some(id)) => (TopicRef::Id(id), Some(id)),
         (None, None) => return reject(ErrorCode::InvalidRequest, "neither name nor id is given"),
     };
+    authorize(cx, &image, &topic_ref)?;
     if id.is_some_and(|id| duplicates.contains(&id)) {
         return reject(ErrorCode::InvalidRequest, "duplicate topic in request");
     }
     Ok(topic_ref)
+}
+
+fn find<'a>(image: &'a Image, topic: &TopicRef) -> Option<&'a TopicImage> {
+    let found = match topic {
+        TopicRef::Name(name) => image.topic(name),
+        TopicRef::Id(id) => image.topics.get(id),
+    };
+    found.map(AsRef::as_ref)
+}
+
+/// Requires DELETE on the cluster or the topic. DESCRIBE suffices to learn that a name is unknown.
+fn authorize(cx: &RequestContext, image: &Image, topic: &TopicRef) -> Result<(), Rejection> {
+    if cx.allows_item(Resource::CLUSTER) {
+        return Ok(());
+    }
+    let name = match (topic, find(image, topic)) {
+        (TopicRef::Id(_), None) => return reject(ErrorCode::UnknownTopicId, "unknown topic id"),
+        (TopicRef::Id(_), Some(found)) => &found.name,
+        (TopicRef::Name(name), found) => {
+            cx.authorize(Operation::Describe, Resource::topic(name))
+                .map_err(denial)?;
+            if found.is_none() && !cx.allows_item(Resource::topic(name)) {
+                return reject(ErrorCode::UnknownTopicOrPartition, "unknown topic");
+            }
+            name
+        }
+    };
+    cx.authorize_item(Resource::topic(name)).map_err(denial)
 }
 
 fn row(

@@ -1,5 +1,6 @@
 //! DescribeCluster: returns the cluster id and the brokers (KIP-700).
 
+use ottla_access::Resource;
 use ottla_wire::{
     ErrorCode,
     messages::{
@@ -10,7 +11,6 @@ use ottla_wire::{
 
 use super::{CountErrors, count};
 use crate::{
-    access,
     context::RequestContext,
     endpoints::{controller_id, endpoint},
 };
@@ -49,7 +49,10 @@ pub(super) async fn handle(
             .with_rack(broker.rack.clone().map(Into::into));
         Some(row.with_is_fenced(broker.fenced))
     });
-    let operations = access::cluster_operations(request.include_cluster_authorized_operations);
+    let operations = cx.authorized_operations(
+        request.include_cluster_authorized_operations,
+        Resource::CLUSTER,
+    );
     DescribeClusterResponse::default()
         .with_cluster_id(image.cluster_id.clone().unwrap_or_default().into())
         .with_controller_id(BrokerId(controller_id(

@@ -19,9 +19,9 @@ use ottla_wire::{
 
 use super::{
     CountErrors,
-    config_changes::check_local_broker,
+    config_changes::{acl_resource, check_local_broker},
     configs::{kind, resource, source},
-    controller_call::Rejection,
+    controller_call::{Rejection, denial},
     count,
 };
 use crate::{
@@ -61,6 +61,8 @@ fn entries(
     requested: &DescribeConfigsResource,
 ) -> Result<Vec<ConfigEntry>, Rejection> {
     let name = requested.resource_name.as_str();
+    cx.authorize_item(acl_resource(requested.resource_type, name))
+        .map_err(denial)?;
     match requested.resource_type {
         resource::TOPIC => topic(cx, image, name),
         resource::BROKER if name.is_empty() => {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use ottla_access::Resource;
 use ottla_coordinator_runtime::groups::{DescribeGroup, GroupDescription, GroupError};
 use ottla_wire::messages::{
     DescribeGroupsRequest, DescribeGroupsResponse, GroupId,
@@ -9,14 +10,14 @@ use ottla_wire::messages::{
 };
 
 use super::{CountErrors, count};
-use crate::{access, context::RequestContext, error_code};
+use crate::{context::RequestContext, error_code};
 
 pub(super) async fn handle(
     cx: &RequestContext,
     request: DescribeGroupsRequest,
 ) -> DescribeGroupsResponse {
     let version = cx.version();
-    let operations = access::group_operations(request.include_authorized_operations);
+
     let mut groups = Vec::with_capacity(request.groups.len());
     // Skip duplicate group ids, so that a small request cannot produce a huge response.
     let mut seen = BTreeSet::new();
@@ -24,6 +25,16 @@ pub(super) async fn handle(
         if !seen.insert(group_id.clone()) {
             continue;
         }
+        let resource = Resource::group(&group_id);
+        if let Err(code) = cx.authorize_item(resource) {
+            groups.push(
+                DescribedGroup::default()
+                    .with_group_id(group_id)
+                    .with_error_code(code.code()),
+            );
+            continue;
+        }
+        let operations = cx.authorized_operations(request.include_authorized_operations, resource);
         let described = cx.groups().call(DescribeGroup(group_id.to_string())).await;
         let row = row(version, group_id, described);
         groups.push(if version >= 3 {

@@ -14,7 +14,7 @@ use ottla_wire::{
 
 use super::{
     CountErrors,
-    controller_call::{Rejection, reject},
+    controller_call::{Rejection, denial, reject},
     count,
 };
 use crate::{context::RequestContext, error_code, lookup};
@@ -32,9 +32,10 @@ pub(super) async fn handle(
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let mut rows = Vec::with_capacity(topic.partition_indexes.len());
+        let found = cx.topic_by_name(&image, &topic.name);
         for index in topic.partition_indexes {
             let row = PartitionResponse::default().with_partition_index(index);
-            let id = lookup::partition_by_name(&image, &topic.name, index);
+            let id = found.and_then(|topic| lookup::partition(topic, index));
             rows.push(match describe(cx, id, &mut seen, capacity).await {
                 Ok(producers) => {
                     capacity -= producers.len();
@@ -57,7 +58,10 @@ async fn describe(
     seen: &mut BTreeSet<PartitionId>,
     capacity: usize,
 ) -> Result<Vec<ActiveProducer>, Rejection> {
-    let id = id.or_else(|code| reject(code, "the partition does not exist"))?;
+    let id = id.or_else(|code| match code {
+        ErrorCode::TopicAuthorizationFailed => Err(denial(code)),
+        code => reject(code, "the partition does not exist"),
+    })?;
     if !seen.insert(id) {
         return reject(ErrorCode::InvalidRequest, "duplicate partition in request");
     }

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use ottla_access::Resource;
 use ottla_metadata::{Image, PartitionRecord, TopicImage};
 use ottla_types::PartitionIndex;
 use ottla_wire::{
@@ -17,7 +18,6 @@ use ottla_wire::{
 
 use super::{CountErrors, count};
 use crate::{
-    access,
     context::RequestContext,
     lookup::{self, wire_ids},
     topic_names,
@@ -38,7 +38,12 @@ pub(super) async fn handle(
     };
     // Topics are returned in name order. An empty topic list selects all topics.
     let names: BTreeSet<&str> = if request.topics.is_empty() {
-        image.topic_ids.keys().map(String::as_str).collect()
+        image
+            .topic_ids
+            .keys()
+            .map(String::as_str)
+            .filter(|name| cx.allows_item(Resource::topic(name)))
+            .collect()
     } else {
         request
             .topics
@@ -58,6 +63,10 @@ pub(super) async fn handle(
         next: None,
     };
     for name in names.into_iter().filter(|name| *name >= from_topic) {
+        if let Err(code) = cx.authorize_item(Resource::topic(name)) {
+            page.topics.push(unknown(name, code));
+            continue;
+        }
         let first = if name == from_topic {
             from_partition
         } else {
@@ -66,6 +75,11 @@ pub(super) async fn handle(
         page.add(&image, &cx.peer.listener, name, first);
         if page.next.is_some() {
             break;
+        }
+    }
+    for row in &mut page.topics {
+        if let (0, Some(name)) = (row.error_code, &row.name) {
+            row.topic_authorized_operations = cx.authorized_operations(true, Resource::topic(name));
         }
     }
     DescribeTopicPartitionsResponse::default()
@@ -127,7 +141,6 @@ fn described(
         .with_name(Some(TopicName(topic.name.clone().into())))
         .with_topic_id(topic.topic_id.uuid())
         .with_is_internal(topic_names::is_internal(&topic.name))
-        .with_topic_authorized_operations(access::topic_operations(true))
         .with_partitions(rows)
 }
 

@@ -2,10 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use ottla_access::Resource;
 use ottla_coordinator_runtime::transactions::{DescribeTransaction, TxnMetadata};
-use ottla_wire::messages::{
-    DescribeTransactionsRequest, DescribeTransactionsResponse, ProducerId, TopicName,
-    describe_transactions_response::{TopicData, TransactionState},
+use ottla_wire::{
+    ErrorCode,
+    messages::{
+        DescribeTransactionsRequest, DescribeTransactionsResponse, ProducerId, TopicName,
+        describe_transactions_response::{TopicData, TransactionState},
+    },
 };
 
 use super::{CountErrors, count};
@@ -21,7 +25,12 @@ pub(super) async fn handle(
     // Describe a repeated id once, so that a small request cannot cause a huge response.
     let (mut ids, mut seen) = (request.transactional_ids, BTreeSet::new());
     ids.retain(|id| seen.insert(id.clone()));
-    let mut rows = Vec::with_capacity(ids.len());
+    let denied = cx.take_denied(&mut ids, |id| Resource::transactional_id(id));
+    let mut rows = Vec::from_iter(denied.into_iter().map(|id| {
+        TransactionState::default()
+            .with_transactional_id(id)
+            .with_error_code(ErrorCode::TransactionalIdAuthorizationFailed.code())
+    }));
     for ids in ids.chunks(CALLS_MAX) {
         let calls = ids
             .iter()
@@ -31,9 +40,11 @@ pub(super) async fn handle(
             .collect();
         let results = cx.transactions().coordinator().call_all(calls).await;
         for (id, result) in ids.iter().zip(results) {
-            let row = result.map(row).unwrap_or_else(|error| {
+            let mut row = result.map(row).unwrap_or_else(|error| {
                 TransactionState::default().with_error_code(error_code::transaction(error).code())
             });
+            row.topics
+                .retain(|topic| cx.allows_item(Resource::topic(&topic.topic)));
             rows.push(row.with_transactional_id(id.clone()));
         }
     }

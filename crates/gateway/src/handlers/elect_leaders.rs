@@ -17,8 +17,9 @@ use ottla_wire::{
 
 use super::{
     CountErrors,
-    controller_call::{Rejection, execute_one, find_duplicates, item_result, reject},
+    controller_call::{Rejection, denial, execute_one, find_duplicates, item_result, reject},
     count,
+    denied::Deny,
 };
 use crate::context::RequestContext;
 
@@ -45,18 +46,21 @@ pub(super) async fn handle(
     };
     match results {
         Ok(results) => response(results),
-        Err((code, message)) => {
-            let result = |(topic, partition): (String, i32)| {
-                (topic, partition, reject(code, message.clone()))
-            };
-            let rows = requested.into_iter().flatten().map(result);
-            let response = response(rows.collect());
-            // ElectLeaders v0 has no top-level error code.
-            match cx.version() {
-                0 => response,
-                _ => response.with_error_code(code.code()),
-            }
-        }
+        Err(rejection) => failed(cx.version(), requested, &rejection),
+    }
+}
+
+fn failed(
+    version: i16,
+    requested: Option<Vec<(String, i32)>>,
+    rejection: &Rejection,
+) -> ElectLeadersResponse {
+    let result = |(topic, partition)| (topic, partition, Err(rejection.clone()));
+    let response = response(requested.into_iter().flatten().map(result).collect());
+    // ElectLeaders v0 has no top-level error code.
+    match version {
+        0 => response,
+        _ => response.with_error_code(rejection.0.code()),
     }
 }
 
@@ -90,7 +94,7 @@ async fn elect(
             partitions: unique,
         },
     };
-    let elected = execute_one(cx, command, deadline, false, |outcome| match outcome {
+    let elected = execute_one(cx, command, deadline, |outcome| match outcome {
         Outcome::Elections(elected) => Ok(elected),
         other => Err(other),
     })
@@ -123,6 +127,13 @@ fn response(results: Vec<ElectionResult>) -> ElectLeadersResponse {
             .with_partition_result(rows)
     });
     ElectLeadersResponse::default().with_replica_election_results(results.collect())
+}
+
+impl Deny for ElectLeadersRequest {
+    fn deny(self, version: i16, code: ErrorCode) -> ElectLeadersResponse {
+        let requested = self.topic_partitions.as_deref().map(flatten_partitions);
+        failed(version, requested, &denial(code))
+    }
 }
 
 impl CountErrors for ElectLeadersResponse {

@@ -39,7 +39,8 @@ pub(super) fn admit(cx: RequestContext, body: BytesMut) -> Result<Call<File>, De
 }
 
 async fn handle(cx: &RequestContext, request: FetchRequest) -> Response<File> {
-    let response = respond(cx, request).await;
+    let mut response = respond(cx, request).await;
+    response.throttle_time_ms = cx.apply_throttle();
     let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
     let errors = partitions
         .filter(|row| row.error_code != ErrorCode::None)
@@ -55,6 +56,7 @@ async fn respond(cx: &RequestContext, request: FetchRequest) -> FetchResponse<Fi
         session_id: request.session_id,
         session_epoch: request.session_epoch,
         by_topic_id: cx.version() >= 13,
+        owner: cx.shared.sessions.owner(cx.peer.principal.as_str()),
     };
     let by_id = session.by_topic_id;
     let reader = match reader(cx, &request) {
@@ -72,6 +74,11 @@ async fn respond(cx: &RequestContext, request: FetchRequest) -> FetchResponse<Fi
         Err(error) => return failed(error_code::session(error)),
     };
     let read = read(cx, &context.partitions, reader, limits).await;
+    if let Some(throttle) = &cx.throttle
+        && !throttle.admit_fetch(read.iter().map(|row| row.records.len()).sum())
+    {
+        return outcome(cx, context.session_id(), std::iter::empty());
+    }
     let status: Vec<PartitionStatus> = read.iter().map(status).collect();
     let fresh_id = || rand::random_range(1..=i32::MAX);
     let (session_id, listed) = match sessions.end(&context, &status, Instant::now(), fresh_id) {
@@ -128,6 +135,9 @@ impl Limits {
     fn new(cx: &RequestContext, request: &FetchRequest) -> Limits {
         let bytes = |bytes: i32| usize::try_from(bytes).unwrap_or(0);
         let max_bytes = bytes(request.max_bytes).min(cx.config().server.network.fetch_max_bytes);
+        let max_bytes = cx.throttle.as_ref().map_or(max_bytes, |throttle| {
+            max_bytes.min(throttle.fetch_bytes_max())
+        });
         let mut deadline = cx.deadline(request.max_wait_ms);
         if cx.frame_bytes > FREE_BYTES {
             deadline = deadline.min(cx.arrived + LARGE_WAIT_MAX);
@@ -197,10 +207,7 @@ async fn read(
     limits: Limits,
 ) -> Vec<Row> {
     let image = cx.image();
-    let found: Vec<Result<FetchPartition, ErrorCode>> = partitions
-        .iter()
-        .map(|(key, params)| fetch_partition(find(&image, key)?, params))
-        .collect();
+    let found = resolve(cx, &image, partitions);
     let all_valid = !found.is_empty() && found.iter().all(Result::is_ok);
     let committed_only = limits.isolation == Isolation::ReadCommitted;
     let mut outcomes = if found.iter().all(Result::is_err) {
@@ -255,8 +262,20 @@ async fn long_poll(
     cx.broker().fetch(request(cx.arrived)).await
 }
 
-fn find(image: &Image, key: &PartitionKey) -> Result<PartitionId, ErrorCode> {
-    lookup::partition(lookup::topic(image, &key.topic)?, key.partition)
+/// Looks up the partitions. Those of a session are authorized again on every fetch.
+fn resolve(
+    cx: &RequestContext,
+    image: &Image,
+    partitions: &[(PartitionKey, FetchParams)],
+) -> Vec<Result<FetchPartition, ErrorCode>> {
+    let mut found = Vec::with_capacity(partitions.len());
+    for run in partitions.chunk_by(|(a, _), (b, _)| a.topic == b.topic) {
+        let topic = cx.topic(image, &run[0].0.topic);
+        found.extend(run.iter().map(|(key, params)| {
+            fetch_partition(lookup::partition(topic?, key.partition)?, params)
+        }));
+    }
+    found
 }
 
 fn fetch_partition(id: PartitionId, params: &FetchParams) -> Result<FetchPartition, ErrorCode> {
@@ -390,7 +409,7 @@ mod tests {
         let request = FetchRequest::default().with_topics(vec![topic]);
         let (key, _) = params(&request, true).remove(0);
         assert_eq!(key.topic, TopicKey::Id(Uuid::nil()));
-        let found = find(&Image::default(), &key);
+        let found = lookup::topic(&Image::default(), &key.topic).map(drop);
         assert_eq!(found, Err(ErrorCode::UnknownTopicId));
         let (key, _) = params(&request, false).remove(0);
         assert!(matches!(key.topic, TopicKey::Name(_)));

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use ottla_access::Resource;
 use ottla_metadata::Image;
 use ottla_types::BrokerId;
 use ottla_wire::{
@@ -13,7 +14,7 @@ use ottla_wire::{
 };
 
 use super::{CountErrors, count};
-use crate::{context::RequestContext, endpoints::live_endpoint};
+use crate::{access::DENIED, context::RequestContext, endpoints::live_endpoint};
 
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
@@ -55,13 +56,19 @@ struct Found {
 type Rejection = (ErrorCode, &'static str);
 
 async fn find(cx: &RequestContext, key_type: i8, key: &str) -> Result<Found, Rejection> {
+    let authorize = |resource| cx.authorize_item(resource).map_err(|code| (code, DENIED));
     let found = match key_type {
-        GROUP => cx
-            .groups()
-            .find_coordinator(key, cx.default_deadline())
-            .await
-            .ok(),
-        TRANSACTION => transaction_coordinator(cx, key).await,
+        GROUP => {
+            authorize(Resource::group(key))?;
+            cx.groups()
+                .find_coordinator(key, cx.default_deadline())
+                .await
+                .ok()
+        }
+        TRANSACTION => {
+            authorize(Resource::transactional_id(key))?;
+            transaction_coordinator(cx, key).await
+        }
         SHARE => {
             let message = "share groups are not served by this broker yet";
             return Err((ErrorCode::UnsupportedVersion, message));

@@ -1,6 +1,7 @@
 //! InitProducerId: allocates an id for an idempotent producer, or starts a new epoch of a
 //! transactional id (KIP-98, KIP-360).
 
+use ottla_access::{Operation, Resource, ResourceType};
 use ottla_coordinator_runtime::transactions::{InitProducer, Producer, TxnError};
 use ottla_types::ProducerEpoch;
 use ottla_wire::{
@@ -26,6 +27,11 @@ pub(super) async fn handle(
 }
 
 async fn init(cx: &RequestContext, request: InitProducerIdRequest) -> Result<Producer, ErrorCode> {
+    match &request.transactional_id {
+        Some(id) => cx.authorize_item(Resource::transactional_id(id))?,
+        None if cx.allows_any(Operation::Write, ResourceType::Topic) => {}
+        None => cx.authorize(Operation::IdempotentWrite, Resource::CLUSTER)?,
+    }
     if (request.producer_id.0 < 0) != (request.producer_epoch < 0) {
         return Err(ErrorCode::InvalidRequest);
     }

@@ -4,11 +4,11 @@ use bytes::Bytes;
 
 use ottla_coordinator_runtime::groups::{GroupError, JoinGroup, JoinRequest, Joined, Protocol};
 use ottla_wire::{
-    StrBytes,
+    ErrorCode, StrBytes,
     messages::{JoinGroupRequest, JoinGroupResponse, join_group_response::JoinGroupResponseMember},
 };
 
-use super::{CountErrors, count, non_empty};
+use super::{CountErrors, count, denied::Deny, non_empty};
 use crate::{context::RequestContext, error_code};
 
 pub(super) async fn handle(cx: &RequestContext, request: JoinGroupRequest) -> JoinGroupResponse {
@@ -69,12 +69,22 @@ fn rejected(version: i16, member_id: StrBytes, error: &GroupError) -> JoinGroupR
         GroupError::MemberIdRequired { member_id } => member_id.clone().into(),
         _ => member_id,
     };
+    failed(version, member_id, error_code::group(error))
+}
+
+fn failed(version: i16, member_id: StrBytes, code: ErrorCode) -> JoinGroupResponse {
     JoinGroupResponse::default()
-        .with_error_code(error_code::group(error).code())
+        .with_error_code(code.code())
         .with_generation_id(-1)
         // The protocol name is nullable only from JoinGroup v7.
         .with_protocol_name((version < 7).then(StrBytes::new))
         .with_member_id(member_id)
+}
+
+impl Deny for JoinGroupRequest {
+    fn deny(self, version: i16, code: ErrorCode) -> JoinGroupResponse {
+        failed(version, StrBytes::new(), code)
+    }
 }
 
 impl CountErrors for JoinGroupResponse {

@@ -1,5 +1,6 @@
 //! ListGroups: lists the groups that this broker coordinates.
 
+use ottla_access::Resource;
 use ottla_wire::{
     StrBytes,
     messages::{GroupId, ListGroupsRequest, ListGroupsResponse, list_groups_response::ListedGroup},
@@ -18,9 +19,11 @@ pub(super) async fn handle(cx: &RequestContext, request: ListGroupsRequest) -> L
         Err(error) => return response.with_error_code(error_code::group(&error).code()),
     };
     let version = cx.version();
+    let sees_all = cx.allows_item(Resource::CLUSTER);
     let listed = groups.into_iter().filter(|group| {
         matches_filter(&request.states_filter, group.state.as_str())
             && matches_filter(&request.types_filter, CLASSIC)
+            && (sees_all || cx.allows_item(Resource::group(&group.group_id)))
     });
     let rows = listed.map(|group| {
         let state = if version >= 4 {

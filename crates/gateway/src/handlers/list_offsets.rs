@@ -56,12 +56,13 @@ pub(super) async fn handle(
     let mut topics = Vec::with_capacity(request.topics.len());
     for (topic_position, topic) in request.topics.iter().enumerate() {
         let mut rows = Vec::with_capacity(topic.partitions.len());
+        let found = cx.topic_by_name(&image, &topic.name);
         for requested in &topic.partitions {
             let (name, index) = (topic.name.as_str(), requested.partition_index);
             let id = if duplicates.contains(&(name, index)) {
                 Err(ErrorCode::InvalidRequest)
             } else {
-                lookup::partition_by_name(&image, name, index)
+                found.and_then(|topic| lookup::partition(topic, index))
             };
             match (id, query(requested.timestamp, cx.version())) {
                 (Err(code), _) | (_, Err(code)) => {

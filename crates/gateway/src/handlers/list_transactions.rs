@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use regex::{Regex, RegexBuilder};
 
+use ottla_access::Resource;
 use ottla_coordinator_runtime::transactions::{TxnMetadata, TxnState};
 use ottla_wire::{
     ErrorCode,
@@ -52,6 +53,7 @@ async fn list(
         matching.map(|(id, txn)| row(id, txn)).collect()
     });
     let mut rows = rows.await.map_err(error_code::transaction)?;
+    rows.retain(|row| cx.allows_item(Resource::transactional_id(&row.transactional_id)));
     let Some(pattern) = request
         .transactional_id_pattern
         .clone()

@@ -25,7 +25,9 @@ pub(super) fn alter(
     if validate_only || changes.is_empty() {
         return Ok(());
     }
-    tracing::info!(?changes, "changing log levels");
+    // Log first, because the change may silence the audit log.
+    cx.audit(format!("change log levels: {changes:?}"))
+        .finish(None);
     loggers
         .change(&changes)
         .map_err(|reason| (ErrorCode::InvalidConfig, reason))

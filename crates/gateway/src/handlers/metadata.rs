@@ -5,10 +5,11 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::time::Instant;
 use uuid::Uuid;
 
+use ottla_access::{Operation, Resource};
 use ottla_metadata::{BrokerRecord, Image, PartitionRecord, TopicImage};
 use ottla_types::{BrokerId, PartitionIndex, TopicId};
 use ottla_wire::{
-    ErrorCode,
+    ErrorCode, TopicKey,
     messages::{
         self, MetadataRequest, MetadataResponse, TopicName,
         metadata_request::MetadataRequestTopic,
@@ -20,7 +21,7 @@ use ottla_wire::{
 
 use super::{CountErrors, count};
 use crate::{
-    access, auto_create,
+    auto_create,
     context::RequestContext,
     endpoints::{controller_id, endpoint, live_endpoint},
     lookup, topic_names,
@@ -40,9 +41,11 @@ const FIRST_BROKER_WAIT: Duration = Duration::from_secs(5);
 
 pub(super) async fn handle(cx: &RequestContext, request: MetadataRequest) -> MetadataResponse {
     wait_for_live_broker(cx).await;
-    if leaders(&cx.image(), &request, cx.version())
-        .iter()
-        .any(|leader| cx.broker().follows(*leader))
+    if leaders(&cx.image(), &request, cx.version(), |name| {
+        is_visible(cx, name)
+    })
+    .iter()
+    .any(|leader| cx.broker().follows(*leader))
     {
         tokio::time::sleep(FAILURE_DETECTION_DELAY).await;
         let _ = tokio::time::timeout(ELECTION_WAIT, wait_for_elections(cx, &request)).await;
@@ -69,8 +72,10 @@ pub(super) async fn handle(cx: &RequestContext, request: MetadataRequest) -> Met
         )))
         .with_topics(topics(cx, &image, &request));
     if (8..=10).contains(&version) {
-        response.cluster_authorized_operations =
-            access::cluster_operations(request.include_cluster_authorized_operations);
+        response.cluster_authorized_operations = cx.authorized_operations(
+            request.include_cluster_authorized_operations,
+            Resource::CLUSTER,
+        );
     }
     response
 }
@@ -107,16 +112,32 @@ fn advertised_brokers<'a>(
 async fn wait_for_elections(cx: &RequestContext, request: &MetadataRequest) {
     let is_settled = |image: &Image| {
         let suspects = BTreeSet::from_iter(suspects(cx, image));
-        suspects.is_empty() || suspects.is_disjoint(&leaders(image, request, cx.version()))
+        suspects.is_empty()
+            || suspects.is_disjoint(&leaders(image, request, cx.version(), |name| {
+                is_visible(cx, name)
+            }))
     };
     // A suspicion also ends without a metadata change, when the replication stream reconnects.
     let next_poll = || Instant::now() + SUSPICION_POLL;
     while !cx.broker().image_until(is_settled, next_poll()).await {}
 }
 
-/// Returns the leaders of all partitions of the requested topics.
-fn leaders(image: &Image, request: &MetadataRequest, version: i16) -> BTreeSet<BrokerId> {
+fn is_visible(cx: &RequestContext, topic: &str) -> bool {
+    cx.allows_item(Resource::topic(topic))
+}
+
+/// Returns the leaders of all partitions of the requested topics. Denied topics are skipped, so
+/// that the response time does not reveal whether they exist.
+fn leaders(
+    image: &Image,
+    request: &MetadataRequest,
+    version: i16,
+    is_visible: impl Fn(&str) -> bool,
+) -> BTreeSet<BrokerId> {
     let leaders_of = |topic: &Arc<TopicImage>| -> Vec<BrokerId> {
+        if !is_visible(&topic.name) {
+            return Vec::new();
+        }
         let states = topic.partitions.values();
         states.filter_map(|state| state.leader).collect()
     };
@@ -149,22 +170,30 @@ fn topics(
     image: &Image,
     request: &MetadataRequest,
 ) -> Vec<MetadataResponseTopic> {
-    let operations = access::topic_operations(request.include_topic_authorized_operations);
     // Omit suspected dead leaders, or the client would use a dead address until its next metadata
     // refresh.
     let suspects = suspects(cx, image);
     let describe = |topic: &TopicImage| {
         let row = describe(image, topic, cx.version(), &cx.peer.listener, &suspects);
         if cx.version() >= 8 {
+            let requested = request.include_topic_authorized_operations;
+            let operations = cx.authorized_operations(requested, Resource::topic(&topic.name));
             row.with_topic_authorized_operations(operations)
         } else {
             row
         }
     };
-    match &request.topics {
-        None => image.topics.values().map(|topic| describe(topic)).collect(),
-        Some(requested) if requested.is_empty() && cx.version() == 0 => {
-            image.topics.values().map(|topic| describe(topic)).collect()
+    match request
+        .topics
+        .as_ref()
+        .filter(|topics| cx.version() > 0 || !topics.is_empty())
+    {
+        None => {
+            let visible = image
+                .topics
+                .values()
+                .filter(|topic| is_visible(cx, &topic.name));
+            visible.map(|topic| describe(topic)).collect()
         }
         Some(requested) => {
             // If any topic in the request has an id, all topic names are ignored.
@@ -206,9 +235,10 @@ fn find(
         return Err(ErrorCode::InvalidRequest);
     }
     if by_id {
-        return lookup::topic_by_id(image, requested.topic_id).cloned();
+        return cx.topic(image, &TopicKey::Id(requested.topic_id)).cloned();
     }
     let name = requested.name.as_deref().ok_or(ErrorCode::InvalidRequest)?;
+    cx.authorize_item(Resource::topic(name))?;
     if let Some(topic) = image.topic(name) {
         return Ok(Arc::clone(topic));
     }
@@ -218,7 +248,10 @@ fn find(
         && cx.config().server.topics.auto_create_topics_enable
         && name != topic_names::METADATA_TOPIC
     {
-        auto_create::start(&cx.shared, name, cx.default_deadline());
+        if !cx.allows(Operation::Create, Resource::CLUSTER) {
+            cx.authorize(Operation::Create, Resource::topic(name))?;
+        }
+        auto_create::start(cx, name);
     }
     Err(ErrorCode::UnknownTopicOrPartition)
 }
@@ -227,8 +260,11 @@ fn error_row(requested: &MetadataRequestTopic, error: ErrorCode) -> MetadataResp
     let name = requested.name.clone();
     let row = MetadataResponseTopic::default().with_error_code(error.code());
     match error {
-        // An unknown topic id is returned with a null name, which version 12+ allows.
+        // An unknown or denied topic id is returned with a null name, which version 12+ allows.
         ErrorCode::UnknownTopicId => row.with_topic_id(requested.topic_id).with_name(None),
+        ErrorCode::TopicAuthorizationFailed if !requested.topic_id.is_nil() => {
+            row.with_topic_id(requested.topic_id).with_name(None)
+        }
         _ => row
             .with_is_internal(
                 name.as_ref()
@@ -347,7 +383,7 @@ mod tests {
                 names.iter().map(topic).collect()
             });
             let request = MetadataRequest::default().with_topics(topics);
-            let leaders = leaders(&image, &request, version);
+            let leaders = leaders(&image, &request, version, |_| true);
             leaders.into_iter().map(BrokerId::get).collect::<Vec<_>>()
         };
         assert_eq!(requested(None, 12), [1, 2]);

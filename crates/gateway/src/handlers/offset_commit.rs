@@ -1,5 +1,6 @@
 //! OffsetCommit: stores a group's consumed offsets.
 
+use ottla_access::Resource;
 use ottla_coordinator_runtime::groups::{
     CommitPartition, CommitRequest, CommitTopic, CommittedTopic, GenerationId, GroupError,
 };
@@ -13,10 +14,27 @@ use ottla_wire::{
     },
 };
 
-use super::{CountErrors, count, non_empty};
+use super::{CountErrors, count, denied::Deny, non_empty};
 use crate::{context::RequestContext, error_code};
 
 pub(super) async fn handle(
+    cx: &RequestContext,
+    mut request: OffsetCommitRequest,
+) -> OffsetCommitResponse {
+    let denied = cx.take_denied(&mut request.topics, |topic| Resource::topic(&topic.name));
+    let mut response = if request.topics.is_empty() && !denied.is_empty() {
+        OffsetCommitResponse::default()
+    } else {
+        commit_authorized(cx, request).await
+    };
+    let code = ErrorCode::TopicAuthorizationFailed;
+    response
+        .topics
+        .extend(denied.iter().map(|topic| failed_topic(topic, code)));
+    response
+}
+
+async fn commit_authorized(
     cx: &RequestContext,
     request: OffsetCommitRequest,
 ) -> OffsetCommitResponse {
@@ -95,6 +113,13 @@ fn failed_topic(topic: &OffsetCommitRequestTopic, code: ErrorCode) -> OffsetComm
     OffsetCommitResponseTopic::default()
         .with_name(topic.name.clone())
         .with_partitions(rows.collect())
+}
+
+impl Deny for OffsetCommitRequest {
+    fn deny(self, _: i16, code: ErrorCode) -> OffsetCommitResponse {
+        let topics = self.topics.iter().map(|topic| failed_topic(topic, code));
+        OffsetCommitResponse::default().with_topics(topics.collect())
+    }
 }
 
 impl CountErrors for OffsetCommitResponse {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ottla_access::Resource;
 use ottla_coordinator_runtime::groups::DeleteOffsets;
 use ottla_types::PartitionIndex;
 use ottla_wire::{
@@ -17,14 +18,19 @@ use crate::{context::RequestContext, error_code};
 
 pub(super) async fn handle(
     cx: &RequestContext,
-    request: OffsetDeleteRequest,
+    mut request: OffsetDeleteRequest,
 ) -> OffsetDeleteResponse {
+    let denied = cx.take_denied(&mut request.topics, |topic| Resource::topic(&topic.name));
     let requested = request.topics.iter().map(|topic| {
         let indexes = topic.partitions.iter();
         let indexes = indexes.map(|partition| PartitionIndex(partition.partition_index));
         (topic.name.to_string(), indexes.collect())
     });
     let requested: Vec<(String, Vec<PartitionIndex>)> = requested.collect();
+    let audit = cx.audit(format!(
+        "delete offsets of group {}: {requested:?}",
+        request.group_id.0
+    ));
     let deleted = match cx
         .groups()
         .call(DeleteOffsets {
@@ -36,6 +42,7 @@ pub(super) async fn handle(
         Ok(deleted) => deleted,
         Err(error) => {
             let code = error_code::group(&error);
+            audit.finish(Some(code));
             return OffsetDeleteResponse::default().with_error_code(code.code());
         }
     };
@@ -46,16 +53,26 @@ pub(super) async fn handle(
             ((topic, partition), code)
         })
         .collect();
-    let topics = request.topics.into_iter().map(|topic| {
+    audit.finish(
+        codes
+            .values()
+            .copied()
+            .find(|code| *code != ErrorCode::None),
+    );
+    let allowed = request
+        .topics
+        .into_iter()
+        .map(|topic| (topic, ErrorCode::UnknownTopicOrPartition));
+    let denied = denied
+        .into_iter()
+        .map(|topic| (topic, ErrorCode::TopicAuthorizationFailed));
+    let topics = allowed.chain(denied).map(|(topic, fallback)| {
         let rows = topic.partitions.iter().map(|partition| {
             let key = (
                 topic.name.to_string(),
                 PartitionIndex(partition.partition_index),
             );
-            let code = codes
-                .get(&key)
-                .copied()
-                .unwrap_or(ErrorCode::UnknownTopicOrPartition);
+            let code = codes.get(&key).copied().unwrap_or(fallback);
             OffsetDeleteResponsePartition::default()
                 .with_partition_index(partition.partition_index)
                 .with_error_code(code.code())

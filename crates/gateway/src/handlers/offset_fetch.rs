@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use ottla_access::Resource;
 use ottla_coordinator_runtime::groups::{
     FetchOffsetsRequest, FetchedOffset, FetchedTopic, GroupError,
 };
@@ -37,6 +38,9 @@ async fn many_groups(cx: &RequestContext, mut request: OffsetFetchRequest) -> Of
     let mut seen = BTreeSet::new();
     let is_first = |group: &OffsetFetchRequestGroup| seen.insert(group.group_id.clone());
     request.groups.retain(is_first);
+    let denied = cx.take_denied(&mut request.groups, |group| {
+        Resource::group(&group.group_id)
+    });
     let require_stable = request.require_stable;
     let requested = request.groups.iter().map(|group| FetchOffsetsRequest {
         group_id: group.group_id.to_string(),
@@ -57,11 +61,20 @@ async fn many_groups(cx: &RequestContext, mut request: OffsetFetchRequest) -> Of
         .map(|(group, result)| {
             let row = OffsetFetchResponseGroup::default().with_group_id(group.group_id);
             match result {
-                Ok(topics) => row.with_topics(topics.into_iter().map(new_topic).collect()),
+                Ok(topics) => row.with_topics(
+                    authorized(cx, topics, group.topics.is_some())
+                        .map(new_topic)
+                        .collect(),
+                ),
                 Err(error) => row.with_error_code(group_code(&error).code()),
             }
         });
-    OffsetFetchResponse::default().with_groups(groups.collect())
+    let denied = denied.into_iter().map(|group| {
+        OffsetFetchResponseGroup::default()
+            .with_group_id(group.group_id)
+            .with_error_code(ErrorCode::GroupAuthorizationFailed.code())
+    });
+    OffsetFetchResponse::default().with_groups(groups.chain(denied).collect())
 }
 
 async fn one_group(cx: &RequestContext, request: OffsetFetchRequest) -> OffsetFetchResponse {
@@ -77,17 +90,22 @@ async fn one_group(cx: &RequestContext, request: OffsetFetchRequest) -> OffsetFe
         topics,
         require_stable: request.require_stable,
     };
-    let fetched = cx
-        .groups()
-        .call_all(vec![requested])
-        .await
-        .into_iter()
-        .next();
+    let fetched = match cx.authorize_item(Resource::group(&request.group_id)) {
+        Ok(()) => cx
+            .groups()
+            .call(requested)
+            .await
+            .map_err(|error| group_code(&error)),
+        Err(code) => Err(code),
+    };
     let response = OffsetFetchResponse::default();
-    match fetched.unwrap_or(Err(GroupError::CoordinatorNotAvailable)) {
-        Ok(topics) => response.with_topics(topics.into_iter().map(old_topic).collect()),
-        Err(error) => {
-            let code = group_code(&error);
+    match fetched {
+        Ok(topics) => response.with_topics(
+            authorized(cx, topics, request.topics.is_some())
+                .map(old_topic)
+                .collect(),
+        ),
+        Err(code) => {
             if cx.version() >= 2 {
                 return response.with_error_code(code.code());
             }
@@ -130,14 +148,18 @@ struct Stored {
     error: ErrorCode,
 }
 
-fn stored(fetched: FetchedOffset) -> Stored {
-    let none = Stored {
-        partition_index: fetched.partition.get(),
+fn without_offset(partition_index: i32, error: ErrorCode) -> Stored {
+    Stored {
+        partition_index,
         offset: -1,
         leader_epoch: -1,
         metadata: StrBytes::new(),
-        error: ErrorCode::None,
-    };
+        error,
+    }
+}
+
+fn stored(fetched: FetchedOffset) -> Stored {
+    let none = without_offset(fetched.partition.get(), ErrorCode::None);
     match fetched.committed {
         _ if fetched.unstable => Stored {
             error: ErrorCode::UnstableOffsetCommit,
@@ -153,8 +175,28 @@ fn stored(fetched: FetchedOffset) -> Stored {
     }
 }
 
-fn new_topic(topic: FetchedTopic) -> OffsetFetchResponseTopics {
-    let rows = topic.partitions.into_iter().map(stored).map(|stored| {
+/// Removes the offsets of denied topics. Such a topic gets an error if the request named it, and is
+/// omitted otherwise.
+fn authorized(
+    cx: &RequestContext,
+    topics: Vec<FetchedTopic>,
+    named: bool,
+) -> impl Iterator<Item = (String, Vec<Stored>)> {
+    let visible = topics
+        .into_iter()
+        .filter(move |topic| named || cx.allows_item(Resource::topic(&topic.name)));
+    visible.map(|topic| {
+        let access = cx.authorize_item(Resource::topic(&topic.name));
+        let rows = topic.partitions.into_iter().map(|fetched| match access {
+            Ok(()) => stored(fetched),
+            Err(error) => without_offset(fetched.partition.get(), error),
+        });
+        (topic.name, rows.collect())
+    })
+}
+
+fn new_topic((name, partitions): (String, Vec<Stored>)) -> OffsetFetchResponseTopics {
+    let rows = partitions.into_iter().map(|stored| {
         OffsetFetchResponsePartitions::default()
             .with_partition_index(stored.partition_index)
             .with_committed_offset(stored.offset)
@@ -163,14 +205,14 @@ fn new_topic(topic: FetchedTopic) -> OffsetFetchResponseTopics {
             .with_error_code(stored.error.code())
     });
     OffsetFetchResponseTopics::default()
-        .with_name(TopicName(topic.name.into()))
+        .with_name(TopicName(name.into()))
         .with_partitions(rows.collect())
 }
 
-fn old_topic(topic: FetchedTopic) -> OffsetFetchResponseTopic {
-    let rows = topic.partitions.into_iter().map(stored).map(old_row);
+fn old_topic((name, partitions): (String, Vec<Stored>)) -> OffsetFetchResponseTopic {
+    let rows = partitions.into_iter().map(old_row);
     OffsetFetchResponseTopic::default()
-        .with_name(TopicName(topic.name.into()))
+        .with_name(TopicName(name.into()))
         .with_partitions(rows.collect())
 }
 
@@ -184,15 +226,10 @@ fn old_row(stored: Stored) -> OffsetFetchResponsePartition {
 }
 
 fn failed_topic(topic: &OffsetFetchRequestTopic, error: ErrorCode) -> OffsetFetchResponseTopic {
-    let rows = topic.partition_indexes.iter().map(|index| {
-        let partition = PartitionIndex(*index);
-        let none = stored(FetchedOffset {
-            partition,
-            committed: None,
-            unstable: false,
-        });
-        old_row(Stored { error, ..none })
-    });
+    let rows = topic
+        .partition_indexes
+        .iter()
+        .map(|index| old_row(without_offset(*index, error)));
     OffsetFetchResponseTopic::default()
         .with_name(topic.name.clone())
         .with_partitions(rows.collect())

@@ -1,5 +1,6 @@
 //! OffsetForLeaderEpoch: returns the end offset of a leader epoch in the leader's log (KIP-320).
 
+use ottla_access::{Operation, Resource};
 use ottla_types::LeaderEpoch;
 use ottla_wire::messages::{
     OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
@@ -35,6 +36,11 @@ async fn epoch_end_offset(
         .with_partition(requested.partition)
         .with_leader_epoch(-1)
         .with_end_offset(-1);
+    if !cx.allows(Operation::ClusterAction, Resource::CLUSTER)
+        && let Err(code) = cx.authorize_item(Resource::topic(topic))
+    {
+        return row.with_error_code(code.code());
+    }
     let id = match lookup::partition_by_name(&cx.image(), topic, requested.partition) {
         Ok(id) => id,
         Err(code) => return row.with_error_code(code.code()),

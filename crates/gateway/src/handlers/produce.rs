@@ -10,6 +10,7 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use futures::future::{BoxFuture, join_all};
 
+use ottla_access::QuotaKind;
 use ottla_broker::{Acks, BatchTarget, NotServed, ProduceEntry, ProduceError, Produced};
 use ottla_metadata::{Image, TopicImage};
 use ottla_records::{BatchHeader, InvalidBatch, RecordError};
@@ -39,7 +40,7 @@ use crate::{
     topic_rules::TopicRules,
 };
 pub(crate) use topics::METADATA_WAITS_MAX;
-use topics::{Topics, wait_for_metadata};
+use topics::{Topics, is_denial, wait_for_metadata};
 use validate::{Validation, run_with_permit};
 
 /// The only client id that may produce to internal topics, as in Kafka.
@@ -48,6 +49,9 @@ const ADMIN_CLIENT: &str = "__admin_client";
 /// Decodes a Produce request and queues its batches on their partitions.
 pub(super) fn admit(cx: RequestContext, body: BytesMut) -> Result<Call<File>, DecodeError> {
     let request = ProduceRequest::decode(body, cx.version())?;
+    if let Some(throttle) = &cx.throttle {
+        throttle.charge(QuotaKind::Produce, cx.frame_bytes as f64);
+    }
     let topics = Topics::resolve(&cx, &request);
     if !topics.is_ready(&cx, &request) {
         return Ok(Call::Admitting(Box::new(|permit| {
@@ -85,8 +89,13 @@ async fn validate_and_enqueue(
         return verify_and_enqueue(cx, validation.finish(|| false), permit).await;
     }
     let shared = &cx.shared;
+    let throttle = cx.throttle.clone();
     let validated = run_with_permit(&shared.decompressions, &shared.tasks, permit, |abandoned| {
-        validation.finish(|| abandoned.is_cancelled())
+        let finish = || validation.finish(|| abandoned.is_cancelled());
+        match throttle {
+            Some(throttle) => throttle.timed(finish),
+            None => finish(),
+        }
     });
     match validated.await {
         Ok((valid, permit)) => verify_and_enqueue(cx, valid, permit).await,
@@ -212,7 +221,9 @@ impl ResolvedRequest {
                     _ if acks.is_none() => Err(ErrorCode::InvalidRequiredAcks.into()),
                     Ok((id, rules)) => Ok(Target { id, rules, records }),
                     Err(code) => {
-                        record_unknown(cx, &topic.topic, index, &records);
+                        if !is_denial(code) {
+                            record_unknown(cx, &topic.topic, index, &records);
+                        }
                         Err(code.into())
                     }
                 };
@@ -362,6 +373,7 @@ impl ValidatedRequest {
             let endpoints = node_endpoints(&image, &cx.peer.listener, leaders);
             response.node_endpoints = endpoints.into_iter().map(node_endpoint).collect();
         }
+        response.throttle_time_ms = cx.apply_throttle();
         if self.needs_response {
             return cx.respond(&response);
         }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ottla_access::{Operation, Resource};
 use ottla_metadata::{Command, CommandError, ImportTarget, Outcome, StraySource};
 use ottla_types::{BrokerId, LeaderEpoch, PartitionIndex};
 use ottla_wire::{
@@ -9,7 +10,7 @@ use ottla_wire::{
     strays::{StrayImport, StrayPartition, TaggedFields, decode, encode},
 };
 
-use super::controller_call::{Call, Rejection, execute, reject};
+use super::controller_call::{Call, Rejection, denial, execute, reject};
 use crate::context::RequestContext;
 
 /// Returns the tagged field that lists stray partitions, if the DescribeLogDirs request has one.
@@ -41,14 +42,18 @@ pub(super) async fn list(cx: &RequestContext, request: &TaggedFields) -> TaggedF
 pub(super) async fn purge(cx: &RequestContext, request: &TaggedFields) -> TaggedFields {
     let result = match decode(request) {
         None => return TaggedFields::new(),
+        Some(_) if authorize(cx).is_err() => {
+            Err("purging requires ALTER on the cluster".to_owned())
+        }
         Some(_) if !cx.config().server.topics.delete_topic_enable => {
             Err("delete.topic.enable is false".to_owned())
         }
-        Some(Ok(ids)) => cx
-            .broker()
-            .purge_strays(ids)
-            .await
-            .map_err(|error| error.to_string()),
+        Some(Ok(ids)) => {
+            let audit = cx.audit(format!("purge stray partitions {ids:?}"));
+            let purged = cx.broker().purge_strays(ids).await;
+            audit.finish(purged.is_err().then_some(ErrorCode::KafkaStorageError));
+            purged.map_err(|error| error.to_string())
+        }
         Some(Err(reason)) => Err(reason),
     };
     encode(&result)
@@ -61,16 +66,27 @@ pub(super) async fn create<T: Clone>(
     request: &TaggedFields,
     results: impl FnOnce(Outcome) -> Result<Vec<Result<T, CommandError>>, Outcome>,
 ) -> Vec<Result<T, Rejection>> {
-    match with_imports(call.command, request) {
+    match with_imports(cx, call.command, request) {
         Ok(command) => execute(cx, Call { command, ..call }, results).await,
         Err(rejection) => vec![Err(rejection); call.items],
     }
 }
 
-fn with_imports(command: Command, request: &TaggedFields) -> Result<Command, Rejection> {
+/// Requires ALTER on the cluster, because a stray partition may hold the data of any topic.
+fn authorize(cx: &RequestContext) -> Result<(), Rejection> {
+    cx.authorize(Operation::Alter, Resource::CLUSTER)
+        .map_err(denial)
+}
+
+fn with_imports(
+    cx: &RequestContext,
+    command: Command,
+    request: &TaggedFields,
+) -> Result<Command, Rejection> {
     let Some(imports) = decode::<Vec<StrayImport>>(request) else {
         return Ok(command);
     };
+    authorize(cx)?;
     let mut sources = BTreeMap::new();
     for import in imports.map_err(|reason| (ErrorCode::InvalidRequest, reason))? {
         let source = StraySource {

@@ -1,5 +1,6 @@
 //! TxnOffsetCommit: stores a group's consumed offsets as part of a producer's transaction.
 
+use ottla_access::Resource;
 use ottla_coordinator_runtime::{
     WriteTransaction,
     groups::{
@@ -19,10 +20,27 @@ use ottla_wire::{
     },
 };
 
-use super::{CountErrors, count, non_empty};
+use super::{CountErrors, count, denied::Deny, non_empty};
 use crate::{context::RequestContext, error_code, lookup};
 
 pub(super) async fn handle(
+    cx: &RequestContext,
+    mut request: TxnOffsetCommitRequest,
+) -> TxnOffsetCommitResponse {
+    let denied = cx.take_denied(&mut request.topics, |topic| Resource::topic(&topic.name));
+    let mut response = if request.topics.is_empty() && !denied.is_empty() {
+        TxnOffsetCommitResponse::default()
+    } else {
+        commit_authorized(cx, request).await
+    };
+    let code = ErrorCode::TopicAuthorizationFailed;
+    response
+        .topics
+        .extend(denied.iter().map(|topic| failed_topic(topic, code)));
+    response
+}
+
+async fn commit_authorized(
     cx: &RequestContext,
     request: TxnOffsetCommitRequest,
 ) -> TxnOffsetCommitResponse {
@@ -156,6 +174,13 @@ fn failed_topic(
     TxnOffsetCommitResponseTopic::default()
         .with_name(topic.name.clone())
         .with_partitions(rows.collect())
+}
+
+impl Deny for TxnOffsetCommitRequest {
+    fn deny(self, _: i16, code: ErrorCode) -> TxnOffsetCommitResponse {
+        let topics = self.topics.iter().map(|topic| failed_topic(topic, code));
+        TxnOffsetCommitResponse::default().with_topics(topics.collect())
+    }
 }
 
 impl CountErrors for TxnOffsetCommitResponse {

@@ -18,7 +18,7 @@ pub(super) async fn handle(
     let command = Command::UnregisterBroker {
         broker_id: BrokerId(request.broker_id.0),
     };
-    let executed = execute_one(cx, command, deadline, false, |outcome| match outcome {
+    let executed = execute_one(cx, command, deadline, |outcome| match outcome {
         Outcome::Done => Ok(()),
         other => Err(other),
     });

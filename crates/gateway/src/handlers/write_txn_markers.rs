@@ -3,6 +3,7 @@
 //! Coordinators send their markers over gRPC. A commit marker is rejected here, because only a
 //! coordinator may decide to commit (T-2).
 
+use ottla_access::{Operation, Resource};
 use ottla_broker::{Acks, ProduceEntry, TxnCheck};
 use ottla_coordinator_runtime::transactions::Producer;
 use ottla_records::EndTransaction;
@@ -51,6 +52,9 @@ async fn abort(
     topic: &str,
     partition: i32,
 ) -> Result<(), ErrorCode> {
+    if !cx.allows(Operation::Alter, Resource::CLUSTER) {
+        cx.authorize_item(Resource::CLUSTER)?;
+    }
     let id = lookup::partition_by_name(&cx.image(), topic, partition)?;
     let producer = Producer::new(marker.producer_id.0, marker.producer_epoch)
         .filter(|_| !marker.transaction_result)
@@ -67,15 +71,20 @@ async fn abort(
         wall_clock(),
         TxnCheck::None,
     );
-    for result in cx
+    let audit = cx.audit(format!(
+        "abort the transaction of producer {} on {topic}-{partition}",
+        producer.id
+    ));
+    let results = cx
         .broker()
         .produce(vec![entry], Acks::All, cx.default_deadline())
-        .await
-    {
-        result.map_err(|error| error_code::produce(&error))?;
-    }
-    tracing::info!(topic, partition, producer_id = %producer.id, "operator aborted a transaction");
-    Ok(())
+        .await;
+    let error = results
+        .iter()
+        .find_map(|result| result.as_ref().err())
+        .map(error_code::produce);
+    audit.finish(error);
+    error.map_or(Ok(()), Err)
 }
 
 impl CountErrors for WriteTxnMarkersResponse {

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use ottla_gateway::{ApiSnapshot, GatewaySnapshot, LATENCY_BUCKETS_SECONDS};
+use ottla_gateway::{ApiSnapshot, GatewaySnapshot, LATENCY_BUCKETS_SECONDS, ThrottleSnapshot};
 use prometheus_client::{
     encoding::{DescriptorEncoder, NoLabelSet},
     metrics::MetricType,
@@ -12,6 +12,7 @@ use super::encode::{counter_family, metrics};
 
 pub(super) fn encode(encoder: &mut DescriptorEncoder, stats: &GatewaySnapshot) -> fmt::Result {
     requests(encoder, &stats.apis)?;
+    throttles(encoder, &stats.throttles)?;
     metrics! { encoder;
         gauge "kafka_server_socketservermetrics_connection_count" = stats.connections,
             "Open client connections.";
@@ -37,6 +38,8 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder, stats: &GatewaySnapshot) -
             "Client connections rejected by a connection limit.";
         counter "ottla_gateway_requests_refused_total" = stats.requests_refused,
             "Rejected request frames that caused their connection to be closed.";
+        counter "ottla_gateway_authorization_denied_total" = stats.denials,
+            "Operations that the authorizer denied.";
         counter "ottla_gateway_idle_closed_total" = stats.idle_closed,
             "Client connections closed for being idle or stalled.";
         counter "kafka_server_socketservermetrics_incoming_byte_total" = stats.bytes_read,
@@ -44,6 +47,22 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder, stats: &GatewaySnapshot) -
         counter "kafka_server_socketservermetrics_outgoing_byte_total" = stats.bytes_written,
             "Bytes written to clients.";
     }
+}
+
+fn throttles(encoder: &mut DescriptorEncoder, quotas: &[ThrottleSnapshot]) -> fmt::Result {
+    let labels = |stats: &ThrottleSnapshot| [("quota", stats.quota)];
+    counter_family(
+        encoder,
+        "ottla_gateway_throttled_total",
+        "Requests or connections that were throttled, by quota.",
+        quotas.iter().map(|stats| (labels(stats), stats.count)),
+    )?;
+    counter_family(
+        encoder,
+        "ottla_gateway_throttle_time_milliseconds_total",
+        "Throttle time imposed on clients, by quota.",
+        quotas.iter().map(|stats| (labels(stats), stats.total_ms)),
+    )
 }
 
 fn requests(encoder: &mut DescriptorEncoder, apis: &[ApiSnapshot]) -> fmt::Result {

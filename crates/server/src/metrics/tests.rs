@@ -20,6 +20,12 @@ fn page(api: &'static str) -> String {
         connections_refused: 0,
         requests_refused: 0,
         idle_closed: 0,
+        denials: 0,
+        throttles: vec![ottla_gateway::ThrottleSnapshot {
+            quota: "producer_byte_rate",
+            count: 0,
+            total_ms: 0,
+        }],
         bytes_read: 0,
         bytes_written: 0,
     };

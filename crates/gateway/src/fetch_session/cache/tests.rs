@@ -41,6 +41,7 @@ fn request(session_id: i32, session_epoch: i32) -> SessionRequest {
         session_id,
         session_epoch,
         by_topic_id: false,
+        owner: 0,
     }
 }
 
@@ -129,6 +130,11 @@ async fn wrong_session_id_epoch_or_topic_key_is_rejected() {
         ..request(id, 1)
     };
     assert_eq!(begin(by_id), SessionError::TopicIds);
+    let stranger = SessionRequest {
+        owner: 1,
+        ..request(id, 1)
+    };
+    assert_eq!(begin(stranger), SessionError::NotFound);
     // The rejected requests did not advance the session epoch.
     assert!(sessions.begin(request(id, 1), Vec::new(), &[], now).is_ok());
 }

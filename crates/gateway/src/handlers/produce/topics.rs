@@ -1,9 +1,10 @@
-//! Resolves the topics of a Produce request against a single metadata image.
+//! Authorizes and resolves the topics of a Produce request against a single metadata image.
 
 use std::{sync::Arc, time::Duration};
 
 use tokio::time::Instant;
 
+use ottla_access::Resource;
 use ottla_metadata::{Image, TopicImage};
 use ottla_types::PartitionId;
 use ottla_wire::{ErrorCode, ProduceRequest};
@@ -27,7 +28,13 @@ impl Topics {
     pub(super) fn resolve(cx: &RequestContext, request: &ProduceRequest) -> Topics {
         let image = cx.image();
         let topics = request.topics.iter();
-        let found = topics.map(|topic| lookup::topic(&image, &topic.topic).cloned());
+        let transaction = request
+            .transactional_id
+            .as_deref()
+            .map(Resource::transactional_id);
+        let access = transaction.map_or(Ok(()), |resource| cx.authorize_item(resource));
+        let found =
+            topics.map(|topic| access.and_then(|()| cx.topic(&image, &topic.topic).cloned()));
         Topics {
             found: found.collect(),
             image,
@@ -40,11 +47,26 @@ impl Topics {
     /// one would reorder records (P-8). With acks=0 the client never retries, so this broker must
     /// also lead every partition.
     pub(super) fn is_ready(&self, cx: &RequestContext, request: &ProduceRequest) -> bool {
+        // Waiting for a denied topic would reveal whether it exists.
+        if self
+            .found
+            .iter()
+            .any(|found| matches!(found, Err(code) if is_denial(*code)))
+        {
+            return true;
+        }
         if request.acks != 0 {
             return self.found.iter().all(Result::is_ok);
         }
         all_partitions(&self.image, request, |id| cx.broker().leads(id))
     }
+}
+
+pub(super) fn is_denial(code: ErrorCode) -> bool {
+    matches!(
+        code,
+        ErrorCode::TopicAuthorizationFailed | ErrorCode::TransactionalIdAuthorizationFailed
+    )
 }
 
 /// Waits briefly for this broker to learn about the request's new topics or leaderships.

@@ -1,0 +1,67 @@
+//! Request parsing shared by CreateAcls, DescribeAcls and DeleteAcls.
+
+use ottla_access::{AclFilter, Operation, PatternFilter, PatternType, Permission, ResourceType};
+use ottla_wire::{ErrorCode, messages::delete_acls_request::DeleteAclsFilter};
+
+use super::controller_call::{Rejection, reject};
+use crate::context::RequestContext;
+
+/// The wire code that matches every value in a filter.
+const ANY: i8 = 1;
+/// The pattern type code that selects all patterns covering a name.
+const MATCH: i8 = 2;
+
+/// Rejects ACL requests without an authorizer. MirrorMaker 2 skips its ACL sync on this error code.
+pub(super) fn require_authorizer(cx: &RequestContext) -> Result<(), Rejection> {
+    match cx.config().server.authorizer {
+        Some(_) => Ok(()),
+        None => reject(ErrorCode::SecurityDisabled, "No Authorizer is configured."),
+    }
+}
+
+/// Converts a wire code that must name one concrete value.
+pub(super) fn concrete<T>(
+    field: &str,
+    code: i8,
+    from_code: fn(i8) -> Option<T>,
+) -> Result<T, Rejection> {
+    from_code(code).ok_or_else(|| (ErrorCode::InvalidRequest, format!("invalid {field} {code}")))
+}
+
+fn optional<T>(
+    field: &str,
+    code: i8,
+    from_code: fn(i8) -> Option<T>,
+) -> Result<Option<T>, Rejection> {
+    (code != ANY)
+        .then(|| concrete(field, code, from_code))
+        .transpose()
+}
+
+pub(super) fn parse_filter(
+    cx: &RequestContext,
+    filter: &DeleteAclsFilter,
+) -> Result<AclFilter, Rejection> {
+    require_authorizer(cx)?;
+    Ok(AclFilter {
+        resource_type: optional(
+            "resource type",
+            filter.resource_type_filter,
+            ResourceType::from_code,
+        )?,
+        resource_name: filter.resource_name_filter.as_deref().map(str::to_owned),
+        pattern: match filter.pattern_type_filter {
+            ANY => PatternFilter::Any,
+            MATCH => PatternFilter::Match,
+            code => PatternFilter::Exact(concrete("pattern type", code, PatternType::from_code)?),
+        },
+        principal: filter.principal_filter.as_deref().map(str::to_owned),
+        host: filter.host_filter.as_deref().map(str::to_owned),
+        operation: optional("operation", filter.operation, Operation::from_code)?,
+        permission: optional(
+            "permission type",
+            filter.permission_type,
+            Permission::from_code,
+        )?,
+    })
+}

@@ -1,0 +1,86 @@
+//! The rate meters of all clients, in bounded memory.
+//!
+//! Clients choose their ids freely, so meters are keyed by a hash with a random key. Drained meters
+//! are dropped. While the table is full, new clients with equal quotas share one meter.
+
+use std::{
+    collections::HashMap,
+    hash::{BuildHasher as _, Hash, RandomState},
+    time::Duration,
+};
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use ottla_access::{QuotaKind, QuotaValue, RateMeter};
+
+const METERS_MAX: usize = 100_000;
+const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+
+/// One quota of one group of clients.
+#[derive(Clone, Copy)]
+pub(super) struct Limit {
+    pub(super) kind: QuotaKind,
+    pub(super) value: QuotaValue,
+    meter: u64,
+}
+
+pub(super) struct Meters {
+    origin: Instant,
+    hasher: RandomState,
+    table: Mutex<Table>,
+}
+
+#[derive(Default)]
+struct Table {
+    meters: HashMap<u64, RateMeter>,
+    next_sweep: Duration,
+}
+
+impl Meters {
+    pub(super) fn new() -> Meters {
+        Meters {
+            origin: Instant::now(),
+            hasher: RandomState::new(),
+            table: Mutex::default(),
+        }
+    }
+
+    /// Returns the limit that all clients with an equal `group` share.
+    pub(super) fn limit(&self, kind: QuotaKind, value: QuotaValue, group: impl Hash) -> Limit {
+        let meter = self.hasher.hash_one((kind, group));
+        Limit { kind, value, meter }
+    }
+
+    /// Records usage and returns the updated meter.
+    pub(super) fn record(&self, limit: Limit, amount: f64) -> RateMeter {
+        let now = self.origin.elapsed();
+        let mut table = self.table.lock();
+        if now >= table.next_sweep {
+            table.next_sweep = now + SWEEP_INTERVAL;
+            table.meters.retain(|_, meter| !meter.is_idle(now));
+        }
+        let key = if table.meters.len() < METERS_MAX || table.meters.contains_key(&limit.meter) {
+            limit.meter
+        } else {
+            self.hasher.hash_one((limit.kind, limit.value))
+        };
+        let meter = table.meters.entry(key).or_default();
+        meter.record(now, limit.value.get(), amount);
+        *meter
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_client_ids_take_bounded_memory() {
+        let (meters, kind) = (Meters::new(), QuotaKind::Produce);
+        for client in 0..METERS_MAX + 100 {
+            meters.record(meters.limit(kind, kind.value(1.0).unwrap(), client), 1e6);
+        }
+        assert_eq!(meters.table.lock().meters.len(), METERS_MAX + 1);
+    }
+}

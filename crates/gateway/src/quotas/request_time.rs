@@ -1,0 +1,58 @@
+//! Measures the time that a request occupies a thread, for `request_percentage` (KIP-124).
+//!
+//! Only polls count, so waiting for replication or for new records is free.
+
+use std::{future::poll_fn, sync::Arc};
+
+use futures::future::BoxFuture;
+use tokio::time::Instant;
+
+use ottla_access::QuotaKind;
+
+use super::Throttle;
+use crate::connection::{Admitted, Call};
+
+/// Runs `admit`, and charges it and the futures that it returns to the request time quota.
+pub(crate) fn timed_call<F: 'static>(
+    throttle: Option<Arc<Throttle>>,
+    admit: impl FnOnce() -> Call<F>,
+) -> Call<F> {
+    let Some(throttle) =
+        throttle.filter(|throttle| throttle.limits[QuotaKind::Request as usize].is_some())
+    else {
+        return admit();
+    };
+    match throttle.timed(admit) {
+        Call::Admitted(response) => Call::Admitted(timed_future(throttle, response)),
+        Call::Admitting(admission) => Call::Admitting(Box::new(|permit| {
+            Box::pin(async move {
+                let admitted = timed_future(Arc::clone(&throttle), admission(permit)).await;
+                let response = timed_future(throttle, admitted.response);
+                Admitted {
+                    response,
+                    ..admitted
+                }
+            })
+        })),
+        other => other,
+    }
+}
+
+fn timed_future<T: 'static>(
+    throttle: Arc<Throttle>,
+    mut future: BoxFuture<'static, T>,
+) -> BoxFuture<'static, T> {
+    Box::pin(poll_fn(move |cx| {
+        throttle.timed(|| future.as_mut().poll(cx))
+    }))
+}
+
+impl Throttle {
+    /// Runs `work` and records its duration, in percent of a second.
+    pub(crate) fn timed<T>(&self, work: impl FnOnce() -> T) -> T {
+        let started = Instant::now();
+        let output = work();
+        self.record(QuotaKind::Request, started.elapsed().as_secs_f64() * 100.0);
+        output
+    }
+}
