@@ -23,6 +23,8 @@ mod protocol;
 mod sasl;
 pub mod scram;
 mod stream;
+#[cfg(test)]
+mod tests;
 mod tls;
 
 pub use audit::audit_login;

@@ -1,13 +1,15 @@
 //! Certificate verification: webpki, plus the cases in which Kafka deployments rely on Java.
 //!
-//! * A certificate that is itself in the trust store is trusted during its validity period.
+//! * A certificate that is itself in the trust store is trusted during its validity period, but
+//!   can issue others only if it is a certificate authority.
 //! * A certificate without DNS names is matched by its common name (RFC 2818, section 3.1).
 //! * `ssl.endpoint.identification.algorithm=` turns off only the host name check.
 
 use std::sync::Arc;
 
 use rustls::{
-    DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme,
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore,
+    SignatureScheme,
     client::{
         WebPkiServerVerifier,
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
@@ -20,7 +22,7 @@ use rustls::{
         danger::{ClientCertVerified, ClientCertVerifier},
     },
 };
-use x509_parser::{extensions::GeneralName, time::ASN1Time};
+use x509_parser::{extensions::GeneralName, time::ASN1Time, x509::X509Version};
 
 use super::stores::parse_certificate;
 
@@ -69,14 +71,13 @@ impl ServerVerifier {
         provider: Arc<CryptoProvider>,
         check_host: bool,
     ) -> Result<Self, VerifierBuilderError> {
-        let roots = roots(&trusted);
         let webpki =
-            WebPkiServerVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider))
+            WebPkiServerVerifier::builder_with_provider(roots(&trusted), Arc::clone(&provider))
                 .build()?;
         Ok(Self {
             webpki,
             provider,
-            roots,
+            roots: authorities(&trusted),
             trusted,
             check_host,
         })
@@ -127,6 +128,8 @@ impl ServerCertVerifier for ServerVerifier {
 #[derive(Debug)]
 pub(super) struct ClientVerifier {
     webpki: Arc<dyn ClientCertVerifier>,
+    /// Verifies chains; `None` if the trust store has no certificate authority.
+    chains: Option<Arc<dyn ClientCertVerifier>>,
     trusted: Vec<CertificateDer<'static>>,
     required: bool,
 }
@@ -137,10 +140,12 @@ impl ClientVerifier {
         provider: Arc<CryptoProvider>,
         required: bool,
     ) -> Result<Self, VerifierBuilderError> {
-        let webpki =
-            WebPkiClientVerifier::builder_with_provider(roots(&trusted), provider).build()?;
+        let build = |roots| {
+            WebPkiClientVerifier::builder_with_provider(roots, Arc::clone(&provider)).build()
+        };
         Ok(Self {
-            webpki,
+            webpki: build(roots(&trusted))?,
+            chains: build(authorities(&trusted)).ok(),
             trusted,
             required,
         })
@@ -165,10 +170,27 @@ impl ClientCertVerifier for ClientVerifier {
         if is_pinned(&self.trusted, leaf) {
             return Ok(ClientCertVerified::assertion());
         }
-        self.webpki.verify_client_cert(leaf, intermediates, now)
+        let chains = self
+            .chains
+            .as_ref()
+            .ok_or(CertificateError::UnknownIssuer)?;
+        chains.verify_client_cert(leaf, intermediates, now)
     }
 
     delegate_signatures!();
+}
+
+/// Returns the trusted certificates that may issue others. As in Java, these are marked as
+/// authorities, or are self-issued and predate that mark.
+fn authorities(trusted: &[CertificateDer<'static>]) -> Arc<RootCertStore> {
+    let mut authorities = trusted.to_vec();
+    authorities.retain(|der| {
+        parse_certificate(der).is_ok_and(|parsed| {
+            parsed.is_ca()
+                || (parsed.version() == X509Version::V1 && parsed.subject() == parsed.issuer())
+        })
+    });
+    roots(&authorities)
 }
 
 fn roots(trusted: &[CertificateDer<'static>]) -> Arc<RootCertStore> {
@@ -209,4 +231,22 @@ fn common_name_matches(leaf: &[u8], host: &ServerName<'_>) -> bool {
             _ => name.eq_ignore_ascii_case(host.as_ref()),
         },
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use rustls::pki_types::pem::PemObject as _;
+
+    use super::*;
+
+    #[test]
+    fn a_trusted_client_certificate_is_not_an_authority() {
+        let authority = crate::CertificateAuthority::new("ca").unwrap();
+        let client = authority.issue("alice", &["localhost"]).unwrap();
+        let count = |pem: String| {
+            authorities(&[CertificateDer::from_pem_slice(pem.as_bytes()).unwrap()]).len()
+        };
+        assert_eq!(count(authority.certificate_pem()), 1);
+        assert_eq!(count(client.certificate_pem), 0);
+    }
 }

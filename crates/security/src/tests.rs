@@ -1,0 +1,134 @@
+//! Tests of the client side against the server side.
+
+use tokio::net::{TcpListener, TcpStream};
+
+use ottla_types::ScramUsers;
+
+use crate::*;
+
+fn sasl_peers(mechanism: &str, user: &str, password: &str) -> (ServerExchange, ClientSecurity) {
+    let module = "org.apache.kafka.common.security.plain.PlainLoginModule";
+    let properties = Properties::from_iter([
+        ("security.protocol", "sasl_plaintext"),
+        ("sasl.enabled.mechanisms", mechanism),
+        ("sasl.mechanism", mechanism),
+        ("sasl.username", user),
+        ("sasl.password", password),
+        (
+            "sasl.jaas.config",
+            &format!("{module} required 'user_a,=2C'=hunter2;"),
+        ),
+        (
+            "ottla.scram.initial.users",
+            r#"SCRAM-SHA-512=[name="a,=2C",password=hunter2]"#,
+        ),
+    ]);
+    let server = ListenerSecurity::new(&properties, "A", SecurityProtocol::SaslPlaintext).unwrap();
+    let client = ClientSecurity::from_properties(&properties).unwrap();
+    assert!(!format!("{properties:?}{server:?}{client:?}").contains("hunter2"));
+    (
+        server
+            .sasl()
+            .unwrap()
+            .start(mechanism.parse().unwrap())
+            .unwrap(),
+        client,
+    )
+}
+
+/// Runs an exchange, in which `edit` may change each of the client's messages.
+async fn login(
+    mechanism: &str,
+    user: &str,
+    password: &str,
+    mut edit: impl FnMut(Vec<u8>) -> Vec<u8>,
+) -> Result<Login, AuthError> {
+    let (mut server, client) = sasl_peers(mechanism, user, password);
+    let (mut client, mut message) = client.sasl().unwrap().start().await?;
+    loop {
+        match server.step(&edit(message), &ScramUsers::default())? {
+            Step::Challenge(challenge) => message = client.step(&challenge)?.unwrap(),
+            Step::Done(last, login) => {
+                assert!(client.step(b"v=AAAA").is_err());
+                assert_eq!(client.step(&last), Ok(None));
+                return Ok(login);
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn x9_only_the_right_password_logs_in() {
+    for mechanism in ["PLAIN", "SCRAM-SHA-512"] {
+        let attempt = |user, password| login(mechanism, user, password, |message| message);
+        assert_eq!(
+            attempt("a,=2C", "hunter2").await.unwrap().principal.name(),
+            "a,=2C"
+        );
+        let wrong = attempt("a,=2C", "hunter").await.unwrap_err();
+        assert_eq!(
+            attempt("b", "hunter2").await.unwrap_err().reason,
+            wrong.reason
+        );
+    }
+}
+
+#[tokio::test]
+async fn x9_scram_checks_its_own_nonce() {
+    let extend_nonce = |message| {
+        String::from_utf8(message)
+            .unwrap()
+            .replace(",p=", "0,p=")
+            .into()
+    };
+    let error = login("SCRAM-SHA-512", "a,=2C", "hunter2", extend_nonce)
+        .await
+        .unwrap_err();
+    assert!(error.reason.contains("nonce"), "{error}");
+}
+
+#[tokio::test]
+async fn x13_a_client_checks_the_issuer_and_the_host_name() {
+    let [ours, other] = ["ours", "other"].map(|name| CertificateAuthority::new(name).unwrap());
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    for (issuer, common_name, hosts, algorithm, pinned, expected) in [
+        (&ours, "x", &["a.b.test"][..], "https", false, true),
+        (&ours, "a.b.test", &[], "https", false, true),
+        (&ours, "*.b.test", &[], "https", false, true),
+        (&ours, "x", &[], "https", false, false),
+        (&ours, "a.b.test", &["c.test"], "https", false, false),
+        (&ours, "x", &["c.test"], "", false, true),
+        (&other, "x", &["a.b.test"], "", false, false),
+        (&other, "x", &["a.b.test"], "https", true, true),
+        (&other, "x", &["c.test"], "https", true, false),
+    ] {
+        let IssuedCertificate {
+            certificate_pem,
+            key_pem,
+        } = issuer.issue(common_name, hosts).unwrap();
+        let trusted = if pinned {
+            certificate_pem.clone()
+        } else {
+            ours.certificate_pem()
+        };
+        let properties = Properties::from_iter([
+            ("security.protocol", "SSL"),
+            ("ssl.endpoint.identification.algorithm", algorithm),
+            ("ssl.key.pem", &key_pem),
+            ("ssl.certificate.pem", &certificate_pem),
+            ("ssl.ca.pem", &trusted),
+        ]);
+        let server = ListenerSecurity::new(&properties, "A", SecurityProtocol::Ssl).unwrap();
+        let client = ClientSecurity::from_properties(&properties).unwrap();
+        let socket = TcpStream::connect(listener.local_addr().unwrap())
+            .await
+            .unwrap();
+        let accept = server.accept(listener.accept().await.unwrap().0);
+        let (_, connected) = tokio::join!(accept, client.connect("a.b.test", socket));
+        assert_eq!(
+            connected.is_ok(),
+            expected,
+            "{common_name} {hosts:?} {algorithm} {pinned}"
+        );
+    }
+}
