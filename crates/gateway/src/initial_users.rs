@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use ottla_metadata::{Command, ScramChange};
+use ottla_metadata::{Command, Outcome, ScramChange};
 use ottla_security::scram;
 use ottla_types::SecretBytes;
 
@@ -42,11 +42,11 @@ pub(crate) async fn store(shared: &Shared) {
             .execute(Command::AlterScram { changes, decoy_key }, deadline)
             .await
         {
-            Ok((index, _)) => {
+            Ok((index, Outcome::AlteredScram(_))) => {
                 broker.wait_for_image(index, deadline).await;
             }
-            Err(error) => {
-                tracing::warn!(%error, "store the initial scram users");
+            failure => {
+                tracing::warn!(?failure, "store the initial scram users");
                 tokio::time::sleep(RETRY_BACKOFF).await;
             }
         }
