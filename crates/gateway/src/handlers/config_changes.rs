@@ -118,6 +118,13 @@ pub(super) fn alteration(
     let resource = parse_resource(cx, requested.resource_type, &requested.resource_name)?;
     let mut ops = Vec::with_capacity(requested.configs.len());
     for config in &requested.configs {
+        // Stores are reloaded automatically, so a request to reload one changes nothing.
+        let value = config.value.as_deref().unwrap_or_default();
+        if matches!(resource, ConfigResource::Broker(_))
+            && cx.config().server.is_store_reload(&config.name, value)
+        {
+            continue;
+        }
         ops.push((config.name.to_string(), operation(&resource, config)?));
     }
     Ok(ConfigAlteration { resource, ops })
