@@ -17,6 +17,8 @@ pub type Target = (&'static str, fn(&[u8]));
 pub const TARGETS: &[Target] = &[
     ("frames", targets::frames::run),
     ("requests", targets::requests::run),
+    ("sasl", targets::sasl::run),
+    ("certificates", targets::certificates::run),
     ("produce", targets::produce::run),
     ("responses", targets::responses::run),
     ("batches", targets::batches::run),

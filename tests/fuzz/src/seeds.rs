@@ -22,7 +22,7 @@ use ottla_wire::{
     testing::{all_versions, sample_request, sample_response},
 };
 
-use crate::targets::{groups, segments};
+use crate::targets::{certificates, groups, sasl, segments};
 
 /// The file name and content of one seed input.
 pub type Seed = (String, Vec<u8>);
@@ -36,6 +36,8 @@ pub fn for_target(target: &str) -> Vec<Seed> {
     match target {
         "frames" => frames(),
         "requests" => requests(),
+        "sasl" => sasl::seeds(),
+        "certificates" => certificates::seeds(),
         "produce" => produce(),
         "responses" => responses(),
         "batches" => batches(),

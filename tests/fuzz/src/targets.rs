@@ -1,6 +1,7 @@
 //! The fuzz targets, one module per decoder.
 
 pub mod batches;
+pub mod certificates;
 pub mod config;
 pub mod frames;
 pub mod groups;
@@ -9,4 +10,5 @@ pub mod produce;
 pub mod requests;
 pub mod responses;
 pub mod rpc;
+pub mod sasl;
 pub mod segments;

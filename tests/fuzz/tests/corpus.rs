@@ -63,7 +63,7 @@ macro_rules! each_target {
     };
 }
 
-each_target!(frames requests produce responses batches segments config rpc metadata groups);
+each_target!(frames requests sasl certificates produce responses batches segments config rpc metadata groups);
 
 #[test]
 fn regression_inputs_pass() {
