@@ -202,3 +202,12 @@ fn addresses_may_be_ipv6() {
     assert!(parse_listener("a://::1:5").is_err());
     assert!(parse_listener("a://[::1:5").is_err());
 }
+
+#[test]
+fn tls_settings_for_http_need_a_protocol_map_entry() {
+    let listeners = "listeners=PLAINTEXT://a:9092,CONTROLLER://a:9093";
+    let setting = "listener.name.http.ssl.client.auth=required";
+    assert!(rejected(&[listeners, setting]).contains("names no listener"));
+    let map = "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,HTTP:SSL";
+    load(&[listeners, setting, map, "http.security.listener.name=HTTP"]).unwrap();
+}

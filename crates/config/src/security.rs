@@ -71,9 +71,7 @@ pub(crate) fn check_listener_key(
     let entries = lists
         .iter()
         .flat_map(|list| split_list(statics.value(list).unwrap_or_default()));
-    let names = entries
-        .filter_map(|entry| entry.split(':').next())
-        .chain(["http"]);
+    let names = entries.filter_map(|entry| entry.split(':').next());
     let suffixes = names.filter_map(|name| {
         key.strip_prefix(&format!(
             "listener.name.{}.",
