@@ -134,3 +134,8 @@ def test_token_keys_are_fetched_and_rotated(start_cluster: Callable[..., OttlaPr
         provider.rotate()
         assert (login(provider.token()), login(old)) == (0, AUTHENTICATION_FAILED)
     assert login(provider.token()) == 0, "the keys outlive an outage of the provider"
+
+
+def test_stored_credentials_are_not_world_readable(start_cluster: Callable[..., OttlaProcesses]) -> None:
+    store = start_cluster({}, brokers=1).data_dir(1) / "__cluster_metadata"
+    assert store.stat().st_mode & 0o707 == 0o700

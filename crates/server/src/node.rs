@@ -168,6 +168,7 @@ impl Node {
         config.cluster_id.clone_from(&preflight.cluster_id);
         config.connector = self.peers.connectors.controller.clone();
         preflight.label_new_store().await;
+        preflight.restrict_store();
         quorum::record_new(&self.config).await?;
         let started = Controller::start(config, listeners, CancellationToken::new()).await;
         let controller = started.map_err(|error| ExitReason::Start(with_causes(&error)))?;

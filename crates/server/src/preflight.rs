@@ -17,7 +17,7 @@ use ottla_metadata::CommandError;
 use ottla_storage::{DirOwner, LogDirError, OsFiles};
 use ottla_types::BrokerId;
 use rustix::{
-    fs::{Access, FlockOperation},
+    fs::{Access, FlockOperation, Mode},
     io::Errno,
 };
 use tracing::{info, warn};
@@ -151,6 +151,16 @@ impl Preflight {
     pub(crate) async fn label_new_store(&self) {
         if !self.has_store() {
             self.label_store(None).await;
+        }
+    }
+
+    /// Closes the controller store, which holds SCRAM credentials, to all but its owner and group.
+    pub(crate) fn restrict_store(&self) {
+        let restricted = rustix::fs::stat(&self.store).and_then(|stat| {
+            rustix::fs::chmod(&self.store, Mode::from_raw_mode(stat.st_mode) - Mode::RWXO)
+        });
+        if let Err(error) = restricted {
+            warn!(%error, "failed to restrict the permissions of the controller's store");
         }
     }
 
