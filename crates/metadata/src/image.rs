@@ -83,16 +83,7 @@ impl Image {
                     })
                 });
             }
-            Record::RemoveTopic { topic_id } => {
-                self.deleted_topics.insert(*topic_id);
-                if let Some(topic) = self.topics.remove(topic_id) {
-                    if self.topic_ids.get(&topic.name) == Some(topic_id) {
-                        self.topic_ids.remove(&topic.name);
-                    }
-                    self.configs
-                        .remove(&ConfigResource::Topic(topic.name.clone()));
-                }
-            }
+            Record::RemoveTopic { topic_id } => self.remove_topic(topic_id),
             Record::Partition { id, state } => {
                 if let Some(topic) = self.topics.get_mut(&id.topic_id) {
                     Arc::make_mut(topic)
@@ -136,6 +127,17 @@ impl Image {
             Record::Feature { name, level } => {
                 self.features.insert(name.clone(), *level);
             }
+        }
+    }
+
+    fn remove_topic(&mut self, topic_id: &TopicId) {
+        self.deleted_topics.insert(*topic_id);
+        if let Some(topic) = self.topics.remove(topic_id) {
+            if self.topic_ids.get(&topic.name) == Some(topic_id) {
+                self.topic_ids.remove(&topic.name);
+            }
+            self.configs
+                .remove(&ConfigResource::Topic(topic.name.clone()));
         }
     }
 

@@ -119,13 +119,7 @@ impl FetchSessions {
         } = request;
         if session_epoch == FINAL_EPOCH || session_epoch == INITIAL_EPOCH {
             if session_id != 0 {
-                let mut sessions = self.sessions.lock();
-                if sessions
-                    .get(&session_id)
-                    .is_some_and(|slot| slot.owner == owner)
-                {
-                    sessions.remove(&session_id);
-                }
+                self.close(session_id, owner);
             }
             let kind = if session_epoch == FINAL_EPOCH {
                 Kind::Sessionless
@@ -174,6 +168,16 @@ impl FetchSessions {
             next_epoch,
         };
         Ok(FetchContext { partitions, kind })
+    }
+
+    fn close(&self, session_id: i32, owner: u64) {
+        let mut sessions = self.sessions.lock();
+        if sessions
+            .get(&session_id)
+            .is_some_and(|slot| slot.owner == owner)
+        {
+            sessions.remove(&session_id);
+        }
     }
 
     /// Records the fetch results in the session. Returns the session id and, per partition, whether
