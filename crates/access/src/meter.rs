@@ -26,6 +26,9 @@ pub struct RateMeter {
     rate: f64,
     updated: Duration,
     in_debt_since: Duration,
+    /// When the debt would drain if nothing were refunded. A client whose fetch was withheld
+    /// returns before this time, and must not get a new burst.
+    idle_at: Duration,
 }
 
 impl RateMeter {
@@ -35,27 +38,33 @@ impl RateMeter {
             self.in_debt_since = now;
         }
         self.debt = (self.debt_at(now) + amount).max(0.0);
+        if self.rate.to_bits() != rate.to_bits() {
+            self.idle_at = now;
+        }
         self.rate = rate;
         self.updated = self.updated.max(now);
+        self.idle_at = self.idle_at.max(now.saturating_add(self.drain_time()));
     }
 
     /// Returns the throttle time as of the last [`RateMeter::record`].
     #[must_use]
     pub fn delay(&self, burst: Burst) -> Duration {
-        if self.debt <= 0.0 {
-            return Duration::ZERO;
-        }
         let elapsed = self.updated.saturating_sub(self.in_debt_since);
         let allowance = burst.initial.saturating_sub(elapsed).max(burst.sustained);
-        let drain_time =
-            Duration::try_from_secs_f64(self.debt / self.rate).unwrap_or(Duration::MAX);
-        drain_time.saturating_sub(allowance).min(DELAY_MAX)
+        self.drain_time().saturating_sub(allowance).min(DELAY_MAX)
     }
 
     /// Returns whether all usage has drained, so that the meter is equivalent to a new one.
     #[must_use]
     pub fn is_idle(&self, now: Duration) -> bool {
-        self.debt_at(now) <= 0.0
+        now >= self.idle_at
+    }
+
+    fn drain_time(&self) -> Duration {
+        if self.debt <= 0.0 {
+            return Duration::ZERO;
+        }
+        Duration::try_from_secs_f64(self.debt / self.rate).unwrap_or(Duration::MAX)
     }
 
     fn debt_at(&self, now: Duration) -> f64 {
@@ -93,6 +102,19 @@ mod tests {
             let rate = sent / now.as_secs_f64();
             assert!((0.95e6..1.05e6).contains(&rate), "{request}: {rate}");
         }
+    }
+
+    #[test]
+    fn waiting_for_withheld_fetches_earns_no_new_burst() {
+        let (mut meter, mut now) = (RateMeter::default(), Duration::ZERO);
+        for _ in 0..30 {
+            meter.record(now, 1e6, 1e6);
+            let delay = meter.delay(BURST);
+            meter.record(now, 1e6, -1e6);
+            now += delay + Duration::from_millis(20);
+            meter.record(now, 1e6, 1e6);
+        }
+        assert!((29..=30).contains(&now.as_secs()), "{now:?}");
     }
 
     #[test]
