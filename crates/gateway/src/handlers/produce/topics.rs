@@ -7,7 +7,7 @@ use tokio::time::Instant;
 use ottla_access::Resource;
 use ottla_metadata::{Image, TopicImage};
 use ottla_types::PartitionId;
-use ottla_wire::{ErrorCode, ProduceRequest};
+use ottla_wire::{ErrorCode, ProduceRequest, ProduceTopic};
 
 use crate::{context::RequestContext, lookup};
 
@@ -47,19 +47,31 @@ impl Topics {
     /// one would reorder records (P-8). With acks=0 the client never retries, so this broker must
     /// also lead every partition.
     pub(super) fn is_ready(&self, cx: &RequestContext, request: &ProduceRequest) -> bool {
-        // Waiting for a denied topic would reveal whether it exists.
-        if self
-            .found
-            .iter()
-            .any(|found| matches!(found, Err(code) if is_denial(*code)))
-        {
-            return true;
-        }
         if request.acks != 0 {
-            return self.found.iter().all(Result::is_ok);
+            return self
+                .found
+                .iter()
+                .all(|found| found.is_ok() || is_denied(found));
         }
-        all_partitions(&self.image, request, |id| cx.broker().leads(id))
+        all_partitions(&self.image, self.authorized(request), |id| {
+            cx.broker().leads(id)
+        })
     }
+
+    /// Iterates over the topics to wait for. Waiting for a denied topic would reveal its existence.
+    fn authorized<'a>(
+        &self,
+        request: &'a ProduceRequest,
+    ) -> impl Iterator<Item = &'a ProduceTopic> {
+        let topics = request.topics.iter().zip(&self.found);
+        topics
+            .filter(|(_, found)| !is_denied(found))
+            .map(|(topic, _)| topic)
+    }
+}
+
+fn is_denied<T>(found: &Result<T, ErrorCode>) -> bool {
+    matches!(found, Err(code) if is_denial(*code))
 }
 
 pub(super) fn is_denial(code: ErrorCode) -> bool {
@@ -83,9 +95,9 @@ pub(super) async fn wait_for_metadata(
     let is_ready = |image: &Image| {
         if request.acks == 0 {
             let leads = |id| image.partition(id).and_then(|state| state.leader) == local;
-            return all_partitions(image, request, leads);
+            return all_partitions(image, topics.authorized(request), leads);
         }
-        let mut topics = request.topics.iter();
+        let mut topics = topics.authorized(request);
         topics.all(|topic| lookup::topic(image, &topic.topic).is_ok())
     };
     let deadline = Instant::now() + METADATA_WAIT;
@@ -94,12 +106,12 @@ pub(super) async fn wait_for_metadata(
 }
 
 /// Returns whether every partition in a Produce request exists and satisfies `predicate`.
-fn all_partitions(
+fn all_partitions<'a>(
     image: &Image,
-    request: &ProduceRequest,
+    mut topics: impl Iterator<Item = &'a ProduceTopic>,
     predicate: impl Fn(PartitionId) -> bool,
 ) -> bool {
-    request.topics.iter().all(|topic| {
+    topics.all(|topic| {
         lookup::topic(image, &topic.topic).is_ok_and(|found| {
             let mut partitions = topic.partitions.iter();
             partitions.all(|entry| lookup::partition(found, entry.index).is_ok_and(&predicate))
