@@ -33,8 +33,8 @@ impl RequestContext {
         }
         self.shared.metrics.denials.fetch_add(1, Relaxed);
         self.shared
-            .denials
-            .log(&self.peer, &self.header, operation, resource, decision);
+            .audit
+            .denied(&self.peer, &self.header, operation, resource, decision);
         Err(error_code::denied(resource.kind))
     }
 

@@ -24,10 +24,20 @@ const WINDOW: Duration = Duration::from_secs(10);
 /// Denials logged per principal and window, so that one user cannot hide another's.
 const DENIALS_PER_PRINCIPAL_MAX: usize = 100;
 const DENIALS_MAX: usize = 2_000;
+/// Errors after which a change may still take effect.
+const MAY_BE_APPLIED: [ErrorCode; 4] = [
+    ErrorCode::RequestTimedOut,
+    ErrorCode::CoordinatorNotAvailable,
+    ErrorCode::KafkaStorageError,
+    ErrorCode::UnknownServerError,
+];
 
-/// The rate-limited log of authorization failures.
+/// The rate limits of the audit log. Successful changes are never suppressed.
 #[derive(Default)]
-pub(crate) struct DenialLog(Mutex<Window>);
+pub(crate) struct AuditLog {
+    denials: Mutex<Window>,
+    rejected_changes: Mutex<Window>,
+}
 
 #[derive(Default)]
 struct Window {
@@ -38,8 +48,8 @@ struct Window {
     suppressed: u64,
 }
 
-impl DenialLog {
-    pub(crate) fn log(
+impl AuditLog {
+    pub(crate) fn denied(
         &self,
         peer: &Peer,
         header: &RequestHeader,
@@ -48,7 +58,7 @@ impl DenialLog {
         decision: Decision<'_>,
     ) {
         let (principal, denial) = (peer.principal.as_str(), (peer.address, operation, resource));
-        let Some(suppressed) = self.0.lock().admit(principal, denial, Instant::now()) else {
+        let Some(suppressed) = self.denials.lock().admit(principal, denial, Instant::now()) else {
             return;
         };
         let name = truncate(resource.name, NAME_BYTES_MAX);
@@ -93,15 +103,18 @@ impl Window {
 /// An administrative change in progress. It is logged when dropped, so a client cannot avoid the
 /// entry by disconnecting before the result is known.
 pub(crate) struct AuditedChange {
+    log: Arc<AuditLog>,
     peer: Arc<Peer>,
     header: Arc<RequestHeader>,
     change: String,
-    result: &'static str,
+    /// The result, or `None` while it is unknown.
+    result: Option<ErrorCode>,
 }
 
 impl AuditedChange {
     /// Starts an entry. The description must not contain secrets.
     pub(crate) fn new(
+        log: &Arc<AuditLog>,
         peer: &Arc<Peer>,
         header: &Arc<RequestHeader>,
         change: String,
@@ -110,20 +123,33 @@ impl AuditedChange {
             peer: Arc::clone(peer),
             header: Arc::clone(header),
             change,
-            result: "UNKNOWN",
+            result: None,
+            log: Arc::clone(log),
         }
     }
 
     /// Logs the change with its error, or as successful if there is none.
     pub(crate) fn finish(mut self, error: Option<ErrorCode>) {
-        self.result = error
-            .filter(|code| *code != ErrorCode::None)
-            .map_or("OK", ErrorCode::name);
+        self.result = Some(error.unwrap_or(ErrorCode::None));
     }
 }
 
 impl Drop for AuditedChange {
     fn drop(&mut self) {
+        let (result, suppressed) = match self.result {
+            None => ("UNKNOWN", None),
+            Some(ErrorCode::None) => ("OK", None),
+            Some(code) if MAY_BE_APPLIED.contains(&code) => (code.name(), None),
+            Some(code) => {
+                let mut window = self.log.rejected_changes.lock();
+                let Some(count) =
+                    window.admit(self.peer.principal.as_str(), &self.change, Instant::now())
+                else {
+                    return;
+                };
+                (code.name(), Some(count))
+            }
+        };
         tracing::info!(
             target: "audit",
             principal = truncate(self.peer.principal.as_str(), NAME_BYTES_MAX),
@@ -132,7 +158,8 @@ impl Drop for AuditedChange {
             client_id = client_id(&self.header),
             api = self.header.api.name(),
             change = truncate(&self.change, DESCRIPTION_BYTES_MAX),
-            result = self.result,
+            result,
+            suppressed,
             "administrative change"
         );
     }

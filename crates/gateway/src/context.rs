@@ -14,7 +14,7 @@ use ottla_wire::{Encodable, RequestHeader, encode_response};
 
 use crate::{
     GatewayConfig,
-    audit::{AuditedChange, DenialLog},
+    audit::{AuditLog, AuditedChange},
     connection::{MemoryBudget, Response},
     fetch_session::FetchSessions,
     metrics::{CountErrors, GatewayMetrics},
@@ -42,7 +42,7 @@ pub(crate) struct Shared {
     /// Limits the number of Produce requests that wait for a metadata update.
     pub(crate) metadata_waits: Semaphore,
     pub(crate) rejections: RejectionLog,
-    pub(crate) denials: DenialLog,
+    pub(crate) audit: Arc<AuditLog>,
     pub(crate) quotas: Arc<QuotaManager>,
     pub(crate) tasks: TaskTracker,
     /// Limits the number of Produce requests that are decompressed concurrently.
@@ -128,7 +128,7 @@ impl RequestContext {
 
     /// Starts the audit log entry of an administrative change.
     pub(crate) fn audit(&self, change: String) -> AuditedChange {
-        AuditedChange::new(&self.peer, &self.header, change)
+        AuditedChange::new(&self.shared.audit, &self.peer, &self.header, change)
     }
 
     /// Mutes the connection if the client is over a quota, and returns `throttle_time_ms`.

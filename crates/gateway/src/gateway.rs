@@ -24,7 +24,6 @@ use ottla_security::{
 
 use crate::{
     GatewayConfig,
-    audit::DenialLog,
     config_layers::DynamicLayers,
     connection::{Closed, Connection, ConnectionSettings, MemoryBudget},
     context::Shared,
@@ -101,7 +100,7 @@ impl Gateway {
             config,
             metrics,
             quotas,
-            denials: DenialLog::default(),
+            audit: Arc::default(),
             sessions: FetchSessions::new(slots),
             rules: TopicRulesCache::default(),
             auto_creating: parking_lot::Mutex::default(),

@@ -21,7 +21,7 @@ use crate::{
     metrics::CountErrors,
     outbox::File,
     peer::Peer,
-    quotas::{ConnectionThrottle, timed_call},
+    quotas::{ConnectionThrottle, Throttle, timed_call},
 };
 
 mod acls;
@@ -181,6 +181,18 @@ impl Handlers {
         }
     }
 
+    /// Returns the quotas of a request. None apply before a SASL login, so that a stranger cannot
+    /// use up the quota of a client id.
+    fn throttle_for(&mut self, client_id: &str) -> Option<Arc<Throttle>> {
+        if self.login_bytes_max().is_some() {
+            return None;
+        }
+        let (image, user) = (self.shared.broker.image(), self.peer.principal.name());
+        self.shared
+            .quotas
+            .throttle(&image.quotas, user, client_id, &mut self.throttle)
+    }
+
     fn reject(&self, header: Option<&HeaderSummary>, error: &dyn Display) -> Call<File> {
         let route = header.and_then(|header| route(Api::from_key(header.api_key)?));
         let supported = route.map(|route| route.versions);
@@ -249,12 +261,7 @@ impl Service for Handlers {
                 },
             );
         };
-        let throttle = self.shared.quotas.throttle(
-            &self.shared.broker.image().quotas,
-            self.peer.principal.name(),
-            header.client_id.as_deref().unwrap_or_default(),
-            &mut self.throttle,
-        );
+        let throttle = self.throttle_for(header.client_id.as_deref().unwrap_or_default());
         let cx = RequestContext {
             shared: Arc::clone(&self.shared),
             peer: Arc::clone(&self.peer),

@@ -2,10 +2,13 @@
 
 use ottla_access::{Operation, Resource};
 use ottla_types::LeaderEpoch;
-use ottla_wire::messages::{
-    OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
-    offset_for_leader_epoch_request::OffsetForLeaderPartition,
-    offset_for_leader_epoch_response::{EpochEndOffset, OffsetForLeaderTopicResult},
+use ottla_wire::{
+    ErrorCode,
+    messages::{
+        OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
+        offset_for_leader_epoch_request::OffsetForLeaderPartition,
+        offset_for_leader_epoch_response::{EpochEndOffset, OffsetForLeaderTopicResult},
+    },
 };
 
 use super::{CountErrors, count};
@@ -16,10 +19,17 @@ pub(super) async fn handle(
     request: OffsetForLeaderEpochRequest,
 ) -> OffsetForLeaderEpochResponse {
     let mut topics = Vec::with_capacity(request.topics.len());
+    let is_broker = cx.allows(Operation::ClusterAction, Resource::CLUSTER);
     for topic in request.topics {
+        let name = topic.topic.as_str();
+        let name = if is_broker {
+            Ok(name)
+        } else {
+            cx.authorize_item(Resource::topic(name)).map(|()| name)
+        };
         let mut rows = Vec::with_capacity(topic.partitions.len());
         for partition in &topic.partitions {
-            rows.push(epoch_end_offset(cx, &topic.topic, partition).await);
+            rows.push(epoch_end_offset(cx, name, partition).await);
         }
         let result = OffsetForLeaderTopicResult::default().with_topic(topic.topic);
         topics.push(result.with_partitions(rows));
@@ -29,19 +39,17 @@ pub(super) async fn handle(
 
 async fn epoch_end_offset(
     cx: &RequestContext,
-    topic: &str,
+    topic: Result<&str, ErrorCode>,
     requested: &OffsetForLeaderPartition,
 ) -> EpochEndOffset {
     let row = EpochEndOffset::default()
         .with_partition(requested.partition)
         .with_leader_epoch(-1)
         .with_end_offset(-1);
-    if !cx.allows(Operation::ClusterAction, Resource::CLUSTER)
-        && let Err(code) = cx.authorize_item(Resource::topic(topic))
+
+    let id = match topic
+        .and_then(|topic| lookup::partition_by_name(&cx.image(), topic, requested.partition))
     {
-        return row.with_error_code(code.code());
-    }
-    let id = match lookup::partition_by_name(&cx.image(), topic, requested.partition) {
         Ok(id) => id,
         Err(code) => return row.with_error_code(code.code()),
     };

@@ -25,6 +25,11 @@ pub(super) async fn handle(
     cx: &RequestContext,
     request: WriteTxnMarkersRequest,
 ) -> WriteTxnMarkersResponse {
+    let access = if cx.allows(Operation::Alter, Resource::CLUSTER) {
+        Ok(())
+    } else {
+        cx.authorize_item(Resource::CLUSTER)
+    };
     let mut response = WriteTxnMarkersResponse::default();
     for marker in &request.markers {
         let mut marker_row =
@@ -33,7 +38,10 @@ pub(super) async fn handle(
             let mut topic_row =
                 WritableTxnMarkerTopicResult::default().with_name(topic.name.clone());
             for index in &topic.partition_indexes {
-                let error = abort(cx, marker, &topic.name, *index).await.err();
+                let error = match access {
+                    Ok(()) => abort(cx, marker, &topic.name, *index).await.err(),
+                    Err(code) => Some(code),
+                };
                 let row = WritableTxnMarkerPartitionResult::default()
                     .with_partition_index(*index)
                     .with_error_code(error.unwrap_or(ErrorCode::None).code());
@@ -52,9 +60,6 @@ async fn abort(
     topic: &str,
     partition: i32,
 ) -> Result<(), ErrorCode> {
-    if !cx.allows(Operation::Alter, Resource::CLUSTER) {
-        cx.authorize_item(Resource::CLUSTER)?;
-    }
     let id = lookup::partition_by_name(&cx.image(), topic, partition)?;
     let producer = Producer::new(marker.producer_id.0, marker.producer_epoch)
         .filter(|_| !marker.transaction_result)
