@@ -14,7 +14,8 @@ use ottla_server::{LogLevel, Loggers, ROOT_LOGGER};
 use tracing_subscriber::filter::LevelFilter;
 
 /// Logger names exposed to operators: Ottla's crates and the main libraries.
-const LOGGERS: [&str; 24] = [
+const LOGGERS: [&str; 25] = [
+    "audit",
     "h2",
     "hyper",
     "openraft",
@@ -215,7 +216,14 @@ mod tests {
         let crates = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
         for entry in std::fs::read_dir(crates).unwrap() {
             let name = entry.unwrap().file_name().into_string().unwrap();
-            let silent = ["ottla", "mutants", "invariants", "bench", "workspace-hack"];
+            let silent = [
+                "access",
+                "ottla",
+                "mutants",
+                "invariants",
+                "bench",
+                "workspace-hack",
+            ];
             let logger = format!("ottla_{}", name.replace('-', "_"));
             let logs = !silent.contains(&name.as_str());
             assert!(!logs || LOGGERS.contains(&logger.as_str()), "{logger}");
