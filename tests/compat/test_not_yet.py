@@ -15,7 +15,7 @@ pytestmark = [pytest.mark.full, pytest.mark.targets("kafka"), pytest.mark.kafka_
 _LIMIT_S = 15.0
 #: Matches the client messages that clearly report an unsupported API.
 _CLEAR = re.compile(
-    r"UnsupportedVersionException|does not support|is not served|are not served|No Authorizer is configured"
+    r"UnsupportedVersionException|does not support|is not served|are not served"
     # The Java admin client replaces the broker's FindCoordinator error message with this text.
     r"|FindCoordinator request for key .* failed due to an unexpected error",
 )
@@ -31,27 +31,13 @@ class NotYet:
     arguments: Sequence[str]
 
 
-_SECURITY = "there is no security yet: no authorizer, SASL or delegation tokens"
-_QUOTAS = "there are no quotas yet"
+_TOKENS = "delegation tokens are not supported"
 _SHARE = "there are no share groups yet"
 _STREAMS = "there is no streams group protocol yet"
 _METRICS = "there is no client telemetry yet"
 
 NOT_YET = (
-    NotYet("acls", "list", _SECURITY, ("--list",)),
-    NotYet("acls", "add", _SECURITY, (
-        "--add", "--allow-principal", "User:a", "--operation", "Read", "--topic", "t", "--force",
-    )),
-    NotYet("delegation-tokens", "describe", _SECURITY, ("--describe", "--command-config", "/dev/null")),
-    NotYet("configs", "users' SCRAM credentials", _SECURITY, (
-        "--entity-type", "users", "--entity-name", "a", "--alter", "--add-config", "SCRAM-SHA-256=[password=p]",
-    )),
-    NotYet("configs", "clients' quotas", _QUOTAS, (
-        "--entity-type", "clients", "--entity-name", "a", "--alter", "--add-config", "producer_byte_rate=1000",
-    )),
-    NotYet("configs", "quotas of ip addresses", _QUOTAS, (
-        "--entity-type", "ips", "--entity-name", "192.0.2.1", "--alter", "--add-config", "connection_creation_rate=9",
-    )),
+    NotYet("delegation-tokens", "describe", _TOKENS, ("--describe", "--command-config", "/dev/null")),
     NotYet("get-offsets", "the earliest offset not uploaded yet", "there is no tiered storage", (
         "--topic", "__consumer_offsets", "--time", "earliest-pending-upload",
     )),

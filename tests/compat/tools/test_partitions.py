@@ -13,7 +13,7 @@ import pytest
 
 from compat.cases import World, contains, equal, fresh
 from compat.librdkafka import produce
-from compat.tools import rejected, tool
+from compat.tools import tool
 from harness import kafka, topics
 from harness.waiting import until
 
@@ -62,19 +62,16 @@ def test_reassign_partitions(world: World) -> None:
 
 
 @pytest.mark.needs("AlterPartitionReassignments")
-@pytest.mark.row(difference="replication quotas are not available yet, so a throttled reassignment is rejected")
 def test_reassign_partitions_with_a_throttle(world: World) -> None:
     topic = fresh("rp")
     topics.create(world.bootstrap, topic, 1)
     before = topics.wait_in_sync(world.cluster, topic)[0].replicas
     plan = {"version": 1, "partitions": [{"topic": topic, "partition": 0, "replicas": list(before[1:])}]}
     with _file(plan) as path:
-        given = ("--reassignment-json-file", path, "--execute", "--throttle", "50000000")
-        if world.is_kafka:
-            contains(tool(world, "reassign-partitions", *given), ["throttle"], "--execute --throttle")
-            return
-        contains(rejected(world, "reassign-partitions", *given), ["quotas are not available yet"], "--throttle")
-    equal(topics.wait_in_sync(world.cluster, topic)[0].replicas, before, "replicas")
+        command = ("reassign-partitions", "--reassignment-json-file", path)
+        contains(tool(world, *command, "--execute", "--throttle", "50000000"), ["throttle"], "--execute --throttle")
+        until("the throttle is removed", 30, lambda: "Clearing topic-level" in tool(world, *command, "--verify"))
+    equal(topics.wait_in_sync(world.cluster, topic)[0].replicas, before[1:], "replicas")
 
 
 def test_reassign_partitions_proposes_a_plan(world: World) -> None:

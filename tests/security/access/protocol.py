@@ -1,0 +1,159 @@
+"""Sends any version of any client API, using the schemas in `crates/wire/schemas.in` and Kafka's field names.
+
+Omitted request fields are zero or empty. `None` is null. The key "tags" holds raw tagged fields by number.
+"""
+
+import io
+import re
+import socket
+import struct
+from collections.abc import Iterator
+from dataclasses import dataclass
+from functools import cache
+from pathlib import Path
+from typing import Any
+
+Message = dict[str, Any]
+_FIXED = {
+    "bool": ">?", "int8": ">b", "int16": ">h", "uint16": ">H", "int32": ">i", "int64": ">q", "float64": ">d",
+    "uuid": "16s",
+}
+
+
+@dataclass(frozen=True)
+class Schema:
+    """An API's key, first flexible version and message types."""
+
+    key: int
+    flexible: int
+    request: Any
+    response: Any
+
+
+@cache
+def schemas() -> dict[str, Schema]:
+    """Returns the schemas by API name."""
+    text = (Path(__file__).parents[3] / "crates/wire/schemas.in").read_text()
+    tokens, found = iter(re.findall(r"\w+|[][{}():]", text)), {}
+    for token in tokens:
+        if token == "api":
+            key, name, _, _, flexible, _ = (next(tokens) for _ in range(6))
+            request, _, response = _parse(tokens), next(tokens), _parse(tokens)
+            found[name] = Schema(int(key), int(flexible), request, response)
+    return found
+
+
+def _parse(tokens: Iterator[str]) -> Any:
+    """Parses a type: a primitive's name, `[element]`, `(nullable struct,)` or a dict of untagged fields."""
+    token = next(tokens)
+    if token == "[":
+        element, _ = _parse(tokens), next(tokens)
+        return [element]
+    if token == "(":
+        _, inner, _ = next(tokens), _parse(tokens), next(tokens)
+        return (inner,)
+    if token != "{":
+        return token
+    fields = {}
+    while (name := next(tokens)) != "}":
+        options = {word: int(next(tokens)) for word in iter(tokens.__next__, ":")}
+        kind = _parse(tokens)
+        if "tag" not in options:
+            fields[name] = (kind, range(options.get("since", 0), options.get("until", 99) + 1))
+    return fields
+
+
+def _varint(value: int) -> bytes:
+    return bytes([value]) if value < 128 else bytes([value & 127 | 128]) + _varint(value >> 7)
+
+
+def _read_varint(source: io.BytesIO) -> int:
+    (byte,) = source.read(1)
+    return byte if byte < 128 else byte & 127 | _read_varint(source) << 7
+
+
+def _encode(kind: Any, value: Any, version: int, flexible: bool) -> bytes:
+    if isinstance(kind, tuple):
+        return b"\x01" + _encode(kind[0], value, version, flexible) if value else b"\xff"
+    if isinstance(kind, dict):
+        assert value.keys() <= {*kind, "tags"}, f"unknown fields: {value.keys() - kind.keys()}"
+        parts = [
+            _encode(inner, value.get(name, b""), version, flexible)
+            for name, (inner, versions) in kind.items() if version in versions
+        ]
+        tags = [_varint(tag) + _varint(len(data)) + data for tag, data in value.get("tags", {}).items()]
+        return b"".join([*parts, _varint(len(tags)), *tags] if flexible else parts)
+    if isinstance(kind, str) and kind in _FIXED:
+        return struct.pack(_FIXED[kind], value if kind == "uuid" else value or 0)
+    value = value.encode() if isinstance(value, str) else value
+    length = -1 if value is None else len(value)
+    head = _varint(length + 1) if flexible else struct.pack(">h" if kind == "string" else ">i", length)
+    if isinstance(kind, list):
+        return head + b"".join(_encode(kind[0], item, version, flexible) for item in value or ())
+    return head + (value or b"")
+
+
+def _decode(kind: Any, source: io.BytesIO, version: int, flexible: bool) -> Any:
+    def read(inner: Any) -> Any:
+        return _decode(inner, source, version, flexible)
+
+    if isinstance(kind, tuple):
+        return read(kind[0]) if read("int8") > 0 else None
+    if isinstance(kind, dict):
+        found = {name: read(inner) for name, (inner, versions) in kind.items() if version in versions}
+        if flexible and (count := _read_varint(source)):
+            found["tags"] = {_read_varint(source): source.read(_read_varint(source)) for _ in range(count)}
+        return found
+    if isinstance(kind, str) and kind in _FIXED:
+        return struct.unpack(_FIXED[kind], source.read(struct.calcsize(_FIXED[kind])))[0]
+    length = _read_varint(source) - 1 if flexible else read("int16" if kind == "string" else "int32")
+    if length < 0:
+        return None
+    if isinstance(kind, list):
+        return [read(kind[0]) for _ in range(length)]
+    return source.read(length).decode() if kind == "string" else source.read(length)
+
+
+def errors(message: Any) -> set[int]:
+    """Returns the non-zero error codes at all levels of a response."""
+    if isinstance(message, dict):
+        own = {code for name, code in message.items() if str(name).endswith("ErrorCode") and code}
+        return own | errors(list(message.values()))
+    return set().union(*map(errors, message)) if isinstance(message, list) else set()
+
+
+class Client:
+    """One blocking connection, without retries or client-side throttling."""
+
+    def __init__(self, address: tuple[str, int], client_id: str = "test", source: str = "127.0.0.1") -> None:
+        self._client_id = client_id
+        with socket.create_connection(address, 30, (source, 0)) as connection:
+            self._stream = connection.makefile("rwb")
+
+    def call(self, api: str, version: int, **fields: Any) -> Message:
+        """Sends a request and returns its response."""
+        schema = schemas()[api]
+        flexible = version >= schema.flexible
+        frame = struct.pack(">hhi", schema.key, version, 0) + _encode("string", self._client_id, 0, False)
+        frame += bytes(flexible) + _encode(schema.request, fields, version, flexible)
+        self._stream.write(len(frame).to_bytes(4) + frame)
+        self._stream.flush()
+        body = self._stream.read(int.from_bytes(self._stream.read(4)))
+        if not body:
+            raise ConnectionError(f"the broker closed the connection after {api} v{version}")
+        header_bytes = 4 + (flexible and api != "ApiVersions")
+        return _decode(schema.response, io.BytesIO(body[header_bytes:]), version, flexible)
+
+    def succeed(self, api: str, version: int, **fields: Any) -> Message:
+        """Sends a request whose response must have no error."""
+        response = self.call(api, version, **fields)
+        assert not errors(response), f"{api}: {response}"
+        return response
+
+    def served(self) -> dict[str, range]:
+        """Returns the advertised versions by API name."""
+        names = {schema.key: name for name, schema in schemas().items()}
+        return {
+            names.get(row["ApiKey"], str(row["ApiKey"])): range(row["MinVersion"], row["MaxVersion"] + 1)
+            for row in self.succeed("ApiVersions", 0)["ApiKeys"]
+        }
