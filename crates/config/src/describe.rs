@@ -338,7 +338,8 @@ mod tests {
 
     #[test]
     fn brokers_show_automatic_defaults_and_hide_secrets() {
-        let server = server_with("sasl.jaas.config=hunter2\nlistener.name.a.ssl.key.password=p\n");
+        let server =
+            server_with("sasl.jaas.config=hunter2\nlistener.name.ssl.ssl.key.password=p\n");
         let facts = ClusterFacts {
             registered_brokers: 5,
         };
@@ -361,7 +362,7 @@ mod tests {
         assert!(find_entry(&entries, "node.id").read_only);
         assert!(!find_entry(&entries, "log.retention.ms").read_only);
         assert_eq!(find_entry(&entries, "log.retention.ms").value, None);
-        for secret in ["sasl.jaas.config", "listener.name.a.ssl.key.password"] {
+        for secret in ["sasl.jaas.config", "listener.name.ssl.ssl.key.password"] {
             let entry = find_entry(&entries, secret);
             assert!(entry.sensitive && entry.value.is_none());
             assert!(entry.synonyms.iter().all(|synonym| synonym.value.is_none()));
