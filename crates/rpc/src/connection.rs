@@ -26,8 +26,9 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The users and ACLs against which a node checks its peers.
 pub trait PeerAccess: fmt::Debug + Send + Sync + 'static {
-    /// Returns the SCRAM users in this node's copy of the cluster metadata.
-    fn scram_users(&self) -> Arc<ScramUsers>;
+    /// Returns the SCRAM users in this node's copy of the cluster metadata, or `None` while the
+    /// node is starting and cannot read that copy yet.
+    fn scram_users(&self) -> Option<Arc<ScramUsers>>;
 
     /// Returns whether the principal has CLUSTER_ACTION on the cluster, and logs a denial.
     fn allows(&self, principal: &Principal, address: IpAddr) -> bool;

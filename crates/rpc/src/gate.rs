@@ -31,6 +31,7 @@ use pending::{PENDING_MAX, Pending};
 
 /// The backoff after a failed `accept`.
 const PAUSE: Duration = Duration::from_millis(50);
+const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// The time until the HTTP/2 preface must arrive. Afterwards pings detect dead peers.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The delay before closing a rejected connection, which slows down the peer's retries.
@@ -166,8 +167,8 @@ impl Gate {
         principal: Principal,
         address: IpAddr,
     ) -> io::Result<Login> {
-        login::receive_preface(stream).await?;
         let Some(sasl) = self.security.sasl() else {
+            login::receive_preface(stream).await?;
             if self.security.protocol().uses_tls() {
                 audit_login(self.security.name(), address, "SSL", Ok(&principal));
             }
@@ -191,18 +192,19 @@ impl Gate {
         sasl: &Arc<SaslServer>,
         address: IpAddr,
     ) -> io::Result<(Vec<u8>, Login)> {
-        let name = login::receive(stream, Kind::Mechanism).await?;
-        let mut message = login::receive(stream, Kind::Message).await?;
+        let (name, mut message) = login::receive_login(stream).await?;
         let mechanism = String::from_utf8_lossy(&name).parse().ok();
         let mut exchange = mechanism
             .and_then(|mechanism| sasl.start(mechanism))
             .ok_or_else(|| rejected("the mechanism is not in sasl.enabled.mechanisms"))?;
         let (listener, mechanism) = (self.security.name(), exchange.mechanism());
-        let users = self
-            .access
-            .as_ref()
-            .map(|access| access.scram_users())
-            .unwrap_or_default();
+        // Wait for the stored users, or an initial password would work after it was changed.
+        let users = loop {
+            match self.access.as_ref().map(|access| access.scram_users()) {
+                Some(None) => sleep(STARTUP_POLL_INTERVAL).await,
+                users => break users.flatten().unwrap_or_default(),
+            }
+        };
         loop {
             exchange.prepare(&message).await;
             match exchange.step(&message, &users) {

@@ -14,6 +14,7 @@ mod version;
 pub use connect::Connector;
 pub use connection::{Connection, PeerAccess};
 pub use gate::Gate;
+pub use login::receive_login;
 pub use version::{PROTOCOL_VERSION, RejectOldBrokers, version_mismatch};
 
 #[allow(

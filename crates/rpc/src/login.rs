@@ -7,7 +7,7 @@
 
 use std::io;
 
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 
 use ottla_security::{ClientExchange, Mechanism, Stream};
 
@@ -45,7 +45,19 @@ pub(crate) async fn log_in(
     }
 }
 
-pub(crate) async fn receive_preface(stream: &mut Stream) -> io::Result<()> {
+/// Reads the start of a client's SASL login. Returns its mechanism name and its first message.
+///
+/// # Errors
+/// The stream ends early or does not start with a login.
+pub async fn receive_login(
+    stream: &mut (impl AsyncRead + Unpin),
+) -> io::Result<(Vec<u8>, Vec<u8>)> {
+    receive_preface(stream).await?;
+    let mechanism = receive(stream, Kind::Mechanism).await?;
+    Ok((mechanism, receive(stream, Kind::Message).await?))
+}
+
+pub(crate) async fn receive_preface(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<()> {
     for expected in PREFACE.chunks(4) {
         if stream.read_u32().await?.to_be_bytes() != expected {
             return Err(rejected("expected gRPC; the peer uses another protocol"));
@@ -63,7 +75,10 @@ pub(crate) async fn send(stream: &mut Stream, kind: Kind, payload: &[u8]) -> io:
 }
 
 /// Reads a frame of the `expected` kind and returns its payload.
-pub(crate) async fn receive(stream: &mut Stream, expected: Kind) -> io::Result<Vec<u8>> {
+pub(crate) async fn receive(
+    stream: &mut (impl AsyncRead + Unpin),
+    expected: Kind,
+) -> io::Result<Vec<u8>> {
     let kind = stream.read_u8().await?;
     if kind != expected as u8 && kind != Kind::Rejection as u8 {
         return Err(rejected(

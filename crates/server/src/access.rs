@@ -100,9 +100,8 @@ impl Access {
 }
 
 impl PeerAccess for Access {
-    fn scram_users(&self) -> Arc<ScramUsers> {
+    fn scram_users(&self) -> Option<Arc<ScramUsers>> {
         self.read(|image| Arc::clone(&image.scram))
-            .unwrap_or_default()
     }
 
     fn allows(&self, principal: &Principal, address: IpAddr) -> bool {

@@ -90,6 +90,7 @@ fn server_settings(directory: &str, listeners: &[String], admin: &str, node: &st
     let mut settings = format!(
         "listener.security.protocol.map=CONTROLLER:SSL,{}
 http.security.listener.name={}
+http.metrics.public=true
 ssl.keystore.type=PEM
 ssl.keystore.location={directory}/node.pem
 ssl.truststore.type=PEM

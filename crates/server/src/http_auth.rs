@@ -18,13 +18,14 @@ use base64::{Engine as _, prelude::BASE64_STANDARD};
 use ottla_access::Operation;
 use ottla_config::ServerConfig;
 use ottla_rpc::PeerAccess as _;
-use ottla_security::{
-    AuthError, ListenerSecurity, Login, Principal, SaslServer, SecurityProtocol, audit_login,
-};
+use ottla_security::{AuthError, ListenerSecurity, Login, Principal, SaslServer, audit_login};
 use ottla_types::ScramUsers;
 use tokio::sync::Mutex;
 
-use crate::{access::Access, security::NodeSecurity};
+use crate::{
+    access::Access,
+    security::{NodeSecurity, is_secured},
+};
 
 /// The client of an HTTP connection, with the principal of its certificate.
 #[derive(Clone)]
@@ -38,7 +39,7 @@ pub(crate) struct HttpAuth {
     pub(crate) listener: Arc<ListenerSecurity>,
     access: Arc<Access>,
     public_metrics: bool,
-    /// Set if all Kafka listeners are secured but HTTP is not, so that HTTP is no way around them.
+    /// Set if the node is secured but HTTP is not, so that HTTP cannot bypass the logins.
     only_public: bool,
     /// Allows one password hash at a time, so that a login flood uses at most one core.
     hashing: Arc<Mutex<()>>,
@@ -51,20 +52,18 @@ impl HttpAuth {
         access: Arc<Access>,
     ) -> HttpAuth {
         let listeners = &config.listeners;
-        let own = if config.roles.broker {
-            &listeners.clients
-        } else {
-            &listeners.controllers
-        };
+
         let named = listeners
             .http_security
             .as_ref()
             .map(|(name, _)| security.listener(name));
+        if is_secured(config) && config.statics().explicit("http.metrics.public").is_none() {
+            tracing::warn!(
+                "/metrics shows topic and group names to everyone; set http.metrics.public"
+            );
+        }
         HttpAuth {
-            only_public: named.is_none()
-                && own
-                    .iter()
-                    .all(|listener| listener.protocol != SecurityProtocol::Plaintext),
+            only_public: named.is_none() && is_secured(config),
             listener: named.unwrap_or_else(|| Arc::new(ListenerSecurity::plaintext("HTTP"))),
             public_metrics: config.network.http_metrics_public,
             hashing: Arc::default(),
@@ -78,7 +77,7 @@ impl HttpAuth {
         header: Option<String>,
         address: IpAddr,
     ) -> Option<Principal> {
-        let (header, server, users) = (header?, Arc::clone(sasl), self.access.scram_users());
+        let (header, server, users) = (header?, Arc::clone(sasl), self.access.scram_users()?);
         let turn = Arc::clone(&self.hashing).lock_owned().await;
         let verifying = tokio::task::spawn_blocking(move || {
             let _turn = turn;

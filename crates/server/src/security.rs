@@ -2,9 +2,10 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use futures::future::join_all;
 use ottla_config::{QuorumConfig, ServerConfig};
 use ottla_security::{
-    ClientSecurity, ListenerSecurity, Properties, SecurityProtocol, SettingError, scram,
+    ClientSecurity, ListenerSecurity, Properties, SaslClient, SecurityProtocol, SettingError, scram,
 };
 use ottla_types::ScramUser;
 use tracing::warn;
@@ -88,8 +89,18 @@ impl NodeSecurity {
 
     /// Keeps the certificates and token keys of all listeners current until it is dropped.
     pub(crate) async fn maintain(self: Arc<Self>) {
-        futures::future::join_all(self.listeners.values().map(|listener| listener.maintain()))
-            .await;
+        let listeners = self.listeners.values().map(|listener| listener.maintain());
+        // A broker that waited for a token when it reconnects to the controller could be fenced.
+        let clients = self
+            .controller
+            .sasl()
+            .into_iter()
+            .chain(self.inter_broker.sasl());
+        let (listeners, tokens) = (
+            join_all(listeners),
+            join_all(clients.map(SaslClient::prefetch)),
+        );
+        tokio::join!(listeners, tokens);
     }
 
     fn client(
@@ -141,7 +152,8 @@ impl NodeSecurity {
     }
 }
 
-fn is_secured(config: &ServerConfig) -> bool {
+/// Returns whether the node has an authorizer or any listener with TLS or SASL.
+pub(crate) fn is_secured(config: &ServerConfig) -> bool {
     let mut listeners = config
         .listeners
         .clients

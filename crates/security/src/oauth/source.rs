@@ -98,6 +98,24 @@ impl TokenSource {
         ))
     }
 
+    /// Replaces the cached token before it is due. Returns if tokens have no known lifetime.
+    pub(crate) async fn prefetch(&self) {
+        loop {
+            let pause = match self.fetch().await {
+                Ok((_, Duration::ZERO)) => return,
+                Ok((token, lifetime)) => {
+                    *self.cached.lock().await = Some((token, Instant::now(), lifetime / 2));
+                    lifetime / 4
+                }
+                Err(reason) => {
+                    tracing::warn!(reason, "cannot refresh the oauth token");
+                    Duration::from_secs(10)
+                }
+            };
+            tokio::time::sleep(pause).await;
+        }
+    }
+
     /// Returns a new token and its lifetime, which is zero if unknown.
     async fn fetch(&self) -> Result<(SecretString, Duration), String> {
         let request = Request::builder()

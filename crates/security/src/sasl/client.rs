@@ -85,6 +85,13 @@ impl SaslClient {
         self.mechanism
     }
 
+    /// Keeps an OAuth token cached until dropped, so that no login waits for the token endpoint.
+    pub async fn prefetch(&self) {
+        if let Credentials::Token(source) = &self.credentials {
+            source.prefetch().await;
+        }
+    }
+
     /// Returns the credentials as the value of an HTTP `Authorization` header.
     pub async fn http_authorization(&self) -> Result<String, AuthError> {
         match &self.credentials {
