@@ -22,7 +22,7 @@ use ottla_wire::{
     testing::{all_versions, sample_request, sample_response},
 };
 
-use crate::targets::{certificates, groups, sasl, segments};
+use crate::targets::{certificates, groups, rpc, sasl, segments};
 
 /// The file name and content of one seed input.
 pub type Seed = (String, Vec<u8>);
@@ -43,7 +43,7 @@ pub fn for_target(target: &str) -> Vec<Seed> {
         "batches" => batches(),
         "segments" => segments::seeds(),
         "config" => configs(),
-        "rpc" => rpc_messages(),
+        "rpc" => [rpc_messages(), vec![rpc::login_seed()]].concat(),
         "metadata" => metadata(),
         "groups" => groups_records(),
         _ => panic!("there is no target {target}"),

@@ -1,5 +1,6 @@
 //! Fuzzes protobuf decoding of inter-node messages and their conversion to domain types.
 
+use futures::FutureExt as _;
 use prost::Message;
 
 use ottla_rpc::{controller, convert, raft, replication};
@@ -7,7 +8,9 @@ use ottla_rpc::{controller, convert, raft, replication};
 use crate::allocations::within;
 
 /// Runs one input. The first byte selects the message type; the rest is the protobuf message.
+/// The whole input is also read as the SASL login of a node.
 pub fn run(input: &[u8]) {
+    login(input);
     let Some((&selector, body)) = input.split_first() else {
         return;
     };
@@ -36,6 +39,24 @@ pub fn run(input: &[u8]) {
         10 => drop(round_trip::<raft::IdentifyReply>(body)),
         _ => drop(round_trip::<raft::RaftMessage>(body)),
     }
+}
+
+fn login(mut input: &[u8]) {
+    let bytes = input.len();
+    let read = within(3 * bytes + (512 << 10), || {
+        ottla_rpc::receive_login(&mut input).now_or_never()
+    });
+    if let Ok((mechanism, message)) = read.expect("a slice never blocks") {
+        // The preface and two frame headers take 30 bytes.
+        assert_eq!(30 + mechanism.len() + message.len() + input.len(), bytes);
+    }
+}
+
+/// Returns a valid login.
+#[must_use]
+pub fn login_seed() -> (String, Vec<u8>) {
+    let login = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\nM\0\x05PLAINS\0\x04\0a\0b";
+    ("login".to_owned(), login.to_vec())
 }
 
 fn convert(topic_id: &[u8], partition: i32) {
