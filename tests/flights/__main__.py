@@ -11,6 +11,7 @@ from flights import data, faults
 from flights.data import Flight
 from flights.group import Group
 from flights.producer import PacedProducer
+from flights.secure import Secured
 from flights.verify import verify
 from harness import scenario, target, topics
 from harness.acks import longest_stalls
@@ -35,19 +36,23 @@ def main() -> int:
     target.add_arguments(parser)
     parser.add_argument("--duration", type=float, default=90.0, help="seconds to spend producing (default: 90)")
     parser.add_argument("--calm", action="store_true", help="run without injecting faults")
+    parser.add_argument("--secure", action="store_true", help="use TLS, SCRAM and ACLs, and rotate certificates")
     arguments = parser.parse_args()
+    if arguments.secure and arguments.target == "kafka":
+        parser.error("--secure needs an Ottla target")
     require_verifier()
     console = Console()
     console.step("loading the data set: all flights from New York in 2013")
     flights = data.load()
     console.step(f"{len(flights):,} flights, keyed by tail number ({sum(f.key is None for f in flights):,} unkeyed)")
-    cluster = target.make(arguments)
+    secured = Secured(arguments) if arguments.secure else None
+    cluster = secured.cluster if secured else target.make(arguments)
 
     def run() -> None:
         console.step(f"cluster ready at {cluster.bootstrap}; active controller: node {faults.controller(cluster)}")
         directory = run_directory("flights")
         try:
-            job(cluster, flights, arguments, console, directory)
+            job(cluster, flights, arguments, console, directory, secured)
         except BaseException:
             print(f"---- client files kept in {directory}", file=sys.stderr)
             raise
@@ -57,9 +62,13 @@ def main() -> int:
 
 
 def job(
-    cluster: Cluster, flights: Sequence[Flight], arguments: argparse.Namespace, console: Console, directory: Path
+    cluster: Cluster, flights: Sequence[Flight], arguments: argparse.Namespace, console: Console, directory: Path,
+    secured: Secured | None,
 ) -> None:
     """Produces and consumes while injecting faults, then verifies the result. Raises `Violation` on failure."""
+    if secured:
+        secured.create_user(TOPIC)
+        console.step("created a SCRAM user with ACLs for one topic; all clients use SASL_SSL")
     topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
     console.step(f"created topic {TOPIC}: {PARTITIONS} partitions, replication factor 3, min.insync.replicas=2")
     history = History(directory / "flights.jsonl")
@@ -72,7 +81,7 @@ def job(
         try:
             watch = _Watch(producer, group, arguments.duration, console)
             if not arguments.calm:
-                faults.run(cluster, TOPIC, console, watch, history)
+                faults.run(cluster, TOPIC, console, watch, history, secured.rotate if secured else None)
             producer.faults_over()
             watch.reach(1.0)
             producer.finish(_FINISH_LIMIT_S)

@@ -1,5 +1,6 @@
 """The demo's schedule of node failures."""
 
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Protocol
 
@@ -43,14 +44,20 @@ def controller(cluster: Cluster, limit_s: float = 60) -> int:
     return until("an active controller", limit_s, cluster.active_controller, poll_s=0.1)
 
 
-def run(cluster: Cluster, topic: str, console: Console, progress: Progress, history: History) -> None:
-    """Runs the fault schedule.
+def run(
+    cluster: Cluster, topic: str, console: Console, progress: Progress, history: History,
+    rotate: Callable[[], None] | None = None,
+) -> None:
+    """Runs the fault schedule. `rotate` replaces the certificates before each fault.
 
     Each fault waits until all replicas are in sync, because acks=all needs two of the three replicas.
     """
     killed: set[int] = set()
     for fault in SCHEDULE:
         progress.reach(fault.down_at)
+        if rotate:
+            rotate()
+            console.step("rotated the certificate of every node without a restart")
         wait_in_sync(cluster, topic)
         active = controller(cluster)
         victim = active if "controller" in fault.description else _other(cluster, active, killed)

@@ -4,7 +4,9 @@ Each received record is appended to a file as a fixed-size entry, and to the ver
 """
 
 import argparse
+import json
 import logging
+import os
 import struct
 import sys
 import threading
@@ -19,6 +21,8 @@ from harness.history import Fields, History, place, polled
 #: File entry layout: partition, offset, row number. Partition -1 marks a new assignment.
 ENTRY = struct.Struct("<iqq")
 ASSIGNED = -1
+#: The environment variable with the TLS and SASL settings of the consumer, as JSON.
+SECURITY_VARIABLE = "FLIGHTS_SECURITY"
 
 
 class _Marker(ConsumerRebalanceListener):  # type: ignore[misc]
@@ -54,7 +58,7 @@ def main() -> None:
         bootstrap_servers=arguments.bootstrap.split(","), group_id=arguments.group, auto_offset_reset="earliest",
         enable_auto_commit=True, auto_commit_interval_ms=500, session_timeout_ms=10_000, heartbeat_interval_ms=1_000,
         reconnect_backoff_ms=50, reconnect_backoff_max_ms=500, retry_backoff_ms=50, metadata_max_age_ms=10_000,
-        max_poll_records=2_000,
+        max_poll_records=2_000, **json.loads(os.environ.get(SECURITY_VARIABLE, "{}")),
     )
     process = Path(arguments.file).stem
     with open(arguments.file, "ab") as file, History(Path(arguments.history)) as history:

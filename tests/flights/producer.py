@@ -11,6 +11,7 @@ from flights.data import Flight
 from harness.acks import AckLog
 from harness.history import History
 from harness.recorded import Sends
+from harness.topics import CLIENT
 
 #: The final fraction of the flights is sent slowly until the last fault ends, so every fault happens under load.
 _TAIL_SHARE = 0.08
@@ -30,6 +31,7 @@ class PacedProducer:
         self._faults_over = threading.Event()
         self._abandoned = threading.Event()
         self._producer = Producer({
+            **CLIENT,
             "bootstrap.servers": bootstrap, "acks": "all", "enable.idempotence": True, "compression.type": "zstd",
             # Reconnect quickly to a restarted node. The default backoff is up to ten seconds.
             "reconnect.backoff.ms": 50, "reconnect.backoff.max.ms": 500, "message.timeout.ms": 120_000,

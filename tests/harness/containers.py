@@ -14,6 +14,7 @@ from typing import Any
 
 from harness import http
 from harness.cluster import READY_LIMIT_S, STOP_LIMIT_S, Cluster
+from harness.credentials import Credentials
 from harness.local import cache_directory, run_directory
 from harness.waiting import LimitExceeded, until
 
@@ -21,6 +22,7 @@ DEPLOY = Path(__file__).resolve().parents[2] / "deploy"
 BASE_IMAGE = "ottla-base:bookworm"
 IMAGE = "ottla:test"
 _HTTP_PORT = 8080
+_CREDENTIALS = "/etc/ottla/credentials"
 
 
 def engine_missing() -> str | None:
@@ -61,11 +63,12 @@ class OttlaContainers(Cluster):
     name = "Ottla (docker compose)"
     bootstrap = "localhost:9092,localhost:19092,localhost:29092"
     heal_limit_s = 90.0
+    _file = "docker-compose.yml"
 
     def __init__(self) -> None:
         self._project = f"ottla-test-{os.getpid()}"
         services = sorted(self._compose("config", "--services").split())
-        self._services = {int(re.sub(r"\D", "", name)): name for name in services}
+        self._services = {int(re.sub(r"\D", "", name)): name for name in services if name.startswith("broker")}
         self.node_ids = self.broker_ids = tuple(self._services)
         self._containers: dict[int, str] = {}
 
@@ -161,8 +164,31 @@ class OttlaContainers(Cluster):
         return found[0]
 
     def _compose(self, *arguments: str, limit_s: float = 120) -> str:
-        command = [*_compose(), "--file", str(DEPLOY / "docker-compose.yml"), "--project-name", self._project]
+        command = [*_compose(), "--file", str(DEPLOY / self._file), "--project-name", self._project]
         return _run([*command, *arguments], limit_s)
+
+
+class SecuredContainers(OttlaContainers):
+    """The cluster of the secured compose file. Starting it copies the generated client files to `credentials`."""
+
+    name = "Ottla (docker compose, secured)"
+    _file = "docker-compose.secure.yml"
+
+    def __init__(self, credentials: Credentials) -> None:
+        super().__init__()
+        self._credentials = credentials
+
+    def start(self) -> None:
+        self.renew_certificate()
+        for name in ("ca.pem", "librdkafka.properties"):
+            text = self._compose("run", "--rm", "-T", "--entrypoint=cat", "credentials", f"{_CREDENTIALS}/{name}")
+            (self._credentials.directory / name).write_text(text)
+        http.TLS = self._credentials.context()
+        super().start()
+
+    def renew_certificate(self) -> None:
+        """Runs the `credentials` service and saves the client settings that it prints."""
+        self._credentials.admin.write_text(self._compose("run", "--rm", "-T", "credentials"))
 
 
 def _compose() -> list[str]:

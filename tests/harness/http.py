@@ -1,11 +1,18 @@
 """Queries a node's HTTP listener for readiness and metrics."""
 
 import http.client
+import ssl
+
+#: Set by programs whose nodes serve HTTPS.
+TLS: ssl.SSLContext | None = None
 
 
 def get(address: tuple[str, int], path: str, limit_s: float = 1.0) -> tuple[int, str] | None:
     """Returns the HTTP status and body, or None if the node does not respond."""
-    connection = http.client.HTTPConnection(*address, timeout=limit_s)
+    if TLS:
+        connection = http.client.HTTPSConnection(*address, timeout=limit_s, context=TLS)
+    else:
+        connection = http.client.HTTPConnection(*address, timeout=limit_s)
     try:
         connection.request("GET", path)
         response = connection.getresponse()

@@ -67,6 +67,11 @@ class OttlaProcesses(LocalCluster):
         command = [*launch.prefix, str(self._binary), "server", "--config", str(self._config(node))]
         self._processes[node] = Process.spawn(command, self.log_path(node), {**os.environ, **launch.env})
 
+    def reconfigure(self, node: int, changes: Mapping[str, str]) -> None:
+        """Changes properties for the node's next start."""
+        values = dict(line.split("=", 1) for line in self._config(node).read_text().splitlines()) | dict(changes)
+        self._config(node).write_text("".join(f"{key}={value}\n" for key, value in values.items()))
+
     def start_with_changes(self, node: int, changes: Mapping[str, str]) -> tuple[Process, Path]:
         """Starts a stopped node with changed properties.
 

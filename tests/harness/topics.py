@@ -10,7 +10,8 @@ from harness.cluster import Cluster
 from harness.waiting import until
 
 #: Short reconnect backoffs, so that tests measure the cluster's recovery time and not the client's.
-CLIENT = {"reconnect.backoff.ms": 20, "reconnect.backoff.max.ms": 100}
+#: Programs with a secured cluster add their credentials.
+CLIENT: dict[str, int | str] = {"reconnect.backoff.ms": 20, "reconnect.backoff.max.ms": 100}
 
 
 @dataclass(frozen=True)
