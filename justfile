@@ -51,6 +51,7 @@ bench:
     tests/python.sh -m bench --page docs/reference/benchmarks.md
     tests/python.sh -m bench.lifecycle --page docs/reference/benchmarks.md
     tests/python.sh -m bench.curves --page docs/reference/benchmarks.md
+    tests/python.sh -m bench.security --page docs/reference/benchmarks.md
     tests/python.sh -m bench.compaction --page docs/reference/benchmarks.md
     tests/python.sh -m bench.transactions --page docs/reference/benchmarks.md
 
