@@ -69,7 +69,7 @@ def test_invalid_arguments_are_usage_errors(world: World) -> None:
         equal(done.out, "", f"{line}: standard output")
 
 
-def test_tls_and_sasl_are_rejected_with_the_reason(world: World) -> None:
+def test_a_secured_address_needs_matching_settings(world: World) -> None:
     done = world.run("topic", "list", "-b", "SASL_SSL://localhost:9093", exit=2)
     contains(done.err, ["TLS", "SASL", "PLAINTEXT"], str(done))
 
