@@ -77,6 +77,13 @@ def test_quotas_are_set_and_deleted(admin: Cli) -> None:
     admin.run("quota set producer_byte_rate=1", code=2)
 
 
+def test_client_properties_may_use_config_providers(admin: Cli) -> None:
+    indirect = admin.login("admin", f"${{dir:{admin.config.parent}:admin.password}}", "SCRAM-SHA-512")
+    assert "config.providers" in indirect.run("user list", code=2)
+    provider = "org.apache.kafka.common.config.provider.DirectoryConfigProvider"
+    indirect.using({"config.providers": "dir", "config.providers.dir.class": provider}).run("user list")
+
+
 def test_wrong_client_settings_are_explained(admin: Cli, tmp_path: Path) -> None:
     foreign = Credentials(admin.binary, tmp_path).generate()
     assert "certificate" in Cli(admin.binary, admin.bootstrap, foreign.admin).run("topic list", code=1)

@@ -28,11 +28,12 @@ impl CommandConfig {
             return Ok(Default::default());
         };
         let load = || -> Result<_, Box<dyn std::error::Error>> {
-            let entries = ottla_config::parse_properties(&std::fs::read_to_string(path)?)?;
-            let properties = entries
-                .iter()
-                .map(|entry| (entry.key.as_str(), entry.value.trim()))
-                .collect();
+            let variables = std::env::vars_os().filter_map(|(name, value)| {
+                Some((name.into_string().ok()?, value.into_string().ok()?))
+            });
+            let text = std::fs::read_to_string(path)?;
+            let properties =
+                ottla_config::client_properties(&text, &variables.collect::<Vec<_>>())?;
             let security = ClientSecurity::from_properties(&properties)?;
             Ok((properties, security))
         };

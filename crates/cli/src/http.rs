@@ -63,6 +63,9 @@ impl HttpClient {
     async fn exchange(&self, method: &str, url: &str) -> Result<Vec<u8>, Box<dyn Error>> {
         let (scheme, rest) = url.split_once("://").unwrap_or(("", url));
         let security = match (scheme, self.security.protocol().uses_tls()) {
+            ("", false) if self.security.sasl().is_some() => {
+                return Err("write http:// to send the credentials without TLS".into());
+            }
             ("", _) | ("http", false) | ("https", true) => self.security.clone(),
             // Never send credentials in clear text that are configured for use with TLS.
             ("http", true) => ClientSecurity::default(),

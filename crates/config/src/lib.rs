@@ -63,6 +63,7 @@ pub use layers::{ConfigSource, ConfigSynonym};
 pub use listeners::{Listener, Listeners, address};
 pub use load::{ConfigFile, Loaded, Sources};
 pub use properties::{Property, parse_properties};
+pub use providers::client_properties;
 pub use quorum::QuorumConfig;
 pub use roles::Roles;
 pub use server::{

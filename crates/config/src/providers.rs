@@ -11,6 +11,28 @@ use crate::{
 
 const PACKAGE: &str = "org.apache.kafka.common.config.provider.";
 
+/// Parses a client's properties file and resolves its references to config providers.
+///
+/// # Errors
+/// The file is malformed, or a reference cannot be resolved.
+pub fn client_properties(
+    text: &str,
+    environment: &[(String, String)],
+) -> Result<ottla_security::Properties, String> {
+    let mut file = StaticConfig::default();
+    for property in parse_properties(text).map_err(|error| error.to_string())? {
+        file.imply(&property.key, property.value.trim());
+    }
+    let providers = Providers::new(&file, environment).map_err(|error| error.to_string())?;
+    let resolved = file
+        .iter()
+        .map(|(key, setting)| match providers.resolve(&setting.value) {
+            Ok(value) => Ok((key, value)),
+            Err(reason) => Err(format!("{key}: {reason}")),
+        });
+    resolved.collect()
+}
+
 enum Provider {
     File,
     Directory,
