@@ -52,6 +52,15 @@ impl FailureLimit {
     }
 }
 
+/// Applies the rate limit on logged failures. Returns `None` if this failure must not be logged,
+/// or else the number of failures that were suppressed before it.
+pub fn admit_audit_failure(address: IpAddr) -> Option<u64> {
+    FAILURES
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner)
+        .admit(address, Instant::now())
+}
+
 /// Logs the result of a login with the tracing target `audit`. Failures are rate-limited.
 pub fn audit_login(
     listener: &str,
@@ -66,11 +75,9 @@ pub fn audit_login(
             tracing::info!(target: "audit", listener, %address, mechanism, principal, "login succeeded");
         }
         Err(error) => {
-            let admitted = FAILURES
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .admit(address, Instant::now());
-            let Some(suppressed) = admitted else { return };
+            let Some(suppressed) = admit_audit_failure(address) else {
+                return;
+            };
             let (user, reason) = (error.user.as_deref().map(truncate), truncate(&error.reason));
             tracing::warn!(target: "audit", listener, %address, mechanism, user, reason, suppressed, "login failed");
         }

@@ -87,7 +87,9 @@ impl Access {
             },
             None => "the ACLs are not loaded yet; controllers must be in super.users".to_owned(),
         };
-        tracing::warn!(target: "audit", principal, %address, %operation, %resource, decision, "access denied");
+        if let Some(suppressed) = ottla_security::admit_audit_failure(address) {
+            tracing::warn!(target: "audit", principal, %address, %operation, %resource, decision, suppressed, "access denied");
+        }
         false
     }
 
