@@ -19,7 +19,9 @@ def connect(port: int, tls: ssl.SSLContext | None = None, user: str = "", passwo
     try:
         connection = tls.wrap_socket(connection, server_hostname="localhost") if tls else connection
         connection.sendall(login + PREFACE + _frame(_SETTINGS))
-        if not user or _read(connection, 3) == b"S\0\0":
+        if not user or _read(connection, 4) == b"S\0\0L":
+            if user:
+                _read(connection, int.from_bytes(_read(connection, 2)))
             header = _read(connection, 9)
             if header[0] == 0 and header[3] == _SETTINGS:
                 _read(connection, int.from_bytes(header[:3]))

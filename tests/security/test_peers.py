@@ -95,7 +95,7 @@ def test_transactions_replicate_after_a_cold_start(
         cluster.start()
         for partition in range(3):
             admin.run(f"produce t --partition {partition} --transactional-id tx", f"{partition}\n")
-        assert sorted(admin.run("consume t --from-beginning --max-records 3").split()) == ["0", "1", "2"]
+        assert sorted(admin.run("consume t --from-beginning --max-messages 3").split()) == ["0", "1", "2"]
         assert not re.search("login failed|access denied|does not authenticate", _log(cluster))
 
 
@@ -120,7 +120,7 @@ def test_nodes_the_cli_and_http_log_in_with_oauth(
         admin = Cli(binary, cluster.bootstrap, credentials.admin).using(client | endpoint)
         admin.run("topic create t -p 1 --replication-factor 3 --config min.insync.replicas=3")
         admin.run("produce t", "x\n")
-        admin.run(f"scrub --status --http 127.0.0.1:{cluster.nodes[1].http[1]}")
+        admin.run(f"scrub --status --http http://127.0.0.1:{cluster.nodes[1].http[1]}")
         assert http.get(cluster.nodes[1].http, "/scrub", 10)[0] == 401
 
 
@@ -147,15 +147,16 @@ def test_a_broker_joins_once_it_has_a_password_and_an_acl(binary: Path, credenti
 
 
 @pytest.mark.full
-def test_expired_sessions_are_replaced_without_a_failover(
+def test_sessions_expire_unless_the_node_renews_them(
     binary: Path, credentials: Credentials, start_cluster: Start
 ) -> None:
     cluster = start_cluster(settings(credentials, mechanism="PLAIN") | {"connections.max.reauth.ms": "2000"})
     admin = Cli(binary, cluster.bootstrap, credentials.admin)
     admin.run("topic create t -p 3 --replication-factor 3")
+    admin.run("acl add alice cluster_action --cluster")
     before = cluster.active_controller(), admin.json("topic describe t")
     for port in 2 * _ports(cluster):
-        with grpc.connect(port, credentials.context(), "node") as peer:
+        with grpc.connect(port, credentials.context(), "alice") as peer:
             until("the session expires", 10, lambda peer=peer: not grpc.ping(peer), poll_s=0.1)
     assert (cluster.active_controller(), admin.json("topic describe t")) == before
     admin.run("produce t", "x\n")
@@ -191,7 +192,7 @@ def test_the_implicit_controller_of_a_single_node_is_private(binary: Path, crede
         "listener.security.protocol.map": "PLAINTEXT:SASL_SSL", "listeners": f"PLAINTEXT://127.0.0.1:{port}",
         "http.listener": f"127.0.0.1:{port + 1}", "log.dirs": credentials.directory / "data",
     }
-    config.write_text("".join(f"{key}={value}\n" for key, value in values.items()))
+    config.write_text("".join(f"{key}={value}\n" for key, value in values.items() if "name.controller" not in key))
     with spawned([binary, "server", "--config", config], log):
         until("the node is ready", 30, lambda: http.is_ready(("127.0.0.1", port + 1)))
         controller = int(re.search(r"starting controller.*127\.0\.0\.1:(\d+)", log.read_text())[1])

@@ -2,6 +2,7 @@
 
 use std::{
     io,
+    pin::Pin,
     sync::Arc,
     task::{Context, Poll},
     time::Duration,
@@ -9,7 +10,10 @@ use std::{
 
 use hyper_util::{client::legacy::connect::HttpConnector, rt::TokioIo};
 use parking_lot::Mutex;
-use tokio::time::{Instant, timeout};
+use tokio::{
+    io::{AsyncRead, AsyncWrite, ReadBuf},
+    time::{Instant, sleep, timeout},
+};
 use tonic::{
     codegen::{BoxFuture, Service},
     transport::{Channel, Endpoint, Error, Uri},
@@ -17,12 +21,14 @@ use tonic::{
 
 use ottla_security::{ClientSecurity, Stream};
 
-use crate::login;
+use crate::{connection::delegate_write, login};
 
 /// The timeout of the TLS handshake and the SASL login together.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The timeout of a whole connection attempt, which may include a request for an OAuth token.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(30);
+/// Minimum time between two attempts to renew a SASL session.
+const RENEWAL_INTERVAL_MIN: Duration = Duration::from_millis(250);
 /// Minimum time between two warnings about failed logins.
 const WARN_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -109,7 +115,22 @@ struct Transport {
 }
 
 impl Transport {
-    async fn open(&mut self, uri: &Uri) -> io::Result<Stream> {
+    /// Renews a SASL session on short-lived connections. Returns if sessions no longer expire.
+    async fn renew(mut self, uri: Uri, mut lifetime: Option<Duration>) {
+        while let Some(remaining) = lifetime {
+            sleep(RENEWAL_INTERVAL_MIN.max(remaining / 3)).await;
+            lifetime = match self.open(&uri).await {
+                Ok((_, renewed)) => renewed,
+                Err(error) => {
+                    self.connector.warn(&uri, &error);
+                    Some(remaining / 2)
+                }
+            };
+        }
+    }
+
+    /// Returns a new connection and the lifetime of its SASL session.
+    async fn open(&mut self, uri: &Uri) -> io::Result<(Stream, Option<Duration>)> {
         let security = &self.connector.security;
         let sasl = match security.sasl() {
             Some(sasl) => Some((
@@ -123,17 +144,18 @@ impl Transport {
             let mut stream = security
                 .connect(uri.host().unwrap_or_default(), socket.into_inner())
                 .await?;
+            let mut lifetime = None;
             if let Some((mechanism, (exchange, message))) = sasl {
-                login::log_in(&mut stream, mechanism, exchange, message).await?;
+                lifetime = login::log_in(&mut stream, mechanism, exchange, message).await?;
             }
-            Ok(stream)
+            Ok((stream, lifetime))
         };
         timeout(HANDSHAKE_TIMEOUT, handshake).await?
     }
 }
 
 impl Service<Uri> for Transport {
-    type Response = TokioIo<Stream>;
+    type Response = TokioIo<Outgoing>;
     type Error = io::Error;
     type Future = BoxFuture<Self::Response, io::Error>;
 
@@ -144,10 +166,33 @@ impl Service<Uri> for Transport {
     fn call(&mut self, uri: Uri) -> Self::Future {
         let mut transport = self.clone();
         Box::pin(async move {
-            let stream = transport.open(&uri).await;
-            stream
-                .map(TokioIo::new)
-                .inspect_err(|error| transport.connector.warn(&uri, error))
+            let opened = transport.open(&uri).await;
+            let (stream, lifetime) =
+                opened.inspect_err(|error| transport.connector.warn(&uri, error))?;
+            Ok(TokioIo::new(Outgoing {
+                stream,
+                renewal: Some(Box::pin(transport.renew(uri, lifetime))),
+            }))
         })
     }
 }
+
+/// A connection that renews its SASL session for as long as it is being read.
+struct Outgoing {
+    stream: Stream,
+    renewal: Option<futures::future::BoxFuture<'static, ()>>,
+}
+
+impl AsyncRead for Outgoing {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        self.renewal
+            .take_if(|renewal| renewal.as_mut().poll(cx).is_ready());
+        Pin::new(&mut self.stream).poll_read(cx, buf)
+    }
+}
+
+delegate_write!(Outgoing);

@@ -16,10 +16,10 @@ use tokio::{
 };
 use tonic::transport::server::{Connected, TcpConnectInfo};
 
-use ottla_security::{Login, Principal, Stream};
+use ottla_security::{Principal, Stream};
 use ottla_types::ScramUsers;
 
-use crate::login::PREFACE;
+use crate::{login::PREFACE, sessions::Session};
 
 /// The interval at which the authorization of an open connection is checked again.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -40,10 +40,8 @@ pub struct Connection {
     stream: Stream,
     /// The part of the HTTP/2 preface, consumed by the gate, that the server has yet to read.
     preface: &'static [u8],
-    login: Login,
-    address: IpAddr,
+    session: Arc<Session>,
     access: Option<Arc<dyn PeerAccess>>,
-    opened_at: Instant,
     checked_at: Instant,
     _slot: OwnedSemaphorePermit,
 }
@@ -51,20 +49,17 @@ pub struct Connection {
 impl Connection {
     pub(crate) fn new(
         stream: Stream,
-        login: Login,
-        address: IpAddr,
+        session: Arc<Session>,
         access: Option<Arc<dyn PeerAccess>>,
         slot: OwnedSemaphorePermit,
     ) -> Connection {
-        let now = Instant::now();
         Connection {
             stream,
             preface: PREFACE,
-            login,
-            address,
+            session,
             access,
-            opened_at: now,
-            checked_at: now,
+
+            checked_at: Instant::now(),
             _slot: slot,
         }
     }
@@ -75,15 +70,11 @@ impl Connection {
         if self.checked_at.elapsed() < CHECK_INTERVAL {
             return true;
         }
-        let Login {
-            principal,
-            lifetime,
-        } = &self.login;
-        let authorized = lifetime.is_none_or(|lifetime| self.opened_at.elapsed() < lifetime)
+        let authorized = !self.session.is_expired()
             && self
                 .access
                 .as_ref()
-                .is_none_or(|access| access.allows(principal, self.address));
+                .is_none_or(|access| access.allows(&self.session.principal, self.session.address));
         if authorized {
             self.checked_at = Instant::now();
         }
@@ -107,35 +98,46 @@ impl AsyncRead for Connection {
     }
 }
 
-impl AsyncWrite for Connection {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buf: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(cx, buf)
-    }
+/// Implements `AsyncWrite` by delegating to the field `stream`.
+macro_rules! delegate_write {
+    ($type:ty) => {
+        impl AsyncWrite for $type {
+            fn poll_write(
+                mut self: Pin<&mut Self>,
+                cx: &mut Context<'_>,
+                buf: &[u8],
+            ) -> Poll<io::Result<usize>> {
+                Pin::new(&mut self.stream).poll_write(cx, buf)
+            }
 
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bufs: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write_vectored(cx, bufs)
-    }
+            fn poll_write_vectored(
+                mut self: Pin<&mut Self>,
+                cx: &mut Context<'_>,
+                bufs: &[io::IoSlice<'_>],
+            ) -> Poll<io::Result<usize>> {
+                Pin::new(&mut self.stream).poll_write_vectored(cx, bufs)
+            }
 
-    fn is_write_vectored(&self) -> bool {
-        self.stream.is_write_vectored()
-    }
+            fn is_write_vectored(&self) -> bool {
+                self.stream.is_write_vectored()
+            }
 
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx)
-    }
+            fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+                Pin::new(&mut self.stream).poll_flush(cx)
+            }
 
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(cx)
-    }
+            fn poll_shutdown(
+                mut self: Pin<&mut Self>,
+                cx: &mut Context<'_>,
+            ) -> Poll<io::Result<()>> {
+                Pin::new(&mut self.stream).poll_shutdown(cx)
+            }
+        }
+    };
 }
+pub(crate) use delegate_write;
+
+delegate_write!(Connection);
 
 impl Connected for Connection {
     type ConnectInfo = TcpConnectInfo;

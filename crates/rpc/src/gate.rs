@@ -26,6 +26,7 @@ use ottla_security::{
 use crate::{
     connection::{Connection, PeerAccess},
     login::{self, Kind, rejected},
+    sessions::{Session, Sessions},
 };
 use pending::{PENDING_MAX, Pending};
 
@@ -43,6 +44,7 @@ pub struct Gate {
     security: Arc<ListenerSecurity>,
     access: Option<Arc<dyn PeerAccess>>,
     slots: Arc<Semaphore>,
+    sessions: Arc<Sessions>,
 }
 
 impl Default for Gate {
@@ -69,6 +71,7 @@ impl Gate {
             security,
             access,
             slots,
+            sessions: Arc::default(),
         }
     }
 
@@ -133,8 +136,8 @@ impl Gate {
             .await
             .inspect_err(|error| self.log_failure(address, error))
             .ok()?;
-        let login = match self.handshake(&mut stream, principal, address).await {
-            Ok(login) => login,
+        let session = match self.handshake(&mut stream, principal, address).await {
+            Ok(session) => session,
             Err(error) => {
                 self.log_failure(address, &error);
                 if matches!(
@@ -151,13 +154,7 @@ impl Gate {
             sleep(REJECTION_DELAY).await;
             return None;
         };
-        Some(Connection::new(
-            stream,
-            login,
-            address,
-            self.access.clone(),
-            slot,
-        ))
+        Some(Connection::new(stream, session, self.access.clone(), slot))
     }
 
     /// Runs everything between the TLS handshake and the first HTTP/2 frame.
@@ -166,23 +163,33 @@ impl Gate {
         stream: &mut Stream,
         principal: Principal,
         address: IpAddr,
-    ) -> io::Result<Login> {
+    ) -> io::Result<Arc<Session>> {
         let Some(sasl) = self.security.sasl() else {
             login::receive_preface(stream).await?;
             if self.security.protocol().uses_tls() {
                 audit_login(self.security.name(), address, "SSL", Ok(&principal));
             }
             self.authorize(&principal, address)?;
-            return Ok(Login {
-                principal,
-                lifetime: None,
-            });
+            let lifetime = None;
+            return Ok(self.sessions.open(
+                Login {
+                    principal,
+                    lifetime,
+                },
+                address,
+            ));
         };
         let (response, login) = self.authenticate(stream, sasl, address).await?;
         self.authorize(&login.principal, address)?;
+        let lifetime = login
+            .lifetime
+            .map(|lifetime| lifetime.as_millis().to_string())
+            .unwrap_or_default();
+        let session = self.sessions.open(login, address);
         login::send(stream, Kind::Message, &response).await?;
+        login::send(stream, Kind::Lifetime, lifetime.as_bytes()).await?;
         login::receive_preface(stream).await?;
-        Ok(login)
+        Ok(session)
     }
 
     /// Runs a SASL exchange. Returns the login and the final response, which is not sent yet.

@@ -8,6 +8,7 @@ mod connection;
 pub mod convert;
 mod gate;
 mod login;
+mod sessions;
 pub mod stream;
 mod version;
 

@@ -3,9 +3,9 @@
 //! The client sends the HTTP/2 preface, which routes the connection on a port shared with Kafka
 //! clients, then its mechanism and its SASL messages. The server responds to each message. A frame
 //! is one byte for its kind, a big-endian `u16` length and the payload. After the last SASL message
-//! the client starts HTTP/2, with a second preface.
+//! the server sends the session lifetime and the client starts HTTP/2, with a second preface.
 
-use std::io;
+use std::{io, time::Duration};
 
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 
@@ -22,17 +22,20 @@ pub(crate) enum Kind {
     Mechanism = b'M',
     /// A SASL message in either direction.
     Message = b'S',
+    /// The session lifetime in milliseconds, as decimal text; empty if the session never expires.
+    Lifetime = b'L',
     /// The reason why the server is closing the connection.
     Rejection = b'R',
 }
 
-/// Runs the client side of a login, starting with the exchange's first `message`.
+/// Runs the client side of a login, starting with the exchange's first `message`. Returns the
+/// session lifetime, if it is limited.
 pub(crate) async fn log_in(
     stream: &mut Stream,
     mechanism: Mechanism,
     mut exchange: ClientExchange,
     mut message: Vec<u8>,
-) -> io::Result<()> {
+) -> io::Result<Option<Duration>> {
     stream.write_all(PREFACE).await?;
     send(stream, Kind::Mechanism, mechanism.name().as_bytes()).await?;
     loop {
@@ -40,9 +43,14 @@ pub(crate) async fn log_in(
         let response = receive(stream, Kind::Message).await?;
         match exchange.step(&response).map_err(rejected)? {
             Some(next) => message = next,
-            None => return Ok(()),
+            None => break,
         }
     }
+    let lifetime = receive(stream, Kind::Lifetime).await?;
+    Ok(String::from_utf8_lossy(&lifetime)
+        .parse()
+        .ok()
+        .map(Duration::from_millis))
 }
 
 /// Reads the start of a client's SASL login. Returns its mechanism name and its first message.
