@@ -206,7 +206,9 @@ mod tests {
     #[test]
     fn ottla_specific_keys_have_the_ottla_prefix() {
         for key in broker_keys().iter().filter(|key| key.is_ours()) {
-            let named = key.name.starts_with("ottla.");
+            // The JAAS file keeps the name of the system property that Kafka uses for it.
+            let named =
+                key.name.starts_with("ottla.") || key.name == "java.security.auth.login.config";
             assert!(
                 named || ["http.listener", "cluster.id"].contains(&key.name),
                 "{}",
