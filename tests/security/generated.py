@@ -60,7 +60,7 @@ def settings(credentials: Credentials, protocol: str = "SASL_SSL", mechanism: st
         scram.format("controller"): server[scram.format(LISTENER.lower())],
         "listener.name.controller.ssl.client.auth": "requested",
         "listener.name.plaintext.ssl.client.auth": "requested",
-        "http.security.listener.name": "", "transaction.state.log.num.partitions": "3",
+        "ottla.http.security.listener.name": "", "transaction.state.log.num.partitions": "3",
         "offsets.topic.num.partitions": "3", "group.initial.rebalance.delay.ms": "0",
     }
 

@@ -20,7 +20,7 @@ _SESSION_MS = 2000
 def admin(binary: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cli]:
     directory, port = tmp_path_factory.mktemp("dev"), free_block(11)
     overrides = plain_users("SASL_SSL", "node", "alice", "monitor") | {
-        "sasl.enabled.mechanisms": "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512", "http.metrics.public": "false",
+        "sasl.enabled.mechanisms": "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512", "ottla.http.metrics.public": "false",
         "listener.name.sasl_ssl.plain.connections.max.reauth.ms": _SESSION_MS,
     }
     command = [binary, "dev", "--secure", "--brokers=1", f"--port={port}", f"--http-port={port + 1}"]

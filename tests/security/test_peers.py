@@ -111,7 +111,7 @@ def test_nodes_the_cli_and_http_log_in_with_oauth(
         server = settings(credentials, "SASL_PLAINTEXT", "OAUTHBEARER") | endpoint | {
             "sasl.enabled.mechanisms": "OAUTHBEARER", "sasl.oauthbearer.jwks.endpoint.url": provider.jwks.as_uri(),
             "sasl.oauthbearer.expected.audience": AUDIENCE, "sasl.oauthbearer.expected.issuer": ISSUER,
-            "http.security.listener.name": "PLAINTEXT",
+            "ottla.http.security.listener.name": "PLAINTEXT",
         }
         for name in ("PLAINTEXT", "CONTROLLER"):
             server |= for_listener(name, {"oauthbearer.sasl.jaas.config": entry})

@@ -304,7 +304,7 @@ impl Keys<'_> {
         &self,
         protocols: &BTreeMap<String, SecurityProtocol>,
     ) -> Result<Option<(String, SecurityProtocol)>, ConfigError> {
-        const KEY: &str = "http.security.listener.name";
+        const KEY: &str = "ottla.http.security.listener.name";
         let Some(name) = self.text(KEY).map(str::to_ascii_uppercase) else {
             return Ok(None);
         };

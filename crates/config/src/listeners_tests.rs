@@ -209,5 +209,11 @@ fn tls_settings_for_http_need_a_protocol_map_entry() {
     let setting = "listener.name.http.ssl.client.auth=required";
     assert!(rejected(&[listeners, setting]).contains("names no listener"));
     let map = "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,HTTP:SSL";
-    load(&[listeners, setting, map, "http.security.listener.name=HTTP"]).unwrap();
+    load(&[
+        listeners,
+        setting,
+        map,
+        "ottla.http.security.listener.name=HTTP",
+    ])
+    .unwrap();
 }

@@ -101,7 +101,7 @@ pub struct NetworkConfig {
     pub connection_requests_max: usize,
     /// `ottla.peer.connections.max`.
     pub peer_connections_max: usize,
-    /// `http.metrics.public`.
+    /// `ottla.http.metrics.public`.
     pub http_metrics_public: bool,
     /// `fetch.max.bytes`.
     pub fetch_max_bytes: usize,

@@ -89,8 +89,8 @@ fn server_settings(directory: &str, listeners: &[String], admin: &str, node: &st
         .collect();
     let mut settings = format!(
         "listener.security.protocol.map=CONTROLLER:SSL,{}
-http.security.listener.name={}
-http.metrics.public=true
+ottla.http.security.listener.name={}
+ottla.http.metrics.public=true
 ssl.keystore.type=PEM
 ssl.keystore.location={directory}/node.pem
 ssl.truststore.type=PEM

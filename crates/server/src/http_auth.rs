@@ -57,9 +57,14 @@ impl HttpAuth {
             .http_security
             .as_ref()
             .map(|(name, _)| security.listener(name));
-        if is_secured(config) && config.statics().explicit("http.metrics.public").is_none() {
+        if is_secured(config)
+            && config
+                .statics()
+                .explicit("ottla.http.metrics.public")
+                .is_none()
+        {
             tracing::warn!(
-                "/metrics shows topic and group names to everyone; set http.metrics.public"
+                "/metrics shows topic and group names publicly; set ottla.http.metrics.public"
             );
         }
         HttpAuth {
@@ -106,7 +111,7 @@ pub(crate) async fn check(
     if auth.only_public {
         return (
             StatusCode::FORBIDDEN,
-            "set http.security.listener.name to enable this endpoint\n",
+            "set ottla.http.security.listener.name to enable this endpoint\n",
         )
             .into_response();
     }
