@@ -14,6 +14,7 @@ from pathlib import Path
 from statistics import median
 
 from confluent_kafka import Producer
+from confluent_kafka.admin import AclBindingFilter
 
 from bench import librdkafka, page
 from bench.measured import ClientResult, Measured, measure
@@ -109,14 +110,13 @@ class _Run:
 
     def with_acls(self, cluster: LocalCluster) -> Measured:
         """Produces beside literal and prefixed ACLs whose names resemble the topic's."""
-        def change(action: str) -> None:
-            for user in range(10):
-                names = (f"--topic=bench-{number}-{user}" for number in range(1000))
-                self.ottla(cluster, "acl", action, f"user-{user}", "write", *names, *["--prefixed"] * (user % 2))
-
-        change("add")
+        for number in range(10):
+            names = (f"--topic=bench-{topic}-{number}" for topic in range(1000))
+            self.ottla(cluster, "acl", "add", "other", "write", *names, *["--prefixed"] * (number % 2))
         found = self.produce(cluster, "page")
-        change("delete")
+        client = topics.admin(cluster.bootstrap)
+        added = AclBindingFilter("any", None, "any", "User:other", None, "any", "any")
+        assert len(client.delete_acls([added])[added].result(120)) == 10_000
         return found
 
     def throttled(self, cluster: LocalCluster) -> float:
