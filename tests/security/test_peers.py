@@ -19,6 +19,7 @@ from security.generated import Cli, settings, spawned
 from security.identity_provider import AUDIENCE, ISSUER, IdentityProvider
 
 Start = Callable[..., OttlaProcesses]
+_MUTUAL_TLS = {f"listener.name.{name}.ssl.client.auth": "required" for name in ("plaintext", "controller")}
 
 
 @pytest.fixture
@@ -64,8 +65,7 @@ def test_a_peer_needs_a_login_and_cluster_action(
 def test_a_peer_needs_a_trusted_certificate(
     binary: Path, credentials: Credentials, start_cluster: Start, authorizer: bool
 ) -> None:
-    required = {f"listener.name.{name}.ssl.client.auth": "required" for name in ("plaintext", "controller")}
-    extra = {} if authorizer else required | {"authorizer.class.name": "", "super.users": ""}
+    extra = {} if authorizer else _MUTUAL_TLS | {"authorizer.class.name": "", "super.users": ""}
     cluster = start_cluster(settings(credentials, "SSL") | extra, brokers=1)
     foreign = Credentials(binary, credentials.directory / "foreign").generate()
     for port in _ports(cluster):
@@ -82,7 +82,7 @@ def test_a_peer_needs_a_trusted_certificate(
 def test_transactions_replicate_after_a_cold_start(
     binary: Path, credentials: Credentials, protocol: str, mechanism: str
 ) -> None:
-    cluster = OttlaProcesses(binary, extra=settings(credentials, protocol, mechanism))
+    cluster = OttlaProcesses(binary, extra=settings(credentials, protocol, mechanism) | _MUTUAL_TLS)
     servers = ",".join(f"127.0.0.1:{node.controller_port}" for node in cluster.nodes.values())
     for node in cluster.node_ids:
         cluster.reconfigure(node, {"controller.quorum.voters": "", "controller.quorum.bootstrap.servers": servers})
