@@ -26,8 +26,12 @@ impl RetriedCommand {
     }
 
     /// Returns the command in a form that is safe to retry: topics to delete are named by id, so
-    /// that a recreated topic survives. Returns `None` if a name is not in the original image.
+    /// that a recreated topic survives. Returns `None` if a name is not in the original image, and
+    /// for DeleteAcls, whose retry would not report the ACLs that the first attempt deleted.
     pub fn pin(&mut self) -> Option<&Command> {
+        if matches!(self.command, Command::DeleteAcls(_)) {
+            return None;
+        }
         if let Command::DeleteTopics { topics } = &mut self.command {
             for topic in topics {
                 if let TopicRef::Name(name) = &topic.topic {
@@ -47,6 +51,7 @@ impl RetriedCommand {
                 | Command::AlterConfigs { .. }
                 | Command::AlterPartitionReassignments { .. }
                 | Command::UnregisterBroker { .. }
+                | Command::AlterScram { .. }
         )
     }
 
@@ -104,6 +109,13 @@ impl RetriedCommand {
                     result => missing_topic_is_ambiguous(result),
                 });
                 Outcome::Reassigned(results.collect())
+            }
+            (Command::AlterScram { .. }, Outcome::AlteredScram(results)) => {
+                let results = results.into_iter().map(|result| match result {
+                    Err(CommandError::UnknownCredential) => Err(CommandError::OutcomeUnknown),
+                    result => result,
+                });
+                Outcome::AlteredScram(results.collect())
             }
             (_, outcome) => outcome,
         }
@@ -184,6 +196,21 @@ mod tests {
         image.topic_ids.insert("t".to_owned(), id);
         image.topics.insert(id, Arc::new(topic));
         image
+    }
+
+    #[test]
+    fn c10_deleting_acls_or_credentials_twice_has_an_unknown_outcome() {
+        let retried = |command| RetriedCommand::new(command, Arc::default());
+        assert!(retried(Command::DeleteAcls(Vec::new())).pin().is_none());
+        let scram = retried(Command::AlterScram {
+            changes: Vec::new(),
+            decoy_key: ottla_types::SecretBytes(Vec::new()),
+        });
+        let failed = |error| Outcome::AlteredScram(vec![Err(error)]);
+        assert_eq!(
+            scram.interpret(failed(CommandError::UnknownCredential), &Image::default()),
+            failed(CommandError::OutcomeUnknown)
+        );
     }
 
     #[test]
