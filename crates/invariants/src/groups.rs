@@ -31,14 +31,14 @@ struct Owner {
     last_seen_ms: u64,
     /// The latest time at which the group was known not to be rebalancing.
     stable_ms: u64,
-    patience: Patience,
+    timeouts: MemberTimeouts,
 }
 
 impl Owner {
     /// Returns whether the member's session or rebalance timeout may have expired.
     fn may_have_timed_out(&self, now_ms: u64) -> bool {
-        now_ms.saturating_sub(self.last_seen_ms) >= self.patience.session_ms
-            || now_ms.saturating_sub(self.stable_ms) >= self.patience.rebalance_ms
+        now_ms.saturating_sub(self.last_seen_ms) >= self.timeouts.session_ms
+            || now_ms.saturating_sub(self.stable_ms) >= self.timeouts.rebalance_ms
     }
 }
 
@@ -62,7 +62,7 @@ struct Group {
 
 /// A snapshot of a group's observed state at the time a request was sent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Moment {
+pub struct GroupPosition {
     /// The newest generation that any member had received.
     newest: i32,
     removals: u32,
@@ -72,7 +72,7 @@ pub struct Moment {
 
 /// The timeouts after which a coordinator may evict a member.
 #[derive(Clone, Copy, Debug)]
-pub struct Patience {
+pub struct MemberTimeouts {
     /// The session timeout, measured from the member's last request.
     pub session_ms: u64,
     /// The time a member has to rejoin after a rebalance starts.
@@ -89,9 +89,9 @@ pub struct Assignment<'a> {
     /// The assigned partitions.
     pub partitions: &'a [i32],
     /// Send time of the SyncGroup request.
-    pub asked_ms: u64,
+    pub requested_ms: u64,
     /// The member's timeouts. The coordinator must not evict it before one expires.
-    pub patience: Patience,
+    pub timeouts: MemberTimeouts,
 }
 
 /// Checks group coordinator responses against each other and against `__consumer_offsets`.
@@ -109,9 +109,9 @@ impl Groups {
     /// Returns a snapshot of the group for a request about to be sent. The request must be rejected
     /// if its generation is older than the snapshot's (G-2).
     #[must_use]
-    pub fn moment(&self, group: &str) -> Moment {
+    pub fn position(&self, group: &str) -> GroupPosition {
         let known = self.groups.get(group);
-        known.map_or_else(Moment::default, |group| Moment {
+        known.map_or_else(GroupPosition::default, |group| GroupPosition {
             newest: group.reported.keys().next_back().copied().unwrap_or(0),
             removals: group.removals,
             records: group.records,
@@ -152,12 +152,12 @@ impl Groups {
         known.logged = Some((generation, members));
     }
 
-    /// Checks a successful JoinGroup response (G-4). `at_request` is the [`Groups::moment`] from when
+    /// Checks a successful JoinGroup response (G-4). `at_request` is the [`Groups::position`] from when
     /// the request was sent.
     pub fn joined(
         &mut self,
         group: &str,
-        at_request: Moment,
+        at_request: GroupPosition,
         (generation, leader): (i32, &str),
         members: Option<BTreeSet<String>>,
         violations: &mut Vec<Violation>,
@@ -207,14 +207,14 @@ impl Groups {
         violations: &mut Vec<Violation>,
     ) {
         let known = self.group(group);
-        known.alive_ms = known.alive_ms.max(assignment.asked_ms);
+        known.alive_ms = known.alive_ms.max(assignment.requested_ms);
         for partition in assignment.partitions {
             let owner = Owner {
                 member: assignment.member.to_owned(),
                 generation: assignment.generation,
-                last_seen_ms: assignment.asked_ms,
-                stable_ms: assignment.asked_ms,
-                patience: assignment.patience,
+                last_seen_ms: assignment.requested_ms,
+                stable_ms: assignment.requested_ms,
+                timeouts: assignment.timeouts,
             };
             let Some(before) = known.owners.get(partition) else {
                 known.owners.insert(*partition, owner);
@@ -247,20 +247,20 @@ impl Groups {
     }
 
     /// Checks that a successful request did not use a stale generation (G-2). `at_request` is the
-    /// [`Groups::moment`] from when the request was sent.
+    /// [`Groups::position`] from when the request was sent.
     pub fn granted(
         &mut self,
         group: &str,
         member: &str,
-        (generation, at_request): (i32, Moment),
-        asked_ms: u64,
+        (generation, at_request): (i32, GroupPosition),
+        requested_ms: u64,
         violations: &mut Vec<Violation>,
     ) {
         let known = self.group(group);
         if at_request.removals != known.removals {
             return;
         }
-        known.alive_ms = known.alive_ms.max(asked_ms);
+        known.alive_ms = known.alive_ms.max(requested_ms);
         if generation < at_request.newest {
             violations.push(Violation::new(
                 "G-2",
@@ -272,17 +272,17 @@ impl Groups {
         }
         for owner in known.owners.values_mut() {
             if owner.member == member {
-                owner.last_seen_ms = owner.last_seen_ms.max(asked_ms);
+                owner.last_seen_ms = owner.last_seen_ms.max(requested_ms);
             }
         }
     }
 
     /// Records a successful heartbeat, which shows that the group was not rebalancing when it was
     /// sent.
-    pub fn settled(&mut self, group: &str, member: &str, asked_ms: u64) {
+    pub fn settled(&mut self, group: &str, member: &str, requested_ms: u64) {
         for owner in self.group(group).owners.values_mut() {
             if owner.member == member {
-                owner.stable_ms = owner.stable_ms.max(asked_ms);
+                owner.stable_ms = owner.stable_ms.max(requested_ms);
             }
         }
     }
@@ -319,13 +319,13 @@ mod tests {
         members.iter().map(|&member| member.to_owned()).collect()
     }
 
-    fn assignment(member: &str, generation: i32, asked_ms: u64) -> Assignment<'_> {
+    fn assignment(member: &str, generation: i32, requested_ms: u64) -> Assignment<'_> {
         Assignment {
             member,
             generation,
             partitions: &[0],
-            asked_ms,
-            patience: Patience {
+            requested_ms,
+            timeouts: MemberTimeouts {
                 session_ms: 100,
                 rebalance_ms: 60,
             },
@@ -336,8 +336,8 @@ mod tests {
     fn g2_request_in_an_old_generation_must_fail() {
         let granted = |generation| {
             ids(|g, f| {
-                g.joined("g", Moment::default(), (3, "a"), None, f);
-                let now = g.moment("g");
+                g.joined("g", GroupPosition::default(), (3, "a"), None, f);
+                let now = g.position("g");
                 g.granted("g", "a", (generation, now), 0, f);
             })
         };
@@ -370,7 +370,7 @@ mod tests {
         let then = |now_ms, stable_ms| {
             ids(|g, f| {
                 g.assigned("g", &assignment("a", 3, 1_000), 1_001, f);
-                g.granted("g", "a", (3, Moment::default()), 1_055, f);
+                g.granted("g", "a", (3, GroupPosition::default()), 1_055, f);
                 g.settled("g", "a", stable_ms);
                 g.assigned("g", &assignment("b", 4, now_ms), now_ms, f);
             })
@@ -384,8 +384,14 @@ mod tests {
     fn g4_generations_increase_and_are_persisted_before_they_are_returned() {
         let reported = |generation, leader: &str| {
             ids(|g, f| {
-                g.joined("g", Moment::default(), (3, "a"), Some(set(&["a", "b"])), f);
-                let now = g.moment("g");
+                g.joined(
+                    "g",
+                    GroupPosition::default(),
+                    (3, "a"),
+                    Some(set(&["a", "b"])),
+                    f,
+                );
+                let now = g.position("g");
                 g.joined("g", now, (generation, leader), None, f);
             })
         };

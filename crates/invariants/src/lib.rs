@@ -30,7 +30,7 @@ pub use committed::Committed;
 pub use compacted::{
     CommittedRecords, RecordFacts, check_compacted_batches, check_compacted_pair, record_facts,
 };
-pub use groups::{Assignment, Groups, Moment, Patience};
+pub use groups::{Assignment, GroupPosition, Groups, MemberTimeouts};
 pub use promises::{Promises, Value};
 pub use replica::{ReplicaFacts, check_batches, check_marks, check_pair, check_replica};
 pub use watch::Watch;

@@ -69,7 +69,7 @@ impl Promises {
 
     /// Returns whether every attempt to produce the batch was definitely rejected.
     #[must_use]
-    pub fn is_refused(&self, id: PartitionId, value: Value) -> bool {
+    pub fn is_rejected(&self, id: PartitionId, value: Value) -> bool {
         let partition = self.partitions.get(&id);
         let outcome = partition.and_then(|partition| partition.outcomes.get(&value));
         outcome.is_none_or(|outcome| *outcome == Outcome::Possible(0))
@@ -158,7 +158,7 @@ impl Promises {
 
     /// Checks an end offset returned to a client (P-42). `before` is [`Promises::end`] from when
     /// the request was sent.
-    pub fn end_told(
+    pub fn end_offset_returned(
         &mut self,
         id: PartitionId,
         end: i64,
@@ -190,7 +190,7 @@ impl Promises {
     }
 
     /// Records a successful DeleteRecords response for the offsets under `below`.
-    pub fn deletion_told(&mut self, id: PartitionId, below: i64) {
+    pub fn deletion_acknowledged(&mut self, id: PartitionId, below: i64) {
         let partition = self.partitions.entry(id).or_default();
         partition.deletion_acked = partition.deletion_acked.max(below);
     }
@@ -361,7 +361,7 @@ mod tests {
     fn r17_deleted_records_must_not_reappear() {
         let led_from = |start| {
             ids(|promises, violations| {
-                promises.deletion_told(id(), 5);
+                promises.deletion_acknowledged(id(), 5);
                 promises.led_from(id(), start, violations);
             })
         };
@@ -375,7 +375,7 @@ mod tests {
             ids(|promises, violations| {
                 for end in ends {
                     let before = promises.end(id());
-                    promises.end_told(id(), *end, before, violations);
+                    promises.end_offset_returned(id(), *end, before, violations);
                 }
             })
         };

@@ -4,7 +4,7 @@ use ottla_types::TopicId;
 
 use crate::Violation;
 
-use super::{Groups, Moment};
+use super::{GroupPosition, Groups};
 
 /// The stored offset of one partition.
 #[derive(Clone, Copy, Debug)]
@@ -99,11 +99,11 @@ impl Groups {
     }
 
     /// Checks that an acknowledged offset commit is persisted (G-1), or was at some point after the
-    /// request. `at_request` is the [`Groups::moment`] from when the request was sent.
+    /// request. `at_request` is the [`Groups::position`] from when the request was sent.
     pub fn committed(
         &mut self,
         group: &str,
-        at_request: Moment,
+        at_request: GroupPosition,
         (partition, offset): (i32, i64),
         violations: &mut Vec<Violation>,
     ) {
@@ -135,12 +135,12 @@ impl Groups {
     }
 
     /// Checks an OffsetFetch response (P-44). `at_request` and `before` are the results of
-    /// [`Groups::moment`] and [`Groups::promised`] from when the request was sent.
-    pub fn told(
+    /// [`Groups::position`] and [`Groups::promised`] from when the request was sent.
+    pub fn offset_fetched(
         &mut self,
         group: &str,
         partition: i32,
-        (at_request, before): (Moment, Option<i64>),
+        (at_request, before): (GroupPosition, Option<i64>),
         offset: Option<i64>,
         violations: &mut Vec<Violation>,
     ) {
@@ -178,14 +178,14 @@ mod tests {
 
     #[test]
     fn g1_p44_acknowledged_offsets_are_stored_and_found_again() {
-        let start = Moment::default();
+        let start = GroupPosition::default();
         assert_eq!(ids(|g, f| g.committed("g", start, (0, 5), f)), ["G-1"]);
         let read = |offset| {
             ids(|g, f| {
                 g.offset_logged("g", 0, topic('Q'), 5);
                 g.committed("g", start, (0, 5), f);
-                let before = (g.moment("g"), g.promised("g", 0));
-                g.told("g", 0, before, offset, f);
+                let before = (g.position("g"), g.promised("g", 0));
+                g.offset_fetched("g", 0, before, offset, f);
             })
         };
         assert!(read(Some(5)).is_empty());
@@ -198,9 +198,9 @@ mod tests {
     fn r18_only_a_deleted_topics_offsets_may_disappear() {
         let acknowledged = |offset, is_late: bool| {
             ids(|g, f| {
-                let early = g.moment("g");
+                let early = g.position("g");
                 g.offset_logged("g", 0, topic('Q'), 5);
-                let late = g.moment("g");
+                let late = g.position("g");
                 g.topic_deleted(topic('Q').unwrap());
                 g.offset_removed("g", 0, 0, 500, f);
                 g.committed("g", if is_late { late } else { early }, (0, offset), f);
@@ -213,20 +213,20 @@ mod tests {
             ["G-1"],
             "persisted before the request"
         );
-        let told = |deleted, next| {
+        let offset_fetched = |deleted, next| {
             ids(|g, f| {
                 g.offset_logged("g", 0, topic('Q'), 5);
-                g.committed("g", Moment::default(), (0, 5), f);
-                let before = (g.moment("g"), g.promised("g", 0));
+                g.committed("g", GroupPosition::default(), (0, 5), f);
+                let before = (g.position("g"), g.promised("g", 0));
                 g.topic_deleted(topic(deleted).unwrap());
-                g.told("g", 0, before, None, f);
+                g.offset_fetched("g", 0, before, None, f);
                 g.offset_logged("g", 0, topic(next), 1);
-                let before = (g.moment("g"), g.promised("g", 0));
-                g.told("g", 0, before, Some(1), f);
+                let before = (g.position("g"), g.promised("g", 0));
+                g.offset_fetched("g", 0, before, Some(1), f);
             })
         };
-        assert!(told('Q', 'g').is_empty());
-        assert_eq!(told('w', 'Q'), ["P-44", "P-44"]);
+        assert!(offset_fetched('Q', 'g').is_empty());
+        assert_eq!(offset_fetched('w', 'Q'), ["P-44", "P-44"]);
     }
 
     #[test]
@@ -235,9 +235,9 @@ mod tests {
             ids(|g, f| {
                 g.offset_logged("g", 0, topic('Q'), 5);
                 if acknowledged {
-                    g.committed("g", Moment::default(), (0, 5), f);
+                    g.committed("g", GroupPosition::default(), (0, 5), f);
                 }
-                g.granted("g", "a", (3, Moment::default()), 1_000, f);
+                g.granted("g", "a", (3, GroupPosition::default()), 1_000, f);
                 g.offset_removed("g", 0, now_ms, 500, f);
             })
         };
@@ -245,9 +245,9 @@ mod tests {
         assert_eq!(removed(1_499, true), ["G-8"]);
         assert!(removed(1_499, false).is_empty(), "never acknowledged");
         let acked_late = ids(|g, f| {
-            let at_request = g.moment("g");
+            let at_request = g.position("g");
             g.offset_logged("g", 0, topic('Q'), 5);
-            g.granted("g", "a", (3, Moment::default()), 1_000, f);
+            g.granted("g", "a", (3, GroupPosition::default()), 1_000, f);
             g.offset_removed("g", 0, 1_499, 500, f);
             g.committed("g", at_request, (0, 5), f);
         });

@@ -232,7 +232,7 @@ impl World {
                         .end_offset_returned(self.now, operation.take(), *id, end);
                     self.clients
                         .promises
-                        .end_told(*id, end, *before, &mut found);
+                        .end_offset_returned(*id, end, *before, &mut found);
                     self.found(found);
                 }
             }

@@ -12,7 +12,7 @@ mod zombies;
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_coordinator_runtime::groups::{GroupsConfig, OFFSETS_TOPIC};
-use ottla_invariants::Patience;
+use ottla_invariants::MemberTimeouts;
 use ottla_types::PartitionId;
 
 use crate::{
@@ -73,9 +73,9 @@ impl GroupParams {
 
     /// Returns the minimum times before a coordinator may expire a member, allowing for clock
     /// drift.
-    fn patience(&self) -> Patience {
+    fn timeouts(&self) -> MemberTimeouts {
         let at_least = |ms: u64| (ms - ms / 50).saturating_sub(5);
-        Patience {
+        MemberTimeouts {
             session_ms: at_least(self.session_ms),
             rebalance_ms: at_least(self.rebalance_ms),
         }

@@ -197,7 +197,7 @@ impl World {
             let longest = (20 * MS) << self.rng.below(6);
             return (self.rng.between(delay, longest), delay);
         }
-        let is_refused = self.nodes[node].broker.is_none() && !self.nodes[node].powered_off;
-        (delay, if is_refused { delay } else { REQUEST_TIMEOUT })
+        let is_rejected = self.nodes[node].broker.is_none() && !self.nodes[node].powered_off;
+        (delay, if is_rejected { delay } else { REQUEST_TIMEOUT })
     }
 }

@@ -48,7 +48,7 @@ impl World {
             .line(self.now, || format!("delete records of {id}: {response:?}"));
         if let Ok(low_watermark) = response {
             let promises = &mut self.clients.promises;
-            promises.deletion_told(id, low_watermark.get());
+            promises.deletion_acknowledged(id, low_watermark.get());
             self.trace.reach("records were deleted");
         }
     }

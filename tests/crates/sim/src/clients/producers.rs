@@ -158,7 +158,7 @@ impl World {
         let producer = &mut self.clients.producers[client];
         for batch in producer.in_flight.iter_mut().filter(|batch| !batch.acked) {
             let value = (producer.producer_id, 0, batch.sequence);
-            let definitely_failed = self.clients.promises.is_refused(producer.id, value);
+            let definitely_failed = self.clients.promises.is_rejected(producer.id, value);
             let (operation, journal) = (batch.operation.take(), &mut self.clients.journal);
             if definitely_failed {
                 journal.rejected(self.now, operation);

@@ -7,7 +7,7 @@ use ottla_coordinator_runtime::groups::{
     CommitPartition, CommitRequest, CommitTopic, FetchOffsetsRequest, GenerationId,
     HeartbeatRequest, JoinRequest, Joined, LeaveRequest, LeavingMember, Protocol, SyncRequest,
 };
-use ottla_invariants::Moment;
+use ottla_invariants::GroupPosition;
 use ottla_types::PartitionIndex;
 
 use crate::{
@@ -46,7 +46,7 @@ pub(super) struct InFlight {
     deadline: Micros,
     /// The group generation sent in the request.
     pub(super) generation: i32,
-    pub(super) moment: Moment,
+    pub(super) position: GroupPosition,
     /// By partition, the offsets sent in an OffsetCommit or expected from an OffsetFetch.
     pub(super) offsets: BTreeMap<i32, Option<i64>>,
 }
@@ -278,7 +278,7 @@ impl World {
             sent: self.now,
             deadline: self.now + timeout,
             generation: at.generation,
-            moment: self.groups.promises.moment(&at.group),
+            position: self.groups.promises.position(&at.group),
             offsets,
         };
         if matches!(request, GroupRequest::Heartbeat(_)) {

@@ -66,7 +66,7 @@ impl World {
         });
         self.groups.promises.joined(
             group,
-            sent_request.moment,
+            sent_request.position,
             (generation, name_of(&joined.leader)),
             leads.then(|| names.collect()),
             &mut found,
@@ -80,7 +80,7 @@ impl World {
 
     fn synced(&mut self, member: usize, sent_request: &InFlight, synced: &Synced) {
         let mut found = Vec::new();
-        let Some(patience) = self.params.groups.as_ref().map(GroupParams::patience) else {
+        let Some(timeouts) = self.params.groups.as_ref().map(GroupParams::timeouts) else {
             return;
         };
         let at = &mut self.groups.members[member];
@@ -93,14 +93,14 @@ impl World {
             member: name,
             generation,
             partitions: &partitions,
-            asked_ms: sent_request.sent / MS,
-            patience,
+            requested_ms: sent_request.sent / MS,
+            timeouts,
         };
         let promises = &mut self.groups.promises;
         promises.granted(
             &at.group,
             name,
-            (generation, sent_request.moment),
+            (generation, sent_request.position),
             sent_request.sent / MS,
             &mut found,
         );
@@ -117,7 +117,7 @@ impl World {
         self.groups.promises.granted(
             &at.group,
             &at.name,
-            (sent_request.generation, sent_request.moment),
+            (sent_request.generation, sent_request.position),
             sent_request.sent / MS,
             &mut found,
         );
@@ -145,7 +145,7 @@ impl World {
                 (Ok(()), Some(offset)) => {
                     let promises = &mut self.groups.promises;
                     let message = (partition, offset);
-                    promises.committed(&at.group, sent_request.moment, message, &mut found);
+                    promises.committed(&at.group, sent_request.position, message, &mut found);
                     self.trace.reach("an offset was committed");
                 }
                 // The broker's metadata may not include the topic yet.
@@ -170,8 +170,8 @@ impl World {
             let offset = fetched.committed.as_ref().map(|committed| committed.offset);
             let before = sent_request.offsets.get(&partition).copied().flatten();
             let promises = &mut self.groups.promises;
-            let asked_at = (sent_request.moment, before);
-            promises.told(&at.group, partition, asked_at, offset, &mut found);
+            let asked_at = (sent_request.position, before);
+            promises.offset_fetched(&at.group, partition, asked_at, offset, &mut found);
             if before.is_some() {
                 self.trace.reach("a member resumed from a committed offset");
             }
