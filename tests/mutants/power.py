@@ -49,7 +49,8 @@ def main() -> int:
             for node in cluster.node_ids:
                 cluster.wait_ready(node)
         except LimitExceeded:
-            if any("the quorum rejected this broker" in cluster.log_path(node).read_text() for node in cluster.node_ids):
+            logs = (cluster.log_path(node).read_text() for node in cluster.node_ids)
+            if any("the quorum rejected this broker" in log for log in logs):
                 return _REFUSED
             raise
         _create(rig, history)

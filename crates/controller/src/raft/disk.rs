@@ -3,7 +3,7 @@
 //! Jobs run in submission order, so votes, appends and truncations are never reordered (C-5). The
 //! thread is separate from the partition flush threads.
 
-use std::{path::Path, sync::Arc, thread, time::Instant};
+use std::{path::Path, sync::Arc, thread};
 
 use tokio::sync::{mpsc, oneshot};
 
@@ -110,7 +110,7 @@ impl Disk {
         &self,
         write: impl FnOnce(&mut Store) -> Result<(), StoreError> + Send + 'static,
     ) -> Result<(), StoreError> {
-        let started = Instant::now();
+        let started = tokio::time::Instant::now();
         #[cfg(test)]
         let delay = *self.sync_delay.lock();
         #[cfg(test)]

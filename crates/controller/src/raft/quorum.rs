@@ -7,7 +7,7 @@ use std::{
         Arc,
         atomic::{AtomicU64, Ordering},
     },
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use openraft::errors::{ClientWriteError, ForwardReason, RaftError};
@@ -293,7 +293,7 @@ impl Quorum {
     async fn write(&self, proposal: Proposal) -> Result<(u64, Option<Outcome>), ProposeError> {
         let term = self.state().term;
         loop {
-            let started = Instant::now();
+            let started = tokio::time::Instant::now();
             let error = match self.raft.client_write(proposal.clone()).await {
                 Ok(written) => {
                     self.commit_latency.record(started.elapsed());

@@ -34,7 +34,7 @@ pub(crate) fn timed_call<F: 'static>(
                 }
             })
         })),
-        other => other,
+        Call::Rejected => Call::Rejected,
     }
 }
 

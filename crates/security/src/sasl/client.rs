@@ -108,13 +108,13 @@ impl SaslClient {
     /// Starts an exchange and returns its first message. OAUTHBEARER may fetch a token first.
     pub async fn start(&self) -> Result<(ClientExchange, Vec<u8>), AuthError> {
         let (state, message) = match (&self.credentials, self.mechanism) {
-            (Credentials::Token(source), _) => (State::AwaitingAcceptance, source.message().await?),
+            (Credentials::Token(source), _) => (State::CredentialsSent, source.message().await?),
             (Credentials::Password(user, password), Mechanism::Scram(mechanism)) => {
                 let (state, message) = ClientFirst::new(mechanism, user, password.clone());
-                (State::AwaitingChallenge(state), message)
+                (State::ScramStarted(state), message)
             }
             (Credentials::Password(user, password), _) => (
-                State::AwaitingAcceptance,
+                State::CredentialsSent,
                 format!("\0{user}\0{}", password.expose_secret()),
             ),
         };
@@ -132,9 +132,9 @@ impl fmt::Debug for SaslClient {
 pub struct ClientExchange(State);
 
 enum State {
-    AwaitingAcceptance,
-    AwaitingChallenge(ClientFirst),
-    AwaitingSignature(String),
+    CredentialsSent,
+    ScramStarted(ClientFirst),
+    ScramProofSent(String),
 }
 
 impl ClientExchange {
@@ -142,16 +142,16 @@ impl ClientExchange {
     pub fn step(&mut self, message: &[u8]) -> Result<Option<Vec<u8>>, AuthError> {
         let text = String::from_utf8_lossy(message);
         match &self.0 {
-            State::AwaitingAcceptance if message.is_empty() => Ok(None),
-            State::AwaitingAcceptance => Err(AuthError::new(format!(
+            State::CredentialsSent if message.is_empty() => Ok(None),
+            State::CredentialsSent => Err(AuthError::new(format!(
                 "the server rejected the login: {text:.256}"
             ))),
-            State::AwaitingChallenge(state) => {
+            State::ScramStarted(state) => {
                 let (response, signature) = state.finish(&text)?;
-                self.0 = State::AwaitingSignature(signature);
+                self.0 = State::ScramProofSent(signature);
                 Ok(Some(response.into_bytes()))
             }
-            State::AwaitingSignature(expected) => {
+            State::ScramProofSent(expected) => {
                 let signature = text.split(',').next().unwrap_or_default();
                 verify_slices_are_equal(signature.as_bytes(), expected.as_bytes())
                     .map_err(|_| AuthError::new("the server's SCRAM signature is invalid"))?;
