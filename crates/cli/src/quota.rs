@@ -76,8 +76,12 @@ struct Entity {
 
 impl Entity {
     fn into_entity(self) -> QuotaEntity {
+        // Quotas name a user without the principal type that ACLs have.
+        let user = self
+            .user
+            .map(|name| name.strip_prefix("User:").unwrap_or(&name).to_owned());
         let parts = [
-            ("user", self.user),
+            ("user", user),
             ("client-id", self.client_id),
             ("ip", self.ip),
         ];

@@ -116,10 +116,9 @@ fn run_dev_cluster(arguments: DevArguments, loggers: Arc<dyn Loggers>) -> Result
         println!("bootstrap.servers={bootstrap}");
         if let Some(credentials) = &credentials {
             print!("{}", credentials.librdkafka);
-            println!(
-                "ottla and Java clients: export OTTLA_COMMAND_CONFIG={path}/client.properties"
-            );
-            println!("librdkafka clients: kcat -F {path}/librdkafka.properties");
+            println!("ottla: export OTTLA_COMMAND_CONFIG={path}/client.properties");
+            println!("Kafka's tools: --command-config {path}/client.properties");
+            println!("kcat: kcat -b {bootstrap} -F {path}/librdkafka.properties");
         }
         println!("metrics: {scheme}://127.0.0.1:{http_port}/metrics");
         println!("data: {path} ({kept}); stop with ctrl-c");

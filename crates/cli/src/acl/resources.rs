@@ -49,6 +49,9 @@ impl Resources {
 pub(super) fn parse_principal(text: &str) -> Result<String, &'static str> {
     match text.strip_prefix("User:").unwrap_or(text) {
         "" => Err("the user name is empty"),
+        _ if text.starts_with("user:") => {
+            Err("the principal type is case-sensitive: write User:NAME")
+        }
         name => Ok(format!("User:{name}")),
     }
 }

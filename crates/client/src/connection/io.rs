@@ -158,6 +158,11 @@ async fn read_responses(socket: &mut Reader, limit_bytes: usize, shared: &Shared
                     Err(error) => return error.to_string(),
                 }
             }
+            // The first bytes of a TLS alert record (RFC 8446, section 5.1).
+            Err(_) if buffer.starts_with(&[0x15, 0x03]) => {
+                return "the listener uses TLS: set security.protocol to SSL or SASL_SSL"
+                    .to_owned();
+            }
             Err(error) => return error.to_string(),
         }
     }
