@@ -161,6 +161,7 @@ const THIRD_PARTY: &[(&str, &[&str])] = &[
         "tokio",
         &[
             "ottla-rpc",
+            "ottla-security",
             "ottla-sim",
             "ottla-link",
             "ottla-broker",
@@ -188,7 +189,7 @@ const THIRD_PARTY: &[(&str, &[&str])] = &[
     ("openraft", &["ottla-controller"]),
     ("rocksdb", &["ottla-controller"]),
     ("kafka-protocol", &["ottla-wire"]),
-    ("hyper", &["ottla-server"]),
+    ("hyper", &["ottla-security", "ottla-server"]),
     (
         "rand",
         &[
