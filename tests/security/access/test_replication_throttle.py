@@ -58,6 +58,8 @@ def test_in_sync_replicas_are_exempt_and_a_throttle_can_be_lifted(shared_cluster
 
 
 @pytest.mark.full
+@pytest.mark.config("leader.replication.throttled.replicas")
+@pytest.mark.config("follower.replication.throttled.replicas")
 @pytest.mark.parametrize(("side", "broker", "leaders"), [("leader", 1, (1, 1)), ("follower", 3, (1, 2))])
 def test_a_reassignment_copies_at_the_throttled_rate(
     shared_cluster: OttlaProcesses, side: str, broker: int, leaders: tuple[int, int]
