@@ -1,6 +1,7 @@
 """Cluster-wide and long-running faults: full outages, repeated kills, rolling restarts and reassignments."""
 
 import shutil
+import subprocess
 import tempfile
 import time
 from functools import partial
@@ -58,6 +59,8 @@ def restore(act: Injection) -> None:
             act.hold(0.5)
         empty(directory)
         shutil.copytree(backup, directory, dirs_exist_ok=True)
+    # Otherwise a later power loss would empty the copied files.
+    subprocess.run(["sync", "--file-system", directory], check=True)
     cluster.start_node(stale)
     cluster.start_node(lagging)
     act.hold()
