@@ -3,8 +3,9 @@
 from dataclasses import dataclass
 from pathlib import Path
 
-from harness import raw
+from harness import raw, topics
 from harness.ottla import OttlaProcesses
+from harness.waiting import until
 from hostile import wire
 
 
@@ -48,6 +49,18 @@ class World:
         code, offset = raw.parse_list_offsets(response)
         expect(code == 0, f"ListOffsets returned error {code}")
         return offset
+
+    def create_topic(self, topic: str, partitions: int) -> None:
+        """Creates a topic and waits until its leaders have opened their logs."""
+
+        def is_served() -> bool:
+            try:
+                return all(self.end(partition, topic) == 0 for partition in range(partitions))
+            except ExpectationFailed:
+                return False
+
+        topics.create(self.cluster.bootstrap, topic, partitions)
+        until(f"the leaders of {topic} to serve", 30, is_served)
 
     def peak_bytes(self, node: int) -> int:
         """Returns the node's peak resident memory."""

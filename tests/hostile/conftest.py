@@ -5,7 +5,6 @@ from pathlib import Path
 
 import pytest
 
-from harness import topics
 from harness.cluster import Cluster
 from harness.target import create
 from hostile.cases import World
@@ -27,7 +26,7 @@ def limits() -> dict[str, str]:
 @pytest.fixture(scope="package")
 def shared_cluster(request: pytest.FixtureRequest, target: str, binary: Path) -> Iterator[Cluster]:
     with running(create(target, binary, _LIMITS), request.session) as cluster:
-        topics.create(cluster.bootstrap, _TOPIC, 3)
+        World(cluster, _TOPIC).create_topic(_TOPIC, 3)
         yield cluster
 
 

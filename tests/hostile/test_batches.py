@@ -57,7 +57,7 @@ def test_bad_batches(world: World) -> None:
 def test_decompression_bombs(world: World) -> None:
     """Batches that exceed the decompression limit are rejected with bounded memory use (X-5)."""
     topic = "opened"
-    topics.create(world.cluster.bootstrap, topic, 1)
+    world.create_topic(topic, 1)
     leader = world.leader(0, topic)
     node = next(n for n in world.cluster.broker_ids if world.address(n) == leader)
     zeros = bytes(64 * _MIB)
