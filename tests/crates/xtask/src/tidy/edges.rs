@@ -83,6 +83,9 @@ const EDGES: &[(&str, &[&str])] = &[
         &["types", "records", "wire", "access", "security"],
     ),
     ("ottla-bench", &["client"]),
+    ("ottla-schema", &[]),
+    ("ottla-registry", &["access", "schema", "client"]),
+    ("ottla-console", &["access", "schema", "client", "registry"]),
     // Checks operation histories independently of the implementation. Shipped crates must not
     // depend on it.
     ("ottla-verifier", &[]),
@@ -169,6 +172,8 @@ const THIRD_PARTY: &[(&str, &[&str])] = &[
             "ottla-controller",
             "ottla-client",
             "ottla-bench",
+            "ottla-registry",
+            "ottla-console",
             "ottla-gateway",
             "ottla-server",
             "ottla-cli",
