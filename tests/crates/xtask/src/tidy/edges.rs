@@ -16,6 +16,7 @@ const EXEMPT: [&str; 2] = ["ottla-workspace-hack", "ottla-fuzz"];
 const EDGES: &[(&str, &[&str])] = &[
     ("ottla-types", &[]),
     ("ottla-access", &[]),
+    ("ottla-stats", &[]),
     // Injected bugs for mutation tests, behind a feature that shipped binaries never enable.
     ("ottla-mutants", &[]),
     ("ottla-records", &["types"]),

@@ -1,0 +1,66 @@
+//! The lag of consumer groups.
+
+use std::{iter::Sum, sync::Arc};
+
+use serde::{Deserialize, Serialize};
+
+/// How far committed offsets are behind. A sum adds the records and keeps the highest age.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Lag {
+    /// The offsets from the committed offset to the high watermark.
+    pub records: u64,
+    /// The age of the first unconsumed record batch by its timestamp, or 0 if there is none.
+    pub seconds: f64,
+}
+
+impl Sum for Lag {
+    fn sum<I: Iterator<Item = Lag>>(lags: I) -> Lag {
+        lags.fold(Lag::default(), |total, lag| Lag {
+            records: total.records.saturating_add(lag.records),
+            seconds: total.seconds.max(lag.seconds),
+        })
+    }
+}
+
+/// A group's total lag at one time.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct LagSample {
+    /// Unix milliseconds on the group's coordinator.
+    pub time_ms: i64,
+    /// The sum over the group's partitions.
+    pub lag: Lag,
+}
+
+/// A group's position in one partition.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct PartitionLag {
+    /// The topic name.
+    pub topic: Arc<str>,
+    /// The partition index.
+    pub partition: i32,
+    /// The committed offset.
+    pub committed: i64,
+    /// The high watermark, or `None` if no leader responded.
+    pub high_watermark: Option<i64>,
+    /// The lag, or `None` if no leader responded.
+    pub lag: Option<Lag>,
+}
+
+/// The state and lag of one group.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct GroupLag {
+    /// The state as in ListGroups, such as `Stable`.
+    pub state: String,
+    /// The number of members.
+    pub members: usize,
+    /// The sorted names of the topics with committed offsets.
+    pub topics: Vec<Arc<str>>,
+    /// The sum over the partitions whose lag is known.
+    pub lag: Lag,
+    /// The number of partitions whose lag is unknown.
+    pub unknown_partitions: usize,
+    /// The partitions with a committed offset, sorted by topic and index.
+    pub partitions: Vec<PartitionLag>,
+    /// Up to 90 samples, oldest first. The history restarts when the coordinator moves.
+    pub history: Vec<LagSample>,
+}

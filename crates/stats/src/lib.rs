@@ -1,0 +1,13 @@
+//! Cluster statistics as plain data: throughput, topic sizes and consumer lag.
+//!
+//! `ottla-monitor` implements [`ClusterStats`]. This crate lets the console read the statistics
+//! without depending on the broker. Brokers exchange these types as MessagePack with field names,
+//! so a new field needs `#[serde(default)]`.
+
+mod lag;
+mod source;
+mod traffic;
+
+pub use lag::{GroupLag, Lag, LagSample, PartitionLag};
+pub use source::{ClusterStats, Gathered};
+pub use traffic::{Rates, THROUGHPUT_INTERVAL_MS, ThroughputSample, TopicStats};

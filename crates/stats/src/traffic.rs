@@ -1,0 +1,56 @@
+//! Client traffic and topic sizes.
+
+use std::ops::AddAssign;
+
+use serde::{Deserialize, Serialize};
+
+/// The time between two throughput samples.
+pub const THROUGHPUT_INTERVAL_MS: i64 = 2_000;
+
+/// Client traffic per second, without replication.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Rates {
+    /// Records produced per second.
+    pub records_in: f64,
+    /// Bytes produced per second, as stored.
+    pub bytes_in: f64,
+    /// Bytes consumed per second, as stored.
+    pub bytes_out: f64,
+}
+
+impl AddAssign for Rates {
+    fn add_assign(&mut self, other: Rates) {
+        self.records_in += other.records_in;
+        self.bytes_in += other.bytes_in;
+        self.bytes_out += other.bytes_out;
+    }
+}
+
+/// The average traffic during one [`THROUGHPUT_INTERVAL_MS`].
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct ThroughputSample {
+    /// The end of the interval in Unix milliseconds.
+    pub time_ms: i64,
+    /// The sum over all brokers.
+    pub rates: Rates,
+}
+
+/// The size and recent traffic of a topic.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct TopicStats {
+    /// The offsets from log start to high watermark. Compaction and transaction markers make this
+    /// more than the number of records.
+    pub records: u64,
+    /// The size of the leaders' logs, which is one copy of the data.
+    pub size_bytes: u64,
+    /// The average traffic during the last sampling interval.
+    pub rates: Rates,
+}
+
+impl AddAssign for TopicStats {
+    fn add_assign(&mut self, other: TopicStats) {
+        self.records = self.records.saturating_add(other.records);
+        self.size_bytes = self.size_bytes.saturating_add(other.size_bytes);
+        self.rates += other.rates;
+    }
+}
