@@ -14,6 +14,7 @@ mod partitions;
 mod quotas;
 mod replica_log;
 mod replicas;
+mod reset;
 mod route;
 mod strays;
 mod topics;
@@ -37,6 +38,7 @@ pub use partitions::{ElectionType, ProducerState, Reassignment};
 pub use quotas::QuotaEntity;
 pub use replica_log::ReplicaLog;
 pub use replicas::PartitionDescription;
+pub use reset::{PlannedReset, ResetTarget};
 pub use topics::NewTopic;
 pub use transactions::{TransactionDescription, TransactionListing};
 

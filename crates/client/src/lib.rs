@@ -41,8 +41,8 @@ pub use admin::{
     Admin, AdminError, AlterConfig, ApiRange, BrokerError, BrokerVersions, ClusterDescription,
     ConfigChange, ConfigEntry, ConfigResource, ConfigSynonym, ElectionType, FeatureRange,
     FeatureUpdate, FinalizedFeature, GroupDescription, GroupListing, GroupMember, LogDir,
-    LogDirReplica, MemberToRemove, NewTopic, PartitionDescription, ProducerState,
-    QuorumDescription, QuorumReplica, QuotaEntity, Reassignment, ReplicaLog,
+    LogDirReplica, MemberToRemove, NewTopic, PartitionDescription, PlannedReset, ProducerState,
+    QuorumDescription, QuorumReplica, QuotaEntity, Reassignment, ReplicaLog, ResetTarget,
     TransactionDescription, TransactionListing, UpgradeType,
 };
 pub use cluster::TopicError;

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use clap::Args;
-use ottla_client::{CommittedOffset, IsolationLevel, ListedOffset, OffsetSpec, TopicPartition};
+use ottla_client::{CommittedOffset, ResetTarget, TopicPartition};
 use serde::Serialize;
 
 use crate::{
@@ -14,7 +14,7 @@ use crate::{
     output::{Columns, print_json},
     session::Session,
     time::{parse_duration, parse_timestamp},
-    topic::{offsets_of, partitions_of},
+    topic::partitions_of,
 };
 
 const EXAMPLES: &str = "\
@@ -68,74 +68,23 @@ pub(crate) struct ResetArguments {
     execute: bool,
 }
 
-/// The position to which offsets are reset.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Target {
-    Earliest,
-    Latest,
-    Current,
-    Offset(i64),
-    Time(i64),
-    Shift(i64),
-}
-
 impl ResetArguments {
-    fn target(&self) -> Target {
+    fn target(&self) -> ResetTarget {
         let by_duration = self.by_duration.map(|ago| {
             let ago = i64::try_from(ago.as_millis()).unwrap_or(i64::MAX);
-            Target::Time(wall_clock_ms().saturating_sub(ago).max(0))
+            ResetTarget::Time(wall_clock_ms().saturating_sub(ago).max(0))
         });
         let options = [
-            self.to_earliest.then_some(Target::Earliest),
-            self.to_current.then_some(Target::Current),
-            self.to_offset.map(Target::Offset),
-            self.to_datetime.map(Target::Time),
+            self.to_earliest.then_some(ResetTarget::Earliest),
+            self.to_current.then_some(ResetTarget::Current),
+            self.to_offset.map(ResetTarget::Offset),
+            self.to_datetime.map(ResetTarget::Time),
             by_duration,
-            self.shift_by.map(Target::Shift),
+            self.shift_by.map(ResetTarget::Shift),
         ];
         let given = options.into_iter().flatten().next();
-        given.unwrap_or(Target::Latest) // clap requires one target, so this is `--to-latest`.
+        given.unwrap_or(ResetTarget::Latest) // clap requires one target, so this is `--to-latest`.
     }
-}
-
-/// The offsets of one partition from which its new committed offset is computed.
-#[derive(Clone, Copy, Debug)]
-struct PartitionOffsets {
-    current: Option<i64>,
-    earliest: i64,
-    latest: i64,
-    by_time: Option<i64>,
-}
-
-/// Returns the new committed offset, with a note if it was clamped or a fallback was used.
-fn new_offset(
-    target: Target,
-    known: PartitionOffsets,
-) -> Result<(i64, Option<&'static str>), &'static str> {
-    let wanted = match target {
-        Target::Earliest => known.earliest,
-        Target::Latest => known.latest,
-        Target::Offset(offset) => offset,
-        Target::Time(_) => match known.by_time {
-            Some(offset) => offset,
-            None => return Ok((known.latest, Some("no newer record: using latest"))),
-        },
-        Target::Current => match known.current {
-            Some(offset) => offset,
-            None => return Ok((known.latest, Some("no committed offset: using latest"))),
-        },
-        Target::Shift(by) => match known.current {
-            Some(offset) => offset.saturating_add(by),
-            None => return Err("no committed offset to shift"),
-        },
-    };
-    if wanted < known.earliest {
-        return Ok((known.earliest, Some("out of range: using earliest")));
-    }
-    if wanted > known.latest {
-        return Ok((known.latest, Some("out of range: using latest")));
-    }
-    Ok((wanted, None))
 }
 
 #[derive(Serialize)]
@@ -156,23 +105,23 @@ struct Reset<'a> {
 }
 
 pub(crate) async fn run(session: &Session, arguments: &ResetArguments) -> Outcome {
-    let target = arguments.target();
-    let known = known(session, arguments, target).await?;
-    if known.is_empty() {
+    let current = selected(session, arguments).await?;
+    if current.is_empty() {
         return Err(Failure::not_found("the group has no offsets")
             .hint("select partitions with --topic TOPIC"));
     }
     let mut offsets = BTreeMap::new();
     let mut rows = Vec::new();
-    for (partition, known) in &known {
-        let decided = new_offset(target, *known);
+    let plan = session.admin.plan_reset(&current, arguments.target()).await;
+    for planned in plan.map_err(|(partition, error)| Failure::from(error).context(partition))? {
+        let (partition, decided) = (planned.partition, planned.outcome);
         if let Ok((offset, _)) = decided {
             offsets.insert(partition.clone(), CommittedOffset::new(offset));
         }
         rows.push(Row {
             topic: partition.topic.to_string(),
             partition: partition.partition,
-            current_offset: known.current,
+            current_offset: planned.current,
             new_offset: decided.ok().map(|(offset, _)| offset),
             note: decided.ok().and_then(|(_, note)| note),
             error: decided.err().map(str::to_owned),
@@ -195,11 +144,11 @@ pub(crate) async fn run(session: &Session, arguments: &ResetArguments) -> Outcom
     }
 }
 
-async fn known(
+/// Returns the selected partitions with their committed offsets.
+async fn selected(
     session: &Session,
     arguments: &ResetArguments,
-    target: Target,
-) -> Outcome<BTreeMap<TopicPartition, PartitionOffsets>> {
+) -> Outcome<BTreeMap<TopicPartition, Option<i64>>> {
     let committed = session.admin.group_offsets(&arguments.group, None).await?;
     let mut partitions = partitions_of(session, &arguments.slices).await?;
     if arguments.all_topics {
@@ -207,34 +156,11 @@ async fn known(
         partitions.sort_unstable();
         partitions.dedup();
     }
-    let isolation = IsolationLevel::ReadUncommitted;
-    let earliest = offsets_of(session, &partitions, OffsetSpec::Earliest, isolation).await?;
-    let latest = offsets_of(session, &partitions, OffsetSpec::Latest, isolation).await?;
-    let by_time = match target {
-        Target::Time(timestamp) => {
-            offsets_of(
-                session,
-                &partitions,
-                OffsetSpec::Timestamp(timestamp),
-                isolation,
-            )
-            .await?
-        }
-        _ => BTreeMap::new(),
-    };
-    let at = |offsets: &BTreeMap<TopicPartition, ListedOffset>, partition: &TopicPartition| {
-        offsets.get(partition).and_then(|found| found.offset)
-    };
-    let known = partitions.into_iter().map(|partition| {
-        let known = PartitionOffsets {
-            current: committed.get(&partition).map(|committed| committed.offset),
-            earliest: at(&earliest, &partition).unwrap_or(0),
-            latest: at(&latest, &partition).unwrap_or(0),
-            by_time: at(&by_time, &partition),
-        };
-        (partition, known)
+    let current = partitions.into_iter().map(|partition| {
+        let offset = committed.get(&partition).map(|committed| committed.offset);
+        (partition, offset)
     });
-    Ok(known.collect())
+    Ok(current.collect())
 }
 
 async fn execute(
@@ -281,42 +207,4 @@ fn show(session: &Session, arguments: &ResetArguments, rows: &[Row]) -> Outcome 
         eprintln!("nothing was changed: add --execute to apply the reset");
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const OFFSETS: PartitionOffsets = PartitionOffsets {
-        current: Some(50),
-        earliest: 10,
-        latest: 100,
-        by_time: Some(70),
-    };
-
-    #[test]
-    fn every_target_resolves_to_an_offset_in_range() {
-        let plain = |target| new_offset(target, OFFSETS).unwrap();
-        assert_eq!(plain(Target::Earliest), (10, None));
-        assert_eq!(plain(Target::Latest), (100, None));
-        assert_eq!(plain(Target::Current), (50, None));
-        assert_eq!(plain(Target::Offset(42)), (42, None));
-        assert_eq!(plain(Target::Time(1)), (70, None));
-        assert_eq!(plain(Target::Shift(-20)), (30, None));
-        assert_eq!(plain(Target::Offset(5)).0, 10);
-        assert_eq!(plain(Target::Shift(1000)).0, 100);
-        assert_eq!(plain(Target::Shift(i64::MIN)).0, 10);
-    }
-
-    #[test]
-    fn without_a_commit_shift_fails_and_other_targets_use_latest() {
-        let known = PartitionOffsets {
-            current: None,
-            by_time: None,
-            ..OFFSETS
-        };
-        assert_eq!(new_offset(Target::Current, known).unwrap().0, 100);
-        assert_eq!(new_offset(Target::Time(1), known).unwrap().0, 100);
-        assert!(new_offset(Target::Shift(1), known).is_err());
-    }
 }
