@@ -10,6 +10,7 @@ use ottla_wire::{
     messages::{
         DescribeClusterRequest, DescribeLogDirsRequest, DescribeQuorumRequest,
         UnregisterBrokerRequest, UnregisterBrokerResponse,
+        describe_log_dirs_request::DescribableLogDirTopic,
         describe_quorum_request::{PartitionData, TopicData},
         describe_quorum_response::ReplicaState,
     },
@@ -20,7 +21,7 @@ use super::{
     route::{RetryPolicy, check_response, first_transient, missing_in_response},
 };
 use crate::{
-    leaders::wire_name,
+    leaders::{by_topic, wire_name},
     metadata::{Node, TopicPartition},
 };
 
@@ -118,7 +119,28 @@ impl Admin {
     /// # Errors
     /// The request failed.
     pub async fn describe_log_dirs(&self, broker: BrokerId) -> Result<Vec<LogDir>, AdminError> {
-        let build = |_version: i16| DescribeLogDirsRequest::default().with_topics(None);
+        self.describe_log_dirs_of(broker, None).await
+    }
+
+    /// Like [`Admin::describe_log_dirs`], but lists only the replicas of `partitions`, if given.
+    ///
+    /// # Errors
+    /// The request failed.
+    pub async fn describe_log_dirs_of(
+        &self,
+        broker: BrokerId,
+        partitions: Option<&[TopicPartition]>,
+    ) -> Result<Vec<LogDir>, AdminError> {
+        let topics = partitions.map(|partitions| {
+            let topics = by_topic(partitions.iter().map(|partition| (partition.clone(), ())));
+            let topics = topics.into_iter().map(|(name, rows)| {
+                DescribableLogDirTopic::default()
+                    .with_topic(wire_name(&name))
+                    .with_partitions(rows.into_iter().map(|(index, ())| index).collect())
+            });
+            topics.collect::<Vec<_>>()
+        });
+        let build = |_version: i16| DescribeLogDirsRequest::default().with_topics(topics.clone());
         let response = self.send_to_broker(broker, build).await?;
         check_response(response.error_code, None)?;
         let dirs = response.results.into_iter().map(|dir| {

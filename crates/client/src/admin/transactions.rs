@@ -65,17 +65,20 @@ impl Admin {
     pub async fn list_transactions(
         &self,
     ) -> Result<BTreeMap<String, TransactionListing>, AdminError> {
-        let deadline = self.deadline();
-        let brokers = self.brokers(deadline).await?.into_iter();
-        let calls = brokers.map(|broker| self.list_transactions_on(broker, deadline));
+        let brokers = self.brokers(self.deadline()).await?.into_iter();
+        let calls = brokers.map(|broker| self.list_transactions_on(broker));
         Ok(try_join_all(calls).await?.into_iter().flatten().collect())
     }
 
-    async fn list_transactions_on(
+    /// Lists the transactional ids that one broker coordinates.
+    ///
+    /// # Errors
+    /// The request failed or was rejected.
+    pub async fn list_transactions_on(
         &self,
         broker: BrokerId,
-        deadline: Instant,
     ) -> Result<Vec<(String, TransactionListing)>, AdminError> {
+        let deadline = self.deadline();
         let response = loop {
             let listed = self.send_to_broker(broker, |_| ListTransactionsRequest::default());
             let response = listed.await?;

@@ -52,9 +52,8 @@ fn topics(
         ids.collect()
     });
     let mut by_topic: BTreeMap<&str, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
-    let local = cx.broker().local_partitions().into_iter();
-    for id in local.filter(|id| wanted.as_ref().is_none_or(|wanted| wanted.contains(id))) {
-        // Skip replicas of a topic that was just deleted from the metadata.
+    for id in wanted.map_or_else(|| cx.broker().local_partitions(), Vec::from_iter) {
+        // Skip partitions without a local replica, and topics that were just deleted.
         if let (Some(name), Some(status)) = (
             image.topic_name(id.topic_id),
             cx.broker().replica_status(id),
