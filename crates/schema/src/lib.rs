@@ -1,1 +1,30 @@
 //! Avro, Protobuf and JSON Schema: parsing, compatibility and payloads.
+//!
+//! Start at [`Schema`]. [`Frame`] splits a record's key or value into a schema id and a payload.
+//! `docs/guide/schema-formats.md` lists the rules and limits, and ADR 27 the design.
+//!
+//! # Invariants
+//! * No I/O: imports and `$ref`s resolve to the given [`Reference`]s or to built-in files.
+//! * Size and nesting limits are checked before a library parses the input.
+//! * Parsing a canonical text yields the same canonical text.
+
+mod avro;
+mod compatibility;
+mod error;
+mod framing;
+mod input;
+mod json;
+mod json_schema;
+mod limits;
+mod protobuf;
+mod schema;
+mod source;
+#[cfg(test)]
+mod tests;
+
+pub use compatibility::{Incompatibility, Policy};
+pub use error::{PayloadError, SchemaError};
+pub use framing::{Frame, KEY_SCHEMA_ID_HEADER, SchemaId, VALUE_SCHEMA_ID_HEADER};
+pub use limits::{REFERENCES_MAX, SCHEMA_BYTES_MAX};
+pub use schema::Schema;
+pub use source::{Format, Reference};

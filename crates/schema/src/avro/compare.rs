@@ -1,0 +1,165 @@
+//! Whether one Avro schema reads the data of another ("Schema Resolution" in the specification).
+//!
+//! Logical types are ignored, as in Avro's Java library. Each pair of types is visited once, from a
+//! queue, so recursive and deeply chained schemas need no stack.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use indexmap::IndexMap;
+
+use super::types::{Field, Kind, Type, TypeId, Types, split_name};
+use crate::compatibility::{Incompatibility, REPORTED_MAX};
+use crate::error::join_path;
+use crate::json::Json;
+use crate::limits::{Budget, ELEMENTS_MAX};
+
+pub(crate) fn compare(reader: &Types, writer: &Types) -> Vec<Incompatibility> {
+    let mut check = Check {
+        reader,
+        writer,
+        queue: VecDeque::from([(reader.root, writer.root, String::new())]),
+        seen: BTreeSet::new(),
+        found: Vec::new(),
+        budget: Budget::SEARCH,
+    };
+    while check.found.len() < REPORTED_MAX
+        && let Some((reader, writer, path)) = check.queue.pop_front()
+    {
+        check.pair(reader, writer, &path);
+        if !check.budget.spend(1) || check.queue.len() > 4 * ELEMENTS_MAX {
+            return vec![Incompatibility::too_complex()];
+        }
+    }
+    check.found
+}
+
+struct Check<'a> {
+    reader: &'a Types,
+    writer: &'a Types,
+    queue: VecDeque<(TypeId, TypeId, String)>,
+    seen: BTreeSet<(TypeId, TypeId)>,
+    found: Vec<Incompatibility>,
+    budget: Budget,
+}
+
+impl Check<'_> {
+    fn pair(&mut self, reader_id: TypeId, writer_id: TypeId, path: &str) {
+        let (reader, writer) = (&self.reader[reader_id], &self.writer[writer_id]);
+        if reader.name.is_some() && !self.seen.insert((reader_id, writer_id)) {
+            return;
+        }
+        self.budget.spend(reader.aliases.len());
+        match (&reader.kind, &writer.kind) {
+            (_, Kind::Union(branches)) => {
+                self.queue
+                    .extend(branches.iter().map(|&id| (reader_id, id, path.to_owned())));
+            }
+            (Kind::Union(branches), _) => match self.branch(branches, writer) {
+                Some(branch) => self.pair(branch, writer_id, path),
+                None => {
+                    let reason = format!("the reader's union cannot read {}", writer.label());
+                    self.report("MISSING_UNION_BRANCH", path, reason);
+                }
+            },
+            _ if !resolves(reader, writer) => {
+                let same_kind = reader.kind.keyword() == writer.kind.keyword();
+                let rule = if same_kind {
+                    "NAME_MISMATCH"
+                } else {
+                    "TYPE_MISMATCH"
+                };
+                let (reader, writer) = (reader.label(), writer.label());
+                self.report(
+                    rule,
+                    path,
+                    format!("reader type {reader} cannot read {writer}"),
+                );
+            }
+            (Kind::Array(reader), Kind::Array(writer)) | (Kind::Map(reader), Kind::Map(writer)) => {
+                self.queue
+                    .push_back((*reader, *writer, join_path(path, "[]")));
+            }
+            (Kind::Fixed(reader), Kind::Fixed(writer)) if reader != writer => {
+                let reason = format!("the reader's size is {reader} and the writer's is {writer}");
+                self.report("FIXED_SIZE_MISMATCH", path, reason);
+            }
+            (Kind::Enum(known), Kind::Enum(written))
+                if reader
+                    .attributes
+                    .get("default")
+                    .and_then(Json::as_str)
+                    .is_none() =>
+            {
+                self.budget.spend(written.len());
+                let missing: Vec<_> = written.difference(known).map(String::as_str).collect();
+                if !missing.is_empty() {
+                    let missing = missing.join(", ");
+                    let reason = format!("the reader's enum has no default and lacks {missing}");
+                    self.report("MISSING_ENUM_SYMBOLS", path, reason);
+                }
+            }
+            (Kind::Record(reader), Kind::Record(writer)) => self.fields(reader, writer, path),
+            _ => {}
+        }
+    }
+
+    /// The branch that a reader selects: one of the same type if there is one, else the first match.
+    fn branch(&mut self, branches: &[TypeId], writer: &Type) -> Option<TypeId> {
+        let types = self.reader;
+        self.budget
+            .spend(branches.iter().map(|&id| 1 + types[id].aliases.len()).sum());
+        let matching = branches
+            .iter()
+            .copied()
+            .filter(|&id| resolves(&types[id], writer));
+        matching.min_by_key(|&id| types[id].label() != writer.label())
+    }
+
+    fn fields(
+        &mut self,
+        reader: &IndexMap<String, Field>,
+        writer: &IndexMap<String, Field>,
+        path: &str,
+    ) {
+        for (name, field) in reader {
+            self.budget.spend(1 + field.aliases.len());
+            let path = join_path(path, name);
+            match std::iter::once(name)
+                .chain(&field.aliases)
+                .find_map(|name| writer.get(name))
+            {
+                Some(written) => self.queue.push_back((field.type_id, written.type_id, path)),
+                None if field.attributes.contains_key("default") => {}
+                None => {
+                    let reason = "the reader's field has no default and the writer lacks it";
+                    self.report(
+                        "READER_FIELD_MISSING_DEFAULT_VALUE",
+                        &path,
+                        reason.to_owned(),
+                    );
+                }
+            }
+        }
+    }
+
+    fn report(&mut self, rule: &'static str, path: &str, reason: String) {
+        self.found
+            .push(Incompatibility::new(rule, reason).within(path));
+    }
+}
+
+/// Whether the kinds and names match, regardless of the contents.
+fn resolves(reader: &Type, writer: &Type) -> bool {
+    match (&writer.kind, &reader.kind) {
+        (Kind::Int, Kind::Long | Kind::Float | Kind::Double)
+        | (Kind::Long, Kind::Float | Kind::Double)
+        | (Kind::Float, Kind::Double)
+        | (Kind::String, Kind::Bytes)
+        | (Kind::Bytes, Kind::String) => true,
+        (written, read) => {
+            written.keyword() == read.keyword()
+                && (split_name(reader.label()).1 == split_name(writer.label()).1
+                    || reader.aliases.iter().any(|alias| alias == writer.label()))
+        }
+    }
+}

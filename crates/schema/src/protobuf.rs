@@ -1,0 +1,115 @@
+//! Protocol Buffers. protox parses, and prost-reflect resolves names and converts to and from JSON.
+
+mod compare;
+mod compile;
+mod guard;
+mod imports;
+mod literal;
+mod messages;
+mod print;
+mod to_json;
+mod validate;
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use prost::Message;
+use prost_reflect::{DynamicMessage, FileDescriptor};
+
+use self::compile::{Locations, compile};
+use self::messages::Messages;
+use self::print::{Style, print};
+use crate::compatibility::Incompatibility;
+use crate::error::{PayloadResult, SchemaError, mismatch};
+use crate::framing::Frame;
+use crate::json::check_depth;
+use crate::source::Reference;
+
+#[derive(Debug)]
+pub(crate) struct Protobuf {
+    file: FileDescriptor,
+    messages: Messages,
+}
+
+impl Protobuf {
+    /// Returns the canonical text and the schema. The schema is always compiled from that text, so a
+    /// descriptor and its `.proto` source give the same result.
+    pub(crate) fn parse(
+        text: &str,
+        references: &[Reference<'_>],
+    ) -> Result<(String, Self), SchemaError> {
+        let mut file = compile(text, references, Locations::Drop)
+            .or_else(|_| compile(text, references, Locations::Keep))?;
+        let mut canonical = print(&file, Style::Canonical)?;
+        if canonical != text {
+            file = compile(&canonical, references, Locations::Drop)?;
+            canonical = print(&file, Style::Canonical)?;
+        }
+        let messages = Messages::new(&file)?;
+        Ok((canonical, Self { file, messages }))
+    }
+
+    pub(crate) fn normalized(&self) -> Option<String> {
+        print(&self.file, Style::Normalized).ok()
+    }
+
+    pub(crate) fn without_extensions(&self) -> Option<String> {
+        print(&self.file, Style::WithoutExtensions).ok()
+    }
+
+    pub(crate) fn serialized(&self) -> String {
+        BASE64_STANDARD.encode(self.file.encode_to_vec())
+    }
+
+    pub(crate) fn compare(&self, writer: &Self) -> Vec<Incompatibility> {
+        compare::compare(&self.file, &writer.file)
+    }
+
+    pub(crate) fn message_name(&self, frame: &Frame<'_>) -> Option<String> {
+        let (message, _) = self.messages.select(frame).ok()?;
+        Some(message.descriptor.full_name().to_owned())
+    }
+
+    pub(crate) fn validate(&self, frame: &Frame<'_>) -> PayloadResult {
+        let (message, payload) = self.messages.select(frame)?;
+        validate::validate(&self.messages, message, payload)
+    }
+
+    pub(crate) fn decode(&self, frame: &Frame<'_>) -> PayloadResult<String> {
+        let (message, payload) = self.messages.select(frame)?;
+        validate::validate(&self.messages, message, payload)?;
+        let decoded = DynamicMessage::decode(message.descriptor.clone(), payload);
+        to_json::to_json(&decoded.map_err(mismatch)?)
+    }
+
+    pub(crate) fn encode(
+        &self,
+        json: &str,
+        name: Option<&str>,
+        out: &mut Vec<u8>,
+    ) -> PayloadResult {
+        let descriptor = match name {
+            None => self.file.messages().next(),
+            Some(name) => [name, &format!("{}.{name}", self.file.package_name())]
+                .into_iter()
+                .filter_map(|name| self.file.parent_pool().get_message_by_name(name))
+                .find(|message| message.parent_file() == self.file && !message.is_map_entry()),
+        };
+        let undefined = || {
+            mismatch(format!(
+                "the schema has no message {}",
+                name.unwrap_or("type")
+            ))
+        };
+        let descriptor = descriptor.ok_or_else(undefined)?;
+        messages::put_indexes(&descriptor, out);
+        check_depth(json.as_bytes()).map_err(mismatch)?;
+        let mut parser = serde_json::Deserializer::from_str(json);
+        let mut track = serde_path_to_error::Track::new();
+        let tracked = serde_path_to_error::Deserializer::new(&mut parser, &mut track);
+        let message = DynamicMessage::deserialize(descriptor, tracked).map_err(|error| {
+            mismatch(error).within(track.path().to_string().trim_matches(['.', '?']))
+        })?;
+        parser.end().map_err(mismatch)?;
+        message.encode(out).map_err(mismatch)
+    }
+}

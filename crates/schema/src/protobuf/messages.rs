@@ -1,0 +1,168 @@
+//! The messages of a Protobuf schema as a flat table, and the message indexes that select one.
+
+use std::collections::BTreeMap;
+
+use prost::encoding::WireType;
+use prost_reflect::{FieldDescriptor, FileDescriptor, Kind, MessageDescriptor};
+
+use crate::error::{PayloadResult, SchemaError, mismatch};
+use crate::framing::Frame;
+use crate::input::{Input, put_size, put_zigzag};
+use crate::limits::at_most;
+
+/// Validation tracks required fields in a bit set of this size, on the stack.
+pub(super) const REQUIRED_FIELDS_MAX: usize = 512;
+
+type MessageId = usize;
+
+#[derive(Debug)]
+pub(super) struct Messages {
+    pub(super) table: Vec<Message>,
+    top_level: Vec<MessageId>,
+}
+
+#[derive(Debug)]
+pub(super) struct Message {
+    pub(super) descriptor: MessageDescriptor,
+    /// Sorted by number.
+    pub(super) fields: Vec<Field>,
+    pub(super) required_count: usize,
+    is_map_entry: bool,
+    nested: Vec<MessageId>,
+}
+
+#[derive(Debug)]
+pub(super) struct Field {
+    pub(super) descriptor: FieldDescriptor,
+    number: usize,
+    pub(super) wire_type: WireType,
+    pub(super) content: Content,
+    /// Whether the field is a repeated number, which may be packed or not.
+    pub(super) packable: bool,
+    /// The field's position among the message's required fields.
+    pub(super) required: Option<usize>,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Content {
+    Opaque,
+    Text,
+    Message(MessageId),
+}
+
+impl Messages {
+    pub(super) fn new(file: &FileDescriptor) -> Result<Self, SchemaError> {
+        let all: Vec<_> = file.parent_pool().all_messages().collect();
+        let ids: BTreeMap<_, _> = all
+            .iter()
+            .map(MessageDescriptor::full_name)
+            .zip(0..)
+            .collect();
+        let id = |message: MessageDescriptor| ids[message.full_name()];
+        let table = all
+            .iter()
+            .map(|message| Message::new(message, &id))
+            .collect::<Result<_, _>>()?;
+        Ok(Self {
+            table,
+            top_level: file.messages().map(id).collect(),
+        })
+    }
+
+    /// Returns the frame's message and payload. The message indexes are zigzag varints: a count,
+    /// then a position for each level of nesting. A count of 0 selects the first message.
+    #[inline]
+    pub(super) fn select<'a>(&self, frame: &Frame<'a>) -> PayloadResult<(&Message, &'a [u8])> {
+        let mut input = Input(frame.header_rest.unwrap_or(frame.body));
+        let count = input.size()?;
+        let first = if count == 0 { 0 } else { input.size()? };
+        let mut message = self.child(&self.top_level, first)?;
+        for _ in 1..count {
+            message = self.child(&message.nested, input.size()?)?;
+        }
+        Ok((message, frame.header_rest.map_or(input.0, |_| frame.body)))
+    }
+
+    fn child(&self, scope: &[MessageId], index: usize) -> PayloadResult<&Message> {
+        let declared = |&id: &MessageId| Some(&self.table[id]).filter(|each| !each.is_map_entry);
+        // A client that derives indexes from `.proto` text does not count map entries.
+        let found = scope
+            .get(index)
+            .and_then(declared)
+            .or_else(|| scope.iter().filter_map(declared).nth(index));
+        found.ok_or_else(|| mismatch(format!("the schema has no message at index {index}")))
+    }
+}
+
+impl Message {
+    fn new(
+        message: &MessageDescriptor,
+        id: &dyn Fn(MessageDescriptor) -> MessageId,
+    ) -> Result<Self, SchemaError> {
+        let mut required = 0;
+        let mut fields = Vec::new();
+        for field in message.fields() {
+            let kind = field.kind();
+            fields.push(Field {
+                number: field.number() as usize,
+                wire_type: if field.is_group() {
+                    WireType::StartGroup
+                } else {
+                    kind.wire_type()
+                },
+                packable: field.is_list() && kind.wire_type() != WireType::LengthDelimited,
+                content: match kind {
+                    Kind::String => Content::Text,
+                    Kind::Message(message) => Content::Message(id(message)),
+                    _ => Content::Opaque,
+                },
+                required: field.is_required().then_some(required),
+                descriptor: field.clone(),
+            });
+            required += usize::from(field.is_required());
+        }
+        at_most(
+            required,
+            REQUIRED_FIELDS_MAX,
+            "required fields in a message",
+        )?;
+        fields.sort_by_key(|field| field.number);
+        Ok(Self {
+            descriptor: message.clone(),
+            fields,
+            required_count: required,
+            is_map_entry: message.is_map_entry(),
+            nested: message.child_messages().map(id).collect(),
+        })
+    }
+
+    #[inline]
+    pub(super) fn field(&self, number: usize) -> Option<&Field> {
+        // Most messages number their fields consecutively from 1.
+        let direct = self
+            .fields
+            .get(number.wrapping_sub(1))
+            .filter(|field| field.number == number);
+        direct.or_else(|| {
+            let index = self
+                .fields
+                .binary_search_by_key(&number, |field| field.number)
+                .ok()?;
+            self.fields.get(index)
+        })
+    }
+}
+
+/// Writes the message indexes that [`Messages::select`] reads.
+pub(super) fn put_indexes(message: &MessageDescriptor, out: &mut Vec<u8>) {
+    // A descriptor path alternates between field numbers and positions.
+    match message.path() {
+        [_, 0] => put_size(0, out),
+        path => {
+            put_size(path.len() / 2, out);
+            for &index in path.iter().skip(1).step_by(2) {
+                put_zigzag(index.into(), out);
+            }
+        }
+    }
+}

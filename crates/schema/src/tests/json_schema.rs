@@ -1,0 +1,108 @@
+//! JSON Schema.
+
+use serde_json::json;
+
+use super::*;
+
+fn schema(text: &str) -> Schema {
+    parse(Format::Json, text, &[])
+}
+
+#[test]
+fn verdicts() {
+    check_verdicts(
+        Format::Json,
+        r#"{"properties":{"f":{%}}}"#,
+        include_str!("../../testdata/json-verdicts.txt"),
+    );
+}
+
+#[test]
+fn the_lenient_policy_ignores_only_content_models() {
+    let old = schema(r#"{"properties":{"a":{"type":"null"}}}"#);
+    let new = r#"{"properties":{"b":{"type":"string"}},"additionalProperties":false}"#;
+    assert_eq!(verdict(&schema(new), &old, Policy::Lenient), "ok");
+    assert_eq!(
+        verdict(&schema(&new.replace('b', "a")), &old, Policy::Lenient),
+        "TYPE_NARROWED a"
+    );
+}
+
+#[test]
+fn only_normalization_reorders_members() {
+    let schema = schema(r#"{ "type": "number", "maximum": 1.50 }"#);
+    assert_eq!(schema.canonical(), r#"{"type":"number","maximum":1.50}"#);
+    assert_eq!(schema.normalized(), r#"{"maximum":1.50,"type":"number"}"#);
+}
+
+/// No fetching: <https://github.com/Apicurio/apicurio-registry/pull/9271>.
+#[test]
+fn references_resolve_only_to_registered_schemas() {
+    for name in ["a.json", "../types/a.json", "https://example.com/a.json"] {
+        for mut root in [json!({}), json!({"$id": "http://example.org/x/root"})] {
+            root["items"] = json!({"$ref": name});
+            let text = root.to_string();
+            let with = |b| {
+                parse(
+                    Format::Json,
+                    &text,
+                    &[("b", b), (name, r##"{"$ref":"b#/x"}"##)],
+                )
+            };
+            let (old, new) = (with(r#"{"x":{}}"#), with(r#"{"x":{"type":"null"}}"#));
+            assert_error(validate(&new, b"[null,1]"), "[1]: ");
+            assert_eq!(verdict(&new, &old, Policy::Strict), "TYPE_NARROWED []");
+            assert_error(try_parse(Format::Json, &text, &[]), "not fetched");
+        }
+    }
+}
+
+#[test]
+fn invalid_schemas_are_explained() {
+    for (text, expected) in [
+        (json!(1), "object or a boolean"),
+        (json!({"items": {"type": "text"}}), "#/items"),
+        (json!({"pattern": "("}), "regex"),
+        (json!({"$ref": "#/missing"}), "/missing"),
+        (json!({"$ref": "#"}), "refers to itself"),
+        (
+            (0..16).fold(json!({}), |inner, _| json!({"not": inner})),
+            "16 chained",
+        ),
+        (json!({"anyOf": vec![true; 2048]}), "2048 subschemas"),
+        (json!({"pattern": "a".repeat(2049)}), "2048 bytes"),
+    ] {
+        assert_error(try_parse(Format::Json, &text.to_string(), &[]), expected);
+    }
+}
+
+#[test]
+fn a_backtracking_pattern_can_be_registered_but_validates_nothing() {
+    for text in [
+        r#"{"pattern":"(?<!a)b"}"#,
+        r#"{"patternProperties":{"a(?!b)":{"type":"null"}}}"#,
+    ] {
+        assert_error(validate(&schema(text), b"1"), "needs backtracking");
+    }
+}
+
+#[test]
+fn invalid_payloads_are_rejected_with_their_path() {
+    let trip = schema(include_str!("../../testdata/trip.json"));
+    let value = r#"{"legs":[{"origin":"EWR"}],"id":18446744073709551615}"#;
+    assert_eq!(round_trip(&trip, value), value);
+    for (payload, expected) in [
+        (
+            value.replace("EWR", "secret"),
+            "legs[0].origin: the value does not match",
+        ),
+        (
+            value.replace("origin", "other"),
+            "legs[0].origin: the required",
+        ),
+        (value.replace(']', ""), "invalid JSON"),
+        ("[".repeat(65) + &"]".repeat(65), "64 levels"),
+    ] {
+        assert_error(validate(&trip, payload.as_bytes()), expected);
+    }
+}

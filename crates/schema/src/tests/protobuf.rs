@@ -1,0 +1,145 @@
+//! Protobuf. `tests/schemas` also compares descriptors and payloads with Google's library.
+
+use super::*;
+
+const TRIP: &str = include_str!("../../testdata/trip.proto");
+const LEGACY: &str = include_str!("../../testdata/legacy.proto");
+
+fn proto(text: &str) -> Schema {
+    parse(Format::Protobuf, text, &[])
+}
+
+#[test]
+fn verdicts() {
+    check_verdicts(
+        Format::Protobuf,
+        "message M { % }",
+        include_str!("../../testdata/protobuf-verdicts.txt"),
+    );
+    assert_eq!(
+        verdict(&proto("package a;"), &proto("package b;"), Policy::Strict),
+        "PACKAGE_CHANGED"
+    );
+}
+
+/// Maps and proto3 `optional`: <https://github.com/Aiven-Open/karapace/issues/1319> and 913.
+#[test]
+fn a_descriptor_prints_as_its_source() {
+    for text in [TRIP, LEGACY] {
+        let schema = proto(&text.replace(".air.", "").replace(";\n", "; // {\n"));
+        assert_eq!(schema.canonical(), text);
+        assert_eq!(
+            proto(&schema.formatted("serialized").unwrap()).canonical(),
+            text
+        );
+    }
+    let plain = proto(LEGACY).formatted("ignore_extensions").unwrap();
+    assert!(
+        !plain.contains("exten") && !plain.contains("message_meta"),
+        "{plain}"
+    );
+}
+
+#[test]
+fn an_explicit_map_entry_becomes_a_map() {
+    let entry = "message AEntry { option map_entry = true; string key = 1; bool value = 2; }";
+    let schema = proto(&format!(
+        "syntax = 'proto3'; message M {{ repeated AEntry a = 1; {entry} }}"
+    ));
+    assert!(
+        schema
+            .canonical()
+            .ends_with("{\n  map<string, bool> a = 1;\n}\n")
+    );
+}
+
+#[test]
+fn changes_in_imported_messages_count() {
+    let with = |import| {
+        parse(
+            Format::Protobuf,
+            "import 'a'; message M { optional A a = 1; }",
+            &[("a", import)],
+        )
+    };
+    let old = with("message A { optional bool x = 1; } message Unused {}");
+    let new = with("message A { optional float x = 1; }");
+    assert_eq!(
+        verdict(&new, &old, Policy::Strict),
+        "FIELD_SCALAR_KIND_CHANGED A.x"
+    );
+}
+
+#[test]
+fn invalid_schemas_are_explained() {
+    for (text, expected) in [
+        ("message M {\n  optional X x = 1;\n}", "2:12"),
+        ("message M {", "end of file"),
+        ("import 'Cargo.toml';", "no reference has this name"),
+        ("import 'loop';", "cycle"),
+        ("////", "neither a .proto file nor"),
+        ("", "empty"),
+        (&"message M {".repeat(33), "32 levels"),
+        (&format!("message {} {{}}", "M".repeat(513)), "512 bytes"),
+    ] {
+        assert_error(
+            try_parse(Format::Protobuf, text, &[("loop", "import 'loop';")]),
+            expected,
+        );
+    }
+}
+
+#[test]
+fn json_round_trips_exactly() {
+    let value = concat!(
+        r#"{"id":9007199254740993,"cabin":"ECONOMY","legs":[{"origin":"EWR","delays":[-1,2]}],"#,
+        r#""weights":{"a":0.5},"code":"AP8=","start":"2013-01-01T05:00:00Z"}"#
+    );
+    let schema = proto(TRIP);
+    assert_eq!(round_trip(&schema, value), value);
+    assert_error(
+        schema.encode(1, &value.replace("-1", "true"), None),
+        "legs[0].delays[0]: ",
+    );
+}
+
+#[test]
+fn message_indexes_count_map_entries_and_survive_normalization() {
+    for schema in [proto(TRIP), proto(&proto(TRIP).normalized())] {
+        let record = schema.encode(1, r#"{"row":7}"#, Some("Trip.Seat")).unwrap();
+        assert_eq!(record[5..8], [4, 0, 4]);
+        let frame = Frame::parse(&record[8..], Some(&record[..8])).unwrap();
+        assert_eq!(schema.record_name(&frame).unwrap(), "air.Trip.Seat");
+        assert_eq!(schema.decode(&frame).unwrap(), r#"{"row":7}"#);
+    }
+}
+
+#[test]
+fn damaged_payloads_are_rejected_with_their_path() {
+    let (trip, order) = (proto(TRIP), proto(LEGACY));
+    assert_eq!(
+        validate(&trip, b"\0\x78\x01\x22\x02\x10\x01"),
+        Ok(()),
+        "unknown and unpacked fields"
+    );
+    assert_error(
+        validate(&trip, b"\0\x22\0\x22\x03\x0a\x01\xff"),
+        "legs[1].origin: the string",
+    );
+    assert_error(validate(&trip, b"\0\x0a\0"), "id: expected int64");
+    assert_error(
+        validate(&trip, b"\0\x22\x03\x12\x01\x80"),
+        "legs[0].delays: the payload is truncated",
+    );
+    assert_error(validate(&trip, b"\x02\x02"), "no message at index 1");
+    assert_error(validate(&trip, b"\0\0"), "tag is invalid");
+    assert_error(
+        validate(&trip, &[vec![0], vec![0x7b; 64]].concat()),
+        "too deeply",
+    );
+    assert_eq!(validate(&order, b"\0\x08\x01\x2b\x32\0\x2c"), Ok(()));
+    assert_error(
+        validate(&order, b"\0\x08\x01\x2b\x2c"),
+        "line[0].item: the required",
+    );
+}
