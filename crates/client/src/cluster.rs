@@ -21,7 +21,7 @@ use ottla_types::BrokerId;
 use crate::{
     backoff::Backoff,
     config::ClientConfig,
-    connection::{Connection, ConnectionConfig},
+    connection::Connection,
     error::RequestError,
     metadata::{Metadata, Node, TopicPartition},
 };
@@ -211,14 +211,8 @@ impl Cluster {
                 return Err(RequestError::NotSentInTime);
             }
         }
-        let config = ConnectionConfig {
-            client_id: self.inner.config.client_id.clone(),
-            security: self.inner.config.security.clone(),
-            connect_timeout: self.inner.config.connect_timeout,
-            response_bytes_max: self.inner.config.response_bytes_max,
-        };
         let (tasks, shutdown) = (&self.inner.tasks, &self.inner.shutdown);
-        match Connection::open(address, &config, deadline, tasks, shutdown).await {
+        match Connection::open(address, self.config(), deadline, tasks, shutdown).await {
             Ok(connection) => {
                 state.backoff.reset();
                 // Back off after a success too, in case the broker closes each connection

@@ -1,8 +1,11 @@
 //! Configuration shared by all clients.
 
-use std::time::Duration;
+use std::{os::unix::net::UnixStream, time::Duration};
+
+use tokio::sync::mpsc;
 
 use ottla_security::ClientSecurity;
+use ottla_wire::forwarding::Identity;
 
 /// Connection, timeout and retry settings for the producer, consumer and admin client.
 #[derive(Clone, Debug)]
@@ -32,6 +35,20 @@ pub struct ClientConfig {
     pub stall_probe_after: Duration,
     /// Largest response that is accepted.
     pub response_bytes_max: usize,
+    /// For clients inside an Ottla node: the identity that each connection declares. Connecting
+    /// fails unless the broker acknowledges it.
+    pub acting_as: Option<Identity>,
+    /// For clients inside an Ottla node: the broker in the same process.
+    pub local_broker: Option<LocalBroker>,
+}
+
+/// A broker that is reached through a socket pair, without TLS or a login.
+#[derive(Clone, Debug)]
+pub struct LocalBroker {
+    /// The `host:port` that the broker advertises.
+    pub address: String,
+    /// Receives the broker's end of each connection, in non-blocking mode.
+    pub sockets: mpsc::Sender<UnixStream>,
 }
 
 impl ClientConfig {
@@ -49,6 +66,8 @@ impl ClientConfig {
             metadata_hedge_after: Duration::from_millis(250),
             stall_probe_after: Duration::from_millis(500),
             response_bytes_max: 128 << 20,
+            acting_as: None,
+            local_broker: None,
         }
     }
 

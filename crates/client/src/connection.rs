@@ -11,7 +11,7 @@ mod io;
 mod sasl;
 mod versions;
 
-use std::{collections::VecDeque, sync::Arc, time::Duration};
+use std::{collections::VecDeque, sync::Arc};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -24,21 +24,12 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use ottla_security::ClientSecurity;
 use ottla_wire::{Request, RequestFrame, encode_request, negotiate};
 
-use crate::error::RequestError;
+use crate::{config::ClientConfig, error::RequestError};
 
 pub(crate) use versions::{ServedVersions, api_versions_request};
 
 /// Capacity of the queue of unwritten requests. Callers keep far fewer in flight.
 const OUTGOING_MAX: usize = 1024;
-
-/// The client settings that a connection uses.
-#[derive(Clone, Debug)]
-pub(crate) struct ConnectionConfig {
-    pub(crate) client_id: String,
-    pub(crate) security: ClientSecurity,
-    pub(crate) connect_timeout: Duration,
-    pub(crate) response_bytes_max: usize,
-}
 
 /// A handle to an open connection; cheap to clone.
 #[derive(Clone)]
@@ -87,7 +78,7 @@ impl Connection {
     /// Connects, logs in and negotiates API versions before `deadline`.
     pub(crate) async fn open(
         address: &str,
-        config: &ConnectionConfig,
+        config: &ClientConfig,
         deadline: Instant,
         tasks: &TaskTracker,
         shutdown: &CancellationToken,
@@ -98,8 +89,19 @@ impl Connection {
             reason,
         };
         let timed_out = |_| fail("timed out".to_owned());
-        let connecting = timeout_at(deadline, io::connect(address, &config.security));
-        let (reading, mut writing) = connecting.await.map_err(timed_out)??;
+        let ((reading, mut writing), security) = match &config.local_broker {
+            Some(local) if local.address == address => {
+                let halves = io::connect_local(local).map_err(|error| fail(error.to_string()))?;
+                (halves, ClientSecurity::default())
+            }
+            Some(_) | None => {
+                let connecting = timeout_at(deadline, io::connect(address, &config.security));
+                (
+                    connecting.await.map_err(timed_out)??,
+                    config.security.clone(),
+                )
+            }
+        };
         let (outgoing, to_write) = mpsc::channel(OUTGOING_MAX);
         let shared = Arc::new(Shared {
             address: address.to_owned(),
@@ -125,12 +127,8 @@ impl Connection {
             RequestError::Authentication { .. } => error,
             other => fail(other.to_string()),
         };
-        let login = timeout_at(
-            deadline,
-            sasl::log_in(&mut writing, &shared, &config.security),
-        );
+        let login = timeout_at(deadline, sasl::log_in(&mut writing, &shared, &security));
         let renew_at = login.await.map_err(timed_out)?.map_err(not_sent)?;
-        let security = config.security.clone();
         tasks.spawn(io::write(
             writing,
             to_write,
@@ -142,7 +140,7 @@ impl Connection {
             shared,
             versions: Arc::default(),
         };
-        let versions = versions::query(&connection, deadline).await;
+        let versions = versions::query(&connection, config.acting_as.as_ref(), deadline).await;
         connection.versions = Arc::new(versions.map_err(not_sent)?);
         abort.disarm();
         Ok(connection)

@@ -46,7 +46,7 @@ pub use admin::{
     TransactionDescription, TransactionListing, UpgradeType,
 };
 pub use cluster::TopicError;
-pub use config::ClientConfig;
+pub use config::{ClientConfig, LocalBroker};
 pub use consumer::{
     Assignor, Consumer, ConsumerConfig, ConsumerError, ConsumerRecord, OffsetReset, Polled,
     RebalanceEvent,
@@ -60,7 +60,7 @@ pub use ottla_access::{Acl, Operation, PatternType, Permission, ResourceType};
 pub use ottla_records::Codec;
 pub use ottla_security::{ClientSecurity, Properties};
 pub use ottla_types::{BrokerId, ScramMechanism, TopicId};
-pub use ottla_wire::{ErrorCode, strays::StrayPartition};
+pub use ottla_wire::{ErrorCode, forwarding::Identity, strays::StrayPartition};
 pub use producer::{
     Acks, ConfigError, Delivery, DeliveryError, Producer, ProducerConfig, ProducerRecord,
     RecordMetadata, SendError, TransactionCause, TransactionConfig, TransactionError,

@@ -5,7 +5,7 @@
 
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
-use ottla_access::{Operation, Resource, ResourceType, Subject};
+use ottla_access::{Authorizer, Operation, Resource, ResourceType, Subject};
 use ottla_metadata::{Image, TopicImage};
 use ottla_wire::{ErrorCode, TopicKey};
 
@@ -23,7 +23,7 @@ impl RequestContext {
         operation: Operation,
         resource: Resource<'_>,
     ) -> Result<(), ErrorCode> {
-        let Some(authorizer) = &self.config().server.authorizer else {
+        let Some(authorizer) = self.authorizer() else {
             return Ok(());
         };
         let image = self.image();
@@ -40,26 +40,18 @@ impl RequestContext {
 
     /// Returns whether an operation is allowed. For filters and alternatives, so nothing is logged.
     pub(crate) fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
-        self.config()
-            .server
-            .authorizer
-            .as_ref()
-            .is_none_or(|authorizer| {
-                authorizer
-                    .authorize(&self.image().acls, self.subject(), operation, resource)
-                    .is_allowed()
-            })
+        self.authorizer().is_none_or(|authorizer| {
+            authorizer
+                .authorize(&self.image().acls, self.subject(), operation, resource)
+                .is_allowed()
+        })
     }
 
     /// Returns whether an operation is allowed on at least one resource of a type.
     pub(crate) fn allows_any(&self, operation: Operation, kind: ResourceType) -> bool {
-        self.config()
-            .server
-            .authorizer
-            .as_ref()
-            .is_none_or(|authorizer| {
-                authorizer.allows_any(&self.image().acls, self.subject(), operation, kind)
-            })
+        self.authorizer().is_none_or(|authorizer| {
+            authorizer.allows_any(&self.image().acls, self.subject(), operation, kind)
+        })
     }
 
     /// Applies the route's `each` rule to one item of the request. A resource type that the rule
@@ -126,6 +118,14 @@ impl RequestContext {
         let supported = resource.kind.operations().iter();
         let allowed = supported.filter(|operation| self.allows(**operation, resource));
         allowed.fold(0, |bits, operation| bits | (1 << operation.code()))
+    }
+
+    fn authorizer(&self) -> Option<&Authorizer> {
+        self.config()
+            .server
+            .authorizer
+            .as_ref()
+            .filter(|_| !self.peer.is_node)
     }
 
     fn item_operation(&self, resource: Resource<'_>) -> Option<Operation> {

@@ -73,6 +73,7 @@ impl AuditLog {
             resource = Resource { name, ..resource }.to_string(),
             decision = truncate(&decision.to_string(), DESCRIPTION_BYTES_MAX),
             suppressed,
+            forwarded_by = peer.forwarder(),
             "access denied"
         );
     }
@@ -160,6 +161,7 @@ impl Drop for AuditedChange {
             change = truncate(&self.change, DESCRIPTION_BYTES_MAX),
             result,
             suppressed,
+            forwarded_by = self.peer.forwarder(),
             "administrative change"
         );
     }

@@ -1,5 +1,7 @@
 //! Starts and stops the gateway, and accepts connections on its listeners.
 
+mod local;
+
 use std::{
     net::SocketAddr,
     sync::{Arc, atomic::Ordering::Relaxed},
@@ -297,11 +299,11 @@ impl Acceptor {
             .shutdown
             .run_until_cancelled(self.route(stream, address, rate));
         let closed = match routed.await {
-            Some(Ok(Some((stream, principal)))) => Some(
-                self.connection(stream, self.peer(address, principal))
-                    .run()
-                    .await,
-            ),
+            Some(Ok(Some((stream, principal)))) => {
+                let peer = self.peer(address, principal);
+                let served = connection(&self.shared, stream, peer, &self.security, &self.shutdown);
+                Some(served.run().await)
+            }
             Some(Err(closed)) => Some(closed),
             Some(Ok(None)) | None => None,
         };
@@ -415,19 +417,27 @@ impl Acceptor {
             principal,
             listener: self.listener.clone(),
             address: address.ip().to_canonical(),
+            is_node: false,
+            forwarded_by: None,
         }
     }
+}
 
-    fn connection(&self, stream: Stream, peer: Peer) -> Connection<Handlers> {
-        Connection::new(
-            stream,
-            Handlers::new(Arc::clone(&self.shared), peer, &self.security),
-            settings(&self.shared.config),
-            Arc::clone(&self.shared.metrics),
-            self.shared.budget.clone(),
-            self.shutdown.clone(),
-        )
-    }
+fn connection(
+    shared: &Arc<Shared>,
+    stream: Stream,
+    peer: Peer,
+    security: &ListenerSecurity,
+    shutdown: &CancellationToken,
+) -> Connection<Handlers> {
+    Connection::new(
+        stream,
+        Handlers::new(Arc::clone(shared), peer, security),
+        settings(&shared.config),
+        Arc::clone(&shared.metrics),
+        shared.budget.clone(),
+        shutdown.clone(),
+    )
 }
 
 fn set_tcp_options(stream: &TcpStream) -> std::io::Result<()> {

@@ -17,6 +17,7 @@ use ottla_wire::{Api, HeaderError, HeaderSummary, Versions, decoded_bytes_of_fra
 use crate::{
     connection::{Call, Response, Service},
     context::{ItemRule, RequestContext, Shared},
+    forwarding,
     login::LoginGate,
     metrics::CountErrors,
     outbox::File,
@@ -184,7 +185,7 @@ impl Handlers {
     /// Returns the quotas of a request. None apply before a SASL login, so that a stranger cannot
     /// use up the quota of a client id.
     fn throttle_for(&mut self, client_id: &str) -> Option<Arc<Throttle>> {
-        if self.login_bytes_max().is_some() {
+        if self.peer.is_node || self.login_bytes_max().is_some() {
             return None;
         }
         let (image, user) = (self.shared.broker.image(), self.peer.principal.name());
@@ -223,7 +224,10 @@ impl Service for Handlers {
     }
 
     fn on_admitted(&mut self) {
-        if let Some(peer) = self.login.as_mut().and_then(LoginGate::on_admitted) {
+        // Re-authentication must not replace a forwarded identity with the node's own.
+        if let Some(peer) = self.login.as_mut().and_then(LoginGate::on_admitted)
+            && self.peer.forwarded_by.is_none()
+        {
             self.peer = peer;
         }
     }
@@ -275,6 +279,11 @@ impl Service for Handlers {
             && let Some(call) = login.intercept(&cx, &mut frame)
         {
             return call;
+        }
+        match forwarding::check(&cx, &frame, self.login_bytes_max().is_none()) {
+            Ok(None) => {}
+            Ok(Some(peer)) => self.peer = peer,
+            Err(reason) => return self.reject(Some(&summary()), &reason),
         }
         timed_call(throttle, || {
             (route.admit)(cx, frame).unwrap_or_else(|error| {

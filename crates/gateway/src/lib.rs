@@ -21,6 +21,7 @@ mod context;
 mod endpoints;
 mod error_code;
 mod fetch_session;
+mod forwarding;
 mod gateway;
 mod handlers;
 mod initial_users;

@@ -1,6 +1,6 @@
 //! The identity of a connected client.
 
-use std::net::IpAddr;
+use std::{net::IpAddr, sync::Arc};
 
 use ottla_security::Principal;
 
@@ -14,4 +14,16 @@ pub(crate) struct Peer {
     pub(crate) address: IpAddr,
     /// The identity from the client certificate or the SASL login; otherwise anonymous.
     pub(crate) principal: Principal,
+    /// Whether this is a node's internal client, to which no ACLs or quotas apply.
+    pub(crate) is_node: bool,
+    /// The node that opened the connection, if it has declared this identity.
+    pub(crate) forwarded_by: Option<Arc<Peer>>,
+}
+
+impl Peer {
+    /// Describes the forwarding node for the audit log, as `principal@address`.
+    pub(crate) fn forwarder(&self) -> Option<String> {
+        let node = self.forwarded_by.as_ref()?;
+        Some(format!("{:.256}@{}", node.principal.as_str(), node.address))
+    }
 }

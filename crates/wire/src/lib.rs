@@ -16,6 +16,7 @@ mod client;
 mod codec;
 mod error_code;
 mod fetch;
+pub mod forwarding;
 mod frame;
 mod header;
 mod produce;

@@ -5,7 +5,7 @@ use std::{io::IoSlice, sync::Arc};
 use bytes::{Buf, Bytes, BytesMut};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
-    net::TcpStream,
+    net::{TcpStream, UnixStream},
     sync::mpsc,
     time::Instant,
 };
@@ -14,7 +14,7 @@ use ottla_security::{ClientSecurity, Stream};
 use ottla_wire::{Frame, next_frame, take_correlation_id};
 
 use super::{Outgoing, Shared, sasl};
-use crate::error::RequestError;
+use crate::{config::LocalBroker, error::RequestError};
 
 /// Maximum number of queued requests that are written together.
 const ROUND_MAX: usize = 32;
@@ -54,6 +54,15 @@ pub(super) async fn connect(
             })
         }
     }
+}
+
+/// Opens a connection to the broker in this process.
+pub(super) fn connect_local(broker: &LocalBroker) -> std::io::Result<(Reader, Writer)> {
+    let (ours, theirs) = UnixStream::pair()?;
+    let queued = broker.sockets.try_send(theirs.into_std()?);
+    queued.map_err(|_| std::io::ErrorKind::ConnectionRefused)?;
+    let (reader, writer) = ours.into_split();
+    Ok((Box::new(reader), Box::new(writer)))
 }
 
 /// Writes queued requests until the connection closes. From `renew_at` on, logs in again first.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use ottla_wire::{
     ErrorCode, Request, StrBytes, Versions,
+    forwarding::Identity,
     messages::{ApiKey, ApiVersionsRequest, ApiVersionsResponse},
     supported_versions,
 };
@@ -41,13 +42,22 @@ impl ServedVersions {
 /// support it (KIP-511).
 pub(super) async fn query(
     connection: &Connection,
+    identity: Option<&Identity>,
     deadline: Instant,
 ) -> Result<ServedVersions, RequestError> {
     let highest = supported_versions::<ApiVersionsRequest>().max;
     let mut version = highest;
     loop {
-        let response = call(connection, version, deadline).await?;
+        let response = call(connection, identity, version, deadline).await?;
         match code(response.error_code) {
+            ErrorCode::None
+                if Identity::from_fields(&response.unknown_tagged_fields).as_ref() != identity =>
+            {
+                return Err(RequestError::Authentication {
+                    address: connection.address().to_owned(),
+                    reason: "the broker did not acknowledge the forwarded identity".to_owned(),
+                });
+            }
             ErrorCode::None => return Ok(ServedVersions::from_response(&response)),
             ErrorCode::UnsupportedVersion if version > 0 => {
                 let served = ServedVersions::from_response(&response).get(ApiVersionsRequest::KEY);
@@ -76,10 +86,12 @@ pub(crate) fn api_versions_request(version: i16) -> ApiVersionsRequest {
 
 async fn call(
     connection: &Connection,
+    identity: Option<&Identity>,
     version: i16,
     deadline: Instant,
 ) -> Result<ApiVersionsResponse, RequestError> {
-    let request = api_versions_request(version);
+    let mut request = api_versions_request(version);
+    request.unknown_tagged_fields = identity.map(Identity::to_fields).unwrap_or_default();
     let frame = ottla_wire::encode_request(version, connection.client_id(), &request)?;
     let bytes = connection.start(frame, true, deadline)?.wait().await?;
     // An UNSUPPORTED_VERSION response is always encoded as v0. The error code comes first in every

@@ -2,6 +2,7 @@
 
 use ottla_wire::{
     Api, ErrorCode, StrBytes, encode_response,
+    forwarding::Identity,
     messages::{
         ApiVersionsRequest, ApiVersionsResponse,
         api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey},
@@ -56,7 +57,14 @@ pub(super) async fn handle(
             .with_min_version_level(*level)
             .with_max_version_level(*level)
     });
+    // A declared identity gets here only if `forwarding::check` has accepted it.
+    let identity = Identity::from_fields(&request.unknown_tagged_fields);
     response
+        .with_unknown_tagged_fields(
+            identity
+                .map(|identity| identity.to_fields())
+                .unwrap_or_default(),
+        )
         .with_supported_features(supported.collect())
         .with_finalized_features_epoch(i64::try_from(image.index).unwrap_or(i64::MAX))
         .with_finalized_features(finalized.collect())

@@ -1,0 +1,67 @@
+//! Lets another node's connection act as a console user, or with a node's authority (ADR 30).
+//!
+//! # Invariants
+//! * Only a peer that could replicate may declare an identity: it is logged in on the inter-broker
+//!   listener and has CLUSTER_ACTION. The permission is checked again for every request.
+//! * A connection declares its identity at most once. A refusal closes the connection.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use ottla_access::{Operation, Resource};
+use ottla_security::Principal;
+use ottla_wire::{Api, decode_request, forwarding::Identity, messages::ApiVersionsRequest};
+
+use crate::{context::RequestContext, peer::Peer};
+
+/// Checks a request against the rules above. Returns the connection's new peer if the request
+/// declares an identity, or the reason to close the connection.
+pub(crate) fn check(
+    cx: &RequestContext,
+    body: &[u8],
+    logged_in: bool,
+) -> Result<Option<Arc<Peer>>, &'static str> {
+    if let Some(node) = &cx.peer.forwarded_by {
+        authorize(&RequestContext {
+            peer: Arc::clone(node),
+            ..cx.clone()
+        })?;
+    }
+    if cx.header.api != Api::ApiVersions {
+        return Ok(None);
+    }
+    let fields =
+        match decode_request::<ApiVersionsRequest>(cx.version(), Bytes::copy_from_slice(body)) {
+            Ok(request) if Identity::is_declared(&request.unknown_tagged_fields) => {
+                request.unknown_tagged_fields
+            }
+            Ok(_) | Err(_) => return Ok(None),
+        };
+    if !logged_in || cx.peer.forwarded_by.is_some() {
+        return Err("an identity can be forwarded only once, after the login");
+    }
+    authorize(cx)?;
+    let (principal, address, is_node) = match Identity::from_fields(&fields) {
+        Some(Identity::Node) => (cx.peer.principal.clone(), cx.peer.address, true),
+        Some(Identity::User { name, address }) => {
+            (Principal::user(&name), address.to_canonical(), false)
+        }
+        None => return Err("the forwarded identity is malformed"),
+    };
+    Ok(Some(Arc::new(Peer {
+        listener: cx.peer.listener.clone(),
+        forwarded_by: Some(Arc::clone(&cx.peer)),
+        address,
+        principal,
+        is_node,
+    })))
+}
+
+fn authorize(cx: &RequestContext) -> Result<(), &'static str> {
+    if cx.config().server.listeners.inter_broker.as_ref() != Some(&cx.peer.listener) {
+        return Err("an identity can be forwarded only on the inter-broker listener");
+    }
+    cx.authorize(Operation::ClusterAction, Resource::CLUSTER)
+        .map_err(|_| "forwarding an identity requires CLUSTER_ACTION")
+}

@@ -1,0 +1,53 @@
+//! Serves the node's own clients over socket pairs (ADR 30).
+
+use std::{
+    net::Ipv4Addr,
+    os::{fd::OwnedFd, unix::net::UnixStream},
+    sync::Arc,
+};
+
+use tokio::{net::TcpStream, sync::mpsc};
+
+use ottla_security::{ListenerSecurity, Principal, Stream};
+
+use super::{Gateway, connection};
+use crate::peer::Peer;
+
+impl Gateway {
+    /// Serves non-blocking sockets from this process once the broker is live. They need no login,
+    /// have the node's authority, and get the broker addresses of the inter-broker listener.
+    pub fn serve_local(&self, mut sockets: mpsc::Receiver<UnixStream>) {
+        let (shared, shutdown) = (Arc::clone(&self.shared), self.shutdown.clone());
+        let peer = Peer {
+            listener: shared
+                .config
+                .server
+                .listeners
+                .inter_broker
+                .clone()
+                .unwrap_or_default(),
+            address: Ipv4Addr::LOCALHOST.into(),
+            principal: Principal::user("ottla-node"),
+            is_node: true,
+            forwarded_by: None,
+        };
+        let security = ListenerSecurity::plaintext(&peer.listener);
+        let serving = async move {
+            shared.broker.wait_live().await;
+            while let Some(socket) = sockets.recv().await {
+                // A connection uses only system calls that work on every stream socket.
+                match TcpStream::from_std(OwnedFd::from(socket).into()).map(Stream::Plain) {
+                    Ok(stream) => {
+                        let served =
+                            connection(&shared, stream, peer.clone(), &security, &shutdown);
+                        shared.tasks.spawn(served.run());
+                    }
+                    Err(error) => tracing::warn!(%error, "accept local connection"),
+                }
+            }
+        };
+        self.shared
+            .tasks
+            .spawn(self.shutdown.clone().run_until_cancelled_owned(serving));
+    }
+}
