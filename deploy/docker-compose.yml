@@ -1,6 +1,6 @@
 # Three combined nodes (broker and controller each). From the host: localhost:9092, :19092, :29092;
 # from other containers on the same network: broker-1:19091, broker-2:19091, broker-3:19091.
-# Metrics, health and readiness: localhost:8080, :18080, :28080.
+# Console, metrics, health and readiness: localhost:8080, :18080, :28080.
 # Nothing is encrypted or authenticated, so the ports are published on loopback only: see docker-compose.secure.yml.
 version: "2.4"
 
@@ -33,6 +33,8 @@ x-environment: &environment
   KAFKA_INTER_BROKER_LISTENER_NAME: DOCKER
   KAFKA_LISTENER_SECURITY_PROTOCOL_MAP: HOST:PLAINTEXT,DOCKER:PLAINTEXT,CONTROLLER:PLAINTEXT
   KAFKA_HTTP_LISTENER: 0.0.0.0:8080
+  # The console has no login here. Remove this before you publish its port beyond 127.0.0.1.
+  KAFKA_OTTLA_CONSOLE_ANONYMOUS_FULL_ACCESS: "true"
   KAFKA_LOG_DIRS: /var/lib/ottla
 
 services:

@@ -67,8 +67,8 @@ pub use providers::client_properties;
 pub use quorum::QuorumConfig;
 pub use roles::Roles;
 pub use server::{
-    ClusterConfig, ConnectionLimits, GroupConfig, NetworkConfig, ReplicationConfig, ServerConfig,
-    StorageConfig, ThreadConfig, TopicCreationConfig, TransactionConfig,
+    ClusterConfig, ConnectionLimits, ConsoleConfig, GroupConfig, NetworkConfig, ReplicationConfig,
+    ServerConfig, StorageConfig, ThreadConfig, TopicCreationConfig, TransactionConfig,
 };
 pub use statics::{Origin, Setting, StaticConfig};
 pub use tables::{broker_key, broker_keys, topic_key, topic_keys};

@@ -36,6 +36,8 @@ pub struct ServerConfig {
     pub cluster: ClusterConfig,
     /// Settings for client connections and requests.
     pub network: NetworkConfig,
+    /// Settings of the web console.
+    pub console: ConsoleConfig,
     /// Settings for topic creation and deletion.
     pub topics: TopicCreationConfig,
     /// The authorizer, or `None` if `authorizer.class.name` is unset and everything is allowed.
@@ -78,6 +80,17 @@ pub struct ClusterConfig {
     pub controller_snapshot_entries: u64,
     /// `ottla.shutdown.timeout.ms`.
     pub shutdown_timeout_ms: u64,
+}
+
+/// Settings of the web console.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ConsoleConfig {
+    /// `ottla.console.enable`.
+    pub enable: bool,
+    /// `ottla.console.anonymous.full.access`.
+    pub anonymous_full_access: bool,
+    /// `ottla.console.allowed.hosts`.
+    pub allowed_hosts: Vec<String>,
 }
 
 /// Settings for client connections and requests.

@@ -12,9 +12,9 @@ use crate::{
     quorum::QuorumConfig,
     roles::Roles,
     server::{
-        ClusterConfig, ConnectionLimits, GroupConfig, NetworkConfig, ReplicationConfig,
-        ServerConfig, StorageConfig, ThreadConfig, TopicCreationConfig, TransactionConfig,
-        parse_overrides_per_ip,
+        ClusterConfig, ConnectionLimits, ConsoleConfig, GroupConfig, NetworkConfig,
+        ReplicationConfig, ServerConfig, StorageConfig, ThreadConfig, TopicCreationConfig,
+        TransactionConfig, parse_overrides_per_ip,
     },
     statics::StaticConfig,
     text::{parse_bool, split_list},
@@ -51,6 +51,7 @@ impl ServerConfig {
             listeners,
             cluster: values.cluster(),
             network: values.network(),
+            console: values.console(),
             authorizer: access::authorizer(&statics)?,
             quotas: QuotaConfig::read(|key| values.number(key)),
             topics: TopicCreationConfig {
@@ -245,6 +246,15 @@ impl Values<'_> {
             controller_election_timeout_ms: self.number("ottla.controller.election.timeout.ms"),
             controller_snapshot_entries: self.number("ottla.controller.snapshot.entries"),
             shutdown_timeout_ms: self.number("ottla.shutdown.timeout.ms"),
+        }
+    }
+
+    fn console(&self) -> ConsoleConfig {
+        let hosts = self.text("ottla.console.allowed.hosts").unwrap_or_default();
+        ConsoleConfig {
+            enable: self.flag("ottla.console.enable"),
+            anonymous_full_access: self.flag("ottla.console.anonymous.full.access"),
+            allowed_hosts: split_list(&hosts).map(str::to_owned).collect(),
         }
     }
 

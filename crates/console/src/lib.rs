@@ -1,1 +1,24 @@
-//! The web console.
+//! The web console: server-rendered pages on a broker's HTTP port.
+//!
+//! Start at `router.rs`. Every request passes `guard.rs`, which gives its handler a `Context`.
+//!
+//! # Invariants
+//! * Records are read and changes are made through a Kafka client that acts as the user, so the
+//!   brokers apply their ACLs, quotas and audit log (ADR 30).
+//! * Only POST requests change anything, and only from the console's own origin.
+//! * All links are relative, and no page has inline scripts or styles.
+
+mod assets;
+mod context;
+mod error;
+mod format;
+mod guard;
+mod login;
+mod node;
+mod pages;
+mod router;
+mod state;
+
+pub use node::{Credentials, HttpClient, Node, Refusal};
+pub use router::router;
+pub use state::ConsoleConfig;

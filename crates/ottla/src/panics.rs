@@ -2,8 +2,8 @@
 
 use tracing::error;
 
-/// Name prefix of the threads on which a panic only closes one connection.
-const CONNECTION_THREADS: &str = "ottla-data";
+/// The threads on which a panic only closes one Kafka or HTTP connection.
+const CONNECTION_THREADS: [&str; 2] = ["ottla-data", "ottla-control"];
 
 /// Installs a hook that aborts the process on a panic, so that its partitions fail over. A node
 /// that lost a shard or Raft thread would otherwise look alive while serving nothing.
@@ -16,7 +16,7 @@ pub(crate) fn abort_on_panic() {
         let name = thread.name().unwrap_or("unnamed");
         let backtrace = std::backtrace::Backtrace::capture();
         error!(thread = name, %panic, %backtrace, "panic");
-        if !name.starts_with(CONNECTION_THREADS) && !ottla_server::panics_are_caught() {
+        if !CONNECTION_THREADS.contains(&name) && !ottla_server::panics_are_caught() {
             eprintln!("ottla: panic on thread {name}: {panic}");
             std::process::abort();
         }

@@ -12,7 +12,7 @@ use std::{
 };
 
 use futures::FutureExt as _;
-use ottla_access::{Authorizer, Operation, Resource, Subject};
+use ottla_access::{Authorizer, Decision, Operation, Resource, Subject};
 use ottla_broker::{BrokerHandle, BrokerState};
 use ottla_controller::ControllerHandle;
 use ottla_metadata::Image;
@@ -67,30 +67,59 @@ impl Access {
         address: IpAddr,
         operation: Operation,
     ) -> bool {
+        let principal = principal.as_str();
+        self.authorize_resource(Subject { principal, address }, operation, Resource::CLUSTER)
+    }
+
+    /// Returns whether an operation is allowed, and logs a denial.
+    pub(crate) fn authorize_resource(
+        &self,
+        subject: Subject<'_>,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> bool {
+        let mut decision =
+            "the ACLs are not loaded yet; controllers must be in super.users".to_owned();
+        let allowed = self.decide(subject, operation, resource, |denial| {
+            decision = denial.to_string()
+        });
+        let Subject { principal, address } = subject;
+        if !allowed && let Some(suppressed) = ottla_security::admit_audit_failure(address) {
+            let resource = format!("{:.256}", resource.to_string());
+            tracing::warn!(target: "audit", principal, %address, %operation, resource, decision, suppressed, "access denied");
+        }
+        allowed
+    }
+
+    /// Returns whether an operation is allowed. For filters, so nothing is logged.
+    pub(crate) fn permits(
+        &self,
+        subject: Subject<'_>,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> bool {
+        self.decide(subject, operation, resource, |_| ())
+    }
+
+    fn decide(
+        &self,
+        subject: Subject<'_>,
+        operation: Operation,
+        resource: Resource<'_>,
+        on_denial: impl FnOnce(Decision<'_>),
+    ) -> bool {
         let Some(authorizer) = &self.authorizer else {
             return true;
         };
-        let (principal, resource, loaded) =
-            (principal.as_str(), Resource::CLUSTER, self.is_loaded());
-        if authorizer.is_super_user(principal) {
-            return true;
-        }
-        let decision = match self.read(|image| image.acls.clone()).filter(|_| loaded) {
-            Some(acls) => match authorizer.authorize(
-                &acls,
-                Subject { principal, address },
-                operation,
-                resource,
-            ) {
-                decision if decision.is_allowed() => return true,
-                decision => decision.to_string(),
-            },
-            None => "the ACLs are not loaded yet; controllers must be in super.users".to_owned(),
+        let by_acls = |image: &Image| {
+            let decision = authorizer.authorize(&image.acls, subject, operation, resource);
+            if !decision.is_allowed() {
+                on_denial(decision);
+            }
+            decision.is_allowed()
         };
-        if let Some(suppressed) = ottla_security::admit_audit_failure(address) {
-            tracing::warn!(target: "audit", principal, %address, %operation, %resource, decision, suppressed, "access denied");
-        }
-        false
+        let loaded = self.is_loaded();
+        authorizer.is_super_user(subject.principal) || (loaded && self.read(by_acls) == Some(true))
     }
 
     fn read<T>(&self, read: impl FnOnce(&Image) -> T) -> Option<T> {

@@ -7,7 +7,12 @@ use std::{
     time::Duration,
 };
 
-use axum::{Extension, Router};
+use axum::Router;
+use hyper::{
+    Request,
+    body::Incoming,
+    service::{Service as _, service_fn},
+};
 use hyper_util::{
     rt::{TokioIo, TokioTimer},
     service::TowerToHyperService,
@@ -19,19 +24,22 @@ use tracing::{debug, warn};
 
 use crate::http_auth::HttpClient;
 
-/// Maximum number of open HTTP connections. A new connection evicts the oldest, so that idle
-/// connections cannot block a health check.
-const CONNECTIONS_MAX: usize = 64;
+/// Maximum number of open connections to the HTTP port.
+pub(crate) const CONNECTIONS_MAX: usize = 64;
 /// Time within which a client must send its request headers before it is disconnected.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum connection age, so that a client that stops reading does not hold a slot forever.
-const CONNECTION_AGE_MAX: Duration = Duration::from_secs(60);
+/// The age at which a connection is closed after its current response.
+const KEEP_ALIVE_MAX: Duration = Duration::from_secs(60);
+/// Maximum connection age, which ends a download whose client has stopped reading.
+const CONNECTION_AGE_MAX: Duration = Duration::from_secs(900);
 
-/// Accepts connections and serves them with `router` until `shutdown` is cancelled.
+/// Accepts connections and serves them with `router` until `shutdown` is cancelled. At
+/// `connections_max`, a new one evicts the oldest, so that idle ones cannot block a health check.
 pub(crate) async fn serve(
     listener: TcpListener,
     security: Arc<ListenerSecurity>,
     router: Router,
+    connections_max: usize,
     tasks: TaskTracker,
     shutdown: CancellationToken,
 ) {
@@ -52,7 +60,7 @@ pub(crate) async fn serve(
             }
         };
         let connection = serve_connection(stream, Arc::clone(&security), router.clone());
-        let evicted = connections.admit();
+        let evicted = connections.admit(connections_max);
         let shutdown = shutdown.clone();
         tasks.spawn(async move {
             tokio::select! {
@@ -74,6 +82,7 @@ async fn serve_connection(
     router: Router,
 ) -> io::Result<()> {
     let address = socket.peer_addr()?.ip().to_canonical();
+    socket.set_nodelay(true)?;
     let accepted = tokio::time::timeout(HEADER_TIMEOUT, security.accept(socket)).await?;
     let (stream, principal) = accepted.inspect_err(|error| {
         if error.kind() == io::ErrorKind::InvalidData {
@@ -85,14 +94,25 @@ async fn serve_connection(
             );
         }
     })?;
-    let router = router.layer(Extension(HttpClient { address, principal }));
-    hyper::server::conn::http1::Builder::new()
+    let (router, client) = (
+        TowerToHyperService::new(router),
+        HttpClient { address, principal },
+    );
+    let service = service_fn(move |mut request: Request<Incoming>| {
+        request.extensions_mut().insert(client.clone());
+        router.call(request)
+    });
+    let connection = hyper::server::conn::http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(HEADER_TIMEOUT)
         .max_buf_size(16 << 10)
-        .serve_connection(TokioIo::new(stream), TowerToHyperService::new(router))
-        .await
-        .map_err(io::Error::other)
+        .serve_connection(TokioIo::new(stream), service);
+    let mut connection = std::pin::pin!(connection);
+    if let Ok(result) = tokio::time::timeout(KEEP_ALIVE_MAX, &mut connection).await {
+        return result.map_err(io::Error::other);
+    }
+    connection.as_mut().graceful_shutdown();
+    connection.await.map_err(io::Error::other)
 }
 
 /// Eviction tokens of the open connections, oldest first.
@@ -102,9 +122,9 @@ struct Connections(VecDeque<Weak<CancellationToken>>);
 impl Connections {
     /// Registers a connection, evicting the oldest one at the limit. The connection counts as open
     /// until the returned eviction token is dropped.
-    fn admit(&mut self) -> Arc<CancellationToken> {
+    fn admit(&mut self, limit: usize) -> Arc<CancellationToken> {
         self.0.retain(|token| token.strong_count() > 0);
-        if self.0.len() >= CONNECTIONS_MAX
+        if self.0.len() >= limit
             && let Some(oldest) = self.0.pop_front().and_then(|token| token.upgrade())
         {
             oldest.cancel();
@@ -131,6 +151,7 @@ pub(crate) mod tests {
             listener,
             security,
             router,
+            CONNECTIONS_MAX,
             tasks.clone(),
             shutdown.clone(),
         ));

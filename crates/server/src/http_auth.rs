@@ -2,13 +2,13 @@
 //!
 //! Every path is protected unless it is listed here, so a new endpoint is secure by default.
 
-use std::{net::IpAddr, sync::Arc};
+use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use axum::{
     Extension,
     extract::{Request, State},
     http::{
-        StatusCode,
+        HeaderMap, StatusCode,
         header::{AUTHORIZATION, WWW_AUTHENTICATE},
     },
     middleware::Next,
@@ -17,27 +17,33 @@ use axum::{
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use ottla_access::Operation;
 use ottla_config::ServerConfig;
+pub(crate) use ottla_console::HttpClient;
+use ottla_console::{Credentials, Refusal};
 use ottla_rpc::PeerAccess as _;
-use ottla_security::{AuthError, ListenerSecurity, Login, Principal, SaslServer, audit_login};
+use ottla_security::{
+    AuthError, ListenerSecurity, Login, Principal, audit_login, scram::random_text,
+};
 use ottla_types::ScramUsers;
 use tokio::sync::Mutex;
 
 use crate::{
     access::Access,
     security::{NodeSecurity, is_secured},
+    sessions::Sessions,
 };
 
-/// The client of an HTTP connection, with the principal of its certificate.
-#[derive(Clone)]
-pub(crate) struct HttpClient {
-    pub(crate) address: IpAddr,
-    pub(crate) principal: Principal,
-}
+const SESSION_LIFETIME: Duration = Duration::from_secs(12 * 3600);
+/// The time for which a verified `Authorization` header needs no new password hash.
+const HEADER_LIFETIME: Duration = Duration::from_secs(60);
+const UNAUTHORIZED: Refusal = (StatusCode::UNAUTHORIZED, "missing or invalid credentials");
 
 /// The access rules of the HTTP port.
 pub(crate) struct HttpAuth {
     pub(crate) listener: Arc<ListenerSecurity>,
-    access: Arc<Access>,
+    pub(crate) access: Arc<Access>,
+    /// The console's logins.
+    pub(crate) sessions: Sessions,
+    verified_headers: Sessions,
     public_metrics: bool,
     /// Set if the node is secured but HTTP is not, so that HTTP cannot bypass the logins.
     only_public: bool,
@@ -72,28 +78,89 @@ impl HttpAuth {
             listener: named.unwrap_or_else(|| Arc::new(ListenerSecurity::plaintext("HTTP"))),
             public_metrics: config.network.http_metrics_public,
             hashing: Arc::default(),
+            sessions: Sessions::new(SESSION_LIFETIME),
+            verified_headers: Sessions::new(HEADER_LIFETIME),
             access,
         }
     }
 
+    /// Identifies a request by its `Authorization` header on a SASL listener, and otherwise by its
+    /// client certificate, if any.
+    pub(crate) async fn authenticate(
+        &self,
+        client: &HttpClient,
+        headers: &HeaderMap,
+    ) -> Result<Principal, Refusal> {
+        if self.only_public {
+            return Err((
+                StatusCode::FORBIDDEN,
+                "set ottla.http.security.listener.name to enable this endpoint",
+            ));
+        }
+        if self.listener.sasl().is_none() {
+            return Ok(client.principal.clone());
+        }
+        let users = self.users()?;
+        let header = headers
+            .get(AUTHORIZATION)
+            .and_then(|value| value.to_str().ok())
+            .ok_or(UNAUTHORIZED)?;
+        if let Some(principal) = self.verified_headers.get(header, &users) {
+            return Ok(principal);
+        }
+        let login = self
+            .log_in(parse_authorization(header), &users, client.address)
+            .await?;
+        self.verified_headers.open(header, &login, &users);
+        Ok(login.principal)
+    }
+
+    /// Verifies a console login and returns its session token.
+    pub(crate) async fn open_session(
+        &self,
+        credentials: Credentials,
+        address: IpAddr,
+    ) -> Result<String, Refusal> {
+        let (users, token) = (self.users()?, random_text());
+        let login = self.log_in(Some(credentials), &users, address).await?;
+        self.sessions.open(&token, &login, &users);
+        Ok(token)
+    }
+
+    pub(crate) fn users(&self) -> Result<Arc<ScramUsers>, Refusal> {
+        let users = self.access.is_loaded().then(|| self.access.scram_users());
+        users.flatten().ok_or((
+            StatusCode::SERVICE_UNAVAILABLE,
+            "the users are not loaded yet",
+        ))
+    }
+
     async fn log_in(
         &self,
-        sasl: &Arc<SaslServer>,
-        header: Option<String>,
+        credentials: Option<Credentials>,
+        users: &Arc<ScramUsers>,
         address: IpAddr,
-    ) -> Option<Principal> {
-        let (header, server, users) = (header?, Arc::clone(sasl), self.access.scram_users()?);
+    ) -> Result<Login, Refusal> {
+        let sasl = self.listener.sasl().ok_or(UNAUTHORIZED)?;
+        let (server, users) = (Arc::clone(sasl), Arc::clone(users));
         let turn = Arc::clone(&self.hashing).lock_owned().await;
         let verifying = tokio::task::spawn_blocking(move || {
             let _turn = turn;
-            verify(&server, &header, &users)
+            match credentials {
+                Some(Credentials::Password { user, password }) => {
+                    server.verify_password(&user, &password, &users)
+                }
+                Some(Credentials::Token(token)) => server.verify_token(&token),
+                None => Err(AuthError::new("malformed Authorization header")),
+            }
         });
-        let principal = verifying.await.ok()?.map(|login| login.principal);
-        audit_login(self.listener.name(), address, "HTTP", principal.as_ref());
-        if principal.is_err() {
+        let login = verifying.await.map_err(|_| UNAUTHORIZED)?;
+        let principal = login.as_ref().map(|login| &login.principal);
+        audit_login(self.listener.name(), address, "HTTP", principal);
+        if login.is_err() {
             tokio::time::sleep(sasl.failure_delay()).await;
         }
-        principal.ok()
+        login.map_err(|_| UNAUTHORIZED)
     }
 }
 
@@ -108,40 +175,14 @@ pub(crate) async fn check(
     if matches!(path, "/healthz" | "/readyz") || (path == "/metrics" && auth.public_metrics) {
         return next.run(request).await;
     }
-    if auth.only_public {
-        return (
-            StatusCode::FORBIDDEN,
-            "set ottla.http.security.listener.name to enable this endpoint\n",
-        )
-            .into_response();
-    }
-    let HttpClient {
-        address,
-        mut principal,
-    } = client;
-    if let Some(sasl) = auth.listener.sasl() {
-        if !auth.access.is_loaded() {
-            return (
-                StatusCode::SERVICE_UNAVAILABLE,
-                "the users are not loaded yet\n",
-            )
-                .into_response();
+    let (principal, address) = match auth.authenticate(&client, request.headers()).await {
+        Ok(principal) => (principal, client.address),
+        Err((status, reason)) => {
+            let challenge = (status == StatusCode::UNAUTHORIZED)
+                .then_some([(WWW_AUTHENTICATE, "Basic realm=\"ottla\"")]);
+            return (status, challenge, format!("{reason}\n")).into_response();
         }
-        let header = request
-            .headers()
-            .get(AUTHORIZATION)
-            .and_then(|value| Some(value.to_str().ok()?.to_owned()));
-        let Some(user) = auth.log_in(sasl, header, address).await else {
-            let challenge = [(WWW_AUTHENTICATE, "Basic realm=\"ottla\"")];
-            return (
-                StatusCode::UNAUTHORIZED,
-                challenge,
-                "missing or invalid credentials\n",
-            )
-                .into_response();
-        };
-        principal = user;
-    }
+    };
     let operation = if request.method().is_safe() {
         Operation::Describe
     } else {
@@ -161,22 +202,18 @@ pub(crate) async fn check(
     next.run(request).await
 }
 
-/// Verifies an `Authorization` header with a password (RFC 7617) or a token (RFC 6750).
-fn verify(sasl: &SaslServer, header: &str, users: &ScramUsers) -> Result<Login, AuthError> {
-    let (scheme, credentials) = header.split_once(' ').unwrap_or_default();
+/// Parses an `Authorization` header with a password (RFC 7617) or a token (RFC 6750).
+fn parse_authorization(header: &str) -> Option<Credentials> {
+    let (scheme, value) = header.split_once(' ')?;
     if scheme.eq_ignore_ascii_case("bearer") {
-        return sasl.verify_token(credentials.trim());
+        return Some(Credentials::Token(value.trim().to_owned()));
     }
-    let decoded = BASE64_STANDARD
-        .decode(credentials.trim())
-        .unwrap_or_default();
-    match str::from_utf8(&decoded)
-        .ok()
-        .and_then(|text| text.split_once(':'))
-    {
-        Some((user, password)) if scheme.eq_ignore_ascii_case("basic") => {
-            sasl.verify_password(user, password, users)
-        }
-        Some(_) | None => Err(AuthError::new("malformed Authorization header")),
-    }
+    let decoded = BASE64_STANDARD.decode(value.trim()).ok()?;
+    let (user, password) = str::from_utf8(&decoded).ok()?.split_once(':')?;
+    scheme
+        .eq_ignore_ascii_case("basic")
+        .then(|| Credentials::Password {
+            user: user.to_owned(),
+            password: password.to_owned(),
+        })
 }

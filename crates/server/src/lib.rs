@@ -28,6 +28,7 @@ mod routes;
 mod run;
 mod scrub;
 mod security;
+mod sessions;
 mod signals;
 mod threads;
 mod wiring;

@@ -51,6 +51,13 @@ impl BoundListeners {
             http: bind_http(config, backlog)?,
         })
     }
+
+    /// Returns the advertised host and port of the inter-broker listener.
+    pub(crate) fn inter_broker_address(&self, config: &ServerConfig) -> Option<&(String, u16)> {
+        let name = config.listeners.inter_broker.as_ref()?;
+        let bound = self.clients.iter().find(|bound| bound.name == *name)?;
+        bound.advertised.as_ref()
+    }
 }
 
 /// Binds the HTTP listener. Failing to bind the default port is only a warning, because a

@@ -1,10 +1,12 @@
 //! Starts, monitors and stops the roles of one node.
 
+mod console;
 mod state;
 
 use std::{sync::Arc, time::Duration};
 
 use ottla_broker::{Broker, BrokerConfig, BrokerHandle};
+use ottla_client::ClientConfig;
 use ottla_config::{QuorumConfig, ServerConfig};
 use ottla_controller::Controller;
 use ottla_coordinator_runtime::{
@@ -43,6 +45,8 @@ const FOLLOWERS_QUEUED_MAX: usize = 64;
 pub(crate) struct Node {
     config: Arc<ServerConfig>,
     peers: Peers,
+    /// The configuration of internal clients, with full authority; `None` without a broker.
+    client: Option<ClientConfig>,
     state: Arc<NodeState>,
     controller: Option<Controller>,
     broker: Option<Broker>,
@@ -70,6 +74,7 @@ impl Node {
             peers: Peers::new(&config, Arc::clone(&security))?,
             config,
             state,
+            client: None,
             controller: None,
             broker: None,
             groups: None,
@@ -107,6 +112,9 @@ impl Node {
         preflight: &Preflight,
         stopping: &CancellationToken,
     ) -> Result<(), ExitReason> {
+        let (client, local_sockets) =
+            wiring::client_config(&self.config, &bound, &self.state.security).unzip();
+        self.client = client;
         if let Some(socket) = bound.http.take() {
             self.start_http(socket, Arc::clone(&self.state), control)?;
         }
@@ -142,6 +150,9 @@ impl Node {
             );
             self.start_broker(broker_config, bound.clients, loggers)
                 .await?;
+        }
+        if let Some((gateway, sockets)) = self.gateway.as_ref().zip(local_sockets) {
+            gateway.serve_local(sockets);
         }
         if let Some(controller) = &self.controller {
             let recording = members::keep_current(config, controller.handle());
@@ -253,11 +264,19 @@ impl Node {
             &state.security,
             Arc::clone(access),
         ));
+        let check = axum::middleware::from_fn_with_state(Arc::clone(&auth), http_auth::check);
+        let mut router = routes::router(state).layer(check);
+        if self.config.console.enable {
+            let is_loopback = listener
+                .local_addr()
+                .is_ok_and(|address| address.ip().is_loopback());
+            router = router.fallback_service(self.console(Arc::clone(&auth), is_loopback));
+        }
         let serve = http::serve(
             listener,
             Arc::clone(&auth.listener),
-            routes::router(state)
-                .layer(axum::middleware::from_fn_with_state(auth, http_auth::check)),
+            router,
+            http::CONNECTIONS_MAX,
             tasks,
             self.shutdown.clone(),
         );

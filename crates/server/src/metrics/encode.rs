@@ -11,7 +11,7 @@ use prometheus_client::{
 macro_rules! metrics {
     ($encoder:ident; $($kind:ident $name:literal = $value:expr, $help:literal;)*) => {{
         $($crate::metrics::encode::$kind($encoder, $name, $help, $value)?;)*
-        Ok(())
+        std::fmt::Result::Ok(())
     }};
 }
 pub(super) use metrics;

@@ -27,12 +27,7 @@ pub(crate) fn broker_config(
     server: &Arc<ServerConfig>,
     bound: &BoundListeners,
 ) -> Result<BrokerConfig, ExitReason> {
-    let replication = bound
-        .clients
-        .iter()
-        .find(|bound| server.listeners.inter_broker.as_ref() == Some(&bound.name))
-        .and_then(|bound| bound.advertised.as_ref());
-    let Some((host, port)) = replication else {
+    let Some((host, port)) = bound.inter_broker_address(server) else {
         return Err(ExitReason::Start(
             "a broker needs an inter-broker listener".to_owned(),
         ));

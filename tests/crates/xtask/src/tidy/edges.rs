@@ -86,7 +86,12 @@ const EDGES: &[(&str, &[&str])] = &[
     ("ottla-bench", &["client"]),
     ("ottla-schema", &[]),
     ("ottla-registry", &["access", "schema", "client"]),
-    ("ottla-console", &["access", "schema", "client", "registry"]),
+    (
+        "ottla-console",
+        &[
+            "access", "schema", "client", "registry", "metadata", "records", "security",
+        ],
+    ),
     // Checks operation histories independently of the implementation. Shipped crates must not
     // depend on it.
     ("ottla-verifier", &[]),
@@ -137,6 +142,8 @@ const EDGES: &[(&str, &[&str])] = &[
             "gateway",
             "access",
             "rpc",
+            "client",
+            "console",
         ],
     ),
     (

@@ -1,0 +1,138 @@
+//! The user and the location of one request, for handlers and templates.
+
+use std::{net::IpAddr, sync::Arc};
+
+use axum::{
+    extract::FromRequestParts,
+    http::{StatusCode, request::Parts},
+    response::{IntoResponse as _, Redirect, Response},
+};
+use ottla_access::{Operation, Resource, Subject};
+use ottla_client::{Admin, Identity};
+use ottla_metadata::Image;
+use ottla_security::Principal;
+
+use crate::{error::PageError, state::Console};
+
+/// An extractor for every handler, and the field `cx` of every page template.
+#[derive(Clone)]
+pub(crate) struct Context {
+    pub(crate) console: Console,
+    /// The relative URL of the console's root, such as `./../`. All links start with it, so they
+    /// work under a proxy's path prefix.
+    pub(crate) root: String,
+    /// The request path, with its leading slash.
+    pub(crate) path: String,
+    /// The name of the authenticated user.
+    pub(crate) user: Option<String>,
+    /// Whether the user logged in with the form, and can therefore log out.
+    pub(crate) has_session: bool,
+    /// Whether the request has not been admitted, as on the login page.
+    pub(crate) signed_out: bool,
+    /// Whether records and changes are available, subject to the ACLs.
+    pub(crate) full_access: bool,
+    pub(crate) address: IpAddr,
+    principal: Principal,
+    image: Arc<Image>,
+}
+
+impl Context {
+    /// Creates the context of a request that has not been admitted.
+    pub(crate) fn new(console: Console, path: &str, address: IpAddr) -> Context {
+        Context {
+            root: format!("./{}", "../".repeat(path.matches('/').skip(1).count())),
+            path: path.to_owned(),
+            user: None,
+            has_session: false,
+            signed_out: true,
+            full_access: false,
+            principal: Principal::anonymous(),
+            image: Arc::default(),
+            console,
+            address,
+        }
+    }
+
+    pub(crate) fn admit(&mut self, principal: Principal, image: Arc<Image>) {
+        self.user = (principal != Principal::anonymous()).then(|| principal.name().to_owned());
+        (self.principal, self.image, self.signed_out) = (principal, image, false);
+    }
+
+    /// Returns the metadata at the start of the request. Filter it with [`Context::allows`].
+    pub(crate) fn image(&self) -> Arc<Image> {
+        Arc::clone(&self.image)
+    }
+
+    /// Returns a client that acts as the user.
+    pub(crate) fn admin(&self) -> Admin {
+        self.console.admin(self.identity())
+    }
+
+    pub(crate) fn identity(&self) -> Identity {
+        Identity::User {
+            name: self.principal.name().to_owned(),
+            address: self.address,
+        }
+    }
+
+    pub(crate) fn subject(&self) -> Subject<'_> {
+        Subject {
+            principal: self.principal.as_str(),
+            address: self.address,
+        }
+    }
+
+    /// Checks the user's ACLs, for data that does not come through [`Context::admin`].
+    pub(crate) fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        self.console
+            .node
+            .permits(self.subject(), operation, resource)
+    }
+
+    /// Like [`Context::allows`], but a denial is audited and becomes the error page.
+    pub(crate) fn require(
+        &self,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> Result<(), PageError> {
+        if self
+            .console
+            .node
+            .authorize(self.subject(), operation, resource)
+        {
+            return Ok(());
+        }
+        Err(PageError::forbidden(format!(
+            "{} needs {operation} on {resource}.",
+            self.principal
+        )))
+    }
+
+    pub(crate) fn require_full_access(&self) -> Result<(), PageError> {
+        if self.full_access {
+            return Ok(());
+        }
+        Err(PageError::forbidden(
+            "Without a login, messages and changes are available only on a loopback listener. Set \
+             ottla.http.security.listener.name to enable logins, or \
+             ottla.console.anonymous.full.access=true to allow everyone who can reach this port.",
+        ))
+    }
+
+    /// Redirects to a URL-encoded path below the console's root.
+    pub(crate) fn redirect(&self, path: &str) -> Response {
+        Redirect::to(&format!("{}{path}", self.root)).into_response()
+    }
+}
+
+impl FromRequestParts<Console> for Context {
+    type Rejection = StatusCode;
+
+    async fn from_request_parts(parts: &mut Parts, _: &Console) -> Result<Context, StatusCode> {
+        parts
+            .extensions
+            .get()
+            .cloned()
+            .ok_or(StatusCode::INTERNAL_SERVER_ERROR)
+    }
+}

@@ -1,0 +1,67 @@
+//! The services that the console needs from the node that it runs on.
+
+use std::{net::IpAddr, sync::Arc};
+
+use axum::http::{HeaderMap, StatusCode};
+use futures::future::BoxFuture;
+use ottla_access::{Operation, Resource, Subject};
+use ottla_metadata::Image;
+use ottla_security::Principal;
+
+/// The client of an HTTP connection. The server adds it to each request as an extension.
+#[derive(Clone, Debug)]
+pub struct HttpClient {
+    /// The address of the connection's peer.
+    pub address: IpAddr,
+    /// The principal of the client certificate; anonymous without one.
+    pub principal: Principal,
+}
+
+/// The secret of a login.
+pub enum Credentials {
+    /// A SCRAM or PLAIN user.
+    Password {
+        /// The user name.
+        user: String,
+        /// The password in clear text.
+        password: String,
+    },
+    /// An OAUTHBEARER token.
+    Token(String),
+}
+
+/// Why a request has no user. Status 401 means that a login would help.
+pub type Refusal = (StatusCode, &'static str);
+
+/// The metadata, users and ACLs of the local node.
+pub trait Node: Send + Sync + 'static {
+    /// Returns the broker's current metadata, or the reason why it has none.
+    fn image(&self) -> Result<Arc<Image>, String>;
+
+    /// Identifies a request by its client certificate or `Authorization` header.
+    fn authenticate<'a>(
+        &'a self,
+        client: &'a HttpClient,
+        headers: &'a HeaderMap,
+    ) -> BoxFuture<'a, Result<Principal, Refusal>>;
+
+    /// Verifies and audits a login, and returns the token of a new session.
+    fn log_in(
+        &self,
+        credentials: Credentials,
+        address: IpAddr,
+    ) -> BoxFuture<'_, Result<String, Refusal>>;
+
+    /// Returns the user of a valid session.
+    fn session(&self, token: &str) -> Option<Principal>;
+
+    /// Ends a session.
+    fn log_out(&self, token: &str);
+
+    /// Returns whether the ACLs allow an operation, without logging a denial.
+    fn permits(&self, subject: Subject<'_>, operation: Operation, resource: Resource<'_>) -> bool;
+
+    /// Like [`Node::permits`], but records a denial in the audit log.
+    fn authorize(&self, subject: Subject<'_>, operation: Operation, resource: Resource<'_>)
+    -> bool;
+}

@@ -1,0 +1,26 @@
+//! Assembles the console's routes and their middleware.
+
+use axum::{Router, middleware};
+
+use crate::{
+    assets,
+    error::PageError,
+    guard, login, pages,
+    state::{Console, ConsoleConfig},
+};
+
+/// Returns the console's routes. Requests must carry an [`HttpClient`](crate::HttpClient) extension.
+/// Call this inside the runtime that serves them.
+pub fn router(config: ConsoleConfig) -> Router {
+    let console = Console::new(config);
+    pages::routes()
+        .merge(login::routes())
+        .fallback(async || PageError::not_found("There is no page at this address."))
+        .layer(middleware::from_fn_with_state(
+            console.clone(),
+            guard::check,
+        ))
+        .merge(assets::routes())
+        .layer(middleware::map_response(guard::add_headers))
+        .with_state(console)
+}

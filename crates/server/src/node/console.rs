@@ -1,0 +1,104 @@
+//! Connects the web console to the node's roles and to the logins of the HTTP port.
+
+use std::{net::IpAddr, sync::Arc};
+
+use axum::{Router, http::HeaderMap};
+use futures::future::BoxFuture;
+use ottla_access::{Operation, Resource, Subject};
+use ottla_console::{ConsoleConfig, Credentials, HttpClient, Refusal};
+use ottla_metadata::Image;
+use ottla_security::Principal;
+
+use super::{Node, state::NodeState};
+use crate::{hostname, http_auth::HttpAuth, routes::NodeStatus as _};
+
+impl Node {
+    /// Returns the console's routes. Call this inside the control runtime.
+    pub(super) fn console(&self, auth: Arc<HttpAuth>, is_loopback: bool) -> Router {
+        let (settings, listeners) = (&self.config.console, &self.config.listeners);
+        let advertised = listeners
+            .clients
+            .iter()
+            .filter_map(|listener| listener.advertised.as_ref());
+        let mut allowed_hosts = settings.allowed_hosts.clone();
+        allowed_hosts.extend(
+            advertised
+                .chain(&listeners.http)
+                .map(|(host, _)| host.clone()),
+        );
+        allowed_hosts.push(hostname::hostname());
+        ottla_console::router(ConsoleConfig {
+            node_id: self.config.node_id.get(),
+            listener: Arc::clone(&auth.listener),
+            node: Arc::new(ConsoleNode {
+                state: Arc::clone(&self.state),
+                auth,
+            }),
+            client: self.client.clone(),
+            anonymous_full_access: settings.anonymous_full_access,
+            tasks: self.tasks.clone(),
+            shutdown: self.shutdown.clone(),
+            is_loopback,
+            allowed_hosts,
+        })
+    }
+}
+
+struct ConsoleNode {
+    state: Arc<NodeState>,
+    auth: Arc<HttpAuth>,
+}
+
+impl ottla_console::Node for ConsoleNode {
+    fn image(&self) -> Result<Arc<Image>, String> {
+        let broker = self.state.broker.lock().clone();
+        if let Some(broker) = broker.filter(|_| self.auth.access.is_loaded()) {
+            return Ok(broker.image());
+        }
+        Err(match self.state.not_ready_reason() {
+            Some(reason) => format!("This node is not ready: {reason}."),
+            None => {
+                "This controller is healthy. Open the console on a broker's HTTP port.".to_owned()
+            }
+        })
+    }
+
+    fn authenticate<'a>(
+        &'a self,
+        client: &'a HttpClient,
+        headers: &'a HeaderMap,
+    ) -> BoxFuture<'a, Result<Principal, Refusal>> {
+        Box::pin(self.auth.authenticate(client, headers))
+    }
+
+    fn log_in(
+        &self,
+        credentials: Credentials,
+        address: IpAddr,
+    ) -> BoxFuture<'_, Result<String, Refusal>> {
+        Box::pin(self.auth.open_session(credentials, address))
+    }
+
+    fn session(&self, token: &str) -> Option<Principal> {
+        self.auth.sessions.get(token, &*self.auth.users().ok()?)
+    }
+
+    fn log_out(&self, token: &str) {
+        self.auth.sessions.close(token);
+    }
+
+    fn permits(&self, subject: Subject<'_>, operation: Operation, resource: Resource<'_>) -> bool {
+        self.auth.access.permits(subject, operation, resource)
+    }
+
+    fn authorize(
+        &self,
+        subject: Subject<'_>,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> bool {
+        self.auth
+            .access
+            .authorize_resource(subject, operation, resource)
+    }
+}

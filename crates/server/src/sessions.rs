@@ -1,0 +1,116 @@
+//! A bounded table of HTTP logins, found by a session token or an `Authorization` header.
+//!
+//! Only a keyed hash of each secret is stored, so lookups reveal nothing through their timing.
+
+use std::{collections::HashMap, time::Duration};
+
+use aws_lc_rs::hmac;
+use ottla_security::{Login, Principal, scram::random_text};
+use ottla_types::{ScramUser, ScramUsers};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+const SESSIONS_MAX: usize = 1024;
+/// Keeps one user from evicting the sessions of others.
+const SESSIONS_PER_USER_MAX: usize = 16;
+
+/// Logins that end when they expire or the user's SCRAM credentials change.
+pub(crate) struct Sessions {
+    key: hmac::Key,
+    lifetime_max: Duration,
+    open: Mutex<HashMap<Vec<u8>, Session>>,
+}
+
+struct Session {
+    principal: Principal,
+    expires: Instant,
+    credentials: Option<ScramUser>,
+}
+
+impl Sessions {
+    pub(crate) fn new(lifetime_max: Duration) -> Sessions {
+        Sessions {
+            key: hmac::Key::new(hmac::HMAC_SHA256, random_text().as_bytes()),
+            open: Mutex::default(),
+            lifetime_max,
+        }
+    }
+
+    /// Stores a login that was verified against `users`. At a limit, it replaces the session that
+    /// expires first.
+    pub(crate) fn open(&self, secret: &str, login: &Login, users: &ScramUsers) {
+        let mut open = self.open.lock();
+        let is_own = |session: &Session| session.principal == login.principal;
+        let user_is_full =
+            open.values().filter(|session| is_own(session)).count() >= SESSIONS_PER_USER_MAX;
+        if user_is_full || open.len() >= SESSIONS_MAX {
+            let candidates = open
+                .iter()
+                .filter(|(_, session)| !user_is_full || is_own(session));
+            let first = candidates.min_by_key(|(_, session)| session.expires);
+            if let Some(hash) = first.map(|(hash, _)| hash.clone()) {
+                open.remove(&hash);
+            }
+        }
+        let session = Session {
+            principal: login.principal.clone(),
+            expires: Instant::now()
+                + login
+                    .lifetime
+                    .unwrap_or(Duration::MAX)
+                    .min(self.lifetime_max),
+            credentials: users.users.get(login.principal.name()).cloned(),
+        };
+        open.insert(self.hash(secret), session);
+    }
+
+    /// Returns the user of a session that is still valid.
+    pub(crate) fn get(&self, secret: &str, users: &ScramUsers) -> Option<Principal> {
+        let open = self.open.lock();
+        let session = open.get(&self.hash(secret))?;
+        let unchanged = users.users.get(session.principal.name()) == session.credentials.as_ref();
+        (unchanged && Instant::now() < session.expires).then(|| session.principal.clone())
+    }
+
+    pub(crate) fn close(&self, secret: &str) {
+        self.open.lock().remove(&self.hash(secret));
+    }
+
+    fn hash(&self, secret: &str) -> Vec<u8> {
+        hmac::sign(&self.key, secret.as_bytes()).as_ref().to_vec()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sessions_expire_and_one_user_cannot_evict_another() {
+        let (sessions, users) = (
+            Sessions::new(Duration::from_secs(600)),
+            ScramUsers::default(),
+        );
+        let open = |secret: &str, name: &str, lifetime| {
+            sessions.open(
+                secret,
+                &Login {
+                    principal: Principal::user(name),
+                    lifetime,
+                },
+                &users,
+            );
+        };
+        open("kept", "alice", None);
+        open("expired", "alice", Some(Duration::ZERO));
+        (0..=SESSIONS_MAX).for_each(|number| open(&number.to_string(), "mallory", None));
+        assert_eq!(sessions.get("kept", &users), Some(Principal::user("alice")));
+        assert_eq!(sessions.get("expired", &users), None);
+        assert_eq!(sessions.open.lock().len(), 2 + SESSIONS_PER_USER_MAX);
+
+        for name in (0..=SESSIONS_MAX).map(|number| format!("user-{number}")) {
+            open(&name, &name, None);
+        }
+        assert_eq!(sessions.open.lock().len(), SESSIONS_MAX);
+    }
+}
