@@ -3,7 +3,7 @@
 use tracing::error;
 
 /// The threads on which a panic only closes one Kafka or HTTP connection.
-const CONNECTION_THREADS: [&str; 2] = ["ottla-data", "ottla-control"];
+const CONNECTION_THREADS: [&str; 2] = ["ottla-data", "ottla-http"];
 
 /// Installs a hook that aborts the process on a panic, so that its partitions fail over. A node
 /// that lost a shard or Raft thread would otherwise look alive while serving nothing.

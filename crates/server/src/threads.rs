@@ -23,7 +23,7 @@ impl Runtimes {
         };
         Ok(Runtimes {
             data: runtime("ottla-data", data)?,
-            control: runtime("ottla-control", threads.control_threads)?,
+            control: runtime("ottla-http", threads.control_threads)?,
         })
     }
 }
