@@ -4,6 +4,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let files = [
         "raft.proto",
         "controller.proto",
+        "monitor.proto",
         "replication.proto",
         "transactions.proto",
     ];

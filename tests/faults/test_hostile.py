@@ -19,7 +19,7 @@ from harness.waiting import LimitExceeded, until
 pytestmark = [pytest.mark.full, pytest.mark.alone, pytest.mark.isolated()]
 
 TOPIC, PARTITIONS, RATE = "hostile", 12, 600.0
-_CONNECTIONS = "kafka_server_socketservermetrics_connection_count"
+_CONNECTIONS = "kafka_server_socket_server_metrics_connection_count"
 _MIB = 1 << 20
 #: Allowed memory growth per node during the attacks. Each of hundreds of connections may hold tens of KiB.
 _GROWTH_MIB = 96

@@ -108,7 +108,7 @@ def test_x13_rejected_handshakes_are_logged_with_the_reason(pki: Pki, start: Sta
     ]:
         assert not is_served(listeners, "SSL", context), reason
         wait_for_log(cluster, reason)
-    assert http.metric(cluster.nodes[1].http, "kafka_server_socketservermetrics_failed_authentication_total") == 6
+    assert http.metric(cluster.nodes[1].http, "kafka_server_socket_server_metrics_failed_authentication_total") == 6
 
 
 def test_principals_come_from_the_certificate_subject(pki: Pki, start: Start) -> None:

@@ -68,26 +68,33 @@ impl BrokerHandle {
     /// has an error, or the deadline passes. An offset beyond the log end may take longer, because
     /// leadership is confirmed first.
     pub async fn fetch(&self, request: FetchRequest) -> Vec<FetchResult> {
-        let mut responses = self.fetch_by_deadline(&request).await;
+        let handles: Vec<Option<Arc<PartitionHandle>>> = request
+            .partitions
+            .iter()
+            .map(|partition| self.shared.registry.get(partition.id))
+            .collect();
+        let mut responses = self.fetch_by_deadline(&request, &handles).await;
         self.confirm_out_of_range(&request, &mut responses).await;
         for response in &mut responses {
             if let Err(error) = &mut response.result {
                 *error = self.unless_removed(response.id, error.clone());
             }
         }
-        self.record_metrics(&request, responses)
+        if !matches!(request.reader, Reader::LocalReplica) {
+            self.record_metrics(&handles, &responses);
+        }
+        responses
     }
 
-    async fn fetch_by_deadline(&self, request: &FetchRequest) -> Vec<FetchResult> {
-        let handles: Vec<Option<Arc<PartitionHandle>>> = request
-            .partitions
-            .iter()
-            .map(|partition| self.shared.registry.get(partition.id))
-            .collect();
+    async fn fetch_by_deadline(
+        &self,
+        request: &FetchRequest,
+        handles: &[Option<Arc<PartitionHandle>>],
+    ) -> Vec<FetchResult> {
         let may_wait = request.min_bytes > 0
             && !request.partitions.is_empty()
             && request.deadline > self.shared.clock.instant();
-        let (responses, done) = self.try_fetch(request, &handles).await;
+        let (responses, done) = self.try_fetch(request, handles).await;
         if done || !may_wait {
             return responses;
         }
@@ -106,7 +113,7 @@ impl BrokerHandle {
                     handle.register(&waiting.waiter, slot);
                 }
             }
-            let (responses, done) = self.try_fetch(request, &handles).await;
+            let (responses, done) = self.try_fetch(request, handles).await;
             if done {
                 return responses;
             }
@@ -159,22 +166,25 @@ impl BrokerHandle {
                 .await
     }
 
-    fn record_metrics(
-        &self,
-        request: &FetchRequest,
-        responses: Vec<FetchResult>,
-    ) -> Vec<FetchResult> {
-        let metrics = &self.shared.metrics;
-        for response in &responses {
-            match &response.result {
-                Ok(partition) if !matches!(request.reader, Reader::LocalReplica) => {
-                    metrics.bytes_out.add_len(partition.records.len());
-                }
-                Ok(_) => {}
-                Err(_) => metrics.failed_fetch_requests.inc(),
+    fn record_metrics(&self, handles: &[Option<Arc<PartitionHandle>>], responses: &[FetchResult]) {
+        let (mut bytes, mut failures) = (0, 0);
+        for (handle, response) in handles.iter().zip(responses) {
+            let size = response
+                .result
+                .as_ref()
+                .map(|partition| partition.records.len());
+            bytes += size.unwrap_or(0);
+            failures += u64::from(size.is_err());
+            let Some(handle) = handle else { continue };
+            handle.topic_metrics.fetches.inc();
+            match size {
+                Ok(0) => {}
+                Ok(size) => handle.topic_metrics.bytes_out.add_len(size),
+                Err(_) => handle.topic_metrics.failed_fetches.inc(),
             }
         }
-        responses
+        self.shared.metrics.bytes_out.add_len(bytes);
+        self.shared.metrics.failed_fetch_requests.add(failures);
     }
 
     /// Reads the currently available data. Also returns whether to respond without waiting for

@@ -42,6 +42,7 @@ mod scrub_status;
 mod scrubber;
 mod shard;
 mod stall;
+mod statistics;
 mod strays;
 #[cfg(test)]
 mod testing;
@@ -67,7 +68,10 @@ pub use config::{
 pub use confirm::CONFIRMATION_WAIT;
 pub use handle::BrokerHandle;
 pub use lifecycle::Broker;
-pub use metrics::{BrokerMetrics, CleanerGauges, Counter, CounterValues, MetricsSnapshot};
+pub use metrics::{
+    BrokerMetrics, CleanerGauges, Counter, CounterValues, MetricsSnapshot, TopicCounters,
+    TopicMetrics,
+};
 pub use ottla_link::{
     Connectors, ControllerError, QuorumDescription, QuorumReplica, check_cluster,
 };
@@ -76,6 +80,7 @@ pub use ottla_storage::{
 };
 pub use rejected::BatchTarget;
 pub use scrub_status::{DamagedReplica, ScrubStatus};
+pub use statistics::ReplicaGauges;
 pub use strays::StrayError;
 pub use txn_check::{TxnCheck, VerificationGuard};
 pub use vital::vital;

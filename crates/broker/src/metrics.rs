@@ -30,30 +30,49 @@ impl Counter {
 }
 
 macro_rules! counters {
-    ($($(#[$doc:meta])* $name:ident,)*) => {
-        /// Counters of one broker.
+    ($live:ident, $values:ident, $owner:literal; $($(#[$doc:meta])* $name:ident,)*) => {
+        #[doc = concat!("The counters of ", $owner, ".")]
         #[derive(Debug, Default)]
-        pub struct BrokerMetrics {
+        pub struct $live {
             $($(#[$doc])* pub $name: Counter,)*
         }
 
-        /// A snapshot of the broker's counters.
+        #[doc = concat!("A snapshot of the counters of ", $owner, ".")]
         #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-        pub struct CounterValues {
+        pub struct $values {
             $($(#[$doc])* pub $name: u64,)*
         }
 
-        impl BrokerMetrics {
+        impl $live {
             /// Returns a snapshot of all counters.
             #[must_use]
-            pub fn values(&self) -> CounterValues {
-                CounterValues { $($name: self.$name.get(),)* }
+            pub fn values(&self) -> $values {
+                $values { $($name: self.$name.get(),)* }
             }
         }
     };
 }
 
 counters! {
+    TopicMetrics, TopicCounters, "one topic on one broker";
+    /// Bytes appended for producers.
+    bytes_in,
+    /// Record bytes returned to consumers.
+    bytes_out,
+    /// Records appended for producers.
+    messages_in,
+    /// Batches appended for producers.
+    batches_in,
+    /// Produced batches that failed.
+    failed_produces,
+    /// Partitions fetched by consumers, with or without success.
+    fetches,
+    /// Partitions fetched with an error.
+    failed_fetches,
+}
+
+counters! {
+    BrokerMetrics, CounterValues, "one broker";
     /// Bytes appended for producers.
     bytes_in,
     /// Record bytes returned to consumers.

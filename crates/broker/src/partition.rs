@@ -43,7 +43,8 @@ use crate::{
     config::TopicSettings,
     env::Env,
     mailbox::RecoveredLog,
-    view::{PartitionHandle, View},
+    metrics::TopicMetrics,
+    view::PartitionHandle,
 };
 
 use confirm::Confirmations;
@@ -128,6 +129,7 @@ impl Partition {
         recovered: RecoveredLog,
         settings: TopicSettings,
         first_subscription: u64,
+        topic_metrics: Arc<TopicMetrics>,
     ) -> Partition {
         let RecoveredLog {
             id,
@@ -154,7 +156,7 @@ impl Partition {
         let mut partition = Partition {
             id,
             topic_id: ottla_rpc::convert::uuid_bytes(id.topic_id.uuid()),
-            handle: Arc::new(PartitionHandle::new(id, topic, View::default())),
+            handle: Arc::new(PartitionHandle::new(id, topic, topic_metrics)),
             settings,
             metadata: Metadata::default(),
             log_start: LogStart::new(&log),

@@ -6,9 +6,9 @@
 //!   no wake-up is lost.
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeMap, HashMap},
     sync::{
-        Arc,
+        Arc, Weak,
         atomic::{AtomicBool, AtomicUsize, Ordering},
     },
 };
@@ -24,6 +24,7 @@ use ottla_types::{
 };
 
 use crate::api::{LeaderHint, NotServed, ReplicaRole, ReplicaStatus};
+use crate::metrics::{TopicCounters, TopicMetrics};
 use crate::txn_check::VerificationGuard;
 
 /// An immutable snapshot of a replica's role, offsets and log.
@@ -179,6 +180,7 @@ impl Waiter {
 pub(crate) struct PartitionHandle {
     pub(crate) id: PartitionId,
     pub(crate) topic: Arc<str>,
+    pub(crate) topic_metrics: Arc<TopicMetrics>,
     pub(crate) view: ArcSwap<View>,
     /// The waiting fetches, each with this partition's index in its request.
     waiters: Mutex<Vec<(Arc<Waiter>, usize)>>,
@@ -193,11 +195,16 @@ impl PartitionHandle {
         (!failed).then(|| log_dir.join(format!("{}-{}", self.topic, self.id.partition)))
     }
 
-    pub(crate) fn new(id: PartitionId, topic: Arc<str>, view: View) -> PartitionHandle {
+    pub(crate) fn new(
+        id: PartitionId,
+        topic: Arc<str>,
+        topic_metrics: Arc<TopicMetrics>,
+    ) -> PartitionHandle {
         PartitionHandle {
             id,
             topic,
-            view: ArcSwap::from_pointee(view),
+            topic_metrics,
+            view: ArcSwap::default(),
             waiters: Mutex::new(Vec::new()),
             has_waiters: AtomicBool::new(false),
         }
@@ -239,6 +246,8 @@ impl PartitionHandle {
 #[derive(Default)]
 pub(crate) struct PartitionRegistry {
     partitions: ArcSwap<HashMap<PartitionId, Arc<PartitionHandle>>>,
+    /// A topic's counters live as long as any of its local replicas.
+    topics: Mutex<BTreeMap<Arc<str>, Weak<TopicMetrics>>>,
     /// Number of fetches that are waiting for data.
     pub(crate) purgatory_size: AtomicUsize,
 }
@@ -256,12 +265,32 @@ impl PartitionRegistry {
         self.partitions.load_full()
     }
 
+    /// Returns the counters that the local replicas of `topic` share.
+    pub(crate) fn topic_metrics(&self, topic: &Arc<str>) -> Arc<TopicMetrics> {
+        let mut topics = self.topics.lock();
+        let entry = topics.entry(Arc::clone(topic)).or_default();
+        let metrics = entry.upgrade().unwrap_or_default();
+        *entry = Arc::downgrade(&metrics);
+        metrics
+    }
+
+    pub(crate) fn topic_counters(&self) -> BTreeMap<Arc<str>, TopicCounters> {
+        let topics = self.topics.lock();
+        topics
+            .iter()
+            .filter_map(|(name, metrics)| Some((Arc::clone(name), metrics.upgrade()?.values())))
+            .collect()
+    }
+
     /// Adds and removes partitions atomically. This copies the map, so shards call it once per
     /// metadata update.
     pub(crate) fn change(&self, added: &[Arc<PartitionHandle>], removed: &[PartitionId]) {
         if added.is_empty() && removed.is_empty() {
             return;
         }
+        self.topics
+            .lock()
+            .retain(|_, metrics| metrics.strong_count() > 0);
         self.partitions.rcu(|current| {
             let mut next = HashMap::clone(current);
             for id in removed {
@@ -282,12 +311,11 @@ mod tests {
     use super::*;
 
     fn handle(partition: i32) -> PartitionHandle {
-        let view = View::default();
         let id = PartitionId {
             topic_id: TopicId::new(uuid::Uuid::from_u128(1)).unwrap(),
             partition: PartitionIndex(partition),
         };
-        PartitionHandle::new(id, Arc::from("t"), view)
+        PartitionHandle::new(id, Arc::from("t"), Arc::default())
     }
 
     #[tokio::test]

@@ -9,8 +9,8 @@ use ottla_access::Authorizer;
 use ottla_types::BrokerId;
 
 use crate::{
-    access::QuotaConfig, layers::Layers, listeners::Listeners, quorum::QuorumConfig, roles::Roles,
-    statics::StaticConfig, text::split_list,
+    access::QuotaConfig, layers::Layers, listeners::Listeners, metrics::MetricsConfig,
+    quorum::QuorumConfig, roles::Roles, statics::StaticConfig, text::split_list,
 };
 
 /// A node's configuration.
@@ -44,6 +44,8 @@ pub struct ServerConfig {
     pub authorizer: Option<Authorizer>,
     /// Client quota settings.
     pub quotas: QuotaConfig,
+    /// Settings for metrics.
+    pub metrics: MetricsConfig,
     /// Consumer group settings.
     pub groups: GroupConfig,
     /// Transaction coordinator settings.

@@ -9,6 +9,7 @@ use crate::{
     access::{self, QuotaConfig},
     error::{ConfigError, ConfigErrors},
     listeners::Listeners,
+    metrics::{MetricsConfig, NamePattern},
     quorum::QuorumConfig,
     roles::Roles,
     server::{
@@ -52,6 +53,7 @@ impl ServerConfig {
             cluster: values.cluster(),
             network: values.network(),
             console: values.console(),
+            metrics: values.metrics()?,
             authorizer: access::authorizer(&statics)?,
             quotas: QuotaConfig::read(|key| values.number(key)),
             topics: TopicCreationConfig {
@@ -256,6 +258,16 @@ impl Values<'_> {
             anonymous_full_access: self.flag("ottla.console.anonymous.full.access"),
             allowed_hosts: split_list(&hosts).map(str::to_owned).collect(),
         }
+    }
+
+    fn metrics(&self) -> Result<MetricsConfig, ConfigError> {
+        Ok(MetricsConfig {
+            exclude_topics: NamePattern::read(self.0, "ottla.metrics.exclude.topics")?,
+            exclude_groups: NamePattern::read(self.0, "ottla.metrics.exclude.groups")?,
+            partitions_enable: self.flag("ottla.metrics.partitions.enable"),
+            sample_interval_ms: self.number("ottla.metrics.sample.interval.ms"),
+            series_max: self.number("ottla.metrics.series.max"),
+        })
     }
 
     pub(crate) fn network(&self) -> NetworkConfig {

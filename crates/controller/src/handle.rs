@@ -13,7 +13,7 @@ use uuid::Uuid;
 use crate::{
     cluster::Cluster,
     leadership::ActiveWatch,
-    raft::{Quorum, Role},
+    raft::{Quorum, RaftTraffic, Role},
     sessions::SessionHub,
 };
 
@@ -38,6 +38,14 @@ pub struct ControllerMetrics {
     pub term: u64,
     /// The leader of the quorum, as far as known.
     pub leader: Option<BrokerId>,
+    /// The candidate or leader that this controller has accepted in this term.
+    pub vote: Option<BrokerId>,
+    /// Kafka's name for the raft role, such as `follower`.
+    pub role: &'static str,
+    /// The counters of raft calls and commits.
+    pub traffic: RaftTraffic,
+    /// The index of the last entry known to be committed.
+    pub committed_index: u64,
     /// The index of the last raft log entry.
     pub log_end_index: u64,
     /// The index of the last applied entry.
@@ -155,6 +163,16 @@ impl ControllerHandle {
         let mut metrics = ControllerMetrics {
             active: self.is_active() && state.role == Role::Leader,
             term: state.term,
+            vote: state.vote.map(|vote| vote.node_id),
+            role: match state.role {
+                Role::Learner => "observer",
+                Role::Follower => "follower",
+                Role::Candidate => "candidate",
+                Role::Leader => "leader",
+                Role::Stopped => "resigned",
+            },
+            traffic: self.quorum.traffic(),
+            committed_index: state.committed.map_or(0, |id| id.index),
             leader: state.leader.map(|leader| leader.node_id),
             log_end_index: state.last_log.map_or(0, |id| id.index),
             applied_index: state.applied.unwrap_or(0),

@@ -23,6 +23,7 @@ mod quorum_state;
 mod service;
 mod state_machine;
 mod store;
+mod traffic;
 mod types;
 
 #[cfg(test)]
@@ -33,4 +34,5 @@ pub(crate) use quorum::{ProposeError, Quorum, QuorumStartError, open_disk};
 pub(crate) use quorum_state::{QuorumState, Role};
 pub(crate) use service::{RaftService, other_cluster};
 pub(crate) use store::StoreError;
+pub use traffic::RaftTraffic;
 pub(crate) use types::{Address, ReplicaKey};

@@ -90,7 +90,8 @@ impl Gateway {
         let slots = network.max_incremental_fetch_session_cache_slots;
         let budget = budget(network);
         let apis = ROUTES.iter().map(|route| route.api);
-        let metrics = Arc::new(GatewayMetrics::new(listeners.len(), apis));
+        let names = listeners.iter().map(|listener| listener.name.clone());
+        let metrics = Arc::new(GatewayMetrics::new(names.collect(), apis));
         let quotas = Arc::new(QuotaManager::new(
             config.server.quotas,
             Arc::clone(&metrics),
@@ -294,7 +295,7 @@ impl Acceptor {
         _slot: ConnectionSlot,
     ) {
         let metrics = &self.shared.metrics;
-        metrics.connection_opened();
+        metrics.connection_opened(&self.listener);
         let routed = self
             .shutdown
             .run_until_cancelled(self.route(stream, address, rate));
@@ -307,7 +308,7 @@ impl Acceptor {
             Some(Err(closed)) => Some(closed),
             Some(Ok(None)) | None => None,
         };
-        metrics.connection_closed();
+        metrics.connection_closed(&self.listener);
         let Some(closed) = closed else { return };
         if let Closed::Frame(error) = &closed {
             self.shared.rejections.log(

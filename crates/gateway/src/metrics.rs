@@ -5,6 +5,7 @@
 mod logins;
 
 use std::{
+    collections::BTreeMap,
     sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering::Relaxed},
     time::Duration,
 };
@@ -60,7 +61,7 @@ pub struct GatewayMetrics {
     apis: Vec<(Api, ApiMetrics)>,
     /// Number of listeners that are not accepting connections yet.
     listeners_pending: AtomicUsize,
-    connections: AtomicI64,
+    connections: BTreeMap<String, AtomicI64>,
     pub(crate) logins: LoginMetrics,
     pub(crate) connections_opened: AtomicU64,
     pub(crate) connections_refused: AtomicU64,
@@ -74,15 +75,21 @@ pub struct GatewayMetrics {
 }
 
 impl GatewayMetrics {
-    /// Creates zeroed metrics for the given number of listeners and the served APIs.
-    pub(crate) fn new(listeners: usize, apis: impl IntoIterator<Item = Api>) -> GatewayMetrics {
+    /// Creates zeroed metrics for the named listeners and the served APIs.
+    pub(crate) fn new(
+        listeners: Vec<String>,
+        apis: impl IntoIterator<Item = Api>,
+    ) -> GatewayMetrics {
         GatewayMetrics {
             apis: apis
                 .into_iter()
                 .map(|api| (api, ApiMetrics::default()))
                 .collect(),
-            listeners_pending: AtomicUsize::new(listeners),
-            connections: AtomicI64::new(0),
+            listeners_pending: AtomicUsize::new(listeners.len()),
+            connections: listeners
+                .into_iter()
+                .map(|name| (name, AtomicI64::new(0)))
+                .collect(),
             logins: LoginMetrics::default(),
             connections_opened: AtomicU64::new(0),
             connections_refused: AtomicU64::new(0),
@@ -138,8 +145,8 @@ pub struct ThrottleSnapshot {
 pub struct GatewaySnapshot {
     /// Metrics of each served API, sorted by API key.
     pub apis: Vec<ApiSnapshot>,
-    /// Number of currently open client connections.
-    pub connections: i64,
+    /// Number of currently open client connections, by listener name.
+    pub connections: Vec<(String, i64)>,
     /// Numbers of TLS and SASL logins.
     pub logins: LoginCounts,
     /// Number of connections accepted since startup.
@@ -166,9 +173,11 @@ impl GatewayMetrics {
         Some(metrics)
     }
 
-    pub(crate) fn connection_opened(&self) {
+    pub(crate) fn connection_opened(&self, listener: &str) {
         self.connections_opened.fetch_add(1, Relaxed);
-        self.connections.fetch_add(1, Relaxed);
+        if let Some(open) = self.connections.get(listener) {
+            open.fetch_add(1, Relaxed);
+        }
     }
 
     pub(crate) fn record_throttle(&self, kind: QuotaKind, delay: Duration) {
@@ -180,8 +189,10 @@ impl GatewayMetrics {
         );
     }
 
-    pub(crate) fn connection_closed(&self) {
-        self.connections.fetch_sub(1, Relaxed);
+    pub(crate) fn connection_closed(&self, listener: &str) {
+        if let Some(open) = self.connections.get(listener) {
+            open.fetch_sub(1, Relaxed);
+        }
     }
 
     /// Returns the current values of all gateway metrics.
@@ -208,7 +219,11 @@ impl GatewayMetrics {
         };
         GatewaySnapshot {
             apis: self.apis.iter().map(api).collect(),
-            connections: self.connections.load(Relaxed),
+            connections: self
+                .connections
+                .iter()
+                .map(|(name, open)| (name.clone(), open.load(Relaxed)))
+                .collect(),
             logins: self.logins.snapshot(),
             connections_opened: self.connections_opened.load(Relaxed),
             connections_refused: self.connections_refused.load(Relaxed),
@@ -228,7 +243,7 @@ mod tests {
 
     #[test]
     fn latency_is_recorded_in_the_matching_bucket() {
-        let metrics = GatewayMetrics::new(1, [Api::Produce, Api::Metadata]);
+        let metrics = GatewayMetrics::new(Vec::new(), [Api::Produce, Api::Metadata]);
         let api = metrics.api(Api::Metadata).unwrap();
         api.record(Duration::from_micros(100), 0);
         api.record(Duration::from_millis(3), 2);

@@ -52,6 +52,19 @@ pub mod controller {
     clippy::allow_attributes_without_reason,
     reason = "generated"
 )]
+pub mod monitor {
+    //! The service for statistics between brokers.
+    tonic::include_proto!("ottla.monitor.v1");
+}
+
+#[allow(
+    missing_docs,
+    unreachable_pub,
+    clippy::all,
+    clippy::unwrap_used,
+    clippy::allow_attributes_without_reason,
+    reason = "generated"
+)]
 pub mod replication {
     //! The replication service that followers call on partition leaders.
     tonic::include_proto!("ottla.replication.v1");

@@ -172,7 +172,9 @@ pub(crate) async fn check(
     next: Next,
 ) -> Response {
     let path = request.uri().path();
-    if matches!(path, "/healthz" | "/readyz") || (path == "/metrics" && auth.public_metrics) {
+    if matches!(path, "/healthz" | "/readyz")
+        || (matches!(path, "/metrics" | "/metrics/cluster") && auth.public_metrics)
+    {
         return next.run(request).await;
     }
     let (principal, address) = match auth.authenticate(&client, request.headers()).await {

@@ -9,20 +9,26 @@
 mod broker;
 mod controller;
 mod encode;
+mod exporter;
 mod gateway;
+mod named;
+mod pages;
 mod process;
+mod recent;
+mod series;
+mod topics;
 
 use std::fmt;
 
-use ottla_broker::MetricsSnapshot;
+use ottla_broker::{BrokerState, LogDirInfo, MetricsSnapshot};
 use ottla_controller::ControllerMetrics;
 use ottla_coordinator_runtime::{groups::GroupMetrics, transactions::TransactionMetrics};
 use ottla_gateway::GatewaySnapshot;
-use prometheus_client::{
-    collector::Collector,
-    encoding::{DescriptorEncoder, prometheus_text},
-    registry::Registry,
-};
+use prometheus_client::{collector::Collector, encoding::DescriptorEncoder};
+
+pub(crate) use named::NamedMetrics;
+pub(crate) use pages::Pages;
+pub(crate) use recent::Recent;
 
 /// A node's statistics for one scrape. Components that are not running are `None`.
 #[derive(Debug, Default)]
@@ -30,22 +36,14 @@ pub(crate) struct NodeMetrics {
     pub(crate) started_at_seconds: f64,
     /// The certificate expiry of each TLS listener, in Unix seconds.
     pub(crate) certificate_expiries: Vec<(String, i64)>,
+    pub(crate) recent: recent::Window,
+    pub(crate) named: Option<NamedMetrics>,
+    pub(crate) health: Option<(BrokerState, LogDirInfo)>,
     pub(crate) broker: Option<MetricsSnapshot>,
     pub(crate) groups: Option<GroupMetrics>,
     pub(crate) transactions: Option<TransactionMetrics>,
     pub(crate) gateway: Option<GatewaySnapshot>,
     pub(crate) controller: Option<ControllerMetrics>,
-}
-
-impl NodeMetrics {
-    /// Renders these statistics and the current process statistics as the `/metrics` page.
-    pub(crate) fn render(self) -> Result<String, fmt::Error> {
-        let mut registry = Registry::default();
-        registry.register_collector(Box::new(self));
-        let mut page = String::new();
-        prometheus_text::encode(&mut page, &registry)?;
-        Ok(page)
-    }
 }
 
 impl Collector for NodeMetrics {
@@ -62,6 +60,13 @@ impl Collector for NodeMetrics {
         )?;
         if let Some(stats) = &self.broker {
             broker::encode(encoder, stats)?;
+            self.recent.broker(encoder)?;
+        }
+        if let Some((state, log_dir)) = &self.health {
+            broker::health(encoder, *state, log_dir)?;
+        }
+        if let Some(named) = &self.named {
+            named.encode_into(encoder)?;
         }
         if let Some(stats) = &self.groups {
             broker::groups(encoder, stats)?;
@@ -74,6 +79,7 @@ impl Collector for NodeMetrics {
         }
         if let Some(stats) = &self.controller {
             controller::encode(encoder, stats)?;
+            self.recent.controller(encoder)?;
         }
         Ok(())
     }

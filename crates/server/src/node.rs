@@ -14,6 +14,7 @@ use ottla_coordinator_runtime::{
     transactions::{Transactions, TransactionsHandle},
 };
 use ottla_gateway::{Gateway, GatewayConfig, GatewayListener, Loggers};
+use ottla_monitor::Monitor;
 use ottla_security::{Principal, Stream};
 use tokio::{net::TcpListener, runtime::Handle, sync::mpsc};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -148,7 +149,7 @@ impl Node {
                 inter_broker_listener = config.listeners.inter_broker,
                 "starting broker"
             );
-            self.start_broker(broker_config, bound.clients, loggers)
+            self.start_broker(broker_config, bound.clients, loggers, control)
                 .await?;
         }
         if let Some((gateway, sockets)) = self.gateway.as_ref().zip(local_sockets) {
@@ -194,12 +195,29 @@ impl Node {
         Ok(())
     }
 
+    fn start_monitor(
+        &self,
+        broker: BrokerHandle,
+        groups: GroupsHandle,
+        control: &Handle,
+    ) -> Monitor {
+        let monitor = Monitor::new(broker, groups, control.clone());
+        let interval = Duration::from_millis(self.config.metrics.sample_interval_ms);
+        let sampling = monitor.clone().run(interval);
+        self.tasks.spawn_on(
+            self.shutdown.clone().run_until_cancelled_owned(sampling),
+            control,
+        );
+        self.state.monitor.lock().insert(monitor).clone()
+    }
+
     /// Starts the broker, the coordinators on top of it, and the gateway in front of both.
     async fn start_broker(
         &mut self,
         config: BrokerConfig,
         clients: Vec<Bound>,
         loggers: Arc<dyn Loggers>,
+        control: &Handle,
     ) -> Result<(), ExitReason> {
         let (replication, mut accepted) = mpsc::channel(FOLLOWERS_QUEUED_MAX);
         let followers = futures::stream::poll_fn(move |cx| accepted.poll_recv(cx));
@@ -215,9 +233,10 @@ impl Node {
         let transactions =
             Transactions::start(broker.handle(), wiring::transactions_config(&self.config));
         self.peers.broker.attach(Role::Broker(broker.handle()));
+        let monitor = self.start_monitor(broker.handle(), groups.handle(), control);
         broker.serve_peers(
             gate.accept_shared(Box::pin(followers)),
-            transactions.routes(),
+            monitor.add_to(transactions.routes()),
         );
         let gateway = start_gateway(
             &self.config,

@@ -1,4 +1,4 @@
-//! The HTTP endpoints `/metrics`, `/healthz`, `/readyz` (M-21) and `/scrub`.
+//! The HTTP endpoints `/metrics`, `/metrics/cluster`, `/healthz`, `/readyz` (M-21) and `/scrub`.
 //!
 //! No endpoint modifies data. `POST /scrub` only triggers the rate-limited read of all logs that
 //! the broker also runs periodically.
@@ -6,21 +6,23 @@
 use std::sync::Arc;
 
 use axum::{
-    Router,
+    Extension, Router,
     extract::State,
     http::{Method, StatusCode, header::CONTENT_TYPE},
     response::{IntoResponse, Response},
     routing::get,
 };
-use prometheus_client::encoding::prometheus_text;
+use futures::future::BoxFuture;
 use serde_json::json;
 
-use crate::metrics::NodeMetrics;
+use crate::metrics::{NamedMetrics, NodeMetrics, Pages};
 
 /// Node state exposed by the HTTP endpoints.
 pub(crate) trait NodeStatus: Send + Sync + 'static {
     /// Returns the current statistics of the running roles.
     fn metrics(&self) -> NodeMetrics;
+    /// Gathers the partition and group metrics of all brokers, or returns why it cannot.
+    fn cluster_metrics(&self) -> BoxFuture<'_, Result<NamedMetrics, String>>;
     /// Returns why the node cannot serve traffic, or `None` if it is ready.
     fn not_ready_reason(&self) -> Option<String>;
     /// Returns the scrub status as JSON, or `None` without a running broker. If `begin` is set,
@@ -34,6 +36,8 @@ pub(crate) fn router(node: Node) -> Router {
     const NOT_FOUND: &str = "not found; use /metrics, /healthz, /readyz or /scrub\n";
     Router::new()
         .route("/metrics", get(metrics))
+        .route("/metrics/cluster", get(cluster_metrics))
+        .layer(Extension(Pages::new()))
         .route(
             "/healthz",
             get(async || json_response("{\"healthy\":true}\n")),
@@ -44,10 +48,15 @@ pub(crate) fn router(node: Node) -> Router {
         .with_state(node)
 }
 
-async fn metrics(State(node): State<Node>) -> Response {
-    match node.metrics().render() {
-        Ok(page) => ([(CONTENT_TYPE, prometheus_text::CONTENT_TYPE)], page).into_response(),
-        Err(_) => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
+async fn metrics(State(node): State<Node>, pages: Extension<Pages>) -> Response {
+    pages.reserve().await.respond(move || node.metrics()).await
+}
+
+async fn cluster_metrics(State(node): State<Node>, pages: Extension<Pages>) -> Response {
+    let page = pages.reserve().await;
+    match node.cluster_metrics().await {
+        Ok(metrics) => page.respond(move || metrics).await,
+        Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, reason + "\n").into_response(),
     }
 }
 
@@ -82,6 +91,10 @@ mod tests {
     impl NodeStatus for FakeNode {
         fn metrics(&self) -> NodeMetrics {
             NodeMetrics::default()
+        }
+
+        fn cluster_metrics(&self) -> BoxFuture<'_, Result<NamedMetrics, String>> {
+            Box::pin(async { Err("no broker".to_owned()) })
         }
 
         fn not_ready_reason(&self) -> Option<String> {

@@ -49,6 +49,8 @@ pub struct PartitionLag {
 /// The state and lag of one group.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct GroupLag {
+    /// The type as in ListGroups, such as `classic`.
+    pub kind: String,
     /// The state as in ListGroups, such as `Stable`.
     pub state: String,
     /// The number of members.

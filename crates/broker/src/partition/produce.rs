@@ -138,6 +138,7 @@ impl Partition {
                 Ok(Some((original, end))) => self.appended(queued.ticket, original, end),
                 Err(error) => {
                     env.metrics.failed_produce_requests.inc();
+                    self.handle.topic_metrics.failed_produces.inc();
                     queued.ticket.complete(Err(error));
                 }
             }
@@ -322,6 +323,10 @@ impl Partition {
             Err(error) => {
                 let failure = produce_error(&error);
                 env.metrics.failed_produce_requests.add_len(tickets.len());
+                self.handle
+                    .topic_metrics
+                    .failed_produces
+                    .add_len(tickets.len());
                 for (ticket, header) in tickets {
                     if let Some(batch) = BatchSequence::new(&header) {
                         self.record_rejected(now, batch);
@@ -360,11 +365,15 @@ impl Partition {
         let records = tickets
             .iter()
             .map(|(_, header)| header.record_count.unsigned_abs());
-        env.metrics.messages_in.add(records.map(u64::from).sum());
+        let records = records.map(u64::from).sum();
+        let bytes = appended.iter().map(|batch| batch.bytes.len()).sum();
+        env.metrics.messages_in.add(records);
         env.metrics.batches_in.add_len(appended.len());
-        env.metrics
-            .bytes_in
-            .add_len(appended.iter().map(|batch| batch.bytes.len()).sum());
+        env.metrics.bytes_in.add_len(bytes);
+        let topic = &self.handle.topic_metrics;
+        topic.messages_in.add(records);
+        topic.batches_in.add_len(appended.len());
+        topic.bytes_in.add_len(bytes);
     }
 
     fn appended(&mut self, ticket: Ticket, produced: Produced, end_offset: Offset) {

@@ -83,7 +83,14 @@ impl Shard {
     pub(super) fn adopt(&mut self, recovered: RecoveredLog) {
         let id = recovered.id;
         let settings = self.topic_settings(&recovered.topic);
-        let mut partition = Partition::new(&self.env, recovered, settings, self.first_subscription);
+        let metrics = self.registry.topic_metrics(&recovered.topic);
+        let mut partition = Partition::new(
+            &self.env,
+            recovered,
+            settings,
+            self.first_subscription,
+            metrics,
+        );
         partition.claim_rejected(self.now(), &mut self.unclaimed);
         self.added.push(Arc::clone(partition.handle()));
         self.partitions.insert(id, Box::new(partition));

@@ -106,8 +106,13 @@ impl Link {
     }
 
     fn message(&self, body: &impl Serialize) -> RaftMessage {
-        self.peers
-            .envelope(self.target, ottla_metadata::encode(body))
+        let message = self
+            .peers
+            .envelope(self.target, ottla_metadata::encode(body));
+        let mut traffic = self.shared.traffic.lock();
+        traffic.requests += 1;
+        traffic.request_bytes += message.body.len() as u64;
+        message
     }
 
     /// Awaits and decodes a response. openraft leaves deadlines to the transport.
@@ -121,6 +126,9 @@ impl Link {
             .map_err(|elapsed| NetworkError::new(&elapsed))?
             .map_err(|status| Unreachable::new(&status))?;
         self.peers.record_response(self.target);
+        let mut traffic = self.shared.traffic.lock();
+        traffic.responses += 1;
+        traffic.response_bytes += reply.get_ref().body.len() as u64;
         Ok(decode_body(&reply.into_inner().body).map_err(|status| NetworkError::new(&status))?)
     }
 

@@ -28,6 +28,7 @@ use super::network::Network;
 use super::quorum_state::QuorumState;
 use super::state_machine::StateMachine;
 use super::store::{Store, StoreError};
+use super::traffic::RaftTraffic;
 use super::types::{Address, Proposal, ReplicaKey, TypeConfig};
 use crate::{
     cluster::Cluster,
@@ -83,6 +84,7 @@ pub(super) struct Shared {
     pub(super) freshness: Mutex<Freshness>,
     pub(super) acknowledged: Mutex<Acknowledged>,
     pub(super) log_reversions: AtomicU64,
+    pub(super) traffic: Mutex<RaftTraffic>,
 }
 
 impl Shared {
@@ -128,6 +130,7 @@ impl Quorum {
             freshness: Mutex::new(freshness),
             acknowledged: Mutex::default(),
             log_reversions: AtomicU64::new(0),
+            traffic: Mutex::default(),
         });
         let network = Network {
             peers,
@@ -200,6 +203,10 @@ impl Quorum {
     /// Returns how often a follower was found to have lost entries that it had acknowledged.
     pub(crate) fn log_reversions(&self) -> u64 {
         self.shared.log_reversions.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn traffic(&self) -> RaftTraffic {
+        *self.shared.traffic.lock()
     }
 
     /// Saves the store generations learned from peers, if they changed.
@@ -297,6 +304,9 @@ impl Quorum {
             let error = match self.raft.client_write(proposal.clone()).await {
                 Ok(written) => {
                     self.commit_latency.record(started.elapsed());
+                    let mut traffic = self.shared.traffic.lock();
+                    traffic.commits += 1;
+                    traffic.commit_time += started.elapsed();
                     return Ok((written.log_id.index, written.data.outcome));
                 }
                 Err(error) => error,

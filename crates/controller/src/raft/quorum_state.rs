@@ -29,6 +29,8 @@ pub(crate) struct QuorumState {
     pub(crate) role: Role,
     pub(crate) term: u64,
     pub(crate) leader: Option<ReplicaKey>,
+    /// The candidate or leader that this node has accepted in `term`.
+    pub(crate) vote: Option<ReplicaKey>,
     /// On the leader, the latest time at which a majority acknowledged it.
     pub(crate) quorum_acked: Option<Instant>,
     pub(crate) last_log: Option<LogId>,
@@ -65,6 +67,7 @@ impl QuorumState {
             },
             term: metrics.current_term,
             leader: metrics.current_leader,
+            vote: (metrics.current_term > 0).then_some(metrics.vote.leader_id.node_id),
             quorum_acked: acked,
             last_log: None,
             committed: metrics.local_committed,

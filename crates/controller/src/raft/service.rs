@@ -210,6 +210,7 @@ impl raft_server::Raft for RaftService {
         let mut ids: Vec<LogId> = request.entries.iter().map(|entry| entry.log_id).collect();
         check_sender(&request.vote, from, true)?;
         check_log(&request.vote, request.prev_log_id, ids.iter().copied())?;
+        self.quorum.shared.traffic.lock().entries_received += ids.len() as u64;
         ids.extend(request.prev_log_id);
         ids.extend(request.leader_commit);
         self.check_history(request.vote, &ids).await?;

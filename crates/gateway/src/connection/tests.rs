@@ -105,7 +105,7 @@ async fn fixture(settings: ConnectionSettings, budget: Option<MemoryBudget>) -> 
         calls: Arc::clone(&calls),
         budget: budget.clone().unwrap_or_else(|| MemoryBudget::new(0)),
     };
-    let metrics = Arc::new(GatewayMetrics::new(0, []));
+    let metrics = Arc::new(GatewayMetrics::new(Vec::new(), []));
     let shutdown = CancellationToken::new();
     let stop = shutdown.clone();
     let connection = Connection::new(

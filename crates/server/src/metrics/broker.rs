@@ -2,7 +2,7 @@
 
 use std::{fmt, time::Duration};
 
-use ottla_broker::MetricsSnapshot;
+use ottla_broker::{BrokerState, LogDirInfo, MetricsSnapshot};
 use ottla_coordinator_runtime::{groups::GroupMetrics, transactions::TransactionMetrics};
 use prometheus_client::encoding::DescriptorEncoder;
 
@@ -18,6 +18,30 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder, stats: &MetricsSnapshot) -
         "Requests waiting for data, by operation (M-12).",
         [([("delayedoperation", "Fetch")], stats.fetch_purgatory_size)],
     )
+}
+
+pub(super) fn health(
+    encoder: &mut DescriptorEncoder,
+    state: BrokerState,
+    log_dir: &LogDirInfo,
+) -> fmt::Result {
+    if let Some((total, usable)) = log_dir.total_bytes.zip(log_dir.usable_bytes) {
+        metrics! { encoder;
+            gauge "ottla_log_dir_size_bytes" = total, "Size of the log directory's file system.";
+            gauge "ottla_log_dir_free_bytes" = usable, "Free space for the log directory.";
+        }?;
+    }
+    let state: u64 = match state {
+        BrokerState::Starting => 1,
+        BrokerState::Recovering => 2,
+        BrokerState::Running => 3,
+        BrokerState::PendingControlledShutdown => 6,
+        BrokerState::ShuttingDown => 7,
+    };
+    metrics! { encoder;
+        gauge "kafka_server_kafkaserver_brokerstate" = state,
+            "1 starting, 2 recovering, 3 running, 6 transferring leadership, 7 shutting down.";
+    }
 }
 
 fn replication(encoder: &mut DescriptorEncoder, stats: &MetricsSnapshot) -> fmt::Result {
@@ -80,11 +104,11 @@ fn replication(encoder: &mut DescriptorEncoder, stats: &MetricsSnapshot) -> fmt:
 fn traffic(encoder: &mut DescriptorEncoder, stats: &MetricsSnapshot) -> fmt::Result {
     let counters = &stats.counters;
     metrics! { encoder;
-        counter "kafka_server_brokertopicmetrics_messagesin_total" = counters.messages_in,
+        counter "ottla_broker_records_in_total" = counters.messages_in,
             "Records appended from producers.";
-        counter "kafka_server_brokertopicmetrics_bytesin_total" = counters.bytes_in,
+        counter "ottla_broker_bytes_in_total" = counters.bytes_in,
             "Bytes appended from producers.";
-        counter "kafka_server_brokertopicmetrics_bytesout_total" = counters.bytes_out,
+        counter "ottla_broker_bytes_out_total" = counters.bytes_out,
             "Record bytes returned to consumers.";
         counter "kafka_server_brokertopicmetrics_replicationbytesin_total"
             = counters.replication_bytes_in,
@@ -95,12 +119,14 @@ fn traffic(encoder: &mut DescriptorEncoder, stats: &MetricsSnapshot) -> fmt::Res
         counter "ottla_broker_throttled_replication_bytes_total"
             = counters.throttled_replication_bytes,
             "Bytes read for followers under a replication throttle.";
-        counter "kafka_server_brokertopicmetrics_failedproducerequests_total"
-            = counters.failed_produce_requests,
+        counter "ottla_broker_failed_produces_total" = counters.failed_produce_requests,
             "Produced batches that failed.";
-        counter "kafka_server_brokertopicmetrics_failedfetchrequests_total"
-            = counters.failed_fetch_requests,
+        counter "ottla_broker_failed_fetches_total" = counters.failed_fetch_requests,
             "Partition-level errors in fetch responses.";
+        counter "kafka_server_brokertopicmetrics_producemessageconversions_total" = 0_u64,
+            "Always 0: as in Kafka 4, old message formats are rejected instead of converted.";
+        counter "kafka_server_brokertopicmetrics_fetchmessageconversions_total" = 0_u64,
+            "Always 0: batches are served as they are stored.";
         counter "ottla_broker_batches_in_total" = counters.batches_in,
             "Record batches appended from producers.";
         gauge "ottla_broker_admission_bytes" = stats.admission_bytes,

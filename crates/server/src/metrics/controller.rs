@@ -5,9 +5,10 @@ use std::fmt;
 use ottla_controller::ControllerMetrics;
 use prometheus_client::encoding::DescriptorEncoder;
 
-use super::encode::metrics;
+use super::encode::{gauge_family, metrics};
 
 pub(super) fn encode(encoder: &mut DescriptorEncoder, stats: &ControllerMetrics) -> fmt::Result {
+    raft(encoder, stats)?;
     metrics! { encoder;
         gauge "kafka_controller_kafkacontroller_activecontrollercount" = u64::from(stats.active),
             "1 on the active controller, 0 on others (M-3).";
@@ -47,5 +48,33 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder, stats: &ControllerMetrics)
             "Elections by longest log after every replica lost power (P-13).";
         gauge "kafka_server_raftmetrics_current_epoch" = stats.term,
             "Current Raft term of the controller quorum.";
+    }
+}
+
+fn raft(encoder: &mut DescriptorEncoder, stats: &ControllerMetrics) -> fmt::Result {
+    gauge_family(
+        encoder,
+        "kafka_server_raftmetrics_current_state",
+        "Always 1, labelled with this controller's Raft role.",
+        [([("current_state", stats.role)], 1_u64)],
+    )?;
+    let traffic = &stats.traffic;
+    metrics! { encoder;
+        gauge "kafka_server_raftmetrics_current_leader" = stats.leader.map_or(-1, |id| id.get()),
+            "Id of the quorum's leader, or -1 if unknown.";
+        gauge "kafka_server_raftmetrics_current_vote" = stats.vote.map_or(-1, |id| id.get()),
+            "Id of the candidate or leader accepted in this term, or -1.";
+        gauge "kafka_server_raftmetrics_high_watermark" = stats.committed_index,
+            "Index of the last committed metadata log entry.";
+        gauge "kafka_server_raftmetrics_log_end_offset" = stats.log_end_index,
+            "Index of the last metadata log entry.";
+        counter "kafka_server_raftchannelmetrics_request_total" = traffic.requests,
+            "Raft calls sent to other controllers.";
+        counter "kafka_server_raftchannelmetrics_outgoing_byte_total" = traffic.request_bytes,
+            "Payload bytes of Raft calls sent, without snapshots.";
+        counter "kafka_server_raftchannelmetrics_response_total" = traffic.responses,
+            "Raft responses received from other controllers.";
+        counter "kafka_server_raftchannelmetrics_incoming_byte_total" = traffic.response_bytes,
+            "Payload bytes of Raft responses received.";
     }
 }

@@ -8,30 +8,37 @@ use prometheus_client::{
     metrics::MetricType,
 };
 
-use super::encode::{counter_family, metrics};
+use super::encode::{counter_family, gauge_family, metrics};
 
 pub(super) fn encode(encoder: &mut DescriptorEncoder, stats: &GatewaySnapshot) -> fmt::Result {
     requests(encoder, &stats.apis)?;
     throttles(encoder, &stats.throttles)?;
+    gauge_family(
+        encoder,
+        "kafka_server_socket_server_metrics_connection_count",
+        "Open client connections, by listener.",
+        stats
+            .connections
+            .iter()
+            .map(|(name, open)| ([("listener", name.as_str())], *open)),
+    )?;
     metrics! { encoder;
-        gauge "kafka_server_socketservermetrics_connection_count" = stats.connections,
-            "Open client connections.";
-        counter "kafka_server_socketservermetrics_connection_creation_total"
+        counter "kafka_server_socket_server_metrics_connection_creation_total"
             = stats.connections_opened,
             "Client connections accepted.";
-        counter "kafka_server_socketservermetrics_successful_authentication_total"
+        counter "kafka_server_socket_server_metrics_successful_authentication_total"
             = stats.logins.succeeded,
             "Client connections that authenticated with TLS or SASL.";
-        counter "kafka_server_socketservermetrics_failed_authentication_total"
+        counter "kafka_server_socket_server_metrics_failed_authentication_total"
             = stats.logins.failed,
             "Client connections that failed the TLS handshake or the SASL login.";
-        counter "kafka_server_socketservermetrics_successful_reauthentication_total"
+        counter "kafka_server_socket_server_metrics_successful_reauthentication_total"
             = stats.logins.renewed,
             "Successful SASL re-authentications.";
-        counter "kafka_server_socketservermetrics_failed_reauthentication_total"
+        counter "kafka_server_socket_server_metrics_failed_reauthentication_total"
             = stats.logins.renewals_failed,
             "Failed SASL re-authentications.";
-        counter "kafka_server_socketservermetrics_expired_connections_killed_total"
+        counter "kafka_server_socket_server_metrics_expired_connections_killed_total"
             = stats.logins.expired,
             "Client connections closed because their SASL session had expired.";
         counter "ottla_gateway_connections_refused_total" = stats.connections_refused,
@@ -42,9 +49,9 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder, stats: &GatewaySnapshot) -
             "Operations that the authorizer denied.";
         counter "ottla_gateway_idle_closed_total" = stats.idle_closed,
             "Client connections closed for being idle or stalled.";
-        counter "kafka_server_socketservermetrics_incoming_byte_total" = stats.bytes_read,
+        counter "kafka_server_socket_server_metrics_incoming_byte_total" = stats.bytes_read,
             "Bytes read from clients.";
-        counter "kafka_server_socketservermetrics_outgoing_byte_total" = stats.bytes_written,
+        counter "kafka_server_socket_server_metrics_outgoing_byte_total" = stats.bytes_written,
             "Bytes written to clients.";
     }
 }

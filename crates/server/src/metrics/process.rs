@@ -23,6 +23,19 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder, started_at_seconds: f64) -
             gauge "process_open_fds" = descriptors.count(), "Open file descriptors.";
         }?;
     }
+    let io = fs::read_to_string("/proc/self/io").unwrap_or_default();
+    let bytes = |key: &str| {
+        io.lines()
+            .find_map(|line| line.strip_prefix(key)?.parse::<u64>().ok())
+    };
+    if let Some((read, written)) = bytes("read_bytes: ").zip(bytes("write_bytes: ")) {
+        metrics! { encoder;
+            gauge "kafka_server_kafkaserver_linux_disk_read_bytes" = read,
+                "Bytes that this process has read from storage.";
+            gauge "kafka_server_kafkaserver_linux_disk_write_bytes" = written,
+                "Bytes that this process has written to storage.";
+        }?;
+    }
     if let Some(limit) = getrlimit(Resource::Nofile).current {
         metrics! { encoder;
             gauge "process_max_fds" = limit, "File descriptor limit; logs use at most half.";
@@ -37,6 +50,22 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder, started_at_seconds: f64) -
     metrics! { encoder;
         gauge "process_start_time_seconds" = started_at_seconds, "Start time since the Unix epoch.";
     }
+}
+
+/// Returns the average CPU time of the threads whose name starts with `prefix`, or NaN without any.
+pub(super) fn average_cpu_seconds(prefix: &str) -> f64 {
+    let threads = fs::read_dir("/proc/self/task")
+        .into_iter()
+        .flatten()
+        .flatten();
+    let seconds: Vec<f64> = threads
+        .filter_map(|thread| {
+            let stat = fs::read_to_string(thread.path().join("stat")).ok()?;
+            let stat = stat.split_once('(')?.1.strip_prefix(prefix)?;
+            Some(parse_stat(stat, page_bytes(), ticks_per_second())?.cpu_seconds)
+        })
+        .collect();
+    seconds.iter().sum::<f64>() / seconds.len() as f64
 }
 
 struct ProcessStats {

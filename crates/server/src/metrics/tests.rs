@@ -14,7 +14,7 @@ fn page(api: &'static str) -> String {
     };
     let gateway = GatewaySnapshot {
         apis: vec![api],
-        connections: 0,
+        connections: Vec::new(),
         logins: Default::default(),
         connections_opened: 0,
         connections_refused: 0,
@@ -29,7 +29,27 @@ fn page(api: &'static str) -> String {
         bytes_read: 0,
         bytes_written: 0,
     };
+    let config = ottla_config::MetricsConfig {
+        exclude_topics: Default::default(),
+        exclude_groups: Default::default(),
+        partitions_enable: true,
+        sample_interval_ms: 1,
+        series_max: 1,
+    };
+    let log_dir = LogDirInfo {
+        path: Default::default(),
+        failed: false,
+        total_bytes: Some(2),
+        usable_bytes: Some(1),
+    };
     let metrics = NodeMetrics {
+        recent: Default::default(),
+        named: Some(NamedMetrics {
+            config,
+            local: Some(Default::default()),
+            exporter: Some(Default::default()),
+        }),
+        health: Some((BrokerState::Running, log_dir)),
         started_at_seconds: 1.0,
         certificate_expiries: vec![("SSL".to_owned(), 1)],
         broker: Some(Default::default()),
@@ -38,7 +58,7 @@ fn page(api: &'static str) -> String {
         gateway: Some(gateway),
         controller: Some(Default::default()),
     };
-    metrics.render().unwrap()
+    pages::render(metrics).unwrap()
 }
 
 /// Returns the metric name and the remainder of each line that starts with `prefix`.
@@ -112,7 +132,7 @@ fn label_values_are_escaped() {
 
 #[test]
 fn process_metrics_describe_this_process() {
-    let page = NodeMetrics::default().render().unwrap();
+    let page = pages::render(NodeMetrics::default()).unwrap();
     assert!(value(&page, "process_resident_memory_bytes") > 100_000.0);
     assert!(value(&page, "process_threads") >= 1.0);
     assert!(value(&page, "process_open_fds") >= 3.0);

@@ -5,20 +5,30 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
+use futures::future::BoxFuture;
 use ottla_broker::{BrokerHandle, BrokerState};
-use ottla_config::ServerConfig;
+use ottla_config::{MetricsConfig, ServerConfig};
 use ottla_controller::ControllerHandle;
 use ottla_coordinator_runtime::{groups::GroupsHandle, transactions::TransactionsHandle};
 use ottla_gateway::GatewayMetrics;
+use ottla_monitor::Monitor;
 use parking_lot::Mutex;
 
-use crate::{metrics::NodeMetrics, routes::NodeStatus, scrub, security::NodeSecurity};
+use crate::{
+    metrics::{NamedMetrics, NodeMetrics, Recent},
+    routes::NodeStatus,
+    scrub,
+    security::NodeSecurity,
+};
 
 /// Handles used by the HTTP endpoints, set as each role starts.
 pub(super) struct NodeState {
     has_broker: bool,
     pub(super) security: Arc<NodeSecurity>,
     started_at_seconds: f64,
+    metrics_config: MetricsConfig,
+    recent: Recent,
+    pub(super) monitor: Mutex<Option<Monitor>>,
     pub(super) controller: Mutex<Option<ControllerHandle>>,
     pub(super) broker: Mutex<Option<BrokerHandle>>,
     pub(super) groups: Mutex<Option<GroupsHandle>>,
@@ -40,12 +50,20 @@ impl NodeState {
                 .duration_since(UNIX_EPOCH)
                 .unwrap_or_default()
                 .as_secs_f64(),
+            metrics_config: config.metrics.clone(),
+            recent: Recent::new(tokio::runtime::Handle::current()),
+            monitor: Mutex::new(None),
             controller: Mutex::new(None),
             broker: Mutex::new(None),
             groups: Mutex::new(None),
             transactions: Mutex::new(None),
             gateway: Mutex::new(None),
         }
+    }
+
+    fn monitored_broker(&self) -> Option<(BrokerHandle, Monitor)> {
+        let broker = self.broker.lock().clone();
+        broker.zip(self.monitor.lock().clone())
     }
 
     fn broker_not_ready_reason(&self) -> Option<String> {
@@ -83,27 +101,43 @@ impl NodeState {
 
 impl NodeStatus for NodeState {
     fn metrics(&self) -> NodeMetrics {
+        let gateway = self.gateway.lock().as_deref().map(GatewayMetrics::snapshot);
+        let controller = self
+            .controller
+            .lock()
+            .as_ref()
+            .map(ControllerHandle::metrics);
+        let broker = self.broker.lock().clone();
         NodeMetrics {
+            recent: self.recent.window(gateway.as_ref(), controller.as_ref()),
+            named: self.monitored_broker().map(|(broker, monitor)| {
+                NamedMetrics::local(self.metrics_config.clone(), &broker, &monitor)
+            }),
+            health: broker
+                .as_ref()
+                .map(|broker| (broker.state(), broker.log_dir_info())),
             started_at_seconds: self.started_at_seconds,
             certificate_expiries: self.security.certificate_expiries(),
-            broker: self
-                .broker
-                .lock()
-                .as_ref()
-                .map(BrokerHandle::metrics_snapshot),
+            broker: broker.as_ref().map(BrokerHandle::metrics_snapshot),
             groups: self.groups.lock().as_ref().map(GroupsHandle::metrics),
             transactions: self
                 .transactions
                 .lock()
                 .as_ref()
                 .map(|handle| handle.coordinator().metrics()),
-            gateway: self.gateway.lock().as_deref().map(GatewayMetrics::snapshot),
-            controller: self
-                .controller
-                .lock()
-                .as_ref()
-                .map(ControllerHandle::metrics),
+            gateway,
+            controller,
         }
+    }
+
+    fn cluster_metrics(&self) -> BoxFuture<'_, Result<NamedMetrics, String>> {
+        Box::pin(async {
+            if let Some(reason) = self.not_ready_reason() {
+                return Err(reason);
+            }
+            let (broker, monitor) = self.monitored_broker().ok_or("this node is not a broker")?;
+            NamedMetrics::cluster(self.metrics_config.clone(), broker, monitor).await
+        })
     }
 
     fn not_ready_reason(&self) -> Option<String> {

@@ -1,4 +1,4 @@
-//! Timestamp lookups for ListOffsets: by timestamp, and for the max timestamp.
+//! Timestamp lookups for ListOffsets and consumer lag.
 //!
 //! The time index only provides a starting point; the result comes from the batches. Earlier
 //! versions stored compressed batches without validation, so if the records contradict the batch
@@ -11,7 +11,7 @@ use ottla_types::{LeaderEpoch, Offset};
 
 use super::{AttemptError, LogReader, Snapshot};
 use crate::error::ReadError;
-use crate::scan::{HeaderScan, LocatedBatch, SCAN_CHUNK, ScanError, read_batch};
+use crate::scan::{HeaderScan, LOOKUP_CHUNK, LocatedBatch, SCAN_CHUNK, ScanError, read_batch};
 use crate::segment::Segment;
 
 /// Maximum size of a batch that is loaded for a timestamp lookup.
@@ -21,10 +21,41 @@ const BATCH_BYTES_MAX: usize = 256 << 20;
 /// can expand to hundreds of megabytes.
 const DECOMPRESSED_BYTES_MAX: usize = 16 << 20;
 
+/// Maximum number of markers and empty batches that [`LogReader::timestamp_at`] skips.
+const SKIPPED_BATCHES_MAX: usize = 1_000;
+
 /// The result of a timestamp lookup: offset, timestamp and leader epoch.
 type Timestamped = (Offset, i64, Option<LeaderEpoch>);
 
 impl LogReader {
+    /// Returns the max timestamp of the first batch in `offset..upper` that has records for
+    /// consumers, or `None` if there is none. Reads only batch headers.
+    ///
+    /// # Errors
+    /// The log cannot be read.
+    pub fn timestamp_at(&self, offset: Offset, upper: Offset) -> Result<Option<i64>, ReadError> {
+        self.with_retries(offset, |snapshot| {
+            let mut skipped = 0;
+            for segment in segments_within(snapshot, offset, upper) {
+                let Some(first) = segment.find(offset)? else {
+                    continue;
+                };
+                let end = segment.end().position;
+                let mut scan = HeaderScan::new(&*segment.file, first.position, end, LOOKUP_CHUNK);
+                while let Some(LocatedBatch { header, .. }) = scan.next()?
+                    && header.next_offset() <= upper
+                {
+                    let has_records = header.record_count > 0 && !header.attributes.is_control();
+                    if has_records || skipped == SKIPPED_BATCHES_MAX {
+                        return Ok(Some(header.max_timestamp));
+                    }
+                    skipped += 1;
+                }
+            }
+            Ok(None)
+        })
+    }
+
     /// Returns the first record below offset `upper` whose timestamp is at least `timestamp`.
     ///
     /// # Errors

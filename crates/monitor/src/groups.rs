@@ -1,0 +1,174 @@
+//! The coordinator's half of a lag measurement: committed offsets, lag and its history.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use ottla_coordinator_runtime::groups::{GroupError, GroupsHandle};
+use ottla_metadata::Image;
+use ottla_stats::{GroupLag, Lag, LagSample, PartitionLag};
+use ottla_types::{BrokerId, Offset, PartitionId, PartitionIndex};
+
+use crate::protocol::{Backlog, Position};
+
+/// The number of samples kept per group.
+const HISTORY_MAX: usize = 90;
+
+/// Groups by id.
+pub(crate) type Groups = BTreeMap<String, GroupLag>;
+
+/// Reads the committed offsets of the local groups in `ids`, or of all. Their lag is still unknown.
+pub(crate) async fn read_committed(
+    coordinator: &GroupsHandle,
+    image: Arc<Image>,
+    ids: Option<BTreeSet<String>>,
+) -> Result<Groups, GroupError> {
+    let scan = coordinator.scan(move |coordinator| {
+        let mut groups = Vec::new();
+        for listing in coordinator.list() {
+            if ids
+                .as_ref()
+                .is_some_and(|ids| !ids.contains(&listing.group_id))
+            {
+                continue;
+            }
+            let mut group = GroupLag {
+                kind: "classic".to_owned(),
+                state: listing.state.as_str().to_owned(),
+                members: coordinator
+                    .describe(&listing.group_id)
+                    .map_or(0, |group| group.members.len()),
+                ..GroupLag::default()
+            };
+            let committed = coordinator.committed().group(&listing.group_id);
+            for (name, offsets) in committed.into_iter().flat_map(|group| &group.offsets) {
+                let Some(topic_id) = image.topic_ids.get(name) else {
+                    continue;
+                };
+                let topic = Arc::<str>::from(name.as_str());
+                // Skip "no offset" and the offsets of an earlier topic with this name.
+                let valid = offsets.iter().filter(|(_, commit)| {
+                    commit.offset >= 0 && commit.topic_id.is_none_or(|id| id == *topic_id)
+                });
+                group
+                    .partitions
+                    .extend(valid.map(|(index, commit)| PartitionLag {
+                        topic: Arc::clone(&topic),
+                        partition: index.0,
+                        committed: commit.offset,
+                        high_watermark: None,
+                        lag: None,
+                    }));
+                group.topics.push(topic);
+            }
+            groups.push((listing.group_id, group));
+        }
+        groups
+    });
+    Ok(scan.await?.into_iter().collect())
+}
+
+/// Returns the distinct positions of the groups by partition leader.
+pub(crate) fn positions_by_leader(
+    groups: &Groups,
+    image: &Image,
+) -> BTreeMap<BrokerId, BTreeSet<Position>> {
+    let mut by_leader = BTreeMap::<_, BTreeSet<_>>::new();
+    let partitions = groups.values().flat_map(|group| &group.partitions);
+    for position in partitions.filter_map(|partition| position(partition, image)) {
+        if let Some(leader) = image.partition(position.0).and_then(|record| record.leader) {
+            by_leader.entry(leader).or_default().insert(position);
+        }
+    }
+    by_leader
+}
+
+/// Fills in the lag of every partition that has a backlog, and each group's totals.
+pub(crate) fn set_lag(
+    groups: &mut Groups,
+    image: &Image,
+    backlogs: &BTreeMap<Position, Backlog>,
+    now_ms: i64,
+) {
+    for group in groups.values_mut() {
+        for partition in &mut group.partitions {
+            let backlog = position(partition, image).and_then(|position| backlogs.get(&position));
+            partition.high_watermark = backlog.map(|backlog| backlog.high_watermark.get());
+            partition.lag = backlog.map(|backlog| lag(partition.committed, backlog, now_ms));
+            group.unknown_partitions += usize::from(backlog.is_none());
+        }
+        group.lag = group
+            .partitions
+            .iter()
+            .filter_map(|partition| partition.lag)
+            .sum();
+    }
+}
+
+/// Sets a group's history to `earlier` and its current lag, unless that is incomplete.
+pub(crate) fn extend_history(group: &mut GroupLag, mut earlier: Vec<LagSample>, time_ms: i64) {
+    if group.unknown_partitions == 0 {
+        if earlier.len() == HISTORY_MAX {
+            earlier.remove(0);
+        }
+        earlier.push(LagSample {
+            time_ms,
+            lag: group.lag,
+        });
+    }
+    group.history = earlier;
+}
+
+fn position(partition: &PartitionLag, image: &Image) -> Option<Position> {
+    let id = PartitionId {
+        topic_id: *image.topic_ids.get(&*partition.topic)?,
+        partition: PartitionIndex(partition.partition),
+    };
+    Some((id, Offset::saturating(partition.committed)))
+}
+
+fn lag(committed: i64, backlog: &Backlog, now_ms: i64) -> Lag {
+    // A negative timestamp means that the producer set none.
+    let timestamp = backlog
+        .timestamp
+        .filter(|timestamp| (0..now_ms).contains(timestamp));
+    Lag {
+        records: u64::try_from(backlog.high_watermark.get().saturating_sub(committed)).unwrap_or(0),
+        seconds: timestamp.map_or(0.0, |timestamp| (now_ms - timestamp) as f64 / 1000.0),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn missing_and_future_timestamps_have_no_age() {
+        let ages = [-1, i64::MIN, 500, 2_001, i64::MAX].map(|timestamp| {
+            let backlog = Backlog {
+                high_watermark: Offset::saturating(9),
+                timestamp: Some(timestamp),
+            };
+            lag(4, &backlog, 2_000).seconds
+        });
+        assert_eq!(ages, [0.0, 0.0, 1.5, 0.0, 0.0]);
+    }
+
+    #[test]
+    fn history_keeps_the_newest_complete_samples() {
+        let mut group = GroupLag::default();
+        for time_ms in 0..200 {
+            group.unknown_partitions = usize::from(time_ms >= 190);
+            let earlier = std::mem::take(&mut group.history);
+            extend_history(&mut group, earlier, time_ms);
+        }
+        assert!(
+            group
+                .history
+                .iter()
+                .map(|sample| sample.time_ms)
+                .eq(100..190)
+        );
+    }
+}

@@ -1,0 +1,20 @@
+//! Measures consumer lag and throughput on each broker, and gathers them from all brokers.
+//!
+//! A group's coordinator measures its lag by asking the partition leaders (ADR 29). Start at
+//! [`Monitor`].
+//!
+//! # Invariants
+//! * A broker reports only the groups that it coordinates and the partitions that it leads.
+//! * [`Monitor::local_offsets`] waits for no other broker and no disk.
+//! * A lag that could not be measured is unknown, never zero.
+
+mod clock;
+mod groups;
+mod monitor;
+mod peers;
+mod positions;
+mod protocol;
+mod traffic;
+
+pub use monitor::Monitor;
+pub use protocol::Offsets;

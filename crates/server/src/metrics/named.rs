@@ -1,0 +1,81 @@
+//! Collects the metrics that name topics and groups, for one broker or the whole cluster.
+
+use std::{fmt, sync::Arc};
+
+use ottla_broker::BrokerHandle;
+use ottla_config::MetricsConfig;
+use ottla_metadata::Image;
+use ottla_monitor::Monitor;
+use prometheus_client::{collector::Collector, encoding::DescriptorEncoder};
+
+use super::{exporter::Exporter, series::Limited, topics::LocalTopics};
+
+/// The metrics whose number grows with the topics, partitions and groups.
+#[derive(Debug)]
+pub(crate) struct NamedMetrics {
+    pub(super) config: MetricsConfig,
+    pub(super) local: Option<(LocalTopics, Arc<Image>)>,
+    pub(super) exporter: Option<Exporter>,
+}
+
+impl NamedMetrics {
+    /// Reads a broker's share of `/metrics`.
+    pub(crate) fn local(
+        config: MetricsConfig,
+        broker: &BrokerHandle,
+        monitor: &Monitor,
+    ) -> NamedMetrics {
+        // A broker that has lost the controller would duplicate the series of its successors.
+        let exporter = broker.is_ready().then(|| Exporter {
+            image: broker.image(),
+            offsets: monitor.local_offsets(),
+            broker: Some(broker.broker_id()),
+        });
+        NamedMetrics {
+            config,
+            local: Some((LocalTopics::read(broker), broker.image())),
+            exporter,
+        }
+    }
+
+    /// Gathers `/metrics/cluster`. Fails with the reason instead of returning too low a sum.
+    pub(crate) async fn cluster(
+        config: MetricsConfig,
+        broker: BrokerHandle,
+        monitor: Monitor,
+    ) -> Result<NamedMetrics, String> {
+        let gathered = monitor.cluster_offsets().await;
+        if !gathered.unreachable.is_empty() {
+            return Err(format!(
+                "brokers {:?} did not respond",
+                gathered.unreachable
+            ));
+        }
+        let exporter = Exporter {
+            image: broker.image(),
+            offsets: gathered.value,
+            broker: None,
+        };
+        Ok(NamedMetrics {
+            config,
+            local: None,
+            exporter: Some(exporter),
+        })
+    }
+    pub(super) fn encode_into(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
+        let mut out = Limited::new(encoder, &self.config);
+        if let Some((topics, image)) = &self.local {
+            topics.encode(&mut out, image)?;
+        }
+        if let Some(exporter) = &self.exporter {
+            exporter.encode(&mut out)?;
+        }
+        out.finish()
+    }
+}
+
+impl Collector for NamedMetrics {
+    fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
+        self.encode_into(&mut encoder)
+    }
+}
