@@ -71,6 +71,22 @@ services:
     ports: ["127.0.0.1:29092:29092", "127.0.0.1:28080:8080"]
     volumes: ["data-3:/var/lib/ottla"]
 
+  # `docker compose --profile monitoring up` adds Prometheus on localhost:9090 and Grafana on localhost:3000.
+  prometheus:
+    image: prom/prometheus:v3.5.0
+    profiles: ["monitoring"]
+    ports: ["127.0.0.1:9090:9090"]
+    volumes: ["./monitoring:/etc/prometheus:ro"]
+
+  grafana:
+    image: grafana/grafana:12.1.0
+    profiles: ["monitoring"]
+    environment:
+      GF_AUTH_ANONYMOUS_ENABLED: "true"
+      GF_DASHBOARDS_DEFAULT_HOME_DASHBOARD_PATH: /etc/ottla/dashboards/cluster.json
+    ports: ["127.0.0.1:3000:3000"]
+    volumes: ["./monitoring/grafana:/etc/grafana/provisioning:ro", "./monitoring/dashboards:/etc/ottla/dashboards:ro"]
+
 volumes:
   data-1:
   data-2:

@@ -1,0 +1,155 @@
+# Alert rules for Prometheus. Every target needs a `kafka_cluster` label, as in prometheus.yml.
+groups:
+  - name: ottla
+    rules:
+      - alert: OttlaNodeDown
+        expr: up{kafka_cluster!=""} == 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} does not respond to scrapes."
+          runbook: docs/operations/runbook.md#ottlanodedown
+
+      - alert: OttlaBrokerFenced
+        expr: ottla_broker_fenced == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is running but fenced."
+          runbook: docs/operations/runbook.md#ottlabrokerfenced
+
+      - alert: OttlaNoActiveController
+        expr: >-
+          sum by (kafka_cluster) (kafka_controller_kafkacontroller_activecontrollercount) != 1
+          or (count by (kafka_cluster) (up{kafka_cluster!=""}) unless on (kafka_cluster) kafka_controller_kafkacontroller_activecontrollercount)
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The cluster has no single active controller."
+          runbook: docs/operations/runbook.md#ottlanoactivecontroller
+
+      - alert: OttlaOfflinePartitions
+        expr: >-
+          max by (kafka_cluster) (kafka_controller_kafkacontroller_offlinepartitionscount
+          and kafka_controller_kafkacontroller_activecontrollercount == 1) > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} partitions have no leader."
+          runbook: docs/operations/runbook.md#ottlaofflinepartitions
+
+      - alert: OttlaUnderMinIsr
+        expr: sum by (kafka_cluster) (kafka_server_replicamanager_underminisrpartitioncount) > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} partitions reject acks=all writes."
+          runbook: docs/operations/runbook.md#ottlaunderminisr
+
+      - alert: OttlaUnderReplicatedPartitions
+        expr: sum by (kafka_cluster) (kafka_server_replicamanager_underreplicatedpartitions) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} partitions have a replica out of sync."
+          runbook: docs/operations/runbook.md#ottlaunderreplicatedpartitions
+
+      - alert: OttlaPossibleDataLoss
+        expr: >-
+          max by (kafka_cluster) (increase(kafka_controller_controllerstats_uncleanleaderelections_total[1h])
+          + increase(ottla_controller_possible_loss_elections_total[1h])) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "A leader was elected that may lack acknowledged records."
+          runbook: docs/operations/runbook.md#ottlapossibledataloss
+
+      - alert: OttlaLogDirectoryOffline
+        expr: kafka_log_logmanager_offlinelogdirectorycount > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "The log directory of {{ $labels.instance }} has failed."
+          runbook: docs/operations/runbook.md#ottlalogdirectoryoffline
+
+      - alert: OttlaDiskFilling
+        expr: ottla_log_dir_free_bytes / ottla_log_dir_size_bytes < 0.15
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} of its disk free."
+          runbook: docs/operations/runbook.md#ottladiskfilling
+
+      - alert: OttlaDamagedReplicas
+        expr: ottla_broker_damaged_replicas > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has {{ $value }} corrupt replicas."
+          runbook: docs/operations/runbook.md#ottladamagedreplicas
+
+      - alert: OttlaConsumerGroupStopped
+        expr: >-
+          max by (kafka_cluster, consumergroup) (ottla_consumergroup_lag_seconds) > 60
+          and max by (kafka_cluster, consumergroup) (kafka_consumergroup_members) == 0
+          and max by (kafka_cluster, consumergroup) (max_over_time(kafka_consumergroup_members[1h])) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.consumergroup }} has lost all members and is {{ $value | humanizeDuration }} behind."
+          runbook: docs/operations/runbook.md#ottlaconsumergroupstopped
+
+      - alert: OttlaConsumerLag
+        expr: max by (kafka_cluster, consumergroup) (max_over_time(ottla_consumergroup_lag_seconds[1m])) > 300
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.consumergroup }} is {{ $value | humanizeDuration }} behind."
+          runbook: docs/operations/runbook.md#ottlaconsumerlag
+
+      - alert: OttlaSlowProduce
+        expr: >-
+          histogram_quantile(0.99, rate(kafka_network_requestmetrics_totaltime_seconds_bucket{request="Produce"}[5m])) > 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The p99 produce latency of {{ $labels.instance }} is {{ $value | humanizeDuration }}."
+          runbook: docs/operations/runbook.md#ottlaslowproduce
+
+      - alert: OttlaLongTransaction
+        expr: ottla_transactions_oldest_open_seconds > 600
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "A transaction on {{ $labels.instance }} has been open for {{ $value | humanizeDuration }}."
+          runbook: docs/operations/runbook.md#ottlalongtransaction
+
+      - alert: OttlaCompactionFailing
+        expr: kafka_log_logcleanermanager_uncleanable_partitions_count > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot compact {{ $value }} partitions."
+          runbook: docs/operations/runbook.md#ottlacompactionfailing
+
+      - alert: OttlaCertificateExpiring
+        expr: ottla_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}."
+          runbook: docs/operations/runbook.md#ottlacertificateexpiring
+
+      - alert: OttlaFileDescriptorsLow
+        expr: process_open_fds{kafka_cluster!=""} / process_max_fds > 0.9
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is running out of file descriptors."
+          runbook: docs/operations/runbook.md#ottlafiledescriptorslow
+
+      - alert: OttlaMetricsDropped
+        expr: ottla_metrics_dropped_series > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} omits {{ $value }} series."
+          runbook: docs/operations/runbook.md#ottlametricsdropped

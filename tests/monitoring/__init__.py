@@ -1,0 +1,1 @@
+"""Metrics, consumer lag, dashboards and alert rules."""

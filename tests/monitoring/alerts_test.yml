@@ -1,0 +1,56 @@
+# The alerts that test_prometheus.py does not provoke in a cluster. One healthy hour, then one with every fault.
+rule_files: [../../deploy/monitoring/alerts.yml]
+tests:
+  - interval: 1m
+    input_series:
+      - series: ottla_broker_fenced{kafka_cluster="a"}
+        values: 0+0x60 1+0x60
+      - series: kafka_controller_kafkacontroller_activecontrollercount{kafka_cluster="a"}
+        values: 1+0x60 0+0x60
+      - series: kafka_controller_controllerstats_uncleanleaderelections_total{kafka_cluster="a"}
+        values: 0+0x90 1+0x30
+      - series: ottla_controller_possible_loss_elections_total{kafka_cluster="a"}
+        values: 0+0x120
+      - series: kafka_log_logmanager_offlinelogdirectorycount{kafka_cluster="a"}
+        values: 0+0x60 1+0x60
+      - series: ottla_log_dir_free_bytes{kafka_cluster="a"}
+        values: 16+0x60 14+0x60
+      - series: ottla_log_dir_size_bytes{kafka_cluster="a"}
+        values: 100+0x120
+      - series: ottla_broker_damaged_replicas{kafka_cluster="a"}
+        values: 0+0x60 1+0x60
+      - series: ottla_transactions_oldest_open_seconds{kafka_cluster="a"}
+        values: 60+0x60 601+0x60
+      - series: kafka_log_logcleanermanager_uncleanable_partitions_count{kafka_cluster="a"}
+        values: 0+0x60 1+0x60
+      - series: ottla_tls_certificate_expiry_timestamp_seconds{kafka_cluster="a"}
+        values: 1213500+0x120
+      - series: process_open_fds{kafka_cluster="a"}
+        values: 60+0x60 91+0x60
+      - series: process_max_fds{kafka_cluster="a"}
+        values: 100+0x120
+      - series: ottla_metrics_dropped_series{kafka_cluster="a"}
+        values: 0+0x60 1+0x60
+      - series: kafka_network_requestmetrics_totaltime_seconds_bucket{request="Produce", le="1"}
+        values: 0+1x60 60+0x60
+      - series: kafka_network_requestmetrics_totaltime_seconds_bucket{request="Produce", le="2.5"}
+        values: 0+1x120
+      - series: kafka_network_requestmetrics_totaltime_seconds_bucket{request="Produce", le="+Inf"}
+        values: 0+1x120
+    promql_expr_test:
+      - {expr: ALERTS, eval_time: 59m, exp_samples: []}
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 119m
+        exp_samples:
+          - {labels: '{alertname="OttlaBrokerFenced"}', value: 1}
+          - {labels: '{alertname="OttlaNoActiveController"}', value: 1}
+          - {labels: '{alertname="OttlaPossibleDataLoss"}', value: 1}
+          - {labels: '{alertname="OttlaLogDirectoryOffline"}', value: 1}
+          - {labels: '{alertname="OttlaDiskFilling"}', value: 1}
+          - {labels: '{alertname="OttlaDamagedReplicas"}', value: 1}
+          - {labels: '{alertname="OttlaSlowProduce"}', value: 1}
+          - {labels: '{alertname="OttlaLongTransaction"}', value: 1}
+          - {labels: '{alertname="OttlaCompactionFailing"}', value: 1}
+          - {labels: '{alertname="OttlaCertificateExpiring"}', value: 1}
+          - {labels: '{alertname="OttlaFileDescriptorsLow"}', value: 1}
+          - {labels: '{alertname="OttlaMetricsDropped"}', value: 1}
