@@ -30,6 +30,11 @@ step_unit() {
             cargo test --locked --workspace --doc
     else
         cargo test --locked --workspace --no-fail-fast
+    fi || return
+    if [ -n "$full" ] && [ -z "${KAFKA_HOME:-}" ]; then
+        echo "!! SKIPPED the comparison with Kafka's codecs: KAFKA_HOME is not set"
+    elif [ -n "$full" ]; then
+        cargo test --locked --package ottla-wire --test versions -- --ignored
     fi
 }
 

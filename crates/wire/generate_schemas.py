@@ -1,24 +1,23 @@
 #!/usr/bin/env python3
 """Regenerate schemas.in from the message definitions of a Kafka distribution.
 
-Usage: KAFKA_HOME=/opt/kafka crates/wire/generate_schemas.py && cargo test -p ottla-wire
+Usage: KAFKA_HOME=/opt/kafka crates/wire/generate_schemas.py && cargo test -p ottla-wire -- --include-ignored
 """
 
 import json
 import os
 import re
 import zipfile
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 Json = dict[str, Any]
 
-# APIs for which the kafka-protocol crate has no message types.
-UNSUPPORTED = {"StreamsGroupHeartbeat", "StreamsGroupDescribe"}
 # Messages that travel inside the `bytes` fields of the classic group protocol.
 EMBEDDED = ["ConsumerProtocolSubscription", "ConsumerProtocolAssignment"]
 NEVER = 32767
-WIDTH = 100
+WIDTH = 120
 
 
 def version_range(text: str) -> tuple[int, int]:
@@ -29,42 +28,52 @@ def version_range(text: str) -> tuple[int, int]:
     return int(first), NEVER if text.endswith("+") else int(last or first)
 
 
-def render_struct(message: Json, fields: list[Json], oldest: int, indent: str) -> str:
-    """Render the fields that exist in version `oldest` or later, packed into lines."""
-    inner = indent + "    "
-    lines: list[str] = []
-    for field in fields:
-        if version_range(field["versions"])[1] < oldest:
-            continue
-        text = render_field(message, field, oldest, inner)
-        if lines and "\n" not in lines[-1] + text and len(lines[-1] + text) < WIDTH:
-            lines[-1] += " " + text
-        else:
-            lines.append(inner + text)
-    return "\n".join(["{", *lines, indent + "}"])
-
-
-def render_field(message: Json, field: Json, oldest: int, indent: str) -> str:
+def versions_of(field: Json, outer: range) -> range:
+    """Return the versions of the enclosing struct that contain the field."""
     first, last = version_range(field["versions"])
-    kind = field["type"].removeprefix("[]").replace("records", "bytes")
-    is_struct = kind[0].isupper()
-    if is_struct:
-        shared = {struct["name"]: struct for struct in message.get("commonStructs", [])}
-        kind = render_struct(message, shared.get(kind, field)["fields"], max(first, oldest), indent)
-    if field["type"].startswith("[]"):
-        kind = f"[{kind}]"
-    elif is_struct and "nullableVersions" in field:
-        kind = f"(nullable {kind})"
-    label = field["name"]
-    label += f" since {first}" if first > oldest else ""
-    label += f" until {last}" if last < NEVER else ""
-    label += f" tag {field['tag']}" if "tag" in field else ""
-    return f"{label}: {kind},"
+    return range(max(first, outer.start), min(last + 1, outer.stop))
 
 
-def render_message(message: Json) -> str:
-    oldest = version_range(message["validVersions"])[0]
-    return f"{message['name']} {render_struct(message, message['fields'], oldest, '')}"
+def render_field(field: Json, outer: range) -> str:
+    """Render a field, without the options that have no effect."""
+    versions, default = versions_of(field, outer), str(field.get("default", "")).lower()
+    options = {
+        f"as={field.get('entityType')}": "entityType" in field,
+        f"since={versions[0]}": versions[0] > outer[0],
+        f"until={versions[-1]}": versions[-1] < outer[-1],
+        f"tag={field.get('tag')}": "tag" in field,
+        f"default={default}": default not in ("", "0", "false"),
+        "nullable": "nullableVersions" in field,
+        "ignorable": field.get("ignorable") and versions != outer,
+    }
+    return " ".join([field["name"], field["type"].replace("records", "bytes"), *filter(options.get, options)])
+
+
+def render_struct(head: str, fields: list[Json], versions: range) -> Iterator[str]:
+    """Render a struct, and then the structs that its fields define."""
+    fields = [field for field in fields if versions_of(field, versions)]
+    lines = [head + ":"]
+    for field in fields:
+        text = f" {render_field(field, versions)},"
+        if len(lines[-1] + text) > WIDTH:
+            lines.append("     ")
+        lines[-1] += text
+    yield "\n".join(lines).removesuffix(",") + ";"
+    for field in fields:
+        if "fields" in field:
+            name = field["type"].removeprefix("[]")
+            yield from render_struct(f"  struct {name}", field["fields"], versions_of(field, versions))
+
+
+def render_message(message: Json, is_latest_unstable: bool = False) -> Iterator[str]:
+    """Render the stable versions of a message."""
+    first, last = version_range(message["validVersions"])
+    versions = range(first, last if is_latest_unstable else last + 1)
+    head = f"message {message['name']}" + (f" key={message['apiKey']}" if message["type"] == "request" else "")
+    head += f" since={first} until={versions[-1]} flexible={version_range(message['flexibleVersions'])[0]}"
+    yield from render_struct(head, message["fields"], versions)
+    for struct in message.get("commonStructs", []):
+        yield from render_struct(f"  struct {struct['name']}", struct["fields"], versions)
 
 
 def main() -> None:
@@ -75,15 +84,14 @@ def main() -> None:
     messages = {message["name"]: message for message in definitions}
     requests = [message for message in definitions if "broker" in message.get("listeners", [])]
 
-    lines = [f"// @generated by generate_schemas.py from {path.name}. Syntax: src/schema.rs.", "", "apis! {", ""]
+    lines = [f"// @generated by generate_schemas.py from {path.name}. Syntax: build/syntax.rs.", ""]
     for request in sorted(requests, key=lambda message: message["apiKey"]):
-        api = request["name"].removesuffix("Request")
-        if api not in UNSUPPORTED:
-            flexible = version_range(request["flexibleVersions"])[0]
-            lines.append(f"api {request['apiKey']} {api} flexible since {flexible}")
-            lines += [render_message(request), render_message(messages[api + "Response"]), ""]
-    lines += ["}", "", "embedded! {", *(render_message(messages[name]) for name in EMBEDDED), "}", ""]
-    Path(__file__).with_name("schemas.in").write_text("\n".join(lines))
+        for message in request, messages[request["name"].removesuffix("Request") + "Response"]:
+            lines += render_message(message, request.get("latestVersionUnstable", False))
+        lines.append("")
+    for name in EMBEDDED:
+        lines += render_message(messages[name])
+    Path(__file__).with_name("schemas.in").write_text("\n".join([*lines, ""]))
 
 
 if __name__ == "__main__":

@@ -167,10 +167,10 @@ impl Connection {
     /// Returns the highest version of `R` that both sides support, up to `cap`.
     pub(crate) fn version_of<R: Request>(&self, cap: i16) -> Result<i16, RequestError> {
         self.versions
-            .get(R::KEY)
-            .and_then(|served| negotiate::<R>(served, cap))
+            .get(R::API.key())
+            .and_then(|served| negotiate::<R>(served, cap.min(versions::highest_sent(R::API))))
             .ok_or_else(|| RequestError::UnsupportedVersion {
-                api: versions::api_name(R::KEY),
+                api: R::API.name(),
                 address: self.shared.address.clone(),
             })
     }

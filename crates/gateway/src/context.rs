@@ -10,7 +10,7 @@ use ottla_access::{Operation, ResourceType};
 use ottla_broker::BrokerHandle;
 use ottla_coordinator_runtime::{groups::GroupsHandle, transactions::TransactionsHandle};
 use ottla_metadata::Image;
-use ottla_wire::{Encodable, RequestHeader, encode_response};
+use ottla_wire::{Message, RequestHeader, encode_response};
 
 use crate::{
     GatewayConfig,
@@ -137,7 +137,7 @@ impl RequestContext {
     }
 
     /// Encodes a response and records the request in the metrics.
-    pub(crate) fn respond<R: Encodable + CountErrors>(&self, response: &R) -> Response<File> {
+    pub(crate) fn respond<R: Message + CountErrors>(&self, response: &R) -> Response<File> {
         let RequestHeader {
             api,
             version,

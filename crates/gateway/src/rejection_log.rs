@@ -8,7 +8,7 @@ use std::{fmt::Display, net::IpAddr, time::Duration};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use ottla_wire::{HeaderSummary, Versions, messages::ApiKey};
+use ottla_wire::{Api, HeaderSummary, Versions};
 
 use crate::peer::Peer;
 
@@ -37,7 +37,7 @@ impl RejectionLog {
             return;
         };
         let key = header.map(|header| header.api_key);
-        let name = |key| ApiKey::try_from(key).map_or(format!("{key}"), |api| format!("{api:?}"));
+        let name = |key| Api::from_key(key).map_or(format!("{key}"), |api| format!("{api:?}"));
         // Strings are logged quoted and escaped, so a client cannot forge log lines.
         tracing::warn!(
             api = key.map(name),

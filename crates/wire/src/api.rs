@@ -3,21 +3,27 @@
 //! These are the APIs that this crate can encode and decode. The gateway's route table selects the
 //! ones that a broker serves.
 
-use std::fmt::Debug;
-
-use kafka_protocol::{
-    messages,
-    protocol::{Decodable, Message, Request},
-};
-
 use crate::{
-    bounds::{DecodeError, Layout, Limits},
-    schema::{Field, Kind, Schema, schema},
+    bounds::{Layout, Limits},
+    message::{Message, MessageSpec, Versions},
+    messages,
 };
+
+/// The request of a client API.
+pub trait Request: Message {
+    /// The API that the request belongs to.
+    const API: Api;
+    /// The message that the broker responds with.
+    type Response: Message;
+}
 
 macro_rules! apis {
-    ($(api $key:literal $api:ident flexible since $flexible:literal
-        $request:ident $request_fields:tt $response:ident $response_fields:tt)*) => {
+    ($($key:literal $api:ident $request:ident $response:ident)*) => {
+        $(impl Request for messages::$request {
+            const API: Api = Api::$api;
+            type Response = messages::$response;
+        })*
+
         /// A Kafka API that clients can send to a broker.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[repr(i16)]
@@ -53,10 +59,8 @@ macro_rules! apis {
                     $(Api::$api => &const {
                         Spec {
                             name: stringify!($api),
-                            versions: supported_versions::<messages::$request>(),
-                            first_flexible: $flexible,
-                            request: schema!($request_fields),
-                            response: schema!($response_fields),
+                            request: messages::$request::SPEC,
+                            response: messages::$response::SPEC,
                         }
                     },)*
                 }
@@ -65,22 +69,12 @@ macro_rules! apis {
     };
 }
 
-macro_rules! embedded {
-    ($($message:ident $fields:tt)*) => {
-        $(impl Embedded for messages::$message {
-            const SCHEMA: Schema = schema!($fields);
-        })*
-    };
-}
-
-include!("../schemas.in");
+include!(concat!(env!("OUT_DIR"), "/apis.rs"));
 
 struct Spec {
     name: &'static str,
-    versions: Versions,
-    first_flexible: i16,
-    request: Schema,
-    response: Schema,
+    request: &'static MessageSpec,
+    response: &'static MessageSpec,
 }
 
 impl Api {
@@ -99,13 +93,13 @@ impl Api {
     /// Returns the versions of the API that this crate can encode and decode.
     #[must_use]
     pub const fn versions(self) -> Versions {
-        self.spec().versions
+        self.spec().request.versions
     }
 
     /// Returns whether `version` uses compact lengths and tagged fields (KIP-482).
     #[must_use]
     pub const fn is_flexible(self, version: i16) -> bool {
-        version >= self.spec().first_flexible
+        version >= self.spec().request.first_flexible
     }
 
     /// Returns whether the response header ends in tagged fields. The ApiVersions response header
@@ -114,55 +108,16 @@ impl Api {
         self != Api::ApiVersions && self.is_flexible(version)
     }
 
-    pub(crate) fn for_request<R: Request>() -> Result<Api, DecodeError> {
-        Api::from_key(R::KEY).ok_or(DecodeError::UnknownApi(R::KEY))
-    }
-
     pub(crate) fn request_layout(self, version: i16) -> Layout {
         let mut limits = Limits::REQUEST;
         if self == Api::Produce {
             limits.name_bytes = None; // The Produce handler never copies a name per partition.
         }
-        Layout {
-            schema: self.spec().request,
-            version,
-            flexible: self.is_flexible(version),
-            limits,
-        }
+        self.spec().request.layout(version, limits)
     }
 
     pub(crate) fn response_layout(self, version: i16) -> Layout {
-        Layout {
-            schema: self.spec().response,
-            limits: Limits::RESPONSE,
-            ..self.request_layout(version)
-        }
-    }
-}
-
-/// An inclusive range of API versions.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Versions {
-    /// The lowest API version in the range.
-    pub min: i16,
-    /// The highest API version in the range.
-    pub max: i16,
-}
-
-impl Versions {
-    /// Returns whether `version` is in the range.
-    #[must_use]
-    pub const fn contains(self, version: i16) -> bool {
-        self.min <= version && version <= self.max
-    }
-}
-
-/// Returns the versions of message type `M` that this crate can encode and decode.
-#[must_use]
-pub const fn supported_versions<M: Message>() -> Versions {
-    Versions {
-        min: M::VERSIONS.min,
-        max: M::VERSIONS.max,
+        self.spec().response.layout(version, Limits::RESPONSE)
     }
 }
 
@@ -172,13 +127,7 @@ pub trait ApiVisitor {
     type Output;
 
     /// Runs the operation for request type `R`.
-    fn visit<R: Request<Response: Debug> + Debug>(self) -> Self::Output;
-}
-
-/// A message carried inside a bytes field, such as a consumer's subscription in JoinGroup.
-pub trait Embedded: Decodable {
-    #[doc(hidden)]
-    const SCHEMA: Schema;
+    fn visit<R: Request>(self) -> Self::Output;
 }
 
 #[cfg(test)]
@@ -193,23 +142,5 @@ mod tests {
             assert!(api.versions().min <= api.versions().max);
         }
         assert_eq!(Api::from_key(4), None);
-    }
-
-    #[test]
-    fn header_versions_match_the_generated_message_types() {
-        for (api, version) in crate::testing::all_versions() {
-            let key = messages::ApiKey::try_from(api.key()).unwrap();
-            assert_eq!(
-                (
-                    api.is_flexible(version),
-                    api.has_response_header_tags(version)
-                ),
-                (
-                    key.request_header_version(version) == 2,
-                    key.response_header_version(version) == 1
-                ),
-                "{api:?} {version}"
-            );
-        }
     }
 }

@@ -6,8 +6,7 @@
 //! Trailing bytes are ignored, as in Apache Kafka: librdkafka appends three to a flexible Metadata
 //! request for all topics.
 
-use bytes::{Buf, Bytes};
-use kafka_protocol::protocol::Decodable;
+use bytes::Buf;
 
 use crate::{
     codec::{FormatError, Reader},
@@ -16,7 +15,7 @@ use crate::{
 
 /// Maximum number of unknown tagged fields in one message.
 const TAGS_MAX: usize = 4_096;
-/// Upper bound on the decoded size of one struct in a request array.
+/// Minimum charge for one struct in an array, since handlers build their own data per element.
 const STRUCT_BYTES: usize = 160;
 /// Upper bound on the decoded size of one string handle in an array.
 const STRING_BYTES: usize = 40;
@@ -50,20 +49,6 @@ impl Limits {
     };
 }
 
-/// The reason a Kafka message cannot be decoded.
-#[derive(Debug, thiserror::Error)]
-pub enum DecodeError {
-    /// A length or an element count is invalid or exceeds a limit.
-    #[error(transparent)]
-    Format(#[from] FormatError),
-    /// The decoder rejected the version or a value, such as a null in a non-nullable field.
-    #[error("{0}")]
-    Value(String),
-    /// The API key belongs to Kafka's controller protocol, for which this crate has no schemas.
-    #[error("api key {0} is not a client api")]
-    UnknownApi(i16),
-}
-
 /// The schema, version and limits that a message is checked against.
 #[derive(Clone, Copy)]
 pub(crate) struct Layout {
@@ -74,10 +59,9 @@ pub(crate) struct Layout {
 }
 
 impl Layout {
-    /// Checks the lengths and counts in `body`, then decodes it.
-    pub(crate) fn decode<M: Decodable>(self, mut body: Bytes) -> Result<M, DecodeError> {
-        Checker::new(self, &body).fields(self.schema)?;
-        M::decode(&mut body, self.version).map_err(|error| DecodeError::Value(error.to_string()))
+    /// Checks the lengths and counts in `body`.
+    pub(crate) fn check(self, body: &[u8]) -> Result<(), FormatError> {
+        Checker::new(self, body).fields(self.schema)
     }
 
     /// Returns an upper bound on the memory allocated by decoding `body`. A malformed body is
@@ -144,9 +128,9 @@ impl<'a> Checker<'a> {
             Kind::StringArray => {
                 (0..self.array_length(STRING_BYTES)?).try_for_each(|_| self.string().map(drop))
             }
-            Kind::StructArray(schema) => {
+            Kind::StructArray(schema, size) => {
                 let outer_name_bytes = self.name_bytes;
-                for _ in 0..self.array_length(STRUCT_BYTES)? {
+                for _ in 0..self.array_length(size.max(STRUCT_BYTES))? {
                     self.fields(schema)?;
                     self.name_bytes = outer_name_bytes;
                 }

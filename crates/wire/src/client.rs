@@ -6,12 +6,12 @@
 use std::convert::Infallible;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use kafka_protocol::protocol::Request;
 
 use crate::{
-    api::{Api, Embedded, Versions, supported_versions},
-    bounds::{DecodeError, Layout, Limits},
+    api::Request,
+    bounds::Limits,
     codec::{Chunk, Reader, TooLarge, Writer},
+    message::{DecodeError, Message, Versions, decode, supported_versions},
 };
 
 /// Initial buffer capacity, large enough to encode most requests without reallocating.
@@ -74,11 +74,11 @@ pub fn encode_request<R: Request>(
 pub(crate) fn begin_request<R: Request>(version: i16, client_id: &str) -> Writer<Infallible> {
     // The client id uses the classic string encoding even in flexible versions.
     let mut out = Writer::new(REQUEST_BYTES, false);
-    out.buf.put_i16(R::KEY);
+    out.buf.put_i16(R::API.key());
     out.buf.put_i16(version);
     out.buf.put_i32(0);
     out.string(Some(client_id));
-    out.flexible = R::header_version(version) >= 2;
+    out.flexible = R::API.is_flexible(version);
     out.tag_count(0);
     out
 }
@@ -126,36 +126,29 @@ pub fn take_correlation_id(frame: &mut Bytes) -> Option<i32> {
 /// before memory is allocated, and records are not copied.
 ///
 /// # Errors
-/// Fails if the frame does not match the schema of `version`, or `R` is not a client API.
+/// Fails if the frame does not match the schema of `version`.
 pub fn decode_response<R: Request>(
     version: i16,
     frame: Bytes,
 ) -> Result<R::Response, ClientCodecError> {
-    let api = Api::for_request::<R>()?;
-    let mut header = Reader::new(frame, api.has_response_header_tags(version));
+    let mut header = Reader::new(frame, R::API.has_response_header_tags(version));
     header.skip_tags().map_err(DecodeError::from)?;
-    Ok(api.response_layout(version).decode(header.buf)?)
+    Ok(decode(R::API.response_layout(version), header.buf)?)
 }
 
 /// Decodes a consumer subscription or assignment, with the same bounds checks as a response.
-pub fn decode_embedded<M: Embedded>(version: i16, body: Bytes) -> Result<M, ClientCodecError> {
-    let layout = Layout {
-        schema: M::SCHEMA,
-        version,
-        flexible: false,
-        limits: Limits::RESPONSE,
-    };
-    Ok(layout.decode(body)?)
+pub fn decode_embedded<M: Message>(version: i16, body: Bytes) -> Result<M, ClientCodecError> {
+    Ok(decode(M::SPEC.layout(version, Limits::RESPONSE), body)?)
 }
 
 #[cfg(test)]
 mod tests {
-    use kafka_protocol::messages::{
-        ApiVersionsRequest, ApiVersionsResponse, HeartbeatRequest, HeartbeatResponse,
-    };
-
     use super::*;
-    use crate::{Api, Frame, decode_request, encode_response, next_frame, take_header};
+    use crate::{
+        Api, Frame, decode_request, encode_response,
+        messages::{ApiVersionsRequest, ApiVersionsResponse, HeartbeatRequest, HeartbeatResponse},
+        next_frame, take_header,
+    };
 
     #[test]
     fn requests_round_trip_in_every_version() {

@@ -25,6 +25,9 @@ pub enum FormatError {
     /// A string is invalid UTF-8, or a non-nullable string is null.
     #[error("a string is null or not utf-8")]
     InvalidString,
+    /// A field that is not nullable is null.
+    #[error("a required field is null")]
+    UnexpectedNull,
     /// The declared size of a tagged field differs from the size of its value.
     #[error("the size of a tagged field does not match its content")]
     TagLength,
@@ -171,7 +174,7 @@ pub(crate) struct Writer<F> {
     pub(crate) tail: Vec<Chunk<F>>,
     chunk_bytes: usize,
     /// A length overflow to report from `finish`.
-    overflow: Option<TooLarge>,
+    pub(crate) overflow: Option<TooLarge>,
 }
 
 impl<F> Writer<F> {
@@ -179,6 +182,11 @@ impl<F> Writer<F> {
     pub(crate) fn new(capacity: usize, flexible: bool) -> Writer<F> {
         let mut buf = BytesMut::with_capacity(capacity);
         buf.put_i32(0);
+        Writer::appending(buf, flexible)
+    }
+
+    /// Continues a buffer that the caller frames.
+    pub(crate) fn appending(buf: BytesMut, flexible: bool) -> Writer<F> {
         Writer {
             buf,
             flexible,
@@ -246,9 +254,16 @@ impl<F> Writer<F> {
             let outer = std::mem::take(&mut self.buf);
             write_value(self);
             let value = std::mem::replace(&mut self.buf, outer);
+            self.raw_tag(tag, &value);
+        }
+    }
+
+    /// Writes one tagged field whose value is already encoded; a no-op in classic versions.
+    pub(crate) fn raw_tag(&mut self, tag: usize, value: &[u8]) {
+        if self.flexible {
             self.varint(tag);
             self.varint(value.len());
-            self.buf.put_slice(&value);
+            self.buf.put_slice(value);
         }
     }
 

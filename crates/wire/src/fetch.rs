@@ -3,7 +3,6 @@
 //! The type parameter `F` is the caller's handle to a range of a log segment file.
 
 use bytes::{BufMut, Bytes};
-use kafka_protocol::protocol::StrBytes;
 
 use crate::{
     api::Api,
@@ -11,6 +10,7 @@ use crate::{
     error_code::ErrorCode,
     produce::TopicKey,
     response::{EncodeError, begin_response},
+    string::StrBytes,
 };
 
 /// A Fetch response of versions 4 to 18.

@@ -1,8 +1,8 @@
 //! The Kafka wire protocol for brokers and clients: framing, headers and codecs, without I/O.
 //!
-//! Message types come from the `kafka-protocol` crate. The Produce request and the Fetch response
-//! have hand-written codecs that avoid copying records. [`Api`] covers all of Kafka's client APIs,
-//! so serving or sending another API needs no change in this crate.
+//! The build script generates the [`messages`] from Kafka's definitions (ADR 24). The Produce
+//! request and the Fetch response also have hand-written codecs that avoid copying records. [`Api`]
+//! covers all of Kafka's client APIs, so serving or sending another needs no change in this crate.
 //!
 //! # Invariants
 //! * A length received from a peer never sizes an allocation before the data has arrived
@@ -19,16 +19,19 @@ mod fetch;
 pub mod forwarding;
 mod frame;
 mod header;
+mod message;
+pub mod messages;
 mod produce;
 mod produce_encode;
 mod request;
 mod response;
 mod schema;
 pub mod strays;
+mod string;
 pub mod testing;
+mod value;
 
-pub use api::{Api, ApiVisitor, Embedded, Versions, supported_versions};
-pub use bounds::DecodeError;
+pub use api::{Api, ApiVisitor, Request};
 pub use client::{
     ClientCodecError, RequestFrame, decode_embedded, decode_response, encode_request, negotiate,
     take_correlation_id,
@@ -41,11 +44,9 @@ pub use fetch::{
 };
 pub use frame::{Frame, FrameError, next_frame};
 pub use header::{HeaderError, HeaderSummary, RequestHeader, take_header};
-pub use kafka_protocol::{
-    messages,
-    protocol::{Decodable, Encodable, Request, StrBytes},
-};
+pub use message::{DecodeError, InvalidMessage, Message, Versions, supported_versions};
 pub use produce::{ProducePartition, ProduceRequest, ProduceTopic, TopicKey};
 pub use produce_encode::{ProduceRequestData, ProduceTopicData};
 pub use request::{decode_request, decoded_bytes_max, decoded_bytes_of_frame};
 pub use response::{EncodeError, encode_response};
+pub use string::StrBytes;

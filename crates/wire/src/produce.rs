@@ -4,13 +4,13 @@
 //! assign offsets in place and append straight from the read buffer.
 
 use bytes::{Buf, BufMut, BytesMut};
-use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
 use crate::{
     api::Api,
     bounds::{Limits, charge},
     codec::{FormatError, Reader, Writer},
+    string::StrBytes,
 };
 
 /// A Produce request of versions 3 to 13.

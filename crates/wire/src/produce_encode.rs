@@ -1,11 +1,12 @@
 //! The Produce request, encoded as a list of chunks so that record bytes are never copied.
 
 use bytes::{BufMut, Bytes};
-use kafka_protocol::{messages, protocol::StrBytes};
 
 use crate::{
     client::{ClientCodecError, RequestFrame, begin_request},
+    messages,
     produce::TopicKey,
+    string::StrBytes,
 };
 
 /// A Produce request (versions 3 to 13) that the client is about to send.

@@ -1,15 +1,16 @@
 //! Decodes requests on the broker and estimates the memory that they need.
 
 use bytes::Bytes;
-use kafka_protocol::protocol::Request;
 
-use crate::{api::Api, bounds::DecodeError, header::RawHeader};
+use crate::{
+    api::{Api, Request},
+    header::RawHeader,
+    message::{DecodeError, decode},
+};
 
 /// Decodes a request body after checking its lengths and element counts.
 pub fn decode_request<R: Request>(version: i16, body: Bytes) -> Result<R, DecodeError> {
-    Api::for_request::<R>()?
-        .request_layout(version)
-        .decode(body)
+    decode(R::API.request_layout(version), body)
 }
 
 /// Returns an upper bound on the memory used by a request frame plus its decoded form.

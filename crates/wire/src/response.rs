@@ -1,11 +1,11 @@
 //! Encodes a broker's response as a complete frame. Fetch has its own zero-copy encoder.
 
 use bytes::{BufMut, Bytes};
-use kafka_protocol::protocol::Encodable;
 
 use crate::{
     api::Api,
     codec::{TooLarge, Writer},
+    message::Message,
 };
 
 /// Initial buffer capacity, large enough to encode most responses without reallocating.
@@ -36,7 +36,7 @@ impl From<TooLarge> for EncodeError {
 }
 
 /// Encodes a response, including its length prefix and header.
-pub fn encode_response<R: Encodable>(
+pub fn encode_response<R: Message>(
     api: Api,
     version: i16,
     correlation_id: i32,

@@ -1,14 +1,11 @@
-//! The wire layout of Kafka messages, and the macros that compile `schemas.in` into static tables.
-//!
-//! A field is written `Name [since N] [until N] [tag N]: type,` with inclusive version bounds.
-//! A type is a Kafka primitive, a struct `{ fields }`, `(nullable { fields })` or an array `[type]`.
+//! The wire layout of Kafka messages, as static tables that the build script generates.
 
 /// The fields of a message or nested struct, in wire order.
 pub(crate) type Schema = &'static [Field];
 
 /// One field of a Kafka message and the versions that contain it.
 #[derive(Debug)]
-pub struct Field {
+pub(crate) struct Field {
     pub(crate) kind: Kind,
     pub(crate) since: i16,
     pub(crate) until: i16,
@@ -38,36 +35,6 @@ pub(crate) enum Kind {
     NullableStruct(Schema),
     FixedArray(usize),
     StringArray,
-    StructArray(Schema),
+    /// An array of structs, each of which takes this many bytes when decoded.
+    StructArray(Schema, usize),
 }
-
-macro_rules! schema {
-    ({ $($name:ident $(since $since:literal)? $(until $until:literal)? $(tag $tag:literal)?: $kind:tt,)* }) => {
-        &[$(Field {
-            kind: schema!(@kind $name $kind),
-            since: schema!(@first $($since,)? 0),
-            until: schema!(@first $($until,)? i16::MAX),
-            tag: schema!(@first $(Some($tag),)? None),
-        }),*]
-    };
-    (@first $value:expr $(, $default:expr)?) => { $value };
-    (@kind MemberId string) => { Kind::String };
-    (@kind GroupInstanceId string) => { Kind::String };
-    (@kind $name:ident string) => { Kind::Name };
-    (@kind $name:ident bytes) => { Kind::Bytes };
-    (@kind $name:ident $fixed:ident) => { Kind::Fixed(schema!(@size $fixed)) };
-    (@kind $name:ident [string]) => { Kind::StringArray };
-    (@kind $name:ident [$fixed:ident]) => { Kind::FixedArray(schema!(@size $fixed)) };
-    (@kind $name:ident [$fields:tt]) => { Kind::StructArray(schema!($fields)) };
-    (@kind $name:ident (nullable $fields:tt)) => { Kind::NullableStruct(schema!($fields)) };
-    (@kind $name:ident $fields:tt) => { Kind::Struct(schema!($fields)) };
-    (@size bool) => { 1 };
-    (@size int8) => { 1 };
-    (@size int16) => { 2 };
-    (@size uint16) => { 2 };
-    (@size int32) => { 4 };
-    (@size int64) => { 8 };
-    (@size float64) => { 8 };
-    (@size uuid) => { 16 };
-}
-pub(crate) use schema;

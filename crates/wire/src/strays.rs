@@ -7,17 +7,13 @@
 //! | CreateTopics, CreatePartitions, for one topic | `Vec<StrayImport>` | none |
 //! | DeleteTopics | ids of this broker's strays to purge | `Result<(), String>` |
 
-use std::collections::BTreeMap;
-
-use bytes::Bytes;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use uuid::Uuid;
 
+pub use crate::value::TaggedFields;
+
 /// The tag number of Ottla's stray-partition field, chosen far above the tags that Kafka uses.
 const TAG: i32 = 20_308;
-
-/// The unknown tagged fields of a message.
-pub type TaggedFields = BTreeMap<i32, Bytes>;
 
 /// A stray partition: a log directory that the cluster metadata does not know.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -86,7 +86,7 @@ impl Sampler {
             }
             Kind::FixedArray(size) => self.array(out, &Kind::Fixed(size)),
             Kind::StringArray => self.array(out, &Kind::String),
-            Kind::StructArray(schema) => self.array(out, &Kind::Struct(schema)),
+            Kind::StructArray(schema, _) => self.array(out, &Kind::Struct(schema)),
         }
     }
 

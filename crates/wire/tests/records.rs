@@ -1,18 +1,16 @@
 //! Compares the hand-written Produce and Fetch codecs with the generated ones.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use kafka_protocol::{
-    messages::{
-        BrokerId, FetchResponse as GeneratedFetchResponse,
-        ProduceRequest as GeneratedProduceRequest, ResponseHeader, TopicName, TransactionalId,
-        fetch_response,
-        produce_request::{PartitionProduceData, TopicProduceData},
-    },
-    protocol::{Decodable, Encodable, StrBytes},
-};
 use ottla_wire::{
     Chunk, CurrentLeader, EpochEnd, ErrorCode, FetchPartitionResponse, FetchResponse,
-    FetchTopicResponse, NodeEndpoint, ProduceRequest, Records, TopicKey,
+    FetchTopicResponse, Message, NodeEndpoint, ProduceRequest, Records, StrBytes, TopicKey,
+    decode_response,
+    messages::{
+        BrokerId, FetchRequest, FetchResponse as GeneratedFetchResponse,
+        ProduceRequest as GeneratedProduceRequest, TopicName, TransactionalId, fetch_response,
+        produce_request::{PartitionProduceData, TopicProduceData},
+    },
+    take_correlation_id,
 };
 use proptest::{collection::vec, option, prelude::*};
 use uuid::Uuid;
@@ -254,10 +252,10 @@ proptest! {
         let mut frame = frame.freeze();
         let len = i32::from_be_bytes(frame.split_to(4)[..].try_into().unwrap());
         prop_assert_eq!(usize::try_from(len).unwrap(), frame.len());
-        let header = ResponseHeader::decode(&mut frame, i16::from(version >= 12)).unwrap();
-        prop_assert_eq!(header.correlation_id, 77);
-        let generated = GeneratedFetchResponse::decode(&mut frame, version).unwrap();
-        prop_assert!(frame.is_empty());
+        prop_assert_eq!(take_correlation_id(&mut frame), Some(77));
+        let truncated = frame.slice(..frame.len() - 1);
+        prop_assert!(decode_response::<FetchRequest>(version, truncated).is_err(), "trailing bytes");
+        let generated = decode_response::<FetchRequest>(version, frame).unwrap();
         prop_assert_eq!(generated, expected);
     }
 }

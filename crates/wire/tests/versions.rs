@@ -1,12 +1,15 @@
 //! Checks the schemas against the generated codecs for every version of every client API, and
 //! checks that corrupt messages cause neither a panic nor an unbounded allocation.
 
-use std::fmt::Debug;
+use std::{
+    io::Write,
+    process::{Command, Stdio},
+};
 
 use bytes::{Bytes, BytesMut};
-use kafka_protocol::protocol::HeaderVersion;
 use ottla_wire::{
-    Api, ApiVisitor, Encodable, Request, decode_embedded, decode_request, decode_response,
+    Api, ApiVisitor, InvalidMessage, Message, Request, decode_embedded, decode_request,
+    decode_response, encode_response,
     messages::*,
     testing::{UNKNOWN_TAG, all_versions, sample_request, sample_response},
 };
@@ -43,12 +46,8 @@ impl Case {
         if self.api == Api::Produce && !self.is_response {
             return ottla_wire::ProduceRequest::decode(body.into(), self.version).is_ok();
         }
-        let result = self.api.visit(Decode(self, body));
-        // The bounds check must reject every overlong length before the generated decoder sees it.
-        if let Err(error) = &result {
-            assert!(!error.contains("Not enough bytes"), "{self:?}: {error}");
-        }
-        result.is_ok()
+        // In debug builds, the decoder asserts that no overlong length passes the bounds check.
+        self.api.visit(Decode(self, body)).is_ok()
     }
 }
 
@@ -84,20 +83,19 @@ struct Reencode(Case, Bytes);
 impl ApiVisitor for Reencode {
     type Output = (Bytes, String);
 
-    fn visit<R: Request<Response: Debug> + Debug>(self) -> Self::Output {
+    fn visit<R: Request>(self) -> Self::Output {
         let Reencode(Case { version, .. }, body) = self;
         if !self.0.is_response {
             let request: R = decode_request(version, body).expect("decode request");
             return (encode(&request, version), format!("{request:?}"));
         }
         let response = decode_response::<R>(version, body).expect("decode response");
-        let mut bytes = vec![0; usize::from(R::Response::header_version(version) >= 1)];
-        bytes.extend_from_slice(&encode(&response, version));
-        (bytes.into(), format!("{response:?}"))
+        let frame = encode_response(R::API, version, 0, &response).expect("encode response");
+        (frame.slice(8..), format!("{response:?}"))
     }
 }
 
-fn encode(message: &impl Encodable, version: i16) -> Bytes {
+fn encode(message: &impl Message, version: i16) -> Bytes {
     let mut body = BytesMut::new();
     message.encode(&mut body, version).expect("encode message");
     body.freeze()
@@ -117,6 +115,95 @@ fn every_schema_round_trips_through_the_generated_codec() {
             }
         }
     }
+}
+
+/// Returns a message's input line for `Oracle.java`, and the output line according to our codecs.
+struct OracleLines(Case, Bytes);
+
+impl ApiVisitor for OracleLines {
+    type Output = (String, String);
+
+    fn visit<R: Request>(self) -> Self::Output {
+        let OracleLines(
+            Case {
+                api,
+                version,
+                is_response,
+            },
+            sample,
+        ) = self;
+        let (versions, sample_bytes) = ([version, api.versions().max], sample.len());
+        let (header, [same, newest]) = if is_response {
+            let response = decode_response::<R>(version, sample).expect("decode response");
+            (
+                sample_bytes - encode(&response, version).len(),
+                versions.map(|version| hex(&response, version)),
+            )
+        } else {
+            let request: R = decode_request(version, sample).expect("decode request");
+            (
+                1 + usize::from(api.is_flexible(version)),
+                versions.map(|version| hex(&request, version)),
+            )
+        };
+        (
+            format!("{} {version} {is_response} {same}\n", api.key()),
+            format!("{header} {same} {newest}"),
+        )
+    }
+}
+
+fn hex(message: &impl Message, version: i16) -> String {
+    let mut body = BytesMut::new();
+    message
+        .encode(&mut body, version)
+        .map_or("rejected".to_owned(), |()| format!("{body:x}"))
+}
+
+#[test]
+#[ignore = "needs Java and KAFKA_HOME; the full tier runs it"]
+fn apache_kafka_encodes_every_message_to_the_same_bytes() {
+    let samples = cases().flat_map(|case| (0..5).map(move |seed| (case, case.sample(seed))));
+    let (inputs, ours): (Vec<_>, Vec<_>) = samples
+        .map(|(case, body)| case.api.visit(OracleLines(case, body)))
+        .unzip();
+    let jars = format!("{}/libs/*", std::env::var("KAFKA_HOME").unwrap());
+    let mut java = Command::new("java")
+        .args(["-XX:TieredStopAtLevel=1", "-cp", &jars, "tests/Oracle.java"])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    java.stdin
+        .take()
+        .unwrap()
+        .write_all(inputs.concat().as_bytes())
+        .unwrap();
+    let output = String::from_utf8(java.wait_with_output().unwrap().stdout).unwrap();
+    let mut theirs = output.lines();
+    for (input, ours) in inputs.iter().zip(&ours) {
+        assert_eq!(theirs.next(), Some(ours.as_str()), "{input}");
+    }
+}
+
+#[test]
+fn an_older_version_drops_only_ignorable_fields() {
+    let ignorable = HeartbeatResponse::default().with_throttle_time_ms(5);
+    assert_eq!(encode(&ignorable, 0), [0, 0][..]);
+    let request = HeartbeatRequest::default().with_group_instance_id(Some("i".into()));
+    let result = |version| request.encode(&mut BytesMut::new(), version);
+    assert_eq!(result(2), Err(InvalidMessage::Field("group_instance_id")));
+    assert_eq!(result(3), Ok(()));
+    assert_eq!(result(5), Err(InvalidMessage::Version(5)));
+}
+
+#[test]
+fn a_required_string_is_neither_null_nor_invalid_utf8() {
+    let deletes =
+        |name: &[u8]| decodes(Api::DeleteGroups, 0, [&[0, 0, 0, 1], name].concat().into());
+    assert!(deletes(b"\0\x01g"));
+    assert!(!deletes(b"\xff\xff"));
+    assert!(!deletes(b"\0\x01\xff"));
 }
 
 #[test]

@@ -7,7 +7,6 @@ import io
 import re
 import socket
 import struct
-from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
@@ -34,32 +33,31 @@ class Schema:
 def schemas() -> dict[str, Schema]:
     """Returns the schemas by API name."""
     text = (Path(__file__).parents[3] / "crates/wire/schemas.in").read_text()
-    tokens, found = iter(re.findall(r"\w+|[][{}():]", text)), {}
-    for token in tokens:
-        if token == "api":
-            key, name, _, _, flexible, _ = (next(tokens) for _ in range(6))
-            request, _, response = _parse(tokens), next(tokens), _parse(tokens)
-            found[name] = Schema(int(key), int(flexible), request, response)
-    return found
+    messages = {}
+    for name, options, body in re.findall(r"(?ms)^message (\w+)(.*?):(.*?)(?=^message|\Z)", text):
+        structs = dict(re.findall(r"struct (\w+):([^;]*)", body))
+        messages[name] = _numbers(options), _parse(body.partition(";")[0], structs)
+    return {
+        api: Schema(options["key"], options["flexible"], fields, messages[api + "Response"][1])
+        for name, (options, fields) in messages.items() if (api := name.removesuffix("Request")) != name
+    }
 
 
-def _parse(tokens: Iterator[str]) -> Any:
-    """Parses a type: a primitive's name, `[element]`, `(nullable struct,)` or a dict of untagged fields."""
-    token = next(tokens)
-    if token == "[":
-        element, _ = _parse(tokens), next(tokens)
-        return [element]
-    if token == "(":
-        _, inner, _ = next(tokens), _parse(tokens), next(tokens)
-        return (inner,)
-    if token != "{":
-        return token
+def _numbers(options: str) -> dict[str, int]:
+    return {key: int(value) for key, value in re.findall(r"(\w+)=(\d+)", options)}
+
+
+def _parse(text: str, structs: dict[str, str]) -> Any:
+    """Parses untagged fields into a dict. A type is a primitive's name, `[element]`, `(nullable struct,)` or a dict."""
     fields = {}
-    while (name := next(tokens)) != "}":
-        options = {word: int(next(tokens)) for word in iter(tokens.__next__, ":")}
-        kind = _parse(tokens)
-        if "tag" not in options:
-            fields[name] = (kind, range(options.get("since", 0), options.get("until", 99) + 1))
+    for name, array, element, options in re.findall(r"(\w+) (\[])?(\w+)([^,]*)", text):
+        kind, numbers = _parse(structs[element], structs) if element in structs else element, _numbers(options)
+        if array:
+            kind = [kind]
+        elif element in structs and "nullable" in options:
+            kind = (kind,)
+        if "tag" not in numbers:
+            fields[name] = (kind, range(numbers.get("since", 0), numbers.get("until", 99) + 1))
     return fields
 
 

@@ -4,10 +4,9 @@ use std::collections::BTreeMap;
 
 use ottla_types::BrokerId;
 use ottla_wire::{
-    Versions,
+    Api, Versions,
     messages::{
-        ApiKey, UpdateFeaturesRequest, UpdateFeaturesResponse,
-        update_features_request::FeatureUpdateKey,
+        UpdateFeaturesRequest, UpdateFeaturesResponse, update_features_request::FeatureUpdateKey,
     },
 };
 
@@ -96,9 +95,8 @@ impl Admin {
         let response = self.send_to_broker(broker, api_versions_request).await?;
         check_response(response.error_code, None)?;
         let apis = response.api_keys.iter().map(|row| {
-            let known = ApiKey::try_from(row.api_key).ok();
             let range = ApiRange {
-                name: known.map(|key| format!("{key:?}")),
+                name: Api::from_key(row.api_key).map(|api| api.name().to_owned()),
                 versions: Versions {
                     min: row.min_version,
                     max: row.max_version,

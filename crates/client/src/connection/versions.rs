@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use ottla_wire::{
-    ErrorCode, Request, StrBytes, Versions,
+    Api, ErrorCode, StrBytes, Versions,
     forwarding::Identity,
-    messages::{ApiKey, ApiVersionsRequest, ApiVersionsResponse},
+    messages::{ApiVersionsRequest, ApiVersionsResponse},
     supported_versions,
 };
 use tokio::time::Instant;
@@ -60,7 +60,7 @@ pub(super) async fn query(
             }
             ErrorCode::None => return Ok(ServedVersions::from_response(&response)),
             ErrorCode::UnsupportedVersion if version > 0 => {
-                let served = ServedVersions::from_response(&response).get(ApiVersionsRequest::KEY);
+                let served = ServedVersions::from_response(&response).get(Api::ApiVersions.key());
                 // Fall back to version 0 if the broker did not return its ApiVersions range.
                 version = served.map_or(0, |served| served.max.clamp(0, version - 1));
             }
@@ -105,27 +105,11 @@ async fn call(
     )?)
 }
 
-/// Returns an API's name for error messages.
-pub(crate) fn api_name(key: i16) -> &'static str {
-    macro_rules! names {
-        ($($name:ident)*) => {
-            match ApiKey::try_from(key) {
-                $(Ok(ApiKey::$name) => stringify!($name),)*
-                _ => "a request",
-            }
-        };
+/// Returns the highest version of an API that this client can fill in.
+pub(crate) fn highest_sent(api: Api) -> i16 {
+    match api {
+        // Version 10 needs topic ids, and the callers have only names.
+        Api::OffsetCommit | Api::OffsetFetch => 9,
+        _ => api.versions().max,
     }
-    names!(
-        AddPartitionsToTxn AddOffsetsToTxn TxnOffsetCommit EndTxn WriteTxnMarkers
-        ListTransactions DescribeTransactions
-        DescribeAcls CreateAcls DeleteAcls DescribeClientQuotas AlterClientQuotas
-        DescribeUserScramCredentials AlterUserScramCredentials
-        Produce Fetch ListOffsets Metadata OffsetCommit OffsetFetch FindCoordinator JoinGroup
-        Heartbeat LeaveGroup SyncGroup DescribeGroups ListGroups ApiVersions CreateTopics
-        DeleteTopics DeleteRecords InitProducerId OffsetForLeaderEpoch DescribeConfigs
-        IncrementalAlterConfigs AlterConfigs DescribeLogDirs CreatePartitions DeleteGroups
-        ElectLeaders AlterPartitionReassignments ListPartitionReassignments OffsetDelete
-        DescribeQuorum DescribeCluster DescribeProducers DescribeTopicPartitions UnregisterBroker
-        UpdateFeatures ListConfigResources ConsumerGroupDescribe
-    )
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::{BufMut, Bytes, BytesMut};
 
 use ottla_wire::{
-    ClientCodecError, Encodable, decode_embedded,
+    ClientCodecError, Message, decode_embedded,
     messages::{
         ConsumerProtocolAssignment, ConsumerProtocolSubscription, consumer_protocol_assignment,
         consumer_protocol_subscription,
@@ -110,7 +110,7 @@ pub(crate) fn decode_assignment(bytes: Bytes) -> Result<Vec<TopicPartition>, Cli
     Ok(partitions.collect())
 }
 
-fn encode(message: &impl Encodable, version: i16) -> Result<Bytes, ClientCodecError> {
+fn encode(message: &impl Message, version: i16) -> Result<Bytes, ClientCodecError> {
     let mut bytes = BytesMut::new();
     bytes.put_i16(version);
     message

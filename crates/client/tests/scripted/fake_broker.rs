@@ -427,7 +427,7 @@ fn row(api: Api, min: i16, max: i16) -> ApiVersion {
         .with_max_version(max)
 }
 
-pub(crate) fn respond<R: ottla_wire::Encodable>(header: &RequestHeader, response: &R) -> Reply {
+pub(crate) fn respond<R: ottla_wire::Message>(header: &RequestHeader, response: &R) -> Reply {
     let frame = encode_response(header.api, header.version, header.correlation_id, response);
     Reply::Respond(frame.unwrap())
 }

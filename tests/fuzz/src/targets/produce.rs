@@ -2,8 +2,9 @@
 
 use bytes::BytesMut;
 
-use kafka_protocol::{messages::ProduceRequest as Generated, protocol::Decodable};
-use ottla_wire::{Api, ProduceRequest, TopicKey};
+use ottla_wire::{
+    Api, ProduceRequest, TopicKey, decode_request, messages::ProduceRequest as Generated,
+};
 
 use crate::allocations::within;
 
@@ -20,8 +21,8 @@ pub fn run(input: &[u8]) {
         ProduceRequest::decode(copy, version)
     });
     let Ok(ours) = decoded else { return };
-    let mut bytes = bytes::Bytes::copy_from_slice(body);
-    let Ok(generated) = Generated::decode(&mut bytes, version) else {
+    let bytes = bytes::Bytes::copy_from_slice(body);
+    let Ok(generated) = decode_request::<Generated>(version, bytes) else {
         return; // The generated decoder is stricter than ours, for example about null arrays.
     };
     assert_eq!(ours.acks, generated.acks);

@@ -1,7 +1,5 @@
 //! Fuzzes the bounds check, decoding and re-encoding of every request version.
 
-use std::fmt::Debug;
-
 use bytes::{Bytes, BytesMut};
 use ottla_wire::{Api, ApiVisitor, Request, decode_request, decoded_bytes_max, take_header};
 
@@ -26,7 +24,7 @@ struct RoundTrip(Api, i16, Bytes);
 impl ApiVisitor for RoundTrip {
     type Output = ();
 
-    fn visit<R: Request + Debug>(self) {
+    fn visit<R: Request>(self) {
         let RoundTrip(api, version, body) = self;
         let bound = decoded_bytes_max(api, version, &body) + SMALL_BYTES;
         let Ok(request) = within(bound, || decode_request::<R>(version, body.clone())) else {

@@ -1,11 +1,8 @@
 //! Fuzzes the client's bounds check, decoding and re-encoding of every response version.
 
-use std::fmt::Debug;
+use bytes::Bytes;
 
-use bytes::{Bytes, BytesMut};
-
-use kafka_protocol::protocol::{HeaderVersion, Message};
-use ottla_wire::{Api, ApiVisitor, Encodable, Request, decode_response};
+use ottla_wire::{Api, ApiVisitor, Request, decode_response, encode_response};
 
 use crate::allocations::within;
 
@@ -28,34 +25,29 @@ struct RoundTrip(i16, Bytes);
 impl ApiVisitor for RoundTrip {
     type Output = ();
 
-    fn visit<R: Request<Response: Debug>>(self) {
+    fn visit<R: Request>(self) {
         let RoundTrip(version, body) = self;
-        let versions = R::Response::VERSIONS;
+        let versions = R::API.versions();
         let version = versions.min + version % (versions.max - versions.min + 1);
         let decoded = within(BYTES_FACTOR * body.len() + SMALL_BYTES, || {
             decode_response::<R>(version, body.clone())
         });
         let Ok(response) = decoded else { return };
         // Compare the encoded bytes, because a NaN field does not equal itself.
-        let encoded = encode(&response, version);
+        let encoded = encode::<R>(&response, version);
         let again =
             decode_response::<R>(version, encoded.clone()).expect("decode the re-encoded value");
-        let key = R::KEY;
+        let key = R::API.key();
         assert_eq!(
-            encode(&again, version),
+            encode::<R>(&again, version),
             encoded,
             "key {key} version {version}: {response:?}"
         );
     }
 }
 
-fn encode<T: Encodable + HeaderVersion>(response: &T, version: i16) -> Bytes {
-    let mut encoded = BytesMut::new();
-    if T::header_version(version) >= 1 {
-        encoded.extend_from_slice(&[0]);
-    }
-    response
-        .encode(&mut encoded, version)
-        .expect("re-encode the decoded value");
-    encoded.freeze()
+/// Encodes a response, starting after its correlation id.
+fn encode<R: Request>(response: &R::Response, version: i16) -> Bytes {
+    let frame = encode_response(R::API, version, 0, response);
+    frame.expect("re-encode the decoded value").slice(8..)
 }

@@ -216,7 +216,6 @@ const THIRD_PARTY: &[(&str, &[&str])] = &[
     ),
     ("openraft", &["ottla-controller"]),
     ("rocksdb", &["ottla-controller"]),
-    ("kafka-protocol", &["ottla-wire"]),
     ("hyper", &["ottla-security", "ottla-server"]),
     (
         "rand",

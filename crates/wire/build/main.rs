@@ -1,0 +1,102 @@
+//! Expands `schemas.in` into the message types (`messages.rs`) and the list of APIs (`apis.rs`).
+//!
+//! A codec is one call per field into `src/value.rs`, without generics or error paths, which keeps
+//! the compile time low.
+
+mod field;
+mod syntax;
+
+use std::{env, fs, io, path::PathBuf};
+
+use heck::ToSnakeCase;
+
+use crate::{field::Field, syntax::Struct};
+
+fn main() -> io::Result<()> {
+    // Cargo also reruns the script when it recompiles it, which covers the included file.
+    println!("cargo::rerun-if-changed=build");
+    let structs = syntax::parse(include_str!("../schemas.in"));
+    let messages = structs.chunk_by(|_, next| next.head.kind == "struct");
+    let apis: String = structs.iter().filter_map(api).collect();
+    let out = PathBuf::from(env::var_os("OUT_DIR").expect("Cargo sets OUT_DIR"));
+    fs::write(out.join("apis.rs"), format!("apis! {{\n{apis}}}"))?;
+    fs::write(
+        out.join("messages.rs"),
+        messages.map(module).collect::<String>(),
+    )
+}
+
+/// Returns a request's row for the `apis!` macro.
+fn api(Struct { head, .. }: &Struct) -> Option<String> {
+    let (key, api) = (head.option("key")?, head.name.strip_suffix("Request")?);
+    Some(format!("{key} {api} {api}Request {api}Response\n"))
+}
+
+/// Returns the module of a message, which is the first of `structs`.
+fn module(structs: &[Struct]) -> String {
+    let head = &structs[0].head;
+    let (name, module, (min, max)) = (head.name, head.name.to_snake_case(), head.versions());
+    let flexible = head.option("flexible").expect("a first flexible version");
+    let definitions: String = structs.iter().map(definition).collect();
+    format!(
+        "pub use {module}::{name};
+        pub mod {module} {{
+            use super::*;
+            impl Message for {name} {{
+                const SPEC: &'static MessageSpec = &MessageSpec {{
+                    versions: Versions {{ min: {min}, max: {max} }},
+                    first_flexible: {flexible},
+                    schema: {name}::SCHEMA,
+                }};
+            }}
+            {definitions}
+        }}\n"
+    )
+}
+
+fn definition(Struct { head, fields }: &Struct) -> String {
+    let fields: Vec<Field> = fields.iter().map(Field::new).collect();
+    let all = |code: fn(&Field) -> String| fields.iter().map(code).collect::<String>();
+    format!(
+        "#[derive(Clone, Debug, PartialEq)]
+        #[non_exhaustive]
+        pub struct {name} {{ {declarations} pub unknown_tagged_fields: TaggedFields }}
+        impl {name} {{
+            const SCHEMA: Schema = &[{schema}];
+            {setters} {tags_setter}
+        }}
+        impl Default for {name} {{
+            #[inline]
+            fn default() -> Self {{
+                Self {{ {defaults} unknown_tagged_fields: TaggedFields::new() }}
+            }}
+        }}
+        impl Nullable for {name} {{}}
+        impl Value for {name} {{
+            fn write(&self, out: &mut Encoder) {{
+                {writes} out.tagged_fields(&[{tag_writes}], &self.unknown_tagged_fields);
+            }}
+            fn read(&mut self, input: &mut Decoder) {{
+                {reads} input.tagged_fields(&mut [{tag_reads}], &mut self.unknown_tagged_fields);
+            }}
+        }}\n",
+        name = head.name,
+        declarations = all(|field| format!("pub {}: {},\n", field.name, field.rust_type)),
+        schema = all(|field| field.schema()),
+        setters = all(|field| setter(&field.name, &field.rust_type)),
+        tags_setter = setter("unknown_tagged_fields", "TaggedFields"),
+        defaults = all(|field| format!("{}: {},\n", field.name, field.default)),
+        writes = all(|field| field.write()),
+        tag_writes = all(|field| field.write_tagged().unwrap_or_default()),
+        reads = all(|field| field.read()),
+        tag_reads = all(|field| field.read_tagged().unwrap_or_default()),
+    )
+}
+
+fn setter(name: &str, rust_type: &str) -> String {
+    let method = name.trim_start_matches('_');
+    format!(
+        "#[inline] #[must_use]
+        pub fn with_{method}(mut self, value: {rust_type}) -> Self {{ self.{name} = value; self }}\n"
+    )
+}
