@@ -27,6 +27,22 @@ Stateful Kafka Streams, Connect, MirrorMaker 2 and quixstreams are tested as
 [examples](../../tests/examples/README.md).
 """
 
+_MISSING_APIS = """\
+### Missing APIs
+
+| API | what it is for | in Ottla |
+|---|---|---|
+| AlterReplicaLogDirs | moving a replica between the disks of a broker | a broker has one log directory |
+| CreateDelegationToken, RenewDelegationToken, ExpireDelegationToken, DescribeDelegationToken \
+| short-lived credentials | use SCRAM or OAUTHBEARER |
+| AddRaftVoter, RemoveRaftVoter, and the feature `kraft.version` | changing the controller quorum \
+| change `controller.quorum.voters` |
+| GetTelemetrySubscriptions, PushTelemetry | client metrics (KIP-714); Kafka advertises them only with a plugin \
+| not implemented |
+
+Only Kafka's brokers send the five ShareGroupState APIs and AddPartitionsToTxn 4-5, so no client needs them.
+"""
+
 
 @dataclass(frozen=True)
 class Case:
@@ -71,7 +87,7 @@ def render(
     keys = sorted({key for column in columns for key in column})
     apis = [(key, NAMES.get(key, "?"), *(column.get(key, "–") for column in columns)) for key in keys]
     parts.append(_table(("key", "API", "Ottla", "Apache Kafka"), apis))
-    return "\n".join(parts)
+    return "\n".join([*parts, _MISSING_APIS])
 
 
 def listed(page: str) -> list[tuple[str, str, str]]:

@@ -38,9 +38,6 @@ _METRICS = "there is no client telemetry yet"
 
 NOT_YET = (
     NotYet("delegation-tokens", "describe", _TOKENS, ("--describe", "--command-config", "/dev/null")),
-    NotYet("get-offsets", "the earliest offset not uploaded yet", "there is no tiered storage", (
-        "--topic", "__consumer_offsets", "--time", "earliest-pending-upload",
-    )),
     NotYet("client-metrics", "alter", _METRICS, (
         "--alter", "--name", "m", "--metrics", "org.apache.kafka", "--interval", "1000",
     )),

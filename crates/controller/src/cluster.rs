@@ -18,8 +18,9 @@ use ottla_types::BrokerId;
 
 use crate::{changes::Changes, counts::PartitionCounts};
 
-/// The newest `metadata.version` whose commands this code knows how to apply.
-pub(crate) const METADATA_VERSION: i16 = 27;
+/// The newest `metadata.version` whose commands this code knows how to apply: Kafka's 4.3-IV0.
+/// Clusters formed at level 27 keep it, and have the same formats and features.
+pub(crate) const METADATA_VERSION: i16 = 30;
 
 /// The data that brings a subscribed broker up to the latest metadata index.
 #[derive(Debug)]

@@ -129,6 +129,9 @@ impl Leadership {
             ("metadata.version".to_owned(), METADATA_VERSION),
             ("eligible.leader.replicas.version".to_owned(), 1),
             ("transaction.version".to_owned(), 2),
+            ("group.version".to_owned(), 1),
+            ("share.version".to_owned(), 1),
+            ("streams.version".to_owned(), 1),
         ]);
         let (existing_id, is_current) = self.cluster.read(|image, _| {
             let is_current = features

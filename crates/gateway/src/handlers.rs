@@ -96,10 +96,10 @@ use route::{Route, routes};
 pub(crate) static ROUTES: &[Route] = routes! {
     Produce 3..=13 => produce::admit [each Write Topic | TransactionalId];
     Fetch 4..=18 => fetch::admit [each Read Topic];
-    ListOffsets 1..=10 => list_offsets [each Describe Topic];
+    ListOffsets 1..=11 => list_offsets [each Describe Topic];
     Metadata 0..=13 => metadata [each Describe Topic];
-    OffsetCommit 2..=9 => offset_commit [Read Group(group_id), each Read Topic];
-    OffsetFetch 1..=9 => offset_fetch [each Describe Group | Topic];
+    OffsetCommit 2..=10 => offset_commit [Read Group(group_id), each Read Topic];
+    OffsetFetch 1..=10 => offset_fetch [each Describe Group | Topic];
     FindCoordinator 0..=6 => find_coordinator [each Describe Group | TransactionalId];
     JoinGroup 0..=9 => join_group [Read Group(group_id)];
     Heartbeat 0..=4 => heartbeat [Read Group(group_id)];
@@ -119,7 +119,7 @@ pub(crate) static ROUTES: &[Route] = routes! {
     AddOffsetsToTxn 0..=4 => add_offsets_to_txn
         [Write TransactionalId(transactional_id), Read Group(group_id)];
     EndTxn 0..=5 => end_txn [Write TransactionalId(transactional_id)];
-    WriteTxnMarkers 1..=1 => write_txn_markers [each ClusterAction Cluster] no_throttle_field;
+    WriteTxnMarkers 1..=2 => write_txn_markers [each ClusterAction Cluster] no_throttle_field;
     TxnOffsetCommit 0..=5 => txn_offset_commit
         [Write TransactionalId(transactional_id), Read Group(group_id), each Read Topic];
     DescribeAcls 1..=3 => describe_acls [Describe Cluster];
@@ -127,7 +127,7 @@ pub(crate) static ROUTES: &[Route] = routes! {
     DeleteAcls 1..=3 => delete_acls [Alter Cluster];
     DescribeConfigs 1..=4 => describe_configs [each DescribeConfigs Topic | Group | Cluster];
     AlterConfigs 0..=2 => alter_configs [each AlterConfigs Topic | Group | Cluster];
-    DescribeLogDirs 1..=4 => describe_log_dirs [Describe Cluster];
+    DescribeLogDirs 1..=5 => describe_log_dirs [Describe Cluster];
     SaslAuthenticate 0..=2 => sasl_authenticate [open] no_throttle_field;
     CreatePartitions 0..=3 => create_partitions [each Alter Topic];
     DeleteGroups 0..=2 => delete_groups [each Delete Group];

@@ -30,6 +30,13 @@ pub(crate) fn topic_by_id(image: &Image, id: Uuid) -> TopicResult<'_> {
     topic.ok_or(ErrorCode::UnknownTopicId)
 }
 
+/// Returns a topic's id for a response: the zero UUID if the topic does not exist.
+pub(crate) fn topic_id(image: &Image, name: &str) -> Uuid {
+    image
+        .topic(name)
+        .map_or(Uuid::nil(), |topic| topic.topic_id.uuid())
+}
+
 /// Returns the id of a topic's partition, or UNKNOWN_TOPIC_OR_PARTITION if it does not exist.
 pub(crate) fn partition(topic: &TopicImage, index: i32) -> Result<PartitionId, ErrorCode> {
     let partition = PartitionIndex::new(index)

@@ -52,9 +52,9 @@ def create_topic(name: str, partitions: int = 1) -> Message:
     return dict(Topics=[dict(Name=name, NumPartitions=partitions, ReplicationFactor=1)], timeoutMs=10_000)
 
 
-def commit(group: str, *topics: str) -> Message:
+def commit(group: str, *topics: str, topic_id: bytes = b"") -> Message:
     """Returns an OffsetCommit request for offset 7 of each topic's partition 0."""
-    rows = [dict(Name=name, Partitions=[dict(CommittedOffset=7)]) for name in topics]
+    rows = [dict(Name=name, TopicId=topic_id, Partitions=[dict(CommittedOffset=7)]) for name in topics]
     return dict(GroupId=group, GenerationIdOrMemberEpoch=-1, GroupInstanceId=None, RetentionTimeMs=-1, Topics=rows)
 
 

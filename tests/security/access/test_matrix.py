@@ -20,8 +20,8 @@ ALLOWED_USERS = ("prefix", "allow")
 USERS = ("ANONYMOUS", "no_acl", "wrong_resource", "wrong_operation", "deny", *ALLOWED_USERS)
 #: Requests that need no permission.
 OPEN = {"ApiVersions": {}, "SaslHandshake": {"Mechanism": "PLAIN"}, "SaslAuthenticate": {}, "DescribeCluster": {}}
-#: Versions that only Kafka serves and whose requests differ: calls between brokers, and offsets by topic id.
-KAFKA_ONLY_SINCE = {"AddPartitionsToTxn": 4, "OffsetCommit": 10, "OffsetFetch": 10}
+#: Versions that only Kafka serves and whose requests differ: calls between brokers.
+KAFKA_ONLY_SINCE = {"AddPartitionsToTxn": 4}
 
 
 @dataclass(frozen=True)
@@ -56,10 +56,10 @@ ROWS = [
     Row("Metadata", {T: Op.DESCRIBE}, dict(Topics=_NAMED)),
     Row("Metadata", {T: Op.DESCRIBE}, lambda topic_id: dict(Topics=[dict(TopicId=topic_id, Name=None)]), since=12),
     Row("Metadata", {T: Op.DESCRIBE}, dict(Topics=None), since=1, listing=True),
-    Row("OffsetCommit", {G: Op.READ, T: Op.READ}, requests.commit(GROUP, TOPIC)),
-    Row("OffsetFetch", {G: Op.DESCRIBE, T: Op.DESCRIBE}, dict(
-        GroupId=GROUP, Topics=_INDEXES, Groups=[dict(GroupId=GROUP, MemberId=None, MemberEpoch=-1, Topics=_INDEXES)],
-    )),
+    Row("OffsetCommit", {G: Op.READ, T: Op.READ}, lambda id: requests.commit(GROUP, TOPIC, topic_id=id)),
+    Row("OffsetFetch", {G: Op.DESCRIBE, T: Op.DESCRIBE}, lambda id: dict(GroupId=GROUP, Topics=_INDEXES, Groups=[
+        dict(GroupId=GROUP, MemberId=None, MemberEpoch=-1, Topics=[dict(_INDEXES[0], TopicId=id)]),
+    ])),
     Row("FindCoordinator", {G: Op.DESCRIBE}, dict(Key=GROUP, CoordinatorKeys=[GROUP])),
     Row("FindCoordinator", {X: Op.DESCRIBE}, dict(KeyType=1, Key=TXN, CoordinatorKeys=[TXN]), since=1),
     Row("JoinGroup", {G: Op.READ}, _MEMBER),

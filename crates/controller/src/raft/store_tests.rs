@@ -256,7 +256,7 @@ async fn a_metadata_version_from_the_future_stops_the_state_machine() {
     let mut opened = open(&directory).await.unwrap();
     let command = Command::Bootstrap {
         cluster_id: "c".to_owned(),
-        features: BTreeMap::from([("metadata.version".to_owned(), 28)]),
+        features: BTreeMap::from([("metadata.version".to_owned(), 31)]),
         formation_id: Uuid::nil(),
     };
     let entry = Entry {
@@ -267,7 +267,7 @@ async fn a_metadata_version_from_the_future_stops_the_state_machine() {
         }),
     };
     let error = opened.apply([entry]).await.unwrap_err();
-    assert!(error.to_string().contains("metadata.version 28"), "{error}");
+    assert!(error.to_string().contains("metadata.version 31"), "{error}");
     opened.disk.close().await;
 }
 

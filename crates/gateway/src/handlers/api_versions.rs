@@ -13,10 +13,13 @@ use super::{CountErrors, File, ROUTES, Route, count, route};
 use crate::{connection::Response, context::RequestContext};
 
 /// The supported features, each with its minimum and maximum level.
-const SUPPORTED: [(&str, i16, i16); 3] = [
-    ("metadata.version", 7, 27),
+const SUPPORTED: [(&str, i16, i16); 6] = [
+    ("metadata.version", 7, 30),
     ("eligible.leader.replicas.version", 0, 1),
     ("transaction.version", 0, 2),
+    ("group.version", 0, 1),
+    ("share.version", 0, 1),
+    ("streams.version", 0, 1),
 ];
 
 /// Returns the minimum and maximum supported level of a feature.

@@ -159,8 +159,8 @@ fn empty_row(requested: &ListOffsetsPartition) -> ListOffsetsPartitionResponse {
         .with_timestamp(-1)
 }
 
-/// Converts a request timestamp to an offset query. Returns `None` for the latest tiered offset,
-/// because there is no tiered storage.
+/// Converts a request timestamp to an offset query. Returns `None` for the latest tiered offset and
+/// the earliest offset pending upload, because there is no tiered storage.
 fn query(timestamp: i64, version: i16) -> Result<Option<OffsetQuery>, ErrorCode> {
     match timestamp {
         -1 => Ok(Some(OffsetQuery::Latest)),
@@ -169,6 +169,7 @@ fn query(timestamp: i64, version: i16) -> Result<Option<OffsetQuery>, ErrorCode>
         // Without tiered storage, the earliest local offset is the earliest offset.
         -4 if version >= 8 => Ok(Some(OffsetQuery::Earliest)),
         -5 if version >= 9 => Ok(None),
+        -6 if version >= 11 => Ok(None),
         time if time < 0 => Err(ErrorCode::UnsupportedVersion),
         time => Ok(Some(OffsetQuery::Timestamp(time))),
     }

@@ -6,7 +6,7 @@ use ottla_coordinator_runtime::groups::{
 };
 use ottla_types::{LeaderEpoch, PartitionIndex};
 use ottla_wire::{
-    ErrorCode,
+    ErrorCode, TopicKey,
     messages::{
         OffsetCommitRequest, OffsetCommitResponse, TopicName,
         offset_commit_request::OffsetCommitRequestTopic,
@@ -15,22 +15,33 @@ use ottla_wire::{
 };
 
 use super::{CountErrors, count, denied::Deny, non_empty};
-use crate::{context::RequestContext, error_code};
+use crate::{context::RequestContext, error_code, lookup};
 
 pub(super) async fn handle(
     cx: &RequestContext,
     mut request: OffsetCommitRequest,
 ) -> OffsetCommitResponse {
-    let denied = cx.take_denied(&mut request.topics, |topic| Resource::topic(&topic.name));
-    let mut response = if request.topics.is_empty() && !denied.is_empty() {
+    let image = cx.image();
+    let mut rejected = Vec::new();
+    request.topics.retain_mut(|topic| {
+        let access = if cx.version() >= 10 {
+            let found = cx.topic(&image, &TopicKey::Id(topic.topic_id));
+            found.map(|found| topic.name = TopicName(found.name.to_string().into()))
+        } else {
+            cx.authorize_item(Resource::topic(&topic.name))
+        };
+        rejected.extend(access.err().map(|code| failed_topic(topic, code)));
+        access.is_ok()
+    });
+    let mut response = if request.topics.is_empty() && !rejected.is_empty() {
         OffsetCommitResponse::default()
     } else {
         commit_authorized(cx, request).await
     };
-    let code = ErrorCode::TopicAuthorizationFailed;
-    response
-        .topics
-        .extend(denied.iter().map(|topic| failed_topic(topic, code)));
+    for topic in &mut response.topics {
+        topic.topic_id = lookup::topic_id(&image, &topic.name);
+    }
+    response.topics.extend(rejected);
     response
 }
 
@@ -112,6 +123,7 @@ fn failed_topic(topic: &OffsetCommitRequestTopic, code: ErrorCode) -> OffsetComm
         .map(|partition| row(partition.partition_index, code));
     OffsetCommitResponseTopic::default()
         .with_name(topic.name.clone())
+        .with_topic_id(topic.topic_id)
         .with_partitions(rows.collect())
 }
 

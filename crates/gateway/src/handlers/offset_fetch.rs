@@ -6,12 +6,15 @@ use ottla_access::Resource;
 use ottla_coordinator_runtime::groups::{
     FetchOffsetsRequest, FetchedOffset, FetchedTopic, GroupError,
 };
+use ottla_metadata::Image;
 use ottla_types::{LeaderEpoch, PartitionIndex};
 use ottla_wire::{
     ErrorCode, StrBytes,
     messages::{
         OffsetFetchRequest, OffsetFetchResponse, TopicName,
-        offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopic},
+        offset_fetch_request::{
+            OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
+        },
         offset_fetch_response::{
             OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions,
             OffsetFetchResponseTopic, OffsetFetchResponseTopics,
@@ -20,7 +23,7 @@ use ottla_wire::{
 };
 
 use super::{CountErrors, count};
-use crate::{context::RequestContext, error_code};
+use crate::{context::RequestContext, error_code, lookup};
 
 pub(super) async fn handle(
     cx: &RequestContext,
@@ -41,6 +44,15 @@ async fn many_groups(cx: &RequestContext, mut request: OffsetFetchRequest) -> Of
     let denied = cx.take_denied(&mut request.groups, |group| {
         Resource::group(&group.group_id)
     });
+    let (image, by_id) = (cx.image(), cx.version() >= 10);
+    let unknown = request
+        .groups
+        .iter_mut()
+        .map(|group| match &mut group.topics {
+            Some(topics) if by_id => resolve_ids(&image, topics),
+            _ => Vec::new(),
+        });
+    let unknown: Vec<_> = unknown.collect();
     let require_stable = request.require_stable;
     let requested = request.groups.iter().map(|group| FetchOffsetsRequest {
         group_id: group.group_id.to_string(),
@@ -54,27 +66,50 @@ async fn many_groups(cx: &RequestContext, mut request: OffsetFetchRequest) -> Of
         require_stable,
     });
     let fetched = cx.groups().call_all(requested.collect()).await;
-    let groups = request
-        .groups
-        .into_iter()
-        .zip(fetched)
-        .map(|(group, result)| {
-            let row = OffsetFetchResponseGroup::default().with_group_id(group.group_id);
-            match result {
-                Ok(topics) => row.with_topics(
-                    authorized(cx, topics, group.topics.is_some())
-                        .map(new_topic)
-                        .collect(),
-                ),
-                Err(error) => row.with_error_code(group_code(&error).code()),
-            }
-        });
+    let groups =
+        request
+            .groups
+            .into_iter()
+            .zip(fetched)
+            .zip(unknown)
+            .map(|((group, result), unknown)| {
+                let row = OffsetFetchResponseGroup::default().with_group_id(group.group_id);
+                match result {
+                    Ok(topics) => row.with_topics(
+                        authorized(cx, topics, group.topics.is_some())
+                            .map(|topic| new_topic(&image, topic))
+                            .filter(|topic| !(by_id && topic.topic_id.is_nil()))
+                            .chain(unknown)
+                            .collect(),
+                    ),
+                    Err(error) => row.with_error_code(group_code(&error).code()),
+                }
+            });
     let denied = denied.into_iter().map(|group| {
         OffsetFetchResponseGroup::default()
             .with_group_id(group.group_id)
             .with_error_code(ErrorCode::GroupAuthorizationFailed.code())
     });
     OffsetFetchResponse::default().with_groups(groups.chain(denied).collect())
+}
+
+/// Fills in the names of topics requested by id. Removes the unknown ones and returns their rows.
+fn resolve_ids(
+    image: &Image,
+    topics: &mut Vec<OffsetFetchRequestTopics>,
+) -> Vec<OffsetFetchResponseTopics> {
+    let unknown = topics.extract_if(.., |topic| {
+        let found = lookup::topic_by_id(image, topic.topic_id);
+        found
+            .map(|found| topic.name = TopicName(found.name.to_string().into()))
+            .is_err()
+    });
+    let rows = unknown.map(|topic| {
+        let indexes = topic.partition_indexes.iter();
+        let rows = indexes.map(|index| without_offset(*index, ErrorCode::UnknownTopicId));
+        new_topic(image, (String::new(), rows.collect())).with_topic_id(topic.topic_id)
+    });
+    rows.collect()
 }
 
 async fn one_group(cx: &RequestContext, request: OffsetFetchRequest) -> OffsetFetchResponse {
@@ -195,7 +230,10 @@ fn authorized(
     })
 }
 
-fn new_topic((name, partitions): (String, Vec<Stored>)) -> OffsetFetchResponseTopics {
+fn new_topic(
+    image: &Image,
+    (name, partitions): (String, Vec<Stored>),
+) -> OffsetFetchResponseTopics {
     let rows = partitions.into_iter().map(|stored| {
         OffsetFetchResponsePartitions::default()
             .with_partition_index(stored.partition_index)
@@ -205,6 +243,7 @@ fn new_topic((name, partitions): (String, Vec<Stored>)) -> OffsetFetchResponseTo
             .with_error_code(stored.error.code())
     });
     OffsetFetchResponseTopics::default()
+        .with_topic_id(lookup::topic_id(image, &name))
         .with_name(TopicName(name.into()))
         .with_partitions(rows.collect())
 }

@@ -134,7 +134,7 @@ mod tests {
             ("metadata.version", 26, UNSAFE_DOWNGRADE),
             ("metadata.version", 27, 0),
             ("eligible.leader.replicas.version", 0, UNSAFE_DOWNGRADE),
-            ("group.version", 1, UPGRADE),
+            ("kraft.version", 1, UPGRADE),
         ] {
             assert_eq!(
                 update_level(feature, level, direction),

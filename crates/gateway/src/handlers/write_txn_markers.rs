@@ -1,7 +1,8 @@
 //! WriteTxnMarkers: lets an operator abort a hanging transaction on a partition (KIP-664).
 //!
 //! Coordinators send their markers over gRPC. A commit marker is rejected here, because only a
-//! coordinator may decide to commit (T-2).
+//! coordinator may decide to commit (T-2). So is a marker of transaction version 2 (KIP-1228), which
+//! only Kafka's coordinators send.
 
 use ottla_access::{Operation, Resource};
 use ottla_broker::{Acks, ProduceEntry, TxnCheck};
@@ -62,7 +63,7 @@ async fn abort(
 ) -> Result<(), ErrorCode> {
     let id = lookup::partition_by_name(&cx.image(), topic, partition)?;
     let producer = Producer::new(marker.producer_id.0, marker.producer_epoch)
-        .filter(|_| !marker.transaction_result)
+        .filter(|_| !marker.transaction_result && marker.transaction_version < 2)
         .ok_or(ErrorCode::InvalidRequest)?;
     let end = EndTransaction {
         commit: false,
