@@ -49,6 +49,8 @@ ci *ARGUMENTS:
 bench:
     {{ cargo }} build --release --package ottla
     tests/python.sh -m bench --page docs/reference/benchmarks.md
+    tests/python.sh -m bench.defaults --page docs/reference/benchmarks.md
+    tests/python.sh -m bench.defaults --slow-disk --warm-up 0 --page docs/reference/benchmarks.md
     tests/python.sh -m bench.lifecycle --page docs/reference/benchmarks.md
     tests/python.sh -m bench.curves --page docs/reference/benchmarks.md
     tests/python.sh -m bench.security --page docs/reference/benchmarks.md

@@ -64,6 +64,7 @@ def replace(
     commit = subprocess.run(["git", "rev-parse", "--short", "HEAD"], check=True, capture_output=True, text=True).stdout
     # Omit local paths from the published command.
     words = re.sub(r"--(binary|json) \S+ ?", "", " ".join(sys.argv[1:])).strip()
+    words = re.sub(r"--baseline \S+", "--baseline BINARY", words)
     lines = [
         f"{datetime.now(UTC):%Y-%m-%d}, commit {commit.strip()}, {how}, {_machine()}. Command:",
         f"`KAFKA_HOME=… tests/python.sh -m {module} {words}`", "",

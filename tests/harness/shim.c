@@ -6,12 +6,15 @@
 // that many seconds, but not the monotonic clock. Each injected fault appends a line to FAULTS_PLAN.hits, so that a
 // test can confirm that the fault took effect.
 // 
+// With FAULTS_SYNC="LATENCY_US PER_SECOND" and no plan, all syncs are as slow as on a network volume.
+//
 // The shim uses raw system calls for its own I/O, because it overrides the libc functions.
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
 #include <fcntl.h>
 #include <limits.h>
+#include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -25,10 +28,12 @@
 
 static const char *directory, *plan_path;
 static char hits_path[PATH_MAX];
+static long sync_latency_us, syncs_per_second;
 
 __attribute__((constructor)) static void begin(void) {
     directory = getenv("FAULTS_DIRECTORY");
     plan_path = getenv("FAULTS_PLAN");
+    if (getenv("FAULTS_SYNC")) sscanf(getenv("FAULTS_SYNC"), "%ld %ld", &sync_latency_us, &syncs_per_second);
     if (plan_path) snprintf(hits_path, sizeof hits_path, "%s.hits", plan_path);
 }
 
@@ -77,10 +82,22 @@ static void wait_while_planned(long left_ms) {
     }
 }
 
+// Waits for the next free slot of the rate limit, and then for the latency.
+static void throttle_sync(void) {
+    static _Atomic long next_slot;
+    struct timespec time;
+    clock_gettime(CLOCK_MONOTONIC, &time);
+    long now = time.tv_sec * 1000000L + time.tv_nsec / 1000, slot = next_slot, start;
+    do start = slot > now ? slot : now;
+    while (!atomic_compare_exchange_weak(&next_slot, &slot, start + 1000000 / syncs_per_second));
+    usleep(start - now + sync_latency_us);
+}
+
 // Applies the plan to a "sync", "write" or "fallocate" call. May sleep. Returns 1 and sets errno to fail it.
 static int fails(const char *kind, int fd) {
     char plan[256], path[PATH_MAX], word[32];
     int before = errno;
+    if (syncs_per_second && strcmp(kind, "sync") == 0) throttle_sync();
     if (!read_plan(plan, sizeof plan) || !is_below(fd, path, sizeof path) || !is_meant(plan, path)) {
         errno = before;
         return 0;

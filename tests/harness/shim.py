@@ -29,6 +29,10 @@ class Shim:
             "LD_PRELOAD": str(library), "FAULTS_DIRECTORY": str(below.absolute()), "FAULTS_PLAN": str(self._plan),
         })
 
+    def slow_disk(self, latency_us: int, per_second: int) -> Launch:
+        """Returns launch options that slow down every sync instead of following a plan."""
+        return Launch(env={"LD_PRELOAD": self.launch.env["LD_PRELOAD"], "FAULTS_SYNC": f"{latency_us} {per_second}"})
+
     def plan(self, words: str) -> None:
         """Activates faults: "sync-eio", "write-eio", "fallocate-eio", "sync-delay=MS", "at=PART", "clock=SECONDS"."""
         complete = self._plan.with_suffix(".new")
