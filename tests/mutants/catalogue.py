@@ -43,6 +43,9 @@ MUTANTS = (
     Mutant("MU-23", "a broker restored from an old copy of its log directory stays eligible for leadership"),
     Mutant("MU-24", "a follower truncates committed records that a cleanly elected leader lacks"),
     Mutant("MU-25", "a transaction's markers are sent before its decision is durable"),
+    Mutant("MU-26", "a flush completes although the journal was not synced"),
+    Mutant("MU-27", "a journal file is reused although its segments were not synced"),
+    Mutant("MU-28", "a truncation leaves the journal entries of the removed batches valid"),
 )
 
 

@@ -24,6 +24,7 @@ use crate::{
     disk::Disk,
     env::{Env, Peers},
     handle::{BrokerHandle, Shared},
+    journal,
     link_host::new_link,
     mailbox::{Mailbox, Router},
     maintenance,
@@ -112,7 +113,7 @@ impl Parts {
             platform.flush_pool,
             platform.io_pool,
             Arc::clone(&router),
-            config.flush_threads,
+            config.flush_threads + config.shard_count(),
         ));
         let shared = Arc::new(Shared {
             clock: platform.clock,
@@ -187,10 +188,14 @@ impl Parts {
     ) -> Vec<(&'static str, BoxFuture<'static, ()>)> {
         let (shared, disk) = (|| Arc::clone(&self.shared), || Arc::clone(&self.disk));
         let failure_watch = maintenance::report_failure(shared(), disk(), self.opened.directory_id);
+        let handle = self.handle();
+        let is_recovered = move || handle.state() == BrokerState::Running;
+        let journal = journal::maintain(disk(), self.shared.clock.clone(), is_recovered);
         vec![
             ("startup", Arc::clone(self).start_up(recovery).boxed()),
             ("maintenance", maintenance::run(shared(), disk()).boxed()),
             ("disk failure watch", failure_watch.boxed()),
+            ("journal maintenance", journal.boxed()),
             ("stall watch", stall::run(shared(), disk()).boxed()),
             ("scrubber", scrubber::run(shared()).boxed()),
         ]
@@ -200,7 +205,8 @@ impl Parts {
 /// Opens the log directory and checks its cluster id, or adopts that id if none is configured.
 fn open_log_dir(config: &mut BrokerConfig) -> Result<(Arc<LogDir>, OpenedDir), StartError> {
     let files = Arc::clone(&config.files);
-    let (log_dir, opened) = LogDir::open(&config.log_dir, config.broker_id, files)?;
+    let (mut log_dir, opened) = LogDir::open(&config.log_dir, config.broker_id, files)?;
+    log_dir.enable_journal(config.journal);
     if let Some(found) = opened.cluster_id.clone() {
         let expected = config.cluster_id.get_or_insert(found.clone()).clone();
         if expected != found {

@@ -3,7 +3,7 @@
 use std::{path::PathBuf, sync::Arc};
 
 use ottla_metadata::{Endpoint, Image};
-use ottla_storage::{Files, LogConfig, OsFiles};
+use ottla_storage::{Files, JournalConfig, LogConfig, OsFiles};
 use ottla_types::{BrokerId, FlushMode};
 
 /// The effective settings of one topic, with dynamic configs overriding static ones.
@@ -87,7 +87,9 @@ pub struct BrokerConfig {
     pub topic_settings: TopicSettingsOf,
     /// Settings of the log cleaner, dynamic configs included.
     pub cleaner_settings: CleanerSettingsOf,
-    /// Number of shard threads, which own the partitions. 0 selects [`default_threads`].
+    /// Settings of the log directory's write-ahead journal.
+    pub journal: JournalConfig,
+    /// Number of shards, which own the partitions. 0 selects [`default_threads`].
     pub shards: usize,
     /// Number of threads that run fsync.
     pub flush_threads: usize,
@@ -151,6 +153,7 @@ impl BrokerConfig {
             rack: None,
             topic_settings: Arc::new(|_, _| TopicSettings::default()),
             cleaner_settings: Arc::new(|_| CleanerSettings::default()),
+            journal: JournalConfig::with_size(256 << 20),
             shards: 0,
             flush_threads: 16,
             io_threads: 8,

@@ -30,6 +30,8 @@ pub(crate) struct Disk {
     pub(crate) flushes: Arc<Flushes>,
     pub(crate) trash: Arc<Trash>,
     pub(crate) log_starts: Arc<LogStarts>,
+    /// Notified when the journal's maintenance has work.
+    pub(crate) journal_work: Notify,
     /// Notified when the log directory fails (S-6).
     pub(crate) failed: Arc<Notify>,
 }
@@ -50,6 +52,7 @@ impl Disk {
             space: Arc::default(),
             flushes: Arc::new(Flushes::new(flush_threads.max(1))),
             trash: Arc::default(),
+            journal_work: Notify::new(),
             failed: Arc::default(),
         }
     }

@@ -13,6 +13,7 @@ mod streams;
 use std::sync::Arc;
 
 use futures::{FutureExt as _, future::BoxFuture};
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
@@ -26,6 +27,7 @@ use crate::{
     clock::Clock,
     config::BrokerConfig,
     handle::BrokerHandle,
+    journal::Commit,
     recovery::Recovered,
     shard::Shard,
     worker_pool::WorkerPool,
@@ -43,6 +45,8 @@ pub use streams::{Downlink, ToSend};
 pub struct DrivenBroker {
     parts: Arc<Parts>,
     shards: Vec<Shard>,
+    /// The journal commits that the shards have begun.
+    commits: Mutex<Vec<Commit>>,
     tasks: Vec<(&'static str, BoxFuture<'static, ()>)>,
     /// Passes the result of log recovery to the startup task.
     recovered: Option<oneshot::Sender<Recovered>>,
@@ -77,6 +81,7 @@ impl DrivenBroker {
         Ok(DrivenBroker {
             shards: parts.shards(incarnation << 32),
             tasks: parts.background_tasks(recovery.map(Result::ok).boxed()),
+            commits: Mutex::default(),
             recovered: Some(recovered),
             parts,
         })
@@ -143,13 +148,19 @@ impl DrivenBroker {
     pub fn step(&mut self, shard: usize) {
         // Only `stop` posts an input that ends a shard.
         let _ = self.shards[shard].step(self.parts.shared.router.mailbox(shard).take());
+        self.commits
+            .lock()
+            .extend(self.shards[shard].begin_commit());
     }
 
     /// Takes the next queued disk job. The stall watch sees a flush as in flight until it has run.
     #[must_use]
     pub fn take_job(&self) -> Option<Job> {
         let disk = &self.parts.disk;
-        let Some(flush) = disk.flush_pool.take() else {
+        let commit = self.commits.lock().pop().map(|commit| -> Job {
+            Box::new(move || Arc::clone(&commit.shard).post(commit.run()))
+        });
+        let Some(flush) = commit.or_else(|| disk.flush_pool.take()) else {
             return disk.io_pool.take();
         };
         let flushes = Arc::clone(&disk.flushes);
@@ -176,7 +187,11 @@ impl DrivenBroker {
         self.parts.disk.flush_pool.run_inline();
         self.parts.disk.io_pool.run_inline();
         let closed = self.parts.close_shards();
-        self.shards.into_iter().for_each(Shard::run);
+        for (mut shard, mailbox) in self.shards.into_iter().zip(self.parts.shared.router.all()) {
+            if let Some(end) = shard.step(mailbox.take()) {
+                shard.end(end);
+            }
+        }
         self.parts
             .close_log_dir(&closed.now_or_never().unwrap_or_default())
     }

@@ -452,6 +452,11 @@ impl BrokerHandle {
             fenced: !shared.link.session().borrow().unfenced,
             offline_log_directories: usize::from(shared.log_dir_failed()),
             stray_partitions: shared.log_dir.upgrade().map_or(0, |dir| dir.stray_count()),
+            journal: shared
+                .log_dir
+                .upgrade()
+                .map(|dir| dir.journal_stats())
+                .unwrap_or_default(),
             ..MetricsSnapshot::default()
         };
         for handle in shared.registry.all().values() {

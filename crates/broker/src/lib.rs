@@ -25,6 +25,7 @@ pub mod driven;
 mod env;
 mod fetch;
 mod handle;
+mod journal;
 mod lane;
 mod lifecycle;
 mod link_host;

@@ -56,9 +56,8 @@ impl Broker {
 
         let first_subscription = parts.shared.clock.wall().0.unsigned_abs() << 20;
         let mut shards = Vec::new();
-        for (number, shard) in parts.shards(first_subscription).into_iter().enumerate() {
-            let thread = std::thread::Builder::new().name(format!("shard-{number}"));
-            shards.push(thread.spawn(move || shard.run())?);
+        for shard in parts.shards(first_subscription) {
+            shards.extend(shard.spawn()?);
         }
         let stop_link = CancellationToken::new();
         parts.register(Uuid::new_v4());

@@ -11,7 +11,10 @@
 mod input;
 mod router;
 
-use std::collections::{BTreeMap, btree_map::Entry};
+use std::{
+    collections::{BTreeMap, btree_map::Entry},
+    time::{Duration, Instant},
+};
 
 use parking_lot::{Condvar, Mutex};
 
@@ -23,6 +26,8 @@ pub(crate) use router::{Router, shard_of};
 
 /// Maximum number of rejected batches reported to a shard in one round.
 const REJECTED_MAX: usize = 16_384;
+/// How often a thread without the turn checks whether the other is blocked while timers are due.
+const STANDBY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// All messages that a shard takes from its mailbox for one round.
 #[derive(Default)]
@@ -45,13 +50,17 @@ impl Batch {
 struct State {
     batch: Batch,
     produce_bytes: usize,
-    sleeping: bool,
+    /// Whether one of the shard's threads is running a round.
+    is_turn_taken: bool,
+    /// Whether a thread has been woken for the queued messages.
+    is_waking: bool,
     closed: bool,
 }
 
 impl State {
     fn take(&mut self) -> Batch {
         self.produce_bytes = 0;
+        self.is_waking = false;
         std::mem::take(&mut self.batch)
     }
 }
@@ -138,23 +147,44 @@ impl Mailbox {
         self.notify(state);
     }
 
-    fn notify(&self, state: parking_lot::MutexGuard<'_, State>) {
-        let sleeping = state.sleeping;
+    fn notify(&self, mut state: parking_lot::MutexGuard<'_, State>) {
+        let wake = !state.is_turn_taken && !std::mem::replace(&mut state.is_waking, true);
         drop(state);
-        if sleeping {
+        if wake {
             self.wake.notify_one();
         }
     }
 
-    /// Takes all queued messages, waiting up to `timeout` if there are none.
-    pub(crate) fn next_batch(&self, timeout: std::time::Duration) -> Batch {
+    /// Enqueues `completion`, waits until there are messages or `timeout` has passed, and takes the
+    /// turn to run the shard. Returns `None` once the mailbox is closed.
+    pub(crate) fn begin_turn(&self, completion: Option<Input>, timeout: Duration) -> Option<Batch> {
         let mut state = self.state.lock();
-        if state.batch.is_empty() {
-            state.sleeping = true;
-            let _timed_out = self.wake.wait_for(&mut state, timeout);
-            state.sleeping = false;
+        if !state.closed {
+            state.batch.inputs.extend(completion);
         }
-        state.take()
+        let (deadline, mut is_due) = (Instant::now() + timeout, false);
+        while !state.closed {
+            if !state.is_turn_taken && (is_due || !state.batch.is_empty()) {
+                state.is_turn_taken = true;
+                return Some(state.take());
+            }
+            let deadline = if is_due {
+                Instant::now() + STANDBY_INTERVAL
+            } else {
+                deadline
+            };
+            is_due |= self.wake.wait_until(&mut state, deadline).timed_out();
+        }
+        None
+    }
+
+    /// Ends a turn. If this thread `will_block`, the other one takes over the queued messages.
+    pub(crate) fn end_turn(&self, will_block: bool) {
+        let mut state = self.state.lock();
+        state.is_turn_taken = false;
+        if will_block && !state.batch.is_empty() {
+            self.notify(state);
+        }
     }
 
     /// Takes all queued messages without waiting.
@@ -170,6 +200,7 @@ impl Mailbox {
     pub(crate) fn close(&self) -> Batch {
         let mut state = self.state.lock();
         state.closed = true;
+        self.wake.notify_all();
         state.take()
     }
 
@@ -230,7 +261,7 @@ mod tests {
         let mailbox = Mailbox::new(100, 10);
         let taken = |acks: &[AckInput]| {
             mailbox.post_acks(acks.iter().copied());
-            let batch = mailbox.next_batch(Duration::ZERO);
+            let batch = mailbox.take();
             let ack = batch.acks.values().next().copied().unwrap();
             (
                 ack.report.incarnation.get(),
@@ -254,16 +285,16 @@ mod tests {
         };
         assert!(mailbox.admit(vec![produce(90)]).is_ok());
         assert!(mailbox.admit(vec![idempotent(), produce(20)]).is_err());
-        let batch = mailbox.next_batch(Duration::ZERO);
+        let batch = mailbox.take();
         let producer_ids = batch.rejected.iter().map(|(_, header)| header.producer_id);
         assert_eq!(producer_ids.collect::<Vec<_>>(), [7]);
-        assert!(mailbox.next_batch(Duration::ZERO).rejected.is_empty());
+        assert!(mailbox.take().rejected.is_empty());
         // The number of rejections reported per round is bounded.
         assert!(mailbox.admit(vec![produce(90)]).is_ok());
         for _ in 0..REJECTED_MAX + 10 {
             assert!(mailbox.admit(vec![idempotent()]).is_err());
         }
-        let batch = mailbox.next_batch(Duration::ZERO);
+        let batch = mailbox.take();
         assert_eq!(batch.rejected.len(), REJECTED_MAX);
     }
 
@@ -273,13 +304,18 @@ mod tests {
         assert!(mailbox.admit(vec![produce(90)]).is_ok());
         assert!(mailbox.admit(vec![produce(20)]).is_err());
         mailbox.post(Input::SpaceChanged);
-        let batch = mailbox.next_batch(Duration::ZERO);
+        let batch = mailbox.take();
         assert_eq!((batch.produces.len(), batch.inputs.len()), (1, 1));
         assert!(
             mailbox.admit(vec![produce(500)]).is_ok(),
             "an empty queue takes any size"
         );
-        assert_eq!(mailbox.next_batch(Duration::ZERO).produces.len(), 1);
-        assert!(mailbox.next_batch(Duration::from_millis(1)).is_empty());
+        assert_eq!(mailbox.take().produces.len(), 1);
+        assert!(
+            mailbox
+                .begin_turn(None, Duration::from_millis(1))
+                .unwrap()
+                .is_empty()
+        );
     }
 }

@@ -188,6 +188,8 @@ pub struct MetricsSnapshot {
     pub offline_log_directories: usize,
     /// Local partition directories that the metadata does not account for (S-20).
     pub stray_partitions: usize,
+    /// Sizes and counters of the write-ahead journal.
+    pub journal: ottla_storage::JournalStats,
     /// Total size of all local logs, in bytes.
     pub log_bytes: u64,
     /// Log compaction gauges.

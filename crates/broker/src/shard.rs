@@ -1,4 +1,4 @@
-//! A shard: one OS thread that exclusively owns a set of partitions.
+//! A shard: an event loop that exclusively owns a set of partitions.
 //!
 //! Each round drains the whole mailbox, so that many small appends share one write and one flush.
 //! Partition state needs no locks. Reads and flushes run on thread pools, and the shard blocks only
@@ -9,6 +9,7 @@ mod cleaning;
 mod deleting;
 mod end;
 mod opening;
+mod threads;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,6 +24,7 @@ use crate::{
     api::{NotServed, ProduceError},
     config::TopicSettings,
     env::Env,
+    journal::Commit,
     mailbox::{Batch, FrameInput, Input, SubscribeInput},
     partition::{Now, Partition, SubscribeOutcome},
     rejected::{BatchSequence, BatchTarget, UnclaimedBatches},
@@ -57,6 +59,9 @@ pub(crate) struct Shard {
     partitions: BTreeMap<PartitionId, Box<Partition>>,
     /// Partitions that received input in this round and must publish their changes at its end.
     touched: BTreeSet<PartitionId>,
+    /// Partitions whose appends wait for the next journal commit.
+    uncommitted: BTreeSet<PartitionId>,
+    is_committing: bool,
     parked: Vec<(SubscribeInput, MonotonicMs)>,
     image: Arc<Image>,
     unclaimed: UnclaimedBatches,
@@ -103,6 +108,8 @@ impl Shard {
             env,
             partitions: BTreeMap::new(),
             touched: BTreeSet::new(),
+            uncommitted: BTreeSet::new(),
+            is_committing: false,
             parked: Vec::new(),
             image: Arc::new(Image::default()),
             unclaimed: UnclaimedBatches::default(),
@@ -114,20 +121,6 @@ impl Shard {
             cleaning: cleaning::Cleaning::default(),
             added: Vec::new(),
             removed: Vec::new(),
-        }
-    }
-
-    /// Runs the shard's event loop until it is stopped.
-    pub(crate) fn run(mut self) {
-        loop {
-            let batch = self
-                .env
-                .mailbox
-                .next_batch(self.env.clock.until(self.next_tick));
-            if let Some(end) = self.step(batch) {
-                self.end(end);
-                return;
-            }
         }
     }
 
@@ -144,6 +137,31 @@ impl Shard {
         }
         self.finish_round(now);
         None
+    }
+
+    /// Starts the flushes that wait for the journal, unless a commit is in flight. Call it after each
+    /// round, run the commit without blocking the shard, and post its result.
+    pub(crate) fn begin_commit(&mut self) -> Option<Commit> {
+        if self.is_committing {
+            return None;
+        }
+        let waiting = std::mem::take(&mut self.uncommitted).into_iter();
+        let begin = |id| {
+            Some((
+                id,
+                self.partitions
+                    .get_mut(&id)?
+                    .begin_journaled_flush(&self.env)?,
+            ))
+        };
+        let jobs: Vec<_> = waiting.filter_map(begin).collect();
+        self.is_committing = !jobs.is_empty();
+        self.is_committing.then(|| Commit {
+            jobs,
+            disk: Arc::clone(&self.env.disk),
+            clock: self.env.clock.clone(),
+            shard: Arc::clone(&self.env.mailbox),
+        })
     }
 
     /// Returns when the shard must run next even without input.
@@ -255,7 +273,13 @@ impl Shard {
             Input::LinkUp { leader } => self.with_all(|p, env| p.on_link_up(env, now, leader)),
             Input::LinkDown { leader } => self.with_all(|p, _| p.on_link_down(leader)),
             Input::Flushed { id, done, micros } => {
-                self.with(id, |p, env| p.on_flushed(env, now, done, micros))
+                self.with(id, |p, env| p.on_flushed(env, now, *done, micros))
+            }
+            Input::Journaled { done, micros } => {
+                self.is_committing = false;
+                for (id, done) in done {
+                    self.with(id, |p, env| p.on_flushed(env, now, done, micros));
+                }
             }
             Input::IsrResponse {
                 id,
@@ -340,7 +364,7 @@ impl Shard {
         self.ticks += 1;
         let all = self.ticks.is_multiple_of(IDLE_TICKS);
         // Finish each partition's round in this loop, to avoid a second map lookup per partition.
-        for partition in self.partitions.values_mut() {
+        for (id, partition) in &mut self.partitions {
             if partition.is_idle() && !all {
                 continue;
             }
@@ -348,6 +372,8 @@ impl Shard {
             if let Some(deadline) = partition.finish_round(&self.env, now) {
                 self.next_tick = self.next_tick.min(deadline);
             }
+            self.uncommitted
+                .extend(partition.awaits_journal().then_some(*id));
         }
         if now.at >= self.next_maintenance {
             self.next_maintenance = now
@@ -391,11 +417,14 @@ impl Shard {
 
     fn finish_round(&mut self, now: Now) {
         for id in std::mem::take(&mut self.touched) {
-            if let Some(partition) = self.partitions.get_mut(&id)
-                && let Some(deadline) = partition.finish_round(&self.env, now)
-            {
+            let Some(partition) = self.partitions.get_mut(&id) else {
+                continue;
+            };
+            if let Some(deadline) = partition.finish_round(&self.env, now) {
                 self.next_tick = self.next_tick.min(deadline);
             }
+            self.uncommitted
+                .extend(partition.awaits_journal().then_some(id));
         }
     }
 }

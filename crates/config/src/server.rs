@@ -219,6 +219,8 @@ pub struct StorageConfig {
     pub replica_high_watermark_checkpoint_interval_ms: u64,
     /// `num.recovery.threads.per.data.dir`.
     pub num_recovery_threads_per_data_dir: usize,
+    /// `ottla.journal.bytes`.
+    pub journal_bytes: usize,
     /// `producer.id.expiration.ms`.
     pub producer_id_expiration_ms: u64,
 }

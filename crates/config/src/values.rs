@@ -74,6 +74,7 @@ impl ServerConfig {
                 scrub_bytes_per_second_max: values.number("ottla.scrub.bytes.per.second.max"),
                 replica_high_watermark_checkpoint_interval_ms: values
                     .number("replica.high.watermark.checkpoint.interval.ms"),
+                journal_bytes: values.number("ottla.journal.bytes"),
                 num_recovery_threads_per_data_dir: values
                     .number("num.recovery.threads.per.data.dir"),
                 producer_id_expiration_ms: values.number("producer.id.expiration.ms"),

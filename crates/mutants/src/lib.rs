@@ -70,6 +70,12 @@ pub enum Mutant {
     CommittedRecordsTruncated,
     /// MU-25: a transaction's markers are sent before its decision is durable.
     MarkerBeforeDecision,
+    /// MU-26: a flush completes although the journal was not synced.
+    JournalNotSynced,
+    /// MU-27: a journal file is reused although its segments were not synced.
+    JournalReusedEarly,
+    /// MU-28: a truncation leaves the journal entries of the removed batches valid.
+    TruncatedBatchesReplayed,
 }
 
 /// Returns whether the injected bug is enabled: never, without the `mutants` feature.

@@ -20,7 +20,7 @@ static CHOSEN: AtomicU8 = AtomicU8::new(UNREAD);
 
 impl Mutant {
     /// All mutants, ordered by number.
-    pub const ALL: [Mutant; 25] = [
+    pub const ALL: [Mutant; 28] = [
         Mutant::AckBeforeReplication,
         Mutant::PendingRemovalCounts,
         Mutant::ReportBeforeFlush,
@@ -46,6 +46,9 @@ impl Mutant {
         Mutant::StaleDirectoryStaysEligible,
         Mutant::CommittedRecordsTruncated,
         Mutant::MarkerBeforeDecision,
+        Mutant::JournalNotSynced,
+        Mutant::JournalReusedEarly,
+        Mutant::TruncatedBatchesReplayed,
     ];
 
     /// Returns the number in the mutant's name, such as 4 for MU-4.
@@ -77,6 +80,9 @@ impl Mutant {
             Mutant::StaleDirectoryStaysEligible => 23,
             Mutant::CommittedRecordsTruncated => 24,
             Mutant::MarkerBeforeDecision => 25,
+            Mutant::JournalNotSynced => 26,
+            Mutant::JournalReusedEarly => 27,
+            Mutant::TruncatedBatchesReplayed => 28,
         }
     }
 }

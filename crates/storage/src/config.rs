@@ -97,3 +97,48 @@ impl LogConfig {
         self.segment_bytes.min(SEGMENT_BYTES_MAX)
     }
 }
+
+/// The settings of a log directory's write-ahead journal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct JournalConfig {
+    /// Size of each journal file, a multiple of 4096.
+    pub file_bytes: usize,
+    /// Maximum number of files. 0 disables the journal.
+    pub files_max: usize,
+    /// A flush of more bytes than this syncs its segment, so that they are not written twice.
+    pub entry_bytes_max: usize,
+    /// A segment is synced in the background once it has this many journaled bytes.
+    pub segment_sync_bytes: usize,
+    /// Time after which the journal no longer has a copy of a record.
+    pub retention_ms: u64,
+}
+
+impl JournalConfig {
+    /// Returns the default settings for a journal of at most `bytes` on disk.
+    #[must_use]
+    pub fn with_size(bytes: usize) -> JournalConfig {
+        const FILE_BYTES: usize = 4 << 20;
+        JournalConfig {
+            file_bytes: FILE_BYTES,
+            files_max: bytes / FILE_BYTES,
+            entry_bytes_max: 128 << 10,
+            segment_sync_bytes: 1 << 20,
+            retention_ms: 60_000,
+        }
+    }
+
+    /// Returns whether a flush of `bytes` may use the journal. A log that must erase records sooner
+    /// than the journal does may not.
+    pub(crate) fn accepts(&self, log: &LogConfig, bytes: usize) -> bool {
+        let compacted_ms = log.compaction.and_then(|config| config.max_lag_ms);
+        let deleted_ms = log
+            .retention_ms
+            .map(|ms| ms.saturating_add(log.file_delete_delay_ms));
+        let is_later = |deadline: Option<u64>| deadline.is_none_or(|ms| ms >= self.retention_ms);
+        self.files_max > 0
+            && bytes <= self.entry_bytes_max
+            && log.counts_flushed_only()
+            && is_later(compacted_ms)
+            && is_later(deleted_ms)
+    }
+}

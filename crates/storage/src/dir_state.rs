@@ -258,6 +258,13 @@ impl DirState {
         self.marks.lock().remove(&(topic.to_owned(), partition));
     }
 
+    /// Returns whether this process has opened the log.
+    pub(crate) fn is_registered(&self, topic: &str, partition: PartitionIndex) -> bool {
+        self.marks
+            .lock()
+            .contains_key(&(topic.to_owned(), partition))
+    }
+
     /// Returns whether this process opened the log and then closed it cleanly.
     pub(crate) fn is_closed(&self, topic: &str, partition: PartitionIndex) -> bool {
         let marks = self.marks.lock();

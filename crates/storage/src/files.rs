@@ -18,8 +18,8 @@ pub use os::OsFiles;
 /// Maximum number of slices in one vectored write (`IOV_MAX` on Linux).
 const SLICES_MAX: usize = 1024;
 
-/// Read size for salvaging the readable pages around a bad sector.
-const PAGE_BYTES: usize = 4096;
+/// The unit of direct I/O, and of salvaging the readable data around a bad sector.
+pub(crate) const PAGE_BYTES: usize = 4096;
 
 /// How a file is opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,6 +28,9 @@ pub enum Access {
     Read,
     /// Open an existing file for reading and writing.
     ReadWrite,
+    /// Like `ReadWrite`, but bypass the page cache where the file system supports it. Addresses,
+    /// positions and lengths must be multiples of 4096.
+    Direct,
     /// Open for reading and writing, creating the file if it is missing.
     Create,
     /// Open for reading and writing, creating the file or truncating it to zero length.

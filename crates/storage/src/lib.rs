@@ -8,6 +8,7 @@
 //! * *Log generation*: a number that changes whenever a log is opened or truncated. It identifies
 //!   stale flushes, reads and compaction passes.
 //! * *Flush mode*: `ack` acknowledges records after fsync, `page` once they are in the page cache.
+//! * *Flushed*: durable, either in a synced segment or in the directory's journal (`journal.rs`).
 //! * *Recovery floor*: a per-partition file that caps the checkpointed offsets after a truncation,
 //!   until the next checkpoint is written.
 //!
@@ -35,6 +36,7 @@ mod epoch_cache;
 mod error;
 mod files;
 mod index;
+mod journal;
 mod log;
 mod log_dir;
 mod memory_index;
@@ -57,12 +59,13 @@ mod tests;
 pub use aborted::AbortedTransaction;
 pub use cleaner::{CleanLimits, CleanPass, CleanPlan, CleanStats, CleanStep};
 pub use cleaner_marks::CleanerMarks;
-pub use config::{CompactionConfig, LogConfig};
+pub use config::{CompactionConfig, JournalConfig, LogConfig};
 pub use epoch_cache::{EpochCache, EpochEntry};
 pub use error::{AppendError, CleanError, DiskError, LogDirError, LogError, ReadError};
 pub use files::{Access, DiskSpace, Entry, File, Files, Lock, OsFiles};
+pub use journal::JournalStats;
 pub use log::{Appended, DeletedSegment, FlushDone, FlushJob, Log, Recovery};
-pub use log_dir::{DirOwner, Disposal, LogDir, OpenedDir, PartitionMarks, Stray};
+pub use log_dir::{Committed, DirOwner, Disposal, LogDir, OpenedDir, PartitionMarks, Stray};
 pub use nonblocking::without_waiting;
 pub use producers::{ActiveProducer, SequenceVerdict};
 pub use reader::{Damage, LogReader, LogScrub, LogSlice};

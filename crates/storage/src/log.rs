@@ -31,6 +31,7 @@ mod append;
 mod compact;
 mod damage;
 mod flush;
+mod journaling;
 mod open;
 mod rebuild;
 mod recover;
@@ -77,6 +78,7 @@ pub struct Log {
     /// lower.
     dir_changes: u64,
     dir_synced: u64,
+    journaling: journaling::Journaling,
     pending_snapshots: Vec<PendingSnapshot>,
     /// Bytes appended since the latest producer snapshot, which recovery would have to replay.
     unsnapshotted_bytes: u64,
@@ -289,6 +291,7 @@ impl Log {
         for segment in std::mem::take(&mut self.unsynced) {
             flush::sync_sealed(&self.state, &self.dir, &segment)?;
         }
+        self.remove_links()?;
         self.epochs_version += 1;
         let epochs = self.pending_epochs();
         self.derived.write_epochs(&epochs)?;

@@ -13,13 +13,16 @@ use uuid::Uuid;
 
 use ottla_types::{BrokerEpoch, BrokerId};
 
+use crate::config::JournalConfig;
 use crate::dir_state::DirState;
 use crate::error::LogDirError;
 use crate::files::{DiskSpace, Files, Lock};
+use crate::journal::Journal;
 use crate::meta::{self, MetaProperties};
 
 mod checkpoints;
 mod identity;
+mod journaling;
 mod owner;
 mod page_logs;
 mod partitions;
@@ -29,6 +32,7 @@ mod reservations;
 mod strays;
 
 pub use checkpoints::PartitionMarks;
+pub use journaling::Committed;
 pub use owner::DirOwner;
 pub use removals::Disposal;
 pub use strays::Stray;
@@ -65,6 +69,9 @@ pub struct OpenedDir {
 #[derive(Debug)]
 pub struct LogDir {
     state: Arc<DirState>,
+    journal: Arc<Journal>,
+    /// Whether the journal of the previous process has been replayed and removed.
+    journal_is_replayed: AtomicBool,
     clean: bool,
     same_boot: bool,
     boot_recorded: AtomicBool,
@@ -114,6 +121,11 @@ impl LogDir {
             boot_id_changed,
         };
         let dir = LogDir {
+            journal: Arc::new(Journal::new(
+                Arc::clone(&state),
+                JournalConfig::with_size(0),
+            )),
+            journal_is_replayed: AtomicBool::new(false),
             state,
             clean: marker.is_some(),
             same_boot: marker.is_some() || !boot_id_changed,

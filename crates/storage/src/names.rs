@@ -29,6 +29,9 @@ pub(crate) const RECOVERY_FLOOR: &str = "recovery-floor";
 /// Ottla-specific file that records how far the log is compacted.
 pub(crate) const CLEANER_MARKS: &str = "cleaner-marks";
 
+const JOURNAL_PREFIX: &str = "ottla-journal.";
+const LINK_INFIX: &str = "journal.";
+
 /// Kafka's metadata log, which `kafka-storage.sh format` may create. Not a partition.
 pub(crate) const KAFKA_METADATA_DIR: &str = "__cluster_metadata-0";
 pub(crate) const DELETED_DIR: &str = "-delete";
@@ -127,6 +130,33 @@ fn parse_former_dir<'a>(name: &'a str, end: &str) -> Option<(&'a str, PartitionI
 /// served.
 pub(crate) fn is_inactive_dir(name: &str) -> bool {
     is_deleted_dir(name) || name.ends_with(FUTURE_DIR) || name.ends_with(STRAY_DIR)
+}
+
+/// Returns the name of a journal file in the log directory.
+pub(crate) fn journal_file(id: u64, number: usize) -> String {
+    format!("{JOURNAL_PREFIX}{id:016x}.{number}")
+}
+
+/// Returns the journal id in the name of a journal file.
+pub(crate) fn parse_journal_file(name: &str) -> Option<u64> {
+    parse_journal_id_and_number(name.strip_prefix(JOURNAL_PREFIX)?).map(|(id, _)| id)
+}
+
+/// Returns the name of the file that links a segment to its entries in a journal.
+pub(crate) fn journal_link(base_offset: Offset, id: u64, number: u64) -> String {
+    segment_file(base_offset, &format!("{LINK_INFIX}{id:016x}.{number}"))
+}
+
+/// Returns the base offset, journal id and link number in the name of a link.
+pub(crate) fn parse_journal_link(name: &str) -> Option<(Offset, u64, u64)> {
+    let (base_offset, suffix) = parse_segment_file(name)?;
+    let (id, number) = parse_journal_id_and_number(suffix.strip_prefix(LINK_INFIX)?)?;
+    Some((base_offset, id, number))
+}
+
+fn parse_journal_id_and_number(text: &str) -> Option<(u64, u64)> {
+    let (id, number) = text.split_once('.')?;
+    Some((u64::from_str_radix(id, 16).ok()?, number.parse().ok()?))
 }
 
 #[cfg(test)]

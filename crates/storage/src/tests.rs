@@ -9,6 +9,7 @@ mod directory;
 mod faults;
 mod file_cache;
 mod flush;
+mod journal;
 mod kafka;
 mod model;
 mod preallocate;

@@ -170,7 +170,12 @@ pub(crate) enum Input {
     /// A log flush completed.
     Flushed {
         id: PartitionId,
-        done: FlushDone,
+        done: Box<FlushDone>,
+        micros: u64,
+    },
+    /// The shard's journal commit ended, and completed these flushes.
+    Journaled {
+        done: Vec<(PartitionId, FlushDone)>,
         micros: u64,
     },
     /// An ISR proposal got a response from the controller or timed out.

@@ -1,12 +1,10 @@
 //! Log flushing with group commit: one flush per log is in flight, and the next starts when it
 //! completes.
 
-use std::sync::Arc;
-
-use ottla_storage::{FlushDone, Log};
+use ottla_storage::{FlushDone, FlushJob, Log};
 use ottla_types::{FlushMode, MonotonicMs};
 
-use crate::{env::Env, mailbox::Input};
+use crate::{env::Env, journal::submit_flush};
 
 use super::{Now, Partition};
 
@@ -51,22 +49,33 @@ impl Partition {
         }
     }
 
+    /// Starts a flush of the log's own files, unless the shard's next journal commit will do.
     pub(crate) fn start_flush(&mut self, env: &Env) {
-        if self.flush.in_flight.is_some() || self.flush.failed {
-            return;
+        if !self.awaits_journal()
+            && let Some(job) = self.begin_flush()
+        {
+            submit_flush(&env.disk, &env.clock, &env.mailbox, self.id, job);
         }
-        let Some(job) = self.log.as_mut().and_then(Log::begin_flush) else {
-            return;
-        };
+    }
+
+    /// Returns whether the log has appends for the shard's next journal commit.
+    pub(crate) fn awaits_journal(&self) -> bool {
+        self.log.as_ref().is_some_and(Log::can_journal)
+    }
+
+    /// Returns the job for a journal commit, or starts a flush if the log no longer qualifies.
+    pub(crate) fn begin_journaled_flush(&mut self, env: &Env) -> Option<FlushJob> {
+        self.start_flush(env);
+        self.begin_flush()
+    }
+
+    fn begin_flush(&mut self) -> Option<FlushJob> {
+        if self.flush.in_flight.is_some() || self.flush.failed {
+            return None;
+        }
+        let job = self.log.as_mut()?.begin_flush()?;
         self.flush.in_flight = Some(job.generation());
-        let (id, mailbox, clock) = (self.id, Arc::clone(&env.mailbox), env.clock.clone());
-        let flushes = Arc::clone(&env.disk.flushes);
-        env.disk.flush_pool.submit(move || {
-            let begun = clock.micros();
-            let done = flushes.during(clock.now(), || job.run());
-            let micros = clock.micros().saturating_sub(begun);
-            mailbox.post(Input::Flushed { id, done, micros });
-        });
+        Some(job)
     }
 
     /// Tracks unflushed data in flush mode `page`, and starts a flush when `flush.messages` is

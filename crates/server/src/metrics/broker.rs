@@ -150,6 +150,14 @@ fn storage(encoder: &mut DescriptorEncoder, stats: &MetricsSnapshot) -> fmt::Res
         counter "kafka_log_logflushstats_logflushtime_seconds_total"
             = seconds(counters.log_flush_micros),
             "Time spent in flushes (M-13).";
+        gauge "ottla_journal_size_bytes" = stats.journal.size_bytes,
+            "Disk space of the write-ahead journal.";
+        counter "ottla_journal_writes_total" = stats.journal.writes,
+            "Blocks written to the journal.";
+        counter "ottla_journal_written_bytes_total" = stats.journal.written_bytes,
+            "Bytes written to the journal, including padding.";
+        counter "ottla_journal_overflows_total" = stats.journal.overflows,
+            "Commits that found the journal full and synced their segments instead.";
         counter "ottla_broker_corrupt_batches_total" = counters.corrupt_batches,
             "Corrupt batches detected in transit or on disk (M-14).";
         gauge "ottla_broker_last_stable_offset_lag_max" = stats.last_stable_offset_lag,

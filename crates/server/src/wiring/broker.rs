@@ -43,6 +43,7 @@ pub(crate) fn broker_config(
     config.rack.clone_from(&server.broker_rack);
     config.topic_settings = topic_settings(server);
     config.cleaner_settings = cleaner_settings(server);
+    config.journal = ottla_storage::JournalConfig::with_size(server.storage.journal_bytes);
     config.shards = server.threads.shards;
     config.flush_threads = server.threads.flush_threads;
     config.io_threads = server.threads.io_threads;

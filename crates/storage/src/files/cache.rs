@@ -41,7 +41,7 @@ struct Cache {
     files: Arc<dyn Files>,
     paths: Paths,
     clock: Mutex<Clock>,
-    /// The error of the first sync that failed during an eviction.
+    /// The error of the first sync that failed.
     sync_error: OnceLock<String>,
     logged_full: Once,
 }

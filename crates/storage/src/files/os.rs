@@ -12,7 +12,7 @@ use rustix::fs::{FallocateFlags, FlockOperation, OFlags};
 use rustix::io::{Errno, ReadWriteFlags, preadv2};
 use rustix::process::{Resource, getrlimit};
 
-use super::{Access, DiskSpace, Entry, File, Files, Lock, uncached::Uncached};
+use super::{Access, DiskSpace, Entry, File, Files, Lock, PAGE_BYTES, uncached::Uncached};
 use crate::nonblocking::may_wait;
 
 /// Number of log directories that this process has locked. They share its limit on open files.
@@ -50,7 +50,12 @@ fn options(access: Access) -> fs::OpenOptions {
 
 impl Files for OsFiles {
     fn open(&self, path: &Path, access: Access) -> io::Result<Arc<dyn File>> {
-        Ok(Arc::new(OsFile(options(access).open(path)?.into())))
+        let file = options(access).open(path)?;
+        // Not every file system can write one page directly. Buffered I/O is only slower.
+        if access == Access::Direct && rustix::fs::fstatvfs(&file)?.f_frsize <= PAGE_BYTES as u64 {
+            let _ = rustix::fs::fcntl_setfl(&file, OFlags::DIRECT);
+        }
+        Ok(Arc::new(OsFile(file.into())))
     }
 
     fn open_uncached(&self, path: &Path) -> io::Result<Arc<dyn File>> {

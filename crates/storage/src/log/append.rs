@@ -197,7 +197,7 @@ impl Log {
         prepared: &[PreparedBatch],
         now: WallClockMs,
     ) -> Result<(), AppendError> {
-        self.write_floor(base_offset).map_err(append_error)?;
+        self.prepare_truncation(base_offset).map_err(append_error)?;
         let below = ActiveSegment::create(&self.state, &self.dir, base_offset, now)?;
         self.dir_changes += 1;
         let empty = std::mem::replace(&mut self.active, below);
@@ -271,6 +271,7 @@ impl Log {
             self.active.allocate(self.config.segment_bytes_max());
         }
         self.active.write(bytes)?;
+        self.keep_for_journal(bytes);
         for PreparedBatch { header, marker, .. } in prepared {
             if let Some(epoch) = header.leader_epoch() {
                 // A gap left by compaction belongs to the epoch of the batch after it.
@@ -319,6 +320,7 @@ impl Log {
         self.dir_changes += 1;
         let sealed = self.active.seal();
         self.active = next;
+        self.journaling.retire_link();
         self.unsynced.push(std::sync::Arc::clone(&sealed));
         self.sealed.push(sealed);
         self.publish_segments();

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use ottla_types::Offset;
 
-use super::{Log, open};
+use super::Log;
 use crate::active::ActiveSegment;
 use crate::dir_state::{DirState, check_partition_read};
 use crate::error::{DiskError, LogError};
@@ -43,8 +43,8 @@ impl Log {
             .find(|segment| (segment.base_offset..segment.end().offset).contains(&damage.segment));
         damage.segment = containing.map_or(damage.segment, |segment| segment.base_offset);
         let end = damage.segment.max(self.log_start_offset);
-        self.write_damage_marker(damage.segment)?;
-        self.write_floor(end)?;
+        write_damage_marker(&self.state, &self.dir, damage.segment)?;
+        self.prepare_truncation(end)?;
         self.detached = true;
         self.quarantine(self.active.base_offset())?;
         let valid = self
@@ -62,16 +62,6 @@ impl Log {
         self.publish_segments();
         self.truncate_derived_state(end)?;
         self.rebuild_producers()
-    }
-
-    /// Creates an empty `.damaged` marker. It must be durable before the recovery floor is lowered,
-    /// or recovery after a crash could discard valid segments as a torn write.
-    fn write_damage_marker(&self, segment: Offset) -> Result<(), LogError> {
-        let name = names::quarantine_file(segment, 0, names::DAMAGED);
-        let path = self.dir.join(name);
-        let created = self.state.files.open(&path, Access::Create);
-        self.state.check_read("create", &path, created)?;
-        Ok(self.state.sync_dir(&self.dir)?)
     }
 
     /// Renames a segment to `.damaged`. Call it newest segment first, so that a crash leaves no
@@ -98,7 +88,7 @@ impl Log {
     pub fn forget_damage(&mut self, refilled: bool) -> Result<Vec<String>, LogError> {
         self.ensure_writable()?;
         let mut kept = Vec::new();
-        for (name, _) in open::damaged_files(&self.state, &self.dir)? {
+        for (name, _) in damaged_files(&self.state, &self.dir)? {
             let path = self.dir.join(&name);
             // An empty `.damaged` file is only a marker.
             if refilled || is_free(&self.state, &path)? {
@@ -140,4 +130,31 @@ fn is_free(state: &DirState, path: &Path) -> Result<bool, DiskError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(true),
         size => Ok(check_partition_read("stat", path, size)? == 0),
     }
+}
+
+/// Creates an empty `.damaged` marker. It must be durable before the recovery floor is lowered,
+/// or recovery after a crash could discard valid segments as a torn write.
+pub(super) fn write_damage_marker(
+    state: &DirState,
+    dir: &Path,
+    segment: Offset,
+) -> Result<(), LogError> {
+    let name = names::quarantine_file(segment, 0, names::DAMAGED);
+    let path = dir.join(name);
+    let created = state.files.open(&path, Access::Create);
+    state.check_read("create", &path, created)?;
+    Ok(state.sync_dir(dir)?)
+}
+
+/// Returns the names and base offsets of the quarantined (`.damaged`) segment files.
+fn damaged_files(state: &DirState, dir: &Path) -> Result<Vec<(String, Offset)>, DiskError> {
+    let entries = check_partition_read("list", dir, state.files.list(dir))?;
+    Ok(entries
+        .into_iter()
+        .filter(|entry| entry.name.ends_with(names::DAMAGED))
+        .filter_map(|entry| {
+            let base = names::parse_segment_file(&entry.name)?.0;
+            Some((entry.name, base))
+        })
+        .collect())
 }

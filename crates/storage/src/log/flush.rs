@@ -2,7 +2,8 @@
 //!
 //! The log's owner creates a [`FlushJob`], the flush pool runs it, and the owner applies the
 //! [`FlushDone`]. A job covers everything appended before it was created, so all appends that
-//! arrive during one fsync share the next one (group commit).
+//! arrive during one fsync share the next one (group commit). A job that has nothing to sync but a
+//! small append can instead share a sync of the journal with other logs.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -15,6 +16,7 @@ use crate::derived::{DerivedFiles, PendingEpochs, PendingSnapshot};
 use crate::dir_state::DirState;
 use crate::error::{DiskError, LogError};
 use crate::files::{Access, File};
+use crate::journal::{JournalEntry, Link};
 use crate::names;
 use crate::reader::Shared;
 use crate::segment::Segment;
@@ -27,9 +29,14 @@ pub struct FlushJob {
     generation: u64,
     up_to: Offset,
     sealed: Vec<Arc<Segment>>,
+    retired_links: Vec<Arc<Link>>,
     active: Option<Arc<dyn File>>,
     dir_changes: u64,
     sync_dir: bool,
+    /// The active segment's link, which is synced along with the directory.
+    link: Option<Arc<Link>>,
+    /// Set if journaling this entry can replace the fsyncs.
+    entry: Option<JournalEntry>,
     derived: Arc<DerivedFiles>,
     /// The state to write along with `snapshots`, if there are any.
     snapshot_state: Option<(PendingEpochs, Arc<Shared>)>,
@@ -42,6 +49,7 @@ pub struct FlushDone {
     generation: u64,
     up_to: Offset,
     sealed: Vec<Arc<Segment>>,
+    retired_links: Vec<Arc<Link>>,
     dir_changes: u64,
     wrote_snapshots: bool,
     result: Result<(), DiskError>,
@@ -79,20 +87,21 @@ impl FlushJob {
     #[must_use]
     pub fn run(self) -> FlushDone {
         let result = self.sync();
-        let FlushJob {
-            generation,
-            up_to,
-            sealed,
-            dir_changes,
-            snapshots,
-            ..
-        } = self;
+        self.complete(result)
+    }
+
+    pub(crate) fn journal_entry(&self) -> Option<&JournalEntry> {
+        self.entry.as_ref()
+    }
+
+    pub(crate) fn complete(self, result: Result<(), DiskError>) -> FlushDone {
         FlushDone {
-            generation,
-            up_to,
-            sealed,
-            dir_changes,
-            wrote_snapshots: !snapshots.is_empty(),
+            generation: self.generation,
+            up_to: self.up_to,
+            sealed: self.sealed,
+            retired_links: self.retired_links,
+            dir_changes: self.dir_changes,
+            wrote_snapshots: !self.snapshots.is_empty(),
             result,
         }
     }
@@ -103,7 +112,14 @@ impl FlushJob {
         for segment in &self.sealed {
             sync_sealed(&self.state, &self.dir, segment)?;
         }
-        if self.sync_dir {
+        // Compaction may replace a sealed segment after this flush, so its link must be gone.
+        for link in &self.retired_links {
+            link.remove(&self.state)?;
+        }
+        if self.sync_dir || !self.retired_links.is_empty() {
+            if let Some(link) = &self.link {
+                sync_if_present(&self.state, &link.path)?;
+            }
             self.sync_entries()?;
         }
         if let Some(file) = &self.active {
@@ -147,25 +163,29 @@ pub(super) fn sync_sealed(
 ) -> Result<(), DiskError> {
     let path = |suffix| dir.join(names::segment_file(segment.base_offset, suffix));
     state.check_sync("sync", &path(names::LOG), segment.file.sync())?;
-    for suffix in [names::OFFSET_INDEX, names::TIME_INDEX] {
-        match state.files.open(&path(suffix), Access::ReadWrite) {
-            // The index file was deleted by retention, or could never be written.
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            opened => {
-                let file = state.check_read("open", &path(suffix), opened)?;
-                state.check_sync("sync", &path(suffix), file.sync())?;
-            }
-        }
+    // An index file may have been deleted by retention, or could never be written.
+    sync_if_present(state, &path(names::OFFSET_INDEX))?;
+    sync_if_present(state, &path(names::TIME_INDEX))
+}
+
+fn sync_if_present(state: &DirState, path: &Path) -> Result<(), DiskError> {
+    match state.files.open(path, Access::ReadWrite) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        opened => state.check_sync("sync", path, state.check_read("open", path, opened)?.sync()),
     }
-    Ok(())
 }
 
 impl Log {
     /// Returns whether a flush has any work to do.
     #[must_use]
     pub fn needs_flush(&self) -> bool {
-        self.flushed_offset < self.log_end_offset()
-            || !self.unsynced.is_empty()
+        self.flushed_offset < self.log_end_offset() || self.has_file_work()
+    }
+
+    /// Returns whether a flush has more to do than making the active segment's data durable.
+    pub(super) fn has_file_work(&self) -> bool {
+        !self.unsynced.is_empty()
+            || !self.journaling.retired.is_empty()
             || self.dir_synced < self.dir_changes
             || !self.pending_snapshots.is_empty()
             || self.floor_is_obsolete()
@@ -191,6 +211,7 @@ impl Log {
         if !self.needs_flush() || self.detached || self.state.failed() {
             return None;
         }
+        let entry = self.take_journal_entry();
         if self.snapshot_is_due() {
             self.write_producer_snapshot();
         }
@@ -206,6 +227,9 @@ impl Log {
             generation: self.generation,
             up_to,
             sealed: self.unsynced.clone(),
+            retired_links: self.journaling.retired.clone(),
+            link: self.journaling.link.clone(),
+            entry,
             active,
             dir_changes: self.dir_changes,
             sync_dir: self.dir_synced < self.dir_changes,
@@ -232,6 +256,12 @@ impl Log {
                 .iter()
                 .any(|synced| Arc::ptr_eq(synced, segment))
         });
+        let is_removed = |link: &_| {
+            done.retired_links
+                .iter()
+                .any(|done| Arc::ptr_eq(done, link))
+        };
+        self.journaling.retired.retain(|link| !is_removed(link));
         self.dir_synced = self.dir_synced.max(done.dir_changes);
         self.flushed_offset = self.flushed_offset.max(done.up_to);
         self.mark.set(self.flushed_offset);

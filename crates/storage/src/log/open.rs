@@ -8,7 +8,7 @@
 //! * Recovered data is synced before it becomes readable.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
 
@@ -17,6 +17,8 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use ottla_types::{Offset, PartitionId, WallClockMs};
 
 use super::Log;
+use super::damage::write_damage_marker;
+use super::journaling::Journaling;
 use super::recover::{Recovered, recover_segments};
 use super::truncate::decode_floor;
 use crate::aborted::AbortedIndex;
@@ -26,8 +28,9 @@ use crate::config::LogConfig;
 use crate::derived::DerivedFiles;
 use crate::dir_state::{DirState, check_partition_read};
 use crate::epoch_cache::EpochCache;
-use crate::error::{DiskError, LogError};
+use crate::error::LogError;
 use crate::files::{is_unreadable, read_small_file};
+use crate::journal::{Journal, Link};
 use crate::names;
 use crate::producers::Producers;
 use crate::reader::{Shared, Snapshot};
@@ -77,6 +80,7 @@ pub(crate) struct Marks {
 #[derive(Clone, Debug)]
 pub(crate) struct OpenLog {
     pub(crate) state: Arc<DirState>,
+    pub(crate) journal: Arc<Journal>,
     pub(crate) topic: String,
     pub(crate) id: PartitionId,
     pub(crate) dir: PathBuf,
@@ -126,6 +130,7 @@ impl OpenLog {
     fn open_once(mut self) -> Result<(Log, Recovery), LogError> {
         self.state.ensure_online()?;
         self.remove_leftovers()?;
+        let links = self.replay_journal()?;
         let listing = self.list()?;
         let floor_path = self.dir.join(names::RECOVERY_FLOOR);
         let floor = read_small_file(&*self.state.files, &floor_path, 64);
@@ -137,6 +142,7 @@ impl OpenLog {
             *point = floor.min(*point);
         }
         let recovered = recover_segments(&self, &listing)?;
+        links.iter().try_for_each(|link| link.remove(&self.state))?;
         let recovery = Recovery {
             created: self.created,
             damaged_below_durable: listing.damaged || recovered.damaged,
@@ -146,6 +152,17 @@ impl OpenLog {
             ..Recovery::default()
         };
         self.assemble(recovered, listing, floor.is_some(), recovery)
+    }
+
+    /// Restores the batches that were durable only in the journal, and returns the log's links.
+    fn replay_journal(&mut self) -> Result<Vec<Link>, LogError> {
+        let replayed = self.journal.replay(&self.dir)?;
+        self.clean &= replayed.links.is_empty();
+        if let Some(segment) = replayed.incomplete.filter(|_| !self.same_boot) {
+            tracing::error!(dir = %self.dir.display(), "the journal is missing or unreadable");
+            write_damage_marker(&self.state, &self.dir, segment)?;
+        }
+        Ok(replayed.links)
     }
 
     /// Removes files left by interrupted deletions, compactions and writes, and completes segment
@@ -262,6 +279,7 @@ impl OpenLog {
             unsynced: Vec::new(),
             dir_changes: 0,
             dir_synced: 0,
+            journaling: Journaling::new(self.journal),
             pending_snapshots: Vec::new(),
             unsnapshotted_bytes: 0,
             snapshots: listing.snapshots,
@@ -393,20 +411,4 @@ impl Log {
         }
         Ok(())
     }
-}
-
-/// Returns the names and base offsets of the quarantined (`.damaged`) segment files.
-pub(super) fn damaged_files(
-    state: &DirState,
-    dir: &Path,
-) -> Result<Vec<(String, Offset)>, DiskError> {
-    let entries = check_partition_read("list", dir, state.files.list(dir))?;
-    Ok(entries
-        .into_iter()
-        .filter(|entry| entry.name.ends_with(names::DAMAGED))
-        .filter_map(|entry| {
-            let base = names::parse_segment_file(&entry.name)?.0;
-            Some((entry.name, base))
-        })
-        .collect())
 }

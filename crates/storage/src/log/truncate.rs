@@ -118,7 +118,7 @@ impl Log {
             self.truncate_fully_and_start_at(self.log_start_offset)?;
             return Ok(false);
         }
-        self.write_floor(offset.min(truncated.end().offset))?;
+        self.prepare_truncation(offset.min(truncated.end().offset))?;
         let later: Vec<Arc<Segment>> = self.sealed.drain(at..).skip(1).collect();
         let old_active = std::mem::replace(&mut self.active, truncated);
         let damage = self.damage().filter(|damage| damage.offset < offset);
@@ -154,7 +154,7 @@ impl Log {
     /// this call succeeds.
     pub fn truncate_fully_and_start_at(&mut self, offset: Offset) -> Result<(), LogError> {
         self.state.ensure_online()?;
-        self.write_floor(offset.min(self.log_start_offset))?;
+        self.prepare_truncation(offset.min(self.log_start_offset))?;
         self.detached = true;
         self.enter_new_generation();
         self.remove_segment(self.active.base_offset())?;
@@ -208,6 +208,7 @@ impl Log {
         self.generation = self.state.new_generation();
         self.derived.enter_generation(self.generation);
         self.shared.aborted.bump_version();
+        self.journaling.retire_link();
         self.drop_pending_snapshots(self.pending_snapshots.len());
     }
 
@@ -260,9 +261,10 @@ impl Log {
         Ok(())
     }
 
-    /// Writes the `recovery-floor` file, which makes recovery distrust checkpointed offsets above
-    /// `offset`.
-    pub(super) fn write_floor(&mut self, offset: Offset) -> Result<(), LogError> {
+    /// Makes recovery distrust what was recorded about `offset` and above: invalidates the journal
+    /// entries, and caps the checkpointed offsets with the `recovery-floor` file.
+    pub(super) fn prepare_truncation(&mut self, offset: Offset) -> Result<(), LogError> {
+        self.invalidate_journal_from(offset)?;
         if self.flushed_offset <= offset {
             // No checkpoint exceeds the flushed offset, so no file is needed. This lets a failed
             // append roll back on a full disk.

@@ -193,6 +193,7 @@ impl LogDir {
         };
         OpenLog {
             state: Arc::clone(&self.state),
+            journal: Arc::clone(&self.journal),
             topic: topic.to_owned(),
             id,
             dir,
@@ -433,6 +434,7 @@ impl LogDir {
                 // Sync the renames first, so that a half-deleted directory cannot reappear under
                 // its old name.
                 self.state.sync_dir(self.path())?;
+                self.journal.expire_all();
             }
             let path = self.path().join(&entry.name);
             let removed = match self.state.files.remove_dir_all(&path) {

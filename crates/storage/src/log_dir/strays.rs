@@ -258,6 +258,12 @@ impl LogDir {
     ) -> Result<(), DiskError> {
         let _changing = self.strays.changing.lock();
         let from = self.partition_path(topic, partition);
+        // The journal does not keep the entries of a stray, so its segments must be complete.
+        let links = self.journal.replay(&from)?.links;
+        links.iter().try_for_each(|link| link.remove(&self.state))?;
+        if !links.is_empty() {
+            self.state.sync_dir(&from)?;
+        }
         let unique = self.state.files.new_id().simple().to_string();
         let directory = names::stray_dir(topic, partition, &unique);
         let renamed = self

@@ -49,7 +49,7 @@ impl Files for MemFiles {
         let bytes = match inner.live.get(path) {
             Some(Node::File(bytes)) => Arc::clone(bytes),
             Some(Node::Directory) => return Err(io::ErrorKind::IsADirectory.into()),
-            None if matches!(access, Access::Read | Access::ReadWrite) => {
+            None if !matches!(access, Access::Create | Access::Replace) => {
                 return Err(io::ErrorKind::NotFound.into());
             }
             None => {

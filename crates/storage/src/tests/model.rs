@@ -16,6 +16,11 @@ enum Step {
         records: usize,
         producer: bool,
     },
+    /// Small appends that are flushed one by one, so that they use the journal.
+    Journal {
+        batches: usize,
+        age_ms: u64,
+    },
     Flush,
     BeginFlush,
     FinishFlush,
@@ -50,6 +55,7 @@ fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
         12 => (1usize..6, 1usize..5, any::<bool>())
             .prop_map(|(batches, records, producer)| Step::Append { batches, records, producer }),
+        5 => (0usize..6, 0u64..600).prop_map(|(batches, age_ms)| Step::Journal { batches, age_ms }),
         4 => Just(Step::Flush),
         2 => Just(Step::BeginFlush),
         2 => Just(Step::FinishFlush),
@@ -184,7 +190,6 @@ fn run(steps: Vec<Step>, config: LogConfig) {
                 rig.log.flushed_offset()
             );
         }
-        let _shown = format!("{step:?}");
         match step {
             Step::Append {
                 batches,
@@ -200,6 +205,16 @@ fn run(steps: Vec<Step>, config: LogConfig) {
                     .unwrap();
                 model.batches.extend(appended.into_iter().map(|a| a.bytes));
             }
+            Step::Journal { batches, age_ms } => {
+                rig.maintain_journal(age_ms);
+                for _ in 0..batches {
+                    let new = model.new_batch(1, false);
+                    let appended = rig.log.append_as_leader(new, epoch(model.epoch), NOW);
+                    model.batches.push(appended.unwrap().bytes);
+                    rig.flush();
+                    rig.maintain_journal(0);
+                }
+            }
             Step::Flush => {
                 rig.flush();
                 assert_eq!(rig.log.flushed_offset(), rig.log.log_end_offset());
@@ -207,7 +222,7 @@ fn run(steps: Vec<Step>, config: LogConfig) {
             Step::BeginFlush => flush = rig.log.begin_flush(),
             Step::FinishFlush => {
                 if let Some(job) = flush.take() {
-                    rig.log.on_flushed(job.run()).unwrap();
+                    rig.complete_flush(job).unwrap();
                 }
             }
             Step::Checkpoint => rig.checkpoint(),
@@ -294,7 +309,7 @@ fn run(steps: Vec<Step>, config: LogConfig) {
                     let _ = rig.log.append_many_as_leader(new, epoch(model.epoch), NOW);
                     model.batches.extend(stamped);
                     if let Some(job) = rig.log.begin_flush() {
-                        let _ = rig.log.on_flushed(job.run());
+                        let _ = rig.complete_flush(job);
                     }
                 }
                 model.durable = rig.log.flushed_offset();

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use ottla_records::{BatchBuilder, batches};
 use ottla_types::{
-    BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionId, PartitionIndex, ProducerEpoch,
-    ProducerId, TopicId, WallClockMs,
+    BrokerEpoch, BrokerId, LeaderEpoch, MonotonicMs, Offset, PartitionId, PartitionIndex,
+    ProducerEpoch, ProducerId, TopicId, WallClockMs,
 };
 use uuid::Uuid;
 
@@ -88,6 +88,14 @@ pub(super) fn idempotent_at(
     builder.build()
 }
 
+pub(super) const JOURNAL: crate::JournalConfig = crate::JournalConfig {
+    file_bytes: 8192,
+    files_max: 6,
+    entry_bytes_max: 700,
+    segment_sync_bytes: 10_000,
+    retention_ms: 1_000,
+};
+
 /// A log directory, its file system, and one log.
 pub(super) struct TestLog {
     pub(super) files: MemFiles,
@@ -106,7 +114,9 @@ impl TestLog {
     }
 
     pub(super) fn open(files: MemFiles, config: LogConfig) -> TestLog {
-        let (dir, _) = LogDir::open(&root(), BrokerId(1), Arc::new(files.clone())).unwrap();
+        let (mut dir, _) = LogDir::open(&root(), BrokerId(1), Arc::new(files.clone())).unwrap();
+        // The journal has no files, and so is not used, until a test calls `maintain_journal`.
+        dir.enable_journal(JOURNAL);
         let (log, recovery) = dir.open_log(TOPIC, id(), config, NOW).unwrap();
         TestLog {
             files,
@@ -129,8 +139,21 @@ impl TestLog {
 
     pub(super) fn flush(&mut self) {
         if let Some(job) = self.log.begin_flush() {
-            self.log.on_flushed(job.run()).unwrap();
+            self.complete_flush(job).unwrap();
         }
+    }
+
+    /// Runs a flush through the journal if possible.
+    pub(super) fn complete_flush(&mut self, job: crate::FlushJob) -> Result<(), crate::LogError> {
+        let mut committed = self.dir.commit(vec![((), job)], MonotonicMs(0));
+        let synced = committed.remaining.pop().map(|((), job)| job.run());
+        self.log
+            .on_flushed(synced.unwrap_or_else(|| committed.done.remove(0).1))
+    }
+
+    /// Does all of the journal's background work that is due `ms` after the flushes.
+    pub(super) fn maintain_journal(&self, ms: u64) {
+        while self.dir.maintain_journal(MonotonicMs(ms)).unwrap() {}
     }
 
     pub(super) fn marks(&self, high_watermark: Offset) -> PartitionMarks {

@@ -18,7 +18,7 @@ use serde_json::json;
 
 /// The mutants that the simulator can detect, each with the invariants it is expected to violate.
 /// Any other violation does not count as detection.
-const EXPECTED: [(Mutant, &[&str]); 24] = [
+const EXPECTED: [(Mutant, &[&str]); 27] = [
     (Mutant::AckBeforeReplication, &["P-1", "P-2", "P-3"]),
     (Mutant::PendingRemovalCounts, &["R-3", "R-4", "R-5"]),
     (Mutant::ReportBeforeFlush, &["R-3", "R-4", "R-5"]),
@@ -43,6 +43,9 @@ const EXPECTED: [(Mutant, &[&str]); 24] = [
     (Mutant::StaleDirectoryStaysEligible, &["R-4", "R-5"]),
     (Mutant::CommittedRecordsTruncated, &["R-7"]),
     (Mutant::MarkerBeforeDecision, &["T-1", "T-2"]),
+    (Mutant::JournalNotSynced, &["S-1", "S-2"]),
+    (Mutant::JournalReusedEarly, &["S-1", "S-2"]),
+    (Mutant::TruncatedBatchesReplayed, &["S-1", "S-2"]),
 ];
 
 #[derive(Parser)]

@@ -226,6 +226,14 @@ fn config(id: BrokerId, files: &MemFiles, params: &Params) -> BrokerConfig {
     config.files = Arc::new(files.clone());
     config.shards = params.shards;
     config.recovery_threads = 1;
+    // Small enough that runs reuse, erase, overflow and bypass the journal.
+    config.journal = ottla_storage::JournalConfig {
+        file_bytes: 64 << 10,
+        files_max: 6,
+        entry_bytes_max: 6_000,
+        segment_sync_bytes: 10_000,
+        retention_ms: 8_000,
+    };
     config.replica_lag_time_ms_max = params.lag_ms_max;
     config.high_watermark_checkpoint_interval_ms = 1_000;
     config.retention_check_interval_ms = 2_000;

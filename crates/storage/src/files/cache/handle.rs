@@ -5,7 +5,7 @@ use std::io::{self, IoSlice};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
-use parking_lot::{RwLock, RwLockUpgradableReadGuard, RwLockWriteGuard};
+use parking_lot::{Mutex, RwLock, RwLockUpgradableReadGuard, RwLockWriteGuard};
 use rustix::io::Errno;
 
 use super::{Cache, HandleId, is_removed};
@@ -30,6 +30,8 @@ pub(super) struct Handle {
     /// Whether the file was fsynced at least once. Until then it may hold unsynced writes of an
     /// earlier process.
     synced: AtomicBool,
+    /// Held during an fsync, because Linux reports an error to only one of two concurrent calls.
+    syncing: Mutex<()>,
 }
 
 impl Handle {
@@ -45,13 +47,14 @@ impl Handle {
             id,
             this: Weak::clone(this),
             access: match access {
-                Access::Read => Access::Read,
+                Access::Read | Access::Direct => access,
                 Access::ReadWrite | Access::Create | Access::Replace => Access::ReadWrite,
             },
             file: RwLock::new(file),
             recently_used: AtomicBool::new(true),
             dirty: AtomicBool::new(false),
             synced: AtomicBool::new(false),
+            syncing: Mutex::new(()),
         });
         if is_open {
             handle.enter_clock();
@@ -73,9 +76,8 @@ impl Handle {
             if !may_sync {
                 return false;
             }
-            if let Err(error) = self.sync_open(&**file) {
-                self.cache.sync_error.get_or_init(|| error.to_string());
-            }
+            // The next sync of any file reports an error.
+            let _ = self.sync_open(&**file);
         }
         *slot = None;
         self.cache.clock.lock().open.remove(&self.id);
@@ -135,10 +137,15 @@ impl Handle {
     }
 
     fn sync_open(&self, file: &dyn File) -> io::Result<()> {
+        let _syncing = self.syncing.lock();
         // Use an acquiring swap, so that the write that set the dirty flag happens before the
         // fsync.
-        self.dirty.swap(false, Ordering::AcqRel);
-        file.sync()?;
+        if !self.dirty.swap(false, Ordering::AcqRel) && self.synced.load(Ordering::Acquire) {
+            return Ok(());
+        }
+        file.sync().inspect_err(|error| {
+            self.cache.sync_error.get_or_init(|| error.to_string());
+        })?;
         self.synced.store(true, Ordering::Release);
         Ok(())
     }

@@ -1,0 +1,87 @@
+//! Runs flushes, singly or through the log directory's journal, and the journal's maintenance.
+
+use std::{sync::Arc, time::Duration};
+
+use tracing::warn;
+
+use ottla_storage::FlushJob;
+use ottla_types::PartitionId;
+
+use crate::{
+    clock::Clock,
+    disk::Disk,
+    mailbox::{Input, Mailbox},
+};
+
+/// Maximum delay between two runs of the journal's maintenance.
+const INTERVAL: Duration = Duration::from_millis(500);
+
+/// Syncs one log's own files on the flush pool, and posts the result to its shard.
+pub(crate) fn submit_flush(
+    disk: &Disk,
+    clock: &Clock,
+    shard: &Arc<Mailbox>,
+    id: PartitionId,
+    job: FlushJob,
+) {
+    let (flushes, clock, shard) = (Arc::clone(&disk.flushes), clock.clone(), Arc::clone(shard));
+    disk.flush_pool.submit(move || {
+        let begun = clock.micros();
+        let done = Box::new(flushes.during(clock.now(), || job.run()));
+        let micros = clock.micros().saturating_sub(begun);
+        shard.post(Input::Flushed { id, done, micros });
+    });
+}
+
+/// The flushes of one shard that share a sync of the journal.
+pub(crate) struct Commit {
+    pub(crate) jobs: Vec<(PartitionId, FlushJob)>,
+    pub(crate) disk: Arc<Disk>,
+    pub(crate) clock: Clock,
+    pub(crate) shard: Arc<Mailbox>,
+}
+
+impl Commit {
+    /// Writes and syncs the journal, and returns the message for the shard.
+    pub(crate) fn run(self) -> Input {
+        let (disk, clock) = (&self.disk, &self.clock);
+        let (now, begun) = (clock.now(), clock.micros());
+        let committed = disk
+            .flushes
+            .during(now, || disk.log_dir.commit(self.jobs, now));
+        if committed.needs_maintenance {
+            disk.journal_work.notify_one();
+        }
+        for (id, job) in committed.remaining {
+            submit_flush(disk, clock, &self.shard, id, job);
+        }
+        Input::Journaled {
+            done: committed.done,
+            micros: clock.micros().saturating_sub(begun),
+        }
+    }
+}
+
+/// Maintains the journal while `is_recovered` holds, until the log directory fails.
+pub(crate) async fn maintain(disk: Arc<Disk>, clock: Clock, is_recovered: impl Fn() -> bool) {
+    while !disk.log_dir.failed() {
+        if is_recovered() {
+            let (log_dir, now) = (Arc::clone(&disk.log_dir), clock.now());
+            match disk
+                .io_pool
+                .run(move || log_dir.maintain_journal(now))
+                .await
+            {
+                Some(Ok(true)) => continue,
+                Some(Ok(false)) | None => {}
+                Some(Err(error)) => {
+                    warn!(%error, "maintain the journal");
+                    clock.sleep(INTERVAL).await;
+                }
+            }
+        }
+        let _ = clock
+            .timeout_at(clock.instant() + INTERVAL, disk.journal_work.notified())
+            .await;
+    }
+}

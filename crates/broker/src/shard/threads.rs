@@ -1,0 +1,47 @@
+//! Runs a shard on two threads that take turns.
+//!
+//! A thread that ends a round with a journal commit gives up its turn and syncs the journal itself,
+//! while the other thread handles new input. A lone request thus needs no handover to a flush thread
+//! and back, and a stalled disk still cannot block the shard (P-24).
+
+use std::{io, sync::Arc, thread::JoinHandle, time::Duration};
+
+use parking_lot::Mutex;
+
+use super::Shard;
+use crate::{journal::Commit, mailbox::Mailbox};
+
+impl Shard {
+    /// Starts the threads, which end after the shard has handled a request to stop.
+    pub(crate) fn spawn(self) -> io::Result<[JoinHandle<()>; 2]> {
+        let (name, mailbox) = (
+            format!("shard-{}", self.number),
+            Arc::clone(&self.env.mailbox),
+        );
+        // Never contended: only the thread that has the mailbox's turn locks it.
+        let slot = Arc::new(Mutex::new(Some(self)));
+        let spawn = || {
+            let (slot, mailbox) = (Arc::clone(&slot), Arc::clone(&mailbox));
+            std::thread::Builder::new()
+                .name(name.clone())
+                .spawn(move || take_turns(&slot, &mailbox))
+        };
+        Ok([spawn()?, spawn()?])
+    }
+}
+
+fn take_turns(slot: &Mutex<Option<Shard>>, mailbox: &Mailbox) {
+    let (mut completion, mut timeout) = (None, Duration::ZERO);
+    while let Some(batch) = mailbox.begin_turn(completion.take(), timeout) {
+        let mut slot = slot.lock();
+        let Some(shard) = &mut *slot else { return };
+        if let Some(end) = shard.step(batch) {
+            return slot.take().map_or((), |shard| shard.end(end));
+        }
+        let commit = shard.begin_commit();
+        timeout = shard.env.clock.until(shard.next_tick);
+        drop(slot);
+        mailbox.end_turn(commit.is_some());
+        completion = commit.map(Commit::run);
+    }
+}

@@ -1,0 +1,215 @@
+//! The write-ahead journal of a log directory: one fsync makes the appends of many logs durable.
+//!
+//! An append is written to its segment as usual. A flush then copies it to a pre-written journal
+//! file and syncs only that file. Segments are synced in the background, which frees the journal
+//! files for reuse (ADR 23).
+//!
+//! # Invariants
+//! * An entry is replayed only while its [`Link`] exists, and journaled bytes do not change while
+//!   it does. So entries can be replayed in any order, any number of times (S-22).
+//! * A journal file is overwritten only after all segments with entries in it are synced (S-23).
+//! * Without space in the journal, a flush syncs its segment instead of waiting.
+
+mod block;
+mod link;
+mod maintenance;
+mod replay;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use parking_lot::Mutex;
+
+use ottla_mutants::{Mutant, active};
+use ottla_types::MonotonicMs;
+
+use crate::config::JournalConfig;
+use crate::dir_state::DirState;
+use crate::error::DiskError;
+use crate::files::{File, write_bytes_at};
+
+pub(crate) use block::JournalEntry;
+pub(crate) use link::Link;
+
+/// Entries are written in blocks of at most this size, which bounds the write buffer.
+const BLOCK_BYTES_MAX: usize = 1 << 20;
+
+/// Sizes and counters of a journal.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct JournalStats {
+    /// Disk space of the journal's files.
+    pub size_bytes: u64,
+    /// Blocks written.
+    pub writes: u64,
+    /// Bytes written in blocks, including padding.
+    pub written_bytes: u64,
+    /// Blocks that found no space, so that their logs synced their segments instead.
+    pub overflows: u64,
+}
+
+/// The journal of one log directory.
+#[derive(Debug)]
+pub(crate) struct Journal {
+    dir: Arc<DirState>,
+    pub(crate) config: JournalConfig,
+    /// A random id, new in each process. It also starts every block, so that record contents cannot
+    /// be mistaken for a block.
+    id: u64,
+    next_link: AtomicU64,
+    /// Whether a log has tried to use the journal. No file is created before that.
+    is_wanted: AtomicBool,
+    state: Mutex<State>,
+    /// The contents of the previous process's journal, read on first use.
+    previous: Mutex<Option<Arc<replay::Previous>>>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// The files with entries that may still be needed, oldest first.
+    used: VecDeque<JournalFile>,
+    /// Whether the last file in `used` accepts more blocks.
+    is_appending: bool,
+    free: Vec<JournalFile>,
+    /// Number of files created.
+    file_count: usize,
+    next_sequence: u64,
+    /// Files with a lower sequence number are erased regardless of their age.
+    expired_below: u64,
+    /// The segments with journaled data that is not synced, by link number.
+    dirty: BTreeMap<u64, DirtySegment>,
+    needs_maintenance: bool,
+    stats: JournalStats,
+}
+
+#[derive(Debug)]
+struct JournalFile {
+    /// Each commit in progress holds another reference.
+    file: Arc<dyn File>,
+    /// Increases each time that a file is taken into use.
+    sequence: u64,
+    first_write: MonotonicMs,
+    /// The end of the blocks of the latest use.
+    end: usize,
+    /// The end of the blocks of the use before that.
+    stale_end: usize,
+}
+
+#[derive(Debug)]
+struct DirtySegment {
+    file: Arc<dyn File>,
+    /// The oldest journal file that has unsynced data of this segment.
+    sequence: u64,
+    bytes: usize,
+}
+
+impl Journal {
+    pub(crate) fn new(dir: Arc<DirState>, config: JournalConfig) -> Journal {
+        let (high, low) = dir.files.new_id().as_u64_pair();
+        Journal {
+            dir,
+            config,
+            id: high ^ low,
+            next_link: AtomicU64::new(0),
+            is_wanted: AtomicBool::new(false),
+            state: Mutex::default(),
+            previous: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn stats(&self) -> JournalStats {
+        self.state.lock().stats
+    }
+
+    /// Returns whether the journal has a file, and otherwise has maintenance create one.
+    pub(crate) fn request(&self) -> bool {
+        self.is_wanted.store(true, Ordering::Relaxed);
+        self.state.lock().file_count > 0
+    }
+
+    /// Returns whether commits since the last call have created work for [`Journal::maintain`].
+    pub(crate) fn take_maintenance_request(&self) -> bool {
+        std::mem::take(&mut self.state.lock().needs_maintenance)
+    }
+
+    /// Makes the leading entries durable, as many as there is space for, and returns their number.
+    pub(crate) fn commit(
+        &self,
+        entries: &[&JournalEntry],
+        now: MonotonicMs,
+    ) -> Result<usize, DiskError> {
+        let dir = &self.dir;
+        dir.ensure_online()?;
+        let (mut rest, mut files, mut buffer) = (entries, Vec::new(), Vec::new());
+        while !rest.is_empty()
+            && let Some((file, position, count)) = self.reserve(rest, now)
+        {
+            let block = block::encode(self.id, &rest[..count], &mut buffer);
+            let written = write_bytes_at(&*file, block, position as u64);
+            dir.check_write("write journal", &dir.path, written)?;
+            files.push(file);
+            rest = &rest[count..];
+        }
+        files.dedup_by(|a, b| Arc::ptr_eq(a, b));
+        for file in files.iter().filter(|_| !active(Mutant::JournalNotSynced)) {
+            dir.check_sync("sync journal", &dir.path, file.sync())?;
+        }
+        Ok(entries.len() - rest.len())
+    }
+
+    /// Reserves one block for the leading entries. Returns its file, position and entry count.
+    fn reserve(
+        &self,
+        entries: &[&JournalEntry],
+        now: MonotonicMs,
+    ) -> Option<(Arc<dyn File>, usize, usize)> {
+        let state = &mut *self.state.lock();
+        let fit =
+            |end: usize| block::fit(entries, BLOCK_BYTES_MAX.min(self.config.file_bytes - end));
+        let current = state.used.back().filter(|_| state.is_appending);
+        let (count, bytes) = match current.and_then(|file| fit(file.end)) {
+            Some(block) => block,
+            None => fit(0).filter(|_| state.start_file(now))?,
+        };
+        let current = state.used.back_mut()?;
+        for entry in &entries[..count] {
+            let dirty = state.dirty.entry(entry.link.number);
+            let dirty = dirty.or_insert_with(|| DirtySegment {
+                file: Arc::clone(&entry.link.segment),
+                sequence: current.sequence,
+                bytes: 0,
+            });
+            dirty.bytes += entry.bytes;
+            state.needs_maintenance |= dirty.bytes >= self.config.segment_sync_bytes;
+        }
+        state.stats.writes += 1;
+        state.stats.written_bytes += bytes as u64;
+        current.end += bytes;
+        Some((Arc::clone(&current.file), current.end - bytes, count))
+    }
+}
+
+impl State {
+    /// Starts appending to a free file. Returns false if there is none.
+    fn start_file(&mut self, now: MonotonicMs) -> bool {
+        self.needs_maintenance = true;
+        // Overwriting the oldest data first saves erasing it.
+        let free = self.free.iter().enumerate();
+        let oldest = free.min_by_key(|(_, file)| (file.end == 0, file.sequence));
+        self.is_appending = oldest.is_some();
+        let Some((at, _)) = oldest else {
+            self.stats.overflows += 1;
+            return false;
+        };
+        let free = self.free.swap_remove(at);
+        self.used.push_back(JournalFile {
+            file: free.file,
+            sequence: self.next_sequence,
+            first_write: now,
+            end: 0,
+            stale_end: free.end,
+        });
+        self.next_sequence += 1;
+        true
+    }
+}

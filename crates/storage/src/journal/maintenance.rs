@@ -1,0 +1,172 @@
+//! The journal's background work: syncing segments, and creating, freeing and erasing files.
+//!
+//! A file is freed after a quarter of the journal's retention time. If it is not reused, it is
+//! erased after half of that time. If it is, what remains of the old data is erased when the file is
+//! freed again. That leaves a quarter of the time for the disk to do this work.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::BufMut;
+
+use ottla_mutants::{Mutant, active};
+use ottla_types::MonotonicMs;
+
+use super::{Journal, JournalFile, State, block};
+use crate::error::DiskError;
+use crate::files::{Access, File, write_bytes_at};
+use crate::names;
+
+/// The journal grows while it has fewer free files than this.
+const SPARE_FILES: usize = 2;
+/// The journal grows only while the disk has space for this many more files.
+const FREE_SPACE_FILES: u64 = 32;
+/// Maximum number of segments synced in one step.
+const STEP_SEGMENTS: usize = 8;
+/// Zeros are written in pieces of this size, so that commits do not wait long for the disk.
+const ZEROS_BYTES: usize = 256 << 10;
+
+impl Journal {
+    /// Does one step of background work. Returns false if there was none. Calls must not overlap.
+    pub(crate) fn maintain(&self, now: MonotonicMs) -> Result<bool, DiskError> {
+        self.dir.ensure_online()?;
+        let synced = self.sync_segments(now)?;
+        let (freed, erased) = (self.free_oldest()?, self.erase_expired(now)?);
+        Ok(freed || self.grow()? || synced || erased)
+    }
+
+    /// Has maintenance erase all current entries, and release their segments, without delay.
+    pub(crate) fn expire_all(&self) {
+        let mut state = self.state.lock();
+        state.expired_below = state.next_sequence;
+    }
+
+    /// Syncs segments that have much unsynced data, or that keep the oldest file from being freed.
+    fn sync_segments(&self, now: MonotonicMs) -> Result<bool, DiskError> {
+        let mut state = self.state.lock();
+        let is_filling = state.used.len() * 2 > self.config.files_max;
+        let is_due = |file: &&JournalFile| {
+            is_filling || state.is_expired(file, now, self.config.retention_ms / 4)
+        };
+        let due_file = state.used.front().filter(is_due).map(|file| file.sequence);
+        state.is_appending &= due_file.is_none() || state.used.len() > 1;
+        let blocking = state
+            .dirty
+            .iter()
+            .filter(|(_, dirty)| Some(dirty.sequence) == due_file);
+        let large = state
+            .dirty
+            .iter()
+            .filter(|(_, dirty)| dirty.bytes >= self.config.segment_sync_bytes);
+        let due = blocking.chain(large).map(|(link, _)| *link);
+        let due: Vec<u64> = due.take(STEP_SEGMENTS).collect();
+        drop(state);
+        for link in &due {
+            // Remove the entry first: a commit during the sync must mark the segment dirty again.
+            let dirty = self.state.lock().dirty.remove(link);
+            if let Some(dirty) = dirty.filter(|_| !active(Mutant::JournalReusedEarly))
+                && let Err(error) = self
+                    .dir
+                    .check_sync("sync", &self.dir.path, dirty.file.sync())
+            {
+                self.state.lock().dirty.insert(*link, dirty);
+                return Err(error);
+            }
+        }
+        Ok(!due.is_empty())
+    }
+
+    fn free_oldest(&self) -> Result<bool, DiskError> {
+        let mut state = self.state.lock();
+        let is_unused = state.used.front().is_some_and(|file| {
+            (state.used.len() > 1 || !state.is_appending)
+                && Arc::strong_count(&file.file) == 1
+                && state
+                    .dirty
+                    .values()
+                    .all(|dirty| dirty.sequence > file.sequence)
+        });
+        let Some(file) = is_unused.then(|| state.used.pop_front()).flatten() else {
+            return Ok(false);
+        };
+        drop(state);
+        self.erase_and_free(file.end, file).map(|()| true)
+    }
+
+    fn erase_expired(&self, now: MonotonicMs) -> Result<bool, DiskError> {
+        let mut state = self.state.lock();
+        let is_due = |file: &JournalFile| {
+            file.end > 0 && state.is_expired(file, now, self.config.retention_ms / 2)
+        };
+        let Some(at) = state.free.iter().position(is_due) else {
+            return Ok(false);
+        };
+        let file = state.free.swap_remove(at);
+        drop(state);
+        self.erase_and_free(0, file).map(|()| true)
+    }
+
+    /// Erases a file's data from position `from` on, and adds the file to the free list.
+    fn erase_and_free(&self, from: usize, mut file: JournalFile) -> Result<(), DiskError> {
+        let end = file.end.max(std::mem::take(&mut file.stale_end));
+        let erased = self.write_zeros(&*file.file, from..end);
+        file.end = if erased.is_ok() { from } else { end };
+        self.state.lock().free.push(file);
+        erased
+    }
+
+    /// Adds a file. Writing it in full now spares commits the file system's metadata updates.
+    fn grow(&self) -> Result<bool, DiskError> {
+        let (dir, size) = (&self.dir, self.config.file_bytes);
+        let state = self.state.lock();
+        let (number, spare) = (state.file_count, state.free.len());
+        drop(state);
+        let usable_bytes = || {
+            dir.files
+                .space(&dir.path)
+                .map_or(0, |space| space.usable_bytes)
+        };
+        if !self.is_wanted.load(Ordering::Relaxed)
+            || spare >= SPARE_FILES
+            || number >= self.config.files_max
+            || usable_bytes() < FREE_SPACE_FILES * size as u64
+        {
+            return Ok(false);
+        }
+        let path = dir.path.join(names::journal_file(self.id, number));
+        dir.check_read("create", &path, dir.files.open(&path, Access::Create))?;
+        let file = dir.check_read("open", &path, dir.files.open(&path, Access::Direct))?;
+        self.write_zeros(&*file, 0..size)?;
+        dir.sync_dir(&dir.path)?;
+        let mut state = self.state.lock();
+        state.file_count += 1;
+        state.stats.size_bytes += size as u64;
+        state.free.push(JournalFile {
+            file,
+            sequence: 0,
+            first_write: MonotonicMs(0),
+            end: 0,
+            stale_end: 0,
+        });
+        Ok(true)
+    }
+
+    fn write_zeros(&self, file: &dyn File, range: Range<usize>) -> Result<(), DiskError> {
+        let (dir, mut buffer) = (&self.dir, Vec::new());
+        for position in range.clone().step_by(ZEROS_BYTES) {
+            let bytes = ZEROS_BYTES.min(range.end - position);
+            let start = block::align(&mut buffer, bytes);
+            buffer.put_bytes(0, bytes);
+            let written = write_bytes_at(file, &buffer[start..], position as u64);
+            dir.check_write("write journal", &dir.path, written)?;
+        }
+        dir.check_sync("sync journal", &dir.path, file.sync())
+    }
+}
+
+impl State {
+    fn is_expired(&self, file: &JournalFile, now: MonotonicMs, age_ms: u64) -> bool {
+        file.sequence < self.expired_below || now.ms_since(file.first_write) >= age_ms
+    }
+}

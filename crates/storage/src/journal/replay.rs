@@ -1,0 +1,154 @@
+//! Copies the entries of the previous process's journal to their segments after a crash.
+
+use std::collections::BTreeMap;
+use std::io::{self, IoSlice};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use ottla_types::Offset;
+
+use super::block::{self, StoredEntry};
+use super::{Journal, Link};
+use crate::dir_state::check_partition_read;
+use crate::error::DiskError;
+use crate::files::{
+    Access, File, is_unreadable, read_full_at, read_zeroing_bad_pages, write_all_at,
+};
+use crate::names;
+
+/// Read limit for a journal file, far above the size that is written.
+const FILE_BYTES_MAX: usize = 64 << 20;
+
+/// The journals of earlier processes by id. There is more than one only if files were copied.
+pub(super) type Previous = BTreeMap<u64, StoredJournal>;
+
+#[derive(Debug, Default)]
+pub(super) struct StoredJournal {
+    /// Sorted.
+    entries: Vec<StoredEntry>,
+    has_unreadable_pages: bool,
+}
+
+/// The result of replaying the journal into one partition directory.
+#[derive(Debug, Default)]
+pub(crate) struct Replayed {
+    /// The caller must remove these before it appends to the log.
+    pub(crate) links: Vec<Link>,
+    /// The base offset of a segment whose journal is missing or unreadable.
+    pub(crate) incomplete: Option<Offset>,
+}
+
+impl Journal {
+    /// Writes the journaled batches of a partition directory to its segments, without syncing them.
+    pub(crate) fn replay(&self, dir: &Path) -> Result<Replayed, DiskError> {
+        let mut replayed = Replayed::default();
+        for entry in check_partition_read("list", dir, self.dir.files.list(dir))? {
+            let Some((base_offset, id, number)) = names::parse_journal_link(&entry.name) else {
+                continue;
+            };
+            let path = dir.join(names::segment_file(base_offset, names::LOG));
+            let segment = match self.dir.files.open(&path, Access::ReadWrite) {
+                // Retention or a truncation has deleted the segment.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                    self.dir.remove_file(&dir.join(entry.name))?;
+                    continue;
+                }
+                opened => check_partition_read("open", &path, opened)?,
+            };
+            // The writes of this process are still in the page cache.
+            if id != self.id {
+                let previous = self.read_previous()?;
+                let journal = previous.get(&id);
+                let written = journal.map_or(Ok(()), |journal| journal.write(number, &*segment));
+                self.dir.check_write("replay", &path, written)?;
+                if journal.is_none_or(|journal| journal.has_unreadable_pages) {
+                    replayed.incomplete = Some(base_offset);
+                }
+            }
+            replayed.links.push(Link {
+                number,
+                path: dir.join(entry.name),
+                segment,
+            });
+        }
+        Ok(replayed)
+    }
+
+    /// Returns the journal id and the path of each journal file in the log directory.
+    pub(crate) fn list_files(&self) -> Result<Vec<(u64, PathBuf)>, DiskError> {
+        let dir = &self.dir;
+        let entries = dir.check_read("list", &dir.path, dir.files.list(&dir.path))?;
+        let parse = |name: &str| Some((names::parse_journal_file(name)?, dir.path.join(name)));
+        Ok(entries
+            .iter()
+            .filter_map(|entry| parse(&entry.name))
+            .collect())
+    }
+
+    /// Removes all journal files. No partition may have a link.
+    pub(crate) fn remove_files(&self) -> Result<(), DiskError> {
+        let files = self.list_files()?;
+        if !files.is_empty() {
+            // A deleted partition still has its links, so it must not reappear after a power loss.
+            self.dir.sync_dir(&self.dir.path)?;
+        }
+        files
+            .iter()
+            .try_for_each(|(_, path)| self.dir.remove_file(path))
+    }
+
+    /// Frees the memory that replays have used.
+    pub(crate) fn end_replay(&self) {
+        *self.previous.lock() = None;
+    }
+
+    fn read_previous(&self) -> Result<Arc<Previous>, DiskError> {
+        let mut cached = self.previous.lock();
+        if let Some(previous) = &*cached {
+            return Ok(Arc::clone(previous));
+        }
+        let mut previous = Previous::new();
+        for (id, path) in self.list_files()?.iter().filter(|(id, _)| *id != self.id) {
+            let file = self.dir.files.open(path, Access::Read);
+            let read = file.and_then(|file| previous.entry(*id).or_default().read(*id, &*file));
+            check_partition_read("read", path, read)?;
+        }
+        for journal in previous.values_mut() {
+            journal.entries.sort_unstable();
+            tracing::info!(entries = journal.entries.len(), "replaying the journal");
+        }
+        Ok(Arc::clone(cached.insert(Arc::new(previous))))
+    }
+}
+
+impl StoredJournal {
+    fn read(&mut self, id: u64, file: &dyn File) -> io::Result<()> {
+        let size = usize::try_from(file.size()?).unwrap_or(usize::MAX);
+        let mut bytes = vec![0; size.min(FILE_BYTES_MAX)];
+        match read_full_at(file, &mut bytes, 0) {
+            Err(error) if is_unreadable(&error) => {
+                self.has_unreadable_pages = true;
+                read_zeroing_bad_pages(file, &mut bytes, 0)?
+            }
+            read => read?,
+        };
+        block::decode(id, &Bytes::from(bytes), &mut self.entries);
+        Ok(())
+    }
+
+    /// Writes the entries of one link, with one call for adjacent entries.
+    fn write(&self, link: u64, segment: &dyn File) -> io::Result<()> {
+        let entries = &self.entries[self.entries.partition_point(|entry| entry.link < link)..];
+        let entries = &entries[..entries.partition_point(|entry| entry.link == link)];
+        for run in entries.chunk_by(|a, b| b.position - a.position == a.batches.len() as u64) {
+            let mut slices: Vec<_> = run
+                .iter()
+                .map(|entry| IoSlice::new(&entry.batches))
+                .collect();
+            write_all_at(segment, &mut slices, run[0].position)?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,92 @@
+//! The log directory's interface to its journal.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use ottla_types::MonotonicMs;
+
+use super::LogDir;
+use crate::config::JournalConfig;
+use crate::error::DiskError;
+use crate::files::Entry;
+use crate::journal::{Journal, JournalStats};
+use crate::log::{FlushDone, FlushJob};
+use crate::names;
+
+/// The result of [`LogDir::commit`].
+#[derive(Debug)]
+pub struct Committed<T> {
+    /// The flushes that the journal has completed.
+    pub done: Vec<(T, FlushDone)>,
+    /// The flushes that the caller must complete with [`FlushJob::run`].
+    pub remaining: Vec<(T, FlushJob)>,
+    /// Whether [`LogDir::maintain_journal`] has new work.
+    pub needs_maintenance: bool,
+}
+
+impl LogDir {
+    /// Enables the journal. Call it before opening a log. An existing journal is replayed either way.
+    pub fn enable_journal(&mut self, config: JournalConfig) {
+        self.journal = Arc::new(Journal::new(Arc::clone(&self.state), config));
+    }
+
+    /// Returns the journal's sizes and counters.
+    #[must_use]
+    pub fn journal_stats(&self) -> JournalStats {
+        self.journal.stats()
+    }
+
+    /// Completes the flushes of many logs with one sync of the journal. Each job should have been
+    /// created while [`crate::Log::can_journal`] was true. `T` identifies it for the caller.
+    #[must_use]
+    pub fn commit<T>(&self, mut jobs: Vec<(T, FlushJob)>, now: MonotonicMs) -> Committed<T> {
+        let entries: Vec<_> = jobs
+            .iter()
+            .map_while(|(_, job)| job.journal_entry())
+            .collect();
+        // After a fatal error the directory is offline, which the remaining jobs then report.
+        let count = self.journal.commit(&entries, now).unwrap_or(0);
+        let done = jobs
+            .drain(..count)
+            .map(|(id, job)| (id, job.complete(Ok(()))));
+        Committed {
+            done: done.collect(),
+            remaining: jobs,
+            needs_maintenance: self.journal.take_maintenance_request(),
+        }
+    }
+
+    /// Does one step of the journal's background work, and returns false if there was none. Call it
+    /// after log recovery, at least once per second, from one thread at a time.
+    ///
+    /// # Errors
+    /// A file cannot be written or synced. A transient error can be retried.
+    pub fn maintain_journal(&self, now: MonotonicMs) -> Result<bool, DiskError> {
+        self.state.ensure_online()?;
+        self.journal.end_replay();
+        if !self.journal_is_replayed.load(Ordering::Relaxed) {
+            if !self.journal.list_files()?.is_empty() && self.has_unreplayed_log()? {
+                return Ok(false);
+            }
+            self.journal.remove_files()?;
+            self.journal_is_replayed.store(true, Ordering::Relaxed);
+        }
+        self.journal.maintain(now)
+    }
+
+    /// Returns whether a log that could not be opened may have records only in the old journal.
+    fn has_unreplayed_log(&self) -> Result<bool, DiskError> {
+        let state = &self.state;
+        let entries = state.check_read("list", self.path(), state.files.list(self.path()))?;
+        let is_link = |file: &Entry| names::parse_journal_link(&file.name).is_some();
+        let is_unopened = |entry: &&Entry| {
+            let partition = names::parse_partition_dir(&entry.name);
+            entry.is_directory
+                && partition.is_some_and(|(topic, index)| !state.is_registered(topic, index))
+        };
+        Ok(entries.iter().filter(is_unopened).any(|entry| {
+            let files = state.files.list(&self.path().join(&entry.name));
+            files.map_or(true, |files| files.iter().any(is_link))
+        }))
+    }
+}

@@ -1,0 +1,245 @@
+//! The write-ahead journal: replay, invalidation, reuse and erasure (S-22, S-23).
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use ottla_types::{BrokerId, MonotonicMs, PartitionId, PartitionIndex};
+
+use super::support::{JOURNAL, NOW, TOPIC, TestLog, batch, epoch, id, offset, root};
+use crate::testing::{Faults, MemFiles};
+use crate::{CleanLimits, CleanStep, CompactionConfig, Disposal, LogConfig, LogDir};
+
+const SECRET: &str = "secret";
+
+/// Returns a log of five batches, of which the last three are durable only in the journal.
+fn journaled(config: LogConfig) -> TestLog {
+    let mut rig = TestLog::new(config);
+    append_flushed(&mut rig, SECRET, 5);
+    assert_eq!(rig.dir.journal_stats().writes, 3);
+    rig
+}
+
+fn append_flushed(rig: &mut TestLog, tag: &str, count: usize) {
+    for _ in 0..count {
+        rig.append(tag, 1);
+        rig.flush();
+        rig.maintain_journal(0);
+    }
+}
+
+fn paths_with(files: &MemFiles, part: &str) -> Vec<PathBuf> {
+    let mut paths = files.paths(&root());
+    paths.retain(|path| path.to_string_lossy().contains(part));
+    paths
+}
+
+fn journal_has_secret(files: &MemFiles) -> bool {
+    let has_secret = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).contains(SECRET);
+    let paths = paths_with(files, "ottla-journal");
+    paths
+        .iter()
+        .filter_map(|path| files.content(path))
+        .any(has_secret)
+}
+
+#[track_caller]
+fn assert_durable(rig: &TestLog) {
+    for seed in 0..12 {
+        let recovered = TestLog::open(rig.files.after_power_cut(seed), rig.log.config().clone());
+        assert_eq!(recovered.contents(), rig.contents(), "seed {seed}");
+        assert!(!recovered.recovery.damaged_below_durable);
+    }
+}
+
+#[test]
+fn one_sync_covers_many_logs() {
+    let rig = journaled(LogConfig::default());
+    let open = |dir: &LogDir, index| {
+        let partition = PartitionIndex::new(index).unwrap();
+        dir.open_log(
+            "other",
+            PartitionId { partition, ..id() },
+            LogConfig::default(),
+            NOW,
+        )
+        .unwrap()
+        .0
+    };
+    let (mut logs, mut jobs): (Vec<_>, _) =
+        ((0..20).map(|n| open(&rig.dir, n)).collect(), Vec::new());
+    for log in &mut logs {
+        log.append_as_leader(batch("links", 1), epoch(0), NOW)
+            .unwrap();
+        let done = log.begin_flush().unwrap().run();
+        log.on_flushed(done).unwrap();
+        log.append_as_leader(batch("journals", 1), epoch(0), NOW)
+            .unwrap();
+        jobs.push(((), log.begin_flush().unwrap()));
+    }
+    let syncs = rig.files.syncs();
+    assert_eq!(rig.dir.commit(jobs, MonotonicMs(0)).done.len(), 20);
+    assert_eq!(rig.files.syncs(), syncs + 1);
+    let rig = rig.power_cut(1);
+    assert!((0..20).all(|n| open(&rig.dir, n).log_end_offset() == offset(2)));
+}
+
+#[test]
+fn s23_files_are_reused_within_the_size_limit() {
+    let mut rig = journaled(LogConfig::default());
+    for _ in 0..10 {
+        append_flushed(&mut rig, "more", 3);
+        assert_durable(&rig);
+    }
+    assert_eq!(rig.dir.journal_stats().writes, 33);
+    assert!(paths_with(&rig.files, "ottla-journal").len() <= JOURNAL.files_max);
+}
+
+#[test]
+fn large_appends_and_a_full_journal_sync_the_segment() {
+    let mut rig = journaled(LogConfig::default());
+    rig.append("large", 100);
+    assert!(!rig.log.can_journal());
+    while rig.dir.journal_stats().overflows == 0 {
+        rig.append("without maintenance", 1);
+        rig.flush();
+    }
+    assert_durable(&rig);
+}
+
+#[test]
+fn s22_replay_restores_neither_truncated_nor_deleted_batches() {
+    let mut rig = journaled(LogConfig::default());
+    rig.log.truncate_to(offset(3)).unwrap();
+    assert_durable(&rig);
+    append_flushed(&mut rig, "after the truncation", 3);
+    assert_durable(&rig);
+    let mut rig = rig.delete();
+    append_flushed(&mut rig, "same topic id", 4);
+    assert_durable(&rig);
+}
+
+#[test]
+fn s22_replay_does_not_restore_compacted_batches() {
+    let compaction = Some(CompactionConfig {
+        min_dirty_ratio: 0.0,
+        min_lag_ms: 0,
+        max_lag_ms: None,
+        delete_retention_ms: 0,
+    });
+    let mut rig = journaled(LogConfig {
+        compaction,
+        segment_bytes: 600,
+        ..LogConfig::default()
+    });
+    append_flushed(&mut rig, SECRET, 4);
+    let plan = rig
+        .log
+        .plan_cleaning(NOW, offset(9), false)
+        .unwrap()
+        .unwrap();
+    let limits = CleanLimits {
+        key_map_bytes: 4096,
+        io_buffer_bytes: 4096,
+        free_bytes_min: 0,
+    };
+    let mut pass = rig.log.begin_cleaning(plan, limits);
+    while !matches!(pass.step().unwrap(), CleanStep::Done) {
+        rig.log.apply_cleaning(&mut pass).unwrap();
+    }
+    assert!(rig.contents().len() < 9);
+    assert_durable(&rig);
+}
+
+#[test]
+fn a_power_loss_during_replay_loses_nothing() {
+    let rig = journaled(LogConfig::default());
+    for calls in 0..30 {
+        let files = rig.files.after_power_cut(calls);
+        files.set_faults(Faults {
+            calls_left: Some(calls),
+            ..Faults::default()
+        });
+        if let Ok((dir, _)) = LogDir::open(&root(), BrokerId(1), Arc::new(files.clone())) {
+            // The journal must be kept for a log that has not been opened.
+            let _ = dir.maintain_journal(MonotonicMs(0));
+            let _ = dir.open_log(TOPIC, id(), LogConfig::default(), NOW);
+            let _ = dir.maintain_journal(MonotonicMs(0));
+        }
+        let recovered = TestLog::open(files.after_power_cut(calls), LogConfig::default());
+        assert_eq!(recovered.contents(), rig.contents());
+        assert!(!recovered.recovery.damaged_below_durable);
+    }
+}
+
+#[test]
+fn a_missing_journal_is_reported_as_damage() {
+    let rig = journaled(LogConfig::default());
+    for path in paths_with(&rig.files, "ottla-journal") {
+        rig.files.lose(&path);
+    }
+    let rig = rig.power_cut(0);
+    assert!(rig.recovery.damaged_below_durable);
+    assert!(rig.kill().recovery.damaged_below_durable);
+}
+
+#[test]
+fn s6_a_failed_background_sync_is_repaired_by_replay() {
+    let rig = journaled(LogConfig::default());
+    let contents = rig.contents();
+    rig.checkpoint();
+    rig.files.set_faults(Faults {
+        fail_syncs: true,
+        ..Faults::default()
+    });
+    assert!(
+        rig.dir
+            .maintain_journal(MonotonicMs(JOURNAL.retention_ms))
+            .is_err()
+    );
+    assert!(rig.dir.failed());
+    assert_eq!(rig.kill().power_cut(0).contents(), contents);
+}
+
+#[test]
+fn copies_are_erased_in_time_whether_or_not_the_file_is_reused() {
+    for later_flushes in 0..5 {
+        let mut rig = journaled(LogConfig::default());
+        rig.maintain_journal(JOURNAL.retention_ms / 4);
+        assert!(journal_has_secret(&rig.files));
+        append_flushed(&mut rig, "later", later_flushes);
+        rig.maintain_journal(JOURNAL.retention_ms / 2);
+        assert!(!journal_has_secret(&rig.files.after_power_cut(0)));
+        assert_durable(&rig);
+    }
+}
+
+#[test]
+fn deletions_and_short_deadlines_leave_no_copies() {
+    let mut rig = journaled(LogConfig::default()).delete();
+    rig.dir.purge_deleted().unwrap();
+    rig.log.set_config(LogConfig {
+        retention_ms: Some(10),
+        file_delete_delay_ms: 0,
+        ..LogConfig::default()
+    });
+    append_flushed(&mut rig, SECRET, 5);
+    assert!(!journal_has_secret(&rig.files));
+}
+
+#[test]
+fn a_clean_shutdown_and_a_stray_need_no_journal() {
+    let rig = journaled(LogConfig::default()).restart();
+    assert_eq!(paths_with(&rig.files, "journal"), [] as [PathBuf; 0]);
+    assert_durable(&rig);
+
+    let rig = journaled(LogConfig::default());
+    let contents = rig.contents().concat();
+    rig.dir.release_log(rig.log);
+    rig.dir.dispose(TOPIC, id(), Disposal::KeepAsStray).unwrap();
+    for files in (0..12).map(|seed| rig.files.after_power_cut(seed)) {
+        assert_eq!(
+            files.content(&paths_with(&files, ".log")[0]).unwrap(),
+            contents
+        );
+    }
+}
