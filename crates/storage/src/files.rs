@@ -10,10 +10,12 @@ use uuid::Uuid;
 
 mod cache;
 mod os;
+mod release;
 mod uncached;
 
 pub(crate) use cache::{CachedFiles, is_removed};
 pub use os::OsFiles;
+pub(crate) use release::release_gradually;
 
 /// Maximum number of slices in one vectored write (`IOV_MAX` on Linux).
 const SLICES_MAX: usize = 1024;

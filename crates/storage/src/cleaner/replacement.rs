@@ -15,14 +15,14 @@ use crate::active::ActiveSegment;
 use crate::config::SEGMENT_BYTES_MAX;
 use crate::derived::DerivedFiles;
 use crate::error::{CleanError, DiskError};
-use crate::files::{Access, File, write_bytes_at};
+use crate::files::{Access, File, release_gradually, write_bytes_at};
 use crate::index::{IndexFiles, Indexes};
 use crate::names;
 use crate::reader::Shared;
 use crate::segment::{Segment, SegmentEnd};
 
 /// The cleaner fsyncs after this many bytes, which limits how long it can delay a produce fsync.
-const SYNC_BYTES: u64 = 2 << 20;
+const SYNC_BYTES: u64 = 256 << 10;
 const SUFFIXES: [&str; 3] = [names::LOG, names::OFFSET_INDEX, names::TIME_INDEX];
 
 /// A new segment and the segments that it replaces.
@@ -181,6 +181,9 @@ impl Replacement {
                 .iter()
                 .try_for_each(|input| remove(input, names::DELETED))
         });
+        for input in self.inputs.into_iter().filter_map(Arc::into_inner) {
+            release_gradually(input.file);
+        }
         removed.unwrap_or(Ok(()))
     }
 
