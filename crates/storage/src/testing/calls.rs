@@ -219,10 +219,10 @@ impl File for MemFile {
             inner.failed = true;
             return Err(io::Error::from_raw_os_error(EIO));
         }
-        let mut data: Vec<u8> = slices
-            .iter()
-            .flat_map(|slice| slice.iter().copied())
-            .collect();
+        let mut data = Vec::new();
+        for slice in slices {
+            data.extend_from_slice(slice);
+        }
         if inner.faults.short_writes && data.len() > 1 {
             data.truncate(data.len() / 2 + 1);
         }

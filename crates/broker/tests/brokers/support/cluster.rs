@@ -91,6 +91,7 @@ impl Cluster {
             config.files = Arc::new(files.clone());
         }
         config.shards = 2;
+        config.journal.file_bytes = 256 << 10;
         config.flush_threads = 4;
         config.io_threads = 2;
         config.replica_lag_time_ms_max = 2_000;
