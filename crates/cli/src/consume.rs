@@ -1,5 +1,6 @@
 //! `ottla consume`: prints records, starting at a given position or at a group's committed offsets.
 
+mod decode;
 mod format;
 mod progress;
 mod start;
@@ -14,6 +15,7 @@ use ottla_client::{
 use tokio::time::Instant;
 
 use self::{
+    decode::{Decoded, Decoder},
     format::RecordFormat,
     progress::Printed,
     start::{Plan, plan},
@@ -22,6 +24,7 @@ use crate::{
     arguments::{Connection, EXIT_CODES, Format},
     failure::{Exit, Failure, Outcome},
     items::parse_partition,
+    registry::{Registry, RegistryUrls},
     session::{Session, client_config},
     signals::Signals,
     text::parse_separator,
@@ -35,6 +38,7 @@ Examples:
   ottla consume orders --from-beginning --until-end
   ottla consume orders --last 10 --until-end -o key-value --key-separator ': '
   ottla consume orders --since 2h -o json
+  ottla consume orders --decode
   ottla consume orders --partition 0 --offset 1000 -n 1
   ottla consume orders payments --group billing
       consume as a member of a group, and commit the printed records
@@ -113,6 +117,11 @@ pub struct ConsumeArguments {
     /// Encode keys, values and headers as base64
     #[arg(long)]
     base64: bool,
+    /// Print Avro, Protobuf and JSON Schema records as JSON, using the schema registry
+    #[arg(long, conflicts_with = "base64")]
+    decode: bool,
+    #[command(flatten)]
+    registry: RegistryUrls,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -137,6 +146,10 @@ impl ConsumeArguments {
 
 pub(crate) async fn run(arguments: ConsumeArguments) -> Outcome {
     let mut signals = Signals::new()?;
+    let registry = arguments
+        .decode
+        .then(|| Registry::new(&arguments.registry, &arguments.connection));
+    let decoder = registry.transpose()?.map(Decoder::new);
     let session = Session::with_format(&arguments.connection, Format::Table).await?;
     let plan = plan(&session, &arguments).await?;
     session.admin.close().await;
@@ -145,6 +158,7 @@ pub(crate) async fn run(arguments: ConsumeArguments) -> Outcome {
     begin(&mut consumer, &arguments, &plan).await?;
     let mut reading = ConsumeLoop {
         format: RecordFormat::new(&arguments),
+        decoder,
         printed: Printed::default(),
         remaining: arguments.max_messages,
         last_record: Instant::now(),
@@ -210,6 +224,7 @@ struct ConsumeLoop {
     consumer: Consumer,
     plan: Plan,
     format: RecordFormat,
+    decoder: Option<Decoder>,
     printed: Printed,
     /// Records remaining until `--max-messages` is reached.
     remaining: Option<u64>,
@@ -224,7 +239,7 @@ impl ConsumeLoop {
         while !self.is_done() {
             let polled = self.consumer.poll(POLL_TIMEOUT).await.map_err(failure)?;
             self.record_start_offsets(&polled.records);
-            self.print(&polled, &mut bytes)?;
+            self.print(&polled, &mut bytes).await?;
             // After `--max-messages` is reached, the consumer's positions may be past unprinted
             // records and must not be committed.
             if self.commits && self.remaining != Some(0) {
@@ -273,7 +288,7 @@ impl ConsumeLoop {
     }
 
     /// Prints records, and marks them as committable after the output has been flushed.
-    fn print(&mut self, polled: &Polled, bytes: &mut Vec<u8>) -> Outcome {
+    async fn print(&mut self, polled: &Polled, bytes: &mut Vec<u8>) -> Outcome {
         let wanted = self
             .remaining
             .and_then(|remaining| usize::try_from(remaining).ok());
@@ -285,7 +300,15 @@ impl ConsumeLoop {
         self.last_record = Instant::now();
         bytes.clear();
         for record in records {
-            self.format.write(record, bytes)?;
+            match &mut self.decoder {
+                None => self.format.write(record, Decoded::default(), bytes)?,
+                Some(decoder) => {
+                    let (record, decoded) = decoder
+                        .decode(record, self.arguments.output != Output::Value)
+                        .await?;
+                    self.format.write(&record, decoded, bytes)?;
+                }
+            }
         }
         let mut out = std::io::stdout().lock();
         out.write_all(bytes)?;

@@ -1,11 +1,12 @@
-//! A minimal blocking client for a node's HTTP endpoints, with the settings of `--command-config`.
+//! An HTTP client for nodes and schema registries, with the settings of `--command-config`.
 
 use std::{error::Error, time::Duration};
 
+use http_body_util::{BodyExt as _, Limited};
+use hyper_util::rt::TokioIo;
 use ottla_client::ClientSecurity;
 use serde::de::DeserializeOwned;
 use tokio::{
-    io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpStream,
     runtime::{Builder, Runtime},
 };
@@ -13,8 +14,9 @@ use tokio::{
 use crate::{command_config::CommandConfig, failure::Outcome, text::one_line};
 
 /// Maximum size of an HTTP response.
-const RESPONSE_BYTES_MAX: u64 = 16 << 20;
+const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
+/// A blocking client.
 pub(crate) struct HttpClient {
     runtime: Runtime,
     security: ClientSecurity,
@@ -32,20 +34,18 @@ impl HttpClient {
 
     /// Returns the body of a 200 response. A URL without a scheme follows `security.protocol`.
     pub(crate) fn request(&self, method: &str, url: &str) -> Result<String, String> {
-        let exchange =
-            async { tokio::time::timeout(self.timeout, self.exchange(method, url)).await };
-        let response = self
+        let request = Request {
+            method,
+            url,
+            json: "",
+            authorization: None,
+        };
+        match self
             .runtime
-            .block_on(exchange)
-            .map_err(|_| "timed out")?
-            .map_err(|error| error.to_string())?;
-        let response = String::from_utf8_lossy(&response);
-        let (head, body) = response
-            .split_once("\r\n\r\n")
-            .ok_or("the response is not HTTP; does the node use https?")?;
-        match head.split(' ').nth(1).unwrap_or("no status") {
-            "200" => Ok(body.to_owned()),
-            status => Err(one_line(&format!("{status}: {}", body.trim()))),
+            .block_on(send(&self.security, request, self.timeout))?
+        {
+            (200, body) => Ok(body),
+            (status, body) => Err(one_line(&format!("{status}: {}", body.trim()))),
         }
     }
 
@@ -59,44 +59,91 @@ impl HttpClient {
         let body = self.request(method, &format!("{}{path}", node.trim_end_matches('/')))?;
         serde_json::from_str(&body).map_err(|error| format!("invalid response: {error}"))
     }
+}
 
-    async fn exchange(&self, method: &str, url: &str) -> Result<Vec<u8>, Box<dyn Error>> {
-        let (scheme, rest) = url.split_once("://").unwrap_or(("", url));
-        let security = match (scheme, self.security.protocol().uses_tls()) {
-            ("", false) if self.security.sasl().is_some() => {
-                return Err("write http:// to send the credentials without TLS".into());
-            }
-            ("", _) | ("http", false) | ("https", true) => self.security.clone(),
-            // Never send credentials in clear text that are configured for use with TLS.
-            ("http", true) => ClientSecurity::default(),
-            ("https", false) => ClientSecurity::from_properties(
-                &[("security.protocol", "SSL")].into_iter().collect(),
-            )?,
-            _ => return Err("the URL must start with http:// or https://".into()),
-        };
-        let (address, path) = rest.split_once('/').unwrap_or((rest, ""));
-        let (host, _) = address.rsplit_once(':').ok_or("the address has no port")?;
-        let mut request = format!("{method} /{path} HTTP/1.1\r\nhost: {address}\r\n");
-        // Health endpoints are public, and probes must not depend on a token endpoint.
-        if let Some(sasl) = security
-            .sasl()
-            .filter(|_| !matches!(path, "healthz" | "readyz"))
-        {
-            request += &format!("authorization: {}\r\n", sasl.http_authorization().await?);
+pub(crate) struct Request<'a> {
+    pub(crate) method: &'a str,
+    pub(crate) url: &'a str,
+    pub(crate) json: &'a str,
+    /// Replaces the `Authorization` header that the SASL settings give.
+    pub(crate) authorization: Option<&'a str>,
+}
+
+/// Sends one request on a new connection, and returns the status and body of the response.
+pub(crate) async fn send(
+    security: &ClientSecurity,
+    request: Request<'_>,
+    timeout: Duration,
+) -> Result<(u16, String), String> {
+    let response = tokio::time::timeout(timeout, Box::pin(exchange(security, request))).await;
+    response
+        .map_err(|_| "timed out")?
+        .map_err(|error| error.to_string())
+}
+
+async fn exchange(
+    configured: &ClientSecurity,
+    request: Request<'_>,
+) -> Result<(u16, String), Box<dyn Error + Send + Sync>> {
+    let (scheme, rest) = request.url.split_once("://").unwrap_or(("", request.url));
+    let security = match (scheme, configured.protocol().uses_tls()) {
+        ("", false) if configured.sasl().is_some() || request.authorization.is_some() => {
+            return Err("write http:// to send the credentials without TLS".into());
         }
-        request += "content-length: 0\r\nconnection: close\r\n\r\n";
-        let mut stream = security
-            .connect(host, TcpStream::connect(address).await?)
-            .await?;
-        stream.write_all(request.as_bytes()).await?;
-        stream.flush().await?;
-        let mut response = Vec::new();
-        stream
-            .take(RESPONSE_BYTES_MAX)
-            .read_to_end(&mut response)
-            .await?;
-        Ok(response)
+        ("", _) | ("http", false) | ("https", true) => configured.clone(),
+        // Never send credentials in clear text that are configured for use with TLS.
+        ("http", true) => ClientSecurity::default(),
+        ("https", false) => {
+            ClientSecurity::from_properties(&[("security.protocol", "SSL")].into_iter().collect())?
+        }
+        _ => return Err("the URL must start with http:// or https://".into()),
+    };
+    let (address, path) = rest.split_once('/').unwrap_or((rest, ""));
+    let (host, port) = match (
+        address.rsplit_once(':').filter(|_| !address.ends_with(']')),
+        scheme,
+    ) {
+        (Some(parts), _) => parts,
+        (None, "http") => (address, "80"),
+        (None, "https") => (address, "443"),
+        (None, _) => return Err("the address has no port".into()),
+    };
+    let mut head = hyper::Request::builder()
+        .method(request.method)
+        .uri(format!("/{path}"))
+        .header("host", address)
+        .header("content-type", "application/json")
+        .header("connection", "close");
+    // Health endpoints are public, and probes must not depend on a token endpoint.
+    let sasl = security
+        .sasl()
+        .filter(|_| !matches!(path, "healthz" | "readyz"));
+    if let Some(authorization) = request.authorization {
+        head = head.header("authorization", authorization);
+    } else if let Some(sasl) = sasl {
+        head = head.header("authorization", sasl.http_authorization().await?);
     }
+    let socket = TcpStream::connect(format!("{host}:{port}")).await?;
+    let stream = TokioIo::new(security.connect(host, socket).await?);
+    let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await?;
+    let response = async move {
+        let response = sender
+            .send_request(head.body(request.json.to_owned())?)
+            .await;
+        let response = response.map_err(|error| match error.source() {
+            Some(cause) => cause.to_string(),
+            None => "the response is not HTTP; does the node use https?".to_owned(),
+        })?;
+        let status = response.status().as_u16();
+        let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX)
+            .collect()
+            .await?;
+        Ok((
+            status,
+            String::from_utf8_lossy(&body.to_bytes()).into_owned(),
+        ))
+    };
+    tokio::join!(response, connection).0
 }
 
 #[cfg(test)]

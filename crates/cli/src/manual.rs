@@ -11,7 +11,8 @@ const HEAD: &str = "\
 
 The `ottla` binary contains both the server and the client commands described here. The commands \
 work with any Kafka-compatible cluster. `--command-config` names a Kafka client properties file, \
-of which the TLS and SASL settings, `bootstrap.servers` and `client.id` are used. Set the bootstrap brokers with \
+of which the TLS and SASL settings, `bootstrap.servers`, `client.id`, `schema.registry.url` and \
+`basic.auth.user.info` are used. Set the bootstrap brokers with \
 `-b` or `OTTLA_BOOTSTRAP`. Results are printed as tables, or as JSON with `-o json`; messages go \
 to standard error.
 

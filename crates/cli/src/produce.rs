@@ -1,6 +1,7 @@
 //! `ottla produce`: sends input lines as records and reports their delivery.
 
 mod deliveries;
+mod encode;
 mod input;
 mod progress;
 mod record;
@@ -16,6 +17,7 @@ use tokio::{sync::mpsc, time::Instant};
 
 use self::{
     deliveries::{DeliveryStats, InFlight},
+    encode::Encoding,
     input::Line,
     progress::Progress,
     record::LineParser,
@@ -41,6 +43,7 @@ Examples:
   ottla produce orders --header source=import --compression zstd lines.txt more.txt
   ottla produce orders --input json <<< '{\"key\":\"k\",\"value\":\"v\",\"headers\":{\"h\":\"x\"}}'
   ottla consume orders -o json --from-beginning --until-end | ottla produce copy --input json
+  ottla produce orders --value-schema orders-value <<< '{\"id\":1}'
   ottla produce orders --transactional-id import-1 lines.txt
       read_committed consumers receive either all lines or none
 
@@ -91,6 +94,8 @@ pub struct ProduceArguments {
     #[arg(long, value_name = "TEXT")]
     null: Option<String>,
     #[command(flatten)]
+    encoding: Encoding,
+    #[command(flatten)]
     batching: Batching,
     /// Maximum record size
     #[arg(long, value_name = "BYTES", default_value_t = RECORD_BYTES_MAX)]
@@ -131,7 +136,11 @@ pub(crate) async fn run(arguments: ProduceArguments) -> Outcome {
         })?;
     session.admin.close().await;
 
-    let parser = LineParser::new(&arguments)?;
+    let encoders = arguments
+        .encoding
+        .load(&arguments.common.connection)
+        .await?;
+    let parser = LineParser::new(&arguments, encoders)?;
     let mut input = input::start(&arguments.files, arguments.max_record_bytes)?;
     let transaction = arguments
         .transactional_id

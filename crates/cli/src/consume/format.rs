@@ -5,8 +5,9 @@ use std::io::Write as _;
 use bytes::Bytes;
 use ottla_client::ConsumerRecord;
 use serde::Serialize;
+use serde_json::value::RawValue;
 
-use super::{ConsumeArguments, Output};
+use super::{ConsumeArguments, Output, decode::Decoded};
 use crate::{
     failure::{Failure, Outcome},
     text::to_base64,
@@ -32,11 +33,11 @@ struct JsonRecord<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     leader_epoch: Option<i32>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    key: Option<Option<&'a str>>,
+    key: Option<Field<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     key_base64: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    value: Option<Option<&'a str>>,
+    value: Option<Field<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     value_base64: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -47,9 +48,17 @@ struct JsonRecord<'a> {
 struct JsonHeader<'a> {
     key: std::borrow::Cow<'a, str>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    value: Option<Option<&'a str>>,
+    value: Option<Field<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     value_base64: Option<String>,
+}
+
+#[derive(Serialize)]
+#[serde(untagged)]
+enum Field<'a> {
+    Null,
+    Text(&'a str),
+    Json(&'a RawValue),
 }
 
 impl RecordFormat {
@@ -63,7 +72,12 @@ impl RecordFormat {
         }
     }
 
-    pub(super) fn write(&self, record: &ConsumerRecord, out: &mut Vec<u8>) -> Outcome {
+    pub(super) fn write(
+        &self,
+        record: &ConsumerRecord,
+        decoded: Decoded,
+        out: &mut Vec<u8>,
+    ) -> Outcome {
         match self.output {
             Output::Value => self.field(record.value.as_ref(), out),
             Output::KeyValue => {
@@ -71,7 +85,7 @@ impl RecordFormat {
                 out.extend_from_slice(self.key_separator.as_bytes());
                 self.field(record.value.as_ref(), out);
             }
-            Output::Json => self.json(record, out)?,
+            Output::Json => self.json(record, decoded, out)?,
         }
         out.extend_from_slice(self.record_separator.as_bytes());
         Ok(())
@@ -85,11 +99,11 @@ impl RecordFormat {
         }
     }
 
-    fn json(&self, record: &ConsumerRecord, out: &mut Vec<u8>) -> Outcome {
-        let (key, key_base64) = self.text_or_base64(record.key.as_ref());
-        let (value, value_base64) = self.text_or_base64(record.value.as_ref());
+    fn json(&self, record: &ConsumerRecord, decoded: Decoded, out: &mut Vec<u8>) -> Outcome {
+        let (key, key_base64) = self.text_or_base64(record.key.as_ref(), decoded.key);
+        let (value, value_base64) = self.text_or_base64(record.value.as_ref(), decoded.value);
         let headers = record.headers.iter().map(|(key, value)| {
-            let (value, value_base64) = self.text_or_base64(value.as_ref());
+            let (value, value_base64) = self.text_or_base64(value.as_ref(), false);
             JsonHeader {
                 key: String::from_utf8_lossy(key),
                 value,
@@ -117,12 +131,16 @@ impl RecordFormat {
     fn text_or_base64<'a>(
         &self,
         field: Option<&'a Bytes>,
-    ) -> (Option<Option<&'a str>>, Option<String>) {
+        is_json: bool,
+    ) -> (Option<Field<'a>>, Option<String>) {
         let Some(bytes) = field else {
-            return (Some(None), None);
+            return (Some(Field::Null), None);
         };
+        if is_json && let Ok(json) = serde_json::from_slice(bytes) {
+            return (Some(Field::Json(json)), None);
+        }
         match std::str::from_utf8(bytes) {
-            Ok(text) if !self.is_base64 => (Some(Some(text)), None),
+            Ok(text) if !self.is_base64 => (Some(Field::Text(text)), None),
             _ => (None, Some(to_base64(bytes))),
         }
     }
@@ -158,7 +176,7 @@ mod tests {
 
     fn text(format: &RecordFormat, record: &ConsumerRecord) -> String {
         let mut out = Vec::new();
-        format.write(record, &mut out).unwrap();
+        format.write(record, Decoded::default(), &mut out).unwrap();
         String::from_utf8(out).unwrap()
     }
 

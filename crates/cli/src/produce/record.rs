@@ -5,9 +5,9 @@ use std::{collections::BTreeMap, sync::Arc};
 use bytes::Bytes;
 use ottla_client::ProducerRecord;
 use serde::{Deserialize, Deserializer, de::IgnoredAny};
-use serde_json::Value;
+use serde_json::{Value, value::RawValue};
 
-use super::{Input, ProduceArguments};
+use super::{Input, ProduceArguments, encode::Encoders};
 use crate::{
     failure::{Failure, Outcome},
     text::from_base64,
@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// Options for converting an input line to a record.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(super) struct LineParser {
     topic: Arc<str>,
     partition: Option<i32>,
@@ -26,10 +26,11 @@ pub(super) struct LineParser {
     is_base64: bool,
     null: Option<String>,
     repartition: bool,
+    encoders: Encoders,
 }
 
 impl LineParser {
-    pub(super) fn new(arguments: &ProduceArguments) -> Outcome<LineParser> {
+    pub(super) fn new(arguments: &ProduceArguments, encoders: Encoders) -> Outcome<LineParser> {
         let is_json = arguments.input == Input::Json;
         let has_text_options =
             arguments.base64 || arguments.key_separator.is_some() || arguments.null.is_some();
@@ -51,6 +52,7 @@ impl LineParser {
             is_base64: arguments.base64,
             null: arguments.null.clone(),
             repartition: arguments.repartition,
+            encoders,
         })
     }
 
@@ -65,6 +67,7 @@ impl LineParser {
         } else {
             self.read_line(line, &mut record)?;
         }
+        self.encoders.apply(&mut record.key, &mut record.value)?;
         Ok(record)
     }
 
@@ -99,11 +102,19 @@ impl LineParser {
 
     fn read_json(&self, line: &Bytes, record: &mut ProducerRecord) -> Result<(), String> {
         let object: Object = serde_json::from_slice(line).map_err(|error| error.to_string())?;
+        let key = object
+            .key
+            .map(|key| field_value(&key, self.encoders.key.is_some()))
+            .transpose()?;
+        let value = object
+            .value
+            .map(|value| field_value(&value, self.encoders.value.is_some()))
+            .transpose()?;
         // A key in the JSON object overrides `--key`.
-        if let Some(key) = decode_field(object.key, object.key_base64.as_deref(), "key")? {
+        if let Some(key) = decode_field(key, object.key_base64.as_deref(), "key")? {
             record.key = key;
         }
-        let value = decode_field(object.value, object.value_base64.as_deref(), "value")?;
+        let value = decode_field(value, object.value_base64.as_deref(), "value")?;
         record.value = value.ok_or("missing value; use null for a tombstone")?;
         for (key, value) in object
             .headers
@@ -132,10 +143,10 @@ impl LineParser {
 #[serde(deny_unknown_fields)]
 struct Object {
     #[serde(default, deserialize_with = "present")]
-    key: Option<Value>,
+    key: Option<Box<RawValue>>,
     key_base64: Option<String>,
     #[serde(default, deserialize_with = "present")]
-    value: Option<Value>,
+    value: Option<Box<RawValue>>,
     value_base64: Option<String>,
     headers: Option<Headers>,
     partition: Option<i32>,
@@ -148,10 +159,20 @@ struct Object {
     _leader_epoch: Option<IgnoredAny>,
 }
 
-/// Deserializes an explicit JSON `null` as `Some(Value::Null)`, to distinguish it from a missing
+/// Deserializes an explicit JSON `null` as `Some`, to distinguish it from a missing
 /// field.
-fn present<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Value>, D::Error> {
-    Value::deserialize(deserializer).map(Some)
+fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+    deserializer: D,
+) -> Result<Option<T>, D::Error> {
+    T::deserialize(deserializer).map(Some)
+}
+
+/// A field with a schema keeps its JSON text, including quotes and all digits, for the encoder.
+fn field_value(json: &RawValue, has_schema: bool) -> Result<Value, String> {
+    match json.get() {
+        text if has_schema && text != "null" => Ok(text.into()),
+        text => serde_json::from_str(text).map_err(|error| error.to_string()),
+    }
 }
 
 #[derive(Deserialize)]
@@ -243,6 +264,7 @@ mod tests {
             is_base64: false,
             null: None,
             repartition: false,
+            encoders: Encoders::default(),
         }
     }
 

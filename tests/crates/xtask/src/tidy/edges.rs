@@ -169,6 +169,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "client",
             "bench",
             "access",
+            "schema",
             "security",
             "config",
         ],

@@ -1,0 +1,247 @@
+//! A client of Confluent's Schema Registry API, for `ottla schema`, `produce` and `consume`.
+
+use std::{collections::BTreeSet, str::FromStr, time::Duration};
+
+use clap::Args;
+use ottla_client::ClientSecurity;
+use ottla_schema::{Format, REFERENCES_MAX, Reference, Schema};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde_json::Value;
+
+use crate::{
+    arguments::Connection,
+    failure::{Exit, Failure, Outcome},
+    http::{self, Request},
+    session::client_config,
+    text::{one_line, to_base64},
+};
+
+const DEFAULT_PORT: u16 = 8081;
+
+/// The option that locates the schema registry.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct RegistryUrls {
+    /// Comma-separated schema registry URLs (default: schema.registry.url from --command-config, or port 8081 of the bootstrap hosts)
+    #[arg(
+        long,
+        env = "OTTLA_SCHEMA_REGISTRY",
+        value_name = "URLS",
+        global = true,
+        help_heading = "Connection"
+    )]
+    schema_registry: Option<String>,
+}
+
+pub(crate) struct Registry {
+    urls: Vec<String>,
+    security: ClientSecurity,
+    /// From `basic.auth.user.info`. Without it, the SASL credentials are sent.
+    authorization: Option<String>,
+    timeout: Duration,
+}
+
+/// `SUBJECT` or `SUBJECT@VERSION`.
+#[derive(Clone, Debug)]
+pub(crate) struct SubjectVersion {
+    pub(crate) subject: String,
+    pub(crate) version: Option<u32>,
+}
+
+/// A schema as the registry sends and receives it.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct Definition {
+    pub(crate) schema: String,
+    pub(crate) schema_type: Format,
+    pub(crate) references: Vec<SchemaReference>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct SchemaReference {
+    pub(crate) name: String,
+    pub(crate) subject: String,
+    pub(crate) version: i32,
+}
+
+/// One version of a subject.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Registered {
+    pub(crate) subject: String,
+    pub(crate) version: i32,
+    pub(crate) id: i32,
+    #[serde(flatten)]
+    pub(crate) definition: Definition,
+}
+
+impl Registry {
+    pub(crate) fn new(urls: &RegistryUrls, connection: &Connection) -> Outcome<Registry> {
+        let (properties, security) = connection.config.load()?;
+        let urls: Vec<String> = match urls
+            .schema_registry
+            .as_deref()
+            .or(properties.get("schema.registry.url"))
+        {
+            Some(list) => list
+                .split(',')
+                .map(|url| url.trim().trim_end_matches('/').to_owned())
+                .collect(),
+            None => {
+                let brokers = client_config(connection)?.bootstrap;
+                let hosts = brokers.iter().filter_map(|broker| broker.rsplit_once(':'));
+                hosts
+                    .map(|(host, _)| format!("{host}:{DEFAULT_PORT}"))
+                    .collect()
+            }
+        };
+        if urls.iter().any(|url| url.contains('@')) {
+            return Err(
+                Failure::usage("the schema registry URL must not contain credentials")
+                    .hint("set basic.auth.user.info=USER:PASSWORD in the --command-config file"),
+            );
+        }
+        let user_info = properties.get("basic.auth.user.info");
+        let authorization = user_info.map(|text| format!("Basic {}", to_base64(text.as_bytes())));
+        Ok(Registry {
+            urls,
+            security,
+            authorization,
+            timeout: connection.timeout,
+        })
+    }
+
+    pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> Outcome<T> {
+        self.call("GET", path, "").await
+    }
+
+    /// Sends a request to the first URL that responds. HTTP status 404 gives [`Exit::NotFound`].
+    pub(crate) async fn call<T: DeserializeOwned>(
+        &self,
+        method: &str,
+        path: &str,
+        json: &str,
+    ) -> Outcome<T> {
+        serde_json::from_str(&self.send(method, path, json).await?)
+            .map_err(|error| Failure::failed(format!("invalid schema registry response: {error}")))
+    }
+
+    async fn send(&self, method: &str, path: &str, json: &str) -> Outcome<String> {
+        let mut errors = Vec::new();
+        for base in &self.urls {
+            let url = &format!("{base}{path}");
+            let request = Request {
+                method,
+                url,
+                json,
+                authorization: self.authorization.as_deref(),
+            };
+            match http::send(&self.security, request, self.timeout).await {
+                Ok((200, body)) => return Ok(body),
+                Ok((status, body)) => return Err(rejection(status, &body)),
+                Err(error) => errors.push(format!("{base}: {error}")),
+            }
+        }
+        errors.dedup();
+        Err(Failure::failed(format!(
+            "no schema registry responded at {}",
+            errors.join("; ")
+        ))
+        .hint("set its URL with --schema-registry; ottla.schema.registry.listener enables it"))
+    }
+
+    /// Fetches the references of a schema that belongs to `subject`, and parses it.
+    pub(crate) async fn parse(&self, subject: &str, definition: &Definition) -> Outcome<Schema> {
+        let mut fetched = Vec::new();
+        self.fetch_references(subject, definition, &mut BTreeSet::new(), &mut fetched)
+            .await?;
+        let references: Vec<_> = fetched
+            .iter()
+            .map(|(name, text)| Reference { name, text })
+            .collect();
+        Schema::parse(definition.schema_type, &definition.schema, &references)
+            .map_err(|error| Failure::failed(one_line(&format!("invalid schema: {error}"))))
+    }
+
+    /// Appends the name and text of each transitive reference, after those of its dependencies.
+    async fn fetch_references(
+        &self,
+        referrer: &str,
+        definition: &Definition,
+        seen: &mut BTreeSet<String>,
+        fetched: &mut Vec<(String, String)>,
+    ) -> Outcome {
+        for SchemaReference {
+            name,
+            subject,
+            version,
+        } in &definition.references
+        {
+            // One reference beyond the limit is enough for the parser to reject the schema.
+            if seen.len() > REFERENCES_MAX || !seen.insert(name.clone()) {
+                continue;
+            }
+            // An unqualified subject is in the context of the schema that refers to it.
+            let subject = match referrer
+                .strip_prefix(":.")
+                .and_then(|rest| rest.split_once(':'))
+            {
+                Some((context, _)) if !subject.starts_with(":.") => {
+                    format!(":.{context}:{subject}")
+                }
+                _ => subject.clone(),
+            };
+            let path = format!("{}/versions/{version}?deleted=true", subject_path(&subject));
+            let referenced: Definition = self.get(&path).await?;
+            Box::pin(self.fetch_references(&subject, &referenced, seen, fetched)).await?;
+            fetched.push((name.clone(), referenced.schema));
+        }
+        Ok(())
+    }
+}
+
+fn rejection(status: u16, body: &str) -> Failure {
+    let error: Value = serde_json::from_str(body).unwrap_or_default();
+    let message = error["message"]
+        .as_str()
+        .map_or_else(|| format!("HTTP status {status}"), one_line);
+    match status {
+        404 => Failure::new(Exit::NotFound, message),
+        401 => Failure::failed(message).hint("check the credentials in the --command-config file"),
+        _ => Failure::failed(message),
+    }
+}
+
+pub(crate) fn escape(text: &str) -> String {
+    utf8_percent_encode(text, NON_ALPHANUMERIC).to_string()
+}
+
+pub(crate) fn subject_path(subject: &str) -> String {
+    format!("/subjects/{}", escape(subject))
+}
+
+impl SubjectVersion {
+    /// The path of the version, which defaults to the latest.
+    pub(crate) fn path(&self) -> String {
+        let version = self
+            .version
+            .map_or("latest".to_owned(), |version| version.to_string());
+        format!("{}/versions/{version}", subject_path(&self.subject))
+    }
+}
+
+impl FromStr for SubjectVersion {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let numbered = text
+            .rsplit_once('@')
+            .and_then(|(subject, version)| Some((subject, Some(version.parse().ok()?))));
+        match numbered.unwrap_or((text, None)) {
+            ("", _) => Err("the subject is empty"),
+            (subject, version) => Ok(Self {
+                subject: subject.to_owned(),
+                version,
+            }),
+        }
+    }
+}
