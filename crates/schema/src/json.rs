@@ -25,7 +25,7 @@ pub(crate) enum Json {
 impl Json {
     /// Parses a text that is nested at most [`DEPTH_MAX`] levels deep.
     pub(crate) fn parse(text: &[u8]) -> serde_json::Result<Self> {
-        check_depth(text)?;
+        check_depth(text, DEPTH_MAX)?;
         Self::from_raw(serde_json::from_slice(text)?)
     }
 
@@ -102,13 +102,10 @@ impl fmt::Display for Json {
     }
 }
 
-/// Fails if arrays and objects in `text` are nested more than [`DEPTH_MAX`] levels deep.
-pub(crate) fn check_depth(text: &[u8]) -> serde_json::Result<()> {
+/// Fails if arrays and objects in `text` are nested more than `limit` levels deep.
+pub(crate) fn check_depth(text: &[u8], limit: usize) -> serde_json::Result<()> {
     // Most texts have too few brackets to need the slower scan.
-    if memchr::memchr2_iter(b'[', b'{', text)
-        .nth(DEPTH_MAX)
-        .is_none()
-    {
+    if memchr::memchr2_iter(b'[', b'{', text).nth(limit).is_none() {
         return Ok(());
     }
     let (mut depth, mut in_string) = (0_usize, false);
@@ -121,8 +118,8 @@ pub(crate) fn check_depth(text: &[u8]) -> serde_json::Result<()> {
             (b']' | b'}', false) => depth = depth.saturating_sub(1),
             _ => {}
         }
-        if depth > DEPTH_MAX {
-            let reason = format!("the JSON text has more than {DEPTH_MAX} levels of nesting");
+        if depth > limit {
+            let reason = format!("the JSON text has more than {limit} levels of nesting");
             return Err(serde_json::Error::custom(reason));
         }
     }

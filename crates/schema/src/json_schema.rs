@@ -2,6 +2,7 @@
 
 mod assertions;
 mod compare;
+mod cost;
 mod documents;
 mod graph;
 mod guard;
@@ -12,8 +13,10 @@ use jsonschema::{Draft, PatternOptions, Registry, ValidationError, Validator};
 use jsonschema_graph::SchemaGraph;
 use serde_json::Value;
 
+use self::cost::Mode;
 use self::documents::{BASE_URI, References};
 use self::graph::Graph;
+use self::guard::Allowance;
 use crate::compatibility::{Incompatibility, Policy};
 use crate::error::{PayloadError, PayloadResult, SchemaError, invalid, mismatch};
 use crate::json::check_depth;
@@ -23,6 +26,8 @@ use crate::source::Reference;
 pub(crate) struct JsonSchema {
     pub(crate) title: Option<String>,
     graph: Graph,
+    payload_depth: usize,
+    needs_estimate: bool,
     /// An error if a pattern needs backtracking. Such a schema is valid, but rejects all payloads.
     validator: PayloadResult<Validator<JsonText>>,
 }
@@ -42,7 +47,10 @@ impl JsonSchema {
             .lookup("")
             .and_then(SchemaGraph::build)
             .map_err(unresolved)?;
-        let regex_bytes = guard::check_graph(&resolved)?;
+        let Allowance {
+            regex_bytes,
+            payload_depth,
+        } = guard::check_graph(&resolved)?;
         let patterns = PatternOptions::regex()
             .size_limit(regex_bytes)
             .dfa_size_limit(regex_bytes);
@@ -61,12 +69,24 @@ impl JsonSchema {
             Err(error) if needs_backtracking(&error) => Err(mismatch(
                 "cannot validate: a pattern in the schema needs backtracking",
             )),
-            Err(error) => return Err(invalid(&error).within(format!("#{}", error.instance_path()))),
+            Err(error) => {
+                let hint = if is_about_pattern(&error) {
+                    ", or is too large when compiled"
+                } else {
+                    ""
+                };
+                return Err(
+                    invalid(format!("{error}{hint}")).within(format!("#{}", error.instance_path()))
+                );
+            }
         };
+        let graph = Graph::new(&resolved, regex_bytes);
         let title = root.get("title").and_then(Value::as_str).map(str::to_owned);
         Ok(Self {
             title,
-            graph: Graph::new(&resolved, regex_bytes),
+            payload_depth,
+            needs_estimate: cost::needs_estimate(&graph),
+            graph,
             validator,
         })
     }
@@ -80,13 +100,16 @@ impl JsonSchema {
 
     pub(crate) fn validate(&self, payload: &[u8]) -> PayloadResult {
         let validator = self.validator.as_ref().map_err(Clone::clone)?;
-        let document = check_depth(payload)
+        let document = check_depth(payload, self.payload_depth)
             .and_then(|()| JsonText::parse(payload))
             .map_err(|error| mismatch(format!("invalid JSON: {error}")))?;
+        if self.needs_estimate && !cost::is_affordable(&self.graph, payload, Mode::Decide) {
+            return Err(mismatch("the document is too complex to validate"));
+        }
         if validator.is_valid(document.root()) {
             return Ok(());
         }
-        if guard::can_explain(&self.graph, payload)
+        if cost::is_affordable(&self.graph, payload, Mode::Explain)
             && let Err(error) = validator.validate(document.root())
         {
             return Err(explain(&error));
@@ -99,10 +122,14 @@ fn unresolved(error: jsonschema::ReferencingError) -> SchemaError {
     invalid(error.to_string().replace(BASE_URI, ""))
 }
 
+fn is_about_pattern(error: &ValidationError<'_>) -> bool {
+    matches!(error.kind(), ValidationErrorKind::Format { format } if format == "regex")
+}
+
 /// Whether the error is about a pattern with a lookaround or a backreference.
 fn needs_backtracking(error: &ValidationError<'_>) -> bool {
     let text = format!("{} {}", error.instance(), error.instance_path());
-    matches!(error.kind(), ValidationErrorKind::Format { format } if format == "regex")
+    is_about_pattern(error)
         && ["(?=", "(?!", "(?<=", "(?<!", r"\1", r"\k<"]
             .iter()
             .any(|syntax| text.contains(syntax))

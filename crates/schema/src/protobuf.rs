@@ -22,6 +22,7 @@ use crate::compatibility::Incompatibility;
 use crate::error::{PayloadResult, SchemaError, mismatch};
 use crate::framing::Frame;
 use crate::json::check_depth;
+use crate::limits::DEPTH_MAX;
 use crate::source::Reference;
 
 #[derive(Debug)]
@@ -102,7 +103,7 @@ impl Protobuf {
         };
         let descriptor = descriptor.ok_or_else(undefined)?;
         messages::put_indexes(&descriptor, out);
-        check_depth(json.as_bytes()).map_err(mismatch)?;
+        check_depth(json.as_bytes(), DEPTH_MAX).map_err(mismatch)?;
         let mut parser = serde_json::Deserializer::from_str(json);
         let mut track = serde_path_to_error::Track::new();
         let tracked = serde_path_to_error::Deserializer::new(&mut parser, &mut track);

@@ -9,14 +9,14 @@ use serde_json::Value;
 use super::guard;
 use crate::error::{SchemaError, invalid};
 use crate::json::check_depth;
-use crate::limits::{REFERENCES_MAX, SCHEMA_BYTES_MAX, at_most};
+use crate::limits::{DEPTH_MAX, REFERENCES_MAX, SCHEMA_BYTES_MAX, at_most};
 use crate::source::Reference;
 
 /// The base of relative references in a schema without `$id`. RFC 2606 reserves the domain.
 pub(super) const BASE_URI: &str = "https://schema.invalid/";
 
 pub(super) fn parse(text: &str) -> Result<Value, SchemaError> {
-    check_depth(text.as_bytes()).map_err(invalid)?;
+    check_depth(text.as_bytes(), DEPTH_MAX).map_err(invalid)?;
     let mut document: Value = serde_json::from_str(text).map_err(invalid)?;
     guard::check_document(&document, text.len())?;
     let custom_dialect = Draft::Draft7.detect(&document) == Draft::Unknown;
@@ -25,6 +25,15 @@ pub(super) fn parse(text: &str) -> Result<Value, SchemaError> {
         Value::Object(keywords) if custom_dialect => _ = keywords.remove("$schema"),
         Value::Object(_) | Value::Bool(_) => {}
         _ => return Err(invalid("a JSON Schema must be an object or a boolean")),
+    }
+    // Both passes over the schema must derive the same base URI from a relative `$id`.
+    let id_keyword = Draft::Draft7.detect(&document).id_keyword();
+    if let Some(Value::String(id)) = document.get_mut(id_keyword)
+        && id.contains('/')
+        && !id.contains(':')
+        && !id.starts_with(['#', '/'])
+    {
+        id.insert_str(0, BASE_URI);
     }
     Ok(document)
 }

@@ -13,7 +13,7 @@ pub(super) type Id = usize;
 
 #[derive(Debug)]
 pub(super) struct Graph {
-    nodes: Vec<Node>,
+    pub(super) nodes: Vec<Node>,
     /// The schema `true`, which stands for an absent subschema.
     pub(super) anything: Id,
     /// The size limit of one compiled pattern.

@@ -5,9 +5,8 @@ use std::collections::BTreeSet;
 use jsonschema_graph::{Keyword, NodeId, Position, SchemaGraph};
 use serde_json::Value;
 
-use super::graph::{Graph, Id, Node};
 use crate::error::{SchemaError, invalid};
-use crate::limits::{Budget, ELEMENTS_MAX, NAME_BYTES_MAX, at_most};
+use crate::limits::{DEPTH_MAX, ELEMENTS_MAX, NAME_BYTES_MAX, at_most};
 
 /// The total length of all JSON Pointers into a document, per byte of the document.
 const POINTER_BYTES_PER_BYTE: usize = 32;
@@ -20,8 +19,18 @@ const PATTERN_BYTES_MAX: usize = 2048;
 /// The compiled size of all patterns together, and of one.
 const REGEX_BYTES_TOTAL: usize = 32 << 20;
 const REGEX_BYTES_MAX: usize = 2 << 20;
-/// The steps allowed for finding the field that makes a payload invalid.
-const EXPLAIN_STEPS: usize = 100_000;
+/// The library compiles this many references recursively, and queues further ones.
+const NESTED_REFERENCES: usize = 8;
+/// The nested subschemas that fit a 2 MiB stack in a debug build, to compile and to validate.
+const NESTING_MAX: usize = 96;
+const VALIDATION_DEPTH_MAX: usize = 256;
+
+/// The limits that depend on the schema.
+pub(super) struct Allowance {
+    /// The size of one compiled pattern.
+    pub(super) regex_bytes: usize,
+    pub(super) payload_depth: usize,
+}
 
 /// Limits the locations and identifiers that compilation stores for a document of `bytes` bytes.
 pub(super) fn check_document(document: &Value, bytes: usize) -> Result<(), SchemaError> {
@@ -57,8 +66,8 @@ pub(super) fn check_document(document: &Value, bytes: usize) -> Result<(), Schem
     )
 }
 
-/// Checks a schema with its references resolved. Returns the size limit of one compiled pattern.
-pub(super) fn check_graph(graph: &SchemaGraph<'_>) -> Result<usize, SchemaError> {
+/// Checks a schema with its references resolved.
+pub(super) fn check_graph(graph: &SchemaGraph<'_>) -> Result<Allowance, SchemaError> {
     let mut known = vec![None; graph.nodes().count()];
     at_most(known.len(), ELEMENTS_MAX, "subschemas")?;
     let mut patterns = BTreeSet::new();
@@ -79,10 +88,16 @@ pub(super) fn check_graph(graph: &SchemaGraph<'_>) -> Result<usize, SchemaError>
         .max()
         .unwrap_or(0);
     at_most(longest, PATTERN_BYTES_MAX, "bytes in a pattern")?;
-    // Each leading lookahead is compiled as a regular expression of its own.
-    let lookaheads = |pattern: &str| pattern.matches("(?=").chain(pattern.matches("(?!")).count();
-    let parts: usize = patterns.iter().map(|pattern| 1 + lookaheads(pattern)).sum();
-    Ok(REGEX_BYTES_MAX.min(REGEX_BYTES_TOTAL / parts.max(1)))
+    at_most(
+        nesting(graph),
+        NESTING_MAX,
+        "levels of nesting across references",
+    )?;
+    let chain = known.iter().flatten().map(|each| each.longest_chain).max();
+    Ok(Allowance {
+        regex_bytes: REGEX_BYTES_MAX.min(REGEX_BYTES_TOTAL / patterns.len().max(1)),
+        payload_depth: DEPTH_MAX.min(VALIDATION_DEPTH_MAX / chain.unwrap_or(1)),
+    })
 }
 
 /// The subschemas that apply to the same value as a schema, including itself.
@@ -133,42 +148,31 @@ fn expansion(
     Ok(total)
 }
 
-/// Whether the errors of an invalid payload are cheap to collect, assuming that every branch fails.
-pub(super) fn can_explain(graph: &Graph, payload: &[u8]) -> bool {
-    let mut budget = Budget(EXPLAIN_STEPS.min(4096 + 32 * payload.len()));
-    let Ok(document) = serde_json::from_slice::<Value>(payload) else {
-        return false;
-    };
-    let mut pending: Vec<(Id, &Value)> = vec![(Graph::ROOT, &document)];
-    while let Some((id, value)) = pending.pop() {
-        let before = pending.len();
-        match &graph[id] {
-            Node::All(parts) | Node::Any(parts) => {
-                pending.extend(parts.iter().map(|&id| (id, value)))
-            }
-            Node::Plain(plain) => {
-                let members = value.as_object().into_iter().flatten();
-                let items = value.as_array().into_iter().flatten();
-                let children = members.clone().map(|(_, member)| member).chain(items);
-                let size = children.size_hint().0 + value.as_str().map_or(0, str::len) / 256;
-                if !budget.spend(size * (1 + plain.applied.len())) {
-                    return false;
-                }
-                pending.extend(
-                    members.filter_map(|(key, member)| Some((*plain.properties.get(key)?, member))),
-                );
-                for applied in &plain.applied {
-                    if applied.in_place {
-                        pending.push((applied.schema, value));
-                    } else {
-                        pending.extend(children.clone().map(|child| (applied.schema, child)));
-                    }
-                }
-            }
+/// The most subschemas on any path that follows at most [`NESTED_REFERENCES`] references.
+fn nesting(graph: &SchemaGraph<'_>) -> usize {
+    fn height(
+        graph: &SchemaGraph<'_>,
+        id: NodeId,
+        targets: &[usize],
+        known: &mut [usize],
+    ) -> usize {
+        if known[id.index()] == 0 {
+            let below = graph.edges(id).iter().map(|edge| match edge.keyword {
+                Keyword::Ref => targets[edge.target.index()],
+                _ => height(graph, edge.target, targets, known),
+            });
+            known[id.index()] = 1 + below.max().unwrap_or(0);
         }
-        if !budget.spend(pending.len() - before) {
-            return false;
-        }
+        known[id.index()]
     }
-    true
+    // Each round allows one more reference, whose target has the height of the round before.
+    let mut heights = vec![0; graph.nodes().count()];
+    for _ in 0..=NESTED_REFERENCES {
+        let mut known = vec![0; heights.len()];
+        heights = graph
+            .nodes()
+            .map(|id| height(graph, id, &heights, &mut known))
+            .collect();
+    }
+    heights.into_iter().max().unwrap_or(0)
 }

@@ -10,6 +10,8 @@ use crate::limits::{ELEMENTS_MAX, NAME_BYTES_MAX, at_most};
 /// The maximum nesting of brackets and imports, and the maximum number of dots in a name.
 pub(super) const NESTING_MAX: usize = 32;
 const PUBLIC_IMPORTS_MAX: usize = 32;
+/// Reserved or extension ranges in one message or enum.
+const RANGES_MAX: usize = 512;
 
 /// Checks the nesting of a `.proto` text outside strings and comments.
 pub(super) fn check_source(text: &str) -> Result<(), SchemaError> {
@@ -60,6 +62,9 @@ impl Guard {
         file: &FileDescriptorProto,
         from_source: bool,
     ) -> Result<(), SchemaError> {
+        if !matches!(file.syntax.as_deref(), None | Some("proto2" | "proto3")) {
+            return Err(invalid("the syntax must be proto2 or proto3"));
+        }
         self.public_imports += file.public_dependency.len();
         at_most(self.public_imports, PUBLIC_IMPORTS_MAX, "public imports")?;
         at_most(
@@ -91,6 +96,9 @@ impl Guard {
                 ("type_name" | "extendee" | "json_name", Value::String(name)) => {
                     at_most(name.len(), NAME_BYTES_MAX, "bytes in a name")?;
                 }
+                ("reserved_range" | "extension_range", Value::List(ranges)) => {
+                    check_ranges(ranges, element.descriptor().name() == "EnumDescriptorProto")?;
+                }
                 ("uninterpreted_option", _) if !from_source => {
                     return Err(invalid("the descriptor has uninterpreted options"));
                 }
@@ -104,6 +112,21 @@ impl Guard {
         }
         Ok(())
     }
+}
+
+/// Ranges must not overlap, as in protoc. Those of enums include their end.
+fn check_ranges(ranges: &[Value], inclusive: bool) -> Result<(), SchemaError> {
+    at_most(ranges.len(), RANGES_MAX, "ranges in a message or enum")?;
+    let bound = |range: &Value, name| range.as_message()?.get_field_by_name(name)?.as_i32();
+    let mut bounds: Vec<_> = ranges
+        .iter()
+        .map(|range| (bound(range, "start"), bound(range, "end")))
+        .collect();
+    bounds.sort_unstable();
+    if bounds.is_sorted_by(|(_, end), (start, _)| end < start || (end == start && !inclusive)) {
+        return Ok(());
+    }
+    Err(invalid("two ranges of numbers overlap"))
 }
 
 fn check_message(message: &DescriptorProto, depth: usize) -> Result<(), SchemaError> {

@@ -106,3 +106,34 @@ fn invalid_payloads_are_rejected_with_their_path() {
         assert_error(validate(&trip, payload.as_bytes()), expected);
     }
 }
+
+#[test]
+fn a_relative_root_id_keeps_local_references() {
+    let text = r##"{"$id":"a/b.json","type":"array","items":{"$ref":"#/x"},"x":{"type":"null"}}"##;
+    assert_error(validate(&schema(text), b"[1]"), "[0]: ");
+}
+
+#[test]
+fn the_limits_on_nesting_depend_on_the_schema() {
+    let nest =
+        |keyword: &str, levels, inner| (0..levels).fold(inner, |inner, _| json!({keyword: inner}));
+    let mut text = nest("items", 48, json!({"$ref": "#/x"}));
+    text["x"] = nest("items", 47, json!({}));
+    assert_error(try_parse(Format::Json, &text.to_string(), &[]), "96 levels");
+    let chained = schema(&nest("not", 4, json!({})).to_string());
+    let payload = |levels| nest("a", levels, json!(1)).to_string().into_bytes();
+    assert_eq!(validate(&chained, &payload(51)), Ok(()));
+    assert_error(validate(&chained, &payload(52)), "51 levels");
+}
+
+#[test]
+fn expensive_validation_is_refused() {
+    let branches = vec![json!({"items": true}); 100];
+    let text = json!({"$schema": "https://json-schema.org/draft/2020-12/schema", "allOf": branches, "unevaluatedItems": false});
+    let schema = schema(&text.to_string());
+    assert_eq!(validate(&schema, b"[1]"), Ok(()));
+    assert_error(
+        validate(&schema, json!(vec![1; 30]).to_string().as_bytes()),
+        "too complex",
+    );
+}

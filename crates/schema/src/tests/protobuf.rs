@@ -79,6 +79,7 @@ fn invalid_schemas_are_explained() {
         ("import 'loop';", "cycle"),
         ("////", "neither a .proto file nor"),
         ("", "empty"),
+        ("message M { reserved 1 to 2, 2; }", "overlap"),
         (&"message M {".repeat(33), "32 levels"),
         (&format!("message {} {{}}", "M".repeat(513)), "512 bytes"),
     ] {
