@@ -27,4 +27,6 @@ pub const TARGETS: &[Target] = &[
     ("rpc", targets::rpc::run),
     ("metadata", targets::metadata::run),
     ("groups", targets::groups::run),
+    ("schemas", targets::schemas::run),
+    ("payloads", targets::payloads::run),
 ];

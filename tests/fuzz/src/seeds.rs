@@ -46,6 +46,8 @@ pub fn for_target(target: &str) -> Vec<Seed> {
         "rpc" => [rpc_messages(), vec![rpc::login_seed()]].concat(),
         "metadata" => metadata(),
         "groups" => groups_records(),
+        "schemas" => crate::targets::schemas::seeds(),
+        "payloads" => crate::targets::payloads::seeds(),
         _ => panic!("there is no target {target}"),
     }
 }

@@ -28,8 +28,14 @@ fn check(name: &str) {
     let rounds = std::env::var("FUZZ_ROUNDS")
         .ok()
         .and_then(|text| text.parse().ok());
+    // Compiling a schema takes far longer than decoding a message.
+    let default = if name == "schemas" {
+        ROUNDS / 20
+    } else {
+        ROUNDS
+    };
     let mut rng = Rng(1);
-    for round in 0..rounds.unwrap_or(ROUNDS) {
+    for round in 0..rounds.unwrap_or(default) {
         let mut input = seeds[rng.below(seeds.len())].1.clone();
         let before = rng.0;
         mutate(&mut input, &mut rng);
@@ -63,7 +69,7 @@ macro_rules! each_target {
     };
 }
 
-each_target!(frames requests sasl certificates produce responses batches segments config rpc metadata groups);
+each_target!(frames requests sasl certificates produce responses batches segments config rpc metadata groups schemas payloads);
 
 #[test]
 fn regression_inputs_pass() {
