@@ -292,6 +292,7 @@ impl Log {
             flush::sync_sealed(&self.state, &self.dir, &segment)?;
         }
         self.remove_links()?;
+        self.ensure_producer_state()?;
         self.epochs_version += 1;
         let epochs = self.pending_epochs();
         self.derived.write_epochs(&epochs)?;
@@ -313,7 +314,7 @@ impl Log {
             return Err(DiskError::TooManyFiles);
         }
         self.state.ensure_online()?;
-        self.ensure_producer_state()
+        self.retry_producer_rebuild()
     }
 
     fn pending_epochs(&self) -> PendingEpochs {

@@ -173,7 +173,7 @@ impl Log {
     /// # Errors
     /// The marks cannot be written, and the batches must not be appended.
     pub fn continue_from(&mut self, source: CleanerMarks) -> Result<bool, DiskError> {
-        self.ensure_producer_state()?;
+        self.retry_producer_rebuild()?;
         let (own, end) = (self.cleaner_marks(), self.log_end_offset());
         if own.touched.max(source.touched) <= end {
             return Ok(true);

@@ -92,17 +92,27 @@ impl Log {
         let result = self
             .newest_snapshot()
             .and_then(|start| self.replay_from(start, true));
-        // A retry cannot fix corruption. It is recorded as damage, and the replica is repaired.
-        self.producers_stale = matches!(result, Err(LogError::Disk(_)));
+        self.producers_stale = result.is_err();
         result
     }
 
-    /// Rebuilds the producer state if a disk error prevented that after a truncation (P-8, T-8).
+    /// Ensures that the producer state matches the log, which a leader needs to accept batches. A
+    /// disk error or corruption can prevent its rebuild after a truncation (P-8, T-8).
     ///
     /// # Errors
-    /// The log still cannot be read. It rejects writes and has no stable records until it can.
+    /// The log still cannot be read. It has no stable records until it can.
     pub fn ensure_producer_state(&mut self) -> Result<(), DiskError> {
-        if !self.producers_stale {
+        self.retry_producer_rebuild()?;
+        if self.producers_stale {
+            let corrupt = std::io::Error::other("the log is corrupt");
+            return check_partition_read("rebuild the producer state of", &self.dir, Err(corrupt));
+        }
+        Ok(())
+    }
+
+    /// Retries a failed rebuild. A damaged log stays stale, and can follow until it is repaired.
+    pub(super) fn retry_producer_rebuild(&mut self) -> Result<(), DiskError> {
+        if !self.producers_stale || self.damage().is_some() {
             return Ok(());
         }
         match self.rebuild_producers() {

@@ -301,3 +301,30 @@ fn r23_a_high_watermark_from_before_a_truncation_does_not_cover_new_records() {
     rig.flush();
     assert_eq!(rig.kill().recovery.high_watermark, offset(2));
 }
+
+#[test]
+fn t8_producer_state_that_corruption_cut_short_is_not_used() {
+    let mut rig = TestLog::new(LogConfig {
+        index_interval_bytes: 1,
+        ..LogConfig::default()
+    });
+    for sequence in 0..200 {
+        rig.log
+            .append_as_leader(idempotent(7, 0, sequence, 1), epoch(0), NOW)
+            .unwrap();
+    }
+    let magic_of_second = rig.contents()[0].len() + 16;
+    rig.files
+        .corrupt(&segment_path(rig.log.path(), 0, "log"), |bytes| {
+            bytes[magic_of_second] = 9
+        });
+    assert!(matches!(
+        rig.log.truncate_to(offset(199)),
+        Err(LogError::Corrupt { .. })
+    ));
+    assert_eq!(rig.log.log_end_offset(), offset(199));
+    assert!(rig.log.ensure_producer_state().is_err());
+    assert_eq!(rig.log.advance_last_stable_offset(offset(199)), offset(0));
+    rig.log.quarantine_damage().unwrap();
+    rig.log.ensure_producer_state().unwrap();
+}

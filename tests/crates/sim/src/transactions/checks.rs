@@ -142,6 +142,10 @@ impl World {
         let complete_from = seen.log_start.max(seen.stored.marks.touched.get());
         let valid = history.last_stable(complete_from, seen.high_watermark, seen.log_end);
         let last_stable = replica.last_stable_offset.get();
+        // A replica that could not read its transactions treats no record as stable.
+        if last_stable <= seen.log_start && replica.reader.as_ref()?.damage().is_some() {
+            return None;
+        }
         // A follower that is copying a compacted range may not have reached the markers yet.
         if complete_from <= seen.high_watermark && !valid.contains(&last_stable) {
             self.violated(
