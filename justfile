@@ -28,7 +28,7 @@ test:
 
 # Checks formatting, clippy, ruff, rustdoc, crate dependencies and the generated documentation.
 lint:
-    bash tests/run.sh lint
+    bash tests/run.sh --full lint
 
 # Applies automatic clippy and formatting fixes, and regenerates the configuration reference.
 fix:

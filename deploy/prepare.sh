@@ -11,6 +11,7 @@ export PATH=$PATH:$HOME/.cargo/bin:/usr/sbin:/sbin
 is_installed() {
     case $1 in
         build-essential) command -v c++ ;;
+        chromium-driver) command -v chromedriver ;;
         iproute2) command -v ip ;;
         libclang-dev) [ -n "${LIBCLANG_PATH:-}" ] || ldconfig --print-cache | grep 'libclang[-.0-9]*\.so' ;;
         python3-venv) python3 -c 'import ensurepip, venv' ;;

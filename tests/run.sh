@@ -16,14 +16,19 @@ step_lint() {
     cargo fmt --all --check &&
         tests/python.sh -m ruff check --no-cache tests &&
         cargo clippy --locked --workspace --all-targets -- --deny warnings &&
-        cargo clippy --locked --package ottla-sim --features mutants -- --deny warnings &&
-        RUSTDOCFLAGS='--deny warnings' cargo doc --locked --workspace --no-deps &&
         cargo xtask tidy &&
         cargo xtask docs --check
 }
 
+# Each of these checks the whole workspace once more.
+step_lint-more() {
+    cargo clippy --locked --package ottla-sim --features mutants -- --deny warnings &&
+        RUSTDOCFLAGS='--deny warnings' cargo doc --locked --workspace --no-deps
+}
+
 step_unit() {
-    [ -n "$full" ] || export FUZZ_ROUNDS=500
+    # The quick tier runs a sample of the random cases.
+    [ -n "$full" ] || export FUZZ_ROUNDS=500 PROPTEST_CASES=64
     if cargo nextest --version >/dev/null 2>&1; then
         # Twice the cores, because the cluster tests mostly wait.
         cargo nextest run --locked --workspace --no-fail-fast --status-level slow --test-threads $((2 * $(nproc))) &&
@@ -122,7 +127,7 @@ fi
 full='' summary=() failed=() built=''
 [ "${1:-}" != --full ] || { full=yes && shift; }
 selected=("$@")
-packages=(python3 python3-venv kcat valgrind)
+packages=(python3 python3-venv kcat valgrind ${full:+prometheus chromium chromium-driver})
 # The tests that use these need root themselves.
 [ "$(id --user)" != 0 ] || packages+=(iproute2 iptables debootstrap)
 prepare_build "${packages[@]}" && tests/python.sh --version || exit
@@ -130,7 +135,7 @@ logs=$(mktemp -d)
 trap 'rm -rf "$logs"' EXIT
 export full logs
 
-for name in lint unit one-build ${full:+deny}; do
+for name in lint unit ${full:+lint-more one-build deny}; do
     if is_selected "$name"; then step "$name" 30; fi
 done
 for name in costs sim-known ${full:+sim-fresh} e2e; do
@@ -140,7 +145,7 @@ for name in costs sim-known ${full:+sim-fresh} e2e; do
     step "$name" 90
 done
 if [ ${#summary[@]} -eq 0 ]; then
-    echo "no step begins with '$*'. Steps: lint unit one-build costs sim-known e2e; with --full also deny sim-fresh" >&2
+    echo "no step begins with '$*'. Steps: lint unit costs sim-known e2e; with --full also lint-more one-build deny sim-fresh" >&2
     exit 2
 fi
 
