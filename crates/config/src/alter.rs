@@ -149,6 +149,8 @@ fn check_dynamic(key: &ConfigKey, value: &str, scope: BrokerScope) -> Result<(),
 pub(crate) fn changes_at_run_time(name: &str) -> bool {
     use crate::key::Effect;
     name.starts_with("max.connection")
+        || name.ends_with(".assignment.interval.ms")
+            && broker_key(name).is_some_and(|key| key.dynamic == Dynamic::ClusterWide)
         || name == "producer.id.expiration.ms"
         || matches!(
             name.strip_prefix("log.cleaner."),
@@ -165,7 +167,7 @@ pub(crate) fn changes_at_run_time(name: &str) -> bool {
             .any(|key| key.effect == Effect::Used && key.synonyms.first() == Some(&name))
 }
 
-fn check_length(name: &str, value: &str) -> Result<(), ConfigError> {
+pub(crate) fn check_length(name: &str, value: &str) -> Result<(), ConfigError> {
     if value.len() > VALUE_CHARACTERS_MAX {
         let reason = format!("longer than {VALUE_CHARACTERS_MAX} bytes");
         return Err(ConfigError::without_value(name, reason));

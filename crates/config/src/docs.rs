@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use crate::{
     alter::changes_at_run_time,
     key::{ConfigKey, DefaultValue, Effect},
-    tables::{broker_keys, topic_keys},
+    tables::{broker_keys, group_key, group_keys, topic_keys},
 };
 
 const INTRODUCTION: &str = "# Configuration
@@ -85,6 +85,9 @@ pub fn configuration_markdown() -> String {
     let note = "Set when the topic is created, or changed at any time.";
     let topics = topic_keys().iter().filter(|key| key.effect == Effect::Used);
     section(&mut page, "Topic keys", note, topics);
+    let note =
+        "Set for a group id at any time, within the broker's `group.*.min.*` and `group.*.max.*`.";
+    section(&mut page, "Group keys", note, group_keys().iter());
     let note = "These features are not available, so only the default value is accepted.";
     let rejected = topic_keys()
         .iter()
@@ -119,7 +122,10 @@ fn section<'a>(
         "| key | type | default | accepted | dynamic | description |\n|---|---|---|---|---|---|\n",
     );
     for key in keys {
-        let run_time = if !key.synonyms.is_empty() || changes_at_run_time(key.name) {
+        let run_time = if !key.synonyms.is_empty()
+            || group_key(key.name).is_some()
+            || changes_at_run_time(key.name)
+        {
             "yes"
         } else {
             ""

@@ -23,6 +23,8 @@ pub enum ConfigSource {
     Default,
     /// A log level set dynamically on one broker.
     DynamicBrokerLogger,
+    /// A group-level override.
+    DynamicGroup,
 }
 
 /// A config's value at one precedence level, called a synonym in DescribeConfigs.

@@ -1,6 +1,6 @@
 //! Definitions, loading and validation of all config keys.
 //!
-//! Ottla uses Kafka's key names. Each key is one row of `keys/broker.tsv` or `keys/topic.tsv`, with
+//! Ottla uses Kafka's key names. Each key is one row of a table in `keys/` (broker, topic, group), with
 //! its type, default, Kafka's default if different, constraint, update mode, effect and
 //! documentation. `docs/reference/configuration.md` is generated from these rows.
 //!
@@ -26,12 +26,14 @@ mod describe;
 mod docs;
 mod env;
 mod error;
+mod group;
 mod implied;
 mod key;
 mod layers;
 mod listeners;
 mod load;
 mod metrics;
+mod offset_reset;
 mod properties;
 mod providers;
 mod quorum;
@@ -59,11 +61,13 @@ pub use describe::{
 };
 pub use docs::configuration_markdown;
 pub use error::{ConfigError, ConfigErrors};
+pub use group::{GroupSettings, check_group_config};
 pub use key::{ConfigKey, DefaultValue, Dynamic, Effect, Importance, Kind};
 pub use layers::{ConfigSource, ConfigSynonym};
 pub use listeners::{Listener, Listeners, address};
 pub use load::{ConfigFile, Loaded, Sources};
 pub use metrics::{MetricsConfig, NamePattern};
+pub use offset_reset::OffsetReset;
 pub use properties::{Property, parse_properties};
 pub use providers::client_properties;
 pub use quorum::QuorumConfig;
@@ -73,6 +77,6 @@ pub use server::{
     ServerConfig, StorageConfig, ThreadConfig, TopicCreationConfig, TransactionConfig,
 };
 pub use statics::{Origin, Setting, StaticConfig};
-pub use tables::{broker_key, broker_keys, topic_key, topic_keys};
+pub use tables::{broker_key, broker_keys, group_key, group_keys, topic_key, topic_keys};
 pub use topic::{CleanupPolicy, Compression, MinInsyncReplicas, TimestampType, TopicConfig};
 pub use voters::{Voter, parse_voters};

@@ -1,4 +1,4 @@
-//! The broker and topic key tables, parsed once from the embedded TSV files.
+//! The broker, topic and group key tables, parsed once from the embedded TSV files.
 
 use std::sync::LazyLock;
 
@@ -11,6 +11,8 @@ static BROKER: LazyLock<Vec<ConfigKey>> =
     LazyLock::new(|| rows(include_str!("keys/broker.tsv"), false));
 static TOPIC: LazyLock<Vec<ConfigKey>> =
     LazyLock::new(|| rows(include_str!("keys/topic.tsv"), true));
+static GROUP: LazyLock<Vec<ConfigKey>> =
+    LazyLock::new(|| rows(include_str!("keys/group.tsv"), true));
 
 /// Returns all broker keys, sorted by name.
 #[must_use]
@@ -22,6 +24,18 @@ pub fn broker_keys() -> &'static [ConfigKey] {
 #[must_use]
 pub fn topic_keys() -> &'static [ConfigKey] {
     &TOPIC
+}
+
+/// Returns all group keys, sorted by name.
+#[must_use]
+pub fn group_keys() -> &'static [ConfigKey] {
+    &GROUP
+}
+
+/// Looks up a group key by name.
+#[must_use]
+pub fn group_key(name: &str) -> Option<&'static ConfigKey> {
+    find(&GROUP, name)
 }
 
 /// Looks up a broker key by name.
@@ -65,12 +79,12 @@ pub(crate) fn nearest(name: &str, known: &'static [ConfigKey]) -> Option<&'stati
         .map(|(_, name)| name)
 }
 
-fn rows(table: &'static str, is_topic_table: bool) -> Vec<ConfigKey> {
-    let row = |line| row(line, is_topic_table).expect("the tests read every row of the tables");
+fn rows(table: &'static str, has_synonyms: bool) -> Vec<ConfigKey> {
+    let row = |line| row(line, has_synonyms).expect("the tests read every row of the tables");
     table.lines().skip(1).map(row).collect()
 }
 
-fn row(line: &'static str, is_topic_table: bool) -> Option<ConfigKey> {
+fn row(line: &'static str, has_synonyms: bool) -> Option<ConfigKey> {
     let mut columns = line.split('\t');
     let mut next = || columns.next();
     let (name, kind, default, kafka_default) = (next()?, next()?, next()?, next()?);
@@ -83,13 +97,13 @@ fn row(line: &'static str, is_topic_table: bool) -> Option<ConfigKey> {
         kafka_default: (!kafka_default.is_empty()).then_some(kafka_default),
         accepted: valid,
         importance: parse_importance(importance)?,
-        dynamic: if is_topic_table {
+        dynamic: if has_synonyms {
             Dynamic::ClusterWide
         } else {
             parse_dynamic(dynamic_or_synonyms)?
         },
         effect: parse_effect(effect)?,
-        synonyms: if is_topic_table {
+        synonyms: if has_synonyms {
             dynamic_or_synonyms
                 .split(',')
                 .filter(|name| !name.is_empty())
@@ -162,6 +176,7 @@ mod tests {
         for (table, text) in [
             (broker_keys(), include_str!("keys/broker.tsv")),
             (topic_keys(), include_str!("keys/topic.tsv")),
+            (group_keys(), include_str!("keys/group.tsv")),
         ] {
             assert_eq!(table.len() + 1, text.lines().count());
             assert!(table.is_sorted_by(|a, b| a.name < b.name));

@@ -1,6 +1,6 @@
 //! Constraints on config values, from the `valid` column of the key tables.
 
-use crate::text::split_list;
+use crate::{offset_reset::OffsetReset, text::split_list};
 
 /// A constraint on a config value that already has the correct type.
 #[derive(Clone, Debug, PartialEq)]
@@ -24,6 +24,8 @@ pub(crate) enum Valid {
     NotEmpty,
     /// `partition:broker` pairs, or `*`.
     ThrottledReplicas,
+    /// An [`OffsetReset`].
+    OffsetReset,
 }
 
 impl Valid {
@@ -32,6 +34,9 @@ impl Valid {
     pub(crate) fn parse(text: &'static str) -> Option<Valid> {
         if text.is_empty() {
             return Some(Valid::Any);
+        }
+        if text.contains("by_duration:") {
+            return Some(Valid::OffsetReset);
         }
         if text == "not empty" {
             return Some(Valid::NotEmpty);
@@ -105,6 +110,9 @@ impl Valid {
             },
             Valid::NotEmpty if value.is_empty() => Err("must not be empty".to_owned()),
             Valid::NotEmpty => Ok(()),
+            Valid::OffsetReset => OffsetReset::parse(value)
+                .map(drop)
+                .ok_or_else(|| "not a known value".to_owned()),
             Valid::ThrottledReplicas => {
                 let number = |text: &str| text.parse::<u32>().is_ok();
                 let pair = |item: &str| {

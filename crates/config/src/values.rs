@@ -37,6 +37,7 @@ impl ServerConfig {
         };
         let log_dir = values.log_dir()?;
         values.check_pairs()?;
+        crate::group::check_defaults(&statics)?;
         values.check_overrides_per_ip()?;
         let listeners = Listeners::resolve(&statics, roles, hostname)?;
         Ok(ServerConfig {
@@ -191,6 +192,21 @@ impl Values<'_> {
     pub(crate) fn check_pairs(&self) -> Result<(), ConfigError> {
         // Each entry `(a, b, factor)` requires `a * factor <= b`.
         let pairs = [
+            (
+                "group.consumer.heartbeat.interval.ms",
+                "group.consumer.session.timeout.ms",
+                1,
+            ),
+            (
+                "group.share.heartbeat.interval.ms",
+                "group.share.session.timeout.ms",
+                1,
+            ),
+            (
+                "group.streams.heartbeat.interval.ms",
+                "group.streams.session.timeout.ms",
+                1,
+            ),
             (
                 "broker.heartbeat.interval.ms",
                 "broker.session.timeout.ms",

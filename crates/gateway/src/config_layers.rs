@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_config::{ConfigEntry, ServerConfig, TopicConfig, describe_topic};
+use ottla_config::{ConfigEntry, GroupSettings, ServerConfig, TopicConfig, describe_topic};
 use ottla_metadata::{ConfigResource, Image};
 use ottla_types::BrokerId;
 
@@ -62,4 +62,15 @@ pub(crate) fn describe(
         server,
         replication_factor,
     )
+}
+
+/// Returns a group's effective configuration.
+pub(crate) fn group_settings<'a>(
+    image: &'a Image,
+    server: &'a ServerConfig,
+    group_id: &str,
+) -> GroupSettings<'a> {
+    let layers = DynamicLayers::new(image, server.node_id);
+    let overrides = image.configs_of(&ConfigResource::Group(group_id.to_owned()));
+    GroupSettings::new(overrides, layers.broker, layers.cluster, server)
 }

@@ -72,7 +72,7 @@ fn replacement(
 ) -> Result<ConfigAlteration, Rejection> {
     let ConfigAlteration { resource, mut ops } = alteration(cx, requested, |resource, config| {
         let name = config.name.as_str();
-        set(resource, name, value(name, config.value.as_ref())?)
+        set(cx, resource, name, value(name, config.value.as_ref())?)
     })?;
     let kept = BTreeSet::from_iter(requested.configs.iter().map(|config| config.name.as_str()));
     let current = image.configs_of(&resource).into_iter().flatten();

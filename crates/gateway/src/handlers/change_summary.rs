@@ -73,8 +73,10 @@ fn configs(ConfigAlteration { resource, ops }: &ConfigAlteration) -> String {
             AlterConfigOp::Append { value, .. } => ("+=", value),
             AlterConfigOp::Subtract { value, .. } => ("-=", value),
         };
-        let is_public = matches!(resource, ConfigResource::Topic(_))
-            || broker_key(key).is_some_and(|key| !key.is_sensitive());
+        let is_public = matches!(
+            resource,
+            ConfigResource::Topic(_) | ConfigResource::Group(_)
+        ) || broker_key(key).is_some_and(|key| !key.is_sensitive());
         format!("{key}{sign}{}", if is_public { value } else { "[hidden]" })
     });
     format!(

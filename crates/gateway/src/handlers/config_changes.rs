@@ -4,7 +4,7 @@
 //! independently, and the changes to one resource are atomic.
 
 use ottla_access::Resource;
-use ottla_config::{BrokerScope, check_broker_config, check_topic_config};
+use ottla_config::{BrokerScope, check_broker_config, check_group_config, check_topic_config};
 use ottla_metadata::{AlterConfigOp, Command, ConfigAlteration, ConfigResource, Outcome};
 use ottla_types::BrokerId;
 use ottla_wire::{
@@ -46,6 +46,7 @@ fn parse_resource(cx: &RequestContext, kind: i8, name: &str) -> Result<ConfigRes
         }
         resource::BROKER if name.is_empty() => Ok(ConfigResource::ClusterDefault),
         resource::BROKER => check_local_broker(cx, name).map(ConfigResource::Broker),
+        resource::GROUP => Ok(ConfigResource::Group(name.to_owned())),
         other => reject(
             ErrorCode::InvalidRequest,
             format!("resource type {other} is not served"),
@@ -84,16 +85,23 @@ pub(super) fn value<V: ToString>(key: &str, value: Option<&V>) -> Result<String,
 }
 
 /// Validates a config key and value for the given resource.
-pub(super) fn check(resource: &ConfigResource, key: &str, value: &str) -> Result<(), Rejection> {
+pub(super) fn check(
+    cx: &RequestContext,
+    resource: &ConfigResource,
+    key: &str,
+    value: &str,
+) -> Result<(), Rejection> {
     let scope = match resource {
         ConfigResource::Topic(_) => {
             return check_topic_config(key, value)
                 .map_err(|error| (ErrorCode::InvalidConfig, error.to_string()));
         }
         ConfigResource::Broker(_) => BrokerScope::One,
-        ConfigResource::ClusterDefault
-        | ConfigResource::ControllerFile
-        | ConfigResource::Group(_) => BrokerScope::All,
+        ConfigResource::ClusterDefault | ConfigResource::ControllerFile => BrokerScope::All,
+        ConfigResource::Group(_) => {
+            return check_group_config(key, value, &cx.config().server)
+                .map_err(|error| (ErrorCode::InvalidConfig, error.to_string()));
+        }
     };
     check_broker_config(key, value, scope)
         .map_err(|error| (error_code::alter_broker(&error), error.to_string()))
@@ -101,11 +109,12 @@ pub(super) fn check(resource: &ConfigResource, key: &str, value: &str) -> Result
 
 /// Validates a config value and returns the operation that sets it.
 pub(super) fn set(
+    cx: &RequestContext,
     resource: &ConfigResource,
     key: &str,
     value: String,
 ) -> Result<AlterConfigOp, Rejection> {
-    check(resource, key, &value)?;
+    check(cx, resource, key, &value)?;
     Ok(AlterConfigOp::Set(value))
 }
 

@@ -26,6 +26,7 @@ pub(super) const fn source(source: ConfigSource) -> i8 {
         ConfigSource::StaticBroker => 4,
         ConfigSource::Default => 5,
         ConfigSource::DynamicBrokerLogger => 6,
+        ConfigSource::DynamicGroup => 8,
     }
 }
 

@@ -1,4 +1,4 @@
-//! DescribeConfigs: returns the configs of topics and brokers, with the source of each value.
+//! DescribeConfigs: returns the configs of topics, groups and brokers, with their sources.
 
 use std::collections::BTreeSet;
 
@@ -75,8 +75,9 @@ fn entries(
             ErrorCode::InvalidRequest,
             "the resource has no name".to_owned(),
         )),
-        // Group configs are not supported. Kafka also returns no error for an unknown group.
-        resource::GROUP => Ok(Vec::new()),
+        resource::GROUP => {
+            Ok(config_layers::group_settings(image, &cx.config().server, name).describe())
+        }
         other => Err((
             ErrorCode::InvalidRequest,
             format!("resource type {other} is not served"),

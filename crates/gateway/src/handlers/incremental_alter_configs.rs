@@ -1,6 +1,8 @@
 //! IncrementalAlterConfigs: changes individual dynamic configs (KIP-339).
 
-use ottla_config::{BrokerScope, Kind, broker_key, check_broker_config_removal, list_base};
+use ottla_config::{
+    BrokerScope, Kind, broker_key, check_broker_config_removal, group_key, list_base,
+};
 use ottla_metadata::{AlterConfigOp, ConfigResource, Image};
 use ottla_wire::{
     ErrorCode,
@@ -46,7 +48,7 @@ fn op(
     let name = config.name.as_str();
     let value = || value(name, config.value.as_ref());
     match config.config_operation {
-        SET => set(resource, name, value()?),
+        SET => set(cx, resource, name, value()?),
         DELETE => delete(resource, name),
         APPEND | SUBTRACT => {
             let value = value()?;
@@ -56,7 +58,7 @@ fn op(
             if config.config_operation == SUBTRACT {
                 return Ok(AlterConfigOp::Subtract { base, value });
             }
-            check(resource, name, &value)?;
+            check(cx, resource, name, &value)?;
             Ok(AlterConfigOp::Append { base, value })
         }
         other => reject(
@@ -69,11 +71,9 @@ fn op(
 /// Returns the operation that deletes a config. As in Kafka, the key may be unset or unknown.
 fn delete(resource: &ConfigResource, name: &str) -> Result<AlterConfigOp, Rejection> {
     let scope = match resource {
-        ConfigResource::Topic(_) => return Ok(AlterConfigOp::Delete),
+        ConfigResource::Topic(_) | ConfigResource::Group(_) => return Ok(AlterConfigOp::Delete),
         ConfigResource::Broker(_) => BrokerScope::One,
-        ConfigResource::ClusterDefault
-        | ConfigResource::ControllerFile
-        | ConfigResource::Group(_) => BrokerScope::All,
+        ConfigResource::ClusterDefault | ConfigResource::ControllerFile => BrokerScope::All,
     };
     check_broker_config_removal(name, scope)
         .map_err(|error| (error_code::alter_broker(&error), error.to_string()))?;
@@ -93,10 +93,12 @@ fn list_base_of(
             let layers = DynamicLayers::new(image, cx.broker().broker_id());
             list_base(name, layers.broker, layers.cluster, &cx.config().server)
         }
+        ConfigResource::Group(_) => group_key(name)
+            .filter(|key| key.kind == Kind::List)
+            .map(|_| String::new()),
         ConfigResource::Broker(_)
         | ConfigResource::ClusterDefault
-        | ConfigResource::ControllerFile
-        | ConfigResource::Group(_) => {
+        | ConfigResource::ControllerFile => {
             let key = broker_key(name).filter(|key| key.kind == Kind::List)?;
             Some(key.default_text().unwrap_or_default().to_owned())
         }

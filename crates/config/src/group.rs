@@ -1,0 +1,153 @@
+//! Group configs: per-group overrides of the `group.consumer.*`, `group.share.*` and
+//! `group.streams.*` broker keys (KIP-848). They exist independently of the group.
+
+use std::{collections::BTreeMap, ops::RangeInclusive};
+
+use crate::{
+    describe::ConfigEntry,
+    error::ConfigError,
+    layers::{ConfigSource, ConfigSynonym, Layers},
+    offset_reset::OffsetReset,
+    server::ServerConfig,
+    statics::StaticConfig,
+    tables::{group_key, group_keys, nearest},
+    text::parse_bool,
+};
+
+type Level<'a> = Option<&'a BTreeMap<String, String>>;
+
+/// The effective configuration of one group. The getters accept group keys and broker keys.
+#[derive(Clone, Copy)]
+pub struct GroupSettings<'a> {
+    overrides: Level<'a>,
+    layers: Layers<'a>,
+}
+
+impl<'a> GroupSettings<'a> {
+    /// Combines the levels of configuration, given in order of precedence.
+    #[must_use]
+    pub fn new(
+        overrides: Level<'a>,
+        dynamic_broker: Level<'a>,
+        cluster_default: Level<'a>,
+        server: &'a ServerConfig,
+    ) -> GroupSettings<'a> {
+        let layers = server.layers(dynamic_broker, cluster_default);
+        GroupSettings { overrides, layers }
+    }
+
+    /// Returns the value of a key, or an empty string if it has none.
+    #[must_use]
+    pub fn text(&self, name: &str) -> &'a str {
+        let key = group_key(name);
+        let inherited = key
+            .and_then(|key| key.synonyms.first().copied())
+            .unwrap_or(name);
+        let levels = [
+            (self.overrides, name),
+            (self.layers.broker, inherited),
+            (self.layers.cluster, inherited),
+        ];
+        levels
+            .into_iter()
+            .find_map(|(level, name)| Some(level?.get(name)?.trim()))
+            .or_else(|| self.layers.statics.value(inherited))
+            .or_else(|| key?.default_text())
+            .unwrap_or_default()
+    }
+
+    /// Returns a numeric value, clamped to this broker's bounds, which may be newer than the value.
+    #[must_use]
+    pub fn number(&self, name: &str) -> u64 {
+        let bounds = bounds(self.layers.statics, name);
+        let value: u64 = self.text(name).parse().unwrap_or_default();
+        value.max(*bounds.start()).min(*bounds.end())
+    }
+
+    /// Returns a boolean value.
+    #[must_use]
+    pub fn flag(&self, name: &str) -> bool {
+        parse_bool(self.text(name)).unwrap_or_default()
+    }
+
+    /// Returns `share.auto.offset.reset`.
+    #[must_use]
+    pub fn share_offset_reset(&self) -> OffsetReset {
+        OffsetReset::parse(self.text("share.auto.offset.reset")).unwrap_or(OffsetReset::Latest)
+    }
+
+    /// Describes all group configs.
+    #[must_use]
+    pub fn describe(&self) -> Vec<ConfigEntry> {
+        let entries = group_keys().iter().map(|key| {
+            let own = self.overrides.and_then(|overrides| overrides.get(key.name));
+            let mut synonyms = Vec::from_iter(own.map(|value| ConfigSynonym {
+                name: key.name.to_owned(),
+                value: Some(value.clone()),
+                source: ConfigSource::DynamicGroup,
+            }));
+            synonyms.extend(self.layers.synonyms(&key.synonyms, None));
+            ConfigEntry {
+                name: key.name.to_owned(),
+                value: Some(self.text(key.name).to_owned()),
+                source: synonyms
+                    .first()
+                    .map_or(ConfigSource::Default, |first| first.source),
+                synonyms,
+                kind: Some(key.kind),
+                read_only: false,
+                sensitive: false,
+                doc: key.doc,
+            }
+        });
+        entries.collect()
+    }
+}
+
+/// Validates the name and value of one group config, including the broker's bounds for it.
+pub fn check_group_config(
+    name: &str,
+    value: &str,
+    server: &ServerConfig,
+) -> Result<(), ConfigError> {
+    crate::alter::check_length(name, value)?;
+    let Some(key) = group_key(name) else {
+        let mut error = ConfigError::new(name, value, "unknown group config");
+        error.nearest = nearest(name, group_keys());
+        return Err(error);
+    };
+    key.check(value)?;
+    check_bounds(server.statics(), name, value).map_err(|reason| key.reject(value, reason))
+}
+
+/// Checks that the broker's default for each group config lies within its own bounds.
+pub(crate) fn check_defaults(statics: &StaticConfig) -> Result<(), ConfigError> {
+    for key in group_keys() {
+        for inherited in &key.synonyms {
+            let value = statics.value(inherited).unwrap_or_default();
+            check_bounds(statics, key.name, value)
+                .map_err(|reason| statics.error(inherited, reason))?;
+        }
+    }
+    Ok(())
+}
+
+fn check_bounds(statics: &StaticConfig, name: &str, value: &str) -> Result<(), String> {
+    let (min, max) = bounds(statics, name).into_inner();
+    match value.trim().parse::<u64>() {
+        Ok(number) if number < min => Err(format!("less than {}={min}", bound_key(name, "min"))),
+        Ok(number) if number > max => Err(format!("more than {}={max}", bound_key(name, "max"))),
+        Ok(_) | Err(_) => Ok(()),
+    }
+}
+
+fn bounds(statics: &StaticConfig, name: &str) -> RangeInclusive<u64> {
+    let bound = |side| statics.value(&bound_key(name, side))?.parse().ok();
+    bound("min").unwrap_or(0)..=bound("max").unwrap_or(u64::MAX)
+}
+
+/// Returns the name of a bound: `share.session.timeout.ms` has `group.share.max.session.timeout.ms`.
+fn bound_key(name: &str, side: &str) -> String {
+    let (group_type, rest) = name.split_once('.').unwrap_or_default();
+    ["group", group_type, side, rest.trim_start_matches("num.")].join(".")
+}
