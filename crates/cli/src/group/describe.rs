@@ -36,6 +36,7 @@ pub(crate) struct MembersArguments {
 struct Described {
     group: String,
     state: String,
+    r#type: String,
     protocol_type: String,
     assignor: String,
     members: usize,
@@ -68,7 +69,7 @@ pub(crate) async fn run(session: &Session, arguments: &DescribeArguments) -> Out
     for (index, group) in described.iter().enumerate() {
         let gap = if index > 0 { "\n" } else { "" };
         print(&format!(
-            "{gap}{}  {}, {} members, total lag {}{}\n",
+            "{gap}{}  {}, {} members, total lag {}{}, {} protocol\n",
             one_line(&group.group),
             group.state,
             group.members,
@@ -77,7 +78,8 @@ pub(crate) async fn run(session: &Session, arguments: &DescribeArguments) -> Out
                 String::new()
             } else {
                 format!(", assignor {}", one_line(&group.assignor))
-            }
+            },
+            group.r#type
         ))?;
         let mut columns = Columns::new(&[
             "TOPIC",
@@ -164,6 +166,7 @@ async fn describe(session: &Session, name: &str) -> Outcome<Described> {
     Ok(Described {
         group: name.to_owned(),
         state: group.state,
+        r#type: group.kind,
         protocol_type: group.protocol_type,
         assignor: group.protocol,
         members: group.members.len(),

@@ -21,6 +21,9 @@ pub(crate) struct ListArguments {
     /// List only groups in this state, such as stable or empty (repeatable)
     #[arg(long = "state", value_name = "STATE")]
     states: Vec<String>,
+    /// List only groups of this type (repeatable)
+    #[arg(long = "type", value_name = "TYPE", value_parser = ["classic", "consumer", "share", "streams"])]
+    types: Vec<String>,
 }
 
 #[derive(Serialize)]
@@ -32,17 +35,20 @@ struct Row {
 }
 
 pub(crate) async fn run(session: &Session, arguments: &ListArguments) -> Outcome {
-    let is_wanted = |state: &str| {
-        arguments.states.is_empty()
-            || arguments
-                .states
+    let is_wanted = |filter: &[String], value: &str| {
+        filter.is_empty()
+            || filter
                 .iter()
-                .any(|wanted| wanted.eq_ignore_ascii_case(state))
+                .any(|wanted| wanted.eq_ignore_ascii_case(value))
     };
     let groups = session.admin.list_groups().await?;
     let rows: Vec<Row> = groups
         .into_iter()
-        .filter(|(name, group)| any_matches(&arguments.groups, name) && is_wanted(&group.state))
+        .filter(|(name, group)| {
+            any_matches(&arguments.groups, name)
+                && is_wanted(&arguments.states, &group.state)
+                && is_wanted(&arguments.types, &group.kind)
+        })
         .map(|(group, listing)| Row {
             group,
             state: listing.state,
@@ -60,7 +66,11 @@ pub(crate) async fn run(session: &Session, arguments: &ListArguments) -> Outcome
         }
         columns.print()?;
     }
-    if is_empty && !(arguments.groups.is_empty() && arguments.states.is_empty()) {
+    if is_empty
+        && !(arguments.groups.is_empty()
+            && arguments.states.is_empty()
+            && arguments.types.is_empty())
+    {
         return Err(Failure::not_found("no group matches"));
     }
     Ok(())

@@ -1,67 +1,61 @@
-//! Describes KIP-848 consumer groups with ConsumerGroupDescribe, using the same result types as
+//! Describes consumer groups (KIP-848) and share groups (KIP-932), using the same result types as
 //! classic groups.
 
 use ottla_wire::{
     ErrorCode,
-    messages::{
-        ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, GroupId,
-        consumer_group_describe_response::Member,
-    },
+    messages::{ConsumerGroupDescribeRequest, GroupId, ShareGroupDescribeRequest},
 };
 
-use super::{
-    Admin, AdminError, GroupDescription, GroupMember, check_item, route::missing_in_response,
-};
+use super::{Admin, AdminError, GroupDescription, GroupMember, route::missing_in_response};
 use crate::{
     cluster::Lane, error::code, group::Coordinator, leaders::text, metadata::TopicPartition,
 };
 
-impl Admin {
-    /// Describes a KIP-848 consumer group.
-    ///
-    /// # Errors
-    /// The request failed or was rejected.
-    pub(super) async fn describe_consumer_group(
-        &self,
-        coordinator: &Coordinator,
-        name: &str,
-    ) -> Result<GroupDescription, AdminError> {
-        let build = |_version: i16| {
-            ConsumerGroupDescribeRequest::default().with_group_ids(vec![GroupId(text(name))])
-        };
-        let error_of = |response: &ConsumerGroupDescribeResponse| {
-            let first = response.groups.first();
-            first.map_or(ErrorCode::None, |group| code(group.error_code))
-        };
-        let response = coordinator
-            .call(Lane::Control, self.deadline(), build, error_of)
-            .await?;
-        let group = response
-            .groups
-            .into_iter()
-            .next()
-            .ok_or_else(|| missing_in_response(name))?;
-        check_item(group.error_code, group.error_message.as_ref())?;
-        Ok(GroupDescription {
-            state: group.group_state.to_string(),
-            protocol_type: "consumer".to_owned(),
-            protocol: group.assignor_name.to_string(),
-            members: group.members.iter().map(member).collect(),
-        })
-    }
+/// Defines the method for one of the two APIs, whose message types have the same field names.
+macro_rules! describe {
+    ($method:ident, $request:ident, $kind:literal $(, $instance_id:ident)?) => {
+        pub(super) async fn $method(
+            &self,
+            coordinator: &Coordinator,
+            name: &str,
+        ) -> Result<GroupDescription, AdminError> {
+            let build = |_: i16| $request::default().with_group_ids(vec![GroupId(text(name))]);
+            let error_of = |response: &<$request as ottla_wire::Request>::Response| {
+                let first = response.groups.first();
+                first.map_or(ErrorCode::None, |group| code(group.error_code))
+            };
+            let response = coordinator.call(Lane::Control, self.deadline(), build, error_of).await?;
+            let group = response.groups.first().ok_or_else(|| missing_in_response(name))?;
+            let members = group.members.iter().map(|member| {
+                let assignment = member.assignment.topic_partitions.iter().flat_map(|topic| {
+                    let indexes = topic.partitions.iter();
+                    indexes.map(|index| TopicPartition::new(&*topic.topic_name.0, *index))
+                });
+                GroupMember {
+                    member_id: member.member_id.to_string(),
+                    instance_id: None$(.or(member.$instance_id.as_deref().map(str::to_owned)))?,
+                    client_id: member.client_id.to_string(),
+                    client_host: member.client_host.to_string(),
+                    assignment: assignment.collect(),
+                }
+            });
+            Ok(GroupDescription {
+                kind: $kind.to_owned(),
+                state: group.group_state.to_string(),
+                protocol_type: $kind.to_owned(),
+                protocol: group.assignor_name.to_string(),
+                members: members.collect(),
+            })
+        }
+    };
 }
 
-fn member(member: &Member) -> GroupMember {
-    let topics = &member.assignment.topic_partitions;
-    let assignment = topics.iter().flat_map(|topic| {
-        let to_partition = |index: &i32| TopicPartition::new(&*topic.topic_name.0, *index);
-        topic.partitions.iter().map(to_partition)
-    });
-    GroupMember {
-        member_id: member.member_id.to_string(),
-        instance_id: member.instance_id.as_ref().map(ToString::to_string),
-        client_id: member.client_id.to_string(),
-        client_host: member.client_host.to_string(),
-        assignment: assignment.collect(),
-    }
+impl Admin {
+    describe!(
+        describe_consumer_group,
+        ConsumerGroupDescribeRequest,
+        "consumer",
+        instance_id
+    );
+    describe!(describe_share_group, ShareGroupDescribeRequest, "share");
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use futures::future::try_join_all;
+use futures::{FutureExt, future::try_join_all};
 
 use ottla_wire::{
     ErrorCode,
@@ -38,6 +38,8 @@ pub struct GroupListing {
 /// A group's state and members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupDescription {
+    /// The group type: "classic", "consumer", "share" or "streams".
+    pub kind: String,
     /// The group state, such as "Stable".
     pub state: String,
     /// The protocol type, such as "consumer".
@@ -106,7 +108,7 @@ impl Admin {
         Ok(groups.collect())
     }
 
-    /// Describes a group and its members.
+    /// Describes a group of any type and its members.
     ///
     /// # Errors
     /// The request failed or was rejected.
@@ -126,13 +128,24 @@ impl Admin {
         let response = match result {
             Ok(response) => response,
             Err(error @ GroupError::Rejected(ErrorCode::GroupIdNotFound)) => {
-                // DescribeGroups also returns GROUP_ID_NOT_FOUND for a KIP-848 consumer group.
-                return match self.describe_consumer_group(&coordinator, name).await {
-                    Err(AdminError::Request(RequestError::UnsupportedVersion { .. })) => {
-                        Err(error.into())
+                // Each group type has its own API, to which groups of other types are unknown.
+                let others = [
+                    self.describe_consumer_group(&coordinator, name).boxed(),
+                    self.describe_share_group(&coordinator, name).boxed(),
+                ];
+                for describe in others {
+                    match describe.await {
+                        Err(
+                            AdminError::Request(RequestError::UnsupportedVersion { .. })
+                            | AdminError::Rejected(BrokerError {
+                                code: ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion,
+                                ..
+                            }),
+                        ) => {}
+                        described => return described,
                     }
-                    described => described,
-                };
+                }
+                return Err(error.into());
             }
             Err(error) => return Err(error.into()),
         };
@@ -155,6 +168,7 @@ impl Admin {
             },
         });
         Ok(GroupDescription {
+            kind: "classic".to_owned(),
             state: group.group_state.to_string(),
             protocol_type: group.protocol_type.to_string(),
             protocol: group.protocol_data.to_string(),
