@@ -165,6 +165,12 @@ pub struct GroupConfig {
     pub group_max_session_timeout_ms: i32,
     /// `group.max.size`.
     pub group_max_size: usize,
+    /// `group.consumer.max.size`.
+    pub consumer_max_size: usize,
+    /// `group.consumer.assignors`, separated by commas.
+    pub consumer_assignors: String,
+    /// `group.consumer.migration.policy`, in lower case.
+    pub consumer_migration_policy: String,
     /// `offset.metadata.max.bytes`.
     pub offset_metadata_max_bytes: usize,
     /// `offsets.commit.timeout.ms`.

@@ -327,6 +327,12 @@ impl Values<'_> {
             group_min_session_timeout_ms: self.number("group.min.session.timeout.ms"),
             group_max_session_timeout_ms: self.number("group.max.session.timeout.ms"),
             group_max_size: self.number("group.max.size"),
+            consumer_max_size: self.number("group.consumer.max.size"),
+            consumer_assignors: self.text("group.consumer.assignors").unwrap_or_default(),
+            consumer_migration_policy: self
+                .text("group.consumer.migration.policy")
+                .unwrap_or_default()
+                .to_lowercase(),
             offset_metadata_max_bytes: self.number("offset.metadata.max.bytes"),
             offsets_commit_timeout_ms: self.number("offsets.commit.timeout.ms"),
             offsets_retention_ms: minutes.saturating_mul(60_000),

@@ -10,15 +10,18 @@ use ottla_coordinator::Coordinator;
 use crate::{handle::Handle, service::Service};
 
 pub use self::{
-    calls::{DeleteGroup, DeleteOffsets, DescribeGroup, JoinGroup, TxnCommit},
+    calls::{DeleteGroup, DeleteOffsets, DescribeGroup, DescribeMembership, JoinGroup, TxnCommit},
     config::{GroupsConfig, OFFSETS_TOPIC},
     machine::GroupMetrics,
 };
 pub use ottla_coordinator::{
-    CommitPartition, CommitRequest, CommitTopic, CommittedOffset, CommittedTopic, DeletedOffset,
-    DescribedMember, FetchOffsetsRequest, FetchedOffset, FetchedTopic, GenerationId,
-    GroupDescription, GroupError, GroupListing, GroupState, HeartbeatRequest, JoinRequest, Joined,
-    JoinedMember, LeaveRequest, LeavingMember, Protocol, SyncRequest, Synced, check_group_id,
+    Assigned, Assignor, CommitPartition, CommitRequest, CommitTopic, CommittedOffset,
+    CommittedTopic, ConsumerRules, DeletedOffset, DescribedMember, FetchOffsetsRequest,
+    FetchedOffset, FetchedTopic, GenerationId, GroupDescription, GroupError, GroupListing,
+    GroupState, GroupType, HeartbeatRequest, JOIN_EPOCH, JoinRequest, Joined, JoinedMember,
+    LEAVE_EPOCH, LeaveRequest, LeavingMember, Member, MemberHeartbeat, MemberSettings, Membership,
+    Pattern, Protocol, Role, STATIC_LEAVE_EPOCH, Subscription, SyncRequest, Synced, TopicHeartbeat,
+    Unit, Units, check_group_id,
 };
 
 /// The running group coordinator of one broker.

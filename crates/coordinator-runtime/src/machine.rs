@@ -140,7 +140,7 @@ pub trait StateMachine: Sized + Send + 'static {
     }
 
     /// Handles a relevant change of the cluster metadata.
-    fn on_metadata(&mut self, _cx: Context<'_>) {}
+    fn on_metadata(&mut self, _cx: Context<'_>, _old: &Image) {}
 
     /// Adds this partition's counts to `metrics`.
     fn add_metrics(&self, _now: Now, _metrics: &mut Self::Metrics) {}

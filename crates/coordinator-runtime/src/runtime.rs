@@ -243,7 +243,7 @@ impl<S: StateMachine> Runtime<S> {
         }
         self.refresh_roles();
         if S::is_affected(&old, &self.env.image) {
-            self.for_each_active(S::on_metadata);
+            self.for_each_active(|machine, cx| machine.on_metadata(cx, &old));
         }
         self.tailer.needs_update = true;
     }

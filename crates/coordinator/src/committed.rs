@@ -7,11 +7,13 @@
 
 use std::{collections::BTreeMap, ops::Bound};
 
+use bytes::Bytes;
+
 use ottla_types::{LeaderEpoch, MonotonicMs, PartitionIndex, ProducerId, TopicId, WallClockMs};
 
 use crate::{
     pending::PendingOffsets,
-    record::{GroupMetadataValue, OffsetCommitValue, OffsetsRecord},
+    record::{GroupMetadataValue, MembershipKey, OffsetCommitValue, OffsetsRecord},
 };
 
 /// A group's committed offset for one partition.
@@ -74,6 +76,8 @@ impl CommittedOffset {
 pub struct CommittedGroup {
     /// The latest group metadata record and the time at which this process applied it.
     pub metadata: Option<(MonotonicMs, GroupMetadataValue)>,
+    /// The encoded records of a consumer, share or streams group, which override `metadata`.
+    pub membership: BTreeMap<MembershipKey, Bytes>,
     /// The committed offsets by topic name and partition.
     pub offsets: BTreeMap<String, BTreeMap<PartitionIndex, CommittedOffset>>,
 }
@@ -86,7 +90,7 @@ impl CommittedGroup {
     }
 
     fn is_empty(&self) -> bool {
-        self.metadata.is_none() && self.offsets.is_empty()
+        self.metadata.is_none() && self.membership.is_empty() && self.offsets.is_empty()
     }
 
     /// Removes a committed offset and returns whether it existed.
@@ -120,6 +124,20 @@ impl CommittedState {
 
     fn store(&mut self, now: MonotonicMs, record: OffsetsRecord) {
         match record {
+            OffsetsRecord::Membership {
+                group_id,
+                key,
+                value,
+            } => match value {
+                Some(value) => drop(
+                    self.groups
+                        .entry(group_id)
+                        .or_default()
+                        .membership
+                        .insert(key, value),
+                ),
+                None => self.change(&group_id, |group| drop(group.membership.remove(&key))),
+            },
             OffsetsRecord::Offset {
                 group_id,
                 topic,
@@ -225,7 +243,18 @@ impl CommittedState {
             group_id: group_id.clone(),
             value: Some(value.clone()),
         });
-        Some((group_id, metadata.into_iter().chain(offsets).collect()))
+        let membership = group
+            .membership
+            .iter()
+            .map(|(key, value)| OffsetsRecord::Membership {
+                group_id: group_id.clone(),
+                key: key.clone(),
+                value: Some(value.clone()),
+            });
+        Some((
+            group_id,
+            membership.chain(metadata).chain(offsets).collect(),
+        ))
     }
 
     /// Returns the records of open transactions, in log order for each key.

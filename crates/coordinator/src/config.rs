@@ -1,5 +1,52 @@
 //! Limits and timeouts for consumer groups.
 
+use serde::{Deserialize, Serialize};
+
+/// A server-side assignor of consumer groups.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Assignor {
+    /// Balances the number of partitions and moves as few as possible.
+    #[default]
+    Uniform,
+    /// Gives each member the same range of every topic.
+    Range,
+}
+
+impl Assignor {
+    pub(crate) const ALL: [Assignor; 2] = [Assignor::Uniform, Assignor::Range];
+
+    /// Returns the assignor's name in `group.consumer.assignors`.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Assignor::Uniform => "uniform",
+            Assignor::Range => "range",
+        }
+    }
+
+    /// Returns the assignors in a comma-separated list, skipping unknown names.
+    pub fn parse_list(list: &str) -> impl Iterator<Item = Assignor> {
+        list.split(',').filter_map(|name| {
+            Assignor::ALL
+                .into_iter()
+                .find(|known| known.as_str() == name.trim())
+        })
+    }
+}
+
+/// The settings of consumer groups that no group config overrides.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ConsumerRules {
+    /// The first of `group.consumer.assignors`.
+    pub assignor: Assignor,
+    /// `group.consumer.max.size`.
+    pub size_max: usize,
+    /// Whether `group.consumer.migration.policy` lets a classic group with members be converted.
+    pub upgrade: bool,
+    /// Whether it lets a consumer group with members become a classic group.
+    pub downgrade: bool,
+}
+
 /// The broker settings for groups and offsets, with Kafka's defaults.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupRules {
@@ -17,6 +64,8 @@ pub struct GroupRules {
     pub offset_metadata_bytes_max: usize,
     /// `offsets.retention.minutes`, in milliseconds.
     pub offsets_retention_ms: u64,
+    /// The settings of consumer groups (KIP-848).
+    pub consumer: ConsumerRules,
 }
 
 impl Default for GroupRules {
@@ -29,6 +78,12 @@ impl Default for GroupRules {
             group_bytes_max: 1_048_588,
             offset_metadata_bytes_max: 4_096,
             offsets_retention_ms: 7 * 24 * 3_600_000,
+            consumer: ConsumerRules {
+                assignor: Assignor::Uniform,
+                size_max: 2_147_483_647,
+                upgrade: true,
+                downgrade: true,
+            },
         }
     }
 }

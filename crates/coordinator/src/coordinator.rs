@@ -7,16 +7,18 @@
 mod admin;
 mod expiry;
 mod in_doubt;
+mod members;
 mod offsets;
 mod pending_ids;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_types::{MonotonicMs, PartitionIndex, ProducerId, TopicId};
+use ottla_types::{MonotonicMs, ProducerId};
 
 use crate::{
-    CommittedState, Effect, GroupError, GroupRules, HeartbeatRequest, JoinRequest, LeaveRequest,
-    Now, OffsetsRecord, PersistToken, Reply, ReplyToken, SyncRequest,
+    CommittedState, Effect, GroupError, GroupRules, GroupState, GroupType, HeartbeatRequest,
+    JoinRequest, LeaveRequest, Now, OffsetsRecord, PersistToken, Reply, ReplyToken, SyncRequest,
+    Topics,
     group::{Group, accepted, check_size},
     outbox::{Outbox, Purpose},
 };
@@ -25,23 +27,6 @@ use self::{in_doubt::InDoubtCommits, pending_ids::PendingIds};
 
 /// Maximum length of a group id that fits in a record key.
 const GROUP_ID_BYTES_MAX: usize = 32_767;
-
-/// The topic metadata that the group coordinator needs.
-pub trait Topics {
-    /// Returns the id of the topic with this name.
-    fn topic_id(&self, name: &str) -> Option<TopicId>;
-    /// Returns whether the topic exists and has this partition.
-    fn has_partition(&self, name: &str, partition: PartitionIndex) -> bool;
-    /// Returns whether the topic with this name and id is known to be deleted. The default treats
-    /// any missing topic as deleted, which is safe only if metadata cannot be lost (S-20).
-    fn is_deleted(&self, name: &str, topic_id: TopicId) -> bool {
-        self.topic_id(name) != Some(topic_id)
-    }
-    /// Returns the partition's previous topic id if its log was imported from a stray directory.
-    fn former_topic_id(&self, _name: &str, _partition: PartitionIndex) -> Option<TopicId> {
-        None
-    }
-}
 
 /// Coordinates the groups of one offsets partition.
 #[derive(Debug)]
@@ -57,6 +42,8 @@ pub struct Coordinator {
     in_doubt: InDoubtCommits,
     outbox: Outbox,
     active: bool,
+    /// The metadata index of the last change of topics or ACLs.
+    metadata_index: u64,
 }
 
 impl Coordinator {
@@ -73,6 +60,7 @@ impl Coordinator {
             in_doubt: InDoubtCommits::default(),
             outbox: Outbox::default(),
             active: false,
+            metadata_index: 0,
         }
     }
 
@@ -127,10 +115,7 @@ impl Coordinator {
         self.forget_groups();
         self.active = true;
         for (group_id, stored) in self.committed.groups() {
-            let group = match &stored.metadata {
-                Some((seen_at, value)) => Group::load(group_id, now, *seen_at, value),
-                None => Group::new(group_id, now),
-            };
+            let group = Group::restore(group_id, now, &self.rules, stored);
             self.groups.insert(group_id.clone(), group);
         }
         for group_id in self.committed.pending.group_ids() {
@@ -229,6 +214,12 @@ impl Coordinator {
                 }
                 self.reschedule_or_remove(&group_id);
             }
+            Purpose::Membership { group_id } => {
+                if let Some(group) = self.groups.get_mut(&group_id) {
+                    group.on_membership_persisted(now, &result, out);
+                }
+                self.schedule(&group_id);
+            }
             Purpose::StaticMember { token, joined } => {
                 out.join(token, result.map(|()| joined));
             }
@@ -258,7 +249,14 @@ impl Coordinator {
 
     /// Handles a JoinGroup request. `unique` is the suffix for the member id if one has to be
     /// generated.
-    pub fn join(&mut self, now: Now, request: &JoinRequest, unique: &str, token: ReplyToken) {
+    pub fn join(
+        &mut self,
+        now: Now,
+        request: &JoinRequest,
+        unique: &str,
+        topics: &dyn Topics,
+        token: ReplyToken,
+    ) {
         if let Err(error) = self.check_join(request) {
             self.outbox.join(token, Err(error));
             return;
@@ -268,6 +266,12 @@ impl Coordinator {
             .groups
             .entry(group_id.clone())
             .or_insert_with(|| Group::new(group_id, now));
+        if group.membership.is_some() && group.state() != GroupState::Dead {
+            if !group.is_vacant() {
+                return self.join_other_type(now, request, unique, topics, token);
+            }
+            group.convert(now, None);
+        }
         let given = group.join(now, &self.rules, request, unique, token, &mut self.outbox);
         self.reschedule_or_remove(group_id);
         if let Some(member_id) = given {
@@ -309,7 +313,17 @@ impl Coordinator {
     }
 
     /// Handles a SyncGroup request. The reply is emitted once the leader's assignment is committed.
-    pub fn sync(&mut self, now: Now, request: &SyncRequest, token: ReplyToken) {
+    pub fn sync(
+        &mut self,
+        now: Now,
+        request: &SyncRequest,
+        topics: &dyn Topics,
+        token: ReplyToken,
+    ) {
+        if let Ok(group) = self.membership(&request.group_id, GroupType::Consumer) {
+            let reply = Reply::Sync(group.classic_sync(request, topics));
+            return self.reply_to_member(now, &request.group_id, &request.member_id, token, reply);
+        }
         let result = check_group_id(&request.group_id);
         match (result, self.groups.get_mut(&request.group_id)) {
             (Err(error), _) => self.outbox.sync(token, Err(error)),
@@ -328,7 +342,11 @@ impl Coordinator {
             .groups
             .get_mut(&request.group_id)
             .ok_or(GroupError::UnknownMemberId)?;
-        group.heartbeat(now, request)
+        let result = group.heartbeat(now, request);
+        if group.membership.is_some() {
+            self.schedule(&request.group_id); // The member's rebalance timeout may have started.
+        }
+        result
     }
 
     /// Handles a LeaveGroup request and returns one result per member.
@@ -363,7 +381,15 @@ impl Coordinator {
         self.schedule(group_id);
     }
 
+    /// Writes the group's changed members and updates its timer.
     fn schedule(&mut self, group_id: &str) {
+        if let Some(group) = self.groups.get_mut(group_id) {
+            let stored = self.committed.group(group_id);
+            group.flush(
+                stored.is_some_and(|stored| stored.metadata.is_some()),
+                &mut self.outbox,
+            );
+        }
         let wanted = self.groups.get(group_id).and_then(Group::next_deadline);
         let scheduled = self.scheduled.get(group_id).copied();
         match (wanted, scheduled) {
@@ -412,6 +438,7 @@ fn fail_waiter(purpose: Purpose, error: &GroupError, out: &mut Outbox) {
         // These writes have no waiting request, or the group's members hold the reply tokens.
         Purpose::Generation { .. }
         | Purpose::Assignment { .. }
+        | Purpose::Membership { .. }
         | Purpose::DeleteGroup { token: None, .. }
         | Purpose::EmptyGeneration
         | Purpose::Housekeeping => {}

@@ -48,8 +48,26 @@ pub enum GroupError {
         /// The member id that the coordinator assigned.
         member_id: String,
     },
-    /// The group does not exist.
-    #[error("no such group")]
+    /// A heartbeat has an epoch other than the member's. The member must drop its units and rejoin.
+    #[error("the member epoch is fenced")]
+    FencedMemberEpoch,
+    /// An offset request has an epoch other than the member's. The member retries with its new epoch.
+    #[error("the member epoch is stale")]
+    StaleMemberEpoch,
+    /// The member that has this `group.instance.id` has not left.
+    #[error("the group instance id is still in use")]
+    UnreleasedInstanceId,
+    /// The request's version has no field for a member epoch.
+    #[error("the request version is too old for this group")]
+    UnsupportedVersion,
+    /// The caller must resolve this regular expression again and repeat the heartbeat with it.
+    #[error("the subscribed pattern must be resolved again")]
+    StalePattern(String),
+    /// The request is malformed or exceeds a limit.
+    #[error("{0}")]
+    InvalidRequest(&'static str),
+    /// The group does not exist, or has a type that the request does not apply to.
+    #[error("no such group, or it uses another protocol")]
     GroupIdNotFound,
     /// The operation requires a group without members.
     #[error("the group is not empty")]

@@ -1,4 +1,5 @@
 //! The state machine of one classic consumer group: members, generation and assignment.
+//! Under the id of a consumer, share or streams group it stays `Empty` and holds the [`Membership`].
 //!
 //! # Invariants
 //! * A generation is committed before any JoinGroup response carries it, and an assignment before
@@ -12,10 +13,12 @@ mod describe;
 mod join;
 mod leave;
 mod member;
+mod migration;
 mod rebalance;
 mod session;
 mod size_limit;
 mod sync;
+mod writes;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,11 +26,13 @@ use bytes::Bytes;
 
 use ottla_types::{MonotonicMs, PartitionIndex, WallClockMs};
 
-use crate::{GenerationId, GroupError, GroupMetadataValue, Now, OffsetsRecord, outbox::Outbox};
+use crate::{
+    GenerationId, GroupError, GroupMetadataValue, Membership, MembershipKey, Now, outbox::Outbox,
+};
 
 pub(crate) use self::{commit::accepted, size_limit::check_size};
 
-use self::{member::Member, rebalance::JoinTimer};
+use self::{member::Member, rebalance::JoinTimer, writes::Writes};
 
 /// The state of a classic consumer group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,6 +95,9 @@ pub(crate) struct Group {
     /// The number of in-flight offset commit records for each partition.
     pending_offsets: BTreeMap<(String, PartitionIndex), usize>,
     next_join_order: u64,
+    /// The members, unless the group is a classic one.
+    pub(crate) membership: Option<Box<Membership>>,
+    writes: Writes,
 }
 
 impl Group {
@@ -115,6 +123,8 @@ impl Group {
             assigning: None,
             pending_offsets: BTreeMap::new(),
             next_join_order: 0,
+            membership: None,
+            writes: Writes::default(),
         }
     }
 
@@ -164,26 +174,33 @@ impl Group {
     }
 
     /// Marks the group `Dead` while its tombstones are being written.
-    pub(crate) fn kill(&mut self, now: Now) {
+    pub(crate) fn kill(&mut self, now: Now, out: &mut Outbox) {
+        self.writes
+            .abandon(&GroupError::CoordinatorNotAvailable, out);
         self.set_state(now, GroupState::Dead);
         self.pending_members.clear();
     }
 
     /// Returns the group to `Empty` after writing its tombstones failed.
     pub(crate) fn revive(&mut self, now: Now) {
+        self.writes
+            .add(self.membership.as_ref().map(|_| MembershipKey::Header));
         self.set_state(now, GroupState::Empty);
     }
 
-    /// Returns whether the group has no members, pending member ids or in-flight offset commits.
+    /// Returns whether the group has no members, pending member ids or in-flight writes. A share
+    /// group is never idle: it lasts until it is deleted.
     pub(crate) fn is_idle(&self) -> bool {
         self.state == GroupState::Empty
+            && self.is_vacant()
+            && self.unwritten_keys().next().is_none()
             && self.pending_members.is_empty()
             && self.pending_offsets.is_empty()
     }
 
     /// Returns whether the group ever formed a generation, committed or not.
     pub(crate) fn had_generation(&self) -> bool {
-        self.generation != GenerationId::default()
+        self.generation != GenerationId::default() || self.membership.is_some()
     }
 
     fn insert_member(&mut self, mut member: Member) {
@@ -259,7 +276,7 @@ impl Group {
 
     /// Builds the group metadata record. Without `assignments` the record only reserves the
     /// generation id.
-    fn record(&self, assignments: Option<&BTreeMap<String, Bytes>>) -> OffsetsRecord {
+    fn metadata(&self, assignments: Option<&BTreeMap<String, Bytes>>) -> GroupMetadataValue {
         let none = Bytes::new();
         let assigned = |member: &Member| {
             assignments
@@ -272,22 +289,26 @@ impl Group {
             .values()
             .map(|member| member.stored(self.protocol.as_deref(), assigned(member)))
             .collect();
-        let value = GroupMetadataValue {
+        GroupMetadataValue {
             protocol_type: self.protocol_type.clone().unwrap_or_default(),
             generation: self.generation,
             protocol: self.protocol.clone(),
             leader: self.leader.clone().filter(|_| assignments.is_some()),
             current_state_timestamp: Some(self.state_timestamp),
             members,
-        };
-        OffsetsRecord::Group {
-            group_id: self.id.clone(),
-            value: Some(value),
         }
+    }
+
+    fn assignments(&self) -> BTreeMap<String, Bytes> {
+        self.members
+            .iter()
+            .map(|(id, member)| (id.clone(), member.assignment.clone()))
+            .collect()
     }
 
     /// Fails all parked requests because this broker no longer coordinates the group.
     pub(crate) fn abandon(&mut self, error: &GroupError, out: &mut Outbox) {
+        self.writes.abandon(error, out);
         for member in self.members.values_mut() {
             member.fail(error, out);
         }

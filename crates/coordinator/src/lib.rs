@@ -10,8 +10,9 @@
 //! * Offsets are fetched from committed state only, so uncommitted state can be discarded (G-6).
 //!
 //! Start at [`Coordinator`], which serves one offsets partition, then read `group.rs`, the state
-//! machine of one group.
+//! machine of a classic group, and `membership.rs`, that of consumer, share and streams groups.
 
+mod assignor;
 mod committed;
 mod config;
 mod coordinator;
@@ -19,25 +20,33 @@ mod effect;
 mod error;
 mod generation;
 mod group;
+mod membership;
 mod outbox;
 mod pending;
 mod placement;
 mod record;
 mod request;
 mod subscription;
+mod topics;
 pub mod transaction;
 
 pub use committed::{CommittedGroup, CommittedOffset, CommittedState};
-pub use config::GroupRules;
-pub use coordinator::{Coordinator, Topics, check_group_id};
+pub use config::{Assignor, ConsumerRules, GroupRules};
+pub use coordinator::{Coordinator, check_group_id};
 pub use effect::{CoordinatorError, Effect, Now, PersistToken, ReplyToken};
 pub use error::GroupError;
 pub use generation::GenerationId;
 pub use group::GroupState;
+pub use membership::{
+    Assigned, ClassicProfile, GroupType, Header, JOIN_EPOCH, LEAVE_EPOCH, Member, MemberHeartbeat,
+    MemberSettings, Membership, Pattern, Profile, Role, STATIC_LEAVE_EPOCH, Subscription,
+    TopicHeartbeat, Unit, Units,
+};
 pub use outbox::{DeletedOffset, Reply};
 pub use placement::partition_for_group;
 pub use record::{
-    DecodeError, EncodeError, GroupMetadataValue, MemberMetadata, OffsetCommitValue, OffsetsRecord,
+    DecodeError, EncodeError, GroupMetadataValue, MemberMetadata, MembershipKey, OffsetCommitValue,
+    OffsetsRecord,
 };
 pub use request::{
     CommitKind, CommitPartition, CommitRequest, CommitTopic, CommittedTopic, DescribedMember,
@@ -46,6 +55,7 @@ pub use request::{
     SyncRequest, Synced,
 };
 pub use subscription::subscribed_topics;
+pub use topics::Topics;
 
 #[cfg(test)]
 mod scenarios;

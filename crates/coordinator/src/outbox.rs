@@ -1,7 +1,7 @@
 //! Collects the group coordinator's effects and tracks its in-flight writes.
 
 use crate::{
-    Effect, GenerationId, GroupError, PersistToken, ReplyToken,
+    Assigned, Effect, GenerationId, GroupError, PersistToken, ReplyToken,
     record::OffsetsRecord,
     request::{CommittedTopic, Joined, Synced},
 };
@@ -16,12 +16,28 @@ pub enum Reply {
     Join(Result<Joined, GroupError>),
     /// The response to SyncGroup.
     Sync(Result<Synced, GroupError>),
+    /// The response to ConsumerGroupHeartbeat or ShareGroupHeartbeat.
+    Assigned(Result<Assigned, GroupError>),
     /// The response to OffsetCommit.
     Commit(Result<Vec<CommittedTopic>, GroupError>),
     /// The response for one group of DeleteGroups.
     DeleteGroup(Result<(), GroupError>),
     /// The response to OffsetDelete.
     DeleteOffsets(Result<Vec<DeletedOffset>, GroupError>),
+}
+
+impl Reply {
+    /// Returns the error response to the same request.
+    pub(crate) fn failed(&self, error: GroupError) -> Reply {
+        match self {
+            Reply::Join(_) => Reply::Join(Err(error)),
+            Reply::Sync(_) => Reply::Sync(Err(error)),
+            Reply::Assigned(_) => Reply::Assigned(Err(error)),
+            Reply::Commit(_) => Reply::Commit(Err(error)),
+            Reply::DeleteGroup(_) => Reply::DeleteGroup(Err(error)),
+            Reply::DeleteOffsets(_) => Reply::DeleteOffsets(Err(error)),
+        }
+    }
 }
 
 /// The reason for an in-flight write, which determines what happens when it completes.
@@ -41,6 +57,8 @@ pub(crate) enum Purpose {
     StaticMember { token: ReplyToken, joined: Joined },
     /// A generation without members. No request waits for this write.
     EmptyGeneration,
+    /// The changed members of a consumer, share or streams group, which holds the responses.
+    Membership { group_id: String },
     /// An offset commit.
     Commit {
         group_id: String,

@@ -122,6 +122,6 @@ fn key(record: &OffsetsRecord) -> Option<Key> {
             partition,
             ..
         } => Some((group_id.clone(), topic.clone(), *partition)),
-        OffsetsRecord::Group { .. } => None,
+        OffsetsRecord::Group { .. } | OffsetsRecord::Membership { .. } => None,
     }
 }

@@ -1,4 +1,4 @@
-//! The records of `__consumer_offsets`, in Kafka's binary format.
+//! The records of `__consumer_offsets`. Offsets and classic groups have Kafka's binary format.
 //!
 //! A key starts with its record type and a value with its schema version; a null value is a
 //! tombstone. All versions can be decoded. Encoding uses the version that Kafka writes.
@@ -21,6 +21,10 @@ use self::wire::{Reader, put_string};
 const OFFSET_COMMIT_LEGACY: i16 = 0;
 const OFFSET_COMMIT: i16 = 1;
 const GROUP_METADATA: i16 = 2;
+// Ottla's own record types are far above Kafka's, whose readers skip unknown types.
+const MEMBERSHIP_HEADER: i16 = 1_000;
+const MEMBER_PROFILE: i16 = 1_001;
+const MEMBER_ASSIGNMENT: i16 = 1_002;
 
 /// An error in decoding a record of an internal topic.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -54,6 +58,26 @@ pub struct EncodeError {
     pub bytes: usize,
 }
 
+/// Identifies a record within a consumer, share or streams group. A write has them in this order.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum MembershipKey {
+    /// The subscription and timeouts of the member with this id.
+    Profile(String),
+    /// The epoch and current assignment of the member with this id.
+    Assignment(String),
+    /// The group's type and epochs.
+    Header,
+}
+
+impl MembershipKey {
+    pub(crate) fn of_member(member_id: &str) -> [MembershipKey; 2] {
+        [
+            MembershipKey::Profile(member_id.to_owned()),
+            MembershipKey::Assignment(member_id.to_owned()),
+        ]
+    }
+}
+
 /// A decoded record of `__consumer_offsets`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OffsetsRecord {
@@ -67,6 +91,15 @@ pub enum OffsetsRecord {
         partition: PartitionIndex,
         /// The committed offset; `None` for a tombstone.
         value: Option<OffsetCommitValue>,
+    },
+    /// A part of a consumer, share or streams group, or its tombstone.
+    Membership {
+        /// The group id.
+        group_id: String,
+        /// Which part of the group the value describes.
+        key: MembershipKey,
+        /// The value, which only an active coordinator decodes; `None` for a tombstone.
+        value: Option<Bytes>,
     },
     /// A classic group's metadata, or its tombstone.
     Group {
@@ -94,6 +127,21 @@ impl OffsetsRecord {
                 key.put_i32(partition.get());
                 value.as_ref().map(OffsetCommitValue::encode).transpose()?
             }
+            OffsetsRecord::Membership {
+                group_id,
+                key: part,
+                value,
+            } => {
+                let (record_type, member_id) = match part {
+                    MembershipKey::Header => (MEMBERSHIP_HEADER, None),
+                    MembershipKey::Profile(id) => (MEMBER_PROFILE, Some(id)),
+                    MembershipKey::Assignment(id) => (MEMBER_ASSIGNMENT, Some(id)),
+                };
+                key.put_i16(record_type);
+                put_string(&mut key, group_id)?;
+                member_id.map_or(Ok(()), |id| put_string(&mut key, id))?;
+                return Ok((key.into(), value.clone()));
+            }
             OffsetsRecord::Group { group_id, value } => {
                 key.put_i16(GROUP_METADATA);
                 put_string(&mut key, group_id)?;
@@ -103,8 +151,7 @@ impl OffsetsRecord {
         Ok((key.into(), value.map(Bytes::from)))
     }
 
-    /// Decodes a record. Returns `None` for an unknown key type, such as those of newer group
-    /// protocols.
+    /// Decodes a record. Returns `None` for an unknown key type.
     pub fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<OffsetsRecord>, DecodeError> {
         let mut reader = Reader::new(key);
         let record = match reader.i16()? {
@@ -118,6 +165,15 @@ impl OffsetsRecord {
             GROUP_METADATA => OffsetsRecord::Group {
                 group_id: reader.string()?,
                 value: value.map(GroupMetadataValue::decode).transpose()?,
+            },
+            record_type @ MEMBERSHIP_HEADER..=MEMBER_ASSIGNMENT => OffsetsRecord::Membership {
+                group_id: reader.string()?,
+                key: match record_type {
+                    MEMBERSHIP_HEADER => MembershipKey::Header,
+                    MEMBER_PROFILE => MembershipKey::Profile(reader.string()?),
+                    _ => MembershipKey::Assignment(reader.string()?),
+                },
+                value: value.map(Bytes::copy_from_slice),
             },
             _ => return Ok(None),
         };

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use ottla_types::{LeaderEpoch, PartitionIndex};
 
-use crate::{CommittedOffset, GenerationId, GroupError, GroupState};
+use crate::{CommittedOffset, GenerationId, GroupError, GroupState, GroupType};
 
 /// An assignment protocol that a member supports, with the member's metadata for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -179,6 +179,8 @@ pub struct CommitRequest {
     pub member_id: Option<String>,
     /// The `group.instance.id` of a static member.
     pub group_instance_id: Option<String>,
+    /// Whether `generation` may be a member epoch, as from OffsetCommit v9 (KIP-848).
+    pub member_epoch_supported: bool,
     /// A retention period for these offsets, which OffsetCommit supports before version 5.
     pub retention_ms: Option<i64>,
     /// The offsets to commit, by topic.
@@ -235,8 +237,12 @@ pub struct GroupListing {
     pub group_id: String,
     /// The protocol type; empty for a group that only stores offsets.
     pub protocol_type: String,
-    /// The group's current state.
-    pub state: GroupState,
+    /// The name of the group's state; the names depend on the type.
+    pub state: String,
+    /// The group's protocol.
+    pub group_type: GroupType,
+    /// The number of members.
+    pub members: usize,
 }
 
 /// One member in a DescribeGroups response.

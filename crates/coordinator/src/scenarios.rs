@@ -1,9 +1,12 @@
 //! Scenario tests and property tests of the group state machine.
 
 mod admin;
+mod assignors;
+mod consumers;
 mod in_doubt;
 mod membership;
 mod offsets;
+mod ownership;
 mod pending_ids;
 mod properties;
 mod size_limit;

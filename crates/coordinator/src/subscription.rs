@@ -1,30 +1,104 @@
-//! Parses the subscribed topics from a consumer's protocol metadata.
+//! The consumer protocol that classic members embed in JoinGroup and SyncGroup.
 //!
-//! The coordinator needs them only to decide which offsets may expire or be deleted. Clients write
-//! this metadata, so a parse failure means "unknown" and is not an error.
+//! Clients write these bytes, so a parse failure means "unknown" and is not an error.
 
 use std::collections::BTreeSet;
+
+use bytes::{BufMut, Bytes};
+
+use crate::{
+    DecodeError,
+    record::wire::{Reader, put_string},
+};
+
+/// The protocol type of consumers.
+pub(crate) const CONSUMER: &str = "consumer";
+
+/// Partition indexes by topic name.
+pub(crate) type Partitions = Vec<(String, Vec<i32>)>;
+
+/// A classic consumer's subscription, versions 0 to 3.
+#[derive(Default)]
+pub(crate) struct ClassicSubscription {
+    pub(crate) topics: BTreeSet<String>,
+    /// The partitions that a cooperative member keeps during the rebalance (KIP-429).
+    pub(crate) owned: Partitions,
+    pub(crate) rack_id: Option<String>,
+}
+
+impl ClassicSubscription {
+    pub(crate) fn decode(metadata: &[u8]) -> Option<ClassicSubscription> {
+        let mut reader = Reader::new(metadata);
+        let version = version(&mut reader)?;
+        let topics = array(&mut reader, Reader::string).ok()?;
+        let mut subscription = ClassicSubscription {
+            topics,
+            ..ClassicSubscription::default()
+        };
+        if version >= 1 {
+            let _user_data: Vec<i8> = array(&mut reader, Reader::i8).ok()?;
+            subscription.owned = partitions(&mut reader)?;
+        }
+        if version >= 3 {
+            let _generation = reader.i32().ok()?;
+            subscription.rack_id = reader
+                .nullable_string()
+                .ok()?
+                .filter(|rack| !rack.is_empty());
+        }
+        Some(subscription)
+    }
+}
 
 /// Returns the topics of a consumer protocol subscription (an i16 version, then an array of topic
 /// names), or `None` if it cannot be parsed.
 #[must_use]
 pub fn subscribed_topics(metadata: &[u8]) -> Option<BTreeSet<String>> {
-    let (version, rest) = metadata.split_first_chunk::<2>()?;
-    if i16::from_be_bytes(*version) < 0 {
-        return None;
+    let mut reader = Reader::new(metadata);
+    version(&mut reader)?;
+    array(&mut reader, Reader::string).ok()
+}
+
+/// Decodes an assignment. Returns `None` if it has user data, which only its assignor understands.
+pub(crate) fn decode_assignment(assignment: &[u8]) -> Option<Partitions> {
+    if assignment.is_empty() {
+        return Some(Partitions::new());
     }
-    let (count, mut rest) = rest.split_first_chunk::<4>()?;
-    // A null array means no topics, as in Kafka's own parser of old versions.
-    let count = i32::from_be_bytes(*count).max(0);
-    let mut topics = BTreeSet::new();
-    for _ in 0..count {
-        let (length, tail) = rest.split_first_chunk::<2>()?;
-        let length = usize::try_from(i16::from_be_bytes(*length)).ok()?;
-        let (name, tail) = tail.split_at_checked(length)?;
-        topics.insert(std::str::from_utf8(name).ok()?.to_owned());
-        rest = tail;
+    let mut reader = Reader::new(assignment);
+    version(&mut reader)?;
+    partitions(&mut reader).filter(|_| reader.i32().is_ok_and(|user_bytes| user_bytes <= 0))
+}
+
+/// Encodes an assignment as version 0; later versions have the same fields.
+pub(crate) fn encode_assignment(partitions: &Partitions) -> Option<Bytes> {
+    let mut out = vec![0, 0];
+    out.put_i32(partitions.len().try_into().ok()?);
+    for (topic, indexes) in partitions {
+        put_string(&mut out, topic).ok()?;
+        out.put_i32(indexes.len().try_into().ok()?);
+        indexes.iter().for_each(|index| out.put_i32(*index));
     }
-    Some(topics)
+    out.put_i32(-1); // No user data.
+    Some(out.into())
+}
+
+fn version(reader: &mut Reader<'_>) -> Option<i16> {
+    reader.i16().ok().filter(|version| *version >= 0)
+}
+
+fn partitions(reader: &mut Reader<'_>) -> Option<Partitions> {
+    array(reader, |reader| {
+        Ok((reader.string()?, array(reader, Reader::i32)?))
+    })
+    .ok()
+}
+
+/// Reads an array. A null array is empty, as in Kafka's own parser of old versions.
+fn array<'a, T, C: FromIterator<T>>(
+    reader: &mut Reader<'a>,
+    item: impl Fn(&mut Reader<'a>) -> Result<T, DecodeError>,
+) -> Result<C, DecodeError> {
+    (0..reader.i32()?).map(|_| item(reader)).collect()
 }
 
 #[cfg(test)]

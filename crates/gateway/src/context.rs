@@ -47,6 +47,8 @@ pub(crate) struct Shared {
     pub(crate) tasks: TaskTracker,
     /// Limits the number of Produce requests that are decompressed concurrently.
     pub(crate) decompressions: Arc<Semaphore>,
+    /// Limits the number of regular expressions that are evaluated concurrently.
+    pub(crate) patterns: Arc<Semaphore>,
     /// The request memory budget of all connections, or `None` if unlimited.
     pub(crate) budget: Option<MemoryBudget>,
 }

@@ -110,6 +110,7 @@ impl Gateway {
             metadata_waits: Semaphore::new(METADATA_WAITS_MAX),
             rejections: RejectionLog::default(),
             tasks: TaskTracker::new(),
+            patterns: Arc::new(Semaphore::new(crate::pattern::CONCURRENT_MAX)),
             decompressions: Arc::new(Semaphore::new(decompressions_max())),
             budget,
         });

@@ -36,6 +36,7 @@ mod api_versions;
 mod change_summary;
 mod config_changes;
 mod configs;
+mod consumer_group_heartbeat;
 mod controller_call;
 mod create_acls;
 mod create_partitions;
@@ -51,6 +52,7 @@ mod describe_cluster;
 mod describe_configs;
 mod describe_groups;
 mod describe_log_dirs;
+mod describe_members;
 mod describe_producers;
 mod describe_quorum;
 mod describe_topic_partitions;
@@ -71,6 +73,7 @@ mod list_offsets;
 mod list_partition_reassignments;
 mod list_transactions;
 mod logger_changes;
+mod membership;
 mod metadata;
 mod mutation_quota;
 mod offset_commit;
@@ -81,6 +84,7 @@ mod produce;
 mod route;
 mod sasl_authenticate;
 mod sasl_handshake;
+mod share_group_heartbeat;
 mod strays;
 mod sync_group;
 mod txn_offset_commit;
@@ -90,6 +94,7 @@ mod write_txn_markers;
 
 pub(crate) use produce::METADATA_WAITS_MAX;
 
+use describe_members::{consumer_group_describe, share_group_describe};
 use route::{Route, routes};
 
 /// The served APIs, sorted by key. Any other API or version closes the connection.
@@ -148,8 +153,13 @@ pub(crate) static ROUTES: &[Route] = routes! {
     UnregisterBroker 0..=0 => unregister_broker [Alter Cluster];
     DescribeTransactions 0..=0 => describe_transactions [each Describe TransactionalId | Topic];
     ListTransactions 0..=2 => list_transactions [each Describe TransactionalId];
+    ConsumerGroupHeartbeat 0..=1 => consumer_group_heartbeat
+        [Read Group(group_id), each Describe Topic];
+    ConsumerGroupDescribe 0..=1 => consumer_group_describe [each Describe Group | Topic];
     ListConfigResources 0..=1 => list_config_resources [DescribeConfigs Cluster];
     DescribeTopicPartitions 0..=0 => describe_topic_partitions [each Describe Topic];
+    ShareGroupHeartbeat 1..=1 => share_group_heartbeat [Read Group(group_id), each Describe Topic];
+    ShareGroupDescribe 1..=1 => share_group_describe [each Describe Group | Topic];
 };
 
 fn route(api: Api) -> Option<&'static Route> {

@@ -32,6 +32,7 @@ mod login;
 mod lookup;
 mod metrics;
 mod outbox;
+mod pattern;
 mod peer;
 mod quotas;
 mod rejection_log;

@@ -34,11 +34,9 @@ pub(crate) async fn read_committed(
                 continue;
             }
             let mut group = GroupLag {
-                kind: "classic".to_owned(),
-                state: listing.state.as_str().to_owned(),
-                members: coordinator
-                    .describe(&listing.group_id)
-                    .map_or(0, |group| group.members.len()),
+                kind: listing.group_type.as_str().to_owned(),
+                state: listing.state,
+                members: listing.members,
                 ..GroupLag::default()
             };
             let committed = coordinator.committed().group(&listing.group_id);

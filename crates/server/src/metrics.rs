@@ -11,6 +11,7 @@ mod controller;
 mod encode;
 mod exporter;
 mod gateway;
+mod group_types;
 mod named;
 mod pages;
 mod process;
@@ -70,6 +71,7 @@ impl Collector for NodeMetrics {
         }
         if let Some(stats) = &self.groups {
             broker::groups(encoder, stats)?;
+            group_types::encode(encoder, stats)?;
         }
         if let Some(stats) = &self.transactions {
             broker::transactions(encoder, stats)?;

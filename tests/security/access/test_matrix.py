@@ -99,6 +99,7 @@ ROWS = [
     Row("IncrementalAlterConfigs", {T: Op.ALTER_CONFIGS}, _configs(2, TOPIC)),
     Row("IncrementalAlterConfigs", {C: Op.ALTER_CONFIGS}, _configs(4, "")),
     Row("IncrementalAlterConfigs", {C: Op.ALTER_CONFIGS}, _configs(8, "1")),
+    Row("IncrementalAlterConfigs", {G: Op.ALTER_CONFIGS}, _configs(32, GROUP)),
     Row("AlterPartitionReassignments", {C: Op.ALTER}, dict(Topics=_PARTITIONS, **_TIMEOUT)),
     Row("ListPartitionReassignments", {C: Op.DESCRIBE}, dict(Topics=None, **_TIMEOUT)),
     Row("OffsetDelete", {G: Op.DELETE, T: Op.READ}, dict(GroupId=GROUP, Topics=_PARTITIONS)),
@@ -112,6 +113,12 @@ ROWS = [
     Row("UnregisterBroker", {C: Op.ALTER}, dict(BrokerId=99)),
     Row("DescribeTransactions", {X: Op.DESCRIBE}, dict(TransactionalIds=[TXN])),
     Row("ListTransactions", {X: Op.DESCRIBE}, dict(DurationFilter=-1, TransactionalIdPattern=None), listing=True),
+    *(
+        Row(api, {G: Op.READ, T: Op.DESCRIBE}, dict(GroupId=GROUP, MemberId="m", SubscribedTopicNames=[TOPIC]))
+        for api in ("ConsumerGroupHeartbeat", "ShareGroupHeartbeat")
+    ),
+    Row("ConsumerGroupDescribe", {G: Op.DESCRIBE}, dict(GroupIds=[GROUP])),
+    Row("ShareGroupDescribe", {G: Op.DESCRIBE}, dict(GroupIds=[GROUP])),
     Row("ListConfigResources", {C: Op.DESCRIBE_CONFIGS}, {}),
     Row("DescribeTopicPartitions", {T: Op.DESCRIBE}, dict(Topics=_NAMED, ResponsePartitionLimit=100)),
     Row("DescribeTopicPartitions", {T: Op.DESCRIBE}, dict(ResponsePartitionLimit=100), listing=True),

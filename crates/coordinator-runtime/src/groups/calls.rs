@@ -1,9 +1,10 @@
 //! The calls of the group coordinator, one [`Call`] implementation per operation.
 
 use ottla_coordinator::{
-    CommitKind, CommitRequest, CommittedTopic, Coordinator, DeletedOffset, FetchOffsetsRequest,
-    FetchedTopic, GroupDescription, GroupError, HeartbeatRequest, JoinRequest, Joined,
-    LeaveRequest, Reply, ReplyToken, SyncRequest, Synced, check_group_id,
+    Assigned, CommitKind, CommitRequest, CommittedTopic, Coordinator, DeletedOffset,
+    FetchOffsetsRequest, FetchedTopic, GroupDescription, GroupError, GroupType, HeartbeatRequest,
+    JoinRequest, Joined, LeaveRequest, Membership, Reply, ReplyToken, SyncRequest, Synced,
+    TopicHeartbeat, check_group_id,
 };
 use ottla_types::PartitionIndex;
 
@@ -48,7 +49,13 @@ impl Call<Coordinator> for JoinGroup {
     }
 
     fn serve(self, groups: &mut Coordinator, cx: Context<'_>, token: ReplyToken) -> Outcome<Self> {
-        groups.join(cx.now, &self.request, &self.id_suffix, token);
+        groups.join(
+            cx.now,
+            &self.request,
+            &self.id_suffix,
+            &ImageTopics(cx.image),
+            token,
+        );
         deferred!(Reply::Join)
     }
 }
@@ -66,7 +73,7 @@ impl Call<Coordinator> for SyncRequest {
     }
 
     fn serve(self, groups: &mut Coordinator, cx: Context<'_>, token: ReplyToken) -> Outcome<Self> {
-        groups.sync(cx.now, &self, token);
+        groups.sync(cx.now, &self, &ImageTopics(cx.image), token);
         deferred!(Reply::Sync)
     }
 }
@@ -173,11 +180,50 @@ impl Call<Coordinator> for FetchOffsetsRequest {
     }
 
     fn serve(self, groups: &mut Coordinator, cx: Context<'_>, _: ReplyToken) -> Outcome<Self> {
-        Served::Done(Ok(groups.fetch_offsets(&self, &ImageTopics(cx.image))))
+        Served::Done(
+            groups
+                .check_fetch(&self)
+                .map(|()| groups.fetch_offsets(&self, &ImageTopics(cx.image))),
+        )
     }
 }
 
-/// Describes the group with this id, or fails with `GroupIdNotFound`.
+impl Call<Coordinator> for TopicHeartbeat {
+    type Response = Assigned;
+    const CONFIRM_LEADERSHIP: bool = true;
+
+    fn key(&self) -> &str {
+        &self.member.group_id
+    }
+
+    fn serve(self, groups: &mut Coordinator, cx: Context<'_>, token: ReplyToken) -> Outcome<Self> {
+        groups.topic_heartbeat(cx.now, &self, &ImageTopics(cx.image), token);
+        deferred!(Reply::Assigned)
+    }
+}
+
+/// Returns a copy of a consumer, share or streams group, or fails with `GroupIdNotFound`.
+pub struct DescribeMembership {
+    /// The group id.
+    pub group_id: String,
+    /// The type that the group must have.
+    pub group_type: GroupType,
+}
+
+impl Call<Coordinator> for DescribeMembership {
+    type Response = Membership;
+    const CONFIRM_LEADERSHIP: bool = false;
+
+    fn key(&self) -> &str {
+        &self.group_id
+    }
+
+    fn serve(self, groups: &mut Coordinator, _: Context<'_>, _: ReplyToken) -> Outcome<Self> {
+        Served::Done(groups.membership(&self.group_id, self.group_type).cloned())
+    }
+}
+
+/// Describes the classic group with this id, or fails with `GroupIdNotFound`.
 pub struct DescribeGroup(pub String);
 
 impl Call<Coordinator> for DescribeGroup {

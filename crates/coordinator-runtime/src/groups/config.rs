@@ -1,6 +1,6 @@
 //! Settings of the group coordinator and its internal topic.
 
-use ottla_coordinator::GroupRules;
+use ottla_coordinator::{ConsumerRules, GroupRules};
 
 use crate::config::{RuntimeConfig, TopicSpec};
 
@@ -18,6 +18,8 @@ pub struct GroupsConfig {
     pub initial_rebalance_delay_ms: u64,
     /// `group.max.size`.
     pub group_size_max: usize,
+    /// The settings of consumer groups (KIP-848).
+    pub consumer: ConsumerRules,
     /// `offset.metadata.max.bytes`.
     pub offset_metadata_bytes_max: usize,
     /// `offsets.retention.minutes`, in milliseconds.
@@ -50,6 +52,7 @@ impl Default for GroupsConfig {
             session_timeout_max_ms: rules.session_timeout_max_ms,
             initial_rebalance_delay_ms: rules.initial_rebalance_delay_ms,
             group_size_max: rules.group_size_max,
+            consumer: rules.consumer,
             offset_metadata_bytes_max: rules.offset_metadata_bytes_max,
             offsets_retention_ms: rules.offsets_retention_ms,
             offsets_retention_check_interval_ms: 600_000,
@@ -90,6 +93,7 @@ impl GroupsConfig {
             session_timeout_max_ms: self.session_timeout_max_ms,
             initial_rebalance_delay_ms: self.initial_rebalance_delay_ms,
             group_size_max: self.group_size_max,
+            consumer: self.consumer,
             group_bytes_max: self.offsets_batch_bytes_max,
             offset_metadata_bytes_max: self.offset_metadata_bytes_max,
             offsets_retention_ms: self.offsets_retention_ms,

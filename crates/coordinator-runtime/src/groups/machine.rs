@@ -1,11 +1,11 @@
 //! Adapts the pure group state machine to the runtime's [`StateMachine`] trait.
 
-use std::{convert::Infallible, fmt::Display};
+use std::{collections::BTreeMap, convert::Infallible, fmt::Display};
 
 use bytes::Bytes;
 
 use ottla_coordinator::{
-    Coordinator, CoordinatorError, Effect, GroupError, GroupState, Now, OffsetsRecord,
+    Coordinator, CoordinatorError, Effect, GroupError, GroupState, GroupType, Now, OffsetsRecord,
     PersistToken, Reply,
 };
 use ottla_metadata::Image;
@@ -19,9 +19,9 @@ use crate::{
 use super::{config::GroupsConfig, topics::ImageTopics};
 
 /// Counts of the groups and offsets that this broker coordinates.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupMetrics {
-    /// Number of groups in any state.
+    /// Number of classic groups in any state.
     pub groups: usize,
     /// Number of groups in state `PreparingRebalance`.
     pub preparing_rebalance: usize,
@@ -35,6 +35,8 @@ pub struct GroupMetrics {
     pub empty: usize,
     /// Number of committed offsets.
     pub offsets: usize,
+    /// Number of consumer, share and streams groups, by type and state.
+    pub by_state: BTreeMap<(GroupType, &'static str), usize>,
 }
 
 impl StateMachine for Coordinator {
@@ -55,6 +57,18 @@ impl StateMachine for Coordinator {
 
     fn new(config: &GroupsConfig) -> Coordinator {
         Coordinator::new(config.rules())
+    }
+
+    /// These errors stop a consumer or make it drop its partitions (G-10).
+    fn is_fatal(error: &GroupError) -> bool {
+        matches!(
+            error,
+            GroupError::UnreleasedInstanceId
+                | GroupError::GroupIdNotFound
+                | GroupError::FencedInstanceId
+                | GroupError::FencedMemberEpoch
+                | GroupError::UnknownMemberId
+        )
     }
 
     fn encode(record: &OffsetsRecord) -> Option<(Bytes, Option<Bytes>)> {
@@ -90,7 +104,8 @@ impl StateMachine for Coordinator {
     fn activate(&mut self, cx: Context<'_>, _epoch: LeaderEpoch) {
         Coordinator::activate(self, cx.now);
         // Topics may have been deleted while the partition had no coordinator.
-        self.on_metadata(cx);
+        self.on_topics_changed(&ImageTopics(cx.image));
+        self.reassign(cx.now, cx.image.index, &ImageTopics(cx.image));
     }
 
     fn deactivate(&mut self) {
@@ -127,15 +142,34 @@ impl StateMachine for Coordinator {
     }
 
     fn is_affected(old: &Image, new: &Image) -> bool {
-        old.topics.keys().any(|id| !new.topics.contains_key(id))
+        let [old_sizes, new_sizes] = [old, new].map(|image| {
+            image
+                .topics
+                .iter()
+                .map(|(id, topic)| (id, topic.partitions.len()))
+        });
+        old_sizes.ne(new_sizes) || old.acls != new.acls
     }
 
-    fn on_metadata(&mut self, cx: Context<'_>) {
-        self.on_topics_changed(&ImageTopics(cx.image));
+    fn on_metadata(&mut self, cx: Context<'_>, old: &Image) {
+        if old
+            .topics
+            .keys()
+            .any(|id| !cx.image.topics.contains_key(id))
+        {
+            self.on_topics_changed(&ImageTopics(cx.image));
+        }
+        self.reassign(cx.now, cx.image.index, &ImageTopics(cx.image));
     }
 
     fn add_metrics(&self, _: Now, metrics: &mut GroupMetrics) {
         metrics.offsets += self.committed().offset_count();
+        for group in self.memberships() {
+            *metrics
+                .by_state
+                .entry((group.header().group_type, group.state()))
+                .or_default() += 1;
+        }
         for state in self.states() {
             metrics.groups += 1;
             match state {

@@ -23,9 +23,12 @@ impl Topics for ImageTopics<'_> {
             .former_topic_id
     }
 
-    fn has_partition(&self, name: &str, partition: PartitionIndex) -> bool {
-        self.0
-            .topic(name)
-            .is_some_and(|topic| topic.partitions.contains_key(&partition))
+    fn partition_count(&self, name: &str) -> i32 {
+        let count = self.0.topic(name).map_or(0, |topic| topic.partitions.len());
+        count.try_into().unwrap_or(i32::MAX)
+    }
+
+    fn topic_name(&self, topic_id: TopicId) -> Option<&str> {
+        Some(&self.0.topics.get(&topic_id)?.name)
     }
 }

@@ -17,6 +17,7 @@ pub(super) fn commit_request(topic: &str, partition: i32, offset: i64) -> Commit
         generation: None,
         member_id: None,
         group_instance_id: None,
+        member_epoch_supported: true,
         retention_ms: None,
         topics: vec![CommitTopic {
             name: topic.to_owned(),

@@ -121,7 +121,7 @@ impl StateMachine for TxnCoordinator {
         true
     }
 
-    fn on_metadata(&mut self, cx: Context<'_>) {
+    fn on_metadata(&mut self, cx: Context<'_>, _: &Image) {
         TxnCoordinator::on_metadata(self, cx.now, &cx);
     }
 

@@ -22,16 +22,21 @@ impl Coordinator {
         living.map(Group::listing)
     }
 
-    /// Returns the state of every group, including those being deleted.
+    /// Returns the state of every classic group, including those being deleted.
     pub fn states(&self) -> impl Iterator<Item = GroupState> {
-        self.groups.values().map(Group::state)
+        self.groups
+            .values()
+            .filter(|group| group.membership.is_none())
+            .map(Group::state)
     }
 
-    /// Describes a group and its members, or fails with `GroupIdNotFound`.
+    /// Describes a classic group and its members, or fails with `GroupIdNotFound`.
     pub fn describe(&self, group_id: &str) -> Result<GroupDescription, GroupError> {
         check_group_id(group_id)?;
         match self.groups.get(group_id) {
-            Some(group) if group.state() != GroupState::Dead => Ok(group.describe()),
+            Some(group) if group.state() != GroupState::Dead && group.membership.is_none() => {
+                Ok(group.describe())
+            }
             _ => Err(GroupError::GroupIdNotFound),
         }
     }
@@ -42,7 +47,7 @@ impl Coordinator {
         let result = check_group_id(group_id).and_then(|()| match self.groups.get(group_id) {
             None => Err(GroupError::GroupIdNotFound),
             Some(group) => match group.state() {
-                GroupState::Empty => Ok(()),
+                GroupState::Empty if group.member_count() == 0 => Ok(()),
                 GroupState::Dead => Err(GroupError::GroupIdNotFound),
                 _ => Err(GroupError::NonEmptyGroup),
             },
@@ -62,7 +67,9 @@ impl Coordinator {
             group.pending_offsets().cloned().collect();
         offsets.extend(self.in_doubt.partitions_of(group_id).cloned());
         offsets.extend(self.committed.pending.partitions_of(group_id));
+        let mut keys = BTreeSet::from_iter(group.unwritten_keys().cloned());
         if let Some(stored) = self.committed.group(group_id) {
+            keys.extend(stored.membership.keys().cloned());
             let partitions = stored.offsets.iter().flat_map(|(topic, partitions)| {
                 partitions
                     .keys()
@@ -70,7 +77,7 @@ impl Coordinator {
             });
             offsets.extend(partitions);
         }
-        group.kill(now);
+        group.kill(now, &mut self.outbox);
         let mut records: Vec<OffsetsRecord> = offsets
             .into_iter()
             .map(|(topic, partition)| tombstone(group_id, &topic, partition))
@@ -79,6 +86,11 @@ impl Coordinator {
             group_id: group_id.to_owned(),
             value: None,
         });
+        records.extend(keys.into_iter().map(|key| OffsetsRecord::Membership {
+            group_id: group_id.to_owned(),
+            key,
+            value: None,
+        }));
         let purpose = Purpose::DeleteGroup {
             group_id: group_id.to_owned(),
             token,
@@ -156,7 +168,13 @@ impl Coordinator {
             .ok_or(GroupError::GroupIdNotFound)?;
         match group.state() {
             GroupState::Dead => Err(GroupError::GroupIdNotFound),
-            GroupState::Empty => Ok(Subscribed::To(BTreeSet::new())),
+            GroupState::Empty => Ok(Subscribed::To(match &group.membership {
+                Some(membership) => {
+                    membership.check_has_offsets()?;
+                    membership.subscribed_topics()
+                }
+                None => BTreeSet::new(),
+            })),
             _ if !group.is_consumer_group() => Err(GroupError::NonEmptyGroup),
             _ => Ok(group
                 .subscribed_topics()

@@ -25,6 +25,11 @@ enum ExpiryPolicy {
 
 impl ExpiryPolicy {
     fn for_group(group: &Group) -> ExpiryPolicy {
+        if let Some(membership) = &group.membership
+            && group.member_count() > 0
+        {
+            return ExpiryPolicy::Unsubscribed(membership.subscribed_topics());
+        }
         match group.state() {
             GroupState::Empty if group.is_simple() => ExpiryPolicy::AllSince(MonotonicMs(0)),
             GroupState::Empty => ExpiryPolicy::AllSince(group.state_since()),

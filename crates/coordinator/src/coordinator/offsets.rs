@@ -27,7 +27,7 @@ impl Coordinator {
         topics: &dyn Topics,
         token: ReplyToken,
     ) {
-        if let Err(error) = self.check_commit(now, request, kind) {
+        if let Err(error) = self.check_commit(now, request, kind, topics) {
             self.outbox.reply(token, Reply::Commit(Err(error)));
             return;
         }
@@ -81,13 +81,14 @@ impl Coordinator {
         now: Now,
         request: &CommitRequest,
         kind: CommitKind,
+        topics: &dyn Topics,
     ) -> Result<(), GroupError> {
         // Unlike the membership APIs, OffsetCommit accepts an empty group id.
         if request.group_id.len() > GROUP_ID_BYTES_MAX {
             return Err(GroupError::InvalidGroupId);
         }
         match self.groups.get_mut(&request.group_id) {
-            Some(group) => group.check_commit(now, request, kind),
+            Some(group) => group.check_commit(now, request, kind, topics),
             // Only a commit without a generation may create the group.
             None if request.generation.is_some() => Err(GroupError::GroupIdNotFound),
             None => Ok(()),
@@ -107,6 +108,20 @@ impl Coordinator {
             return Err(GroupError::OffsetMetadataTooLarge);
         }
         Ok(())
+    }
+
+    /// Checks the member id and epoch of an OffsetFetch request, unless the group is a classic one.
+    pub fn check_fetch(&self, request: &FetchOffsetsRequest) -> Result<(), GroupError> {
+        let group = self.groups.get(&request.group_id);
+        match (
+            group.and_then(|group| group.membership.as_ref()),
+            &request.member,
+        ) {
+            (Some(membership), Some((member_id, epoch))) => {
+                membership.check_fetch(member_id, *epoch)
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Handles an OffsetFetch request, using only committed state (G-1, P-44).

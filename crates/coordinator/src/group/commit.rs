@@ -3,7 +3,7 @@
 use ottla_mutants::{Mutant, active};
 use ottla_types::PartitionIndex;
 
-use crate::{CommitKind, CommitRequest, CommittedTopic, GroupError};
+use crate::{CommitKind, CommitRequest, CommittedTopic, GroupError, Topics};
 
 use super::{Group, GroupState, Now};
 
@@ -15,12 +15,16 @@ impl Group {
         now: Now,
         request: &CommitRequest,
         kind: CommitKind,
+        topics: &dyn Topics,
     ) -> Result<(), GroupError> {
         if self.state == GroupState::Dead {
             return Err(GroupError::CoordinatorNotAvailable);
         }
         if active(Mutant::RevokedKept) {
             return Ok(());
+        }
+        if let Some(membership) = &self.membership {
+            return membership.check_commit(request, kind, topics);
         }
         if request.generation.is_none() && self.state == GroupState::Empty {
             // The commit comes from an admin tool or a consumer with manual assignment.

@@ -6,19 +6,29 @@ use bytes::Bytes;
 
 use ottla_types::MonotonicMs;
 
-use crate::{DescribedMember, GroupDescription, GroupListing, subscribed_topics};
+use crate::{
+    DescribedMember, GroupDescription, GroupListing, subscribed_topics, subscription::CONSUMER,
+};
 
 use super::{Group, GroupState};
-
-const CONSUMER: &str = "consumer";
 
 impl Group {
     /// Returns the group's entry for a ListGroups response.
     pub(crate) fn listing(&self) -> GroupListing {
+        let group_type = self.group_type();
+        let (protocol_type, state) = match &self.membership {
+            Some(membership) => (group_type.as_str(), membership.state()),
+            None => (
+                self.protocol_type.as_deref().unwrap_or_default(),
+                self.state.as_str(),
+            ),
+        };
         GroupListing {
             group_id: self.id.clone(),
-            protocol_type: self.protocol_type.clone().unwrap_or_default(),
-            state: self.state,
+            protocol_type: protocol_type.to_owned(),
+            state: state.to_owned(),
+            group_type,
+            members: self.member_count(),
         }
     }
 
@@ -58,7 +68,7 @@ impl Group {
 
     /// Returns whether the group only stores offsets and has never had a member.
     pub(crate) fn is_simple(&self) -> bool {
-        self.protocol_type.is_none()
+        self.protocol_type.is_none() && self.membership.is_none()
     }
 
     /// Returns the union of all members' subscribed topics under all protocols, or `None` if a

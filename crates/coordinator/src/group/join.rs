@@ -307,14 +307,9 @@ impl Group {
             },
             None => self.joined(member_id, false),
         };
-        let assignments = self
-            .members
-            .values()
-            .map(|member| (member.member_id.clone(), member.assignment.clone()))
-            .collect();
-        let record = self.record(Some(&assignments));
+        let records = self.records(Some(&self.assignments()));
         let purpose = Purpose::StaticMember { token, joined };
-        out.persist(vec![record], purpose);
+        out.persist(records, purpose);
     }
 
     /// Builds the JoinGroup response for a member. Only the group leader receives the member list.

@@ -16,6 +16,14 @@ impl Group {
         if self.state == GroupState::Dead {
             return Err(GroupError::CoordinatorNotAvailable);
         }
+        if let Some(membership) = &mut self.membership {
+            let responses = leaving
+                .iter()
+                .map(|member| membership.classic_leave(member))
+                .collect();
+            self.on_departures(now, rules);
+            return Ok(responses);
+        }
         let before = self.members.len();
         let responses: Vec<_> = leaving
             .iter()

@@ -152,7 +152,7 @@ impl Group {
             self.leader = None;
             self.set_state(now, GroupState::Empty);
             out.persist(
-                vec![self.record(Some(&BTreeMap::new()))],
+                self.records(Some(&BTreeMap::new())),
                 Purpose::EmptyGeneration,
             );
             return;
@@ -164,7 +164,7 @@ impl Group {
             group_id: self.id.clone(),
             generation: self.generation,
         };
-        out.persist(vec![self.record(None)], purpose);
+        out.persist(self.records(None), purpose);
     }
 
     /// Keeps the group leader if it rejoined, or else picks the oldest member that did. Returns

@@ -18,6 +18,9 @@ impl Group {
         if state == GroupState::Dead {
             return Err(GroupError::CoordinatorNotAvailable);
         }
+        if let Some(membership) = &mut self.membership {
+            return membership.classic_heartbeat(now, request);
+        }
         if active(Mutant::RevokedKept) {
             return Ok(());
         }
@@ -41,11 +44,22 @@ impl Group {
             .chain(self.pending_until)
             .chain(self.join_timer.map(JoinTimer::at))
             .chain(self.sync_deadline)
+            .chain(self.writes.retry_at)
+            .chain(
+                self.membership
+                    .as_ref()
+                    .and_then(|membership| membership.next_deadline()),
+            )
             .min()
     }
 
     /// Fires the group's due timers: pending member ids, sessions, and the join and sync deadlines.
     pub(crate) fn on_time(&mut self, now: Now, rules: &GroupRules, out: &mut Outbox) {
+        self.writes.retry_at.take_if(|at| *at <= now.monotonic);
+        if let Some(membership) = &mut self.membership {
+            membership.on_time(now);
+            return self.on_departures(now, rules);
+        }
         if self.pending_until.is_some_and(|at| at <= now.monotonic) {
             self.pending_members
                 .retain(|_, until| *until > now.monotonic);
@@ -97,6 +111,9 @@ impl Group {
 
     /// Extends every member's session by the length of a process stall.
     pub(crate) fn extend_sessions(&mut self, ms: u64) {
+        if let Some(membership) = &mut self.membership {
+            membership.extend_sessions(ms);
+        }
         for member in self.members.values_mut() {
             member.session_deadline = member.session_deadline.plus_ms(ms);
         }

@@ -90,13 +90,13 @@ impl Group {
                 )
             })
             .collect();
-        let record = self.record(Some(&assignments));
+        let records = self.records(Some(&assignments));
         self.assigning = Some(assignments);
         let purpose = Purpose::Assignment {
             group_id: self.id.clone(),
             generation: self.generation,
         };
-        out.persist(vec![record], purpose);
+        out.persist(records, purpose);
     }
 
     /// Handles the result of writing the assignment record.

@@ -57,7 +57,7 @@ pub struct MemberMetadata {
 
 impl GroupMetadataValue {
     /// Encodes the value as schema version 3. Kafka reads version 4 but does not write it.
-    pub(super) fn encode(&self) -> Result<Vec<u8>, EncodeError> {
+    pub(crate) fn encode(&self) -> Result<Vec<u8>, EncodeError> {
         let members = i32::try_from(self.members.len()).map_err(|_| EncodeError {
             bytes: self.members.len(),
         })?;

@@ -218,7 +218,7 @@ fn g4_an_in_flight_generation_id_is_not_reused() {
         .iter()
         .filter_map(|record| match record {
             OffsetsRecord::Group { value, .. } => value.as_ref().map(|value| value.generation),
-            OffsetsRecord::Offset { .. } => None,
+            _ => None,
         })
         .collect();
     assert!(generations.len() > 1, "{generations:?}");

@@ -271,7 +271,7 @@ impl Checked {
                         self.acked_offset = self.acked_offset.max(self.commits[&token]);
                     }
                 }
-                Reply::DeleteGroup(_) | Reply::DeleteOffsets(_) => {}
+                _ => {}
             }
         }
         let offset = self.world.offset("t").unwrap_or(0);
@@ -429,7 +429,7 @@ impl Checked {
 fn stored(log: &[OffsetsRecord]) -> impl DoubleEndedIterator<Item = &GroupMetadataValue> {
     log.iter().filter_map(|record| match record {
         OffsetsRecord::Group { value, .. } => value.as_ref(),
-        OffsetsRecord::Offset { .. } => None,
+        _ => None,
     })
 }
 

@@ -52,8 +52,15 @@ impl Topics for TestTopics {
         self.0.get(name).copied()
     }
 
-    fn has_partition(&self, name: &str, partition: PartitionIndex) -> bool {
-        self.0.contains_key(name) && partition.get() < 10
+    fn partition_count(&self, name: &str) -> i32 {
+        self.0.get(name).map_or(0, |_| 10)
+    }
+
+    fn topic_name(&self, topic_id: TopicId) -> Option<&str> {
+        self.0
+            .iter()
+            .find(|(_, id)| **id == topic_id)
+            .map(|(name, _)| name.as_str())
     }
 }
 
@@ -198,7 +205,8 @@ impl World {
     pub(super) fn join(&mut self, request: &JoinRequest) -> ReplyToken {
         let token = self.token();
         let unique = format!("id{}", token.0);
-        self.coordinator.join(self.now, request, &unique, token);
+        self.coordinator
+            .join(self.now, request, &unique, &self.topics, token);
         self.settle();
         token
     }
@@ -234,7 +242,8 @@ impl World {
 
     pub(super) fn sync(&mut self, request: &SyncRequest) -> ReplyToken {
         let token = self.token();
-        self.coordinator.sync(self.now, request, token);
+        self.coordinator
+            .sync(self.now, request, &self.topics, token);
         self.settle();
         token
     }
@@ -318,7 +327,7 @@ impl World {
 
 /// Encodes a consumer protocol subscription to the given topics.
 pub(super) fn subscription(topics: &[&str]) -> Bytes {
-    let mut out = vec![0, 1];
+    let mut out = vec![0, 0];
     out.extend(i32::try_from(topics.len()).unwrap().to_be_bytes());
     for topic in topics {
         out.extend(i16::try_from(topic.len()).unwrap().to_be_bytes());
@@ -383,6 +392,7 @@ pub(super) fn commit_request(joined: Option<&Joined>, topic: &str, offset: i64) 
         generation: joined.map(|joined| joined.generation),
         member_id: joined.map(|joined| joined.member_id.clone()),
         group_instance_id: None,
+        member_epoch_supported: true,
         retention_ms: None,
         topics: vec![CommitTopic {
             name: topic.to_owned(),

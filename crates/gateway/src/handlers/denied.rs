@@ -26,6 +26,7 @@ macro_rules! top_level_error {
 top_level_error! {
     AddOffsetsToTxnRequest,
     AlterPartitionReassignmentsRequest with_error_message,
+    ConsumerGroupHeartbeatRequest with_error_message,
     DescribeAclsRequest with_error_message,
     DescribeClientQuotasRequest with_error_message,
     DescribeLogDirsRequest,
@@ -37,6 +38,7 @@ top_level_error! {
     ListConfigResourcesRequest,
     ListPartitionReassignmentsRequest with_error_message,
     OffsetDeleteRequest,
+    ShareGroupHeartbeatRequest with_error_message,
     SyncGroupRequest,
     UnregisterBrokerRequest with_error_message,
     UpdateFeaturesRequest with_error_message,

@@ -9,9 +9,6 @@ use ottla_wire::{
 use super::{CountErrors, count};
 use crate::{context::RequestContext, error_code};
 
-/// The only supported group type.
-const CLASSIC: &str = "classic";
-
 pub(super) async fn handle(cx: &RequestContext, request: ListGroupsRequest) -> ListGroupsResponse {
     let response = ListGroupsResponse::default();
     let groups = match cx.groups().list().await {
@@ -22,7 +19,7 @@ pub(super) async fn handle(cx: &RequestContext, request: ListGroupsRequest) -> L
     let sees_all = cx.allows_item(Resource::CLUSTER);
     let listed = groups.into_iter().filter(|group| {
         matches_filter(&request.states_filter, group.state.as_str())
-            && matches_filter(&request.types_filter, CLASSIC)
+            && matches_filter(&request.types_filter, group.group_type.as_str())
             && (sees_all || cx.allows_item(Resource::group(&group.group_id)))
     });
     let rows = listed.map(|group| {
@@ -31,7 +28,11 @@ pub(super) async fn handle(cx: &RequestContext, request: ListGroupsRequest) -> L
         } else {
             ""
         };
-        let kind = if version >= 5 { CLASSIC } else { "" };
+        let kind = if version >= 5 {
+            group.group_type.as_str()
+        } else {
+            ""
+        };
         ListedGroup::default()
             .with_group_id(GroupId(group.group_id.into()))
             .with_protocol_type(group.protocol_type.into())

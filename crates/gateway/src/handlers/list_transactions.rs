@@ -3,8 +3,6 @@
 
 use std::collections::BTreeSet;
 
-use regex::{Regex, RegexBuilder};
-
 use ottla_access::Resource;
 use ottla_coordinator_runtime::transactions::{TxnMetadata, TxnState};
 use ottla_wire::{
@@ -16,14 +14,10 @@ use ottla_wire::{
 };
 
 use super::{CountErrors, count};
-use crate::{clock::wall_clock, context::RequestContext, error_code};
+use crate::{clock::wall_clock, context::RequestContext, error_code, pattern::matching};
 
 /// Transient states of Kafka's coordinator. They are valid filters and match nothing.
 const UNUSED_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
-/// Maximum length of a transactional id pattern, which bounds the memory for parsing it.
-const PATTERN_BYTES_MAX: usize = 4_096;
-/// Maximum size of a compiled transactional id pattern.
-const COMPILED_BYTES_MAX: usize = 4 << 20;
 
 pub(super) async fn handle(
     cx: &RequestContext,
@@ -61,13 +55,7 @@ async fn list(
     else {
         return Ok(rows);
     };
-    // The client controls the cost of the pattern, so keep it off the async workers.
-    let filtered = cx.shared.tasks.spawn_blocking(move || {
-        let regex = compile(&pattern).ok_or(ErrorCode::InvalidRegularExpression)?;
-        rows.retain(|row| regex.is_match(&row.transactional_id));
-        Ok(rows)
-    });
-    filtered.await.unwrap_or(Err(ErrorCode::UnknownServerError))
+    matching(cx, pattern.to_string(), rows, |row| &row.transactional_id).await
 }
 
 /// Returns the predicate for the request's state, producer id and duration filters.
@@ -85,22 +73,6 @@ fn filter(request: &ListTransactionsRequest) -> impl Fn(&TxnMetadata) -> bool + 
             && (producers.is_empty() || producers.contains(&txn.producer.id.get()))
             && (duration_ms < 0 || now.0.saturating_sub(started_at) > duration_ms)
     }
-}
-
-/// Compiles a pattern that must match a whole transactional id.
-fn compile(pattern: &str) -> Option<Regex> {
-    if pattern.len() > PATTERN_BYTES_MAX {
-        return None;
-    }
-    let build = |text: &str| {
-        RegexBuilder::new(text)
-            .size_limit(COMPILED_BYTES_MAX)
-            .build()
-            .ok()
-    };
-    // Check the pattern alone first, because the added group could balance stray parentheses.
-    build(pattern)?;
-    build(&format!("^(?:{pattern})$"))
 }
 
 fn row(transactional_id: &str, txn: &TxnMetadata) -> TransactionState {

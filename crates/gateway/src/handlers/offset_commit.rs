@@ -58,6 +58,7 @@ async fn commit_authorized(
         generation: (generation >= 0).then_some(GenerationId(generation)),
         member_id: non_empty(&request.member_id),
         group_instance_id: request.group_instance_id.as_ref().map(ToString::to_string),
+        member_epoch_supported: cx.version() >= 9,
         retention_ms: own_retention.filter(|ms| *ms >= 0),
         topics: request.topics.iter().map(commit_topic).collect(),
     };

@@ -70,6 +70,7 @@ async fn commit(
         generation: (request.generation_id >= 0).then_some(GenerationId(request.generation_id)),
         member_id: non_empty(&request.member_id),
         group_instance_id: request.group_instance_id.as_ref().map(ToString::to_string),
+        member_epoch_supported: true,
         retention_ms: None,
         topics: request.topics.iter().map(commit_topic).collect(),
     };

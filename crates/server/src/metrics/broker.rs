@@ -200,7 +200,7 @@ fn storage(encoder: &mut DescriptorEncoder, stats: &MetricsSnapshot) -> fmt::Res
 pub(super) fn groups(encoder: &mut DescriptorEncoder, groups: &GroupMetrics) -> fmt::Result {
     metrics! { encoder;
         gauge "kafka_coordinator_group_groupmetadatamanager_numgroups" = groups.groups,
-            "Consumer groups coordinated by this broker.";
+            "Classic groups coordinated by this broker.";
         gauge "kafka_coordinator_group_groupmetadatamanager_numgroupspreparingrebalance"
             = groups.preparing_rebalance,
             "Groups in state PreparingRebalance.";

@@ -9,7 +9,7 @@ use ottla_config::{
     CleanerConfig, QuorumConfig, ServerConfig, TimestampType, TopicConfig, address,
 };
 use ottla_coordinator_runtime::{
-    groups::{GroupsConfig, OFFSETS_TOPIC},
+    groups::{Assignor, ConsumerRules, GroupsConfig, OFFSETS_TOPIC},
     transactions::{TRANSACTIONS_TOPIC, TransactionsConfig, TxnRules},
 };
 use ottla_metadata::{ConfigResource, Endpoint, SecurityProtocol};
@@ -176,11 +176,22 @@ fn log_config(topic: &TopicConfig, producer_id_expiration_ms: u64) -> LogConfig 
 pub(crate) fn groups_config(server: &ServerConfig) -> GroupsConfig {
     let groups = &server.groups;
     let topic_defaults = TopicConfig::resolve(None, None, None, server);
+    let migrates = |direction| {
+        [direction, "bidirectional"].contains(&groups.consumer_migration_policy.as_str())
+    };
     GroupsConfig {
         session_timeout_min_ms: groups.group_min_session_timeout_ms,
         session_timeout_max_ms: groups.group_max_session_timeout_ms,
         initial_rebalance_delay_ms: groups.group_initial_rebalance_delay_ms,
         group_size_max: groups.group_max_size,
+        consumer: ConsumerRules {
+            assignor: Assignor::parse_list(&groups.consumer_assignors)
+                .next()
+                .unwrap_or_default(),
+            size_max: groups.consumer_max_size,
+            upgrade: migrates("upgrade"),
+            downgrade: migrates("downgrade"),
+        },
         offset_metadata_bytes_max: groups.offset_metadata_max_bytes,
         offsets_retention_ms: groups.offsets_retention_ms,
         offsets_retention_check_interval_ms: groups.offsets_retention_check_interval_ms,

@@ -1,8 +1,9 @@
 //! Simulated consumer groups: the offsets topic, the members and the group invariants.
 //!
 //! Only some seeds use groups. The coordinators are production code. Members follow Kafka's classic
-//! group protocol, and occasionally crash, pause or leave.
+//! group protocol or that of KIP-848, and occasionally crash, pause or leave.
 
+mod consumers;
 mod internal_topic;
 mod members;
 mod requests;
@@ -42,6 +43,8 @@ pub(crate) struct GroupParams {
     commit_timeout_ms: u64,
     pub(crate) retention_ms: u64,
     checkpoint_ms: u64,
+    /// Number of members of the KIP-848 group.
+    consumers: usize,
 }
 
 impl GroupParams {
@@ -68,6 +71,7 @@ impl GroupParams {
                 24 * 3_600_000
             },
             checkpoint_ms: rng.between(200, 5_000),
+            consumers: [0, 0, 2, 3][rng.index(4)],
         })
     }
 
@@ -102,6 +106,7 @@ impl GroupParams {
 #[derive(Default)]
 pub(crate) struct Groups {
     pub(crate) members: Vec<Member>,
+    consumers: Vec<consumers::Consumer>,
     pub(crate) promises: ottla_invariants::Groups,
     /// Group requests that coordinators have not responded to yet.
     pending: Vec<requests::PendingCall>,
@@ -121,6 +126,7 @@ impl World {
         };
         let partitions = self.create_fixed_topic(OFFSETS_TOPIC, 1, params.partitions);
         self.groups.folded = partitions.into_iter().map(|id| (id, 0)).collect();
+        self.start_consumers(&params);
         for number in 0..params.groups * params.members {
             let group = format!("g{}", number % params.groups);
             let is_static = self.rng.chance(300);

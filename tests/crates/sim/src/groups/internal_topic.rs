@@ -55,6 +55,7 @@ impl World {
         let mut found = Vec::new();
         let promises = &mut self.groups.promises;
         match record {
+            OffsetsRecord::Membership { .. } => {}
             OffsetsRecord::Group { group_id, value } => {
                 if value.is_none() {
                     self.trace.reach("a group was removed");

@@ -376,6 +376,7 @@ impl World {
             generation: GenerationId::new(at.generation - late),
             member_id: at.member_id.clone(),
             group_instance_id: at.instance(),
+            member_epoch_supported: true,
             retention_ms: None,
             topics: vec![CommitTopic {
                 name: TOPIC.to_owned(),
@@ -411,7 +412,7 @@ impl World {
                 }
             }
         }
-        None
+        self.unsettled_consumers()
     }
 }
 

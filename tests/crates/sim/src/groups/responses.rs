@@ -220,17 +220,7 @@ impl World {
                 let pause: Micros = self.rng.between(10, 500) * MS;
                 self.restart_member(member, now + pause);
             }
-            GroupError::InvalidGroupId
-            | GroupError::InconsistentGroupProtocol
-            | GroupError::InvalidSessionTimeout
-            | GroupError::GroupMaxSizeReached
-            | GroupError::NonEmptyGroup
-            | GroupError::GroupSubscribedToTopic
-            | GroupError::OffsetMetadataTooLarge
-            | GroupError::UnknownTopicOrPartition
-            | GroupError::ProducerFenced
-            | GroupError::TransactionEnded
-            | GroupError::RecordTooLarge => {
+            _ => {
                 let message = format!("a valid request of {name} was rejected: {error}");
                 self.violated("G-2", message);
             }

@@ -186,6 +186,6 @@ fn transaction_of_offsets(batch: &[u8]) -> Option<usize> {
     let record = decode_records(batch, 1 << 20).ok()?.pop()?;
     match OffsetsRecord::decode(record.key.as_deref()?, record.value.as_deref()).ok()?? {
         OffsetsRecord::Offset { value, .. } => value?.metadata.parse().ok(),
-        OffsetsRecord::Group { .. } => None,
+        _ => None,
     }
 }

@@ -291,6 +291,7 @@ impl Client {
             generation: None,
             member_id: None,
             group_instance_id: None,
+            member_epoch_supported: true,
             retention_ms: None,
             topics: vec![CommitTopic {
                 name: OUTPUT_TOPIC.to_owned(),

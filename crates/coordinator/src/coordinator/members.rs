@@ -1,0 +1,190 @@
+//! Routes requests to the groups whose assignment the broker computes.
+
+use crate::{
+    GroupError, GroupState, GroupType, JOIN_EPOCH, JoinRequest, MemberHeartbeat, Membership,
+    MembershipKey, Now, Reply, ReplyToken, TopicHeartbeat, assignor::assign, group::Group,
+};
+
+use super::{Coordinator, Topics, check_group_id};
+
+impl Coordinator {
+    /// Handles ConsumerGroupHeartbeat or ShareGroupHeartbeat. The reply is emitted once the member's
+    /// state is committed.
+    pub fn topic_heartbeat(
+        &mut self,
+        now: Now,
+        request: &TopicHeartbeat,
+        topics: &dyn Topics,
+        token: ReplyToken,
+    ) {
+        let (beat, index, default) = (
+            &request.member,
+            self.metadata_index,
+            self.rules.consumer.assignor,
+        );
+        self.serve_member(now, beat, topics, token, Reply::Assigned, |group| {
+            group.subscribe(now, beat, &request.subscription, index)?;
+            if beat.epoch >= JOIN_EPOCH {
+                let interval_ms = beat.settings.assignment_interval_ms;
+                group.update_target(now, interval_ms, |group| assign(group, default, topics));
+            }
+            group.reconcile(now, beat)
+        });
+    }
+
+    /// Runs `serve` on the heartbeat's group, which a successful join creates or converts.
+    pub(crate) fn serve_member<T>(
+        &mut self,
+        now: Now,
+        beat: &MemberHeartbeat,
+        topics: &dyn Topics,
+        token: ReplyToken,
+        reply: fn(Result<T, GroupError>) -> Reply,
+        serve: impl FnOnce(&mut Membership) -> Result<T, GroupError>,
+    ) {
+        let group_id = &beat.group_id;
+        let result = match self.membership_mut(group_id, beat.group_type) {
+            Some(membership) => serve(membership),
+            None if beat.epoch != JOIN_EPOCH => Err(GroupError::GroupIdNotFound),
+            None => self
+                .vacancy(now, group_id, beat.group_type, topics)
+                .and_then(|mut membership| {
+                    let response = serve(&mut membership)?;
+                    self.install(now, group_id, membership);
+                    Ok(response)
+                }),
+        };
+        self.reply_to_member(now, group_id, &beat.member_id, token, reply(result));
+    }
+
+    /// Returns the group that a join would start under an id that has no group of this type.
+    pub(crate) fn vacancy(
+        &self,
+        now: Now,
+        group_id: &str,
+        group_type: GroupType,
+        topics: &dyn Topics,
+    ) -> Result<Membership, GroupError> {
+        check_group_id(group_id)?;
+        match self.groups.get(group_id) {
+            None => Ok(Membership::new(group_id, group_type, &self.rules)),
+            Some(group) if group.state() == GroupState::Dead => {
+                Err(GroupError::CoordinatorNotAvailable)
+            }
+            Some(group) => group.converted(now, group_type, &self.rules, topics),
+        }
+    }
+
+    /// Makes `membership` the state of the group. The next `schedule` writes it.
+    pub(crate) fn install(&mut self, now: Now, group_id: &str, membership: Membership) {
+        let group = self.groups.entry(group_id.to_owned());
+        group
+            .or_insert_with(|| Group::new(group_id, now))
+            .convert(now, Some(membership));
+    }
+
+    /// Returns a consumer, share or streams group, or `GroupIdNotFound` if it has another type.
+    pub fn membership(
+        &self,
+        group_id: &str,
+        group_type: GroupType,
+    ) -> Result<&Membership, GroupError> {
+        check_group_id(group_id)?;
+        let group = self
+            .groups
+            .get(group_id)
+            .filter(|group| serves(group, group_type));
+        group
+            .and_then(|group| group.membership.as_deref())
+            .ok_or(GroupError::GroupIdNotFound)
+    }
+
+    fn membership_mut(&mut self, group_id: &str, group_type: GroupType) -> Option<&mut Membership> {
+        let group = self
+            .groups
+            .get_mut(group_id)
+            .filter(|group| serves(group, group_type));
+        group?.membership.as_deref_mut()
+    }
+
+    /// Returns all consumer, share and streams groups.
+    pub fn memberships(&self) -> impl Iterator<Item = &Membership> {
+        self.groups
+            .values()
+            .filter_map(|group| group.membership.as_deref())
+    }
+
+    /// Handles JoinGroup for a group of another type.
+    pub(super) fn join_other_type(
+        &mut self,
+        now: Now,
+        request: &JoinRequest,
+        unique: &str,
+        topics: &dyn Topics,
+        token: ReplyToken,
+    ) {
+        let prefix = request
+            .group_instance_id
+            .as_ref()
+            .unwrap_or(&request.client_id);
+        let member_id = request
+            .member_id
+            .clone()
+            .unwrap_or_else(|| format!("{prefix}-{unique}"));
+        let rules = self.rules.consumer;
+        let assign = |group: &Membership| assign(group, rules.assignor, topics);
+        let result = self
+            .membership_mut(&request.group_id, GroupType::Consumer)
+            .filter(|_| rules.upgrade || rules.downgrade)
+            .ok_or(GroupError::InconsistentGroupProtocol)
+            .and_then(|group| {
+                group.classic_join(now, request, &member_id, rules.size_max, topics, assign)
+            });
+        self.reply_to_member(
+            now,
+            &request.group_id,
+            &member_id,
+            token,
+            Reply::Join(result),
+        );
+    }
+
+    pub(super) fn reply_to_member(
+        &mut self,
+        now: Now,
+        group_id: &str,
+        member_id: &str,
+        token: ReplyToken,
+        reply: Reply,
+    ) {
+        let group = self.groups.get_mut(group_id);
+        let Some(group) = group.filter(|group| group.state() != GroupState::Dead) else {
+            return self.outbox.reply(token, reply);
+        };
+        group.on_departures(now, &self.rules);
+        let key = MembershipKey::Assignment(member_id.to_owned());
+        group.reply_after(key, token, reply, &mut self.outbox);
+        self.schedule(group_id);
+    }
+
+    /// Revises the assignments after topics, partitions or ACLs changed at `metadata_index`.
+    pub fn reassign(&mut self, now: Now, metadata_index: u64, topics: &dyn Topics) {
+        self.metadata_index = metadata_index;
+        let default = self.rules.consumer.assignor;
+        for membership in self
+            .groups
+            .values_mut()
+            .filter_map(|group| group.membership.as_mut())
+        {
+            membership.recheck();
+            // The heartbeats of classic members do not run the assignor.
+            if membership.has_classic_members() {
+                membership.update_target(now, 0, |group| assign(group, default, topics));
+            }
+        }
+    }
+}
+
+fn serves(group: &Group, group_type: GroupType) -> bool {
+    group.group_type() == group_type && group.state() != GroupState::Dead
+}

@@ -1,0 +1,168 @@
+//! Writes the records of a group's [`Membership`](crate::Membership) and holds the responses that
+//! depend on them.
+//!
+//! # Invariant
+//! One write is in flight at a time, and the keys of a failed write are written again with the
+//! next. So when a member learns of a partition, its release by the last owner is committed (G-9).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+
+use ottla_types::MonotonicMs;
+
+use crate::{
+    GroupError, MembershipKey, Now, OffsetsRecord, Reply, ReplyToken,
+    outbox::{Outbox, Purpose},
+};
+
+use super::{Group, GroupState};
+
+/// Delay before a failed write is repeated, unless a request needs it earlier.
+const RETRY_MS: u64 = 1_000;
+
+#[derive(Debug, Default)]
+struct Write {
+    keys: BTreeSet<MembershipKey>,
+    replies: Vec<(ReplyToken, Reply)>,
+}
+
+impl Write {
+    fn respond(&mut self, result: &Result<(), GroupError>, out: &mut Outbox) {
+        for (token, reply) in self.replies.drain(..) {
+            match result {
+                Ok(()) => out.reply(token, reply),
+                Err(error) => out.reply(token, reply.failed(error.clone())),
+            }
+        }
+    }
+}
+
+/// The membership records of one group that are not known to be committed.
+#[derive(Debug, Default)]
+pub(super) struct Writes {
+    next: Write,
+    in_flight: Write,
+    pub(super) retry_at: Option<MonotonicMs>,
+}
+
+impl Writes {
+    pub(super) fn add(&mut self, keys: impl IntoIterator<Item = MembershipKey>) {
+        self.next.keys.extend(keys);
+    }
+
+    fn contains(&self, key: &MembershipKey) -> bool {
+        self.next.keys.contains(key) || self.in_flight.keys.contains(key)
+    }
+
+    pub(super) fn abandon(&mut self, error: &GroupError, out: &mut Outbox) {
+        self.in_flight.respond(&Err(error.clone()), out);
+        self.next.respond(&Err(error.clone()), out);
+    }
+}
+
+impl Group {
+    /// Returns the keys of the membership records that are not known to be committed.
+    pub(crate) fn unwritten_keys(&self) -> impl Iterator<Item = &MembershipKey> {
+        self.writes.next.keys.union(&self.writes.in_flight.keys)
+    }
+
+    pub(super) fn collect_changes(&mut self) {
+        if let Some(membership) = &mut self.membership {
+            self.writes.add(membership.take_changes());
+        }
+    }
+
+    /// Sends a reply once the record with this key is committed.
+    pub(crate) fn reply_after(
+        &mut self,
+        key: MembershipKey,
+        token: ReplyToken,
+        reply: Reply,
+        out: &mut Outbox,
+    ) {
+        self.collect_changes();
+        if self.writes.contains(&key) {
+            // Only a write that starts after the request proves the leadership (P-29).
+            self.writes.add([key]);
+            self.writes.next.replies.push((token, reply));
+            self.writes.retry_at = None;
+        } else {
+            out.reply(token, reply);
+        }
+    }
+
+    /// Starts the next write if there are changes and no write is in flight.
+    pub(crate) fn flush(&mut self, has_classic_record: bool, out: &mut Outbox) {
+        self.collect_changes();
+        let writes = &mut self.writes;
+        let must_wait = !writes.in_flight.keys.is_empty() || writes.retry_at.is_some();
+        if writes.next.keys.is_empty() || must_wait || self.state == GroupState::Dead {
+            return;
+        }
+        writes.in_flight = std::mem::take(&mut writes.next);
+        let keys = &self.writes.in_flight.keys;
+        let has_header = keys.contains(&MembershipKey::Header);
+        // The header decides the group's type. It is the last record of an upgrade, and its
+        // tombstone precedes those of the members, so a prefix of the write loses no member.
+        let mut records = Vec::new();
+        if has_header && self.membership.is_none() {
+            records = self.records(None);
+        }
+        records.extend(keys.iter().map(|key| self.membership_record(key.clone())));
+        if has_header && has_classic_record && self.membership.is_some() {
+            records.push(OffsetsRecord::Group {
+                group_id: self.id.clone(),
+                value: None,
+            });
+        }
+        out.persist(
+            records,
+            Purpose::Membership {
+                group_id: self.id.clone(),
+            },
+        );
+    }
+
+    pub(crate) fn on_membership_persisted(
+        &mut self,
+        now: Now,
+        result: &Result<(), GroupError>,
+        out: &mut Outbox,
+    ) {
+        let mut write = std::mem::take(&mut self.writes.in_flight);
+        write.respond(result, out);
+        if result.is_err() {
+            self.writes.add(write.keys);
+            self.writes.next.respond(result, out);
+            self.writes.retry_at = Some(now.monotonic.plus_ms(RETRY_MS));
+        }
+    }
+
+    /// Returns the classic group's record, which takes effect only with the header's tombstone.
+    pub(super) fn records(
+        &self,
+        assignments: Option<&BTreeMap<String, Bytes>>,
+    ) -> Vec<OffsetsRecord> {
+        let value = Some(self.metadata(assignments));
+        let mut records = vec![OffsetsRecord::Group {
+            group_id: self.id.clone(),
+            value,
+        }];
+        if self.writes.contains(&MembershipKey::Header) {
+            records.push(self.membership_record(MembershipKey::Header));
+        }
+        records
+    }
+
+    fn membership_record(&self, key: MembershipKey) -> OffsetsRecord {
+        OffsetsRecord::Membership {
+            group_id: self.id.clone(),
+            value: self
+                .membership
+                .as_ref()
+                .and_then(|membership| membership.value(&key)),
+            key,
+        }
+    }
+}

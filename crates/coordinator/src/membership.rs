@@ -1,0 +1,278 @@
+//! The members of a group whose assignment the broker computes: a consumer group (KIP-848), a share
+//! group (KIP-932) or a streams group (KIP-1071).
+//!
+//! A heartbeat takes three steps. `admit` updates the member, `update_target` runs the group type's
+//! assignor if the group has changed, and `reconcile` moves the member towards its target.
+//!
+//! # Invariants
+//! * Member epoch ≤ target epoch ≤ group epoch.
+//! * An active unit has at most one holder, which keeps it until it reports the revocation or is
+//!   removed (G-9).
+//! * A heartbeat that changes nothing takes no time in proportion to the group's size.
+
+mod admit;
+mod classic;
+mod commit;
+mod heartbeat;
+mod member;
+mod reconcile;
+mod storage;
+mod unit;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use ottla_types::MonotonicMs;
+
+use crate::{GroupRules, MembershipKey, Now};
+
+pub use self::{
+    heartbeat::{Assigned, MemberHeartbeat, MemberSettings, Pattern, Subscription, TopicHeartbeat},
+    member::{ClassicProfile, Member, Profile},
+    unit::{Role, Unit, Units},
+};
+
+use self::unit::Claims;
+
+/// The member epoch of a request to join or rejoin.
+pub const JOIN_EPOCH: i32 = 0;
+/// The member epoch of a request to leave.
+pub const LEAVE_EPOCH: i32 = -1;
+/// The member epoch of a static member that has left and will come back.
+pub const STATIC_LEAVE_EPOCH: i32 = -2;
+
+/// The protocol of a group. A group id has one type at a time.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum GroupType {
+    /// JoinGroup and SyncGroup; one member computes the assignment.
+    #[default]
+    Classic,
+    /// KIP-848.
+    Consumer,
+    /// KIP-932.
+    Share,
+    /// KIP-1071.
+    Streams,
+}
+
+impl GroupType {
+    /// Returns the name that ListGroups reports.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            GroupType::Classic => "classic",
+            GroupType::Consumer => "consumer",
+            GroupType::Share => "share",
+            GroupType::Streams => "streams",
+        }
+    }
+}
+
+/// The stored state of the group as a whole.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Header {
+    /// The group's protocol.
+    pub group_type: GroupType,
+    /// Incremented by every change that needs a new target assignment.
+    pub epoch: i32,
+    /// The group epoch for which the target assignment was computed.
+    pub target_epoch: i32,
+}
+
+/// The members, epochs and assignments of one group.
+#[derive(Clone, Debug, Default)]
+pub struct Membership {
+    header: Header,
+    members: BTreeMap<String, Member>,
+    /// The current member id for each `group.instance.id`.
+    instances: BTreeMap<String, String>,
+    claims: Claims,
+    /// When the assignor last ran.
+    assigned_at: Option<MonotonicMs>,
+    /// Whether the assignor's input may have changed within the group epoch.
+    recheck: bool,
+    /// Whether a member was removed since [`Membership::take_departure`].
+    departure: bool,
+    /// A lower bound on the members' deadlines.
+    next_deadline: Option<MonotonicMs>,
+    /// The records that changed since [`Membership::take_changes`].
+    changes: BTreeSet<MembershipKey>,
+    /// The sum of [`Member::profile_bytes`].
+    profile_bytes: usize,
+    value_bytes_max: usize,
+}
+
+impl Membership {
+    /// Creates an empty group. As in Kafka, its first assignment has epoch 2.
+    pub(crate) fn new(group_id: &str, group_type: GroupType, rules: &GroupRules) -> Membership {
+        let mut group = Membership {
+            changes: BTreeSet::from([MembershipKey::Header]),
+            value_bytes_max: storage::value_bytes_max(group_id, rules),
+            ..Membership::default()
+        };
+        group.header.group_type = group_type;
+        group.start_at_epoch(1);
+        group
+    }
+
+    /// Raises both epochs to one that a member already has.
+    fn start_at_epoch(&mut self, epoch: i32) {
+        self.header.epoch = self.header.epoch.max(epoch);
+        self.header.target_epoch = self.header.target_epoch.max(epoch);
+    }
+
+    /// Returns the group's type and epochs.
+    #[must_use]
+    pub fn header(&self) -> &Header {
+        &self.header
+    }
+
+    /// Returns the members by member id.
+    #[must_use]
+    pub fn members(&self) -> &BTreeMap<String, Member> {
+        &self.members
+    }
+
+    /// Returns the state's name as used by ListGroups and the describe APIs.
+    #[must_use]
+    pub fn state(&self) -> &'static str {
+        let header = &self.header;
+        if self.members.is_empty() {
+            "Empty"
+        } else if header.group_type == GroupType::Share {
+            "Stable"
+        } else if header.epoch > header.target_epoch {
+            "Assigning"
+        } else if self
+            .members
+            .values()
+            .all(|member| member.is_reconciled(header.target_epoch))
+        {
+            "Stable"
+        } else {
+            "Reconciling"
+        }
+    }
+
+    /// Requests a new target assignment in a new epoch.
+    pub(crate) fn bump_epoch(&mut self) {
+        self.header.epoch = self.header.epoch.saturating_add(1);
+        self.changes.insert(MembershipKey::Header);
+    }
+
+    /// Requests another run of the assignor, which starts an epoch only if the result differs.
+    pub(crate) fn recheck(&mut self) {
+        self.recheck = true;
+    }
+
+    /// Runs `assign` if the target is outdated and at least `interval_ms` old (KIP-1263).
+    ///
+    /// `assign` returns one target per member, in the order of [`Membership::members`]. Given its
+    /// own result as the members' targets, it must return that again: targets are not stored, and a
+    /// new coordinator recomputes them from the current assignments.
+    pub(crate) fn update_target(
+        &mut self,
+        now: Now,
+        interval_ms: u64,
+        assign: impl FnOnce(&Membership) -> Vec<Units>,
+    ) {
+        let is_outdated = self.header.epoch > self.header.target_epoch;
+        let is_due = self
+            .assigned_at
+            .is_none_or(|at| now.monotonic.ms_since(at) >= interval_ms);
+        if !(is_due && (is_outdated || self.recheck)) {
+            return;
+        }
+        let targets = assign(self);
+        self.recheck = false;
+        self.assigned_at = Some(now.monotonic);
+        if !is_outdated {
+            if self
+                .members
+                .values()
+                .map(|member| &member.target)
+                .eq(&targets)
+            {
+                return;
+            }
+            self.bump_epoch();
+        }
+        for (member, target) in self.members.values_mut().zip(targets) {
+            member.target = target;
+        }
+        self.header.target_epoch = self.header.epoch;
+        self.changes.insert(MembershipKey::Header);
+    }
+
+    /// Adds a member, without the units that another member holds. Such conflicts come from a
+    /// partly committed write or from a faulty assignor of a classic group.
+    fn insert(&mut self, member_id: &str, mut member: Member) {
+        let process = &member.profile.process_id;
+        for units in [&mut member.holding.assigned, &mut member.holding.revoking] {
+            units.retain(|unit, _| self.claims.acquire(*unit, process));
+        }
+        if let Some(instance) = &member.profile.instance_id {
+            self.instances
+                .insert(instance.clone(), member_id.to_owned());
+        }
+        self.profile_bytes += member.profile_bytes;
+        self.wake_by(member.deadline());
+        self.members.insert(member_id.to_owned(), member);
+        self.changes.extend(MembershipKey::of_member(member_id));
+    }
+
+    /// Takes a member out and releases its units, without a new epoch.
+    fn take(&mut self, member_id: &str) -> Option<Member> {
+        let member = self.members.remove(member_id)?;
+        for unit in member.held() {
+            self.claims.release(unit, &member.profile.process_id);
+        }
+        if let Some(instance) = &member.profile.instance_id {
+            self.instances.remove(instance);
+        }
+        self.profile_bytes -= member.profile_bytes;
+        self.changes.extend(MembershipKey::of_member(member_id));
+        self.departure = true;
+        Some(member)
+    }
+
+    fn remove(&mut self, member_id: &str) {
+        self.take(member_id);
+        self.bump_epoch();
+    }
+
+    /// Returns whether a member was removed or replaced since the last call.
+    pub(crate) fn take_departure(&mut self) -> bool {
+        std::mem::take(&mut self.departure)
+    }
+
+    fn wake_by(&mut self, at: MonotonicMs) {
+        self.next_deadline = Some(self.next_deadline.map_or(at, |next| next.min(at)));
+    }
+
+    pub(crate) fn next_deadline(&self) -> Option<MonotonicMs> {
+        self.next_deadline
+    }
+
+    /// Removes the members whose session or rebalance timeout has passed.
+    pub(crate) fn on_time(&mut self, now: Now) {
+        let expired = self
+            .members
+            .iter()
+            .filter(|(_, member)| member.deadline() <= now.monotonic);
+        for member_id in Vec::from_iter(expired.map(|(member_id, _)| member_id.clone())) {
+            self.remove(&member_id);
+        }
+        self.next_deadline = self.members.values().map(Member::deadline).min();
+    }
+
+    /// Extends every deadline by the length of a process stall.
+    pub(crate) fn extend_sessions(&mut self, ms: u64) {
+        for member in self.members.values_mut() {
+            member.session_deadline = member.session_deadline.plus_ms(ms);
+            member.rebalance_deadline = member.rebalance_deadline.map(|at| at.plus_ms(ms));
+        }
+    }
+}

@@ -1,0 +1,170 @@
+//! One member: what it declared, what it holds and when it expires.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use ottla_types::MonotonicMs;
+
+use crate::{Assignor, Now};
+
+use super::unit::{Unit, Units};
+
+/// What a member declared about itself. Every heartbeat clones it, so large fields are shared.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Profile {
+    /// The `group.instance.id` of a static member. Fixed at the join.
+    pub instance_id: Option<String>,
+    /// The process of a streams member. Fixed at the join.
+    pub process_id: Option<Arc<str>>,
+    /// The member's `client.rack`.
+    pub rack_id: Option<String>,
+    /// The member's `client.id`.
+    pub client_id: String,
+    /// The client's address, formatted as `/address`.
+    pub client_host: String,
+    /// How long the member may go without a heartbeat.
+    pub session_timeout_ms: u64,
+    /// How long the member may take to revoke units.
+    pub rebalance_timeout_ms: u64,
+    /// The topics that the member subscribes to by name.
+    pub topics: Arc<BTreeSet<String>>,
+    /// The subscribed regular expression; empty for none.
+    pub regex: String,
+    /// The topics that match `regex` and that the member may describe.
+    pub matches: Arc<BTreeSet<String>>,
+    /// The assignor that the member prefers.
+    pub assignor: Option<Assignor>,
+    /// Set if the member of a consumer group uses the classic protocol.
+    pub classic: Option<ClassicProfile>,
+}
+
+impl Profile {
+    /// Returns the subscribed topics in order, whether or not they exist.
+    pub fn subscribed(&self) -> impl Iterator<Item = &String> {
+        self.topics.union(&self.matches)
+    }
+
+    /// Returns the fields that the assignors read. A change of them starts a new group epoch.
+    pub(super) fn assignor_input(&self) -> impl PartialEq {
+        (&self.topics, &self.matches, self.assignor, &self.process_id)
+    }
+}
+
+/// What a downgrade needs to know about a classic member.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClassicProfile {
+    /// The client-side assignors with their subscriptions, in order of preference.
+    pub protocols: Vec<(String, Bytes)>,
+}
+
+/// Units, each with the member epoch since which the member has held it (KIP-1251).
+pub(super) type HeldUnits = BTreeMap<Unit, i32>;
+
+/// A member's epoch and current assignment.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Holding {
+    pub(super) epoch: i32,
+    /// The epoch that the client had when `epoch` was issued. It still has it if responses are lost.
+    pub(super) previous_epoch: i32,
+    pub(super) assigned: HeldUnits,
+    /// Units that the member was asked to give up and may still use.
+    pub(super) revoking: HeldUnits,
+}
+
+/// A member of a consumer, share or streams group.
+#[derive(Clone, Debug, Default)]
+pub struct Member {
+    /// What the member declared about itself.
+    pub profile: Profile,
+    /// The assignment towards which the member moves.
+    pub target: Units,
+    pub(super) holding: Holding,
+    /// The memory that is charged for the member.
+    pub(super) profile_bytes: usize,
+    pub(super) session_deadline: MonotonicMs,
+    /// When the member must have revoked its units or, if it is classic, have rejoined.
+    pub(super) rebalance_deadline: Option<MonotonicMs>,
+    /// Whether this coordinator has put the current assignment into a response.
+    pub(super) announced: bool,
+    /// The metadata index at which this coordinator saw the regular expression resolved.
+    pub(super) matched_at: Option<u64>,
+}
+
+impl Member {
+    /// Restores a member with new deadlines and with its current assignment as its target.
+    pub(super) fn restore(
+        now: Now,
+        profile: Profile,
+        profile_bytes: usize,
+        holding: Holding,
+    ) -> Member {
+        let target = holding.assigned.keys().copied().collect();
+        let mut member = Member {
+            profile,
+            target,
+            holding,
+            profile_bytes,
+            ..Member::default()
+        };
+        member.renew_session(now);
+        if !member.holding.revoking.is_empty() {
+            member.start_rebalance(now);
+        }
+        member
+    }
+
+    /// Returns the member epoch.
+    #[must_use]
+    pub fn epoch(&self) -> i32 {
+        self.holding.epoch
+    }
+
+    /// Returns the units that the member may be using: those assigned and those being revoked.
+    #[must_use]
+    pub fn held(&self) -> Units {
+        self.assigned()
+            .chain(self.holding.revoking.keys().copied())
+            .collect()
+    }
+
+    /// Returns the current assignment, in order.
+    pub fn assigned(&self) -> impl Iterator<Item = Unit> {
+        self.holding.assigned.keys().copied()
+    }
+
+    pub(super) fn held_since(&self, unit: &Unit) -> Option<i32> {
+        let Holding {
+            assigned, revoking, ..
+        } = &self.holding;
+        assigned.get(unit).or_else(|| revoking.get(unit)).copied()
+    }
+
+    pub(super) fn is_reconciled(&self, target_epoch: i32) -> bool {
+        // In the target epoch, the assignment is a subset of the target.
+        self.holding.epoch == target_epoch
+            && self.holding.revoking.is_empty()
+            && self.holding.assigned.len() == self.target.len()
+    }
+
+    pub(super) fn renew_session(&mut self, now: Now) {
+        self.session_deadline = now.monotonic.plus_ms(self.profile.session_timeout_ms);
+    }
+
+    /// Starts the rebalance timeout unless it is running, and returns its end.
+    pub(super) fn start_rebalance(&mut self, now: Now) -> MonotonicMs {
+        *self
+            .rebalance_deadline
+            .get_or_insert(now.monotonic.plus_ms(self.profile.rebalance_timeout_ms))
+    }
+
+    pub(super) fn deadline(&self) -> MonotonicMs {
+        self.rebalance_deadline
+            .map_or(self.session_deadline, |at| at.min(self.session_deadline))
+    }
+}

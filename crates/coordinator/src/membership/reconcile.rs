@@ -1,0 +1,98 @@
+//! The last step of a heartbeat. A member first revokes what is not in its target. Then it enters
+//! the target epoch and receives each new unit as soon as its holder has released it.
+
+use crate::{GroupError, MembershipKey, Now};
+
+use super::{
+    Assigned, JOIN_EPOCH, Member, MemberHeartbeat, Membership, Role, Unit, storage, unit::Claims,
+};
+
+impl Membership {
+    /// Moves an admitted member towards its target and returns its response.
+    pub(crate) fn reconcile(
+        &mut self,
+        now: Now,
+        beat: &MemberHeartbeat,
+    ) -> Result<Assigned, GroupError> {
+        let member = self.members.get_mut(&beat.member_id);
+        let Some(member) = member.filter(|_| beat.epoch >= JOIN_EPOCH) else {
+            return Ok(Assigned {
+                epoch: beat.epoch,
+                units: None,
+            });
+        };
+        let target_epoch = self.header.target_epoch;
+        if !member.is_reconciled(target_epoch) {
+            if storage::assignment_bytes_max(&member.target) > self.value_bytes_max {
+                return Err(GroupError::InvalidRequest(
+                    "the assignment exceeds message.max.bytes",
+                ));
+            }
+            if member.advance(now, beat, target_epoch, &mut self.claims) {
+                self.changes
+                    .insert(MembershipKey::Assignment(beat.member_id.clone()));
+            }
+        }
+        let is_known = member.announced && !beat.is_full && beat.epoch != JOIN_EPOCH;
+        member.announced = true;
+        let assigned = Assigned {
+            epoch: member.epoch(),
+            units: (!is_known).then(|| member.assigned().collect()),
+        };
+        let deadline = member.deadline();
+        self.wake_by(deadline);
+        Ok(assigned)
+    }
+}
+
+impl Member {
+    /// Returns whether the member's epoch or units changed.
+    fn advance(
+        &mut self,
+        now: Now,
+        beat: &MemberHeartbeat,
+        target_epoch: i32,
+        claims: &mut Claims,
+    ) -> bool {
+        let in_use = |unit: &Unit| {
+            unit.role != Role::Shared
+                && beat.owned.as_ref().is_none_or(|owned| owned.contains(unit))
+        };
+        if self.holding.revoking.keys().any(in_use) {
+            return false;
+        }
+        let mut changed = self.finish_revocation(claims);
+        (self.holding.assigned, self.holding.revoking) = std::mem::take(&mut self.holding.assigned)
+            .into_iter()
+            .partition(|(unit, _)| self.target.contains(unit));
+        self.announced &= self.holding.revoking.is_empty();
+        if self.holding.revoking.keys().any(in_use) {
+            self.start_rebalance(now);
+            return true;
+        }
+        changed |= self.finish_revocation(claims);
+        if self.holding.epoch != target_epoch {
+            self.holding.previous_epoch = beat.epoch;
+            self.holding.epoch = target_epoch;
+            changed = true;
+        }
+        for unit in &self.target {
+            if self.held_since(unit).is_none() && claims.acquire(*unit, &self.profile.process_id) {
+                self.holding.assigned.insert(*unit, target_epoch);
+                self.announced = false;
+                changed = true;
+            }
+        }
+        changed
+    }
+
+    /// Releases the units being revoked, and returns whether there were any.
+    pub(super) fn finish_revocation(&mut self, claims: &mut Claims) -> bool {
+        self.rebalance_deadline = None;
+        let revoked = std::mem::take(&mut self.holding.revoking);
+        for unit in revoked.keys() {
+            claims.release(*unit, &self.profile.process_id);
+        }
+        !revoked.is_empty()
+    }
+}

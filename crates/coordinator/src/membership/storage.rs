@@ -1,0 +1,187 @@
+//! The values of a group's records, as MessagePack with field names (ADR 25).
+//!
+//! Any mix of older and newer records loads, because a write may be committed in part.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::{GroupError, GroupRules, MembershipKey, Now};
+
+use super::{
+    Member, Membership, Profile, Role, Unit, Units,
+    member::{HeldUnits, Holding},
+};
+
+pub(super) const MEMBER_ID_BYTES_MAX: usize = 1_024;
+/// Upper bound on the framing of a batch with one record.
+const FRAMING_BYTES: usize = 256;
+
+/// The units of one role and source, as (partition, epoch) pairs.
+type Run = (Role, Uuid, Vec<(i32, i32)>);
+
+#[derive(Serialize, Deserialize)]
+struct AssignmentValue {
+    epoch: i32,
+    previous_epoch: i32,
+    assigned: Vec<Run>,
+    revoking: Vec<Run>,
+}
+
+impl Membership {
+    /// Restores a group from its records and restarts the sessions. Returns `None` without a header.
+    pub(crate) fn load(
+        now: Now,
+        group_id: &str,
+        rules: &GroupRules,
+        records: &BTreeMap<MembershipKey, Bytes>,
+    ) -> Option<Membership> {
+        let mut group = Membership {
+            header: rmp_serde::from_slice(records.get(&MembershipKey::Header)?).ok()?,
+            value_bytes_max: value_bytes_max(group_id, rules),
+            recheck: true,
+            ..Membership::default()
+        };
+        let mut members = Vec::from_iter(records.iter().filter_map(|(key, value)| {
+            let MembershipKey::Profile(member_id) = key else {
+                return None;
+            };
+            let profile: Profile = rmp_serde::from_slice(value).ok()?;
+            let holding =
+                decode_holding(records.get(&MembershipKey::Assignment(member_id.clone()))?)?;
+            Some((
+                member_id,
+                Member::restore(now, profile, charge(value.len()), holding),
+            ))
+        }));
+        // Where two members conflict, the newer one never received its response.
+        members.sort_by_key(|(_, member)| member.epoch());
+        let mut repairs: BTreeSet<MembershipKey> = records.keys().cloned().collect();
+        for (member_id, member) in members {
+            let instance = member.profile.instance_id.as_ref();
+            if instance.is_some_and(|instance| group.instances.contains_key(instance)) {
+                continue;
+            }
+            let held = member.held();
+            group.start_at_epoch(member.epoch());
+            group.insert(member_id, member);
+            if group.members[member_id].held() == held {
+                for key in MembershipKey::of_member(member_id) {
+                    repairs.remove(&key);
+                }
+            }
+        }
+        repairs.remove(&MembershipKey::Header);
+        group.changes = repairs;
+        Some(group)
+    }
+
+    /// Returns the keys of the records that changed since the last call.
+    pub(crate) fn take_changes(&mut self) -> BTreeSet<MembershipKey> {
+        std::mem::take(&mut self.changes)
+    }
+
+    /// Returns the keys of all records of the group.
+    pub(crate) fn keys(&self) -> impl Iterator<Item = MembershipKey> {
+        let members = self
+            .members
+            .keys()
+            .flat_map(|id| MembershipKey::of_member(id));
+        members.chain([MembershipKey::Header])
+    }
+
+    /// Returns the current value of a record; `None` is a tombstone.
+    pub(crate) fn value(&self, key: &MembershipKey) -> Option<Bytes> {
+        Some(match key {
+            MembershipKey::Header => encode(&self.header),
+            MembershipKey::Profile(member_id) => encode(&self.members.get(member_id)?.profile),
+            MembershipKey::Assignment(member_id) => {
+                let holding = &self.members.get(member_id)?.holding;
+                encode(&AssignmentValue {
+                    epoch: holding.epoch,
+                    previous_epoch: holding.previous_epoch,
+                    assigned: to_runs(&holding.assigned),
+                    revoking: to_runs(&holding.revoking),
+                })
+            }
+        })
+    }
+
+    /// Returns the encoded size of a value. A value that no batch can hold must not enter the state.
+    pub(super) fn check_size(&self, value: &impl Serialize) -> Result<usize, GroupError> {
+        Some(encode(value).len())
+            .filter(|bytes| *bytes <= self.value_bytes_max)
+            .ok_or(GroupError::InvalidRequest(
+                "the group metadata exceeds message.max.bytes",
+            ))
+    }
+}
+
+pub(super) fn value_bytes_max(group_id: &str, rules: &GroupRules) -> usize {
+    rules
+        .group_bytes_max
+        .saturating_sub(group_id.len() + MEMBER_ID_BYTES_MAX + FRAMING_BYTES)
+}
+
+/// Returns the memory to charge for a member whose profile has this encoded size.
+pub(super) fn charge(encoded_bytes: usize) -> usize {
+    encoded_bytes.max(1_024)
+}
+
+/// Returns an upper bound on the encoded size of an assignment, however much of it is revoked.
+pub(super) fn assignment_bytes_max(units: &Units) -> usize {
+    const RUN_BYTES: usize = 32;
+    const UNIT_BYTES: usize = 11;
+    let pairs = units.iter().zip(units.iter().skip(1));
+    let runs = 1 + pairs
+        .filter(|(a, b)| (a.role, a.source) != (b.role, b.source))
+        .count();
+    FRAMING_BYTES + 2 * runs * RUN_BYTES + units.len() * UNIT_BYTES
+}
+
+fn encode(value: &impl Serialize) -> Bytes {
+    rmp_serde::to_vec_named(value)
+        .expect("plain data encodes into memory")
+        .into()
+}
+
+fn decode_holding(bytes: &[u8]) -> Option<Holding> {
+    let value: AssignmentValue = rmp_serde::from_slice(bytes).ok()?;
+    Some(Holding {
+        epoch: value.epoch,
+        previous_epoch: value.previous_epoch,
+        assigned: from_runs(value.assigned),
+        revoking: from_runs(value.revoking),
+    })
+}
+
+fn to_runs(units: &HeldUnits) -> Vec<Run> {
+    let mut runs: Vec<Run> = Vec::new();
+    for (unit, epoch) in units {
+        let (source, entry) = (Uuid::from_u128(unit.source), (unit.partition, *epoch));
+        match runs.last_mut() {
+            Some(run) if (run.0, run.1) == (unit.role, source) => run.2.push(entry),
+            Some(_) | None => runs.push((unit.role, source, vec![entry])),
+        }
+    }
+    runs
+}
+
+fn from_runs(runs: Vec<Run>) -> HeldUnits {
+    let units = runs.into_iter().flat_map(|(role, source, entries)| {
+        let source = source.as_u128();
+        entries.into_iter().map(move |(partition, epoch)| {
+            (
+                Unit {
+                    role,
+                    source,
+                    partition,
+                },
+                epoch,
+            )
+        })
+    });
+    units.collect()
+}

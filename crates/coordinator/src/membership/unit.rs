@@ -1,0 +1,91 @@
+//! The units of work that a group distributes, and the rule for who may hold one.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use serde::{Deserialize, Serialize};
+
+use ottla_types::TopicId;
+
+/// How a member holds a partition or task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Role {
+    /// As its only owner.
+    Active,
+    /// As a standby task. A process holds a task at most once, in either role.
+    Standby,
+    /// Together with any other members; nothing waits for its revocation.
+    Shared,
+}
+
+/// A partition or a streams task, in one role.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Unit {
+    /// How the unit is held.
+    pub role: Role,
+    /// The topic id, or the index of the subtopology.
+    pub source: u128,
+    /// The partition index.
+    pub partition: i32,
+}
+
+impl Unit {
+    /// Creates the unit of a topic's partition.
+    #[must_use]
+    pub fn of_topic(role: Role, topic_id: TopicId, partition: i32) -> Unit {
+        Unit {
+            role,
+            source: topic_id.uuid().as_u128(),
+            partition,
+        }
+    }
+
+    /// Groups sorted units of one role into partition lists by source, as the protocols do.
+    pub fn by_source(units: impl IntoIterator<Item = Unit>) -> Vec<(u128, Vec<i32>)> {
+        let units = Vec::from_iter(units);
+        let runs = units.chunk_by(|a, b| a.source == b.source);
+        runs.map(|run| {
+            (
+                run[0].source,
+                run.iter().map(|unit| unit.partition).collect(),
+            )
+        })
+        .collect()
+    }
+}
+
+/// An assignment.
+pub type Units = BTreeSet<Unit>;
+
+/// The process of a streams member; `None` for other members.
+type Process = Option<Arc<str>>;
+
+/// Locks on (source, partition), each within one process or, with `None`, within the group.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Claims(BTreeSet<(u128, i32, Process)>);
+
+impl Claims {
+    pub(super) fn is_free(&self, unit: Unit, process: &Process) -> bool {
+        locks(unit, process).all(|lock| !self.0.contains(&lock))
+    }
+
+    /// Takes the unit's locks, or returns false if one is taken.
+    pub(super) fn acquire(&mut self, unit: Unit, process: &Process) -> bool {
+        let is_free = self.is_free(unit, process);
+        if is_free {
+            self.0.extend(locks(unit, process));
+        }
+        is_free
+    }
+
+    pub(super) fn release(&mut self, unit: Unit, process: &Process) {
+        for lock in locks(unit, process) {
+            self.0.remove(&lock);
+        }
+    }
+}
+
+fn locks(unit: Unit, process: &Process) -> impl Iterator<Item = (u128, i32, Process)> {
+    let group = (unit.role == Role::Active).then_some(None);
+    let scopes = group.into_iter().chain(process.clone().map(Some));
+    scopes.map(move |scope| (unit.source, unit.partition, scope))
+}

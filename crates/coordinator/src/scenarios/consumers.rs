@@ -1,0 +1,200 @@
+//! Consumer groups (KIP-848) with failed writes, timeouts and failovers.
+
+use std::sync::Arc;
+
+use crate::{
+    Assigned, GenerationId, GroupError, GroupType, MemberHeartbeat, MemberSettings, Membership,
+    Pattern, Reply, ReplyToken, Subscription, TopicHeartbeat, Units,
+};
+
+use super::world::{AppendOutcome, GROUP, REBALANCE_MS, SESSION_MS, World, commit_request};
+
+/// Returns a heartbeat with all fields.
+pub(super) fn beat(member_id: &str, epoch: i32, owned: &Units, topics: &[&str]) -> TopicHeartbeat {
+    TopicHeartbeat {
+        member: MemberHeartbeat {
+            group_id: GROUP.to_owned(),
+            group_type: GroupType::Consumer,
+            member_id: member_id.to_owned(),
+            epoch,
+            rebalance_timeout_ms: Some(REBALANCE_MS),
+            owned: Some(owned.clone()),
+            is_full: true,
+            settings: MemberSettings {
+                session_timeout_ms: SESSION_MS,
+                assignment_interval_ms: 0,
+                size_max: 100,
+            },
+            ..MemberHeartbeat::default()
+        },
+        subscription: Subscription {
+            topics: Some(Arc::new(topics.iter().map(ToString::to_string).collect())),
+            ..Subscription::default()
+        },
+    }
+}
+
+/// A client's epoch and partitions.
+type View = (i32, Units);
+const NEW: View = (0, Units::new());
+
+impl World {
+    pub(super) fn send(&mut self, request: &TopicHeartbeat) -> ReplyToken {
+        let token = self.token();
+        self.coordinator
+            .topic_heartbeat(self.now, request, &self.topics, token);
+        self.settle();
+        token
+    }
+
+    pub(super) fn exchange(&mut self, request: &TopicHeartbeat) -> Result<Assigned, GroupError> {
+        let token = self.send(request);
+        match self.replies.remove(&token) {
+            Some(Reply::Assigned(result)) => result,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    fn beat(&mut self, member_id: &str, (epoch, owned): &View) -> View {
+        let assigned = self
+            .exchange(&beat(member_id, *epoch, owned, &["t"]))
+            .unwrap();
+        (assigned.epoch, assigned.units.unwrap_or_default())
+    }
+
+    fn consumers(&self) -> &Membership {
+        self.coordinator
+            .membership(GROUP, GroupType::Consumer)
+            .unwrap()
+    }
+
+    /// Returns members `a`, which was just asked to revoke half of the partitions, and `b`.
+    fn handover(&mut self) -> (View, View) {
+        let (a, b) = (self.beat("a", &NEW), self.beat("b", &NEW));
+        (self.beat("a", &a), b)
+    }
+}
+
+#[test]
+fn a_failover_of_a_stable_group_changes_and_writes_nothing() {
+    let mut world = World::new();
+    let (a, b) = world.handover();
+    let (a, b) = (world.beat("a", &a), world.beat("b", &b));
+    let records = world.log.len();
+    world.fail_over();
+    assert_eq!((world.beat("a", &a), world.beat("b", &b)), (a, b));
+    assert_eq!(
+        (world.log.len(), world.consumers().state()),
+        (records, "Stable")
+    );
+}
+
+#[test]
+fn a_release_whose_write_failed_is_stored_before_the_next_owner_is_told() {
+    let mut world = World::new();
+    let (a, b) = world.handover();
+    world.auto_commit = false;
+    world.send(&beat("a", a.0, &a.1, &["t"]));
+    world.finish_append(AppendOutcome::Rejected);
+    world.auto_commit = true;
+    let b = world.beat("b", &b);
+    world.fail_over();
+    assert_eq!(b.1.len(), 5);
+    assert_eq!(world.consumers().members()["b"].held(), b.1);
+}
+
+#[test]
+fn a_member_that_heartbeats_but_does_not_revoke_is_removed() {
+    let mut world = World::new();
+    let (a, b) = (world.beat("a", &NEW), world.beat("b", &NEW));
+    for _ in 0..REBALANCE_MS / 5_000 {
+        world.beat("a", &a);
+        assert_eq!(world.beat("b", &b).1.len(), 0);
+        world.advance(5_000);
+    }
+    assert_eq!(world.beat("b", &b).1.len(), 10);
+}
+
+#[test]
+fn several_lost_responses_do_not_fence_a_member() {
+    let mut world = World::new();
+    let a = world.beat("a", &NEW);
+    for (other, epoch) in ["b", "c", "d"].into_iter().zip(3..) {
+        world.send(&beat(other, 0, &NEW.1, &["u"]));
+        assert_eq!(world.beat("a", &a), (epoch, a.1.clone()));
+    }
+}
+
+/// KAFKA-19862 and KAFKA-17306: compaction hides records from a coordinator that is loading.
+#[test]
+fn a_log_without_any_one_record_loads_with_one_owner_per_partition() {
+    let mut world = World::new();
+    let (a, b) = world.handover();
+    world.beat("a", &a);
+    world.beat("b", &b);
+    let log = world.log.clone();
+    for missing in 0..log.len() {
+        world.log.clone_from(&log);
+        world.log.remove(missing);
+        world.fail_over();
+        let held = Vec::from_iter(
+            world
+                .consumers()
+                .members()
+                .values()
+                .flat_map(|member| member.held()),
+        );
+        assert_eq!(
+            Units::from_iter(held.clone()).len(),
+            held.len(),
+            "{missing}"
+        );
+    }
+}
+
+#[test]
+fn a_pattern_is_resolved_again_after_a_metadata_change() {
+    let mut world = World::new();
+    let mut join = beat("a", 0, &NEW.1, &[]);
+    join.subscription.pattern = Some(Pattern {
+        regex: "x.*".to_owned(),
+        ..Pattern::default()
+    });
+    let steady = beat("a", world.exchange(&join).unwrap().epoch, &NEW.1, &[]);
+    assert!(world.exchange(&steady).is_ok());
+    world.coordinator.reassign(world.now, 1, &world.topics);
+    assert_eq!(
+        world.exchange(&steady),
+        Err(GroupError::StalePattern("x.*".to_owned()))
+    );
+}
+
+#[test]
+fn an_oversized_subscription_creates_no_group() {
+    let mut world = World::new();
+    let name = "x".repeat(world.rules.group_bytes_max);
+    let result = world.exchange(&beat("a", 0, &NEW.1, &[&name]));
+    assert!(matches!(result, Err(GroupError::InvalidRequest(_))));
+    assert_eq!(world.coordinator.list().count(), 0);
+}
+
+#[test]
+fn subscribed_offsets_expire_only_after_the_group_has_been_empty() {
+    let mut world = World::with_rules(crate::GroupRules {
+        offsets_retention_ms: 1_000,
+        ..Default::default()
+    });
+    let (epoch, _) = world.beat("a", &NEW);
+    for topic in ["t", "u"] {
+        let mut request = commit_request(None, topic, 7);
+        (request.member_id, request.generation) = (Some("a".to_owned()), Some(GenerationId(epoch)));
+        world.commit(&request);
+    }
+    for (ms, kept) in [(1_000, Some(7)), (SESSION_MS - 1, Some(7)), (1, None)] {
+        world.advance(ms);
+        world.coordinator.expire(world.now, &world.topics);
+        world.settle();
+        assert_eq!((world.offset("t"), world.offset("u")), (kept, None));
+    }
+    assert_eq!(world.coordinator.committed().groups().count(), 0);
+}

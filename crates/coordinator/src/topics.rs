@@ -1,0 +1,26 @@
+//! The group coordinator's view of the cluster metadata.
+
+use ottla_types::{PartitionIndex, TopicId};
+
+/// The topic metadata that the group coordinator needs.
+pub trait Topics {
+    /// Returns the id of the topic with this name.
+    fn topic_id(&self, name: &str) -> Option<TopicId>;
+    /// Returns whether the topic exists and has this partition.
+    fn has_partition(&self, name: &str, partition: PartitionIndex) -> bool {
+        (0..self.partition_count(name)).contains(&partition.get())
+    }
+    /// Returns the number of partitions; 0 if the topic does not exist.
+    fn partition_count(&self, name: &str) -> i32;
+    /// Returns the name of the topic with this id.
+    fn topic_name(&self, topic_id: TopicId) -> Option<&str>;
+    /// Returns whether the topic with this name and id is known to be deleted. The default treats
+    /// any missing topic as deleted, which is safe only if metadata cannot be lost (S-20).
+    fn is_deleted(&self, name: &str, topic_id: TopicId) -> bool {
+        self.topic_id(name) != Some(topic_id)
+    }
+    /// Returns the partition's previous topic id if its log was imported from a stray directory.
+    fn former_topic_id(&self, _name: &str, _partition: PartitionIndex) -> Option<TopicId> {
+        None
+    }
+}
