@@ -25,6 +25,10 @@ use crate::json::check_depth;
 use crate::limits::DEPTH_MAX;
 use crate::source::Reference;
 
+/// Limits on conversion to JSON, which builds a tree that is much larger than the payload.
+const DECODED_BYTES_MAX: usize = 1 << 20;
+const DECODED_MESSAGES_MAX: usize = 1 << 17;
+
 #[derive(Debug)]
 pub(crate) struct Protobuf {
     file: FileDescriptor,
@@ -72,12 +76,24 @@ impl Protobuf {
 
     pub(crate) fn validate(&self, frame: &Frame<'_>) -> PayloadResult {
         let (message, payload) = self.messages.select(frame)?;
-        validate::validate(&self.messages, message, payload)
+        validate::validate(&self.messages, message, payload).map(drop)
     }
 
     pub(crate) fn decode(&self, frame: &Frame<'_>) -> PayloadResult<String> {
         let (message, payload) = self.messages.select(frame)?;
-        validate::validate(&self.messages, message, payload)?;
+        let mut count = validate::validate(&self.messages, message, payload)?;
+        if self
+            .file
+            .parent_pool()
+            .get_message_by_name("google.protobuf.Any")
+            .is_some()
+        {
+            // Validation does not count inside an `Any`, and a message takes at least two bytes.
+            count = payload.len() / 2;
+        }
+        if count > DECODED_MESSAGES_MAX || payload.len() > DECODED_BYTES_MAX {
+            return Err(mismatch("the value is too large to convert to JSON"));
+        }
         let decoded = DynamicMessage::decode(message.descriptor.clone(), payload);
         to_json::to_json(&decoded.map_err(mismatch)?)
     }

@@ -197,7 +197,7 @@ impl Schema {
     /// Converts the frame's payload to compact JSON. 64-bit integers are exact JSON numbers.
     ///
     /// # Errors
-    /// The payload is malformed, or expands to more than 16 MiB. JSON payloads are only parsed.
+    /// The payload is malformed, or too large to convert. JSON payloads are only parsed.
     pub fn decode(&self, frame: &Frame<'_>) -> Result<String, PayloadError> {
         guarded(|| match &self.parsed {
             Parsed::Avro(types) => avro::decode(types, frame.body),

@@ -2,6 +2,8 @@
 //!
 //! Unknown fields and enum numbers are valid, because applications preserve and forward them.
 
+use std::cell::Cell;
+
 use prost::encoding::WireType;
 
 use super::messages::{Content, Field, Message, Messages, REQUIRED_FIELDS_MAX};
@@ -10,14 +12,27 @@ use crate::error::{PayloadError, PayloadResult, mismatch, too_deep};
 use crate::input::{Input, check_utf8};
 use crate::limits::DEPTH_MAX;
 
-pub(super) fn validate(messages: &Messages, message: &Message, payload: &[u8]) -> PayloadResult {
-    Level { messages, depth: 1 }.fields(Some(message), &mut Input(payload), None)
+/// Returns the number of messages in the payload.
+pub(super) fn validate(
+    messages: &Messages,
+    message: &Message,
+    payload: &[u8],
+) -> PayloadResult<usize> {
+    let count = &Cell::new(0);
+    let top = Level {
+        messages,
+        depth: 1,
+        count,
+    };
+    top.fields(Some(message), &mut Input(payload), None)?;
+    Ok(count.get())
 }
 
 #[derive(Clone, Copy)]
 struct Level<'a> {
     messages: &'a Messages,
     depth: usize,
+    count: &'a Cell<usize>,
 }
 
 impl Level<'_> {
@@ -31,6 +46,7 @@ impl Level<'_> {
         if self.depth > DEPTH_MAX {
             return Err(too_deep());
         }
+        self.count.set(self.count.get() + 1);
         let start = *input;
         let mut present = [0_u64; REQUIRED_FIELDS_MAX / 64];
         while !input.0.is_empty() || group.is_some() {

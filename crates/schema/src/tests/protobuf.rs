@@ -144,3 +144,12 @@ fn damaged_payloads_are_rejected_with_their_path() {
         "line[0].item: the required",
     );
 }
+
+#[test]
+fn only_decoding_limits_the_number_of_messages() {
+    let schema = proto("message M { repeated M m = 1; }");
+    let record = [vec![0; 6], [0x0a, 0].repeat(1 << 17)].concat();
+    let frame = Frame::parse(&record, None).unwrap();
+    assert_eq!(schema.validate(&frame), Ok(()));
+    assert_error(schema.decode(&frame), "too large");
+}
