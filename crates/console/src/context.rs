@@ -11,6 +11,7 @@ use ottla_access::{Operation, Resource, Subject};
 use ottla_client::{Admin, Identity};
 use ottla_metadata::Image;
 use ottla_security::Principal;
+use ottla_stats::ClusterStats;
 
 use crate::{error::PageError, state::Console};
 
@@ -66,6 +67,12 @@ impl Context {
     /// Returns a client that acts as the user.
     pub(crate) fn admin(&self) -> Admin {
         self.console.admin(self.identity())
+    }
+
+    /// Returns the cluster's statistics. Filter them with [`Context::allows`].
+    pub(crate) fn stats(&self) -> Result<Box<dyn ClusterStats>, PageError> {
+        let stats = self.console.node.stats();
+        stats.ok_or_else(|| PageError::unavailable("This broker is still starting."))
     }
 
     pub(crate) fn identity(&self) -> Identity {

@@ -7,6 +7,7 @@ use futures::future::BoxFuture;
 use ottla_access::{Operation, Resource, Subject};
 use ottla_metadata::Image;
 use ottla_security::Principal;
+use ottla_stats::ClusterStats;
 
 /// The client of an HTTP connection. The server adds it to each request as an extension.
 #[derive(Clone, Debug)]
@@ -37,6 +38,9 @@ pub type Refusal = (StatusCode, &'static str);
 pub trait Node: Send + Sync + 'static {
     /// Returns the broker's current metadata, or the reason why it has none.
     fn image(&self) -> Result<Arc<Image>, String>;
+
+    /// Returns the cluster's statistics, or `None` until the broker has started.
+    fn stats(&self) -> Option<Box<dyn ClusterStats>>;
 
     /// Identifies a request by its client certificate or `Authorization` header.
     fn authenticate<'a>(

@@ -1,9 +1,61 @@
 //! The pages that show and administer the cluster.
+//!
+//! Lists come from the local metadata image and from sampled statistics. Brokers are queried only
+//! for the rows on the current page. Data that is not read through the user's admin client must be
+//! checked against the user's ACLs here.
 
-use axum::Router;
+mod chart;
+mod groups;
+mod health;
+mod overview;
+mod params;
+mod replicas;
+mod reset;
+mod security;
+mod sources;
+mod topic_settings;
+mod topics;
+mod transactions;
+
+use axum::{
+    Router,
+    routing::{get, post},
+};
 
 use crate::state::Console;
 
+/// Group ids and subjects are query parameters, because names such as `..` do not survive in a path.
 pub(crate) fn routes() -> Router<Console> {
     Router::new()
+        .route("/", get(overview::show))
+        .route("/topics", get(topics::list))
+        // No topic name contains `+`.
+        .route(
+            "/topics/+new",
+            get(topic_settings::new).post(topic_settings::create),
+        )
+        .route("/topics/{topic}", get(topics::show))
+        .route(
+            "/topics/{topic}/settings",
+            get(topic_settings::show).post(topic_settings::alter),
+        )
+        .route("/topics/{topic}/grow", post(topic_settings::grow))
+        .route("/topics/{topic}/delete", post(topic_settings::delete))
+        .route("/groups", get(groups::list))
+        .route("/groups/view", get(groups::show))
+        .route("/groups/delete", post(groups::delete))
+        .route("/groups/reset", get(reset::preview).post(reset::apply))
+        .route(
+            "/transactions",
+            get(transactions::list).post(transactions::abort),
+        )
+        .route("/security", get(security::users).post(security::alter_user))
+        .route(
+            "/security/acls",
+            get(security::acls).post(security::alter_acl),
+        )
+        .route(
+            "/security/quotas",
+            get(security::quotas).post(security::alter_quota),
+        )
 }

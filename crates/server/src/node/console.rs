@@ -63,6 +63,10 @@ impl ottla_console::Node for ConsoleNode {
         })
     }
 
+    fn stats(&self) -> Option<Box<dyn ottla_stats::ClusterStats>> {
+        Some(Box::new(self.state.monitor.lock().clone()?))
+    }
+
     fn authenticate<'a>(
         &'a self,
         client: &'a HttpClient,

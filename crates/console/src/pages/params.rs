@@ -1,0 +1,111 @@
+//! Query and form parameters, with filtering and pagination.
+
+use std::{collections::BTreeMap, fmt::Display, str::FromStr};
+
+use askama::Template;
+use serde::Deserialize;
+
+use crate::{error::PageError, format::Figure};
+
+const ROWS_PER_PAGE: usize = 25;
+
+/// The fields of a query or form. A missing field equals an empty one.
+#[derive(Debug, Default, Deserialize)]
+#[serde(transparent)]
+pub(super) struct Params(BTreeMap<String, String>);
+
+/// The position in a list, rendered as links to the adjacent pages.
+#[derive(Template)]
+#[template(path = "pager.html")]
+pub(super) struct Pager {
+    first: usize,
+    last: usize,
+    total: usize,
+    previous: Option<String>,
+    next: Option<String>,
+}
+
+impl Params {
+    pub(super) fn get(&self, name: &str) -> &str {
+        self.0.get(name).map_or("", String::as_str)
+    }
+
+    pub(super) fn has(&self, name: &str) -> bool {
+        !self.get(name).is_empty()
+    }
+
+    pub(super) fn is(&self, name: &str, value: &str) -> bool {
+        self.get(name) == value
+    }
+
+    /// Parses a field, or returns `None` if it is empty.
+    pub(super) fn optional<T: FromStr<Err: Display>>(
+        &self,
+        name: &str,
+    ) -> Result<Option<T>, PageError> {
+        let parsed = self.has(name).then(|| self.get(name).parse()).transpose();
+        parsed.map_err(|error| {
+            PageError::bad_request(format!("The field “{name}” is invalid: {error}."))
+        })
+    }
+
+    pub(super) fn required<T: FromStr<Err: Display>>(&self, name: &str) -> Result<T, PageError> {
+        self.optional(name)?
+            .ok_or_else(|| PageError::bad_request(format!("The field “{name}” is required.")))
+    }
+
+    /// Returns a case-insensitive substring test for the search field `q`.
+    pub(super) fn matcher(&self) -> impl Fn(&str) -> bool + use<> {
+        let wanted = self.get("q").trim().to_lowercase();
+        move |text| wanted.is_empty() || text.to_lowercase().contains(&wanted)
+    }
+
+    /// Keeps the rows of the page whose number is in the field `name`, or of the nearest page.
+    pub(super) fn paginate<T>(&self, name: &str, rows: &mut Vec<T>) -> Pager {
+        let total = rows.len();
+        let pages = total.div_ceil(ROWS_PER_PAGE).max(1);
+        let page = self.get(name).parse().unwrap_or(1).clamp(1, pages);
+        let skipped = (page - 1) * ROWS_PER_PAGE;
+        rows.truncate(skipped + ROWS_PER_PAGE);
+        rows.drain(..skipped);
+        Pager {
+            first: skipped + 1,
+            last: skipped + rows.len(),
+            total,
+            previous: (page > 1).then(|| self.query_with(name, page - 1)),
+            next: (page < pages).then(|| self.query_with(name, page + 1)),
+        }
+    }
+
+    fn query_with(&self, name: &str, page: usize) -> String {
+        let mut fields = self.0.clone();
+        fields.insert(name.to_owned(), page.to_string());
+        serde_urlencoded::to_string(fields).unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pages_are_clamped_and_links_keep_the_filter() {
+        for (page, total, expected) in [
+            ("0", 60, 0..25),
+            ("x", 0, 0..0),
+            ("2", 60, 25..50),
+            ("9", 50, 25..50),
+        ] {
+            let params: Params =
+                serde_urlencoded::from_str(&format!("q=a%26b&page={page}")).unwrap();
+            let mut rows: Vec<i32> = (0..total).collect();
+            let pager = params.paginate("page", &mut rows);
+            assert_eq!(pager.next.is_some(), expected.end < total);
+            assert_eq!(
+                pager.previous.as_deref(),
+                (expected.start > 0).then_some("page=1&q=a%26b")
+            );
+            assert_eq!(rows, Vec::from_iter(expected));
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! Reads that several pages share.
+
+use std::{sync::Arc, time::Duration};
+
+use futures::future::join_all;
+
+use ottla_access::{Operation, Resource};
+use ottla_client::{Admin, BrokerId, LogDir, TopicPartition};
+use ottla_metadata::{Image, TopicImage};
+
+use super::health::nodes_are;
+use crate::{context::Context, error::PageError};
+
+/// The longest wait for data that a page can do without.
+const OPTIONAL_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Returns the user's admin client with a short timeout.
+pub(super) fn reader(cx: &Context) -> Admin {
+    cx.admin().timeout(OPTIONAL_TIMEOUT)
+}
+
+pub(super) fn sees_topic(cx: &Context, name: &str) -> bool {
+    cx.allows(Operation::Describe, Resource::topic(name))
+}
+
+/// Returns whether to offer a change. Brokers authorize the change itself.
+pub(super) fn may(cx: &Context, operation: Operation, resource: Resource<'_>) -> bool {
+    cx.full_access && cx.allows(operation, resource)
+}
+
+/// Looks up a topic. The permission is checked first, so that names cannot be probed.
+pub(super) fn topic(cx: &Context, name: &str) -> Result<Arc<TopicImage>, PageError> {
+    cx.require(Operation::Describe, Resource::topic(name))?;
+    let found = cx.image().topic(name).cloned();
+    found.ok_or_else(|| PageError::not_found(format!("There is no topic {name}.")))
+}
+
+/// Returns whether a topic is internal by convention, such as `__consumer_offsets` and `_schemas`.
+pub(super) fn is_internal(topic: &str) -> bool {
+    topic.starts_with('_')
+}
+
+/// Returns the log directory of each broker that responds, with the sizes of `partitions`.
+pub(super) async fn log_dirs(
+    cx: &Context,
+    partitions: &[TopicPartition],
+) -> Vec<(BrokerId, LogDir)> {
+    if !cx.allows(Operation::Describe, Resource::CLUSTER) {
+        return Vec::new();
+    }
+    let admin = &reader(cx);
+    let brokers: Vec<BrokerId> = cx
+        .image()
+        .live_brokers()
+        .map(|broker| broker.broker_id)
+        .collect();
+    let calls = brokers.into_iter().map(|broker| async move {
+        let dirs = admin.describe_log_dirs_of(broker, Some(partitions)).await;
+        Some((broker, dirs.ok()?.pop()?))
+    });
+    join_all(calls).await.into_iter().flatten().collect()
+}
+
+/// Explains which brokers a page lacks data from. A fenced broker matters only if it has left
+/// partitions without a leader.
+pub(super) fn outage(image: &Image, unreachable: &[i32]) -> Option<String> {
+    let mut ids: Vec<i32> = image
+        .fenced_brokers()
+        .map(|broker| broker.broker_id.get())
+        .collect();
+    if !ids.is_empty() && image.offline_partitions() == 0 {
+        ids.clear();
+    }
+    ids.extend(unreachable);
+    ids.sort_unstable();
+    ids.dedup();
+    nodes_are("Broker", &ids, "unavailable.")
+}
