@@ -100,7 +100,7 @@ const EDGES: &[(&str, &[&str])] = &[
     (
         "ottla-console",
         &[
-            "access", "schema", "client", "registry", "metadata", "records", "security",
+            "access", "schema", "client", "registry", "metadata", "records", "security", "stats",
         ],
     ),
     // Checks operation histories independently of the implementation. Shipped crates must not
