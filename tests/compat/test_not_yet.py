@@ -33,7 +33,6 @@ class NotYet:
 
 _TOKENS = "delegation tokens are not supported"
 _SHARE = "there are no share groups yet"
-_STREAMS = "there is no streams group protocol yet"
 _METRICS = "there is no client telemetry yet"
 
 NOT_YET = (
@@ -43,7 +42,6 @@ NOT_YET = (
     )),
     NotYet("share-groups", "describe", _SHARE, ("--describe", "--group", "s")),
     NotYet("console-share-consumer", "consume", _SHARE, ("--topic", "not-yet", "--timeout-ms", "8000")),
-    NotYet("streams-groups", "describe", _STREAMS, ("--describe", "--group", "s")),
     NotYet("console-consumer", "with the group protocol of KIP-848", "there is no KIP-848 group protocol yet", (
         "--topic", "not-yet", "--timeout-ms", "8000", "--command-property", "group.protocol=consumer",
     )),

@@ -3,9 +3,11 @@
 import json
 import re
 import signal
+import subprocess
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from functools import partial
+from pathlib import Path
 
 import pytest
 
@@ -22,8 +24,20 @@ GROUP, OUTPUT = "flight-delays", "daily-delays"
 CHANGELOG, REPARTITION = f"{GROUP}-totals-changelog", f"{GROUP}-by-manufacturer-repartition"
 
 
-@pytest.mark.parametrize("count", [6_000, pytest.param(FLIGHTS, marks=pytest.mark.full)])
-def test_daily_delays_equal_an_offline_computation(cluster: Cluster, apps: Applications, count: int) -> None:
+@pytest.fixture
+def cluster(start_cluster: Callable[..., Cluster]) -> Cluster:
+    """In a streams group, a killed instance keeps its tasks until its session ends."""
+    times = {"session.timeout.ms": "10000", "heartbeat.interval.ms": "1000"}
+    return start_cluster({f"group.streams.{bound}{key}": ms for key, ms in times.items() for bound in ("", "min.")})
+
+
+@pytest.mark.parametrize(("protocol", "count"), [
+    ("classic", 6_000), pytest.param("streams", 6_000, marks=pytest.mark.full),
+    pytest.param("classic", FLIGHTS, marks=pytest.mark.full),
+])
+def test_daily_delays_equal_an_offline_computation(
+    cluster: Cluster, apps: Applications, binary: Path, protocol: str, count: int
+) -> None:
     bootstrap, flights = cluster.bootstrap, clients.flights(count)
 
     def feed(quarter: int) -> None:
@@ -36,7 +50,7 @@ def test_daily_delays_equal_an_offline_computation(cluster: Cluster, apps: Appli
         apps.until("all input to be committed", lambda: clients.caught_up(bootstrap, GROUP, "flights", REPARTITION))
 
     create_topics(bootstrap)
-    start(apps, bootstrap, "first")
+    start(apps, bootstrap, protocol, "first")
     feed(0)
 
     victim = clients.leader(cluster, CHANGELOG)
@@ -48,7 +62,7 @@ def test_daily_delays_equal_an_offline_computation(cluster: Cluster, apps: Appli
 
     # The second instance has an empty state directory, and the killed broker catches up from a compacted log.
     windows = clients.compact(cluster, CHANGELOG)
-    start(apps, bootstrap, "second")
+    start(apps, bootstrap, protocol, "second")
     feed(3)
     drain()
     restored = re.findall(rf"restored (\d+) records from {CHANGELOG}", apps.log("second"))
@@ -56,15 +70,21 @@ def test_daily_delays_equal_an_offline_computation(cluster: Cluster, apps: Appli
     cluster.restart(victim)
     topics.wait_in_sync(cluster, CHANGELOG)
     assert clients.table(clients.read(bootstrap, OUTPUT)) == daily_delays(flights)
+    (group,) = json.loads(subprocess.check_output([binary, "group", "describe", GROUP, "-b", bootstrap, "-o", "json"]))
+    owned = sorted(row["topic"] for row in group["partitions"] if row["member_id"])
+    assert (group["type"], owned) == (protocol, sorted(["flights", "planes", REPARTITION] * 3))
 
 
 @pytest.mark.full
 @pytest.mark.parametrize("count", [30_000, pytest.param(FLIGHTS, marks=pytest.mark.long)])
-def test_exactly_once_counts_each_departure_once(cluster: Cluster, apps: Applications, count: int) -> None:
+@pytest.mark.parametrize("protocol", ["classic", "streams"])
+def test_exactly_once_counts_each_departure_once(
+    cluster: Cluster, apps: Applications, protocol: str, count: int
+) -> None:
     bootstrap, flights = cluster.bootstrap, clients.flights(count)
     expected = daily_delays(flights)
     create_topics(bootstrap, output_config=clients.KEEP)
-    launch = partial(start, apps, bootstrap, guarantee="exactly_once_v2")
+    launch = partial(start, apps, bootstrap, protocol, guarantee="exactly_once_v2")
     departures = sum(int(totals.split()[0]) for totals in expected.values())
     write = partial(clients.produce, bootstrap, "flights")
     assert clients.table(run_with_crashes(cluster, apps, launch, write, flights, OUTPUT, departures)) == expected
@@ -76,10 +96,13 @@ def create_topics(bootstrap: str, output_config: Mapping[str, str] = clients.COM
     clients.produce(bootstrap, "planes", clients.planes())
 
 
-def start(apps: Applications, bootstrap: str, name: str, guarantee: str = "at_least_once") -> None:
+def start(apps: Applications, bootstrap: str, protocol: str, name: str, guarantee: str = "at_least_once") -> None:
     """Starts an instance with an empty state directory."""
     state = apps.workspace / f"{name}-state"
     overrides = {"bootstrap.servers": bootstrap, "state.dir": state, "processing.guarantee": guarantee}
+    if protocol == "classic":
+        # A static member takes its tasks back without waiting for the session timeout.
+        overrides |= {"group.protocol": protocol, "main.consumer.group.instance.id": "instance-1"}
     config = apps.configure(name, "streams/streams.properties", overrides)
     apps.start_script(name, "kafka-run-class.sh", EXAMPLES / "streams/FlightDelays.java", config)
 

@@ -17,6 +17,7 @@ mod replicas;
 mod reset;
 mod route;
 mod strays;
+mod streams_groups;
 mod topics;
 mod transactions;
 mod users;

@@ -10,7 +10,10 @@ use ottla_coordinator::Coordinator;
 use crate::{handle::Handle, service::Service};
 
 pub use self::{
-    calls::{DeleteGroup, DeleteOffsets, DescribeGroup, DescribeMembership, JoinGroup, TxnCommit},
+    calls::{
+        DeleteGroup, DeleteOffsets, DescribeGroup, DescribeMembership, JoinGroup, StreamsHeartbeat,
+        TxnCommit,
+    },
     config::{GroupsConfig, OFFSETS_TOPIC},
     machine::GroupMetrics,
 };
@@ -21,7 +24,7 @@ pub use ottla_coordinator::{
     GroupState, GroupType, HeartbeatRequest, JOIN_EPOCH, JoinRequest, Joined, JoinedMember,
     LEAVE_EPOCH, LeaveRequest, LeavingMember, Member, MemberHeartbeat, MemberSettings, Membership,
     Pattern, Protocol, Role, STATIC_LEAVE_EPOCH, Subscription, SyncRequest, Synced, TopicHeartbeat,
-    Unit, Units, check_group_id,
+    Unit, Units, check_group_id, streams,
 };
 
 /// The running group coordinator of one broker.

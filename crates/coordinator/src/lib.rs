@@ -40,7 +40,7 @@ pub use group::GroupState;
 pub use membership::{
     Assigned, ClassicProfile, GroupType, Header, JOIN_EPOCH, LEAVE_EPOCH, Member, MemberHeartbeat,
     MemberSettings, Membership, Pattern, Profile, Role, STATIC_LEAVE_EPOCH, Subscription,
-    TopicHeartbeat, Unit, Units,
+    TopicHeartbeat, Unit, Units, streams,
 };
 pub use outbox::{DeletedOffset, Reply};
 pub use placement::partition_for_group;

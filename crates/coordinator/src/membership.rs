@@ -17,9 +17,13 @@ mod heartbeat;
 mod member;
 mod reconcile;
 mod storage;
+pub mod streams;
 mod unit;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use serde::{Deserialize, Serialize};
 
@@ -33,7 +37,10 @@ pub use self::{
     unit::{Role, Unit, Units},
 };
 
-use self::unit::Claims;
+use self::{
+    streams::{StreamsState, Topology},
+    unit::Claims,
+};
 
 /// The member epoch of a request to join or rejoin.
 pub const JOIN_EPOCH: i32 = 0;
@@ -79,6 +86,10 @@ pub struct Header {
     pub epoch: i32,
     /// The group epoch for which the target assignment was computed.
     pub target_epoch: i32,
+    /// The topology of a streams group; empty for other types.
+    pub topology: Arc<Topology>,
+    /// Whether a member of a streams group asked all instances to stop.
+    pub shutdown: bool,
 }
 
 /// The members, epochs and assignments of one group.
@@ -102,6 +113,7 @@ pub struct Membership {
     /// The sum of [`Member::profile_bytes`].
     profile_bytes: usize,
     value_bytes_max: usize,
+    streams: StreamsState,
 }
 
 impl Membership {
@@ -143,6 +155,8 @@ impl Membership {
             "Empty"
         } else if header.group_type == GroupType::Share {
             "Stable"
+        } else if self.streams.layout.problem.is_some() {
+            "NotReady"
         } else if header.epoch > header.target_epoch {
             "Assigning"
         } else if self
@@ -235,6 +249,7 @@ impl Membership {
         self.profile_bytes -= member.profile_bytes;
         self.changes.extend(MembershipKey::of_member(member_id));
         self.departure = true;
+        self.streams.endpoints = None;
         Some(member)
     }
 

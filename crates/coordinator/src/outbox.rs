@@ -4,6 +4,7 @@ use crate::{
     Assigned, Effect, GenerationId, GroupError, PersistToken, ReplyToken,
     record::OffsetsRecord,
     request::{CommittedTopic, Joined, Synced},
+    streams::StreamsAssigned,
 };
 
 /// The topic, partition and result for one entry of an OffsetDelete request.
@@ -18,6 +19,8 @@ pub enum Reply {
     Sync(Result<Synced, GroupError>),
     /// The response to ConsumerGroupHeartbeat or ShareGroupHeartbeat.
     Assigned(Result<Assigned, GroupError>),
+    /// The response to StreamsGroupHeartbeat.
+    Streams(Result<StreamsAssigned, GroupError>),
     /// The response to OffsetCommit.
     Commit(Result<Vec<CommittedTopic>, GroupError>),
     /// The response for one group of DeleteGroups.
@@ -33,6 +36,7 @@ impl Reply {
             Reply::Join(_) => Reply::Join(Err(error)),
             Reply::Sync(_) => Reply::Sync(Err(error)),
             Reply::Assigned(_) => Reply::Assigned(Err(error)),
+            Reply::Streams(_) => Reply::Streams(Err(error)),
             Reply::Commit(_) => Reply::Commit(Err(error)),
             Reply::DeleteGroup(_) => Reply::DeleteGroup(Err(error)),
             Reply::DeleteOffsets(_) => Reply::DeleteOffsets(Err(error)),

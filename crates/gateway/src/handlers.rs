@@ -86,6 +86,8 @@ mod sasl_authenticate;
 mod sasl_handshake;
 mod share_group_heartbeat;
 mod strays;
+mod streams_group_describe;
+mod streams_group_heartbeat;
 mod sync_group;
 mod txn_offset_commit;
 mod unregister_broker;
@@ -160,6 +162,9 @@ pub(crate) static ROUTES: &[Route] = routes! {
     DescribeTopicPartitions 0..=0 => describe_topic_partitions [each Describe Topic];
     ShareGroupHeartbeat 1..=1 => share_group_heartbeat [Read Group(group_id), each Describe Topic];
     ShareGroupDescribe 1..=1 => share_group_describe [each Describe Group | Topic];
+    StreamsGroupHeartbeat 0..=0 => streams_group_heartbeat
+        [Read Group(group_id), each Create Topic | Cluster];
+    StreamsGroupDescribe 0..=0 => streams_group_describe [each Describe Group | Topic];
 };
 
 fn route(api: Api) -> Option<&'static Route> {

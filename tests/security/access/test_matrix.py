@@ -119,6 +119,10 @@ ROWS = [
     ),
     Row("ConsumerGroupDescribe", {G: Op.DESCRIBE}, dict(GroupIds=[GROUP])),
     Row("ShareGroupDescribe", {G: Op.DESCRIBE}, dict(GroupIds=[GROUP])),
+    Row("StreamsGroupHeartbeat", {G: Op.READ, T: Op.DESCRIBE}, dict(
+        GroupId=GROUP, Topology=dict(Subtopologies=[dict(SourceTopics=[TOPIC])]),
+    )),
+    Row("StreamsGroupDescribe", {G: Op.DESCRIBE}, dict(GroupIds=[GROUP])),
     Row("ListConfigResources", {C: Op.DESCRIBE_CONFIGS}, {}),
     Row("DescribeTopicPartitions", {T: Op.DESCRIBE}, dict(Topics=_NAMED, ResponsePartitionLimit=100)),
     Row("DescribeTopicPartitions", {T: Op.DESCRIBE}, dict(ResponsePartitionLimit=100), listing=True),

@@ -132,6 +132,7 @@ impl Admin {
                 let others = [
                     self.describe_consumer_group(&coordinator, name).boxed(),
                     self.describe_share_group(&coordinator, name).boxed(),
+                    self.describe_streams_group(&coordinator, name).boxed(),
                 ];
                 for describe in others {
                     match describe.await {

@@ -3,8 +3,9 @@
 use ottla_coordinator::{
     Assigned, CommitKind, CommitRequest, CommittedTopic, Coordinator, DeletedOffset,
     FetchOffsetsRequest, FetchedTopic, GroupDescription, GroupError, GroupType, HeartbeatRequest,
-    JoinRequest, Joined, LeaveRequest, Membership, Reply, ReplyToken, SyncRequest, Synced,
-    TopicHeartbeat, check_group_id,
+    JoinRequest, Joined, LeaveRequest, MemberHeartbeat, Membership, Reply, ReplyToken, SyncRequest,
+    Synced, TopicHeartbeat, check_group_id,
+    streams::{StreamsAssigned, StreamsRequest},
 };
 use ottla_types::PartitionIndex;
 
@@ -199,6 +200,34 @@ impl Call<Coordinator> for TopicHeartbeat {
     fn serve(self, groups: &mut Coordinator, cx: Context<'_>, token: ReplyToken) -> Outcome<Self> {
         groups.topic_heartbeat(cx.now, &self, &ImageTopics(cx.image), token);
         deferred!(Reply::Assigned)
+    }
+}
+
+/// A StreamsGroupHeartbeat request.
+pub struct StreamsHeartbeat {
+    /// The fields that all group types have, without the owned units.
+    pub member: MemberHeartbeat,
+    /// The topology and the tasks.
+    pub request: StreamsRequest,
+}
+
+impl Call<Coordinator> for StreamsHeartbeat {
+    type Response = StreamsAssigned;
+    const CONFIRM_LEADERSHIP: bool = true;
+
+    fn key(&self) -> &str {
+        &self.member.group_id
+    }
+
+    fn serve(self, groups: &mut Coordinator, cx: Context<'_>, token: ReplyToken) -> Outcome<Self> {
+        groups.streams_heartbeat(
+            cx.now,
+            &self.member,
+            &self.request,
+            &ImageTopics(cx.image),
+            token,
+        );
+        deferred!(Reply::Streams)
     }
 }
 

@@ -3,6 +3,7 @@
 use crate::{
     GroupError, GroupState, GroupType, JOIN_EPOCH, JoinRequest, MemberHeartbeat, Membership,
     MembershipKey, Now, Reply, ReplyToken, TopicHeartbeat, assignor::assign, group::Group,
+    streams::StreamsRequest,
 };
 
 use super::{Coordinator, Topics, check_group_id};
@@ -29,6 +30,20 @@ impl Coordinator {
                 group.update_target(now, interval_ms, |group| assign(group, default, topics));
             }
             group.reconcile(now, beat)
+        });
+    }
+
+    /// Handles StreamsGroupHeartbeat. The reply is emitted once the member's state is committed.
+    pub fn streams_heartbeat(
+        &mut self,
+        now: Now,
+        beat: &MemberHeartbeat,
+        request: &StreamsRequest,
+        topics: &dyn Topics,
+        token: ReplyToken,
+    ) {
+        self.serve_member(now, beat, topics, token, Reply::Streams, |group| {
+            group.streams_heartbeat(now, beat, request, topics)
         });
     }
 

@@ -56,6 +56,9 @@ impl Membership {
 
     /// Returns the [`Unit::source`] of the units that read a topic.
     fn source_of(&self, topic: &str, topics: &dyn Topics) -> Option<u128> {
+        if self.header.group_type == GroupType::Streams {
+            return self.header.topology.reader_of(topic);
+        }
         topics.topic_id(topic).map(|id| id.uuid().as_u128())
     }
 
@@ -83,6 +86,14 @@ impl Membership {
             .members
             .values()
             .flat_map(|member| member.profile.subscribed());
-        BTreeSet::from_iter(names).into_iter().cloned().collect()
+        let inputs = self
+            .header
+            .topology
+            .inputs()
+            .filter(|_| !self.members.is_empty());
+        BTreeSet::from_iter(names.chain(inputs))
+            .into_iter()
+            .cloned()
+            .collect()
     }
 }

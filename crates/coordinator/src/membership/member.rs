@@ -12,7 +12,10 @@ use ottla_types::MonotonicMs;
 
 use crate::{Assignor, Now};
 
-use super::unit::{Unit, Units};
+use super::{
+    streams::Endpoint,
+    unit::{Unit, Units},
+};
 
 /// What a member declared about itself. Every heartbeat clones it, so large fields are shared.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,6 +45,10 @@ pub struct Profile {
     pub assignor: Option<Assignor>,
     /// Set if the member of a consumer group uses the classic protocol.
     pub classic: Option<ClassicProfile>,
+    /// The `application.server` of a streams member.
+    pub endpoint: Option<Endpoint>,
+    /// The `client.tag.*` configs of a streams member.
+    pub client_tags: Arc<BTreeMap<String, String>>,
 }
 
 impl Profile {

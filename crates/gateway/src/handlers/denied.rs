@@ -39,6 +39,7 @@ top_level_error! {
     ListPartitionReassignmentsRequest with_error_message,
     OffsetDeleteRequest,
     ShareGroupHeartbeatRequest with_error_message,
+    StreamsGroupHeartbeatRequest with_error_message,
     SyncGroupRequest,
     UnregisterBrokerRequest with_error_message,
     UpdateFeaturesRequest with_error_message,

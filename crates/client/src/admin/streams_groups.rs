@@ -1,0 +1,86 @@
+//! Describes a streams group (KIP-1071). A member's assignment is the input of its active tasks.
+
+use ottla_wire::{
+    ErrorCode,
+    messages::{
+        GroupId, StreamsGroupDescribeRequest, StreamsGroupDescribeResponse,
+        streams_group_describe_response::Subtopology,
+    },
+};
+
+use super::{Admin, AdminError, GroupDescription, GroupMember, route::missing_in_response};
+use crate::{
+    cluster::Lane, error::code, group::Coordinator, leaders::text, metadata::TopicPartition,
+};
+
+impl Admin {
+    pub(super) async fn describe_streams_group(
+        &self,
+        coordinator: &Coordinator,
+        name: &str,
+    ) -> Result<GroupDescription, AdminError> {
+        let build = |_: i16| {
+            StreamsGroupDescribeRequest::default().with_group_ids(vec![GroupId(text(name))])
+        };
+        let error_of = |response: &StreamsGroupDescribeResponse| {
+            let first = response.groups.first();
+            first.map_or(ErrorCode::None, |group| code(group.error_code))
+        };
+        let mut response = coordinator
+            .call(Lane::Control, self.deadline(), build, error_of)
+            .await?;
+        let group = response
+            .groups
+            .pop()
+            .ok_or_else(|| missing_in_response(name))?;
+        let subtopologies = group
+            .topology
+            .and_then(|topology| topology.subtopologies)
+            .unwrap_or_default();
+        let topics = Vec::from_iter(subtopologies.iter().flat_map(inputs));
+        let metadata = self.describe_topics(Some(&topics)).await?;
+        let members = group.members.iter().map(|member| {
+            let mut assignment = Vec::new();
+            for tasks in &member.assignment.active_tasks {
+                let sub = subtopologies
+                    .iter()
+                    .find(|sub| sub.subtopology_id == tasks.subtopology_id);
+                for topic in sub.into_iter().flat_map(inputs) {
+                    assignment.extend(
+                        tasks
+                            .partitions
+                            .iter()
+                            .map(|index| TopicPartition::new(topic, *index)),
+                    );
+                }
+            }
+            // An input can have fewer partitions than its subtopology has tasks.
+            assignment.retain(|partition| metadata.partition(partition).is_some());
+            GroupMember {
+                member_id: member.member_id.to_string(),
+                instance_id: member.instance_id.as_deref().map(str::to_owned),
+                client_id: member.client_id.to_string(),
+                client_host: member.client_host.to_string(),
+                assignment,
+            }
+        });
+        Ok(GroupDescription {
+            kind: "streams".to_owned(),
+            state: group.group_state.to_string(),
+            protocol_type: "streams".to_owned(),
+            protocol: String::new(),
+            members: members.collect(),
+        })
+    }
+}
+
+fn inputs(sub: &Subtopology) -> impl Iterator<Item = &str> {
+    let internal = sub
+        .repartition_source_topics
+        .iter()
+        .map(|topic| &topic.name);
+    sub.source_topics
+        .iter()
+        .chain(internal)
+        .map(|name| name.as_str())
+}

@@ -1,0 +1,236 @@
+//! Streams groups (KIP-1071): the coordinator derives tasks from the application's topology and
+//! assigns them. A member is one stream thread, and a process is one instance of the application.
+//!
+//! # Invariants
+//! * All members have the same topology. Only the first member of an empty group can replace it.
+//! * A new target has tasks only if all topics exist with the right partition counts.
+
+mod assignor;
+mod endpoints;
+mod topology;
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use ottla_types::MonotonicMs;
+
+use crate::{GroupError, MembershipKey, Now, Topics};
+
+pub use self::{
+    endpoints::{Endpoint, Endpoints, TopicPartitions},
+    topology::{InternalTopic, Layout, Status, Subtopology, Topology},
+};
+
+use self::assignor::Tasks;
+use super::{Assigned, JOIN_EPOCH, MemberHeartbeat, Membership, Role, Unit, Units};
+
+/// A StreamsGroupHeartbeat request, apart from its [`MemberHeartbeat`]. `None` means unchanged.
+#[derive(Clone, Debug, Default)]
+pub struct StreamsRequest {
+    /// The validated topology of a joining member.
+    pub topology: Option<Arc<Topology>>,
+    /// The tasks that the member runs: role, subtopology id and partitions.
+    pub tasks: Option<Vec<(Role, String, Vec<i32>)>>,
+    /// The member's `application.server`.
+    pub endpoint: Option<Endpoint>,
+    /// The member's `client.tag.*` configs.
+    pub client_tags: Option<Arc<BTreeMap<String, String>>>,
+    /// Whether the member asks all instances to stop.
+    pub shutdown: bool,
+    /// The group's `streams.num.standby.replicas`.
+    pub standby_replicas: usize,
+    /// The group's `streams.initial.rebalance.delay.ms`.
+    pub initial_delay_ms: u64,
+}
+
+/// A successful StreamsGroupHeartbeat response.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StreamsAssigned {
+    /// The member's epoch and tasks.
+    pub assigned: Assigned,
+    /// The conditions that hold for the group.
+    pub statuses: Vec<Status>,
+    /// The topology that the tasks refer to.
+    pub topology: Arc<Topology>,
+    /// The partition counts with which the caller creates missing internal topics.
+    pub layout: Arc<Layout>,
+    /// The partitions of all instances.
+    pub endpoints: Arc<Endpoints>,
+}
+
+/// The state of a streams group that is not stored. A heartbeat rebuilds it after a failover.
+#[derive(Clone, Debug, Default)]
+pub(super) struct StreamsState {
+    pub(super) layout: Arc<Layout>,
+    /// `None` after a change of members, assignments or topics.
+    pub(super) endpoints: Option<Arc<Endpoints>>,
+    standby_replicas: usize,
+    /// The end of the initial rebalance delay.
+    delayed_until: MonotonicMs,
+}
+
+impl Membership {
+    pub(crate) fn streams_heartbeat(
+        &mut self,
+        now: Now,
+        beat: &MemberHeartbeat,
+        request: &StreamsRequest,
+        topics: &dyn Topics,
+    ) -> Result<StreamsAssigned, GroupError> {
+        let owned = self.owned_tasks(beat, request)?;
+        let beat = &MemberHeartbeat {
+            owned,
+            ..beat.clone()
+        };
+        self.admit_thread(now, beat, request)?;
+        let mut statuses = Vec::new();
+        if beat.epoch >= JOIN_EPOCH {
+            self.update_tasks(now, beat, request.standby_replicas, topics);
+            let is_delayed = self.header.epoch > self.header.target_epoch;
+            statuses.extend(is_delayed.then_some(Status::AssignmentDelayed));
+            statuses.extend(self.streams.layout.problem.clone());
+            statuses.extend(self.header.shutdown.then_some(Status::Shutdown));
+        }
+        let mut assigned = self.reconcile(now, beat)?;
+        if assigned.units.is_some() {
+            self.streams.endpoints = None;
+        } else if let (Some(owned), Some(member)) = (&beat.owned, self.members.get(&beat.member_id))
+        {
+            // A member that reports other tasks may have missed a response.
+            assigned.units = Some(member.assigned().collect()).filter(|units| units != owned);
+        }
+        Ok(StreamsAssigned {
+            assigned,
+            statuses,
+            topology: Arc::clone(&self.header.topology),
+            layout: Arc::clone(&self.streams.layout),
+            endpoints: self.endpoints(),
+        })
+    }
+
+    fn owned_tasks(
+        &self,
+        beat: &MemberHeartbeat,
+        request: &StreamsRequest,
+    ) -> Result<Option<Units>, GroupError> {
+        // A removed member may have an earlier topology, and must learn that it was removed.
+        let is_member = beat.epoch >= JOIN_EPOCH && self.members.contains_key(&beat.member_id);
+        let Some(tasks) = request.tasks.as_ref().filter(|_| is_member) else {
+            return Ok(None);
+        };
+        let (subtopologies, mut owned) = (&self.header.topology.subtopologies, Units::new());
+        for (role, id, partitions) in tasks {
+            let index = subtopologies.binary_search_by_key(&id, |sub| &sub.id);
+            let index = index
+                .map_err(|_| GroupError::InvalidRequest("a task has an unknown subtopology"))?;
+            let (role, source) = (*role, index as u128);
+            owned.extend(partitions.iter().map(|&partition| Unit {
+                role,
+                source,
+                partition,
+            }));
+        }
+        Ok(Some(owned))
+    }
+
+    fn admit_thread(
+        &mut self,
+        now: Now,
+        beat: &MemberHeartbeat,
+        request: &StreamsRequest,
+    ) -> Result<(), GroupError> {
+        let is_first = self.members.is_empty();
+        if is_first {
+            self.check_size(&request.topology)?;
+        } else if request
+            .topology
+            .as_ref()
+            .is_some_and(|topology| *topology != self.header.topology)
+        {
+            return Err(GroupError::InvalidRequest(
+                "the topology differs from the group's: stop all instances before changing it",
+            ));
+        }
+        self.admit(now, beat, |profile| {
+            profile.endpoint = request.endpoint.clone().or(profile.endpoint.take());
+            if let Some(tags) = &request.client_tags {
+                profile.client_tags = Arc::clone(tags);
+            }
+        })?;
+        if is_first {
+            self.header.topology = request.topology.clone().unwrap_or_default();
+            self.streams.delayed_until = now.monotonic.plus_ms(request.initial_delay_ms);
+            self.recheck();
+        }
+        if is_first || (request.shutdown && !self.header.shutdown) {
+            self.header.shutdown = request.shutdown;
+            self.changes.insert(MembershipKey::Header);
+        }
+        Ok(())
+    }
+
+    fn update_tasks(
+        &mut self,
+        now: Now,
+        beat: &MemberHeartbeat,
+        standby_replicas: usize,
+        topics: &dyn Topics,
+    ) {
+        self.recheck |= self.streams.standby_replicas != standby_replicas;
+        self.streams.standby_replicas = standby_replicas;
+        if self.recheck {
+            let layout = self
+                .header
+                .topology
+                .layout(&|name| topics.partition_count(name));
+            if layout != *self.streams.layout {
+                (self.streams.layout, self.streams.endpoints) = (Arc::new(layout), None);
+            }
+        }
+        if now.monotonic >= self.streams.delayed_until {
+            self.update_target(
+                now,
+                beat.settings.assignment_interval_ms,
+                Membership::assign_tasks,
+            );
+        }
+    }
+
+    fn assign_tasks(&self) -> Vec<Units> {
+        let Layout {
+            partitions,
+            problem,
+        } = &*self.streams.layout;
+        let tasks = Vec::from_iter(self.header.topology.subtopologies.iter().map(|sub| {
+            Tasks {
+                count: sub
+                    .task_count(partitions)
+                    .filter(|_| problem.is_none())
+                    .unwrap_or(0),
+                is_stateful: !sub.changelogs.is_empty(),
+            }
+        }));
+        let members = Vec::from_iter(self.members.values().map(|member| {
+            (
+                member.profile.process_id.as_deref().unwrap_or_default(),
+                &member.target,
+            )
+        }));
+        assignor::assign(&tasks, &members, self.streams.standby_replicas)
+    }
+
+    fn endpoints(&mut self) -> Arc<Endpoints> {
+        Arc::clone(self.streams.endpoints.get_or_insert_with(|| {
+            let mut tasks = BTreeMap::<_, Units>::new();
+            for member in self.members.values() {
+                if let Some(endpoint) = &member.profile.endpoint {
+                    tasks.entry(endpoint).or_default().extend(member.assigned());
+                }
+            }
+            Arc::new(Endpoints::new(
+                tasks,
+                &self.header.topology,
+                &self.streams.layout,
+            ))
+        }))
+    }
+}
