@@ -97,8 +97,8 @@ pub struct Member {
     pub(super) session_deadline: MonotonicMs,
     /// When the member must have revoked its units or, if it is classic, have rejoined.
     pub(super) rebalance_deadline: Option<MonotonicMs>,
-    /// Whether this coordinator has put the current assignment into a response.
-    pub(super) announced: bool,
+    /// Whether responses can omit the current assignment.
+    pub(super) knows_assignment: bool,
     /// The metadata index at which this coordinator saw the regular expression resolved.
     pub(super) matched_at: Option<u64>,
 }

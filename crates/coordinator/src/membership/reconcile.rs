@@ -4,7 +4,8 @@
 use crate::{GroupError, MembershipKey, Now};
 
 use super::{
-    Assigned, JOIN_EPOCH, Member, MemberHeartbeat, Membership, Role, Unit, storage, unit::Claims,
+    Assigned, GroupType, JOIN_EPOCH, Member, MemberHeartbeat, Membership, Role, Unit, storage,
+    unit::Claims,
 };
 
 impl Membership {
@@ -21,6 +22,12 @@ impl Membership {
                 units: None,
             });
         };
+        match &beat.owned {
+            Some(owned) if owned.iter().copied().eq(member.assigned()) => {
+                member.knows_assignment = true
+            }
+            _ => member.knows_assignment &= beat.epoch == member.epoch(),
+        }
         let target_epoch = self.header.target_epoch;
         if !member.is_reconciled(target_epoch) {
             if storage::assignment_bytes_max(&member.target) > self.value_bytes_max {
@@ -33,8 +40,10 @@ impl Membership {
                     .insert(MembershipKey::Assignment(beat.member_id.clone()));
             }
         }
-        let is_known = member.announced && !beat.is_full && beat.epoch != JOIN_EPOCH;
-        member.announced = true;
+        let is_known = member.knows_assignment && !beat.is_full && beat.epoch != JOIN_EPOCH;
+        // A consumer gets its assignment until it reports it: after a timeout, librdkafka may not ask
+        // for the response that it lost.
+        member.knows_assignment |= self.header.group_type != GroupType::Consumer;
         let assigned = Assigned {
             epoch: member.epoch(),
             units: (!is_known).then(|| member.assigned().collect()),
@@ -65,7 +74,7 @@ impl Member {
         (self.holding.assigned, self.holding.revoking) = std::mem::take(&mut self.holding.assigned)
             .into_iter()
             .partition(|(unit, _)| self.target.contains(unit));
-        self.announced &= self.holding.revoking.is_empty();
+        self.knows_assignment &= self.holding.revoking.is_empty();
         if self.holding.revoking.keys().any(in_use) {
             self.start_rebalance(now);
             return true;
@@ -79,7 +88,7 @@ impl Member {
         for unit in &self.target {
             if self.held_since(unit).is_none() && claims.acquire(*unit, &self.profile.process_id) {
                 self.holding.assigned.insert(*unit, target_epoch);
-                self.announced = false;
+                self.knows_assignment = false;
                 changed = true;
             }
         }

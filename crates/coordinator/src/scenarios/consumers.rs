@@ -198,3 +198,17 @@ fn subscribed_offsets_expire_only_after_the_group_has_been_empty() {
     }
     assert_eq!(world.coordinator.committed().groups().count(), 0);
 }
+
+#[test]
+fn an_assignment_is_repeated_until_the_member_reports_it() {
+    let mut world = World::new();
+    let ((epoch, kept), _) = world.handover();
+    let mut request = beat("a", epoch, &kept, &["t"]);
+    (request.member.is_full, request.member.owned) = (false, None);
+    assert_eq!(
+        world.exchange(&request).unwrap().units.as_ref(),
+        Some(&kept)
+    );
+    request.member.owned = Some(kept);
+    assert_eq!(world.exchange(&request).unwrap().units, None);
+}
