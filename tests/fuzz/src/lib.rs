@@ -18,6 +18,7 @@ pub const TARGETS: &[Target] = &[
     ("frames", targets::frames::run),
     ("requests", targets::requests::run),
     ("sasl", targets::sasl::run),
+    ("tokens", targets::tokens::run),
     ("certificates", targets::certificates::run),
     ("produce", targets::produce::run),
     ("responses", targets::responses::run),

@@ -22,7 +22,7 @@ use ottla_wire::{
     testing::{all_versions, sample_request, sample_response},
 };
 
-use crate::targets::{certificates, groups, rpc, sasl, segments};
+use crate::targets::{certificates, groups, rpc, sasl, segments, tokens};
 
 /// The file name and content of one seed input.
 pub type Seed = (String, Vec<u8>);
@@ -37,6 +37,7 @@ pub fn for_target(target: &str) -> Vec<Seed> {
         "frames" => frames(),
         "requests" => requests(),
         "sasl" => sasl::seeds(),
+        "tokens" => tokens::seeds(),
         "certificates" => certificates::seeds(),
         "produce" => produce(),
         "responses" => responses(),

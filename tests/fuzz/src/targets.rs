@@ -14,3 +14,4 @@ pub mod rpc;
 pub mod sasl;
 pub mod schemas;
 pub mod segments;
+pub mod tokens;

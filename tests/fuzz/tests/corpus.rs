@@ -69,7 +69,7 @@ macro_rules! each_target {
     };
 }
 
-each_target!(frames requests sasl certificates produce responses batches segments config rpc metadata groups schemas payloads);
+each_target!(frames requests sasl tokens certificates produce responses batches segments config rpc metadata groups schemas payloads);
 
 #[test]
 fn regression_inputs_pass() {
