@@ -32,14 +32,15 @@ class Identity:
 
 
 class Pki:
-    """A certificate authority in a directory. `ca` is its certificate."""
+    """A certificate authority in a directory. `ca` is its certificate, signed by `parent` or by itself."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, parent: "Pki | None" = None) -> None:
         directory.mkdir(parents=True, exist_ok=True)
         self.directory, self.ca, self.key = directory, directory / "ca.pem", directory / "ca.key"
         openssl(
             "req", "-x509", "-nodes", "-newkey", *_EC_KEY, "-keyout", self.key, "-out", self.ca, "-days", "365",
             "-subj", f"/CN=ca-{secrets.token_hex(4)}", "-addext", "keyUsage=keyCertSign",
+            *(("-CA", parent.ca, "-CAkey", parent.key) if parent else ()),
         )
 
     def issue(self, name: str, subject: str = "", hosts: str = LOOPBACK, days: int = 30, rsa: bool = False) -> Identity:

@@ -34,12 +34,12 @@ class IdentityProvider:
         key = {"kty": "RSA", "use": "sig", "kid": str(self._generation), "n": _encode(modulus), "e": "AQAB"}
         self.jwks.write_text(json.dumps({"keys": [key]}))
 
-    def token(self, **changes: object) -> str:
+    def token(self, header: dict[str, object] | None = None, **changes: object) -> str:
         """Returns a token for alice. A claim that is set to None is omitted."""
         now = int(time.time())
         claims = {"sub": "alice", "iss": ISSUER, "aud": AUDIENCE, "iat": now, "exp": now + 3600, **changes}
         claims = {name: value for name, value in claims.items() if value is not None}
-        header = {"alg": "RS256", "kid": str(self._generation)}
+        header = {"alg": "RS256", "kid": str(self._generation), **(header or {})}
         signed = ".".join(_encode(json.dumps(part).encode()) for part in (header, claims))
         return f"{signed}.{_encode(openssl('dgst', '-sha256', '-sign', self._key, stdin=signed.encode()))}"
 

@@ -2,6 +2,7 @@
 
 import os
 import time
+from collections.abc import Callable
 from pathlib import Path
 
 from harness import kafka
@@ -12,6 +13,8 @@ from harness.waiting import until
 from security.access import requests
 from security.access.protocol import Client, Message, errors
 
+#: The fixture `set_quota`, which takes the entity, the key and the value.
+SetQuota = Callable[[dict[str, str | None], str, float], None]
 USERS = ("admin", "alice", "bob", "no_acl", "wrong_resource", "wrong_operation", "deny", "prefix", "allow")
 _LOGIN = 'org.apache.kafka.common.security.plain.PlainLoginModule required username="admin" password="admin-secret"'
 

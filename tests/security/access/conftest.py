@@ -6,7 +6,9 @@ from pathlib import Path
 import pytest
 
 from plugins.failures import running
-from security.access.authorized import AuthorizedNode
+from security.access import requests
+from security.access.authorized import AuthorizedNode, SetQuota
+from security.access.requests import Kind, Op, acl
 
 
 @pytest.fixture(scope="package")
@@ -17,3 +19,19 @@ def node(request: pytest.FixtureRequest, target: str, binary: Path) -> Iterator[
         for key_type in (0, 1):
             node.retry("FindCoordinator", 1, dict(Key="any", KeyType=key_type))
         yield node
+
+
+@pytest.fixture
+def set_quota(node: AuthorizedNode) -> Iterator[SetQuota]:
+    """Sets quotas that are removed after the test. Every user may access every topic."""
+    removals = []
+
+    def apply(entity: dict[str, str | None], key: str, value: float) -> None:
+        node.admin.succeed("AlterClientQuotas", 1, **requests.set_quota(entity, key, value))
+        removals.append(requests.set_quota(entity, key, None))
+        # Metadata is applied in order, so this also waits for the quota.
+        node.set_acls(acl("*", Op.ALL, Kind.TOPIC, "*"))
+
+    yield apply
+    for removal in removals:
+        node.admin.succeed("AlterClientQuotas", 1, **removal)

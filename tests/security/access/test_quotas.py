@@ -1,36 +1,18 @@
 """Tests client quotas: administration, throttle times, muting and the resulting rates (X-15)."""
 
 import time
-from collections.abc import Callable, Iterator
 
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 
 from harness.waiting import until
 from security.access import requests
-from security.access.authorized import AuthorizedNode
+from security.access.authorized import AuthorizedNode, SetQuota
 from security.access.protocol import errors
-from security.access.requests import INVALID_REQUEST, Kind, Op, acl
+from security.access.requests import INVALID_REQUEST
 
 also_on_kafka = pytest.mark.targets("kafka")
 UNSUPPORTED_VERSION, THROTTLING_QUOTA_EXCEEDED = 35, 89
-SetQuota = Callable[[dict[str, str | None], str, float], None]
-
-
-@pytest.fixture
-def set_quota(node: AuthorizedNode) -> Iterator[SetQuota]:
-    """Sets quotas that are removed after the test. Every user may access every topic."""
-    removals = []
-
-    def apply(entity: dict[str, str | None], key: str, value: float) -> None:
-        node.admin.succeed("AlterClientQuotas", 1, **requests.set_quota(entity, key, value))
-        removals.append(requests.set_quota(entity, key, None))
-        # Metadata is applied in order, so this also waits for the quota.
-        node.set_acls(acl("*", Op.ALL, Kind.TOPIC, "*"))
-
-    yield apply
-    for removal in removals:
-        node.admin.succeed("AlterClientQuotas", 1, **removal)
 
 
 @also_on_kafka
