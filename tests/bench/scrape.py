@@ -13,7 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from statistics import median
 
-from confluent_kafka import ConsumerGroupTopicPartitions, Producer, TopicPartition
+from confluent_kafka import Producer, TopicPartition
 from confluent_kafka.admin import NewTopic
 
 from bench import librdkafka, page
@@ -23,6 +23,7 @@ from harness import http, target, topics
 from harness.console import Console
 from harness.ottla import OttlaProcesses
 from harness.waiting import until
+from monitoring.scraping import commit_with
 
 _HEADER = ("what", "measured")
 _INTERVAL_S, _RECORD_BYTES, _SCRAPES, _LIMIT_S = 15, 1024, 10, 300
@@ -74,11 +75,10 @@ def _populate(cluster: OttlaProcesses, count: int) -> int:
         for first in range(0, _PARTITIONS_PER_TOPIC, _PARTITIONS_PER_GROUP):
             producer.produce(topic, b"value", partition=first)
             offsets = [TopicPartition(topic, first + index, 0) for index in range(_PARTITIONS_PER_GROUP)]
-            request = ConsumerGroupTopicPartitions(f"{topic}-group-{first}", offsets)
-            commits |= client.alter_consumer_group_offsets([request], request_timeout=_LIMIT_S)
+            commits[f"{topic}-group-{first}"] = offsets
     assert producer.flush(_LIMIT_S) == 0
-    for commit in commits.values():
-        commit.result(_LIMIT_S)
+    with ThreadPoolExecutor(16) as pool:
+        list(pool.map(lambda commit: commit_with(client, *commit), commits.items()))
 
     def lag() -> float:
         lines = "".join(_scrape(cluster)).splitlines()

@@ -6,6 +6,7 @@ import time
 from collections.abc import Iterable
 
 from confluent_kafka import ConsumerGroupTopicPartitions, Producer, TopicPartition
+from confluent_kafka.admin import AdminClient
 
 from harness import http, topics
 from harness.ottla import OttlaProcesses
@@ -49,7 +50,14 @@ def produce(cluster: OttlaProcesses, topic: str, ages_s: Iterable[float], partit
 
 def commit(cluster: OttlaProcesses, group: str, topic: str, *offsets: int) -> None:
     """Commits the offsets of partitions 0, 1 and so on."""
-    client = topics.admin(cluster.bootstrap)
-    request = ConsumerGroupTopicPartitions(group, [TopicPartition(topic, *position) for position in enumerate(offsets)])
-    result = client.alter_consumer_group_offsets([request])[group].result(30)
-    assert not any(partition.error for partition in result.topic_partitions)
+    commit_with(topics.admin(cluster.bootstrap), group, [TopicPartition(topic, *at) for at in enumerate(offsets)])
+
+
+def commit_with(client: AdminClient, group: str, offsets: list[TopicPartition]) -> None:
+    """Commits offsets. The admin client does not retry while the coordinator is loading, so this does."""
+
+    def attempt() -> bool:
+        result = client.alter_consumer_group_offsets([ConsumerGroupTopicPartitions(group, offsets)])[group].result(90)
+        return not any(partition.error for partition in result.topic_partitions)
+
+    until(f"the commit of {group}", 90, attempt, poll_s=0.1)

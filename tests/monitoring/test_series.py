@@ -37,6 +37,7 @@ def test_each_series_is_on_one_node_across_a_failover(start_cluster: Start) -> N
 
     check(1, 2, 3)
     cluster.pause(1)
+    until("node 1 is paused", 10, lambda: cluster.is_paused(1))
     check(2, 3)
     cluster.resume(1)
     check(1, 2, 3)
