@@ -19,7 +19,7 @@ use ottla_types::{MonotonicMs, WallClockMs};
 
 /// A monotonic clock with timers, and the wall clock.
 #[derive(Clone, Debug)]
-pub(crate) enum Clock {
+pub enum Clock {
     /// The system's clocks, with the time at which the broker started.
     System(Instant),
     /// The simulator's virtual clocks.
@@ -27,7 +27,7 @@ pub(crate) enum Clock {
 }
 
 /// The error returned when a deadline passes before a future completes.
-pub(crate) struct Elapsed;
+pub struct Elapsed;
 
 impl Clock {
     pub(crate) fn new() -> Clock {
@@ -35,7 +35,7 @@ impl Clock {
     }
 
     /// Returns the monotonic time in milliseconds.
-    pub(crate) fn now(&self) -> MonotonicMs {
+    pub fn now(&self) -> MonotonicMs {
         match self {
             // Start at one second, so that zero can mean "long ago".
             Clock::System(start) => MonotonicMs(1_000)
@@ -53,7 +53,7 @@ impl Clock {
     }
 
     /// Returns the monotonic time as an `Instant`, for computing deadlines.
-    pub(crate) fn instant(&self) -> Instant {
+    pub fn instant(&self) -> Instant {
         match self {
             Clock::System(_) => Instant::now(),
             Clock::Driven(clock) => clock.instant_at(clock.now()),
@@ -67,7 +67,7 @@ impl Clock {
 
     /// Returns the wall clock time. It may jump, so no timeout may depend on it (P-22).
     #[allow(clippy::disallowed_methods, reason = "this is the broker's clock")]
-    pub(crate) fn wall(&self) -> WallClockMs {
+    pub fn wall(&self) -> WallClockMs {
         if let Clock::Driven(clock) = self {
             return clock.wall();
         }
@@ -77,7 +77,8 @@ impl Clock {
         WallClockMs(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
     }
 
-    pub(crate) async fn sleep(&self, duration: Duration) {
+    /// Waits for `duration`.
+    pub async fn sleep(&self, duration: Duration) {
         match self.instant().checked_add(duration) {
             Some(deadline) => self.sleep_until(deadline).await,
             None => std::future::pending().await,
@@ -85,7 +86,7 @@ impl Clock {
     }
 
     /// Runs `future` until it completes or the deadline passes. The future is polled at least once.
-    pub(crate) async fn timeout_at<F: Future>(
+    pub async fn timeout_at<F: Future>(
         &self,
         deadline: Instant,
         future: F,

@@ -7,6 +7,7 @@
 //! A fetch never returns records at or above the client's limit, such as the high watermark (P-41,
 //! The limit is taken from the view before the file is read.
 
+pub(crate) mod ranges;
 mod reading;
 mod residency;
 
@@ -317,14 +318,7 @@ fn plan_range(view: Arc<View>, request: &FetchRequest, partition: &FetchPartitio
             Isolation::ReadCommitted => view.last_stable_offset(),
         },
     };
-    let response = FetchedPartition {
-        high_watermark: view.high_watermark,
-        last_stable_offset: view.last_stable_offset(),
-        log_start_offset: view.log_start_offset,
-        records: FetchedRecords::Empty,
-        diverging: None,
-        aborted: Vec::new(),
-    };
+    let response = view.without_records();
     let out_of_range = || {
         let (log_start, end) = (view.log_start_offset, view.log_end_offset);
         ReadPlan::Done(Err(FetchError::OffsetOutOfRange { log_start, end }))
@@ -359,5 +353,18 @@ fn plan_range(view: Arc<View>, request: &FetchRequest, partition: &FetchPartitio
         response,
         view,
         upper,
+    }
+}
+
+impl View {
+    fn without_records(&self) -> FetchedPartition {
+        FetchedPartition {
+            high_watermark: self.high_watermark,
+            last_stable_offset: self.last_stable_offset(),
+            log_start_offset: self.log_start_offset,
+            records: FetchedRecords::Empty,
+            diverging: None,
+            aborted: Vec::new(),
+        }
     }
 }

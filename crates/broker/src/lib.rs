@@ -61,12 +61,14 @@ pub use api::{
     Produced, Reader, ReplicaRole, ReplicaStatus,
 };
 pub use assembly::StartError;
+pub use clock::{Clock, Elapsed};
 pub use completion::ProduceFuture;
 pub use config::{
     BrokerConfig, CleanerSettings, CleanerSettingsOf, TopicSettings, TopicSettingsOf,
     default_threads,
 };
 pub use confirm::CONFIRMATION_WAIT;
+pub use fetch::ranges::{LeaderLog, LogWatch, RangeRead};
 pub use handle::BrokerHandle;
 pub use lifecycle::Broker;
 pub use metrics::{

@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use arc_swap::{ArcSwap, ArcSwapOption};
 use bytes::Bytes;
 
-use ottla_records::{BatchError, batches, check_crc};
+use ottla_records::{BatchError, BatchHeader, batches, check_crc};
 use ottla_types::Offset;
 
 use crate::aborted::AbortedIndex;
@@ -23,7 +23,7 @@ use crate::cleaner_marks::CleanerCheckpoint;
 use crate::dir_state::DirState;
 use crate::error::ReadError;
 use crate::files::{File, is_removed, is_unreadable, read_full_at};
-use crate::scan::{Corruption, LocatedBatch, ScanError};
+use crate::scan::{Corruption, HeaderScan, LocatedBatch, ScanError};
 use crate::segment::Segment;
 
 mod aborted;
@@ -155,6 +155,15 @@ impl LogSlice {
         let mut bytes = vec![0; self.len];
         self.read_at(0, &mut bytes)?;
         Ok(Bytes::from(bytes))
+    }
+
+    /// Reads the batch headers. Returns `None` if one is unreadable or malformed.
+    #[must_use]
+    pub fn headers(&self) -> Option<Vec<BatchHeader>> {
+        let end = self.position + self.len as u64;
+        let mut scan = HeaderScan::new(&*self.file, self.position, end, 2048);
+        let batches = std::iter::from_fn(|| scan.next().transpose());
+        batches.map(|batch| Some(batch.ok()?.header)).collect()
     }
 
     /// Classifies a read error as corruption or as an ordinary I/O error.

@@ -1,0 +1,183 @@
+//! Reads by offset range, with the batch headers, for share groups (KIP-932).
+
+use std::{ops::Range, sync::Arc};
+
+use ottla_records::{BatchHeader, batches};
+use ottla_storage::without_waiting;
+use ottla_types::{LeaderEpoch, Offset, PartitionId};
+
+use super::{
+    ReadPlan,
+    reading::{ReadLimits, ReadMode, read_all},
+};
+use crate::{
+    api::{FetchError, FetchedPartition, FetchedRecords, Isolation},
+    clock::Clock,
+    handle::BrokerHandle,
+    view::{PartitionHandle, View, Waiter},
+};
+
+/// A snapshot of a log that this broker leads.
+#[derive(Clone)]
+pub struct LeaderLog {
+    /// The leader epoch of the snapshot.
+    pub leader_epoch: LeaderEpoch,
+    /// The log start offset up to the high watermark, or up to the last stable offset.
+    pub readable: Range<Offset>,
+    isolation: Isolation,
+    view: Arc<View>,
+}
+
+/// Consecutive batches and their headers.
+pub type RangeRead = (FetchedPartition, Vec<BatchHeader>);
+
+/// Waits for new records or a new role in any of several partitions.
+pub struct LogWatch {
+    partitions: Vec<Arc<PartitionHandle>>,
+    waiter: Arc<Waiter>,
+}
+
+impl BrokerHandle {
+    /// Returns the broker's clock, for tasks that also run in the simulator.
+    #[must_use]
+    pub fn clock(&self) -> &Clock {
+        &self.shared.clock
+    }
+
+    /// Returns a snapshot of a partition's log.
+    ///
+    /// # Errors
+    /// This broker does not lead the partition, or its log has failed.
+    pub fn leader_log(
+        &self,
+        id: PartitionId,
+        isolation: Isolation,
+    ) -> Result<LeaderLog, FetchError> {
+        let handle = self
+            .shared
+            .registry
+            .get(id)
+            .ok_or_else(|| self.not_hosted(id))?;
+        let view = handle.view.load_full();
+        if view.failed {
+            return Err(self.unless_removed(id, FetchError::Storage));
+        }
+        view.check_leader(None)?;
+        let end = match isolation {
+            Isolation::ReadUncommitted => view.high_watermark,
+            Isolation::ReadCommitted => view.last_stable_offset(),
+        };
+        Ok(LeaderLog {
+            leader_epoch: view.leader_epoch,
+            readable: view.log_start_offset..end,
+            isolation,
+            view,
+        })
+    }
+
+    /// Reads the batches that overlap the non-empty `offsets`, for a consumer. The read ends early at
+    /// a segment boundary or at `max_bytes`, but includes the first batch. It may be empty if the
+    /// log has changed since the snapshot.
+    ///
+    /// # Errors
+    /// The offsets have left the log, or cannot be read.
+    pub async fn read_range(
+        &self,
+        log: LeaderLog,
+        offsets: Range<Offset>,
+        max_bytes: usize,
+    ) -> Result<RangeRead, FetchError> {
+        let is_tail = offsets.end >= log.readable.end;
+        let inline =
+            is_tail.then(|| without_waiting(|| log.read(&offsets, max_bytes, ReadMode::Inline)));
+        let read = match inline.flatten() {
+            None => self
+                .on_io_pool(move || log.read(&offsets, max_bytes, ReadMode::Ranges))
+                .await
+                .flatten(),
+            read => read,
+        };
+        let read = read.unwrap_or(Err(FetchError::ShuttingDown))?;
+        self.shared.metrics.bytes_out.add_len(read.0.records.len());
+        Ok(read)
+    }
+
+    /// Runs a job that may block on the disk. Returns `None` if the broker is shutting down.
+    pub async fn on_io_pool<T: Send + 'static>(
+        &self,
+        job: impl FnOnce() -> T + Send + 'static,
+    ) -> Option<T> {
+        self.shared.io_pool.run(job).await
+    }
+
+    /// Creates a watch on those of the partitions that have a local replica.
+    pub fn watch_logs(&self, ids: &[PartitionId]) -> LogWatch {
+        LogWatch {
+            partitions: ids
+                .iter()
+                .filter_map(|id| self.shared.registry.get(*id))
+                .collect(),
+            waiter: Arc::new(Waiter::new(ids.len())),
+        }
+    }
+}
+
+impl LeaderLog {
+    /// Returns the log's reader, whose calls may block on the disk.
+    #[must_use]
+    pub fn reader(&self) -> Option<&ottla_storage::LogReader> {
+        self.view.reader.as_ref()
+    }
+
+    fn read(
+        &self,
+        offsets: &Range<Offset>,
+        max_bytes: usize,
+        mode: ReadMode,
+    ) -> Option<Result<RangeRead, FetchError>> {
+        let mut upper = self.readable.end;
+        if offsets.end < upper
+            && let Ok(last) = self.reader()?.locate(offsets.end.plus(-1), upper, 0, true)
+            && !last.is_empty()
+        {
+            upper = last.next_offset;
+        }
+        let plan = ReadPlan::Readable {
+            response: self.view.without_records(),
+            view: Arc::clone(&self.view),
+            upper,
+        };
+        let limits = ReadLimits {
+            partitions: vec![(offsets.start, max_bytes)],
+            max_bytes,
+            isolation: self.isolation,
+        };
+        let fetched = read_all(&[plan], &limits, mode)?.results.pop()?;
+        Some(fetched.and_then(|fetched| {
+            let headers = match &fetched.records {
+                FetchedRecords::Empty => Some(Vec::new()),
+                FetchedRecords::Memory(bytes) => {
+                    batches(bytes).map(|batch| Some(batch.ok()?.0)).collect()
+                }
+                FetchedRecords::File(slice) => slice.headers(),
+            };
+            Ok((fetched, headers.ok_or(FetchError::Storage)?))
+        }))
+    }
+}
+
+impl LogWatch {
+    /// Returns a future that completes at the first change after this call, or earlier.
+    pub fn changed(&self) -> impl Future<Output = ()> {
+        for (slot, partition) in self.partitions.iter().enumerate() {
+            partition.register(&self.waiter, slot);
+        }
+        self.waiter.notify.notified()
+    }
+}
+
+impl Drop for LogWatch {
+    fn drop(&mut self) {
+        self.waiter.finish();
+    }
+}
