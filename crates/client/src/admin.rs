@@ -16,6 +16,7 @@ mod replica_log;
 mod replicas;
 mod reset;
 mod route;
+mod share_offsets;
 mod strays;
 mod streams_groups;
 mod topics;
@@ -40,6 +41,7 @@ pub use quotas::QuotaEntity;
 pub use replica_log::ReplicaLog;
 pub use replicas::PartitionDescription;
 pub use reset::{PlannedReset, ResetTarget};
+pub use share_offsets::ShareOffset;
 pub use topics::NewTopic;
 pub use transactions::{TransactionDescription, TransactionListing};
 

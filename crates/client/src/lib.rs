@@ -43,7 +43,7 @@ pub use admin::{
     FeatureUpdate, FinalizedFeature, GroupDescription, GroupListing, GroupMember, LogDir,
     LogDirReplica, MemberToRemove, NewTopic, PartitionDescription, PlannedReset, ProducerState,
     QuorumDescription, QuorumReplica, QuotaEntity, Reassignment, ReplicaLog, ResetTarget,
-    TransactionDescription, TransactionListing, UpgradeType,
+    ShareOffset, TransactionDescription, TransactionListing, UpgradeType,
 };
 pub use cluster::TopicError;
 pub use config::{ClientConfig, LocalBroker};

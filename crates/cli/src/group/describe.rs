@@ -3,7 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
-use ottla_client::{GroupDescription, GroupMember, IsolationLevel, OffsetSpec, TopicPartition};
+use ottla_client::{
+    AdminError, CommittedOffset, ErrorCode, GroupDescription, GroupMember, IsolationLevel,
+    OffsetSpec, TopicPartition,
+};
 use serde::Serialize;
 
 use crate::{
@@ -120,9 +123,46 @@ pub(crate) async fn existing(session: &Session, name: &str) -> Outcome<GroupDesc
     Ok(described)
 }
 
+/// Returns whether a group exists and is a share group.
+pub(crate) async fn is_share_group(session: &Session, name: &str) -> Outcome<bool> {
+    match session.admin.describe_group(name).await {
+        Err(AdminError::Rejected(error)) if error.code == ErrorCode::GroupIdNotFound => Ok(false),
+        described => Ok(described?.kind == "share"),
+    }
+}
+
+type ByPartition<T> = BTreeMap<TopicPartition, T>;
+
+/// Returns a group's committed offsets, or a share group's start offsets and lags.
+pub(crate) async fn stored_offsets(
+    session: &Session,
+    name: &str,
+    is_share: bool,
+) -> Outcome<(ByPartition<CommittedOffset>, ByPartition<Option<i64>>)> {
+    if !is_share {
+        return Ok((
+            session.admin.group_offsets(name, None).await?,
+            BTreeMap::new(),
+        ));
+    }
+    let rows = session
+        .admin
+        .share_group_offsets(name)
+        .await?
+        .into_iter()
+        .map(|row| {
+            let partition = TopicPartition::new(row.topic.as_str(), row.partition);
+            (
+                (partition.clone(), CommittedOffset::new(row.start_offset)),
+                (partition, row.lag),
+            )
+        });
+    Ok(rows.unzip())
+}
+
 async fn describe(session: &Session, name: &str) -> Outcome<Described> {
     let group = existing(session, name).await?;
-    let committed = session.admin.group_offsets(name, None).await?;
+    let (committed, share_lags) = stored_offsets(session, name, group.kind == "share").await?;
     let mut readers: BTreeMap<&TopicPartition, &GroupMember> = BTreeMap::new();
     for member in &group.members {
         readers.extend(
@@ -152,7 +192,7 @@ async fn describe(session: &Session, name: &str) -> Outcome<Described> {
                 partition: partition.partition,
                 committed_offset: offset.map(|offset| offset.offset),
                 log_end_offset: end,
-                lag,
+                lag: share_lags.get(partition).copied().unwrap_or(lag),
                 metadata: offset
                     .map(|offset| offset.metadata.clone())
                     .filter(|metadata| !metadata.is_empty()),

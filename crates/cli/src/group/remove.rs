@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use clap::Args;
 use ottla_client::{MemberToRemove, TopicPartition};
 
-use super::describe::existing;
+use super::describe::{existing, is_share_group};
 use crate::{
     failure::{Failure, Outcome},
     items::TopicSlice,
@@ -46,6 +46,9 @@ pub(crate) struct DeleteOffsetsArguments {
 
 pub(crate) async fn offsets(session: &Session, arguments: &DeleteOffsetsArguments) -> Outcome {
     let group = arguments.group.as_str();
+    if is_share_group(session, group).await? {
+        return share_offsets(session, arguments).await;
+    }
     // Select partitions from the committed offsets rather than from metadata, so that offsets of
     // deleted topics can be removed too.
     let committed = session.admin.group_offsets(group, None).await?;
@@ -80,6 +83,33 @@ pub(crate) async fn offsets(session: &Session, arguments: &DeleteOffsetsArgument
     let mut report = Report::new(session.format);
     for (partition, result) in results {
         report.add(partition.to_string(), "offset deleted", result);
+    }
+    report.end()
+}
+
+async fn share_offsets(session: &Session, arguments: &DeleteOffsetsArguments) -> Outcome {
+    if arguments
+        .slices
+        .iter()
+        .any(|slice| slice.partitions.is_some())
+    {
+        return Err(
+            Failure::failed("a share group's offsets are deleted for whole topics")
+                .hint("omit the partition numbers"),
+        );
+    }
+    let topics: Vec<&str> = arguments
+        .slices
+        .iter()
+        .map(|slice| slice.topic.as_str())
+        .collect();
+    let mut report = Report::new(session.format);
+    for (topic, result) in session
+        .admin
+        .delete_share_group_offsets(&arguments.group, &topics)
+        .await?
+    {
+        report.add(topic, "offsets deleted", result);
     }
     report.end()
 }

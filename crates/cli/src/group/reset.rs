@@ -6,6 +6,7 @@ use clap::Args;
 use ottla_client::{CommittedOffset, ResetTarget, TopicPartition};
 use serde::Serialize;
 
+use super::describe::{is_share_group, stored_offsets};
 use crate::{
     arguments::Format,
     clock::wall_clock_ms,
@@ -63,6 +64,9 @@ pub(crate) struct ResetArguments {
     /// Move the committed offset by N, backwards if negative
     #[arg(long, value_name = "N", group = "to", allow_negative_numbers = true)]
     shift_by: Option<i64>,
+    /// If the group does not exist, create it as a share group
+    #[arg(long)]
+    share: bool,
     /// Apply the reset instead of previewing it
     #[arg(long)]
     execute: bool,
@@ -105,7 +109,8 @@ struct Reset<'a> {
 }
 
 pub(crate) async fn run(session: &Session, arguments: &ResetArguments) -> Outcome {
-    let current = selected(session, arguments).await?;
+    let is_share = arguments.share || is_share_group(session, &arguments.group).await?;
+    let current = selected(session, arguments, is_share).await?;
     if current.is_empty() {
         return Err(Failure::not_found("the group has no offsets")
             .hint("select partitions with --topic TOPIC"));
@@ -128,7 +133,7 @@ pub(crate) async fn run(session: &Session, arguments: &ResetArguments) -> Outcom
         });
     }
     if arguments.execute && !offsets.is_empty() {
-        execute(session, &arguments.group, &offsets, &mut rows).await?;
+        execute(session, &arguments.group, is_share, &offsets, &mut rows).await?;
     }
     show(session, arguments, &rows)?;
     let failed = rows.iter().filter(|row| row.error.is_some()).count();
@@ -148,8 +153,9 @@ pub(crate) async fn run(session: &Session, arguments: &ResetArguments) -> Outcom
 async fn selected(
     session: &Session,
     arguments: &ResetArguments,
+    is_share: bool,
 ) -> Outcome<BTreeMap<TopicPartition, Option<i64>>> {
-    let committed = session.admin.group_offsets(&arguments.group, None).await?;
+    let (committed, _) = stored_offsets(session, &arguments.group, is_share).await?;
     let mut partitions = partitions_of(session, &arguments.slices).await?;
     if arguments.all_topics {
         partitions.extend(committed.keys().cloned());
@@ -166,14 +172,23 @@ async fn selected(
 async fn execute(
     session: &Session,
     group: &str,
+    is_share: bool,
     offsets: &BTreeMap<TopicPartition, CommittedOffset>,
     rows: &mut [Row],
 ) -> Outcome {
-    let results = session
-        .admin
-        .alter_group_offsets(group, offsets)
-        .await
-        .map_err(|error| Failure::from(error).context(format!("group {group}")))?;
+    let results = if is_share {
+        let starts = offsets
+            .iter()
+            .map(|(partition, start)| (partition.clone(), start.offset));
+        session
+            .admin
+            .alter_share_group_offsets(group, &starts.collect())
+            .await
+    } else {
+        session.admin.alter_group_offsets(group, offsets).await
+    };
+    let results =
+        results.map_err(|error| Failure::from(error).context(format!("group {group}")))?;
     for row in rows {
         let partition = TopicPartition::new(row.topic.as_str(), row.partition);
         if let Some(Err(rejection)) = results.get(&partition) {

@@ -321,7 +321,7 @@ impl Admin {
         Ok(rows.collect())
     }
 
-    fn coordinator(&self, group: &str) -> Coordinator {
+    pub(super) fn coordinator(&self, group: &str) -> Coordinator {
         Coordinator::new(self.cluster.clone(), group)
     }
 }
